@@ -135,8 +135,8 @@ impl ClientLogin {
                 self.0 = ClientLoginState::AwaitingSignature(next_state);
                 Ok(ClientStep::Send(client_final.into_bytes().into()))
             }
-            ClientLoginState::AwaitingSignature(next_state) => {
-                next_state.verify(&response).map(|()| ClientStep::Done)
+            ClientLoginState::AwaitingSignature(state) => {
+                state.verify(&response).map(|()| ClientStep::Done)
             }
             ClientLoginState::Finished => Err(Error::malformed("the login has already ended")),
         }

@@ -179,7 +179,7 @@ impl Broker {
                 None => return,
                 // A notification wakes only one of several waiting tasks, so poll as well.
                 Some(notify) => {
-                    drop(timeout(&self.0.rt, READY_POLL_INTERVAL, notify.notified()).await)
+                    let _ = timeout(&self.0.rt, READY_POLL_INTERVAL, notify.notified()).await;
                 }
             }
         }

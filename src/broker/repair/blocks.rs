@@ -32,7 +32,7 @@ pub(crate) const RETRY_DELAY: Duration = Duration::from_secs(1);
 pub(crate) const REPAIR_ATTEMPTS_MAX: u32 = 3;
 
 /// The number of attempts after which the schedule for combining pieces from several replicas
-/// repeats. Within a period, only attempts 1, 2, 4, 8 and so on combine.
+/// repeats. Within a period, only retries 1, 2, 4, 8 and so on combine.
 const COMBINE_PERIOD_ATTEMPTS: u32 = 128;
 
 /// The reason why an attempt has left a range of records corrupt.

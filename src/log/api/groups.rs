@@ -49,7 +49,7 @@ impl Log {
     /// Adds a group whose entire log counts as corrupt.
     ///
     /// This is for a group that is in the metadata, but that an
-    /// [incomplete](crate::Scan::is_incomplete) scan did not find.
+    /// [incomplete](crate::RecoveryScan::is_incomplete) scan did not find.
     pub fn create_corrupt_group(
         &self,
         group: GroupId,
@@ -241,7 +241,7 @@ impl Log {
     /// deletions.
     ///
     /// # Errors
-    /// `Io` if the directory cannot be removed.
+    /// `Fenced`; `Io` if the directory cannot be removed.
     pub async fn remove_group(
         &self,
         group: GroupId,

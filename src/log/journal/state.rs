@@ -87,7 +87,8 @@ pub(crate) struct FrameWrite {
     pub other_unflushed_files: Option<Vec<File>>,
 }
 
-/// The number of unflushed frames above which a seal is requested, even under load.
+/// The number of unflushed frames above which a seal is requested. It is written only if no other
+/// frame is open, so steady unflushed writes can exceed this number.
 const UNFLUSHED_FRAMES_MAX: u32 = 64;
 
 /// The next action of the task that writes the journal.
@@ -156,7 +157,7 @@ pub(crate) struct Journal {
     pub(super) seal_now: bool,
     /// The closing seal is to be written once the queues are empty.
     pub(super) closing: bool,
-    /// The closing seal was written.
+    /// The closing seal was handed to the writer.
     pub(super) closed: bool,
     pub(super) next_file_number: u32,
     pub(super) allowance: SpaceAllowance,
