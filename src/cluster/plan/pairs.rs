@@ -5,7 +5,7 @@
 
 use corelog_base::{
     CollectTree, MirrorExclusion, MirrorRole, MirrorSettingsUpdate, PairChange, PairPattern,
-    SourceSetting, SourceSettings, UnmirroredTopic,
+    SourceSetting, SourceSettings, TopicId, UnmirroredTopic,
 };
 
 use super::cluster::require_feature_level;
@@ -128,19 +128,21 @@ pub(super) fn check_mirror_compaction(
     records: &[MetadataRecord],
 ) -> Result<(), Error> {
     const POLICY: &str = "cleanup.policy";
+    // No topic has this id, so it gets the defaults.
+    let compacts_by_default = image.topic_settings(TopicId::ZERO).cleanup.compact;
     for record in records {
         if let MetadataRecord::ConfigsChanged(changed) = record
             && let ConfigScope::Topic(id) = changed.scope
-            && let Some(Some(policy)) = changed.changes.get(POLICY)
-            && policy.contains("compact")
+            && let Some(policy) = changed.changes.get(POLICY)
+            && policy.as_ref().map_or(compacts_by_default, |policy| policy.contains("compact"))
             && let Some(topic) = image.topic(id).filter(|topic| topic.is_mirror())
             // The mirror process of 0.3.0 stores no source settings, and applies them with an
             // ordinary client request.
             && !topic.source_settings().is_empty()
             // The source's policy is stored only while it differs from the mirror's.
-            && let stored = topic.source_settings().get(POLICY).map(|source| &source.value)
-            && let Some(source_policy) = stored.or(topic.configs().get(POLICY))
-            && !source_policy.contains("compact")
+            && !topic.settings().cleanup.compact
+            && let source = topic.source_settings().get(POLICY)
+            && !source.is_some_and(|source| source.value.contains("compact"))
         {
             let message = format!(
                 "topic {} is a mirror, and compaction would remove records that its source keeps: \

@@ -161,7 +161,6 @@ fn findings_are_bounded_and_end_with_a_mirror() {
 fn only_the_source_turns_on_the_compaction_of_a_mirror() {
     let mut image = cluster(1);
     create_mirror(&mut image);
-    follow_key(&mut image, "cleanup.policy", "delete").unwrap();
     follow(&mut image, "50").unwrap();
     let topic = ConfigResource::Topic("t".into());
     let planned = plan_configs(&image, &topic, &[set("cleanup.policy", "compact")], false);

@@ -178,7 +178,7 @@ impl UnpairedReason {
                 "it was promoted and then deleted, and the source still has its old records"
             }
             Self::PromotedRecreated => {
-                "it was promoted, deleted and created again, and the source has its old records"
+                "it was promoted, deleted and created again, so the clusters have different topics"
             }
             Self::OnlyAtDestination => "only the destination has it",
             Self::Excluded => "it was excluded",
@@ -203,7 +203,9 @@ impl UnpairedReason {
             Self::PromotedDeleted => {
                 format!("Delete it at the source too, or bring them back with {include}.")
             }
-            Self::PromotedRecreated => "If nobody needs those, delete it at the source.".into(),
+            Self::PromotedRecreated => {
+                "Check which one clients use before you delete the other.".into()
+            }
             Self::OnlyAtDestination => format!(
                 "For a mirror at a corelog source, run {include}. At any other source, create \
                  and fill the topic yourself before a failback."
