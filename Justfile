@@ -33,7 +33,7 @@ test-faults *ARGUMENTS:
     cargo test --no-run --test cli
     cargo test --workspace --test faults -- --ignored {{ARGUMENTS}}
 
-# Format, and what clippy can mend by itself
+# Format, and what clippy can fix by itself
 fix:
     cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
     cargo fmt --all
