@@ -2,7 +2,7 @@
 //!
 //! A file is named by an offset that the owner chooses. A file that the owner lists may be absent
 //! only if that offset lies below the log start or in a compacted segment. Otherwise its absence is
-//! corruption, like a wrong checksum. See *What is put aside* in `docs/internals/formats.md`.
+//! corruption, like a wrong checksum. See *Spill files* in `docs/internals/formats.md`.
 
 use std::fmt;
 use std::io;
