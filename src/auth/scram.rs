@@ -253,7 +253,7 @@ impl ClientAwaitingSignature {
             Ok(())
         } else {
             Err(Error::refused(
-                "the server could not prove that it knows this user",
+                "the server could not prove that it has this user's credential",
             ))
         }
     }

@@ -118,10 +118,10 @@ impl fmt::Display for Error {
             Error::NotEnoughReplicasAfterAppend => {
                 f.write_str("appended, but too few replicas are in sync")
             }
-            Error::TimedOut => f.write_str("not done in time; it may still happen"),
+            Error::TimedOut => f.write_str("the request timed out; it may still take effect"),
             Error::ProducerFenced => f.write_str("a newer incarnation of the producer has written"),
             Error::SequenceGap => f.write_str("sequences are missing before this batch"),
-            Error::SequenceForgotten => f.write_str("appended before, at a forgotten offset"),
+            Error::SequenceForgotten => f.write_str("the batch is a duplicate, and its offset is no longer cached"),
             Error::NotInTransaction => f.write_str("the batch is in no open transaction"),
             Error::OutsideTransaction => {
                 f.write_str("the producer has a transaction open, and the batch is not in it")

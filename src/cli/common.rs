@@ -233,7 +233,7 @@ pub(crate) fn hint_for_error_code(message: &str) -> Option<String> {
             "'corelog topic describe NAME' shows the first and the next offset of each partition."
         }
         _ if message.contains("KAFKA_STORAGE_ERROR") => {
-            "The broker's disk is full or has failed, or the log is corrupt there: the broker's log says \
+            "The broker's disk is full or has failed, or the log is corrupt there: the broker's log shows \
              which. 'corelog consume -o OFFSET' reads the records after a corrupt range."
         }
         _ if message.contains("INVALID_TOPIC") => {

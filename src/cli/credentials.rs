@@ -470,7 +470,7 @@ impl ClusterRoute {
                 if failure.message.contains("closed the connection")
                     || failure.message.contains("reset by peer") =>
             {
-                "The broker may be stopping, or at a limit on connections. Its log says which."
+                "The broker may be stopping, or at a limit on connections. Its log shows which."
                     .into()
             }
             (None, None) => format!(

@@ -352,7 +352,7 @@ pub(crate) fn copy_aligned(archive: &[u8]) -> AlignedVec<16> {
 
 fn unknown_record_error(kind: u16, version: u16) -> Error {
     malformed(format!(
-        "a newer version of corelog wrote a record that this one does not know (kind {kind}, \
+        "a newer version of corelog wrote a record that this one does not support (kind {kind}, \
          version {version}): start the newer one"
     ))
 }
@@ -378,7 +378,7 @@ fn check_level(feature: &str, level: u16) -> Result<(), Error> {
         return Ok(());
     }
     Err(malformed(format!(
-        "the cluster has reached feature level {level}, and this version of corelog knows levels up to \
+        "the cluster has reached feature level {level}, and this version of corelog supports levels up to \
          {FEATURE_LEVEL_MAX}: start a newer one"
     )))
 }

@@ -402,6 +402,6 @@ fn with_quota_kind<T>(number: u8, value: T) -> Result<(QuotaKind, T), Error> {
 /// Turns the `None` of an unknown enum code into a `Malformed` error.
 fn require_known<T>(value: Option<T>) -> Result<T, Error> {
     let message =
-        "a user, an ACL or a quota has a number that this version of corelog doesn't know";
+        "a user, an ACL or a quota has a number that this version of corelog doesn't support";
     value.ok_or_else(|| Error::new(ErrorKind::Malformed, message))
 }

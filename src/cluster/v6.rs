@@ -48,7 +48,7 @@ impl MirrorV1 {
 
     /// Converts to the in-memory types. Fails if the role is unknown.
     fn into_parts(self) -> Result<(TopicId, MirrorTarget), Error> {
-        let message = "a topic has a role that this version of corelog doesn't know";
+        let message = "a topic has a role that this version of corelog doesn't support";
         let target = MirrorTarget {
             revision: self.revision,
             role: MirrorRole::from_number(self.role)

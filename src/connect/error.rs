@@ -69,7 +69,7 @@ impl ConnectError {
 
     /// Creates the error for a TLS client that has reached a plaintext listener.
     pub fn listener_without_tls(address: &str) -> Self {
-        let message = format!("connect to {address}: the listener doesn't speak TLS");
+        let message = format!("connect to {address}: the listener doesn't use TLS");
         Self::mismatched(Mismatch::HasNoTls, message)
     }
 }

@@ -67,7 +67,7 @@ impl Mismatch {
                 "the broker's certificate is from an unknown authority".to_owned()
             }
             Self::ClientCertificate => {
-                format!("the broker wants a client certificate that it trusts: {error}")
+                format!("the broker requires a client certificate that it trusts: {error}")
             }
             Self::Handshake => format!(
                 "the TLS handshake failed: {}",

@@ -227,7 +227,7 @@ fn recovery_text(report: &RecoveryReport) -> String {
         "node {node} of cluster {}; the others are {}\n",
         report.cluster,
         if others.is_empty() {
-            "not known to this backup".into()
+            "not recorded in this backup".into()
         } else {
             others.join(", ")
         }
@@ -259,8 +259,8 @@ fn recovery_text(report: &RecoveryReport) -> String {
              join it\n"
         ),
         None => format!(
-            "Nothing was changed. If the other nodes are gone for good, --lost {} lets this one go on alone. What only \
-             they have is lost then, also records that were acknowledged\n",
+            "Nothing was changed. If the other nodes are gone for good, --lost {} lets this one continue alone. Records that only \
+             they have are then lost, even acknowledged ones\n",
             other_node_ids(report).join(",")
         ),
     }

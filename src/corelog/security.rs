@@ -354,7 +354,7 @@ async fn enable_peer_tls(
     let on_progress = |step| {
         let line = match step {
             EnableProgress::AnonymousAllowed => {
-                "ACLs allow User:ANONYMOUS everything, so clients without a login go on. Delete them once all \
+                "ACLs allow User:ANONYMOUS everything, so clients without a login keep working. Delete them once all \
                  clients log in.\n"
             }
             EnableProgress::AclsKept => {

@@ -195,7 +195,7 @@ pub(crate) fn check_no_deviations(
         }
     };
     Err(CommandError {
-        hint: Some(apply + "'corelog tune explain' says what each change risks."),
+        hint: Some(apply + "'corelog tune explain' shows what each change risks."),
         ..CommandError::refused(message)
     })
 }

@@ -62,7 +62,7 @@ impl BrokerInfo {
     ) -> Result<Self, Error> {
         let response = reply.meta.read::<HelloResponse>()?;
         check_code(response.error.to_native(), &response.message, || {
-            "greet the broker".to_owned()
+            "send Hello to the broker".to_owned()
         })?;
         let broker_ranges = response.ranges.iter().map(|range| ApiRange {
             api: range.api.to_native(),

@@ -355,7 +355,7 @@ impl LinkState {
             if !silent || !is_greeted || lock(&self.pending).by_correlation.is_empty() {
                 has_pinged = false;
             } else if has_pinged {
-                let context = format!("{} has been silent", self.address);
+                let context = format!("{} has stopped responding", self.address);
                 return Error::new(Kind::TimedOut, context);
             } else {
                 has_pinged = true;
@@ -448,7 +448,7 @@ impl FrameReader {
         // connection closes after it.
         if corelog_tls::is_alert(&self.buffer) {
             let context = format!(
-                "connect to {}: the listener speaks only TLS",
+                "connect to {}: the listener accepts only TLS",
                 self.link.address
             );
             return Err(Error::security_mismatch(Mismatch::NeedsTls, context));

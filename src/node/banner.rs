@@ -42,7 +42,7 @@ pub(crate) fn print_banner(
         let last_port = listen.port().saturating_add(cores - 1);
         writeln!(
             out,
-            "  peers       {listen} to {last_port}, one port per core (other nodes are told {name})"
+            "  peers       {listen} to {last_port}, one port per core (advertised as {name})"
         )?;
     }
     if let Some(security) = security_summary(settings) {
@@ -80,7 +80,7 @@ fn print_listeners(
         };
         writeln!(
             out,
-            "  kafka       {name}{} (clients are told {}:{}){}",
+            "  kafka       {name}{} (advertised as {}:{}){}",
             listener.bind_address,
             listener.advertised_host,
             listener.advertised_port,
@@ -92,7 +92,7 @@ fn print_listeners(
         let advertised = settings.native_advertised_host(listen);
         writeln!(
             out,
-            "  native      {listen} to {last_port}, one port per core (clients are told {advertised}){}",
+            "  native      {listen} to {last_port}, one port per core (advertised as {advertised}){}",
             protocol_suffix(settings, ListenerKind::Native, NATIVE_LISTENER_NAME)
         )?;
     }

@@ -114,7 +114,7 @@ impl<'a> CoreMonitor<'a> {
             match change {
                 HintChange::Began(hint) => tracing::warn!(hint = hint.kind, "{}", hint.message),
                 HintChange::Ended(hint) => {
-                    tracing::info!(hint = hint.kind, "this has ended: {}", hint.message)
+                    tracing::info!(hint = hint.kind, "resolved: {}", hint.message)
                 }
             }
         }

@@ -130,7 +130,7 @@ impl<'a> Server<'a> {
         disk_space::pause_before_restart(self.rt, self.http_state, &cause).await;
         let error = self.machine.restart().await;
         ExitReason::Failed(cause.hint(format!(
-            ". The node could not start again by itself: {error}"
+            ". The node could not restart itself: {error}"
         )))
     }
 

@@ -188,7 +188,7 @@ impl DataDirAgeMonitor {
         match self.peers.rt.read_small(&self.path).await {
             Ok(bytes) => Ok(decode(self.peers.local.cluster, &bytes).unwrap_or_else(|| {
                 tracing::warn!(
-                    "the data directory can't prove its age: read {path}: it is corrupt"
+                    "cannot check whether the data directory is outdated: read {path}: it is corrupt"
                 );
                 StoredAge::default()
             })),

@@ -127,7 +127,7 @@ pub fn explain_handshake(error: &io::Error) -> String {
              the others with --token"
         }
         Some(TlsHandshakeFailure::NotTls) => {
-            "it speaks no TLS. If it is a node, start it with --token"
+            "it does not use TLS. If it is a node, start it with --token"
         }
         Some(TlsHandshakeFailure::OutsideValidity) => {
             "a certificate is not valid now. Compare the clocks of the two machines"

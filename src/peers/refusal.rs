@@ -72,21 +72,21 @@ impl PeerRefusal {
 impl fmt::Display for PeerRefusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::UnknownReason => "the other node runs a newer version, which this one does not satisfy",
+            Self::UnknownReason => "the other node runs a newer version, and its reason for refusing is unknown",
             Self::Malformed => "the first bytes are not those of a corelog node",
             Self::WrongSecret => "the two nodes have different values of cluster.secret",
             Self::WrongCluster => "the two nodes belong to different clusters",
             Self::WrongAddress => "another node or core than the expected one listens at the address",
-            Self::WrongIncarnation => "the cluster knows this node id with another data directory",
+            Self::WrongIncarnation => "this node id is registered with another data directory",
             Self::IncompatibleVersions => "the two nodes have no version of the protocol in common",
             Self::Starting => "the node does not serve its peers yet",
             Self::TooManyConnections => "the node has reached its limit of connections",
             Self::TlsRequired => {
-                "one node requires TLS, and the other one dials without it. Start a node that has no certificate \
+                "one node requires TLS, and the other one connects without it. Start a node that has no certificate \
                  with --token; if it has one, run `corelog security enable`"
             }
             Self::NoCertificate => {
-                "one node dials with TLS, and the other one has no certificate. Start that one with --token"
+                "one node connects with TLS, and the other one has no certificate. Start that one with --token"
             }
             Self::WrongCertificate => "a node has not shown the certificate of the member that it claims to be",
             Self::Removed => "one of the two nodes was removed from the cluster",

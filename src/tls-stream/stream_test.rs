@@ -374,7 +374,7 @@ fn a_plain_client_gets_an_alert_and_a_silent_one_a_deadline() {
             .await
             .err()
             .unwrap();
-        assert!(explain_error(&error).contains("does not speak TLS"));
+        assert!(explain_error(&error).contains("does not use TLS"));
         assert!(is_alert(
             &client_socket.recv(BytesMut::with_capacity(9)).await.1
         ));

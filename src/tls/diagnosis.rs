@@ -45,7 +45,7 @@ pub fn explain_error(error: &io::Error) -> String {
             "the other side has sent no certificate, and one is required: set its ssl.keystore.location".into()
         }
         Some(rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType)) => {
-            "the other side does not speak TLS: check the port and security.protocol".into()
+            "the other side does not use TLS: check the port and security.protocol".into()
         }
         Some(rustls::Error::PeerIncompatible(reason)) => format!("{INCOMPATIBLE} ({reason:?})"),
         Some(other) => other.to_string(),

@@ -22,7 +22,7 @@ fn an_unreachable_node_is_a_warning_and_a_lost_quorum_an_error() {
         );
     }
     nodes[1].join(&join);
-    nodes[0].says("INFO the controller quorum is reached again");
+    nodes[0].says("INFO the controller quorum is reachable again");
 }
 
 #[test]

@@ -141,7 +141,7 @@ fn the_last_node_of_three_goes_on_and_new_ones_join_it() {
     nodes[1].kill();
     nodes[1].put_data(old);
     nodes[1].join(&join);
-    let said = nodes[1].says("went on without this node as cluster");
+    let said = nodes[1].says("was recovered without this node as cluster");
     assert!(said.contains(&now.0) && said.contains("corelog log salvage"));
     assert_eq!(nodes[1].ends(), Some(1));
     writer.write();

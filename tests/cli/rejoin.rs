@@ -84,7 +84,7 @@ fn a_member_without_its_data_gets_what_compaction_has_left() {
     nodes[2].kill();
     nodes[2].lose_data();
     start(&mut nodes[2]);
-    nodes[2].says("back in the cluster");
+    nodes[2].says("is a member again");
     nodes[2].is_ready();
     is_healthy(&nodes[0]);
     let leaders = || {

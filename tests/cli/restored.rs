@@ -57,7 +57,7 @@ fn a_node_that_is_found_outdated_while_it_runs_starts_again() {
     nodes[0].join(&join);
     nodes[0].is_ready();
     nodes[2].join(&join);
-    nodes[0].says("it starts again");
+    nodes[0].says("the node restarts");
     nodes[0].says(OUTDATED);
 }
 

@@ -30,7 +30,7 @@ fn found_credentials_go_only_where_the_authority_vouches() {
     node.assert_fails(
         &format!("topic list -b SASL_SSL://{}", open.address),
         1,
-        &["doesn't speak TLS"],
+        &["doesn't use TLS"],
     );
     node.assert_fails(
         "topic list -X security.protocol=PLAINTEXT",
@@ -192,5 +192,5 @@ fn a_plain_broker_at_a_secure_nodes_address_gets_nothing() {
     let mut node = SecureNode::start(&[]);
     assert!(node.process.stop());
     let _other = serve(&node.path("other"), &node.address, &[]);
-    node.assert_fails("user create ann", 1, &["doesn't speak TLS"]);
+    node.assert_fails("user create ann", 1, &["doesn't use TLS"]);
 }

@@ -72,7 +72,7 @@ fn three_nodes_form_a_secure_cluster_and_outlive_the_first_machine() {
     let secured = ClusterSecurity::init(BINARY, keys.path());
     // It waits for the node that has the authority, and is killed meanwhile.
     start_secured(&mut nodes[1], &join, secured.setting(1));
-    nodes[1].says("waits for a node that takes its token");
+    nodes[1].says("waits for a node that accepts its token");
     nodes[1].kill();
     for (index, node) in nodes.iter_mut().enumerate() {
         start_secured(node, &join, secured.setting(index));

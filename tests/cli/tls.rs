@@ -306,7 +306,7 @@ fn a_plain_node_tells_of_tls_clients_and_of_a_directory_that_others_can_read() {
         ))
         .is_err()
     );
-    node.says("a client speaks TLS to a listener without it");
+    node.says("a client connected with TLS to a listener without it");
     node.stop();
     open_up(&node);
     node.start(&[]);

@@ -75,7 +75,7 @@ fn move_controller_if_needed(
         let group = GroupId::METADATA;
         let node = successor.node;
         tracing::info!(
-            "asking node {node} to become the controller: it reaches nodes that this one can't"
+            "requesting that node {node} become the controller: it reaches nodes that this one can't"
         );
         core.run(|_, effects| {
             effects

@@ -85,5 +85,5 @@ pub(super) fn check_metadata_term(view: &View<'_>, reports: &NodeReports<'_>) ->
     let (term, _) = view.consensus.last_entry(GroupId::METADATA)?;
     (u64::try_from(controller.epoch.0) != Ok(term.0)).then(|| format!(
 "node {} has no metadata from the current controller. If this lasts although all nodes reach each other, the \
-             controller quorum was restored from backups that don't know it: keep all data directories, {RECOVER_HINT}", view.node))
+             controller quorum was restored from backups that don't include it: keep all data directories, {RECOVER_HINT}", view.node))
 }

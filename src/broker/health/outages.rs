@@ -85,7 +85,7 @@ impl OutageLogger {
                 );
             }
             OutageEvent::NodeOutageEnded(node) if view.image.node(node).is_some() => {
-                tracing::info!("node {node} is reached again");
+                tracing::info!("node {node} is reachable again");
             }
             OutageEvent::NodeOutageEnded(_) => {}
             OutageEvent::QuorumLost => {
@@ -101,7 +101,7 @@ impl OutageLogger {
                     missing.join(", ")
                 );
             }
-            OutageEvent::QuorumRestored => tracing::info!("the controller quorum is reached again"),
+            OutageEvent::QuorumRestored => tracing::info!("the controller quorum is reachable again"),
         }
     }
 }

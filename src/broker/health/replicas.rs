@@ -32,8 +32,8 @@ pub(super) fn add_findings(view: &View<'_>, findings: &mut Findings) {
             view.node
         };
         let message = format!(
-            "node {} has led with other records than the replica here has committed, so this one keeps its log and \
-             refuses it",
+            "node {} was leader with records that differ from those committed here, so this replica keeps its log and \
+             refuses that leader",
             refused.node
         );
         // A drain can't help with diverged metadata, because that node would never receive it.

@@ -90,7 +90,7 @@ pub(crate) fn update_cluster_time(
     let finding = (ahead_ms.saturating_abs() > CLOCK_SKEW_MS_MAX).then(|| {
         let skew = format_skew(ahead_ms);
         Finding::new(format!(
-            "its clock is {skew} the cluster's time; {consequence}"
+            "its clock is {skew} the cluster's time, on which a majority of the nodes agrees; {consequence}"
         ))
     });
     shard

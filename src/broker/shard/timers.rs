@@ -168,7 +168,7 @@ fn warn_if_no_permit(shard: &mut Shard) {
         return shard.findings.clear(NO_PERMIT, FindingSubject::Node);
     }
     let cause = if shard.boot.is_complete() && !has_current_settings(shard) {
-        "the cluster has not recorded which settings to delete by. Give all nodes the same retention settings \
+        "the cluster has not recorded which retention settings apply. Give all nodes the same retention settings \
                  in their configuration files"
     } else {
         "no controller quorum confirms that its metadata is current. Check that it reaches a majority of the \

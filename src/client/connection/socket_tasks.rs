@@ -259,7 +259,7 @@ impl ResponseReader {
         if corelog_tls::is_alert(&prefix) {
             return Err(Error::security_mismatch(
                 Mismatch::NeedsTls,
-                "the listener speaks only TLS",
+                "the listener accepts only TLS",
             ));
         }
         let length = frame_bytes(prefix, self.frame_bytes_max)?;

@@ -384,6 +384,6 @@ fn response_mismatch_error() -> Error {
 
 /// Creates the error for a role or state that only a newer version of corelog can decode.
 fn unknown_role_error() -> Error {
-    let message = "the broker names a role or state that this version of corelog doesn't know: use a newer one";
+    let message = "the broker names a role or state that this version of corelog doesn't support: use a newer one";
     Error::new(ErrorKind::Protocol, message)
 }

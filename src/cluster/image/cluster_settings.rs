@@ -69,7 +69,7 @@ impl MetadataImage {
                 .config_file(node)
                 .is_some_and(|file| file.pending_edits.contains(name));
             let advice = if is_proposed {
-                "the edit holds once no member's file names another value"
+                "the edit takes effect once no member's file names another value"
             } else {
                 "correct the file, or edit the files of all members"
             };
@@ -86,7 +86,7 @@ impl MetadataImage {
                 local_value.filter(|local_value| *local_value != cluster_value)
             {
                 warnings.push(format!(
-                    "{name}={local_value} is set for this broker alone, but the cluster goes by {cluster_value}: set it for all \
+                    "{name}={local_value} is set for this broker alone, but the cluster uses {cluster_value}: set it for all \
                      brokers, or delete it"
                 ));
             }

@@ -101,7 +101,7 @@ pub fn plan_finalize_upgrade(
     let outdated: Vec<String> = outdated.map(|node| node.id.to_string()).collect();
     if !outdated.is_empty() {
         return refuse(format!(
-            "these nodes run an older version of corelog, which doesn't know feature level {target}: {}. Start the newer \
+            "these nodes run an older version of corelog, which doesn't support feature level {target}: {}. Start the newer \
              version there first",
             outdated.join(", ")
         ));
@@ -183,7 +183,7 @@ pub fn plan_register_node(
     }
     if *node.supported_levels.end() < image.feature_level() {
         return refuse(format!(
-            "the cluster has reached feature level {}, and this node's version of corelog doesn't know it: start a \
+            "the cluster has reached feature level {}, and this node's version of corelog doesn't support it: start a \
              newer one",
             image.feature_level()
         ));

@@ -73,7 +73,7 @@ pub fn plan_force_reconfigure(
     let is_offline = observed.leaderless.contains(&partition.group);
     let lacks_node = !is_empty && partition.members().any(|member| is_lost(&member.node));
     if !is_offline && !lacks_node || is_lost(&replica.node) {
-        let message = "the replicas of this partition are there: it gets a leader by itself";
+        let message = "the replicas of this partition are available: it gets a leader by itself";
         return Err(Error::new(ErrorKind::InvalidRequest, message));
     }
     let nodes = nodes_after_recovery(image, observed, partition, replica.node);

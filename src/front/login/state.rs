@@ -456,7 +456,7 @@ impl Revalidate for ConnectionLogin {
     fn revalidate(&self, now: Monotonic) {
         let broker = &self.logins.broker;
         let reason = match &mut *self.status.borrow_mut() {
-            LoginStatus::Waiting { deadline, .. } if *deadline <= now => "no login in time",
+            LoginStatus::Waiting { deadline, .. } if *deadline <= now => "the login timed out",
             LoginStatus::LoggedIn(sasl_session)
                 if self.ends_at_expiry
                     && sasl_session.expires_at.is_some_and(|expiry| expiry <= now) =>

@@ -51,7 +51,7 @@ pub fn warn_unexpected_tls(peer: SocketAddr, now: TimestampMs) {
         tracing::warn!(
             %peer,
             skipped,
-            "a client speaks TLS to a listener without it: give the client the port of a TLS listener, or turn off \
+            "a client connected with TLS to a listener without it: give the client the port of a TLS listener, or turn off \
              TLS in its security.protocol"
         );
     }

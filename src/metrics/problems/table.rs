@@ -161,7 +161,7 @@ pub(crate) const PROBLEMS: &[ProblemSpec] = &[
         expression: "max by (job, topic) (HINT)",
         pending_scrapes: 2,
         severity: "critical",
-        summary: "The mirror of topic {{ $labels.topic }} has stopped. `corelog mirror status` says why.",
+        summary: "The mirror of topic {{ $labels.topic }} has stopped. `corelog mirror status` shows the reason.",
         runbook_page: "troubleshoot.md#a-mirror-has-stopped",
     },
     ProblemSpec {

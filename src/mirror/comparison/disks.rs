@@ -32,7 +32,7 @@ async fn full_disk_differences(cluster: ClusterClient<'_>) -> Vec<Difference> {
     full.map(|problem| {
         let node = problem.node.map_or("a node".to_owned(), |node| format!("node {node}"));
         let message = format!(
-            "the disk of {node} at the {side} is full, so the switch may fail behind the fence"
+            "the disk of {node} at the {side} is full, so the switch may fail after producers are fenced"
         );
         Difference::new(DifferenceKind::Partitions, Severity::Blocking, message).with_remedy(
             "Free space there. To leave a full primary, run 'corelog mirror failover' at its standby.",

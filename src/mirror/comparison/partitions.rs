@@ -261,7 +261,7 @@ fn check_reversible(
         return Some(early.with_remedy("Try again.").transient());
     }
     if destination.is_none() && source.end == Offset(0) {
-        let message = "only the source has this partition, so the way back cannot cover it";
+        let message = "only the source has this partition, so reverse mirroring cannot cover it";
         return Some(
             Difference::for_partition(partition, Severity::Fatal, message).with_remedy(format!(
                 "Add it at the destination with 'corelog topic add-partitions {} --num N'.",

@@ -69,7 +69,7 @@ impl NamedClient {
     pub(super) fn describe_error(&self, error: &Error) -> String {
         let remedy = match (error.code(), self.name) {
             (Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED), "source") => {
-                ". The mirror's user needs Read and DescribeConfigs on the topic, and for the way back Write and AlterConfigs"
+                ". The mirror's user needs Read and DescribeConfigs on the topic, and for reverse mirroring Write and AlterConfigs"
             }
             (Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED), _) => {
                 ". The mirror's user needs Create, Alter, AlterConfigs, Read and Write on the topic"

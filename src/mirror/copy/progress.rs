@@ -452,7 +452,7 @@ impl PartitionProgress {
         } else if source_start > self.log_start && self.end >= source_start {
             format!(
                 "the source has deleted the records before offset {source_start}. Only \
-                 --follow-deletes follows that"
+                 --follow-deletes deletes them in the mirror too"
             )
         } else {
             String::new()

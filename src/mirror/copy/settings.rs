@@ -225,7 +225,7 @@ impl<'a> SettingsRound<'a> {
             SettingsAlignment::for_mirror(&source.values, &mirror.values, &stored, follow_deletes);
         if !alignment.withheld.is_empty() {
             summary.remark = format!(
-                "the {} keeps less, by {}. Only --follow-deletes or a planned switch follows that",
+                "the {} retains less, because of {}. Only --follow-deletes or a planned switch applies that to the mirror",
                 self.engine.sender.side.name,
                 alignment.withheld.join(" and ")
             );

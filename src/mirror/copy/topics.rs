@@ -296,7 +296,7 @@ impl TopicSync {
         if let Err((side, error)) = round.raise_source_limits(topics).await {
             let side = side.name;
             self.warnings
-                .insert(format!("settings don't go back: at the {side}: {error}"));
+                .insert(format!("settings are not mirrored back: at the {side}: {error}"));
         }
     }
 }

@@ -49,7 +49,7 @@ pub(super) fn stranded_commit(group: &TrackedGroup, round: &RoundContext) -> Opt
         at_destination.to_string()
     });
     let message = format!(
-        "its commit at the source was not mirrored, and the way back may replace it: {partition} has {offset} at the source and {at_destination} at the destination"
+        "its commit at the source was not mirrored, and reverse mirroring may replace it: {partition} has {offset} at the source and {at_destination} at the destination"
     );
     let remedy = "To keep it, first set it at the destination with 'corelog group seek'.";
     Some(GroupFinding::new(severity, message, remedy.to_owned()).with_topic_of(partition))

@@ -44,23 +44,23 @@ const ROLES: &[Requirement] = &[require(Alter, Cluster, "a change of roles", Fat
 const FENCE: &[Requirement] = &[require(Alter, Cluster, "the fence", Fatal)];
 /// The permissions for reverse mirroring to a Kafka source.
 const REVERSE_TO_KAFKA: &[Requirement] = &[
-    require(Write, Topic, "the way back", Fatal),
-    require(Read, Group, "the way back", Blocking),
+    require(Write, Topic, "reverse mirroring", Fatal),
+    require(Read, Group, "reverse mirroring", Blocking),
 ];
 /// The permissions for reverse mirroring to a corelog source. None is fatal, because `mirror run`
 /// may have another login than the command.
 const REVERSE_TO_CORELOG: &[Requirement] = &[
-    require(ClusterAction, Cluster, "the way back", Blocking),
-    require(Write, Topic, "the way back", Blocking),
-    require(Read, Group, "the way back", Blocking),
+    require(ClusterAction, Cluster, "reverse mirroring", Blocking),
+    require(Write, Topic, "reverse mirroring", Blocking),
+    require(Read, Group, "reverse mirroring", Blocking),
 ];
 /// The permissions to repeat later changes of a promoted topic at the source.
 const LATER_CHANGES: &[Requirement] = &[
-    require(Alter, Topic, "taking new partitions back", Warning),
-    require(AlterConfigs, Topic, "taking changed settings back", Warning),
+    require(Alter, Topic, "mirroring new partitions back", Warning),
+    require(AlterConfigs, Topic, "mirroring changed settings back", Warning),
 ];
 /// The permissions that every failback needs at the source.
-const FAILBACK: &[Requirement] = &[require(Read, Group, "taking offsets back", Blocking)];
+const FAILBACK: &[Requirement] = &[require(Read, Group, "mirroring offsets back", Blocking)];
 /// The additional permissions for `failback --new-offsets`.
 const NEW_OFFSETS: &[Requirement] = &[require(Write, Topic, "--new-offsets", Fatal)];
 

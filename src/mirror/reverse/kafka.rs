@@ -89,7 +89,7 @@ pub(super) fn check_not_replaced(kafka: &Client, topic: &MirroredTopic) -> Resul
     let metadata = kafka.cached_metadata();
     let current = metadata.topics.get(&topic.name);
     if current.is_some_and(|current| current.error.is_none() && current.id != topic.target.source) {
-        let message = "the source's topic was deleted and created again, so there is no way back to it. The records stay here. End it with `corelog mirror end-reverse`";
+        let message = "the source's topic was deleted and created again, so nothing can be mirrored back to it. The records stay here. End it with `corelog mirror end-reverse`";
         return Err(Error::new(ErrorKind::Refused, message));
     }
     Ok(())
@@ -149,19 +149,19 @@ pub(super) fn cause_of(error: &Error) -> MirrorCause {
 pub(super) fn kafka_error(error: ClientError) -> Error {
     let context = match error.code() {
         Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => {
-            "the way back needs Write on the source's topic"
+            "reverse mirroring needs Write on the source's topic"
         }
         Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
-            "the way back needs Alter on the source's cluster, or ClusterAction on older versions of Kafka"
+            "reverse mirroring needs Alter on the source's cluster, or ClusterAction on older versions of Kafka"
         }
         Some(ErrorCode::MESSAGE_TOO_LARGE) => {
-            "the way back needs a larger max.message.bytes at the source"
+            "reverse mirroring needs a larger max.message.bytes at the source"
         }
         Some(ErrorCode::UNSUPPORTED_FOR_MESSAGE_FORMAT) => {
-            "the way back needs message.format.version 0.11 or later on the source's topic"
+            "reverse mirroring needs message.format.version 0.11 or later on the source's topic"
         }
         Some(ErrorCode::INVALID_TIMESTAMP) => {
-            "the way back needs wider limits in the source's settings message.timestamp.*.max.ms"
+            "reverse mirroring needs wider limits in the source's settings message.timestamp.*.max.ms"
         }
         _ => "write back to the source",
     };

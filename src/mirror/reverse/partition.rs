@@ -120,7 +120,7 @@ impl ReversePartition {
             report.state = MirroringState::Retrying;
             report.cause = MirrorCause::NoProgress;
             report.message =
-                "no record goes back: a transaction is open, or Kafka is slow".to_owned();
+                "no record is mirrored back: a transaction is open, or Kafka is slow".to_owned();
         }
         MirrorAppend {
             topic: state.topic.id,
@@ -190,7 +190,7 @@ impl ReversePartition {
             state.report.message = message;
             let text = state.report.explain(state.topic.target.role, cluster_id);
             tracing::warn!(
-                "the way back of {} is {}: {text}",
+                "reverse mirroring of {} is {}: {text}",
                 self.id,
                 new_state.name()
             );
@@ -211,7 +211,7 @@ impl ReverseState {
         if self.report.state == MirroringState::Running {
             self.report.state = MirroringState::Retrying;
             self.report.message =
-                "the way back waits until no earlier write can reach the source".to_owned();
+                "reverse mirroring waits until no earlier write can reach the source".to_owned();
         }
     }
 }

@@ -143,7 +143,7 @@ async fn refresh_leaders(
         if !names.is_empty()
             && let Err(error) = client.metadata(TopicFilter::Named(&names)).await
         {
-            tracing::warn!("find the leaders for the way back: {error}");
+            tracing::warn!("find the leaders for reverse mirroring: {error}");
         }
         sleep(REFRESH_INTERVAL).await;
     }
@@ -207,7 +207,7 @@ async fn report_periodically(
                 let cached = slot.take();
                 match reuse_or_connect(&corelog, cached, &address).await {
                     Ok(leader) => *slot = send_reports(leader, &partitions, holder).await,
-                    Err(error) => tracing::debug!("report the way back: {error}"),
+                    Err(error) => tracing::debug!("report the status of reverse mirroring: {error}"),
                 }
             });
         }
@@ -231,7 +231,7 @@ async fn send_reports(
         let sent_at = Instant::now();
         let response = timeout(LEASE_DURATION, leader.mirror_append(holder, &parts)).await;
         let Ok(Ok(outcomes)) = response else {
-            tracing::debug!("report the way back: {response:?}");
+            tracing::debug!("report the status of reverse mirroring: {response:?}");
             partitions
                 .iter()
                 .for_each(|partition| partition.handle_report_outcome(sent_at, None));

@@ -31,10 +31,10 @@ impl EndReverse {
             if record.role() == MirrorRole::Mirror {
                 lines.push(OutputLine::for_topic(
                     record,
-                    "is a mirror here. A way back ends at the cluster that takes the writes",
+                    "is a mirror here. End reverse mirroring at the cluster that takes the writes",
                 ));
             } else if !record.is_reversed() {
-                lines.push(OutputLine::for_topic(record, "has no way back"));
+                lines.push(OutputLine::for_topic(record, "has no reverse mirroring"));
             } else if record.note.step != SwitchStep::None {
                 return Err(record.refusal("a switch has started. Run that command again, or end it with 'corelog mirror failover'"));
             } else {
@@ -77,7 +77,7 @@ impl EndReverse {
             .update_records(&mut records, end_reverse)
             .await?;
         pair::remove_unused_patterns(&self.destination, &plan.records).await?;
-        let text = "its way back has ended. Nothing was changed at the source";
+        let text = "its reverse mirroring has ended. Nothing was changed at the source";
         Ok(records
             .iter()
             .map(|record| OutputLine::for_topic(record, text))

@@ -122,7 +122,7 @@ impl<'a> QuiescenceMonitor<'a> {
                  producers that no fence binds, such as super users"
             ),
             None => format!(
-                "no record has come, but the logs of the {side} must rest for {GRACE_PERIOD:?} before \
+                "no record has arrived, but the logs of the {side} must stay unchanged for {GRACE_PERIOD:?} before \
                  the last comparison. Raise --timeout"
             ),
         })

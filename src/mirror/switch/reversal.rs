@@ -48,7 +48,7 @@ impl<'a> ReverseSetup<'a> {
             |topic: &str| login.is_authorized(AclOperation::Write, AclResource::Topic, topic);
         if let Some(denied) = topics.iter().find(|topic| may_write(topic) == Some(false)) {
             let message = format!(
-                "topic '{denied}': the way back needs Write on the source's topic. If the fence denies the mirror's own principal, name that with --source-principal"
+                "topic '{denied}': reverse mirroring needs Write on the source's topic. If the fence denies the mirror's own principal, name that with --source-principal"
             );
             return Err(Error::new(ErrorKind::Refused, message));
         }

@@ -113,7 +113,7 @@ impl CertificateWatcher {
             let hosts = advertised.iter().filter(|(name, _)| *name == listener.name);
             warnings.extend(hosts.filter(|(_, host)| !identity.matches_host(host)).map(|(_, host)| {
                 format!(
-                    "clients are told {host}, which the certificate of {} does not name: add it to the \
+                    "the advertised host is {host}, which the certificate of {} does not name: add it to the \
                      subjectAltName, or advertise one of its names",
                     identity.certificate().subject
                 )

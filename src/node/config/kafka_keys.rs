@@ -57,7 +57,7 @@ const REASON_KERNEL_DECIDES: &str = "the kernel decides";
 const REASON_RESOURCE_LIMITS: &str = "memory and open files are the limit";
 const REASON_AUTOMATIC: &str = "corelog does this by itself";
 const REASON_NO_ZOOKEEPER: &str = "there is no ZooKeeper";
-const REASON_NO_CONTROLLER_ROLE: &str = "every node takes part in the metadata";
+const REASON_NO_CONTROLLER_ROLE: &str = "every node is both a broker and a controller";
 const REASON_PUSH_REPLICATION: &str = "leaders send to followers by themselves";
 const HINT_METRICS_ENDPOINT: &str = "metrics are at /metrics";
 const HINT_USE_DURABILITY: &str = "use corelog.durability";
@@ -270,7 +270,7 @@ pub(super) static RULES: &[UnsupportedSettingRule] = &[
         "https",
         ignored(
             "ssl.endpoint.identification.algorithm",
-            "nodes know each other by their ids",
+            "nodes identify each other by their ids",
         ),
     ),
     refused("ssl.engine.factory.class", REASON_NO_JAVA_CLASSES),
@@ -304,7 +304,7 @@ pub(super) static RULES: &[UnsupportedSettingRule] = &[
         "1",
         ignored(
             "transaction.state.log.min.isr",
-            "a change counts once a quorum of replicas has it",
+            "a change is committed once a quorum of replicas has it",
         ),
     ),
     ignored("transaction.state.log.segment.bytes", REASON_AUTOMATIC),

@@ -218,7 +218,7 @@ impl HostPort {
             resolved.and_then(|mut addresses| addresses.next().ok_or("it has no address".into()));
         resolved.map_err(|reason| {
             format!(
-                "names {host}, which this host does not know ({reason}): give an address such as \
+                "names {host}, which this host cannot resolve ({reason}): give an address such as \
                  127.0.0.1:{port}, or 0.0.0.0:{port} for every address of this host",
                 port = self.port
             )

@@ -342,7 +342,7 @@ impl QuorumConfig<'_> {
             .any(|n| n.abs_diff(port) < PEER_PORT_DISTANCE_MIN);
         let reason = format!(
             "each core listens for other nodes at a port of its own, from {port} on, and other \
-             listeners are in the way"
+             listeners use some of these ports"
         );
         let remedy = "give the controllers ports with more free ones after them";
         match self.settings.cores {

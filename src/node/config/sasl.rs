@@ -215,7 +215,7 @@ impl SaslLayer {
                 Ok(())
             }
             Some(LoginModule::OAuthBearer) if options.any(|(name, _)| name.starts_with("unsecuredValidator")) => {
-                Err("asks for unsigned tokens, which are never accepted: set sasl.oauthbearer.jwks.endpoint.url".into())
+                Err("enables unsigned tokens, which are never accepted: set sasl.oauthbearer.jwks.endpoint.url".into())
             }
             Some(LoginModule::Scram | LoginModule::OAuthBearer) => Ok(()),
             None => Err("names another login module than Kafka's for PLAIN, SCRAM or OAUTHBEARER, and corelog runs \

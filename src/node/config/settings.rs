@@ -357,8 +357,8 @@ impl NodeSettings {
         // broker's data.
         if data.starts_with('~') {
             warnings.push(format!(
-                "{data} is taken for a folder that is called ~, because this broker's data is there: \
-                 write ./{data}, or stop the broker and move the folder to where ~ leads"
+                "{data} is read as a directory named ~, because this broker's data is there: \
+                 write ./{data}, or stop the broker and move that directory to the home directory"
             ));
         }
         if let Some(advertised) = self

@@ -284,7 +284,7 @@ impl SettingsLoader {
                     self.errors.push(misplaced_setting_message(&pair));
                 }
                 Translation::Mapped(..) if has_log_dirs && pair.name == "log.dir" => {
-                    self.record_ignored(pair, "log.dirs counts".into());
+                    self.record_ignored(pair, "log.dirs takes precedence".into());
                 }
                 Translation::Applied => self.set(&format!("{BROKER_PREFIX}{}", pair.name), &pair),
                 Translation::Mapped(name, value) => self.set(name, &RawSetting { value, ..pair }),
@@ -411,7 +411,7 @@ impl SettingsLoader {
                 name,
                 ..listen.clone()
             };
-            self.record_ignored(pair, "every node takes part in the metadata".into());
+            self.record_ignored(pair, "every node is both a broker and a controller".into());
         }
     }
 

@@ -66,7 +66,7 @@ fn kafkas_files_are_read_as_they_are() {
         lines,
         [
             "without effect here: jmx.port (unknown), num.io.threads (use --cores), listener \
-             CONTROLLER (every node takes part in the metadata), zookeeper.connect (there is no \
+             CONTROLLER (every node is both a broker and a controller), zookeeper.connect (there is no \
              ZooKeeper): `explain`"
         ]
     );
@@ -200,7 +200,7 @@ fn a_list_of_folders_counts_more_than_a_folder() {
     for text in ["log.dirs=/a\nlog.dir=/b\n", "log.dir=/b\nlog.dirs=/a\n"] {
         let (settings, lines) = sources(text, &[], &[]).finish("explain").unwrap();
         assert_eq!(settings.data_dir.to_str(), Some("/a"));
-        assert!(lines[0].contains("log.dir (log.dirs counts)"), "{lines:?}");
+        assert!(lines[0].contains("log.dir (log.dirs takes precedence)"), "{lines:?}");
     }
 }
 

@@ -166,9 +166,9 @@ fn quorum_advice(plan: &NodePlan) -> String {
         ""
     };
     format!(
-        "{stale_note}If another node serves, ask `corelog cluster health` there. Otherwise start a majority of the controller \
+        "{stale_note}If another node is serving, run `corelog cluster health` there. Otherwise start a majority of the controller \
          quorum from their latest data directories. If those are gone for good, stop all nodes and run \
-         `corelog log recover` on the one that has most"
+         `corelog log recover` on the one that has the most data"
     )
 }
 

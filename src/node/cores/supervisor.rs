@@ -210,7 +210,7 @@ impl<'a> Supervisor<'a> {
         let write_marker =
             async || PowerLossMarker::open(self.rt, &self.machine.boot_id(), dir).await;
         let marker = disk_space::retry_write(self.rt, "boot", write_marker).await;
-        let marker = marker.with_context(|| format!("note the boot in {}", dir.display()))?;
+        let marker = marker.with_context(|| format!("record the boot id in {}", dir.display()))?;
         let recovery = RecoveryState {
             is_scan_incomplete: scan.is_incomplete(),
             has_started_before: placement.is_initialized,

@@ -45,7 +45,7 @@ pub(crate) fn check_host(settings: &NodeSettings) -> Result<u64, Error> {
         )));
     }
     let dir = &settings.data_dir;
-    create_private_dir(dir).with_context(|| format!("make the folder {}", dir.display()))?;
+    create_private_dir(dir).with_context(|| format!("create the directory {}", dir.display()))?;
     if let Some(warning) = permissions_warning(dir) {
         tracing::warn!("{warning}");
     }

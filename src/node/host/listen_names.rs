@@ -89,7 +89,7 @@ async fn reason_to_wait(rt: &Runtime, hosts: &[String]) -> Option<String> {
             Err(reason) => reason,
         };
         return Some(format!(
-            "waits for the name {host}, on which it is to listen ({reason}). If that stays so, correct the name, or give an \
+            "waits for the name {host}, which it needs to listen on ({reason}). If this persists, correct the name, or give an \
              address"
         ));
     }

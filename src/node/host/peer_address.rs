@@ -498,7 +498,7 @@ fn select_local_name<'a>(
         .ok_or_else(|| match &candidates[..] {
             [] => no_local_name_error(resolved),
             [first, ..] => format!(
-                "{} are all this machine: say which one this node is, such as --listen-peers {}",
+                "{} are all this machine: specify which one this node is, such as --listen-peers {}",
                 format_peer_names(
                     &candidates
                         .iter()
@@ -522,7 +522,7 @@ fn reachable_address(
     let name = &local_name.name;
     let Some(address) = local_name.local_addresses.first() else {
         let reason = format!(
-            "{name} does not lead to an address of this machine ({}). If that stays so, say where to listen with \
+            "{name} does not resolve to an address of this machine ({}). If this persists, specify where to listen with \
              --listen-peers ADDRESS:{}. If this node has moved, give it its new name with --advertise-peers HOST:PORT",
             local_name.describe(),
             name.port
@@ -539,13 +539,13 @@ fn reachable_address(
         // The other name may be a misspelled name of this machine. Then the loopback address is
         // correct.
         Some(other) if address.is_loopback() && other.addresses.is_err() => Err(format!(
-            "{}. Correct it in --join. If it is another machine, which cannot reach {address}, say where to \
+            "{}. Correct it in --join. If it is another machine, which cannot reach {address}, specify where to \
              listen with --listen-peers ADDRESS:{}",
             other.describe(),
             name.port
         ).into()),
         Some(other) if address.is_loopback() => Err(format!(
-            "{name} is {address} on this machine, where {} cannot reach it: correct /etc/hosts, or say \
+            "{name} is {address} on this machine, where {} cannot reach it: correct /etc/hosts, or specify \
              where to listen with --listen-peers ADDRESS:{}",
             other.name, name.port
         ).into()),
@@ -557,7 +557,7 @@ fn reachable_address(
 fn no_local_name_error(resolved: &[ResolvedName]) -> String {
     let descriptions: Vec<String> = resolved.iter().map(ResolvedName::describe).collect();
     format!(
-        "no name of this node leads to this machine ({}): correct the names, or add --advertise-peers \
+        "no name of this node resolves to this machine ({}): correct the names, or add --advertise-peers \
          HOST:PORT with this node's name and --listen-peers ADDRESS:PORT with an address of this machine",
         descriptions.join("; ")
     )

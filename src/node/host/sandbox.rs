@@ -93,7 +93,7 @@ mod tests {
     #[test]
     fn the_unit_is_named_only_for_what_it_causes() {
         let hint_for =
-            |path: &str, error: Errno| find_hint(&format!("make the folder {path}: {error}"));
+            |path: &str, error: Errno| find_hint(&format!("create the directory {path}: {error}"));
         for (path, error, option) in [
             ("/run/user/1000/data", Errno::ACCESS, "ProtectHome"),
             ("/usr/local/data", Errno::ROFS, "ProtectSystem"),

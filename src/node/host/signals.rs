@@ -36,7 +36,7 @@ impl Signals {
             }
         };
         match received {
-            Some(signal) => tracing::info!("{signal} asks this node to stop"),
+            Some(signal) => tracing::info!("received {signal}: stopping this node"),
             None => pending().await,
         }
     }

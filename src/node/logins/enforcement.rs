@@ -92,7 +92,7 @@ impl AclEnforcement {
         wait_for(MetadataImage::are_users_known).await;
         if self.stance == NodeAclMode::Open && self.access.is_enforced() {
             tracing::warn!(
-                "the cluster enforces ACLs, so they hold on this node too, although its settings don't ask for that. \
+                "the cluster enforces ACLs, so they apply on this node too, although its settings don't enable them. \
                  Its clients are User:ANONYMOUS. See docs/authorization.md to turn ACLs off"
             );
         }

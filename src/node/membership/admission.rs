@@ -98,7 +98,7 @@ async fn handle_announcement(
     })?;
     if peer.name != name {
         return Err(format!(
-            "{name} leads to the node that calls itself {}: choose another --advertise-peers HOST:PORT",
+            "{name} is the address of the node that advertises {}: choose another --advertise-peers HOST:PORT",
             peer.name
         ));
     }

@@ -83,8 +83,8 @@ async fn find_blocked_replacement(
     let blank = blank.first()?.node;
     let down = down.first()?.node;
     let finding = Finding::new(format!(
-        "node {blank} has an empty data directory, and can't rejoin while node {down} is away. Start node \
-         {down}. If it stays away, give up the lost directory: node {blank} then joins as a new node"
+        "node {blank} has an empty data directory, and can't rejoin while node {down} is unreachable. Start node \
+         {down}. If it stays down, give up the lost directory: node {blank} then joins as a new node"
     ));
     Some(finding.with_command(format!("corelog cluster remove {blank}")))
 }

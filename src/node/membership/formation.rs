@@ -214,7 +214,7 @@ impl ClusterFormation {
         let names = self.peers_to_query();
         let unresponsive = names.iter().filter_map(|name| {
             let reason = match self.responses.get(name) {
-                None => "not asked yet",
+                None => "not contacted yet",
                 Some(response) => response.as_ref().err()?,
             };
             Some((name, reason))
@@ -239,7 +239,7 @@ impl ClusterFormation {
             (Err(conflict), _) => FormationDecision::Wait(conflict),
             (Ok(view), None) => FormationDecision::Agree(view),
             (Ok(view), Some(agreed)) if view == *agreed => {
-                FormationDecision::Wait("waits for the others to agree".into())
+                FormationDecision::Wait("waits for the other nodes to agree on forming the cluster".into())
             }
             (Ok(_), Some(_)) => FormationDecision::Wait(self.conflicting_agreement_message()),
         }
@@ -308,7 +308,7 @@ impl ClusterFormation {
                 }
             }
             _ if self.former_membership.is_some() => FormationDecision::Wait(format!(
-                "waits for {name} to learn that this node was a member"
+                "waits for {name} to report that this node was a member"
             )),
             // The node is unknown, or its directory was emptied before it had registered.
             _ => self.request_admission(name, view),
@@ -373,7 +373,7 @@ impl ClusterFormation {
             .and_then(|response| response.as_ref().ok());
         if member.is_none_or(|member| *member.versions.end() < LEVEL_OF_ADMISSION) {
             return FormationDecision::Wait(format!(
-                "{name} runs a version of corelog that lets no nodes into cluster {cluster}: start this \
+                "{name} runs a version of corelog that cannot admit nodes to cluster {cluster}: start this \
                  version on all of its nodes first"
             ));
         }
@@ -381,8 +381,8 @@ impl ClusterFormation {
         FormationDecision::RequestAdmission {
             member: name.to_owned(),
             reason: match refusal {
-                Some(reason) => format!("{name} does not let this node in yet: {reason}"),
-                None => format!("waits for {name} to let this node in"),
+                Some(reason) => format!("{name} has not admitted this node yet: {reason}"),
+                None => format!("waits for {name} to admit this node"),
             },
         }
     }
@@ -397,7 +397,7 @@ impl ClusterFormation {
         others.into_iter().find_map(|(name, other)| {
             if other.name != *name {
                 return Some(format!(
-                    "{name} leads to the node that calls itself {}: correct the names in --join",
+                    "{name} is the address of the node that advertises {}: correct the names in --join",
                     other.name
                 ));
             }
@@ -420,7 +420,7 @@ impl ClusterFormation {
 let peer_versions = &other.versions;
             if local_versions.start().max(peer_versions.start()) > local_versions.end().min(peer_versions.end()) {
                 return Some(format!(
-                    "{name} runs a version of corelog that this node does not understand: start the \
+                    "{name} runs a version of corelog that is incompatible with this node's: start the \
                      same version on both"
                 ));
             }

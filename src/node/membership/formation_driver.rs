@@ -174,7 +174,7 @@ async fn complete_formation(
     identity::save_membership(rt, dir, identity, &member).await?;
     let is_learner = member.learners.iter().any(|peer| peer.replica == replica);
     let outcome = match (member.is_replacement, is_learner) {
-        (true, _) => "back in the cluster, without the state that this node had",
+        (true, _) => "this node is a member again, without its previous state",
         (false, true) => "joined the cluster",
         (false, false) => "formed a new cluster",
     };

@@ -269,8 +269,8 @@ fn assert_waits(responses: &[Introduction], fragments: &[&str]) {
 fn no_cluster_forms_before_all_nodes_respond_and_agree() {
     let b = introduction("b:1", JOIN, 2);
     let c = introduction("c:1", JOIN, 3);
-    assert_waits(&[], &["waits for b:1 (not asked yet) and c:1"]);
-    assert_waits(std::slice::from_ref(&b), &["waits for c:1 (not asked yet)"]);
+    assert_waits(&[], &["waits for b:1 (not contacted yet) and c:1"]);
+    assert_waits(std::slice::from_ref(&b), &["waits for c:1 (not contacted yet)"]);
     let FormationDecision::Agree(view) = decide(&[b.clone(), c.clone()]) else {
         panic!("all are there");
     };
@@ -307,7 +307,7 @@ fn each_conflict_is_reported() {
         &with(|c| c.join = vec!["c:1".into(), "a:1".into()]),
         &["c:1 was started with --join a:1,c:1", "--join a:1,b:1,c:1"],
     );
-    assert_waits(&with(|c| c.name = "b:1".into()), &["c:1 leads to", "b:1"]);
+    assert_waits(&with(|c| c.name = "b:1".into()), &["c:1 is the address of", "b:1"]);
     assert_waits(
         &with(|c| c.incarnation = 1),
         &["c:1 has the same data directory"],
@@ -355,7 +355,7 @@ fn a_node_joins_a_cluster_that_is_there() {
         assert_eq!(member, "b:1");
         reason
     };
-    assert_eq!(admission_reason(&b), "waits for b:1 to let this node in");
+    assert_eq!(admission_reason(&b), "waits for b:1 to admit this node");
     let refusing = Introduction {
         join_refusal: Some("it has no majority".into()),
         ..b.clone()
@@ -366,7 +366,7 @@ fn a_node_joins_a_cluster_that_is_there() {
         versions: 2..=2,
         ..b.clone()
     };
-    assert_waits(&[older], &["b:1 runs a version", "lets no nodes into"]);
+    assert_waits(&[older], &["b:1 runs a version", "cannot admit nodes to"]);
     // The node was admitted.
     let decision = decide(&[member_response(&[("a:1", 1), ("b:1", 2)])]);
     assert!(
@@ -409,7 +409,7 @@ fn an_older_member_lets_nobody_come_back() {
         panic!("{decision:?}");
     };
     assert!(
-        reason.contains("knows a:1 with another data directory"),
+        reason.contains("has registered a:1 with another data directory"),
         "{reason}"
     );
 }

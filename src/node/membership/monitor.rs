@@ -316,7 +316,7 @@ impl MembershipMonitor<'_> {
                     tracing::warn!(
                         node,
                         name,
-                        "a member was recovered with `corelog log recover`, and goes on alone as cluster {cluster}: \
+                        "a member was recovered with `corelog log recover`, and continues alone as cluster {cluster}: \
                          what clients write there is missing here. Stop it if that was a mistake"
                     );
                 }
@@ -368,7 +368,7 @@ impl MembershipMonitor<'_> {
         if peer.incarnation == self.member.incarnation {
             tracing::warn!(
                 "another process has announced itself under the name of this node. If it was started on a copy of this data \
-                 directory, it is refused, and this node goes on"
+                 directory, it is refused, and this node keeps running"
             );
             return None;
         }

@@ -143,7 +143,7 @@ impl FormerMembership {
         (view.cluster != cluster.0 || !is_listed).then(|| {
             format!(
                 "node {node} of cluster {cluster} is not a member according to the running nodes: it was removed, or they are \
-                 another cluster. To read its records, let it go on alone with `corelog log recover`, and start it \
+                 another cluster. To read its records, let it continue alone with `corelog log recover`, and start it \
                  on other ports"
             )
         })

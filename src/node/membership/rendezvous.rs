@@ -22,7 +22,7 @@ use crate::membership::secession::{SALVAGE_ADVICE, seceded_to};
 use crate::membership::sightings::needs_announcement;
 
 /// The reason shown for a voter whose first query has not finished.
-const REASON_NOT_QUERIED: &str = "not asked yet";
+const REASON_NOT_QUERIED: &str = "not contacted yet";
 /// The reason shown for a voter whose list of members lacks this node.
 const REASON_NOT_LISTED: &str = "doesn't list this node. If the cluster was restored from before this node joined, keep this data \
                        directory, and join with an empty one";
@@ -224,7 +224,7 @@ fn format_wait_reason(
             Err(reason) => reason.clone(),
             Ok(peer) => match seceded_to(identity, member, peer) {
                 Some(cluster) => {
-                    format!("went on without this node as cluster {cluster}: {SALVAGE_ADVICE}")
+                    format!("was recovered without this node as cluster {cluster}: {SALVAGE_ADVICE}")
                 }
                 None if is_unlisted_by(identity, peer) => REASON_NOT_LISTED.to_owned(),
                 None => peer.join_refusal.clone()?,
@@ -272,7 +272,7 @@ fn detect_wrong_cluster(
     let secession_message = |(name, response): &QueryOutcome| {
         let cluster = seceded_to(identity, member, response.as_ref().ok()?)?;
         Some(format!(
-            "{name} went on without this node as cluster {cluster}: {SALVAGE_ADVICE}"
+            "{name} was recovered without this node as cluster {cluster}: {SALVAGE_ADVICE}"
         ))
     };
     if let Some(reason) = others.iter().find_map(secession_message) {

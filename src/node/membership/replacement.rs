@@ -136,10 +136,10 @@ impl<'a> PeerStates<'a> {
                 continue;
             }
             match responses.get(name) {
-                None => mark_unknown("not asked yet"),
+                None => mark_unknown("not contacted yet"),
                 Some(Err(reason)) => mark_unknown(reason),
                 Some(Ok(other)) if other.name != *name => {
-                    mark_unknown(&format!("{} is there", other.name));
+                    mark_unknown(&format!("{} responds at that address", other.name));
                 }
                 Some(Ok(other)) => match &other.membership {
                     Some(_) if is_later_incarnation(*incarnation, other.incarnation) => {
@@ -173,7 +173,7 @@ impl<'a> PeerStates<'a> {
         };
         Some(format!(
             "{subject} the controller quorum of cluster {}: start one of them from its old \
-             directory. If none is left, stop a member that has its data, and let it go on alone with `corelog log \
+             directory. If none is left, stop a member that has its data, and let it continue alone with `corelog log \
              recover`",
             ClusterId(view.cluster)
         ))
@@ -192,7 +192,7 @@ pub(crate) fn decide_rejoin(
         let name = &local.name;
         let node = local_entry.node;
         return FormationDecision::Refuse(format!(
-            "cluster {cluster} knows {name} as node {node}: leave out --node-id"
+            "cluster {cluster} has registered {name} as node {node}: leave out --node-id"
         ));
     }
     let others = PeerStates::classify(local_entry, view, responses);
@@ -201,8 +201,8 @@ pub(crate) fn decide_rejoin(
         match &other.connected_nodes {
             None => {
                 return FormationDecision::Refuse(format!(
-                    "cluster {cluster} knows {} with another data directory, and {name} runs a version of \
-                     corelog that lets no member come back without its data: start this version on {name} \
+                    "cluster {cluster} has registered {} with another data directory, and {name} runs a version of \
+                     corelog that lets no member rejoin without its data: start this version on {name} \
                      first",
                     local.name
                 ));
@@ -226,9 +226,9 @@ pub(crate) fn decide_rejoin(
         .map(|(name, reason)| (*name, &**reason));
     if let Some(message) = format_waits_for(unknown) {
         return FormationDecision::Wait(format!(
-            "{message}: all members must know that this node comes back without its data. If one stays away, \
+            "{message}: all members must confirm that this node rejoins without its data. If one stays unreachable, \
              `corelog cluster remove {}` lets this node join as a new one, without --node-id. If the controller quorum \
-             is lost for good, a member that has its data can go on alone with `corelog log recover`",
+             is lost for good, a member that has its data can continue alone with `corelog log recover`",
             local_entry.node
         ));
     }
@@ -252,7 +252,7 @@ pub(crate) fn decide_rejoin(
         FormationDecision::BecomeMember(view.clone())
     } else {
         FormationDecision::Wait(format!(
-            "waits for {} to let this node come back without its data",
+            "waits for {} to let this node rejoin without its data",
             unaware.join(" and ")
         ))
     }

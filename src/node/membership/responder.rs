@@ -66,7 +66,7 @@ impl QuietPeriod {
         } = contact
         {
             self.reason = format!(
-                "forms no new cluster, because node {node} of cluster {cluster} expects a member here and dials it from \
+                "forms no new cluster, because node {node} of cluster {cluster} expects a member here and connects from \
                  {from}: name that node in --join. If that cluster was given up, stop its nodes"
             );
         }

@@ -64,10 +64,10 @@ impl DataDirStaleness {
         self.detected_while_running.notified().await;
         let reason = "the other nodes have seen a later state of this node, so it runs on a restored copy or a \
             resumed snapshot";
-        tracing::warn!("{reason}: it starts again");
+        tracing::warn!("{reason}: the node restarts");
         let error = machine.restart().await;
         ExitReason::Failed(Error::new(format!(
-            "{reason}. It could not start again by itself ({error}): start it, and the others repair it"
+            "{reason}. It could not restart itself ({error}): start it, and the others repair it"
         )))
     }
 }
@@ -94,7 +94,7 @@ pub(crate) async fn check_staleness(
             "the data directory is older than what the other nodes have received from this node, as a backup or a \
              snapshot is: its replicas have lost their state, and are repaired from the others. If half of the \
              controllers or more report this, all nodes wait: start these from their latest directories, or let the \
-             node with the newest one go on alone with `corelog log recover`"
+             node with the newest one continue alone with `corelog log recover`"
         );
         staleness.mark_stale();
     }

@@ -213,14 +213,14 @@ fn check_lost_nodes(
     let surviving_voters = voter_count - member.voters.iter().filter(is_lost).count();
     if 2 * surviving_voters > voter_count {
         return Err(Error::new(format!(
-            "the nodes that are left have a controller quorum without the lost ones: start them all. `corelog cluster recover` lets \
-             partitions go on that have lost their quorum, and `corelog cluster remove N` removes a lost node. A copy \
+            "the nodes that are left have a controller quorum without the lost ones: start them all. `corelog cluster recover` recovers \
+             partitions that have lost their quorum, and `corelog cluster remove N` removes a lost node. A copy \
              of this directory may be recovered while the node runs ({CREDENTIALS_HINT})"
         )));
     }
     let other_ids: Vec<String> = others.iter().map(|p| p.replica.node.to_string()).collect();
     Err(Error::new(format!(
-        "this node can only go on without all others, because no controller quorum is left. See first which of the nodes that \
+        "this node can only continue without all others, because no controller quorum is left. See first which of the nodes that \
          are left has the most data, and pass --lost {} there",
         other_ids.join(",")
     )))

@@ -132,7 +132,7 @@ impl SecurityClient {
         name: &str,
         request: OperatorRequest,
     ) -> Result<SecurityReply, Error> {
-        let context = || format!("ask the node at {name}");
+        let context = || format!("query the node at {name}");
         let status = request_status(name, &self.connector, &SecurityRequest::Status)
             .await
             .with_context(context)?;
@@ -201,7 +201,7 @@ impl SecurityClient {
                 Ok(SecurityReply::Done) => return Ok(()),
                 Ok(SecurityReply::Refused(reason)) => break Error::new(reason),
                 Err(error) if started_at.elapsed() > STEP_TIMEOUT => break Error::new(error),
-                _ if started_at.elapsed() > STEP_TIMEOUT => break Error::new("it takes too long"),
+                _ if started_at.elapsed() > STEP_TIMEOUT => break Error::new("the request timed out"),
                 _ => sleep(QUERY_INTERVAL).await,
             }
         };
@@ -226,7 +226,7 @@ impl SecurityClient {
                 let stage = stage.name();
                 return Err(error
                     .context(format!("not all nodes have confirmed the stage {stage}"))
-                    .hint(". The cluster works as it is: run this command again to go on"));
+                    .hint(". The cluster works as it is: run this command again to continue"));
             }
             sleep(QUERY_INTERVAL).await;
         }
@@ -237,7 +237,7 @@ impl SecurityClient {
         let bootstrap_status =
             request_status(&self.bootstrap, &self.connector, &SecurityRequest::Status).await;
         let bootstrap_status =
-            bootstrap_status.with_context(|| format!("ask the node at {}", self.bootstrap))?;
+            bootstrap_status.with_context(|| format!("query the node at {}", self.bootstrap))?;
         let Some(bootstrap_node) = bootstrap_status.node else {
             return Err(Error::new(format!(
                 "the node at {} is not a member of a cluster yet",

@@ -100,7 +100,7 @@ impl TokenEnrolment {
     async fn send_join(&self, machine: JoiningMachine) -> Result<GrantedCredentials, Error> {
         if self.peer_names.is_empty() {
             return Err(
-                "the token needs a node to show it to: name one with --join HOST:9292".into(),
+                "the token needs a node to join: name one with --join HOST:9292".into(),
             );
         }
         let connector =
@@ -127,7 +127,7 @@ impl TokenEnrolment {
                     .map(|(name, error)| format!("{name} ({error})"))
                     .collect();
                 tracing::info!(
-                    "waits for a node that takes its token: {}",
+                    "waits for a node that accepts its token: {}",
                     details.join(", ")
                 );
                 next_log_at = Instant::now() + LOG_INTERVAL;

@@ -64,7 +64,7 @@ pub(super) fn decide_grant(
         }
         Some(member) => JoinGrant::KeyForMember(NodeId(member.node)),
         None if machine.needs_key => {
-            JoinGrant::RetryLater("it knows no member with this data directory")
+            JoinGrant::RetryLater("it lists no member with this data directory")
         }
         None if !has_majority => JoinGrant::CertificateWithoutQuorum,
         None if feature_level < LEVEL_OF_JOIN_TOKENS => JoinGrant::RetryLater("it is starting"),

@@ -138,7 +138,7 @@ impl SecurityHandler {
                     match serde_json::from_slice(&request) {
                         Ok(request) => this.handle_request(requester, request).await,
                         Err(_) => SecurityReply::Refused(
-                            "its version of corelog doesn't know this request".into(),
+                            "its version of corelog doesn't support this request".into(),
                         ),
                     }
                 });
@@ -224,7 +224,7 @@ impl SecurityHandler {
                 SecurityReply::Status(self.status())
             }
             SecurityRequest::AllowAnonymous { attempt } => match self.cluster.get() {
-                None => SecurityReply::Refused("it is no member yet".into()),
+                None => SecurityReply::Refused("it is not a member yet".into()),
                 Some(cluster) => match cluster.anonymous_acls.poll_create(attempt) {
                     None => SecurityReply::Pending,
                     Some(Ok(())) => SecurityReply::Done,
@@ -273,7 +273,7 @@ impl SecurityHandler {
         let grant = match self.cluster.get() {
             Some(cluster) => cluster.grant_for(machine),
             None if self.tls.is_forming() => JoinGrant::Key,
-            None => JoinGrant::RetryLater("it is no member yet"),
+            None => JoinGrant::RetryLater("it is not a member yet"),
         };
         let id = token.id();
         let record = TokenRecord::new(token).with_use(machine_hash(machine, address));

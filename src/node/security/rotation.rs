@@ -72,7 +72,7 @@ impl RotationStep {
             let reply = client
                 .send_operator_request(&name, OperatorRequest::Rotate(step.clone()))
                 .await
-                .hint(". The cluster works as it is: run this command again to go on")?;
+                .hint(". The cluster works as it is: run this command again to continue")?;
             if let (SecurityReply::Authority { pem }, Self::Add) = (reply, self) {
                 step = RotationRequest::Add { pem };
             }

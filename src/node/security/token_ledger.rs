@@ -278,7 +278,7 @@ impl TokenLedger {
         let stored = run_blocking(move || dir.store_tokens(&text)).await;
         if let (Err(error), false) = (&stored, local.is_unsaved) {
             tracing::warn!(
-                "after a restart, this node needs the metadata to know of revoked tokens: {error}"
+                "after a restart, this node needs the metadata to identify revoked tokens: {error}"
             );
         }
         local.is_unsaved = stored.is_err();

@@ -114,7 +114,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: j, topic: clicks, severity: critical }
             exp_annotations:
-              summary: "The mirror of topic clicks has stopped. `corelog mirror status` says why."
+              summary: "The mirror of topic clicks has stopped. `corelog mirror status` shows the reason."
               runbook_url: docs/troubleshoot.md#a-mirror-has-stopped
       - { eval_time: 4m, alertname: CorelogMirrorSilent }
       - eval_time: 7m

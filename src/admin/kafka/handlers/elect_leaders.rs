@@ -375,11 +375,11 @@ fn election_prospect(remaining: &LeaderlessPartition) -> RecoveryProspect {
 /// on them.
 fn describe_remaining_replicas(remaining: &LeaderlessPartition) -> String {
     if remaining.can_elect() {
-        return "enough replicas are there: it gets a leader by itself".to_owned();
+        return "enough replicas are available: it gets a leader by itself".to_owned();
     }
     if let Some(node) = remaining.silent_nodes.first() {
         return format!(
-            "node {node} is there, but doesn't say what it has: ask again soon. If it runs an older version of corelog, \
+            "node {node} is reachable, but doesn't say what it has: try again soon. If it runs an older version of corelog, \
              start the newer one there; if its replica is corrupt, see its log; if it is lost, too, stop it"
         );
     }

@@ -12,7 +12,7 @@ use crate::connection::Reply;
 
 /// The error message for a SaslAuthenticate request outside a login.
 pub(in super::super) const UNEXPECTED_LOGIN_MESSAGE: &str =
-    "no login is due: this listener has no SASL, or the client has logged in already";
+    "no login is expected: this listener has no SASL, or the client has logged in already";
 
 /// Handles a SaslHandshake when no login is expected: responds with ILLEGAL_SASL_STATE.
 pub(in super::super) async fn handshake(call: &KafkaCall) -> Result<Reply, MalformedRequest> {

@@ -61,7 +61,7 @@ pub(in super::super) async fn handle_unexpected_login(
 
 /// Builds the ILLEGAL_SASL_STATE response to a login that is not expected.
 pub(in super::super) fn unexpected_login_response() -> LoginResponse {
-    let message = "no login is due: this listener has no SASL, or the client has logged in already";
+    let message = "no login is expected: this listener has no SASL, or the client has logged in already";
     login_response(ErrorCode::ILLEGAL_SASL_STATE, message)
 }
 
@@ -111,7 +111,7 @@ pub(in super::super) fn reply_unsupported(call: &NativeCall) -> Reply {
     let version = call.header.version;
     let message = match Api::from_number(api).map(Api::range) {
         Some(ApiRange { min, max, .. }) => {
-            format!("api {api} is spoken in versions {min} to {max}, and not in {version}")
+            format!("api {api} is supported in versions {min} to {max}, and not in {version}")
         }
         None => format!("there is no api {api}"),
     };

@@ -29,7 +29,7 @@ fn a_fourth_machine_joins_and_goes_back() {
     a.is_ready();
     fourth.lose_data();
     fourth.join(&a.name());
-    fourth.says("back in the cluster");
+    fourth.says("is a member again");
     fourth.is_ready();
     assert_eq!(fourth.identity(), identity);
 }

@@ -14,7 +14,7 @@ fn a_member_without_its_data_takes_its_place_and_the_old_data_is_out() {
         let identity = c.identity();
         let old = c.lose_data();
         c.join(join);
-        c.says("back in the cluster");
+        c.says("is a member again");
         assert_eq!(c.identity(), identity);
         let new = c.put_data(&old);
         c.join(join);
@@ -52,7 +52,7 @@ fn a_cluster_without_a_majority_waits_for_an_old_directory() {
     let ([_, b, c], join) = world.cluster();
     let (old, _) = (b.lose_data(), c.lose_data());
     b.join(&join);
-    b.says("all members must know that this node comes back without its data");
+    b.says("all members must confirm that this node rejoins without its data");
     c.join(&join);
     for node in [&b, &c] {
         node.says("and with them the controller quorum");
@@ -61,7 +61,7 @@ fn a_cluster_without_a_majority_waits_for_an_old_directory() {
     b.put_data(&old);
     b.join(&join);
     b.is_ready();
-    c.says("back in the cluster");
+    c.says("is a member again");
 }
 
 #[test]

@@ -68,7 +68,7 @@ fn a_node_that_is_found_outdated_while_it_runs_starts_again() {
     a.join(&join);
     a.is_ready();
     witness.join(&join);
-    a.says("it starts again");
+    a.says("the node restarts");
     a.says(OUTDATED);
 }
 
@@ -199,7 +199,7 @@ fn a_removed_node_says_to_keep_a_directory_with_unconfirmed_records() {
 fn a_restored_single_node_waits_for_log_recover_if_the_others_are_gone() {
     let world = World::new();
     let [first, b, c] = forked(&world);
-    first.says("it starts again");
+    first.says("the node restarts");
     b.kill();
     c.kill();
     for _ in 0..2 {
