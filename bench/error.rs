@@ -94,12 +94,16 @@ impl std::error::Error for Error {
 
 impl From<corelog_client::Error> for Error {
     fn from(error: corelog_client::Error) -> Self {
-        use corelog_client::ErrorKind as Client;
+        use corelog_client::ErrorKind as ClientErrorKind;
         let kind = match error.kind {
-            Client::Connect | Client::Disconnected | Client::TimedOut => ErrorKind::Unreachable,
-            Client::Invalid => ErrorKind::Usage,
-            Client::Protocol | Client::Unsupported | Client::Record(_) => ErrorKind::Protocol,
-            Client::Broker(_) | Client::Closed => ErrorKind::Refused,
+            ClientErrorKind::Connect
+            | ClientErrorKind::Disconnected
+            | ClientErrorKind::TimedOut => ErrorKind::Unreachable,
+            ClientErrorKind::Invalid => ErrorKind::Usage,
+            ClientErrorKind::Protocol
+            | ClientErrorKind::Unsupported
+            | ClientErrorKind::Record(_) => ErrorKind::Protocol,
+            ClientErrorKind::Broker(_) | ClientErrorKind::Closed => ErrorKind::Refused,
         };
         Self::from_client(kind, error.mismatch(), error.to_string())
     }
@@ -107,12 +111,18 @@ impl From<corelog_client::Error> for Error {
 
 impl From<corelog_native::Error> for Error {
     fn from(error: corelog_native::Error) -> Self {
-        use corelog_native::Kind as Client;
+        use corelog_native::Kind as NativeErrorKind;
         let kind = match error.kind {
-            Client::Connect | Client::Disconnected | Client::TimedOut => ErrorKind::Unreachable,
-            Client::Invalid => ErrorKind::Usage,
-            Client::Protocol | Client::Unsupported | Client::Record(_) => ErrorKind::Protocol,
-            Client::Broker(_) | Client::Sequence | Client::Closed => ErrorKind::Refused,
+            NativeErrorKind::Connect
+            | NativeErrorKind::Disconnected
+            | NativeErrorKind::TimedOut => ErrorKind::Unreachable,
+            NativeErrorKind::Invalid => ErrorKind::Usage,
+            NativeErrorKind::Protocol
+            | NativeErrorKind::Unsupported
+            | NativeErrorKind::Record(_) => ErrorKind::Protocol,
+            NativeErrorKind::Broker(_) | NativeErrorKind::Sequence | NativeErrorKind::Closed => {
+                ErrorKind::Refused
+            }
         };
         Self::from_client(kind, error.mismatch(), error.to_string())
     }

@@ -117,9 +117,7 @@ impl AclScopeArgs {
         principal: &str,
         permission: AclPermission,
     ) -> Result<BTreeSet<Acl>, CommandError> {
-        use AclOperation::{
-            All, Alter, AlterConfigs, Create, Delete, Describe, DescribeConfigs, Read, Write,
-        };
+        use AclOperation::{Alter, AlterConfigs, Create, Delete, Read, Write};
         use AclResource::{Cluster, Group, Topic, TransactionalId};
         let mut acls = BTreeSet::new();
         let mut add = |resource, names: &[NamePattern], operations: &[AclOperation]| {
@@ -165,12 +163,7 @@ impl AclScopeArgs {
             (TransactionalId, "*"),
             (Cluster, CLUSTER_RESOURCE_NAME),
         ] {
-            let operations: &[AclOperation] = match (self.admin, self.monitor) {
-                (true, _) => &[All],
-                (false, true) if resource == TransactionalId => &[Describe],
-                (false, true) => &[Describe, DescribeConfigs],
-                (false, false) => &[],
-            };
+            let operations = self.role_operations(resource);
             add(resource, &[literal_pattern(name)], operations);
         }
         match (acls.is_empty(), self.operation.is_empty()) {
@@ -182,6 +175,17 @@ impl AclScopeArgs {
             (true, false) => Err(CommandError::usage(
                 "--operation needs --topic, --group, --transactional-id or --cluster",
             )),
+        }
+    }
+
+    /// Returns the operations that `--admin` or `--monitor` selects on all resources of a type.
+    fn role_operations(&self, resource: AclResource) -> &'static [AclOperation] {
+        use AclOperation::{All, Describe, DescribeConfigs};
+        match (self.admin, self.monitor) {
+            (true, _) => &[All],
+            (false, true) if resource == AclResource::TransactionalId => &[Describe],
+            (false, true) => &[Describe, DescribeConfigs],
+            (false, false) => &[],
         }
     }
 }

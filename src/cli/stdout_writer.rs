@@ -34,8 +34,8 @@ impl StdoutWriter {
         }
     }
 
-    /// Queues a chunk. Await its result with [`StdoutWriter::written`] before submitting the next
-    /// one.
+    /// Queues a chunk. Await its result with [`StdoutWriter::wait_written`] before submitting the
+    /// next one.
     pub(super) fn submit(&self, chunk: Vec<u8>) {
         // If the thread has ended, the wait for the result reports that.
         let _ = self.chunks.send(chunk);

@@ -160,11 +160,7 @@ fn archive_record(record: &MetadataRecord) -> (u16, u16, AlignedVec) {
             let next = ProducerIdsV1 { next: *next };
             (kind::PRODUCER_IDS, 1, bytes!(&next))
         }
-        MetadataRecord::Feature { name, level } => {
-            let name = name.clone();
-            let level = *level;
-            (kind::FEATURE, 1, bytes!(&FeatureV1 { name, level }))
-        }
+        MetadataRecord::Feature { name, level } => archive_feature(name, *level),
         MetadataRecord::Snapshot(snapshot) => archive_snapshot(snapshot),
         MetadataRecord::Mirror(topic, target) => {
             (kind::MIRROR, 1, bytes!(&MirrorV1::new(*topic, target)))
@@ -174,6 +170,12 @@ fn archive_record(record: &MetadataRecord) -> (u16, u16, AlignedVec) {
         }
         MetadataRecord::Policy(change) => (kind::POLICY, 1, bytes!(&PolicyChangeV1::from(change))),
     }
+}
+
+/// Serializes the level of a feature like [`archive_record`].
+fn archive_feature(name: &str, level: u16) -> (u16, u16, AlignedVec) {
+    let name = name.to_owned();
+    (kind::FEATURE, 1, bytes!(&FeatureV1 { name, level }))
 }
 
 /// Serializes a config change like [`archive_record`]. Group configs have their own record kind.
@@ -240,14 +242,22 @@ fn split_header(data: &[u8]) -> Result<([u16; 4], &[u8]), Error> {
     Ok(([word(0), word(1), word(2), word(3)], rest))
 }
 
+/// Validates the aligned archive of a record of `$kind`, and deserializes it as `$type`. Returns
+/// from the calling function if the archive is malformed.
+macro_rules! deserialize {
+    ($type:ty, $kind:expr, $aligned:expr) => {
+        rkyv::from_bytes::<$type, rancor::Error>($aligned)
+            .map_err(|error| malformed(format!("a record of kind {}: {error}", $kind)))?
+    };
+}
+
 /// Decodes the archive of one record, whose type is selected by `kind` and `version`.
 fn decode_record(kind: u16, version: u16, archive: &[u8]) -> Result<MetadataRecord, Error> {
     let aligned = copy_aligned(archive);
     /// Validates the archive and deserializes it as the given type.
     macro_rules! value {
         ($type:ty) => {
-            rkyv::from_bytes::<$type, rancor::Error>(&aligned)
-                .map_err(|error| malformed(format!("a record of kind {kind}: {error}")))?
+            deserialize!($type, kind, &aligned)
         };
     }
     Ok(match (kind, version) {
@@ -299,32 +309,31 @@ fn decode_record(kind: u16, version: u16, archive: &[u8]) -> Result<MetadataReco
             next: value!(ProducerIdsV1).next,
         },
         (kind::FEATURE, 1) => checked_feature_record(value!(FeatureV1))?,
-        (kind::SNAPSHOT, 1) => {
-            MetadataRecord::Snapshot(Box::new(MetadataSnapshot::from(value!(SnapshotV1))))
-        }
-        (kind::SNAPSHOT, 2) => {
-            checked_snapshot_record(MetadataSnapshot::try_from(value!(SnapshotV2))?)?
-        }
-        (kind::SNAPSHOT, 3) => {
-            checked_snapshot_record(MetadataSnapshot::try_from(value!(SnapshotV3))?)?
-        }
-        (kind::SNAPSHOT, 4) => {
-            checked_snapshot_record(MetadataSnapshot::try_from(value!(SnapshotV4))?)?
-        }
-        (kind::SNAPSHOT, 5) => {
-            checked_snapshot_record(MetadataSnapshot::try_from(value!(SnapshotV5))?)?
-        }
-        (kind::SNAPSHOT, 6) => {
-            checked_snapshot_record(MetadataSnapshot::try_from(value!(SnapshotV6))?)?
-        }
-        (kind::SNAPSHOT, 7) => {
-            checked_snapshot_record(MetadataSnapshot::try_from(value!(SnapshotV7))?)?
-        }
+        (kind::SNAPSHOT, _) => decode_snapshot(version, &aligned)?,
         (kind::PAIR, 1) => MetadataRecord::Pair(value!(PairChangeV1).try_into()?),
         (kind::MIRROR, 1) => value!(MirrorV1).into_record()?,
         (kind::POLICY, 1) => MetadataRecord::Policy(value!(PolicyChangeV1).try_into()?),
         _ => return Err(unknown_record_error(kind, version)),
     })
+}
+
+/// Decodes the aligned archive of a snapshot record of the given version.
+fn decode_snapshot(version: u16, aligned: &[u8]) -> Result<MetadataRecord, Error> {
+    let kind = kind::SNAPSHOT;
+    let snapshot = match version {
+        1 => {
+            let snapshot = MetadataSnapshot::from(deserialize!(SnapshotV1, kind, aligned));
+            return Ok(MetadataRecord::Snapshot(Box::new(snapshot)));
+        }
+        2 => MetadataSnapshot::try_from(deserialize!(SnapshotV2, kind, aligned))?,
+        3 => MetadataSnapshot::try_from(deserialize!(SnapshotV3, kind, aligned))?,
+        4 => MetadataSnapshot::try_from(deserialize!(SnapshotV4, kind, aligned))?,
+        5 => MetadataSnapshot::try_from(deserialize!(SnapshotV5, kind, aligned))?,
+        6 => MetadataSnapshot::try_from(deserialize!(SnapshotV6, kind, aligned))?,
+        7 => MetadataSnapshot::try_from(deserialize!(SnapshotV7, kind, aligned))?,
+        _ => return Err(unknown_record_error(kind, version)),
+    };
+    checked_snapshot_record(snapshot)
 }
 
 /// Encodes a request to change users, ACLs or quotas, for forwarding to the controller.

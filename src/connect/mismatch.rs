@@ -36,25 +36,23 @@ impl Mismatch {
     ///
     /// Returns `None` if the connection broke, or if the peer's bytes were not TLS.
     pub fn of_handshake(error: &io::Error) -> Option<Self> {
-        use AlertDescription as Alert;
-        use CertificateError as Certificate;
         Some(match error.get_ref()?.downcast_ref::<rustls::Error>()? {
             rustls::Error::InvalidMessage(_) => return None,
             rustls::Error::InvalidCertificate(
                 // An authority of the same name with another key gives a bad signature.
-                Certificate::UnknownIssuer | Certificate::BadSignature,
+                CertificateError::UnknownIssuer | CertificateError::BadSignature,
             ) => Self::UnknownAuthority,
             rustls::Error::InvalidCertificate(
-                Certificate::NotValidForName | Certificate::NotValidForNameContext { .. },
+                CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
             ) => Self::HostName,
             rustls::Error::AlertReceived(
-                Alert::CertificateRequired
-                | Alert::BadCertificate
-                | Alert::UnknownCA
-                | Alert::CertificateExpired
-                | Alert::CertificateUnknown
-                | Alert::UnsupportedCertificate
-                | Alert::DecryptError,
+                AlertDescription::CertificateRequired
+                | AlertDescription::BadCertificate
+                | AlertDescription::UnknownCA
+                | AlertDescription::CertificateExpired
+                | AlertDescription::CertificateUnknown
+                | AlertDescription::UnsupportedCertificate
+                | AlertDescription::DecryptError,
             ) => Self::ClientCertificate,
             _ => Self::Handshake,
         })

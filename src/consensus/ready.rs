@@ -1,7 +1,7 @@
 //! Produces a group's outputs: entries to append, messages, commits and leadership changes.
 
 use corelog_base::{EntryKind, GroupId, HardState, LogEntry, LogIndex, Monotonic, Term};
-use raft::prelude::{Entry as RaftEntry, HardState as RaftState};
+use raft::prelude::{Entry as RaftEntry, HardState as RaftHardState};
 use raft::{ProgressState, StateRole};
 
 use crate::api::{ConsensusOutput, RaftRole};
@@ -124,7 +124,7 @@ impl GroupEngine {
 
     /// Returns the hard state to flush if the term or the vote has changed, and records it as
     /// submitted. A new commit index alone needs no flush.
-    fn hard_state_to_persist(&mut self, state: &RaftState) -> Option<HardState> {
+    fn hard_state_to_persist(&mut self, state: &RaftHardState) -> Option<HardState> {
         let submitted = self.durable.submitted_hard_state;
         let state = HardState {
             term: Term(state.term),

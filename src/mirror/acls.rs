@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use corelog_base::{MirrorRole, MirrorTarget};
 use corelog_client::{
     Acl, AclOperation, AclPattern, AclPermission, AclResource, Client, Error as ClientError,
-    ErrorKind as ClientKind,
+    ErrorKind as ClientErrorKind,
 };
 use corelog_wire::kafka::ErrorCode;
 
@@ -84,7 +84,7 @@ impl AccessReport {
 async fn missing_users(sides: &ClusterPair) -> Result<Vec<String>, Error> {
     let source_users = match sides.source.users().await {
         Ok(users) => users,
-        Err(error) if error.kind == ClientKind::Unsupported => Vec::new(),
+        Err(error) if error.kind == ClientErrorKind::Unsupported => Vec::new(),
         // Without this permission, ListGroups silently omits groups. So warn about them here.
         Err(error) if error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
             return Err(Error::from_client(
@@ -121,23 +121,7 @@ impl AclFollower {
         sides: &ClusterPair,
         access: &mut AccessReport,
     ) -> Result<(), Error> {
-        let source = sides
-            .source
-            .acls()
-            .await
-            .map_err(|error| Error::from_client(error, "--acls: list the source's ACLs"))?;
-        let failed =
-            |error| Error::from_client(error, "--acls: list or change the destination's ACLs");
-        let destination = sides.destination.acls().await.map_err(failed)?;
-        let topics = sides.destination.mirrored_topics().await.map_err(failed)?;
-        let listings = AclListings {
-            source: source.into_iter().collect(),
-            destination: destination.into_iter().collect(),
-            targets: topics
-                .into_iter()
-                .map(|topic| (topic.name, topic.target))
-                .collect(),
-        };
+        let listings = AclListings::fetch(sides).await?;
         let mut plan = self.plan(&listings);
         let mut moved = BTreeSet::new();
         let mut listing_failures = Vec::new();
@@ -180,7 +164,7 @@ impl AclFollower {
             for (acl, error) in change
                 .apply(&sides.destination, &acls)
                 .await
-                .map_err(failed)?
+                .map_err(destination_error)?
             {
                 blocked.extend(forbids.then_some(acl.resource));
                 access.warnings.push(format!(
@@ -297,6 +281,29 @@ impl AclSyncPlan {
 }
 
 impl AclListings {
+    /// Lists the ACLs of both clusters, and the mirrored topics of the destination.
+    async fn fetch(sides: &ClusterPair) -> Result<Self, Error> {
+        let source = sides
+            .source
+            .acls()
+            .await
+            .map_err(|error| Error::from_client(error, "--acls: list the source's ACLs"))?;
+        let destination = sides.destination.acls().await.map_err(destination_error)?;
+        let topics = sides
+            .destination
+            .mirrored_topics()
+            .await
+            .map_err(destination_error)?;
+        Ok(Self {
+            source: source.into_iter().collect(),
+            destination: destination.into_iter().collect(),
+            targets: topics
+                .into_iter()
+                .map(|topic| (topic.name, topic.target))
+                .collect(),
+        })
+    }
+
     /// Returns the principals whose applications may have moved to the destination. Its ACLs allow
     /// them to use a promoted topic, or one of `groups`, which have members there.
     fn moved_principals<'a>(&'a self, groups: impl Iterator<Item = &'a str>) -> BTreeSet<String> {
@@ -387,6 +394,11 @@ impl AclChange {
         }
         Ok(refused)
     }
+}
+
+/// Adds context to the error of a request that `--acls` sent to the destination.
+fn destination_error(error: ClientError) -> Error {
+    Error::from_client(error, "--acls: list or change the destination's ACLs")
 }
 
 /// Returns whether a change of the ACL may affect one of these principals.

@@ -1,6 +1,6 @@
 //! The clients and identities of the source and the destination.
 
-use corelog_client::{Client, ErrorKind as ClientKind, TopicFilter};
+use corelog_client::{Client, ErrorKind as ClientErrorKind, TopicFilter};
 
 use crate::{Error, ErrorKind};
 
@@ -32,7 +32,7 @@ impl ClusterPair {
         }
         let source_has_roles = match source.mirrored_topics().await {
             Ok(_) => true,
-            Err(error) if error.kind == ClientKind::Unsupported => false,
+            Err(error) if error.kind == ClientErrorKind::Unsupported => false,
             Err(error) => return Err(Error::from_client(error, "list the source's mirrors")),
         };
         Ok(Self {

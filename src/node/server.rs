@@ -255,13 +255,7 @@ impl<'a> Server<'a> {
         };
         let (core_end, link) = metadata_link::channel();
         let mut plan = plan_from_settings(settings, identity, cores, core_end)?;
-        if let Some(audit) = self.machine.audit_log() {
-            plan.listener_options.access = plan.listener_options.access.with_audit(audit);
-        }
-        if self.process.is_some() {
-            http_state.status_service().start();
-            plan.status = Some(http_state.status_service());
-        }
+        plan = self.attach_audit_and_status(plan);
         plan.voters = metadata_replicas(&member.voters);
         plan.learners = metadata_replicas(&member.learners);
         plan.is_replacement = member.is_replacement;
@@ -300,6 +294,19 @@ impl<'a> Server<'a> {
             plan.transport_config = Some(transport_plan);
         }
         Ok((plan, link, identity, member))
+    }
+
+    /// Adds the machine's audit log to `plan`. If the node has a host process, also starts the
+    /// status service and adds it.
+    fn attach_audit_and_status(&self, mut plan: NodePlan) -> NodePlan {
+        if let Some(audit) = self.machine.audit_log() {
+            plan.listener_options.access = plan.listener_options.access.with_audit(audit);
+        }
+        if self.process.is_some() {
+            self.http_state.status_service().start();
+            plan.status = Some(self.http_state.status_service());
+        }
+        plan
     }
 
     /// Starts the cores, serves until a signal, a failure or a removal, and then drains.

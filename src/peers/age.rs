@@ -206,7 +206,7 @@ impl AgeTracker {
             let local = self.stored.counter;
             tracing::info!(
                 node,
-                heard = seen,
+                "heard" = seen,
                 own = local,
                 "this data directory is outdated: a peer has seen a later age counter of it"
             );

@@ -2,7 +2,7 @@
 //!
 //! | the other side has | it may |
 //! |---|---|
-//! | no TLS | do everything except security requests, until [`PeerTlsStage::Require`]; then nothing |
+//! | no TLS | do all but security requests, until [`PeerTlsStage::Require`]; then nothing |
 //! | TLS, and no certificate | send security requests, which is how a machine presents its token |
 //! | a certificate that is not a node's of this authority | do nothing: the TLS handshake fails |
 //! | the certificate of a node that is not a member yet | also send queries and announcements |
@@ -72,7 +72,7 @@ impl PeerCredentials {
 }
 
 /// Performs the client's side of a TLS handshake with a node. `connector` must have a configuration
-/// from [`corelog_tls::authority::client_config`].
+/// from [`corelog_tls::authority::key_holder_client_config`].
 ///
 /// # Errors
 /// If the handshake fails.
@@ -102,16 +102,19 @@ pub enum TlsHandshakeFailure {
 impl TlsHandshakeFailure {
     /// Returns the cause of a TLS error. `None` for any other error, which may be temporary.
     pub fn classify(error: &io::Error) -> Option<Self> {
-        use corelog_tls::rustls::{AlertDescription as Alert, CertificateError as Bad, Error};
+        use corelog_tls::rustls::{AlertDescription, CertificateError, Error};
         Some(match error.get_ref()?.downcast_ref()? {
-            Error::InvalidCertificate(Bad::UnknownIssuer)
-            | Error::AlertReceived(Alert::UnknownCA) => Self::UnknownAuthority,
-            Error::InvalidCertificate(Bad::InvalidPurpose)
-            | Error::AlertReceived(Alert::UnsupportedCertificate) => Self::NotNodeCertificate,
+            Error::InvalidCertificate(CertificateError::UnknownIssuer)
+            | Error::AlertReceived(AlertDescription::UnknownCA) => Self::UnknownAuthority,
+            Error::InvalidCertificate(CertificateError::InvalidPurpose)
+            | Error::AlertReceived(AlertDescription::UnsupportedCertificate) => {
+                Self::NotNodeCertificate
+            }
             Error::InvalidCertificate(
-                Bad::ExpiredContext { .. } | Bad::NotValidYetContext { .. },
+                CertificateError::ExpiredContext { .. }
+                | CertificateError::NotValidYetContext { .. },
             )
-            | Error::AlertReceived(Alert::CertificateExpired) => Self::OutsideValidity,
+            | Error::AlertReceived(AlertDescription::CertificateExpired) => Self::OutsideValidity,
             Error::InvalidMessage(_) => Self::NotTls,
             _ => return None,
         })

@@ -148,7 +148,7 @@ impl ClusterView {
 /// A request for another node's [`Introduction`]. It accepts only the response to its own nonce.
 ///
 /// ```
-/// use corelog_peers::{IdentityQuery, Introduction, Secret, respond_to_query};
+/// use corelog_peers::{IdentityQuery, Introduction, ClusterSecret, respond_to_query};
 ///
 /// # fn main() -> Result<(), corelog_peers::PeerRefusal> {
 /// # let introduction = Introduction {
@@ -164,7 +164,7 @@ impl ClusterView {
 /// #     join_refusal: None,
 /// #     history: None,
 /// # };
-/// let secret = Secret::new("the same on all nodes");
+/// let secret = ClusterSecret::new("the same on all nodes");
 /// let query = IdentityQuery::new([3; 16], secret.clone());
 /// // The other node reads the query, and responds:
 /// let sent = query.encode();

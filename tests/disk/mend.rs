@@ -223,6 +223,16 @@ fn nobody_walks_twice_through_a_segment_without_a_map() {
     });
 }
 
+/// Truncates each segment map in `dir` to zero bytes.
+fn empty_map_files(dir: &Path) {
+    for file in fs::read_dir(dir).unwrap() {
+        let path = file.unwrap().path();
+        if path.extension().is_some_and(|ending| ending == "map") {
+            fs::write(path, []).unwrap();
+        }
+    }
+}
+
 /// The others that had these records are lost, or else the present log would have them.
 #[test]
 fn a_log_that_was_given_up_stays_if_it_has_more_than_the_present_one() {
@@ -243,12 +253,7 @@ fn a_log_that_was_given_up_stays_if_it_has_more_than_the_present_one() {
             log.commit(GROUP, LogIndex(count));
             assert!(old.exists());
             if !has_map {
-                for file in fs::read_dir(&old).unwrap() {
-                    let path = file.unwrap().path();
-                    if path.extension().is_some_and(|ending| ending == "map") {
-                        fs::write(path, []).unwrap();
-                    }
-                }
+                empty_map_files(&old);
             }
             log.set_lost_state(GROUP, false);
             while old.exists() {

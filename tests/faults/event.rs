@@ -4,10 +4,15 @@
 //! *info* (it may have an effect, now or later). A *process* is one producer or consumer, and has a
 //! unique number. A send is matched with its completion by its value, which is unique in a history.
 //!
+//! Three events, each wrapped here to fit:
+//!
 //! ```json
-//! {"us":1203,"process":1,"kind":"invoke","op":{"send":{"partition":0,"value":4294967297,"acks":"all"}}}
-//! {"us":1893,"process":1,"kind":"ok","op":{"send":{"partition":0,"value":4294967297,"acks":"all","offset":0}}}
-//! {"us":2100,"process":7,"kind":"ok","op":{"poll":{"partition":0,"records":[{"offset":0,"value":4294967297}]}}}
+//! {"us":1203,"process":1,"kind":"invoke",
+//!  "op":{"send":{"partition":0,"value":4294967297,"acks":"all"}}}
+//! {"us":1893,"process":1,"kind":"ok",
+//!  "op":{"send":{"partition":0,"value":4294967297,"acks":"all","offset":0}}}
+//! {"us":2100,"process":7,"kind":"ok",
+//!  "op":{"poll":{"partition":0,"records":[{"offset":0,"value":4294967297}]}}}
 //! ```
 
 use serde::{Deserialize, Serialize};

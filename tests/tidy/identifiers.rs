@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use crate::source::{self, SourceFile};
+use crate::source::{self, SourceFile, has_word};
 use crate::{Finding, assert_no_findings};
 
 /// Words that no identifier contains, each group with the words to use instead.
@@ -43,9 +43,10 @@ fn no_retired_identifiers() {
 /// tests.
 fn retired_identifiers(source: &SourceFile) -> Vec<Finding> {
     let mut findings = Vec::new();
-    let mut is_test_name = false;
+    let mut follows_test_attribute = false;
     for (number, line) in source.code_lines() {
         // The name of a test is a sentence.
+        let is_test_name = follows_test_attribute && has_word(line, "fn");
         if !is_test_name {
             for identifier in line.split(|c: char| !c.is_alphanumeric() && c != '_') {
                 if let Some(replacement) = replacement_for(identifier) {
@@ -54,7 +55,9 @@ fn retired_identifiers(source: &SourceFile) -> Vec<Finding> {
                 }
             }
         }
-        is_test_name = line.contains("#[test]") || line.contains("#[tokio::test");
+        // Further attributes may stand between the test attribute and the function.
+        let is_test_attribute = line.contains("#[test]") || line.contains("#[tokio::test");
+        follows_test_attribute = is_test_attribute || (follows_test_attribute && !is_test_name);
     }
     findings
 }
@@ -97,4 +100,12 @@ fn a_retired_word_is_found_in_each_spelling_and_only_as_a_whole_word() {
     for identifier in ["task", "heartbeat", "TASKS_MAX", "InPlace", "Placement", ""] {
         assert_eq!(replacement_for(identifier), None, "{identifier}");
     }
+}
+
+#[test]
+fn the_name_of_a_test_is_skipped_behind_further_attributes() {
+    let count =
+        |text: &str| retired_identifiers(&SourceFile::new("src/a.rs".into(), text.into())).len();
+    assert_eq!(count("#[test]\n#[cfg(\n    unix\n)]\nfn it_asks() {}\n"), 0);
+    assert_eq!(count("#[test]\nfn it_asks() {}\nfn ask() {}\n"), 1);
 }

@@ -103,21 +103,33 @@ pub(super) async fn describe_local_group(
     Ok(GroupLookupOutcome::NoSuchGroup)
 }
 
+impl MemberSnapshot {
+    /// Creates the snapshot of a member, without the slash that precedes its host in Kafka.
+    fn new(
+        id: String,
+        instance_id: Option<String>,
+        client: MemberClient,
+        assigned: Option<PartitionsByTopic>,
+    ) -> Self {
+        let host = client.host.trim_start_matches('/').to_owned();
+        Self {
+            id,
+            instance_id,
+            client_id: client.id,
+            host,
+            assigned,
+        }
+    }
+}
+
 impl GroupSnapshot {
     /// Converts the coordinator's reply to any of the four describe requests. Panics on other
     /// replies.
     fn from_reply(reply: GroupReply) -> Self {
         let mut members = Vec::new();
         let mut begun = Vec::new();
-        let mut add_member = |id, instance_id, client: MemberClient, assigned| {
-            let host = client.host.trim_start_matches('/').to_owned();
-            members.push(MemberSnapshot {
-                id,
-                instance_id,
-                client_id: client.id,
-                host,
-                assigned,
-            });
+        let mut add_member = |id, instance_id, client, assigned| {
+            members.push(MemberSnapshot::new(id, instance_id, client, assigned));
         };
         let (kind, state, assignor) = match reply {
             GroupReply::Described(group) => {

@@ -110,20 +110,7 @@ impl StatusService {
                     .any(|index| group.members[*index].id == member_id)
             });
         }
-        let partitions = query.select_page(
-            rows,
-            |row| row.topic,
-            &[
-                ("lag_records", |row| {
-                    row.offsets.lag.lag_records.map(i128::from)
-                }),
-                ("lag_seconds", |row| {
-                    row.offsets.lag.lag_seconds.map(i128::from)
-                }),
-                ("partition", |row| Some(row.partition.into())),
-            ],
-            |row| row.to_json(&group.members),
-        )?;
+        let partitions = partitions_page(&query, rows, &group.members)?;
         // Nodes that didn't respond are mentioned only if the lag is unknown.
         let gaps = responses
             .failures
@@ -142,6 +129,28 @@ impl StatusService {
             "gaps": Vec::from_iter(gaps),
         }))
     }
+}
+
+/// Returns the page of a group's partitions that `query` selects, as JSON.
+fn partitions_page(
+    query: &ListQuery,
+    rows: Vec<ConsumedPartitionRow<'_>>,
+    members: &[MemberSnapshot],
+) -> Result<Value, StatusError> {
+    query.select_page(
+        rows,
+        |row| row.topic,
+        &[
+            ("lag_records", |row| {
+                row.offsets.lag.lag_records.map(i128::from)
+            }),
+            ("lag_seconds", |row| {
+                row.offsets.lag.lag_seconds.map(i128::from)
+            }),
+            ("partition", |row| Some(row.partition.into())),
+        ],
+        |row| row.to_json(members),
+    )
 }
 
 /// Returns the group's coordinator and its description, from the responses to a lookup.

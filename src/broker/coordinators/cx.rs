@@ -2,8 +2,8 @@
 
 use corelog_base::{GroupId, LeaderEpoch, Monotonic, PartitionIndex, TopicId};
 use corelog_cluster::{
-    AclOperation, GroupSettings as GroupConfig, LEVEL_OF_MIRROR_FACTS, MetadataImage, Requester,
-    ResourceType,
+    AclOperation, GroupSettings as ConfiguredGroupSettings, LEVEL_OF_MIRROR_FACTS, MetadataImage,
+    Requester, ResourceType,
 };
 use corelog_coordinator::groups::{TopicRole, TopicViewer};
 use corelog_coordinator::{
@@ -115,7 +115,7 @@ pub(crate) fn coordinator_settings(image: &MetadataImage) -> CoordinatorSettings
 /// configuration or the defaults for all groups.
 fn with_group_config(
     mut settings: CoordinatorSettings,
-    config: &GroupConfig,
+    config: &ConfiguredGroupSettings,
 ) -> CoordinatorSettings {
     settings.groups.consumer_session_timeout = config.consumer_session_timeout;
     settings.groups.consumer_heartbeat_interval = config.consumer_heartbeat_interval;

@@ -19,7 +19,7 @@ use corelog_base::{Monotonic, TopicId};
 use corelog_cluster::MetadataChange;
 use corelog_coordinator::{
     Coordinator, CoordinatorEffect, CoordinatorEvent, CoordinatorRequest, CoordinatorToken,
-    Error as Refusal, ProgressCursor, ProgressPage, ReplayedRecord, TopicCatalog,
+    Error as CoordinatorError, ProgressCursor, ProgressPage, ReplayedRecord, TopicCatalog,
     shares::DeadLetters, transactions::PendingMarkers,
 };
 use corelog_partition::AppendOrigin;
@@ -194,12 +194,14 @@ impl HostedCoordinator {
         cx: &mut CoordinatorContext<'_>,
     ) {
         let refusal = match write_capacity {
-            _ if self.is_loading => Refusal::Loading,
+            _ if self.is_loading => CoordinatorError::Loading,
             Err(error) => {
                 self.warn_write_blocked(&error);
-                Refusal::Unavailable
+                CoordinatorError::Unavailable
             }
-            Ok(()) if self.pending_requests.len() >= PENDING_REQUESTS_MAX => Refusal::Unavailable,
+            Ok(()) if self.pending_requests.len() >= PENDING_REQUESTS_MAX => {
+                CoordinatorError::Unavailable
+            }
             Ok(()) => {
                 self.request_count += 1;
                 let token = CoordinatorToken(self.request_count);
@@ -356,7 +358,7 @@ impl HostedCoordinator {
     fn refuse_pending_requests(&mut self, cause: &Error, cx: &mut CoordinatorContext<'_>) {
         self.warn_write_blocked(cause);
         for reply_to in std::mem::take(&mut self.pending_requests).into_values() {
-            let refusal = ShardReply::CoordinatorResult(Err(Refusal::Unavailable));
+            let refusal = ShardReply::CoordinatorResult(Err(CoordinatorError::Unavailable));
             cx.effects.reply(reply_to, refusal);
         }
     }

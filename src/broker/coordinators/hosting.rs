@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use corelog_base::{GroupId, Monotonic, TopicId};
 use corelog_cluster::{MetadataChange, MetadataImage};
-use corelog_coordinator::{Coordinator, Error as Refusal};
+use corelog_coordinator::{Coordinator, Error as CoordinatorError};
 
 use super::hosted::HostedCoordinator;
 use crate::api::PartitionKey;
@@ -85,7 +85,7 @@ impl Coordinators {
             for reply_to in hosted.into_pending_requests() {
                 effects.reply(
                     reply_to,
-                    ShardReply::CoordinatorResult(Err(Refusal::NotCoordinator)),
+                    ShardReply::CoordinatorResult(Err(CoordinatorError::NotCoordinator)),
                 );
             }
         }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use corelog_base::{GroupId, NodeId, PartitionIndex, TimestampMs};
 use corelog_cluster::{MetadataRecord, NodeRegistration, PartitionRegistration, TopicCreated};
-use corelog_consensus::{Consensus, ConsensusInput, ElectionReason, RestoredRaftState};
+use corelog_consensus::{Consensus, ConsensusInput, ElectionReason, GroupSpec, RestoredRaftState};
 use corelog_record::{BatchBuilder, BatchHeader, Codec};
 
 use super::testing::{CoreFixture, NODE, TOPIC, check, member};
@@ -75,6 +75,18 @@ async fn submit_timed_batch(bench: &CoreFixture, key: PartitionKey) -> u64 {
     bytes
 }
 
+/// Creates the consensus engine of node 2, with an empty replica of the group `spec`.
+fn start_follower(bench: &CoreFixture, spec: GroupSpec) -> Consensus {
+    let mut peer = Consensus::new(2, NodeId(2));
+    let restored = RestoredRaftState::default();
+    peer.step(
+        bench.core.rt.now(),
+        ConsensusInput::Create { spec, restored },
+        &mut Vec::new(),
+    );
+    peer
+}
+
 #[test]
 fn a_follower_that_is_silent_lags_and_a_lost_quorum_shows_without_any_request() {
     check(3, |bench| async move {
@@ -82,13 +94,7 @@ fn a_follower_that_is_silent_lags_and_a_lost_quorum_shows_without_any_request() 
         let broker = Broker(bench.core.clone());
         let rt = bench.core.rt.clone();
         register_three_voters(&bench);
-        let mut peer = Consensus::new(2, NodeId(2));
-        let restored = RestoredRaftState::default();
-        peer.step(
-            rt.now(),
-            ConsensusInput::Create { spec, restored },
-            &mut Vec::new(),
-        );
+        let mut peer = start_follower(&bench, spec);
         while broker.leadership(key).leader != Some(NODE) {
             run_follower(&bench, &mut peer, 1).await;
         }

@@ -37,12 +37,12 @@ pub(crate) struct DirectoryLoss {
     /// The scan lost journal frames that may have named groups. So a group that it did not find
     /// can't be treated as new.
     pub(crate) group_names: bool,
-    /// The directory replaces a lost one (see `Setup`) or is a restored backup, so all its replicas
-    /// have lost their state.
+    /// The directory replaces a lost one (see `BrokerSetup`) or is a restored backup, so all its
+    /// replicas have lost their state.
     pub(crate) all_state: bool,
     /// The directory is a restored backup, so any core may have forked logs.
     pub(crate) is_restored: bool,
-    /// The power has failed, so unflushed records may be lost. See `Setup`.
+    /// The power has failed, so unflushed records may be lost. See `BrokerSetup`.
     pub(crate) unflushed_records: bool,
 }
 

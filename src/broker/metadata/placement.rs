@@ -9,8 +9,7 @@ use corelog_cluster::{
     CleanupPolicy, Durability, MetadataImage, PartitionRegistration, TopicSettings,
 };
 use corelog_consensus::{
-    Configuration, ConsensusInput, GroupSpec, RestoredRaftState as RestoredMember, StateLoss,
-    TargetConfiguration,
+    Configuration, ConsensusInput, GroupSpec, RestoredRaftState, StateLoss, TargetConfiguration,
 };
 use corelog_log::{CompactionConfig, GroupConfig, JournalId, LogPosition, RestoredGroup};
 
@@ -325,14 +324,14 @@ pub(crate) fn create_raft_group(
     let replica_id = spec.replica_id;
     let restored = restored_log.map(|restored_log| match state_loss {
         // The log's entries are unusable. Keep only the hard state and the members.
-        StateLoss::Everything => RestoredMember {
+        StateLoss::Everything => RestoredRaftState {
             hard_state: restored_log.hard_state,
             configuration_entry: restored_log.members.clone(),
-            ..RestoredMember::default()
+            ..RestoredRaftState::default()
         },
         _ => raft_state_of(restored_log),
     });
-    let restored = RestoredMember {
+    let restored = RestoredRaftState {
         state_loss,
         is_forked: boot.forked.remove(&group),
         may_be_outdated: restored.is_some(),
@@ -362,8 +361,8 @@ pub(crate) fn create_raft_group(
 }
 
 /// Converts a restored log into the state from which consensus starts.
-fn raft_state_of(restored: &RestoredGroup) -> RestoredMember {
-    RestoredMember {
+fn raft_state_of(restored: &RestoredGroup) -> RestoredRaftState {
+    RestoredRaftState {
         hard_state: restored.hard_state,
         start: restored.start,
         settled_index: restored.settled.index,
@@ -376,7 +375,7 @@ fn raft_state_of(restored: &RestoredGroup) -> RestoredMember {
             .map(|start| (start.index, start.term))
             .collect(),
         configuration_entry: restored.members.clone(),
-        ..RestoredMember::default()
+        ..RestoredRaftState::default()
     }
 }
 

@@ -77,20 +77,22 @@ const EITHER: &[bool] = &[false, true];
 /// directory, and whether the replica is the only one.
 #[rustfmt::skip]
 const DECISION_TABLE: [DecisionRow; 9] = {
-    use DirectoryState::{Intact, LostNames, LostState, Unflushed, UnflushedAndLostNames as Both};
+    use DirectoryState::{Intact, LostNames, LostState, Unflushed, UnflushedAndLostNames};
     use ScannedLog::{Corrupt, Missing, Recovering, Valid};
+    const ANY_UNFLUSHED: &[DirectoryState] = &[Unflushed, UnflushedAndLostNames];
+    const ANY_LOST_NAMES: &[DirectoryState] = &[LostNames, UnflushedAndLostNames];
     [
         // A group's record is flushed before its first vote, with any durability.
         (StartCase::New,       &[Missing],        &[Intact, Unflushed], EITHER),
         // The scan calls a log corrupt if lost frames may have held a part of it.
         (StartCase::Intact,    &[Valid],          &[Intact, LostNames], EITHER),
-        (StartCase::Intact,    &[Valid],          &[Unflushed, Both],   &[true]),
-        (StartCase::Unflushed, &[Valid],          &[Unflushed, Both],   &[false]),
+        (StartCase::Intact,    &[Valid],          ANY_UNFLUSHED,        &[true]),
+        (StartCase::Unflushed, &[Valid],          ANY_UNFLUSHED,        &[false]),
         // This holds for an only replica too: an empty or old log must not assign offsets again.
         (StartCase::LostState, &[Missing, Valid], &[LostState],         EITHER),
         (StartCase::LostState, &[Recovering],     ANY,                  EITHER),
-        (StartCase::LostState, &[Missing],        &[LostNames, Both],   &[false]),
-        (StartCase::Corrupt,   &[Missing],        &[LostNames, Both],   &[true]),
+        (StartCase::LostState, &[Missing],        ANY_LOST_NAMES,       &[false]),
+        (StartCase::Corrupt,   &[Missing],        ANY_LOST_NAMES,       &[true]),
         (StartCase::Corrupt,   &[Corrupt],        ANY,                  EITHER),
     ]
 };

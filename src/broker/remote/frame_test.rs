@@ -241,7 +241,11 @@ fn each_admin_request_has_a_sample() {
             ConfigOperation::Subtract,
         ]
     );
-    let mirrors = pick!(admin_requests(), Mirror(requests) => requests).concat();
+}
+
+#[test]
+fn each_mirror_request_has_a_sample() {
+    let mirrors = pick!(admin_requests(), AdminRequest::Mirror(requests) => requests).concat();
     assert_each_variant!(
         &mirrors,
         [

@@ -3,7 +3,7 @@
 use bytes::{Bytes, BytesMut};
 use corelog_base::{CoreId, LeaderEpoch, ProducerEpoch, TopicId};
 use corelog_cluster::TopicCreated;
-use corelog_partition::{LeaderEpochCache, Partition as Records, ProducerStates};
+use corelog_partition::{LeaderEpochCache, Partition, ProducerStates};
 use corelog_record::{BatchBuilder, BatchProducer, Codec, EndMarker};
 use corelog_sim::{Sim, SimOptions};
 
@@ -62,7 +62,7 @@ fn the_settled_checkpoint_lists_aborted_transactions() {
     let checkpoint = checkpoints.checkpoint(GROUP).unwrap();
     assert_eq!(checkpoint.index, LogIndex(2));
     let producers = ProducerStates::restore(&checkpoint.data, NOW).unwrap();
-    let records = Records::restore(Offset(0), Offset(2), LeaderEpochCache::default(), producers);
+    let records = Partition::restore(Offset(0), Offset(2), LeaderEpochCache::default(), producers);
     let aborted = records.aborted_transactions(Offset(0), Offset(2));
     assert_eq!((aborted.len(), aborted[0].producer), (1, producer.id));
 }

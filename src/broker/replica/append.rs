@@ -395,11 +395,7 @@ fn check_and_propose(
                 produced: produce_result(replica, base, TimestampMs::NONE),
                 needs_min_isr: append.needs_min_isr,
             };
-            // A duplicate is not acknowledged before the original batch is committed.
-            if replica.partition.high_watermark() <= last {
-                return replica.batches.proposed.insert(last.plus(1), ack);
-            }
-            return acknowledge_batch(replica, ack, cx);
+            return acknowledge_duplicate(replica, ack, last, cx);
         }
         // The producer state of earlier leaders is valid only once their entries are known to be
         // committed.
@@ -446,6 +442,21 @@ fn check_and_propose(
         Err(BatchRefusal::CoordinatorFenced) => Error::CoordinatorFenced,
     };
     refuse_append(replica, appender, error, cx);
+}
+
+/// Acknowledges a duplicate batch as soon as the original batch, whose last offset is `last`, is
+/// committed.
+fn acknowledge_duplicate(
+    replica: &mut Replica,
+    ack: PendingAck,
+    last: Offset,
+    cx: &mut ReplicaContext<'_>,
+) {
+    if replica.partition.high_watermark() <= last {
+        replica.batches.proposed.insert(last.plus(1), ack);
+    } else {
+        acknowledge_batch(replica, ack, cx);
+    }
 }
 
 /// Fails an append. If the hosted coordinator wrote the batch, the coordinator is detached at once.

@@ -27,7 +27,8 @@ const SENDER_COUNT_INTERVAL: Duration = Duration::from_millis(250);
 const CORE_BYTES_PER_SECOND_MIN: u64 = 1_000;
 
 /// A reservation of bytes in the replication throttle, for one send to a partition's replicas.
-/// Dropping it corrects the token buckets by the bytes that were [sent](Turn::used).
+/// Dropping it corrects the token buckets by the bytes that were
+/// [sent](ThrottleTicket::record_sent).
 pub(crate) struct ThrottleTicket<'a, D: ReplicationDriver> {
     core: &'a D,
     group: GroupId,
@@ -91,7 +92,7 @@ impl<D: ReplicationDriver> Drop for ThrottleTicket<'_, D> {
 }
 
 /// Returns a throttle ticket for `bytes` that has not waited yet. It takes over the queue position
-/// that the partition's last ticket [saved](Turn::keep), if any.
+/// that the partition's last ticket [saved](ThrottleTicket::save_position), if any.
 pub(crate) fn resume_ticket<D: ReplicationDriver>(
     core: &D,
     group: GroupId,

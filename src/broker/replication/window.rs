@@ -173,7 +173,7 @@ pub(super) struct SendWindows {
 impl SendWindows {
     /// Queues a read of `bytes` for space in a window. The receiver completes once the space is
     /// reserved, and [`SendWindows::release`] must then follow. It yields `None` if the read was
-    /// [evicted](Windows::keep_waiting).
+    /// [evicted](SendWindows::retain_waiting).
     pub(super) fn reserve(&mut self, key: WindowKey, group: GroupId, bytes: u64) -> Receiver<()> {
         let (sender, receiver) = oneshot();
         let window = self.by_key.entry(key).or_default();

@@ -37,7 +37,7 @@ pub(crate) fn run_repair_step<O>(
 }
 
 /// Takes a group out of consensus, so that a snapshot can replace its log. See
-/// [`crate::run_repair_step::Driver::detach_for_snapshot`].
+/// [`crate::repair::RepairDriver::detach_for_snapshot`].
 pub(crate) fn detach_for_snapshot(
     shard: &mut Shard,
     job: &InstallSnapshotJob,

@@ -1,7 +1,7 @@
 //! Handles requests on the core that owns their partitions. Each item goes to its replica, and one
 //! reply is sent once all items have an outcome.
 
-use corelog_base::{GroupId, LeaderEpoch, Offset, TimestampMs};
+use corelog_base::{GroupId, LeaderEpoch, LogIndex, Monotonic, Offset, TimestampMs};
 use corelog_cluster::Durability;
 use corelog_coordinator::{CoordinatorRequest, ProducerIdAndEpoch, groups};
 use corelog_partition::AppendOrigin;
@@ -53,12 +53,9 @@ pub(crate) fn handle_request(
                 request: part,
             }));
         }
-        ShardRequest::AwaitMetadata(index, deadline) => match &mut shard.controller {
-            Some(controller) => {
-                return controller.wait_for_index(reply_to, index, deadline, effects);
-            }
-            None => unreachable!("only the metadata core receives this request"),
-        },
+        ShardRequest::AwaitMetadata(index, deadline) => {
+            return await_metadata(shard, reply_to, index, deadline, effects);
+        }
         ShardRequest::EpochEnds(items) => ShardReply::EpochEnds(query_each(
             shard,
             &items,
@@ -99,6 +96,20 @@ pub(crate) fn handle_request(
         }
     };
     effects.reply(reply_to, reply);
+}
+
+/// Passes a wait for the metadata log's `index` to the controller, which sends the reply.
+fn await_metadata(
+    shard: &mut Shard,
+    reply_to: ReplyTo,
+    index: LogIndex,
+    deadline: Monotonic,
+    effects: &mut Effects,
+) {
+    let Some(controller) = &mut shard.controller else {
+        unreachable!("only the metadata core receives this request");
+    };
+    controller.wait_for_index(reply_to, index, deadline, effects);
 }
 
 /// Runs a read-only `query` on the replica of each item, and returns one outcome per item.

@@ -46,7 +46,7 @@ impl MirrorRequest {
 /// gets `new_topic_id`.
 ///
 /// # Errors
-/// `LevelTooLow`, `UnknownTopicId`, `Conflict`, `InvalidRequest`, and those of
+/// `FeatureLevelTooLow`, `UnknownTopicId`, `Conflict`, `InvalidRequest`, and those of
 /// [`plan_create_topic`].
 pub fn plan_mirror(
     image: &MetadataImage,
@@ -69,7 +69,7 @@ pub fn plan_mirror(
 /// Checks that the cluster's feature level supports mirror topics.
 ///
 /// # Errors
-/// `LevelTooLow` while a node may run a release without mirror roles.
+/// `FeatureLevelTooLow` while a node may run a release without mirror roles.
 pub fn check_mirror_level(image: &MetadataImage) -> Result<(), Error> {
     require_feature_level(image, LEVEL_OF_MIRRORS, "mirrored topics")
 }

@@ -27,7 +27,7 @@ const EXCLUSIONS_MAX: usize = 50_000;
 /// Checks that the cluster's feature level supports stored mirror patterns and exclusions.
 ///
 /// # Errors
-/// `LevelTooLow` while a node may run a release that doesn't store them.
+/// `FeatureLevelTooLow` while a node may run a release that doesn't store them.
 pub fn check_pair_level(image: &MetadataImage) -> Result<(), Error> {
     require_feature_level(
         image,

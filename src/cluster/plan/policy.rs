@@ -8,7 +8,7 @@ use crate::{Error, MetadataImage, PolicyRequest};
 /// quotas.
 ///
 /// # Errors
-/// `LevelTooLow`, `PolicyViolation` if a limit of the cluster is reached, or the element's
+/// `FeatureLevelTooLow`, `PolicyViolation` if a limit of the cluster is reached, or the element's
 /// validation error.
 ///
 /// # Panics
@@ -29,7 +29,7 @@ pub fn plan_policy(
 /// Checks that the cluster's feature level supports users, ACLs and quotas.
 ///
 /// # Errors
-/// `LevelTooLow` while a node may run a release without them.
+/// `FeatureLevelTooLow` while a node may run a release without them.
 pub fn check_policy_level(image: &MetadataImage) -> Result<(), Error> {
     require_feature_level(image, LEVEL_OF_POLICY, "users, ACLs and quotas")
 }

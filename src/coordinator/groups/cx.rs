@@ -6,8 +6,8 @@ use corelog_base::{Monotonic, Random, TimestampMs};
 
 use super::GroupReply;
 use crate::{
-    CoordinatorEffect, CoordinatorEnv, CoordinatorRecord, CoordinatorReply as AnyReply,
-    CoordinatorSettings, CoordinatorToken, GroupSettings, Result, StreamsSettings,
+    CoordinatorEffect, CoordinatorEnv, CoordinatorRecord, CoordinatorReply, CoordinatorSettings,
+    CoordinatorToken, GroupSettings, Result, StreamsSettings,
 };
 
 /// The longest prefix of a generated member id. Strings in the protocol and in records have at most
@@ -119,7 +119,7 @@ impl<'a> GroupContext<'a> {
             });
         }
         for (token, reply) in self.replies {
-            let reply = reply.map(AnyReply::Group);
+            let reply = reply.map(CoordinatorReply::Group);
             effects.push(CoordinatorEffect::Reply { token, reply });
         }
     }

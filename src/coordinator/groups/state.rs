@@ -12,13 +12,13 @@ use super::mirror_notes::MirrorNotes;
 use super::offset_requests::DeletedTopicsSweep;
 use super::offsets::Committer;
 use super::{
-    ConsumerHeartbeat, GroupReply, GroupRequest, JoinGroupParams, ListGroupsFilter,
-    StreamsHeartbeat,
+    ClassicHeartbeat, ConsumerHeartbeat, GroupReply, GroupRequest, JoinGroupParams,
+    LeaveGroupParams, ListGroupsFilter, StreamsHeartbeat, SyncGroupParams,
 };
 use crate::{
     Coordinator, CoordinatorEffect, CoordinatorEnv, CoordinatorEvent, CoordinatorMarker,
-    CoordinatorRequest as AnyRequest, CoordinatorToken, Error, ProgressCursor, ProgressPage,
-    ReplayedRecord, Result, TopicCatalog,
+    CoordinatorRequest, CoordinatorToken, Error, ProgressCursor, ProgressPage, ReplayedRecord,
+    Result, TopicCatalog,
 };
 
 /// The maximum number of groups per partition. Further groups are refused.
@@ -142,20 +142,10 @@ impl GroupCoordinator {
     ) {
         let reply = match request {
             GroupRequest::Join(join) => self.join(env, &join, token, effects),
-            GroupRequest::Sync(sync) => {
-                self.with_group_of_member(&sync.group, env, effects, |group, cx| {
-                    group.sync(&sync, token, cx);
-                })
-            }
-            GroupRequest::Leave(leave) => {
-                self.with_group_of_member(&leave.group, env, effects, |group, cx| {
-                    group.leave(&leave, token, cx);
-                })
-            }
-            GroupRequest::Heartbeat(heartbeat) => {
-                self.with_group_of_member(&heartbeat.group, env, effects, |group, cx| {
-                    group.classic_heartbeat(&heartbeat, token, cx);
-                })
+            GroupRequest::Sync(sync) => self.sync(env, &sync, token, effects),
+            GroupRequest::Leave(leave) => self.leave(env, &leave, token, effects),
+            GroupRequest::Heartbeat(request) => {
+                self.classic_heartbeat(env, &request, token, effects)
             }
             GroupRequest::ConsumerHeartbeat(request) => {
                 self.consumer_heartbeat(env, &request, token, effects)
@@ -175,10 +165,9 @@ impl GroupCoordinator {
             GroupRequest::DescribeShare(group) => {
                 emit_reply(token, self.describe_share(env, &group), effects)
             }
-            GroupRequest::InitSharePartitions {
-                group,
-                partitions: places,
-            } => self.initialize_share_partitions(env, &group, &places, token, effects),
+            GroupRequest::InitSharePartitions { group, partitions } => {
+                self.initialize_share_partitions(env, &group, &partitions, token, effects)
+            }
             GroupRequest::RemoveShareTopic { group, topic } => {
                 self.remove_share_topic(env, &group, topic, token, effects)
             }
@@ -211,6 +200,45 @@ impl GroupCoordinator {
             let reply = Err(error);
             effects.push(CoordinatorEffect::Reply { token, reply });
         }
+    }
+
+    /// Handles SyncGroup, by which a classic member gets its assignment.
+    fn sync(
+        &mut self,
+        env: &CoordinatorEnv<'_>,
+        request: &SyncGroupParams,
+        token: CoordinatorToken,
+        effects: &mut Vec<CoordinatorEffect>,
+    ) -> Result<()> {
+        self.with_group_of_member(&request.group, env, effects, |group, cx| {
+            group.sync(request, token, cx);
+        })
+    }
+
+    /// Handles LeaveGroup, which removes members from their group.
+    fn leave(
+        &mut self,
+        env: &CoordinatorEnv<'_>,
+        request: &LeaveGroupParams,
+        token: CoordinatorToken,
+        effects: &mut Vec<CoordinatorEffect>,
+    ) -> Result<()> {
+        self.with_group_of_member(&request.group, env, effects, |group, cx| {
+            group.leave(request, token, cx);
+        })
+    }
+
+    /// Handles the Heartbeat request of a classic member.
+    fn classic_heartbeat(
+        &mut self,
+        env: &CoordinatorEnv<'_>,
+        request: &ClassicHeartbeat,
+        token: CoordinatorToken,
+        effects: &mut Vec<CoordinatorEffect>,
+    ) -> Result<()> {
+        self.with_group_of_member(&request.group, env, effects, |group, cx| {
+            group.classic_heartbeat(request, token, cx);
+        })
     }
 
     /// Runs `step` for a classic member's request. A missing group is reported as `UnknownMember`.
@@ -505,8 +533,10 @@ impl Coordinator for GroupCoordinator {
     ) {
         match event {
             CoordinatorEvent::Request { token, request } => match request {
-                AnyRequest::Group(request) => self.handle_request(env, token, request, effects),
-                AnyRequest::Share(_) | AnyRequest::Transaction(_) => {
+                CoordinatorRequest::Group(request) => {
+                    self.handle_request(env, token, request, effects)
+                }
+                CoordinatorRequest::Share(_) | CoordinatorRequest::Transaction(_) => {
                     let reply = Err(Error::InvalidRequest);
                     effects.push(CoordinatorEffect::Reply { token, reply });
                 }

@@ -12,9 +12,8 @@ use corelog_base::{
 use super::*;
 use crate::{
     Coordinator, CoordinatorEffect, CoordinatorEnv, CoordinatorEvent, CoordinatorMarker,
-    CoordinatorRecord, CoordinatorReply as AnyReply, CoordinatorRequest as AnyRequest,
-    CoordinatorSettings, CoordinatorToken, Error, ProducerIdAndEpoch, ReplayedRecord, Result,
-    TopicCatalog,
+    CoordinatorRecord, CoordinatorReply, CoordinatorRequest, CoordinatorSettings, CoordinatorToken,
+    Error, ProducerIdAndEpoch, ReplayedRecord, Result, TopicCatalog,
 };
 
 /// An entry of the simulated partition of `__consumer_offsets`.
@@ -126,8 +125,8 @@ impl GroupHarness {
                 }
                 CoordinatorEffect::Reply { token, reply } => {
                     let reply = reply.map(|reply| match reply {
-                        AnyReply::Group(reply) => reply,
-                        AnyReply::Share(_) | AnyReply::Transaction(_) => {
+                        CoordinatorReply::Group(reply) => reply,
+                        CoordinatorReply::Share(_) | CoordinatorReply::Transaction(_) => {
                             panic!("a reply of another kind of coordinator")
                         }
                     });
@@ -199,7 +198,7 @@ impl GroupHarness {
     pub(super) fn send(&mut self, request: GroupRequest) -> CoordinatorToken {
         self.last_token += 1;
         let token = CoordinatorToken(self.last_token);
-        let request = AnyRequest::Group(request);
+        let request = CoordinatorRequest::Group(request);
         let event = CoordinatorEvent::Request { token, request };
         self.run_step(|groups, env, effects| groups.step(env, event, effects));
         token

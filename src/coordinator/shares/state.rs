@@ -14,9 +14,9 @@ use super::{
 };
 use crate::{
     Coordinator, CoordinatorEffect, CoordinatorEnv, CoordinatorEvent, CoordinatorMarker,
-    CoordinatorRecord, CoordinatorReply as AnyReply, CoordinatorRequest as AnyRequest, Error,
-    GroupPartitionProgress, PROGRESS_PAGE_STEPS, ProgressCursor, ProgressPage, ReplayedRecord,
-    Result, ShareSettings, TopicCatalog,
+    CoordinatorRecord, CoordinatorReply, CoordinatorRequest, Error, GroupPartitionProgress,
+    PROGRESS_PAGE_STEPS, ProgressCursor, ProgressPage, ReplayedRecord, Result, ShareSettings,
+    TopicCatalog,
 };
 
 /// The most pairs of group and partition per coordinator. Further ones are refused.
@@ -330,10 +330,10 @@ impl Coordinator for ShareCoordinator {
         match event {
             CoordinatorEvent::Request {
                 token,
-                request: AnyRequest::Share(request),
+                request: CoordinatorRequest::Share(request),
             } => {
                 let result = self.handle_request(cx, request, &mut records);
-                let result = result.map(AnyReply::Share);
+                let result = result.map(CoordinatorReply::Share);
                 reply = Some(CoordinatorEffect::Reply {
                     token,
                     reply: result,

@@ -8,8 +8,8 @@ use corelog_base::{LeaderEpoch, Monotonic, Offset, PartitionIndex, TimestampMs, 
 use super::*;
 use crate::{
     Coordinator, CoordinatorEffect, CoordinatorEnv, CoordinatorEvent, CoordinatorRecord,
-    CoordinatorReply as AnyReply, CoordinatorRequest as AnyRequest, CoordinatorSettings,
-    CoordinatorToken, ReplayedRecord, Result, TopicCatalog,
+    CoordinatorReply, CoordinatorRequest, CoordinatorSettings, CoordinatorToken, ReplayedRecord,
+    Result, TopicCatalog,
 };
 
 /// A share coordinator with a simulated host.
@@ -115,7 +115,7 @@ impl ShareHarness {
                 CoordinatorEffect::Append { records, .. } => self.log.extend(records),
                 CoordinatorEffect::Reply { reply, .. } => {
                     result = Some(reply.map(|reply| match reply {
-                        AnyReply::Share(reply) => reply,
+                        CoordinatorReply::Share(reply) => reply,
                         other => panic!("{other:?}"),
                     }));
                 }
@@ -125,7 +125,7 @@ impl ShareHarness {
     }
 
     pub(super) fn request(&mut self, request: ShareStateRequest) -> Result<ShareStateReply> {
-        let request = AnyRequest::Share(request);
+        let request = CoordinatorRequest::Share(request);
         let token = CoordinatorToken(1);
         self.step(CoordinatorEvent::Request { token, request })
             .unwrap()

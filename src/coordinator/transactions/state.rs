@@ -13,8 +13,8 @@ use super::{
 };
 use crate::{
     Coordinator, CoordinatorEffect, CoordinatorEnv, CoordinatorEvent, CoordinatorMarker,
-    CoordinatorRecord, CoordinatorReply as AnyReply, CoordinatorRequest as AnyRequest,
-    CoordinatorToken, Error, ProducerIdAndEpoch, ReplayedRecord, Result,
+    CoordinatorRecord, CoordinatorReply, CoordinatorRequest, CoordinatorToken, Error,
+    ProducerIdAndEpoch, ReplayedRecord, Result,
 };
 
 /// The most transactional ids per coordinator. Further ones are refused.
@@ -413,7 +413,7 @@ fn push_reply(
     reply: Result<TxnReply>,
     effects: &mut Vec<CoordinatorEffect>,
 ) {
-    let reply = reply.map(AnyReply::Transaction);
+    let reply = reply.map(CoordinatorReply::Transaction);
     effects.push(CoordinatorEffect::Reply { token, reply });
 }
 
@@ -466,7 +466,7 @@ impl Coordinator for TransactionCoordinator {
     ) {
         match event {
             CoordinatorEvent::Request { token, request } => match request {
-                AnyRequest::Transaction(request) => {
+                CoordinatorRequest::Transaction(request) => {
                     self.handle_request(cx, token, request, cx.now + MARKER_WAIT_MAX, effects);
                 }
                 _ => push_reply(token, Err(Error::InvalidRequest), effects),

@@ -10,8 +10,8 @@ use super::*;
 use crate::testing::NoTopics;
 use crate::{
     Coordinator, CoordinatorEffect, CoordinatorEnv, CoordinatorEvent, CoordinatorRecord,
-    CoordinatorReply as AnyReply, CoordinatorRequest as AnyRequest, CoordinatorSettings,
-    CoordinatorToken, ProducerIdAndEpoch, ReplayedRecord, Result,
+    CoordinatorReply, CoordinatorRequest, CoordinatorSettings, CoordinatorToken,
+    ProducerIdAndEpoch, ReplayedRecord, Result,
 };
 
 /// A transaction coordinator with a simulated host.
@@ -73,7 +73,7 @@ impl TxnHarness {
                 CoordinatorEffect::WriteMarkers(mark) => self.markers.push(mark),
                 CoordinatorEffect::Reply { token, reply } => {
                     let reply = reply.map(|reply| match reply {
-                        AnyReply::Transaction(reply) => reply,
+                        CoordinatorReply::Transaction(reply) => reply,
                         _ => panic!("an answer of another coordinator"),
                     });
                     let before = self.replies.insert(token, reply);
@@ -155,7 +155,7 @@ impl TxnHarness {
     pub(super) fn send(&mut self, request: TxnRequest) -> CoordinatorToken {
         self.last_token += 1;
         let token = CoordinatorToken(self.last_token);
-        let request = AnyRequest::Transaction(request);
+        let request = CoordinatorRequest::Transaction(request);
         let event = CoordinatorEvent::Request { token, request };
         self.run_step(|transactions, cx, effects| transactions.step(cx, event, effects));
         token

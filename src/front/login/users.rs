@@ -8,7 +8,7 @@ use corelog_auth::{
 };
 use corelog_base::CollectTree;
 use corelog_cluster::{
-    MetadataImage, ScramMechanism, StoredLogin, TWIN_SALT_BYTES, UserCredential as Stored,
+    MetadataImage, ScramMechanism, StoredLogin, TWIN_SALT_BYTES, UserCredential,
 };
 
 const _: () = assert!(SALT_BYTES == TWIN_SALT_BYTES);
@@ -20,7 +20,7 @@ pub(super) struct ImageUsers<'i>(pub(super) &'i MetadataImage);
 /// shared with the image.
 pub(super) struct UsersSnapshot {
     /// The credentials of each user, newest first.
-    by_name: BTreeMap<String, Vec<Stored>>,
+    by_name: BTreeMap<String, Vec<UserCredential>>,
     /// The secret from which the fake salt of an unknown user is derived.
     decoy_key: [u8; 16],
     /// Whether the users are known. False while the cluster's first user may still be on its way.
@@ -29,10 +29,10 @@ pub(super) struct UsersSnapshot {
 
 /// Derives the credentials to store for a password, one per SCRAM mechanism. This takes
 /// milliseconds.
-pub fn derive_stored_credentials(password: &SecretString, salt: &[u8]) -> Vec<Stored> {
+pub fn derive_stored_credentials(password: &SecretString, salt: &[u8]) -> Vec<UserCredential> {
     let stored = |hash| {
         let keys = StoredCredential::derive(hash, password, salt, ITERATIONS_MIN);
-        Stored::new(
+        UserCredential::new(
             scram_mechanism(hash),
             keys.iterations,
             salt,
@@ -132,12 +132,12 @@ fn scram_mechanism(hash: ScramHash) -> ScramMechanism {
 }
 
 /// Returns the hash function of the credential that was set last.
-fn newest_hash(stored: &[Stored]) -> Option<ScramHash> {
+fn newest_hash(stored: &[UserCredential]) -> Option<ScramHash> {
     ScramHash::from_mechanism_code(stored.first()?.mechanism().number())
 }
 
 /// Returns a copy of the user's credential for `hash`, if there is one.
-fn find_credential(stored: &[Stored], hash: ScramHash) -> Option<StoredCredential> {
+fn find_credential(stored: &[UserCredential], hash: ScramHash) -> Option<StoredCredential> {
     let credential = stored
         .iter()
         .find(|candidate| candidate.mechanism() == scram_mechanism(hash))?;

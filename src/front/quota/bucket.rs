@@ -22,7 +22,7 @@ pub(super) struct QuotaUsage {
     /// The bucket to which every request is charged.
     pub(super) all_requests: TokenBucket,
     /// The bucket to which each connection's first request is also charged. See
-    /// [`super::Account::throttle_first_request`].
+    /// [`super::QuotaAccount::throttle_first_request`].
     pub(super) first_requests: TokenBucket,
 }
 

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use corelog_base::{Offset, ProducerId, TimestampMs};
 use corelog_record::{
     BatchCompactor, BatchHeader, Codec, CompactionRecord, CompactionRecords, EndMarker,
-    ErrorKind as RecordKind, records_section, without_records,
+    ErrorKind as RecordErrorKind, records_section, without_records,
 };
 
 use super::key_hash::siphash;
@@ -401,7 +401,7 @@ impl BatchCleaner {
                 return Ok(Bytes::from(section));
             }
             Ok(Cow::Borrowed(section)) => return Ok(batch.slice_ref(section)),
-            Err(error) if error.kind == RecordKind::TooLarge => {}
+            Err(error) if error.kind == RecordErrorKind::TooLarge => {}
             Err(_) => return Err(UnreadableBatch),
         }
         let compressed = batch.clone();

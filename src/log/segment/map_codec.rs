@@ -226,26 +226,7 @@ impl SegmentMap {
         put(bytes, field::BASE_OFFSET, self.base_offset.0.to_le_bytes());
         put(bytes, field::BASE_INDEX, self.base_index.0.to_le_bytes());
         put(bytes, field::FILE_BYTES, self.file_bytes.to_le_bytes());
-        put(
-            bytes,
-            field::SETTLED_BYTES,
-            self.settled_bytes.to_le_bytes(),
-        );
-        put(
-            bytes,
-            field::SETTLED_INDEX,
-            self.settled.index.0.to_le_bytes(),
-        );
-        put(
-            bytes,
-            field::SETTLED_TERM,
-            self.settled.term.0.to_le_bytes(),
-        );
-        put(
-            bytes,
-            field::NEXT_OFFSET,
-            self.settled.next_offset.0.to_le_bytes(),
-        );
+        self.put_settled_position(bytes);
         put(
             bytes,
             field::MAX_TIMESTAMP,
@@ -281,6 +262,30 @@ impl SegmentMap {
             bytes,
             field::CLEAN_OFFSET,
             self.clean_offset.0.to_le_bytes(),
+        );
+    }
+
+    /// Fills in the header fields that describe how far the segment is settled.
+    fn put_settled_position(&self, bytes: &mut [u8]) {
+        put(
+            bytes,
+            field::SETTLED_BYTES,
+            self.settled_bytes.to_le_bytes(),
+        );
+        put(
+            bytes,
+            field::SETTLED_INDEX,
+            self.settled.index.0.to_le_bytes(),
+        );
+        put(
+            bytes,
+            field::SETTLED_TERM,
+            self.settled.term.0.to_le_bytes(),
+        );
+        put(
+            bytes,
+            field::NEXT_OFFSET,
+            self.settled.next_offset.0.to_le_bytes(),
         );
     }
 }

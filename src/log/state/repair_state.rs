@@ -135,7 +135,11 @@ impl RepairState {
         let copy = self.copy.take().unwrap_or_default();
         for pair in copy.list.windows(2) {
             let end = pair[0].summary.map(|end| end.last.next_offset);
-            assert_eq!(end, Some(pair[1].base_offset), "a copy has no gap");
+            assert_eq!(
+                end,
+                Some(pair[1].base_offset),
+                "copied segments have no gap"
+            );
         }
         copy
     }

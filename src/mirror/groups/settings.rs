@@ -135,12 +135,6 @@ async fn resolve_mismatches(
         return Vec::new();
     }
     let receiver = &round.sides.receiver;
-    let describe_missing = |mismatch: &SettingMismatch| {
-        format!(
-            "it lacks its setting {} at the {}",
-            mismatch.setting, receiver.name
-        )
-    };
     let states = || group.decisions.values().map(|decision| decision.state);
     let has_moved = states().next().is_some() && states().all(|state| state == OffsetState::Moved);
     // Settings have no author, and they apply to all topics of the group.
@@ -159,10 +153,25 @@ async fn resolve_mismatches(
         return mismatches
             .iter()
             .map(|mismatch| {
-                GroupFinding::new(severity, describe_missing(mismatch), remedy.to_owned())
+                GroupFinding::new(
+                    severity,
+                    describe_missing(mismatch, receiver),
+                    remedy.to_owned(),
+                )
             })
             .collect();
     }
+    apply_changes(group, &mismatches, round).await
+}
+
+/// Changes the group's settings at the receiver, or only validates the changes if the round just
+/// compares or the group is no longer mirrored. Returns a finding for each mismatch that remains.
+async fn apply_changes(
+    group: &TrackedGroup,
+    mismatches: &[SettingMismatch],
+    round: &RoundContext,
+) -> Vec<GroupFinding> {
+    let receiver = &round.sides.receiver;
     let validate_only = round.mode == RoundMode::Compare || !is_still_mirrored(group, round).await;
     let resource = ConfigResource::Group(group.id.clone());
     let changes: Vec<_> = mismatches
@@ -174,7 +183,7 @@ async fn resolve_mismatches(
         .alter_configs(&resource, &changes, validate_only)
         .await;
     let mut findings = Vec::new();
-    for mismatch in &mismatches {
+    for mismatch in mismatches {
         let outcome = match &combined {
             // One refused value must not hold back the others.
             Err(error) if changes.len() > 1 && !error.is_retriable() => {
@@ -195,12 +204,20 @@ async fn resolve_mismatches(
             let remedy = "'corelog mirror run' and a planned switch carry it over.";
             findings.push(GroupFinding::new(
                 Severity::Pending,
-                describe_missing(mismatch),
+                describe_missing(mismatch, receiver),
                 remedy.to_owned(),
             ));
         }
     }
     findings
+}
+
+/// Returns the text of a finding about a setting that the group lacks at the receiver.
+fn describe_missing(mismatch: &SettingMismatch, receiver: &ClusterSide) -> String {
+    format!(
+        "it lacks its setting {} at the {}",
+        mismatch.setting, receiver.name
+    )
 }
 
 /// Returns whether the group's topics are still mirrored to the receiver. After a switch, the

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use corelog_base::{MirrorPartitionStatus, Offset};
 use corelog_client::{
-    Client, Error as ClientError, ErrorKind as ClientKind, Isolation, Metadata, MirroredTopic,
+    Client, Error as ClientError, ErrorKind as ClientErrorKind, Isolation, Metadata, MirroredTopic,
     OffsetSpec, TopicFilter, TopicPartition,
 };
 
@@ -44,7 +44,7 @@ impl ClusterSide {
                     .map(|topic| (topic.name.clone(), topic))
                     .collect(),
             )),
-            Err(error) if error.kind == ClientKind::Unsupported => Ok(None),
+            Err(error) if error.kind == ClientErrorKind::Unsupported => Ok(None),
             Err(error) => Err(self.request_error(error, "list the mirrors")),
         }
     }

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use corelog_base::NodeId;
 use corelog_client::{
-    Client, DescribedGroup, Error as ClientError, ErrorKind as ClientKind, GroupOffsets, Isolation,
-    ListedGroup, TopicPartition,
+    Client, DescribedGroup, Error as ClientError, ErrorKind as ClientErrorKind, GroupOffsets,
+    Isolation, ListedGroup, TopicPartition,
 };
 use corelog_wire::kafka::{ErrorCode, OffsetAuthor};
 
@@ -148,8 +148,9 @@ impl GroupKind {
             Self::Classic | Self::Modern => client.group_offsets(group, named, isolation).await,
         };
         result.or_else(|error| match error.kind {
-            ClientKind::Broker(ErrorCode::GROUP_ID_NOT_FOUND) => Ok(GroupOffsets::default()),
-            ClientKind::Unsupported | ClientKind::Broker(ErrorCode::UNSUPPORTED_VERSION)
+            ClientErrorKind::Broker(ErrorCode::GROUP_ID_NOT_FOUND) => Ok(GroupOffsets::default()),
+            ClientErrorKind::Unsupported
+            | ClientErrorKind::Broker(ErrorCode::UNSUPPORTED_VERSION)
                 if self == Self::Share =>
             {
                 Ok(GroupOffsets::default())

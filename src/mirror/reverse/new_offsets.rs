@@ -76,16 +76,7 @@ pub async fn copy_with_new_offsets(
                 format!("{partition} still takes writes. Run the command again"),
             ));
         };
-        let mut retries = SourceRetries::new(&sides.source, &partition);
-        let source_end = loop {
-            match PartitionReader::source(sides, &partition)
-                .high_watermark()
-                .await
-            {
-                Ok(end) => break end,
-                Err(error) => retries.back_off(error).await?,
-            }
-        };
+        let source_end = source_high_watermark(sides, &partition).await?;
         let copy_start =
             find_shared_end(sides, &partition, promoted_at..source_end.min(status.end)).await?;
         let committed = groups
@@ -121,6 +112,23 @@ pub async fn copy_with_new_offsets(
         })?;
     }
     check_source().await
+}
+
+/// Reads the high watermark of a partition at the source, with retries.
+async fn source_high_watermark(
+    sides: &ClusterPair,
+    partition: &TopicPartition,
+) -> Result<Offset, Error> {
+    let mut retries = SourceRetries::new(&sides.source, partition);
+    loop {
+        match PartitionReader::source(sides, partition)
+            .high_watermark()
+            .await
+        {
+            Ok(end) => return Ok(end),
+            Err(error) => retries.back_off(error).await?,
+        }
+    }
 }
 
 /// Returns the offset after the last committed record that both clusters have at the same offset,

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use corelog_base::MirrorRole;
-use corelog_client::{Acl, Client, ErrorKind as ClientKind, TopicFilter};
+use corelog_client::{Acl, Client, ErrorKind as ClientErrorKind, TopicFilter};
 
 use super::fence::{ACLS_PER_REQUEST_MAX, acls_of_leaders};
 use super::plan::OutputLine;
@@ -61,7 +61,7 @@ impl Unfence {
                     plan.add_fenced_topic(TopicRecord::decode(topic)?)?;
                 }
             }
-            Err(error) if error.kind == ClientKind::Unsupported => {
+            Err(error) if error.kind == ClientErrorKind::Unsupported => {
                 let acls = acls_of_leaders(source, &topics)
                     .await?
                     .into_iter()

@@ -24,7 +24,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
 
-use corelog_base::{NodeId, RaftMember as Replica, is_later_incarnation};
+use corelog_base::{NodeId, RaftMember, is_later_incarnation};
 use corelog_cluster::{ClusterId, FEATURE_LEVEL_MAX, SUPPORTED_FEATURE_LEVELS};
 use corelog_peers::{ClusterView, MemberInfo, PeerTlsStage};
 use corelog_rt::Runtime;
@@ -79,7 +79,7 @@ pub(crate) struct LocalMember {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct ClusterMember {
     /// The node's id, and the id of its replica in the metadata's Raft group.
-    pub(crate) replica: Replica,
+    pub(crate) replica: RaftMember,
     /// The `host:port` under which peers reach the node. Empty for a single node without a peer
     /// name.
     pub(crate) name: String,
@@ -165,7 +165,7 @@ impl LocalMember {
     /// Makes this node the only voter of its cluster.
     pub(crate) fn with_sole_voter(mut self, node: NodeId) -> Self {
         self.voters = vec![ClusterMember {
-            replica: Replica { node, id: 1 },
+            replica: RaftMember { node, id: 1 },
             name: self.name.clone().unwrap_or_default(),
             incarnation: self.incarnation,
             address: None,
@@ -370,14 +370,14 @@ impl LocalMember {
 }
 
 /// Returns each member's replica in the metadata's Raft group.
-pub(crate) fn metadata_replicas(peers: &[ClusterMember]) -> Vec<Replica> {
+pub(crate) fn metadata_replicas(peers: &[ClusterMember]) -> Vec<RaftMember> {
     peers.iter().map(|peer| peer.replica).collect()
 }
 
 /// Converts members from their wire form. Their addresses are not resolved yet.
 fn to_cluster_members(members: Vec<MemberInfo>) -> Vec<ClusterMember> {
     let peer = |member: MemberInfo| ClusterMember {
-        replica: Replica {
+        replica: RaftMember {
             node: NodeId(member.node),
             id: member.replica,
         },
@@ -415,7 +415,7 @@ impl TryFrom<StoredClusterMember> for ClusterMember {
 
     fn try_from(stored: StoredClusterMember) -> Result<Self, FileError> {
         Ok(Self {
-            replica: Replica {
+            replica: RaftMember {
                 node: NodeId(stored.node),
                 id: stored.id,
             },

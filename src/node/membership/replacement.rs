@@ -7,7 +7,7 @@
 //! 1. The node waits until all other members respond, and none is connected to the old directory.
 //! 2. It takes an incarnation that succeeds the old one, and reports it in its responses.
 //! 3. Each member saves that incarnation and refuses any other: see
-//!    [`crate::membership::monitor_membership`].
+//!    [`crate::membership::monitor`].
 //! 4. Once all of them have done so, the node is a member again.
 //!
 //! A majority is not enough. The old directory and one uninformed member could be the majority of
@@ -242,6 +242,16 @@ pub(crate) fn decide_rejoin(
         };
     }
     // Steps 3 and 4: wait until each member with data reports the new incarnation.
+    decide_admission(local, view, &others)
+}
+
+/// Decides that a rejoining node becomes a member if all members with data list its new
+/// incarnation, and otherwise that it waits for them.
+fn decide_admission(
+    local: &Introduction,
+    view: &ClusterView,
+    others: &PeerStates<'_>,
+) -> FormationDecision {
     let lists_local_node = |peer_view: &ClusterView| peer_view.node_of(local.incarnation).is_some();
     let unaware = others
         .intact

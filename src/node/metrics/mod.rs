@@ -1,4 +1,5 @@
-//! Aggregates the samples of the cores into the [metrics](corelog_metrics::Figures) of the node.
+//! Aggregates the samples of the cores into the [metrics](corelog_metrics::IntervalMetrics) of the
+//! node.
 //!
 //! `sampling` and `mirrors` run on each core. Everything else runs on the housekeeping thread, and
 //! sends no request to a core.

@@ -12,7 +12,7 @@
 use std::path::Path;
 
 use corelog_base::NodeId;
-use corelog_broker::{RecoverableNode as ScannedLogs, RecoverablePartition};
+use corelog_broker::{RecoverableNode, RecoverablePartition};
 use corelog_cluster::{ClusterId, FEATURE_LEVEL_MAX, core_of};
 use corelog_log::{LogOptions, scan};
 use corelog_peers::{Introduction, PeerCredentials};
@@ -142,13 +142,13 @@ async fn scan_logs(
     rt: &Runtime,
     dir: &Path,
     node: NodeId,
-) -> Result<(ScannedLogs, JournalPlacement), Error> {
+) -> Result<(RecoverableNode, JournalPlacement), Error> {
     let placement = JournalPlacement::load(rt, dir)
         .await
         .context("read the placement")?;
     let placement = placement.ok_or("this node has never served")?;
     Ok((
-        ScannedLogs::read(rt, node, log_options(dir), &placement.journals).await?,
+        RecoverableNode::read(rt, node, log_options(dir), &placement.journals).await?,
         placement,
     ))
 }
@@ -166,7 +166,7 @@ async fn scan_for_unlisted_members(
     node: NodeId,
     member: &LocalMember,
     others: &mut Vec<ClusterMember>,
-) -> Result<(ScannedLogs, JournalPlacement), Error> {
+) -> Result<(RecoverableNode, JournalPlacement), Error> {
     let advice = format!("node {node} is the only member of its cluster: start it");
     let (logs, placement) = scan_logs(rt, dir, node)
         .await
@@ -329,7 +329,7 @@ fn log_options(dir: &Path) -> LogOptions {
 async fn force_single_member(
     rt: &Runtime,
     dir: &Path,
-    logs: ScannedLogs,
+    logs: RecoverableNode,
     cluster: ClusterId,
     metadata_replica: corelog_base::RaftMember,
     placement: JournalPlacement,

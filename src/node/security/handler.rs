@@ -503,6 +503,8 @@ fn issue_applicant_certificate(keys: &AuthorityKeyRing) -> SecurityReply {
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+
     use corelog_base::TimestampMs;
     use corelog_peers::PeerTlsStage;
     use corelog_tls::authority::{CertificateAuthority, SecurityDir};
@@ -511,12 +513,12 @@ mod tests {
     use crate::config::NodeSettings;
     use crate::security::certificate_manager::certificate_spec;
 
-    #[tokio::test]
-    async fn without_a_certificate_only_a_good_token_gets_anything() {
-        let temp = tempfile::tempdir().unwrap();
+    /// Starts the handler of a node that has not joined a cluster, with a new authority and its
+    /// files in `path`. Returns it with the authority's keys.
+    fn start_unjoined_handler(path: &Path) -> (Arc<SecurityHandler>, AuthorityKeyRing) {
         let mut settings = NodeSettings::default();
         settings.set("audit.file", "off").unwrap();
-        let dir = SecurityDir::new(temp.path());
+        let dir = SecurityDir::new(path);
         let keys = AuthorityKeyRing::from(CertificateAuthority::generate(now()).unwrap());
         let spec = certificate_spec(&settings, CertificateHolder::UnjoinedNode, None);
         let manager =
@@ -527,6 +529,13 @@ mod tests {
             TokenLedger::open(dir).unwrap(),
             SecurityAuditor::new(settings),
         );
+        (handler, keys)
+    }
+
+    #[tokio::test]
+    async fn without_a_certificate_only_a_good_token_gets_anything() {
+        let temp = tempfile::tempdir().unwrap();
+        let (handler, keys) = start_unjoined_handler(temp.path());
         let tls = handler.tls();
         let address = ([127, 0, 0, 1], 1).into();
         let send = |holder, request| handler.handle_request(Requester { address, holder }, request);

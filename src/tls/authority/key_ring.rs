@@ -3,13 +3,17 @@
 //! | after | PEM sections, in this order | signs | trusted |
 //! |---|---|---|---|
 //! | `init` | old key, old certificate | old | old |
-//! | [`AuthorityKeyRing::add_successor`] | old key, old certificate, new key, new certificate | old | both |
-//! | [`AuthorityKeyRing::promote_successor`] | new key, new certificate, old certificate | new | both |
-//! | [`AuthorityKeyRing::drop_previous`] | new key, new certificate | new | new |
+//! | [`add_successor`] | old key, old certificate, new key, new certificate | old | both |
+//! | [`promote_successor`] | new key, new certificate, old certificate | new | both |
+//! | [`drop_previous`] | new key, new certificate | new | new |
 //!
 //! Nodes in adjacent rows trust each other. The PEM sections are followed by one line
 //! `Replaced: FINGERPRINT` per former authority, because a node's settings may still contain a
 //! token of that authority.
+//!
+//! [`add_successor`]: AuthorityKeyRing::add_successor
+//! [`promote_successor`]: AuthorityKeyRing::promote_successor
+//! [`drop_previous`]: AuthorityKeyRing::drop_previous
 
 use std::sync::Arc;
 

@@ -3,7 +3,7 @@
 
 use bytes::{Bytes, BytesMut};
 use corelog_base::Random;
-use kafka_protocol::messages as theirs;
+use kafka_protocol::messages as oracle;
 use kafka_protocol::protocol::{Decodable, Encodable};
 
 use super::api::with_apis;
@@ -61,7 +61,7 @@ macro_rules! compare {
     ($name:ident) => {
         let api = <$name as Message>::API;
         for version in api.versions() {
-            let known = <theirs::$name as kafka_protocol::protocol::Message>::VERSIONS;
+            let known = <oracle::$name as kafka_protocol::protocol::Message>::VERSIONS;
             if !(known.min..=known.max).contains(&version) {
                 assert!(
                     KNOWN_GAPS.contains(&(api, version)),
@@ -75,7 +75,7 @@ macro_rules! compare {
                 // The oracle decodes our bytes, and encodes the same ones.
                 let ours = encode(&message, version);
                 let mut unread = Bytes::from(ours.clone());
-                let mut read = theirs::$name::decode(&mut unread, version).expect(&case);
+                let mut read = oracle::$name::decode(&mut unread, version).expect(&case);
                 assert!(unread.is_empty(), "{case}");
                 let mut written = BytesMut::new();
                 read.encode(&mut written, version).expect(&case);
@@ -128,7 +128,7 @@ macro_rules! compare_all {
             $(
                 assert_eq!(ApiKey::from_number($number), Some(ApiKey::$name));
                 known! { $name,
-                    let key = theirs::ApiKey::$name;
+                    let key = oracle::ApiKey::$name;
                     assert_eq!(key as i16, ApiKey::$name.number());
                     for version in ApiKey::$name.versions() {
                         headers(ApiKey::$name, key, version);
@@ -142,9 +142,9 @@ macro_rules! compare_all {
 with_apis!(compare_all);
 
 /// Compares the request and response headers of one API version with the oracle's.
-fn headers(api: ApiKey, key: theirs::ApiKey, version: i16) {
+fn headers(api: ApiKey, key: oracle::ApiKey, version: i16) {
     for client_id in [None, Some(""), Some("client-1")] {
-        let header = theirs::RequestHeader::default()
+        let header = oracle::RequestHeader::default()
             .with_request_api_key(api.number())
             .with_request_api_version(version)
             .with_correlation_id(7)
@@ -162,7 +162,7 @@ fn headers(api: ApiKey, key: theirs::ApiKey, version: i16) {
         assert_eq!((decoded.api(), body.len()), (Some(api), 0));
     }
     let mut bytes = BytesMut::new();
-    let header = theirs::ResponseHeader::default().with_correlation_id(-2);
+    let header = oracle::ResponseHeader::default().with_correlation_id(-2);
     let header_version = key.response_header_version(version);
     header
         .encode(&mut bytes, header_version)

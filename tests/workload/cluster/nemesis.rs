@@ -151,15 +151,7 @@ pub(super) fn inject_fault(testbed: &dyn FaultModel, node: &ClusterNode, fault: 
         }
         Fault::SlowNetwork(min, max) => {
             let bytes_per_second = draw(min, max) << 10;
-            let host = node.host.index();
-            for other in testbed
-                .nodes_except(node)
-                .iter()
-                .map(|other| other.host.index())
-            {
-                testbed.with_links(|links| links.limit_bandwidth(host, other, bytes_per_second));
-                testbed.with_links(|links| links.limit_bandwidth(other, host, bytes_per_second));
-            }
+            limit_bandwidth_of(testbed, node, bytes_per_second);
         }
         Fault::Split => cut_off(testbed, &testbed.nodes_where(|_| testbed.chance(400))),
         Fault::Weather => degrade_network(testbed),
@@ -176,6 +168,19 @@ pub(super) fn inject_fault(testbed: &dyn FaultModel, node: &ClusterNode, fault: 
         | Fault::LinkCutOneWay
         | Fault::CutOffOneWay
         | Fault::CutOff => inject_link_fault(testbed, node, fault),
+    }
+}
+
+/// Limits the bandwidth between `node` and each other node, in both directions.
+fn limit_bandwidth_of(testbed: &dyn FaultModel, node: &ClusterNode, bytes_per_second: u64) {
+    let host = node.host.index();
+    for other in testbed
+        .nodes_except(node)
+        .iter()
+        .map(|other| other.host.index())
+    {
+        testbed.with_links(|links| links.limit_bandwidth(host, other, bytes_per_second));
+        testbed.with_links(|links| links.limit_bandwidth(other, host, bytes_per_second));
     }
 }
 

@@ -36,14 +36,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
     if let Some(detail) = StatusDetail::from_wire(request.corelog_status) {
         return Ok(status_reply(call, detail).await);
     }
-    let (health_verdict, stop_verdict) = if request.corelog_health {
-        (Some(cluster_health(call, &request).await), None)
-    } else {
-        (
-            None,
-            check_may_stop(call, NodeId(request.corelog_may_stop)).await,
-        )
-    };
+    let (health_verdict, stop_verdict) = requested_verdicts(call, &request).await;
     let verdict = health_verdict.as_ref().map(HealthVerdict::is_healthy);
     let verdict = verdict.or(stop_verdict.as_ref().map(StopVerdict::is_safe));
     let findings = health_verdict.iter().flat_map(|verdict| &verdict.findings);
@@ -90,6 +83,20 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
             .map_or(0, |_| call.context.broker.runtime().wall().0),
         ..Default::default()
     }))
+}
+
+/// Checks the cluster's health if the request selects that, and otherwise whether the node that it
+/// names may stop. Returns at most one verdict.
+async fn requested_verdicts(
+    call: &KafkaCall,
+    request: &DescribeClusterRequest,
+) -> (Option<HealthVerdict>, Option<StopVerdict>) {
+    if request.corelog_health {
+        (Some(cluster_health(call, request).await), None)
+    } else {
+        let node = NodeId(request.corelog_may_stop);
+        (None, check_may_stop(call, node).await)
+    }
 }
 
 /// Checks the ACLs and the endpoint type. Every client may list the brokers, so only corelog's

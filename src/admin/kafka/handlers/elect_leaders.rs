@@ -234,14 +234,7 @@ async fn elect_unclean(
     if !(election_type == UNCLEAN && survivor.is_some()
         || election_type == START_EMPTY && remaining.is_empty())
     {
-        return ElectionOutcome {
-            error: ApiError::new(
-                ErrorCode::ELIGIBLE_LEADERS_NOT_AVAILABLE,
-                describe_remaining_replicas(&remaining),
-            ),
-            prospect: Some(election_prospect(&remaining)),
-            lost_nodes: remaining.lost_nodes.iter().map(|node| node.0).collect(),
-        };
+        return report_without_election(&remaining);
     }
     if let Some(survivor) = survivor
         && let Err(outcome) = verify_survivor(call, key, &remaining, survivor, deadlines).await
@@ -276,6 +269,19 @@ async fn elect_unclean(
         broker.runtime().sleep(POLL_INTERVAL).await;
     }
     ApiError::new(ErrorCode::NONE, describe_remaining_replicas(&remaining)).into()
+}
+
+/// Builds the outcome of an election that forces no leader, and only reports the remaining
+/// replicas and the lost nodes.
+fn report_without_election(remaining: &LeaderlessPartition) -> ElectionOutcome {
+    ElectionOutcome {
+        error: ApiError::new(
+            ErrorCode::ELIGIBLE_LEADERS_NOT_AVAILABLE,
+            describe_remaining_replicas(remaining),
+        ),
+        prospect: Some(election_prospect(remaining)),
+        lost_nodes: remaining.lost_nodes.iter().map(|node| node.0).collect(),
+    }
 }
 
 /// Has the controller continue the partition with `survivor` alone, or empty if there is none. Logs

@@ -3,8 +3,8 @@
 use corelog_base::ProducerId;
 use corelog_cluster::ResourceType;
 use corelog_coordinator::transactions::{
-    DescribeTxnParams, ListTxnsFilter, TXN_STATE_NAMES, TxnDescription, TxnOverview,
-    TxnReply as TransactionReply, TxnRequest,
+    DescribeTxnParams, ListTxnsFilter, TXN_STATE_NAMES, TxnDescription, TxnOverview, TxnReply,
+    TxnRequest,
 };
 use corelog_coordinator::{CoordinatorKind, CoordinatorReply, CoordinatorRequest};
 use corelog_front::Reply;
@@ -44,7 +44,7 @@ pub(in super::super) async fn list(call: &KafkaCall) -> Result<Reply, MalformedR
         send_to_local_coordinators(call, CoordinatorKind::Transactions, &list).await
     };
     let listed = replies.into_iter().flat_map(|reply| match reply {
-        CoordinatorReply::Transaction(TransactionReply::Listed(listed)) => listed,
+        CoordinatorReply::Transaction(TxnReply::Listed(listed)) => listed,
         _ => unreachable!("a list request gets a list of transactions"),
     });
     let listed: Vec<TxnOverview> = call.context.broker.image(|image| {
@@ -96,7 +96,7 @@ async fn describe_transaction(call: &KafkaCall, id: &str) -> Result<TxnDescripti
         transactional_id: id.to_owned(),
     });
     let reply = send_transaction_request(&call.context.broker, id, describe).await;
-    let TransactionReply::Described(mut described) = reply.map_err(coordinator_error_code)? else {
+    let TxnReply::Described(mut described) = reply.map_err(coordinator_error_code)? else {
         unreachable!("a describe request gets a description")
     };
     call.context.broker.image(|image| {

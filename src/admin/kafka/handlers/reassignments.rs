@@ -86,21 +86,7 @@ pub(in super::super) async fn alter(call: &KafkaCall) -> Result<Reply, Malformed
             set_node_state(call, &node, timeout).await.err(),
         ));
     }
-    let mut partitions = Vec::new();
-    let mut factors = Vec::new();
-    for topic in request.topics.iter() {
-        let reassignments = topic.partitions.iter().map(|partition| Reassignment {
-            topic: topic.name.to_owned(),
-            partition: PartitionIndex(partition.partition_index),
-            nodes: partition
-                .replicas
-                .map(|node_ids| node_ids.iter().map(NodeId).collect()),
-        });
-        partitions.extend(reassignments);
-        if let Ok(factor @ 1..) = u16::try_from(topic.corelog_copies) {
-            factors.push((topic.name.to_owned(), factor));
-        }
-    }
+    let (partitions, factors) = requested_changes(&request);
     let partition_count = partitions.len();
     let topic_count = factors.len();
     let admin_request = AdminRequest::Reassign {
@@ -148,6 +134,29 @@ pub(in super::super) async fn alter(call: &KafkaCall) -> Result<Reply, Malformed
         responses: responses.collect(),
         ..Default::default()
     }))
+}
+
+/// Returns the request's reassignments of partitions, and its new replication factors with the
+/// names of their topics. Both are in the order of the request.
+fn requested_changes(
+    request: &AlterPartitionReassignmentsRequest<'_>,
+) -> (Vec<Reassignment>, Vec<(String, u16)>) {
+    let mut partitions = Vec::new();
+    let mut factors = Vec::new();
+    for topic in request.topics.iter() {
+        let reassignments = topic.partitions.iter().map(|partition| Reassignment {
+            topic: topic.name.to_owned(),
+            partition: PartitionIndex(partition.partition_index),
+            nodes: partition
+                .replicas
+                .map(|node_ids| node_ids.iter().map(NodeId).collect()),
+        });
+        partitions.extend(reassignments);
+        if let Ok(factor @ 1..) = u16::try_from(topic.corelog_copies) {
+            factors.push((topic.name.to_owned(), factor));
+        }
+    }
+    (partitions, factors)
 }
 
 /// Returns the error to report for each result, or `None` for a success.

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use corelog_base::{Offset, TopicId};
 use corelog_cluster::ResourceType;
 use corelog_coordinator::groups::GroupRequest;
-use corelog_coordinator::shares::{ShareStateReply as ShareReply, ShareStateRequest};
+use corelog_coordinator::shares::{ShareStateReply, ShareStateRequest};
 use corelog_front::Reply;
-use corelog_front::kafka::handlers::groups::send_group_request as call_group_coordinator;
+use corelog_front::kafka::handlers::groups::send_group_request;
 use corelog_front::kafka::handlers::share_group::describe_share_group;
 use corelog_front::kafka::handlers::shares::{
     authorize_existing_partition, coordinator_deadline, partition_end_offset, send_share_request,
@@ -145,7 +145,7 @@ async fn read_start_and_lag(
     )
     .await?
     {
-        ShareReply::Position(position) => {
+        ShareStateReply::Position(position) => {
             let end = partition_end_offset(call, partition).await?;
             // Records past the start offset that are already finished don't count as lag.
             let lag = end.0 - position.start.0 - position.completed_count;
@@ -205,7 +205,7 @@ async fn register_partitions(
         group: request.group_id.to_owned(),
         partitions: valid_partitions,
     };
-    call_group_coordinator(call, request.group_id, group_request)
+    send_group_request(call, request.group_id, group_request)
         .await
         .map(drop)
 }
@@ -345,5 +345,5 @@ pub(super) async fn delete_topic_share_state(
         group: group.to_owned(),
         topic,
     };
-    call_group_coordinator(call, group, request).await.map(drop)
+    send_group_request(call, group, request).await.map(drop)
 }

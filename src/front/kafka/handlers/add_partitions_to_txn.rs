@@ -3,8 +3,7 @@
 
 use corelog_coordinator::ProducerIdAndEpoch;
 use corelog_coordinator::transactions::{
-    AddPartitionsParams, TxnPartitionSet, TxnProtocol, TxnReply as TransactionReply, TxnRequest,
-    VerifyPartitionsParams,
+    AddPartitionsParams, TxnPartitionSet, TxnProtocol, TxnReply, TxnRequest, VerifyPartitionsParams,
 };
 use corelog_wire::kafka::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnRequest, AddPartitionsToTxnResponse,
@@ -160,7 +159,7 @@ async fn verify_partitions(
     )
     .await
     {
-        Ok(TransactionReply::Partitions(outcomes)) => outcomes,
+        Ok(TxnReply::Partitions(outcomes)) => outcomes,
         Ok(_) => unreachable!("expected a reply with one outcome per partition"),
         Err(error) => vec![Err(error); count],
     };

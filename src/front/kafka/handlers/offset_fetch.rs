@@ -27,17 +27,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
     let authorizer = call.authorizer();
     let confirmed = prepare_offset_fetch(&call.context.broker).await;
     if call.version < BATCHED_VERSION_MIN {
-        let requested = request.topics.as_ref().map(|topics| {
-            let topics = topics.iter();
-            topics
-                .map(|topic| {
-                    TopicOffsetsRequest::by_name(
-                        topic.name,
-                        topic.partition_indexes.iter().collect(),
-                    )
-                })
-                .collect::<Vec<_>>()
-        });
+        let requested = single_group_topics(&request);
         let stable = request.require_stable;
         let result = fetch_committed_offsets(
             &authorizer,
@@ -95,6 +85,14 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         groups: groups.collect(),
         ..Default::default()
     }))
+}
+
+/// Returns the topics of a request in a version with only one group. `None` selects all topics.
+fn single_group_topics(request: &OffsetFetchRequest<'_>) -> Option<Vec<TopicOffsetsRequest>> {
+    let topics = request.topics.as_ref()?.iter().map(|topic| {
+        TopicOffsetsRequest::by_name(topic.name, topic.partition_indexes.iter().collect())
+    });
+    Some(topics.collect())
 }
 
 /// Returns the member that fetches the offsets, or `None` if the request has neither a member id

@@ -9,7 +9,7 @@ use corelog_broker::{Error, FetchPart, FetchRequest, FetchSource, FetchedPartiti
 use corelog_cluster::ShareSettings;
 use corelog_coordinator::shares::{
     AcquireLimitMode, AcquireParams, AcquiredRange, ConnectionId, NextOffsetParams,
-    ShareStateReply as ShareReply, ShareStateRequest,
+    ShareStateReply, ShareStateRequest,
 };
 use corelog_wire::kafka::{
     AcquiredRecords, ErrorCode, Records, ShareFetchPartitionData, ShareFetchRequest,
@@ -344,8 +344,8 @@ async fn acquire_from_partition(
             log_start,
         });
         let offset = match send_share_request(context, &key, next, None).await? {
-            ShareReply::NextOffset(Some(offset)) => offset,
-            ShareReply::NextOffset(None) => return Ok(AcquireOutcome::AllLocked),
+            ShareStateReply::NextOffset(Some(offset)) => offset,
+            ShareStateReply::NextOffset(None) => return Ok(AcquireOutcome::AllLocked),
             // The group has no state in this partition yet.
             _ => {
                 initialize_start_offset(call, partition, budget).await?;
@@ -387,7 +387,7 @@ async fn acquire_from_partition(
             records_max: budget.records_left,
             mode: budget.mode,
         });
-        if let ShareReply::Acquired(acquired) =
+        if let ShareStateReply::Acquired(acquired) =
             send_share_request(context, &key, acquire, None).await?
             && !acquired.is_empty()
         {

@@ -102,7 +102,7 @@ with_stored!(fuzz_all);
 /// and leaves the prefix to its caller.
 macro_rules! compare {
     ($name:ident) => {
-        use kafka_protocol::messages::$name as Theirs;
+        use kafka_protocol::messages::$name as OracleMessage;
         use kafka_protocol::protocol::{Decodable, Encodable};
         for (prefix, seed) in
             $name::PREFIXES.flat_map(|prefix| (0..60).map(move |seed| (prefix, seed)))
@@ -110,7 +110,7 @@ macro_rules! compare {
             let value: $name = random(&mut Random::new(seed), prefix);
             let ours = encode(&value, prefix).expect("the message can be encoded");
             let mut unread = ours.slice(2..);
-            let read = Theirs::decode(&mut unread, prefix).expect("it is read");
+            let read = OracleMessage::decode(&mut unread, prefix).expect("it is read");
             assert!(unread.is_empty());
             let mut written = BytesMut::new();
             read.encode(&mut written, prefix).expect("it is written");

@@ -16,7 +16,7 @@ use corelog_coordinator::groups::{
     OffsetFetchParams, TransactionalCommit,
 };
 use corelog_coordinator::{
-    CoordinatorKind, CoordinatorReply, CoordinatorRequest as Asked, Error as Refusal,
+    CoordinatorKind, CoordinatorReply, CoordinatorRequest, Error as CoordinatorError,
     ProducerIdAndEpoch,
 };
 use corelog_record::{BatchBuilder, BatchHeader, BatchProducer, Codec};
@@ -36,9 +36,9 @@ async fn ask(
     node: &TestNode,
     group: &str,
     request: GroupRequest,
-) -> Result<CoordinatorReply, Refusal> {
+) -> Result<CoordinatorReply, CoordinatorError> {
     let broker = node.broker(0);
-    let asked = Asked::Group(request);
+    let asked = CoordinatorRequest::Group(request);
     broker
         .call_coordinator(CoordinatorKind::Groups, group, asked, PATIENCE)
         .await
@@ -71,7 +71,7 @@ async fn commit_in_transaction(
     node: &TestNode,
     producer: ProducerIdAndEpoch,
     group: &str,
-) -> Result<(), Refusal> {
+) -> Result<(), CoordinatorError> {
     let commit = commit(group, 7);
     let request = GroupRequest::TransactionalCommit(TransactionalCommit { producer, commit });
     ask(node, group, request).await.map(drop)
@@ -160,12 +160,12 @@ fn offsets_behind_their_marker_cost_no_other_group() {
         };
         end(&node, "group", newer).await.unwrap();
         let late = commit_in_transaction(&node, PRODUCER, "group").await;
-        assert_eq!(late, Err(Refusal::ProducerFenced));
+        assert_eq!(late, Err(CoordinatorError::ProducerFenced));
         let broker = node.broker(0);
         let key = broker
             .coordinator_partition(CoordinatorKind::Groups, "group")
             .await;
-        let list = Asked::Group(GroupRequest::List(Default::default()));
+        let list = CoordinatorRequest::Group(GroupRequest::List(Default::default()));
         let asked = broker.call_coordinator_at(key.unwrap(), list, PATIENCE);
         assert!(asked.await.is_ok(), "the coordinator is read anew");
     });
@@ -190,7 +190,7 @@ fn offsets_behind_a_marker_of_their_own_epoch_open_no_transaction() {
             TransactionVerification::AfterMarker(None),
             PATIENCE,
         );
-        assert_eq!(late.await, Err(Refusal::NotInTransaction));
+        assert_eq!(late.await, Err(CoordinatorError::NotInTransaction));
         // The producer's next transaction decides nothing about them.
         end(&node, "group", producer).await.unwrap();
         assert_eq!(committed(&node, "group").await, None);

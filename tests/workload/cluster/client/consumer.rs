@@ -144,13 +144,7 @@ pub(in crate::cluster) async fn consume(
             record_seek(&cx, process, key, offset);
             positions.insert(key, offset);
         }
-        let mut requested: Vec<(Key, i64)> = positions
-            .iter()
-            .map(|(key, offset)| (*key, *offset))
-            .collect();
-        let first = random.below(requested.len() as u64) as usize;
-        requested.rotate_left(first);
-        requested.truncate(1 + random.below(requested.len() as u64) as usize);
+        let requested = choose_partitions(&positions, &mut random);
         let polls = requested.iter().map(|(key, _)| {
             let key = *key;
             cx.invoke(
@@ -201,6 +195,19 @@ pub(in crate::cluster) async fn consume(
         }
         cx.random_pause(&mut random).await;
     }
+}
+
+/// Chooses the partitions of the next fetch at random, at least one. Returns each with its
+/// position.
+fn choose_partitions(positions: &BTreeMap<Key, i64>, random: &mut Random) -> Vec<(Key, i64)> {
+    let mut requested: Vec<(Key, i64)> = positions
+        .iter()
+        .map(|(key, offset)| (*key, *offset))
+        .collect();
+    let first = random.below(requested.len() as u64) as usize;
+    requested.rotate_left(first);
+    requested.truncate(1 + random.below(requested.len() as u64) as usize);
+    requested
 }
 
 /// Records in the history that a consumer has moved to `offset`.

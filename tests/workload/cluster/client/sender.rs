@@ -178,19 +178,7 @@ impl BatchSender {
     /// no batch is ready or the connection fails.
     async fn send_request(&mut self) -> bool {
         let mut target = None;
-        let mut request = ProduceParams {
-            acks: if self.random.chance(500) {
-                Acks::Leader
-            } else {
-                Acks::All
-            },
-            timeout: Duration::from_secs(1 + self.random.below(4)),
-            transaction: self
-                .transaction
-                .as_ref()
-                .map(|transaction| transaction.1.clone()),
-            batches: Vec::new(),
-        };
+        let mut request = self.empty_request();
         let mut batches = Vec::new();
         let mut keys = self.cx.all_keys();
         let first = self.random.below(keys.len() as u64) as usize;
@@ -246,6 +234,23 @@ impl BatchSender {
             response,
         });
         true
+    }
+
+    /// Creates a produce request without batches, with random `acks` and a random timeout.
+    fn empty_request(&mut self) -> ProduceParams {
+        ProduceParams {
+            acks: if self.random.chance(500) {
+                Acks::Leader
+            } else {
+                Acks::All
+            },
+            timeout: Duration::from_secs(1 + self.random.below(4)),
+            transaction: self
+                .transaction
+                .as_ref()
+                .map(|transaction| transaction.1.clone()),
+            batches: Vec::new(),
+        }
     }
 
     /// Closes the connection to `node`. The batches in flight on it are then in doubt.

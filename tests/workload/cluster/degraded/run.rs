@@ -100,14 +100,7 @@ async fn run_with_fault(
     nemesis::inject_fault(&&bed, &victim.node, victim.fault);
     let counts_before = load.acknowledged_counts();
     rt.sleep(FAULT_DETECTION_TIME).await;
-    let is_enough =
-        |(now, then): (&u64, &u64)| (now - then) * RECORD_BYTES >= PARTITION_WRITE_BYTES;
-    let is_written = || {
-        load.acknowledged_counts()
-            .iter()
-            .zip(&counts_before)
-            .all(is_enough)
-    };
+    let is_written = || has_written_enough(&load, &counts_before);
     checker.check_until(is_written).await;
     let mut memory_bytes = None;
     if random.chance(500) {
@@ -144,6 +137,17 @@ async fn run_with_fault(
         memory_bytes,
         verdicts: checker.verdicts,
     }
+}
+
+/// Returns whether each partition has acknowledged [`PARTITION_WRITE_BYTES`] since it had the
+/// record count in `counts_before`.
+fn has_written_enough(load: &ClientLoad, counts_before: &[u64]) -> bool {
+    let is_enough =
+        |(now, then): (&u64, &u64)| (now - then) * RECORD_BYTES >= PARTITION_WRITE_BYTES;
+    load.acknowledged_counts()
+        .iter()
+        .zip(counts_before)
+        .all(is_enough)
 }
 
 /// Ends the victim's fault, and restarts each node that isn't serving.

@@ -7,7 +7,7 @@ use corelog_base::{GroupId, ProducerEpoch, ProducerId};
 use corelog_coordinator::transactions::{
     AddPartitionsParams, TxnProtocol, TxnReply, TxnRequest, VerifyPartitionsParams,
 };
-use corelog_coordinator::{Error, ProducerIdAndEpoch, Result as Coordinated};
+use corelog_coordinator::{Error, ProducerIdAndEpoch, Result as CoordinatorResult};
 
 use crate::remote::frame::FrameError;
 
@@ -139,8 +139,8 @@ fn decode_error(code: u16) -> Result<Error, FrameError> {
     listed.copied().ok_or(FrameError)
 }
 
-impl From<&Coordinated<TxnReply>> for TransactionResponseV1 {
-    fn from(response: &Coordinated<TxnReply>) -> Self {
+impl From<&CoordinatorResult<TxnReply>> for TransactionResponseV1 {
+    fn from(response: &CoordinatorResult<TxnReply>) -> Self {
         match response {
             Ok(TxnReply::Partitions(results)) => {
                 let results = results
@@ -157,7 +157,7 @@ impl From<&Coordinated<TxnReply>> for TransactionResponseV1 {
 
 impl TransactionResponseV1 {
     /// Decodes the coordinator's result. Fails if an error code is unknown.
-    pub(super) fn into_result(self) -> Result<Coordinated<TxnReply>, FrameError> {
+    pub(super) fn into_result(self) -> Result<CoordinatorResult<TxnReply>, FrameError> {
         Ok(match self {
             TransactionResponseV1::Done => Ok(TxnReply::Done),
             TransactionResponseV1::PerPartition(results) => {

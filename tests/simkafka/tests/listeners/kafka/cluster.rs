@@ -17,7 +17,7 @@ use corelog_wire::kafka::{
 };
 
 use super::shares::set;
-use crate::fixtures::kafka::{BROKER, BROKER_LOGGER as LOGGER, TOPIC};
+use crate::fixtures::kafka::{BROKER, BROKER_LOGGER, TOPIC};
 use crate::fixtures::node::check;
 
 const NONE: ErrorCode = ErrorCode::NONE;
@@ -160,10 +160,14 @@ fn what_can_be_configured() {
             (
                 1,
                 vec![],
-                Some(vec![("t", TOPIC), ("0", BROKER), ("0", LOGGER)]),
+                Some(vec![("t", TOPIC), ("0", BROKER), ("0", BROKER_LOGGER)]),
             ),
             (1, vec![BROKER], Some(vec![("0", BROKER)])),
-            (1, vec![LOGGER, 16, 32], Some(vec![("0", LOGGER)])),
+            (
+                1,
+                vec![BROKER_LOGGER, 16, 32],
+                Some(vec![("0", BROKER_LOGGER)]),
+            ),
             (1, vec![TOPIC, 99], None),
         ] {
             let request = ListConfigResourcesRequest {

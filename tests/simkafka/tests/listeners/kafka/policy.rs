@@ -40,6 +40,34 @@ async fn create_acls(client: &mut Client, names: &[&str]) -> Vec<i16> {
     response.results.iter().map(|r| r.error_code.0).collect()
 }
 
+/// Sets the quota `consumer_byte_rate` of the default user.
+async fn set_default_consumer_quota(client: &mut Client, bytes_per_second: f64) {
+    let entity = ClientQuotaEntity {
+        entity_type: "user",
+        entity_name: None,
+    };
+    let op = ClientQuotaOp {
+        key: "consumer_byte_rate",
+        value: bytes_per_second,
+        remove: false,
+    };
+    let entry = AlterClientQuotasEntry {
+        entity: vec![entity].into(),
+        ops: vec![op].into(),
+    };
+    let entries = vec![entry].into();
+    let validate_only = false;
+    client
+        .call(
+            1,
+            &AlterClientQuotasRequest {
+                entries,
+                validate_only,
+            },
+        )
+        .await;
+}
+
 #[test]
 fn all_is_stored_and_survives_a_kill() {
     check(|node| async move {
@@ -52,30 +80,7 @@ fn all_is_stored_and_survives_a_kill() {
             create_acls(client, &["o", "", "or", "x"]).await,
             [0, 42, 0, 0]
         );
-        let entity = ClientQuotaEntity {
-            entity_type: "user",
-            entity_name: None,
-        };
-        let op = ClientQuotaOp {
-            key: "consumer_byte_rate",
-            value: 1e9,
-            remove: false,
-        };
-        let entry = AlterClientQuotasEntry {
-            entity: vec![entity].into(),
-            ops: vec![op].into(),
-        };
-        let entries = vec![entry].into();
-        let validate_only = false;
-        client
-            .call(
-                1,
-                &AlterClientQuotasRequest {
-                    entries,
-                    validate_only,
-                },
-            )
-            .await;
+        set_default_consumer_quota(client, 1e9).await;
 
         node.restart_corrupted("no file has this text").await;
         let client = &mut node.client(1).await;

@@ -51,20 +51,7 @@ macro_rules! read {
 async fn ask(client: &mut Client, api: Api, version: u16, id: [u8; 16]) -> (i16, usize) {
     let name = || "secret".to_owned();
     match (api, version) {
-        (Api::Hello, 1) => {
-            let client_id = "tool".into();
-            let software = "test".into();
-            let ranges = Vec::new();
-            let hello = v1::HelloRequest {
-                client: client_id,
-                software,
-                ranges,
-            };
-            let code = |is_hidden| if is_hidden { FORBIDDEN } else { 0 };
-            read!(client.call(&hello).await, v1::HelloResponse, |r| code(
-                r.topics.is_empty()
-            ))
-        }
+        (Api::Hello, 1) => send_hello(client).await,
         (Api::Metadata, 1) => {
             let request = |topics| v1::MetadataRequest {
                 topics,
@@ -119,6 +106,23 @@ async fn ask(client: &mut Client, api: Api, version: u16, id: [u8; 16]) -> (i16,
         }
         _ => ask_partition(client, api, version, id).await,
     }
+}
+
+/// Sends a hello. Returns `FORBIDDEN` if the response lists no topic and otherwise 0, with the
+/// bytes of its payload.
+async fn send_hello(client: &mut Client) -> (i16, usize) {
+    let client_id = "tool".into();
+    let software = "test".into();
+    let ranges = Vec::new();
+    let hello = v1::HelloRequest {
+        client: client_id,
+        software,
+        ranges,
+    };
+    let code = |is_hidden| if is_hidden { FORBIDDEN } else { 0 };
+    read!(client.call(&hello).await, v1::HelloResponse, |r| code(
+        r.topics.is_empty()
+    ))
 }
 
 /// All topics, one by name, and a watch of that one tell the same.
