@@ -212,11 +212,11 @@ fn compare_by_interval(a: &[StoredRun], b: &[StoredRun]) -> Result<Vec<MetricCom
             .filter(|(_, quantile)| has_enough_samples(samples, *quantile));
         let quantiles: Vec<f64> = reportable.clone().map(|(_, quantile)| *quantile).collect();
         let estimates = resampling::compare_percentiles(&a, &b, &quantiles);
-        for ((percentile, _), estimates) in reportable.zip(estimates) {
+        for ((percentile, _), estimate) in reportable.zip(estimates) {
             let micros = EstimatePair {
-                a: nanos_to_micros(estimates.a),
-                b: nanos_to_micros(estimates.b),
-                ratio: estimates.ratio,
+                a: nanos_to_micros(estimate.a),
+                b: nanos_to_micros(estimate.b),
+                ratio: estimate.ratio,
             };
             lines.push(compare_metric(
                 format!("{name} {percentile}"),

@@ -118,8 +118,8 @@ impl DiskProbe {
             let readers: Vec<_> = (0..READER_THREADS)
                 .map(|reader| scope.spawn(move || read(reader)))
                 .collect();
-            for reader in readers {
-                let reader_latencies = reader.join().expect("a reader panicked");
+            for handle in readers {
+                let reader_latencies = handle.join().expect("a reader panicked");
                 let reader_latencies =
                     reader_latencies.map_err(Error::io("read a block directly"))?;
                 latencies

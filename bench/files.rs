@@ -80,13 +80,13 @@ pub(crate) fn write_text(dir: &Path, file: &str, text: &str) -> Result<(), Error
     write_file(dir, file, |out| out.write_all(text.as_bytes()))
 }
 
-/// Creates or overwrites `file` in `dir`, and lets `write` fill it.
+/// Creates or overwrites the file `name` in `dir`, and lets `write` fill it.
 fn write_file(
     dir: &Path,
-    file: &str,
+    name: &str,
     write: impl FnOnce(&mut BufWriter<File>) -> io::Result<()>,
 ) -> Result<(), Error> {
-    let path = dir.join(file);
+    let path = dir.join(name);
     let written = File::create(&path).and_then(|file| {
         let mut out = BufWriter::new(file);
         write(&mut out)?;

@@ -81,13 +81,13 @@ pub(crate) fn assert_passes_in_three_tries<T: Copy + Send + Sync>(
     cases: &[T],
     measurement: fn(T) -> Result<(), String>,
 ) {
-    let first: Vec<Result<(), String>> = thread::scope(|scope| {
+    let first_results: Vec<Result<(), String>> = thread::scope(|scope| {
         let started = cases.iter().map(|case| scope.spawn(|| measurement(*case)));
         let started: Vec<_> = started.collect();
-        let ended = started.into_iter().map(|case| case.join().unwrap());
+        let ended = started.into_iter().map(|handle| handle.join().unwrap());
         ended.collect()
     });
-    for (case, first) in cases.iter().zip(first) {
+    for (case, first) in cases.iter().zip(first_results) {
         let retries = std::iter::repeat_with(|| measurement(*case)).take(2);
         let attempts = std::iter::once(first).chain(retries);
         let failures: Vec<String> = attempts.map_while(Result::err).collect();

@@ -205,9 +205,9 @@ async fn fetch_spans(
         }
         Ok::<_, Error>(offsets)
     };
-    let first = list_offsets(OffsetSpec::Earliest).await?;
+    let earliest = list_offsets(OffsetSpec::Earliest).await?;
     let end = list_offsets(OffsetSpec::Latest).await?;
-    let spans = first.into_iter().filter_map(|(index, first)| {
+    let spans = earliest.into_iter().filter_map(|(index, first)| {
         let end = *end.get(&index)?;
         Some((index, PartitionSpan { index, first, end }))
     });

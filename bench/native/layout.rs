@@ -192,9 +192,9 @@ async fn fetch_spans(client: &Client, target: &BenchTarget) -> Result<Vec<Partit
         let positions = (0..target.partitions).map(|index| (PartitionIndex(index), position));
         client.offsets(&target.topic, &positions.collect()).await
     };
-    let first = list_offsets(Position::Earliest).await?;
+    let earliest = list_offsets(Position::Earliest).await?;
     let end: BTreeMap<PartitionIndex, Offset> = list_offsets(Position::Latest).await?;
-    let spans = first.into_iter().filter_map(|(index, first)| {
+    let spans = earliest.into_iter().filter_map(|(index, first)| {
         let end = *end.get(&index)?;
         Some(PartitionSpan { index, first, end })
     });

@@ -264,7 +264,7 @@ fn an_unknown_user_gets_a_challenge_like_a_known_one() {
     let salt = b"0f3kq9z7x1m2n8b4v6c5l0p1a";
     let real = StoredCredential::derive(ScramHash::Sha256, &"x".into(), salt, 8192);
     let users = TestUsers(vec![("known", ScramHash::Sha256, real)]);
-    let challenge = |user: &str| {
+    let challenge_for = |user: &str| {
         let mut server =
             ServerLogin::new(SaslMechanism::Scram(ScramHash::Sha256), [1; NONCE_BYTES]);
         let first = format!("n,,n={user},r=abc");
@@ -274,14 +274,14 @@ fn an_unknown_user_gets_a_challenge_like_a_known_one() {
         };
         String::from_utf8(challenge).unwrap()
     };
-    let known_challenge = challenge("known");
-    let unknown_challenge = challenge("unknown");
+    let known_challenge = challenge_for("known");
+    let unknown_challenge = challenge_for("unknown");
     assert!(
         unknown_challenge.len() == known_challenge.len() && unknown_challenge.ends_with(",i=8192"),
         "{unknown_challenge}"
     );
-    assert_eq!(unknown_challenge, challenge("unknown"));
-    assert_ne!(unknown_challenge, challenge("another"));
+    assert_eq!(unknown_challenge, challenge_for("unknown"));
+    assert_ne!(unknown_challenge, challenge_for("another"));
     let decoy = UserAccount::find_newest(&users, "unknown");
     assert_eq!(
         (decoy.hash, decoy.credential.iterations),

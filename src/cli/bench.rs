@@ -167,12 +167,12 @@ async fn run_interruptible(
 ) -> Result<(), CommandError> {
     let stop = StopSignal::default();
     let worker_stop = stop.clone();
-    let mut work = tokio::task::spawn_blocking(move || work(&worker_stop));
+    let mut worker = tokio::task::spawn_blocking(move || work(&worker_stop));
     let result = tokio::select! {
-        result = &mut work => result,
+        result = &mut worker => result,
         _ = tokio::signal::ctrl_c() => {
             stop.request();
-            work.await
+            worker.await
         }
     };
     result.unwrap_or_else(|error| Err(CommandError::refused(error.to_string())))

@@ -170,16 +170,17 @@ fn broker_row(
         ""
     };
     let state = node_state(node, health);
-    let health = find_node_health(health, broker.node);
-    let count = |count: Option<u32>| count.map_or_else(String::new, |count| count.to_string());
+    let node_health = find_node_health(health, broker.node);
+    let format_count =
+        |count: Option<u32>| count.map_or_else(String::new, |count| count.to_string());
     vec![
         format!("{}{star}", broker.node.0),
         broker.host.clone(),
         broker.port.to_string(),
         broker.rack.clone().unwrap_or_default(),
         state.to_owned(),
-        count(health.and_then(|health| health.cores)),
-        count(health.map(|health| health.leader_count)),
-        count(health.map(|health| health.replica_count)),
+        format_count(node_health.and_then(|node_health| node_health.cores)),
+        format_count(node_health.map(|node_health| node_health.leader_count)),
+        format_count(node_health.map(|node_health| node_health.replica_count)),
     ]
 }

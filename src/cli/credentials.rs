@@ -491,7 +491,7 @@ impl ClusterRoute {
 pub(crate) fn redact_argument(argument: &str) -> String {
     let start = ["sasl.", "ssl."]
         .iter()
-        .filter_map(|start| argument.find(start))
+        .filter_map(|prefix| argument.find(prefix))
         .min();
     let end = start.and_then(|start| Some(start + argument[start..].find('=')?));
     match end {

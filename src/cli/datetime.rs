@@ -136,8 +136,8 @@ fn year_last_error(text: &str) -> Option<String> {
         [only] => Some(format!(
             "a date must begin with its year: write {only} for {date}"
         )),
-        [first, second] => Some(format!(
-            "{date} can mean {first} or {second}: write one of these"
+        [one_reading, other_reading] => Some(format!(
+            "{date} can mean {one_reading} or {other_reading}: write one of these"
         )),
         _ => None,
     }

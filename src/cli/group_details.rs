@@ -154,7 +154,7 @@ pub(super) async fn fetch_committed_rows(
         committed.keys().chain(assignees.keys()).cloned().collect();
     let assigned_topics: BTreeSet<&str> = assignees
         .keys()
-        .map(|assigned| assigned.topic.as_str())
+        .map(|partition| partition.topic.as_str())
         .collect();
     let rows = partitions.into_iter().map(|partition| GroupPartitionRow {
         committed: committed.get(&partition).copied(),

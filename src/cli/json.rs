@@ -241,8 +241,9 @@ fn take_bytes(object: &mut JsonObject, name: &str) -> Result<Option<Bytes>, Stri
 
 fn from_hex(hex: &str) -> Option<Vec<u8>> {
     let digit = |byte: &u8| char::from(*byte).to_digit(16);
-    let byte = |pair: &[u8]| u8::try_from(digit(pair.first()?)? * 16 + digit(pair.get(1)?)?).ok();
-    hex.as_bytes().chunks(2).map(byte).collect()
+    let decode_pair =
+        |pair: &[u8]| u8::try_from(digit(pair.first()?)? * 16 + digit(pair.get(1)?)?).ok();
+    hex.as_bytes().chunks(2).map(decode_pair).collect()
 }
 
 #[cfg(test)]

@@ -220,7 +220,7 @@ impl StopCheckSnapshot {
         }));
         let moving = self.moves.iter().filter(|reassignment| {
             let mut nodes = reassignment.adding.iter().chain(&reassignment.removing);
-            replicas.contains(&reassignment.partition) || nodes.any(|moving| *moving == node)
+            replicas.contains(&reassignment.partition) || nodes.any(|id| *id == node)
         });
         let moving = moving.map(|reassignment| {
             format!(
@@ -264,9 +264,9 @@ impl StopCheckSnapshot {
             return None;
         }
         let unhealthy = self.health.unhealthy_partitions.iter();
-        let metadata = unhealthy.filter(|unhealthy| unhealthy.topic == METADATA_TOPIC);
+        let metadata = unhealthy.filter(|partition| partition.topic == METADATA_TOPIC);
         let out_of_sync: Vec<NodeId> = metadata
-            .flat_map(|unhealthy| unhealthy.out_of_sync.iter().map(|replica| replica.node))
+            .flat_map(|partition| partition.out_of_sync.iter().map(|replica| replica.node))
             .collect();
         let remaining = self.voters.iter();
         let remaining = remaining

@@ -6,7 +6,7 @@ use super::*;
 const NOW: TimestampMs = TimestampMs(1_000_000);
 
 /// Returns a cluster of three voters, with a topic whose partitions have these replicas.
-fn cluster(replicas: &[&[i32]]) -> StopCheckSnapshot {
+fn cluster(assignments: &[&[i32]]) -> StopCheckSnapshot {
     let nodes = (1..=3).map(|id| NodeHealth {
         node: NodeId(id),
         is_reachable: true,
@@ -19,7 +19,7 @@ fn cluster(replicas: &[&[i32]]) -> StopCheckSnapshot {
         nodes: nodes.collect(),
         ..ClusterHealth::default()
     };
-    let partitions = replicas.iter().zip(0..).map(|(replicas, index)| {
+    let partitions = assignments.iter().zip(0..).map(|(replicas, index)| {
         let replicas: Vec<NodeId> = replicas.iter().copied().map(NodeId).collect();
         let partition = PartitionMetadata {
             error: Default::default(),

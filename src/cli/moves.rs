@@ -255,9 +255,9 @@ impl DrainRateTracker {
             .sum();
         let left = total_bytes.saturating_sub(copied_bytes);
         let before = self.0.replace((Instant::now(), left));
-        let per_second = before.map_or(0, |(sampled_at, before)| {
+        let per_second = before.map_or(0, |(sampled_at, left_before)| {
             let elapsed_ms = u64::try_from(sampled_at.elapsed().as_millis()).unwrap_or(u64::MAX);
-            before.saturating_sub(left).saturating_mul(1000) / elapsed_ms.max(1)
+            left_before.saturating_sub(left).saturating_mul(1000) / elapsed_ms.max(1)
         });
         Ok(MoveEstimate {
             bytes_left: left,

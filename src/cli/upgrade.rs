@@ -146,9 +146,9 @@ async fn show_upgrade(common: &CommonArgs) -> Result<(), CommandError> {
         ]
     });
     let rows: Vec<Vec<String>> = rows.collect();
-    let nodes = format_table(&["NODE", "VERSION", "LEVELS"], &rows);
+    let table = format_table(&["NODE", "VERSION", "LEVELS"], &rows);
     print(&format!(
-        "{nodes}\n{}\n",
+        "{table}\n{}\n",
         levels.describe(blocker.as_deref())
     ))
 }

@@ -318,11 +318,18 @@ impl CandidateNode {
         topic_leaders_max: u32,
     ) -> Option<(ReplicaCounts, u64)> {
         let first = core_index(next_group, self.cores.len());
-        let ahead = |core: usize| (core + self.cores.len() - first) % self.cores.len();
+        let distance_ahead = |core: usize| (core + self.cores.len() - first) % self.cores.len();
         let cores = self.cores.iter().zip(&self.topic_leaders).enumerate();
         cores
             .filter(|(_, (_, topic_leaders))| **topic_leaders < topic_leaders_max)
-            .map(|(core, (counts, _))| (counts.leaders, counts.replicas, ahead(core), counts))
+            .map(|(core, (counts, _))| {
+                (
+                    counts.leaders,
+                    counts.replicas,
+                    distance_ahead(core),
+                    counts,
+                )
+            })
             .min_by_key(|(leads, replicas, ahead, _)| (*leads, *replicas, *ahead))
             .map(|(_, _, ahead, counts)| (*counts, ahead as u64))
     }

@@ -81,7 +81,7 @@ impl TryFrom<PairChangeV1> for PairChange {
     type Error = Error;
 
     fn try_from(change: PairChangeV1) -> Result<Self, Error> {
-        let pattern = |[source_cluster, pattern]: [String; 2]| PairPattern {
+        let to_pattern = |[source_cluster, pattern]: [String; 2]| PairPattern {
             source_cluster,
             pattern,
         };
@@ -92,9 +92,9 @@ impl TryFrom<PairChangeV1> for PairChange {
         };
         Ok(match change {
             PairChangeV1::SetPattern(key, texts) => {
-                Self::SetPattern(pattern(key), texts.into_iter().map(finding).collect())
+                Self::SetPattern(to_pattern(key), texts.into_iter().map(finding).collect())
             }
-            PairChangeV1::RemovePattern(key) => Self::RemovePattern(pattern(key)),
+            PairChangeV1::RemovePattern(key) => Self::RemovePattern(to_pattern(key)),
             PairChangeV1::Exclude(topic, number, source) => {
                 let unknown =
                     || Error::new(ErrorKind::Malformed, "a topic has an unknown exclusion");

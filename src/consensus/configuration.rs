@@ -152,8 +152,8 @@ impl Configuration {
         let [version, voters, outgoing, learners, numbers @ ..] = header else {
             return Err(malformed());
         };
-        let (epoch, mut is_final) = numbers.split_at(size_of::<u32>());
-        let is_final = is_final.get_u32_le();
+        let (epoch, mut final_bytes) = numbers.split_at(size_of::<u32>());
+        let is_final = final_bytes.get_u32_le();
         let counts = [*voters, *outgoing, *learners].map(usize::from);
         let members_bytes = counts.iter().sum::<usize>() * MEMBER_BYTES;
         if *version != VERSION || rest.len() != members_bytes || *voters == 0 || is_final > 1 {

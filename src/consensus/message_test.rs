@@ -132,7 +132,7 @@ fn long_entries_are_not_copied_and_only_new_batches_lend_their_checksum() {
     let mut message = sample_append();
     let mut changed = batch(5000);
     changed[4000] ^= 1;
-    let data = [
+    let payloads = [
         changed,
         batch(100),
         batch(100_000),
@@ -140,7 +140,7 @@ fn long_entries_are_not_copied_and_only_new_batches_lend_their_checksum() {
         batch(2048),
     ];
     let contexts: [&[u8]; 5] = [b"", b"", b"", b"123456789", b""];
-    for ((index, data), context) in (44..).zip(data).zip(contexts) {
+    for ((index, data), context) in (44..).zip(payloads).zip(contexts) {
         message.raft.entries.push(entry(7, index, context, data));
     }
     message.mark_newly_proposed(LogIndex(45));

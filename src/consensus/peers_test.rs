@@ -64,10 +64,10 @@ pub(crate) fn from_peer(
 fn append(term: u64, after: (u64, u64), terms: &[u64]) -> ConsensusInput {
     from_peer(MessageType::MsgAppend, term, |m| {
         (m.index, m.log_term) = after;
-        for (index, term) in (after.0 + 1..).zip(terms) {
+        for (index, entry_term) in (after.0 + 1..).zip(terms) {
             m.entries.push(raft::prelude::Entry {
                 index,
-                term: *term,
+                term: *entry_term,
                 data: batch(index as i64 - 1, 1),
                 ..Default::default()
             });

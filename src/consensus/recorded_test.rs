@@ -211,7 +211,7 @@ fn member_samples() -> NamedSamples<PeerMessage> {
         sent
     };
     let lost = |loss| member(MemberFlags::default(), loss);
-    let status = |set: fn(&mut MemberFlags)| {
+    let status_with = |set: fn(&mut MemberFlags)| {
         let mut status = MemberFlags::default();
         set(&mut status);
         member(status, ReportedLoss::Nothing)
@@ -228,21 +228,30 @@ fn member_samples() -> NamedSamples<PeerMessage> {
             "member/lost-state",
             lost(ReportedLoss::State { recovery_id: 0x42 }),
         ),
-        ("status/short-disk", status(|s| s.is_low_on_space = true)),
+        (
+            "status/short-disk",
+            status_with(|s| s.is_low_on_space = true),
+        ),
         (
             "status/accepts-snapshot",
-            status(|s| s.accepts_snapshot = true),
+            status_with(|s| s.accepts_snapshot = true),
         ),
-        ("status/needs-snapshot", status(|s| s.needs_snapshot = true)),
-        ("status/corrupt", status(|s| s.is_corrupt = true)),
-        ("status/quiesced", status(|s| s.is_quiesced = true)),
-        ("status/stuck", status(|s| s.is_disk_stuck = true)),
-        ("status/calm", status(|s| s.load = ProducerLoad::Normal)),
+        (
+            "status/needs-snapshot",
+            status_with(|s| s.needs_snapshot = true),
+        ),
+        ("status/corrupt", status_with(|s| s.is_corrupt = true)),
+        ("status/quiesced", status_with(|s| s.is_quiesced = true)),
+        ("status/stuck", status_with(|s| s.is_disk_stuck = true)),
+        (
+            "status/calm",
+            status_with(|s| s.load = ProducerLoad::Normal),
+        ),
         (
             "status/strained",
-            status(|s| s.load = ProducerLoad::Overloaded),
+            status_with(|s| s.load = ProducerLoad::Overloaded),
         ),
-        ("status/full-disk", status(|s| s.is_disk_full = true)),
+        ("status/full-disk", status_with(|s| s.is_disk_full = true)),
     ]
 }
 

@@ -105,7 +105,7 @@ impl TuneArgs {
                     .and_then(|selection| selection.without(&self.skip))
                     .map_err(to_failure)
             };
-            let only = |only: &SettingIds| selected(SettingFilter::only(&only.ids));
+            let only = |ids: &SettingIds| selected(SettingFilter::only(&ids.ids));
             match &self.command {
                 None => self.check(&host, &selected(SettingFilter::only(&[]))?),
                 Some(TuneCommand::Check { only: ids, .. }) => self.check(&host, &only(ids)?),

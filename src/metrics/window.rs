@@ -160,8 +160,8 @@ impl MetricsWindow {
     /// no writes to the partition were recorded, or if the node has too few replicas of the topic.
     fn partition_skew(&self, topic: &str, partition: i32) -> Option<PartitionSkew> {
         let hot = self.0.iter().flat_map(|interval| &interval.hot_partitions);
-        let hot = hot.filter(|hot| hot.topic == topic && hot.partition == partition);
-        let partition_bytes: u64 = hot.map(|hot| hot.traffic.in_bytes).sum();
+        let hot = hot.filter(|row| row.topic == topic && row.partition == partition);
+        let partition_bytes: u64 = hot.map(|row| row.traffic.in_bytes).sum();
         let rows = self.0.iter().flat_map(|interval| &interval.topics);
         let rows = rows.filter(|row| row.name == topic);
         let topic_bytes: u64 = rows.clone().map(|row| row.written_bytes).sum();
@@ -319,16 +319,16 @@ mod tests {
 
     #[test]
     fn a_partition_is_only_named_if_it_stays_the_busiest() {
-        let busiest = |recent: RecentMetrics| {
+        let busiest_of = |recent: RecentMetrics| {
             let busiest = recent.cores[0].busiest.clone();
             busiest.map(|busiest| (busiest.partition, busiest.percent))
         };
         let hot = aggregate((0..10).map(|_| one_second(1.0, 4, 1)));
-        assert_eq!(busiest(hot), Some((Some(4), 80)));
+        assert_eq!(busiest_of(hot), Some((Some(4), 80)));
         let in_turn = aggregate((0..10).map(|n| one_second(1.0, n % 2, 1)));
-        assert_eq!(busiest(in_turn), Some((None, 90)));
+        assert_eq!(busiest_of(in_turn), Some((None, 90)));
         assert_eq!(
-            busiest(aggregate((0..10).map(|_| one_second(0.0, 4, 0)))),
+            busiest_of(aggregate((0..10).map(|_| one_second(0.0, 4, 0)))),
             None
         );
     }

@@ -377,12 +377,12 @@ impl AclChange {
         acls: &[Acl],
     ) -> Result<Vec<(Acl, ClientError)>, ClientError> {
         let mut refused = Vec::new();
-        for acls in acls.chunks(ACLS_PER_REQUEST_MAX) {
+        for chunk in acls.chunks(ACLS_PER_REQUEST_MAX) {
             let (verb, outcomes) = match self {
-                Self::Add => ("added", client.create_acls(acls).await?),
-                Self::Remove => ("removed", client.delete_acls(acls).await?),
+                Self::Add => ("added", client.create_acls(chunk).await?),
+                Self::Remove => ("removed", client.delete_acls(chunk).await?),
             };
-            for (acl, outcome) in acls.iter().zip(outcomes) {
+            for (acl, outcome) in chunk.iter().zip(outcomes) {
                 match outcome {
                     Ok(()) => tracing::info!("{verb} the ACL '{}'", format_acl(acl)),
                     Err(error) if error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {

@@ -102,9 +102,9 @@ impl<'a> ClusterClient<'a> {
         self,
         records: &[TopicRecord],
     ) -> Result<Vec<TopicRecord>, Error> {
-        let mut latest = self.read_records_by_name(records).await?;
+        let mut latest_by_name = self.read_records_by_name(records).await?;
         let reload = |record: &TopicRecord| {
-            let same_topic = latest
+            let same_topic = latest_by_name
                 .remove(record.name())
                 .filter(|latest| latest.topic.id == record.topic.id);
             same_topic
@@ -149,8 +149,8 @@ impl<'a> ClusterClient<'a> {
         let stored =
             stored.map_err(|error| self.request_error("change the roles of the topics", error))?;
         let mut outcome = Ok(());
-        for ((record, note), stored) in changed.into_iter().zip(stored) {
-            match stored {
+        for ((record, note), result) in changed.into_iter().zip(stored) {
+            match result {
                 Ok(target) => (record.topic.target, record.note) = (target, note),
                 Err(error) => {
                     let action = format!("change the role of topic '{}'", record.name());

@@ -80,9 +80,9 @@ pub async fn run(sides: ClusterPair, options: RunOptions) -> Result<(), Error> {
             options.rate,
             options.follow_deletes,
         );
-        let topics = TopicSync::new(engine, direction, options.replicas);
-        jobs.push(JobSupervisor::new(&topics));
-        tasks.spawn(topics.run());
+        let topic_sync = TopicSync::new(engine, direction, options.replicas);
+        jobs.push(JobSupervisor::new(&topic_sync));
+        tasks.spawn(topic_sync.run());
     }
     let (topics_sender, topics) = watch::channel(Arc::new(forward.topics()));
     tasks.spawn(ClusterView::refresh_periodically(source_views));

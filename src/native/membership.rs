@@ -378,9 +378,9 @@ pub(crate) fn group_by_topic(keys: impl Iterator<Item = PartitionKey>) -> Vec<Pa
     let keys: Vec<PartitionKey> = keys.collect();
     let topics = keys
         .chunk_by(|a, b| a.0 == b.0)
-        .map(|keys| PartitionsOfTopic {
-            topic: keys[0].0.0,
-            partitions: keys.iter().map(|(_, partition)| partition.0).collect(),
+        .map(|chunk| PartitionsOfTopic {
+            topic: chunk[0].0.0,
+            partitions: chunk.iter().map(|(_, partition)| partition.0).collect(),
         });
     topics.collect()
 }

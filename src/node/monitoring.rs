@@ -87,7 +87,7 @@ impl<'a> CoreMonitor<'a> {
     fn check_cores(&mut self, supervisor: &Supervisor<'_>) -> Option<String> {
         corelog_logging::log_due_repeats();
         let alive = self.watchdog.check(Instant::now());
-        let stuck = alive.iter().position(|alive| !alive);
+        let stuck = alive.iter().position(|is_alive| !is_alive);
         self.process
             .systemd()
             .set_core_liveness(stuck.map_or(CoreLiveness::Running, |_| CoreLiveness::Stuck));

@@ -39,7 +39,7 @@ impl AbortedTransaction {
             let field = |index: usize| {
                 fields
                     .get(index)
-                    .map_or(0, |field| i64::from_le_bytes(*field))
+                    .map_or(0, |bytes| i64::from_le_bytes(*bytes))
             };
             AbortedTransaction {
                 producer: ProducerId(field(0)),

@@ -168,8 +168,8 @@ impl DataDirAgeMonitor {
     /// Requests a connection to each known peer that has not compared ages yet, and returns those
     /// peers.
     fn dial_pending_peers(&self) -> Vec<NodeId> {
-        let mut nodes: Vec<NodeId> = self.peers.table.with(|nodes| {
-            let located = nodes
+        let mut nodes: Vec<NodeId> = self.peers.table.with(|table| {
+            let located = table
                 .nodes
                 .iter()
                 .filter(|(_, node)| node.location.is_some());

@@ -29,7 +29,7 @@ fn decode_frames(sent: &[Bytes]) -> Vec<Bytes> {
 #[test]
 fn one_send_takes_all_that_has_gathered() {
     let mut queue = SendQueue::new(1 << 20);
-    let lengths: [&[usize]; 6] = [
+    let cases: [&[usize]; 6] = [
         &[10],
         &[],
         &[3000, 0, 2000],
@@ -37,7 +37,7 @@ fn one_send_takes_all_that_has_gathered() {
         &[1024],
         &[1, 1024],
     ];
-    for (byte, lengths) in (0..).zip(lengths) {
+    for (byte, lengths) in (0..).zip(cases) {
         let (parts, bytes) = parts(byte, lengths);
         assert!(queue.push(parts, bytes));
     }
@@ -50,7 +50,7 @@ fn one_send_takes_all_that_has_gathered() {
     );
     // Headers and short frames share one part between the longer frames.
     assert_eq!(sent.iter().filter(|part| !part.is_empty()).count(), 6);
-    for ((byte, lengths), frame) in (0..).zip(lengths).zip(decode_frames(&sent)) {
+    for ((byte, lengths), frame) in (0..).zip(cases).zip(decode_frames(&sent)) {
         assert_eq!(frame, vec![byte; lengths.iter().sum()]);
     }
     assert_eq!(queue.finish_batch(), 6);

@@ -146,14 +146,14 @@ impl FrameDescriptor {
     /// content.
     fn read(cursor: &mut Cursor<'_>, bytes_max: usize) -> Result<Self, Error> {
         let mut start = cursor.clone();
-        let [flags, descriptor] = read_array(cursor)?;
+        let [flags, block_descriptor] = read_array(cursor)?;
         let reserved = flags & (FLAG_RESERVED | FLAG_DICTIONARY);
         if flags & FLAG_VERSION_MASK != FLAG_VERSION_1 || reserved != 0 {
             return Err(invalid_lz4());
         }
-        let block_bytes_max = match descriptor >> 4 {
+        let block_bytes_max = match block_descriptor >> 4 {
             // The codes 4 to 7 mean 64 KiB, 256 KiB, 1 MiB and 4 MiB.
-            size @ 4..=7 if descriptor & 0xf == 0 => 1 << (8 + 2 * u32::from(size)),
+            size @ 4..=7 if block_descriptor & 0xf == 0 => 1 << (8 + 2 * u32::from(size)),
             _ => return Err(invalid_lz4()),
         };
         let mut content_bytes = None;

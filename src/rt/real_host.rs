@@ -39,10 +39,10 @@ impl Harness for RealHost {
         // The first panic of a main future is resumed on the test's thread.
         let (caught, panics) = mpsc::channel();
         let main = move |rt| {
-            let main = main(rt);
+            let future = main(rt);
             let caught = caught.clone();
             async move {
-                if let Err(panic) = AssertUnwindSafe(main).catch_unwind().await {
+                if let Err(panic) = AssertUnwindSafe(future).catch_unwind().await {
                     caught.send(panic).unwrap();
                 }
             }

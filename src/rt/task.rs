@@ -55,8 +55,8 @@ impl<T: 'static> Task<T> {
         };
         let mut results = Vec::new();
         // Collect first, so that all tasks are spawned before any is awaited.
-        for task in Vec::from_iter(items.into_iter().map(spawn)) {
-            results.push(task.await);
+        for handle in Vec::from_iter(items.into_iter().map(spawn)) {
+            results.push(handle.await);
         }
         results
     }
@@ -104,7 +104,7 @@ impl Listener {
                 rt.sleep(ACCEPT_BACKOFF).await;
                 continue;
             };
-            tasks.retain(|task| !task.is_finished());
+            tasks.retain(|handle| !handle.is_finished());
             tasks.push(Task::spawn(rt, async move |rt| {
                 task(rt, stream).await;
                 drop(permit);

@@ -257,10 +257,10 @@ fn check(
         .await;
         let server = async { server?.send(vec![Bytes::from_static(b"x")]).await }.await;
         let client = async { client?.recv(BytesMut::with_capacity(1)).await.0.map(drop) }.await;
-        for (outcome, expected) in [client, server].into_iter().zip(expected) {
+        for (outcome, fragment) in [client, server].into_iter().zip(expected) {
             let message = outcome.map_or_else(|error| explain_error(&error), |()| String::new());
             assert!(
-                message.contains(expected) && message.is_empty() == expected.is_empty(),
+                message.contains(fragment) && message.is_empty() == fragment.is_empty(),
                 "{message}"
             );
         }

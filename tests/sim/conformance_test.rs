@@ -37,9 +37,9 @@ impl Harness for Simulated {
             let rt = host.runtime(core);
             let task_rt = rt.clone();
             let finished_cores = finished_cores.clone();
-            let main = main(rt.clone());
+            let future = main(rt.clone());
             rt.spawn(async move {
-                main.await;
+                future.await;
                 finished_cores.set(finished_cores.get() + 1);
                 task_rt.host().stop_core(task_rt.core());
             });

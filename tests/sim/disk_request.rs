@@ -364,8 +364,8 @@ fn fingerprint(request: &DiskRequest) -> u64 {
         DiskRequest::Write { file, data } | DiskRequest::Commit { file, data } => {
             let pages = data.pages.iter();
             let checksums = pages.map(|(_, page)| page.as_ref().map_or(0, |p| crc32c(&p[..])));
-            checksums.fold(file.0 ^ data.end, |sum, page| {
-                sum.rotate_left(5).wrapping_add(u64::from(page))
+            checksums.fold(file.0 ^ data.end, |sum, checksum| {
+                sum.rotate_left(5).wrapping_add(u64::from(checksum))
             })
         }
         DiskRequest::Read { file, position, .. } => file.0 ^ position.rotate_left(32),

@@ -205,13 +205,13 @@ fn is_measured(status: &ClusterOverview, partition: &PartitionRegistration) -> b
 /// that the topic would inherit.
 fn non_default_settings(image: &MetadataImage, topic: &TopicImage) -> Vec<Value> {
     let empty_image = MetadataImage::default();
-    let inherited = image.describe_topic_with_configs(&Default::default());
-    let built_in = empty_image.describe_topic_with_configs(&Default::default());
+    let inherited_configs = image.describe_topic_with_configs(&Default::default());
+    let built_in_configs = empty_image.describe_topic_with_configs(&Default::default());
     let configs = image
         .describe_topic(topic)
         .into_iter()
-        .zip(inherited)
-        .zip(built_in);
+        .zip(inherited_configs)
+        .zip(built_in_configs);
     let differing = configs.filter_map(|((effective, inherited), built_in)| {
         let default = [inherited.value, built_in.value]
             .into_iter()

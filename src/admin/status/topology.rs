@@ -56,7 +56,7 @@ pub(super) fn topology_status(
         nodes: health
             .nodes
             .iter()
-            .map(|health| node_status(image, health))
+            .map(|node| node_status(image, node))
             .collect(),
         topics: topics.collect(),
         moves: moves.collect(),

@@ -104,8 +104,8 @@ impl RescuedRecords {
     /// Records of open transactions keep their order too. So a record that was written after them
     /// remains the newer one when they commit.
     pub(crate) fn into_batches(self, now: TimestampMs) -> Vec<BytesMut> {
-        let last = self.latest_by_key.into_iter();
-        let mut ordered: Vec<(u64, Option<ProducerIdAndEpoch>, CoordinatorRecord)> = last
+        let latest = self.latest_by_key.into_iter();
+        let mut ordered: Vec<(u64, Option<ProducerIdAndEpoch>, CoordinatorRecord)> = latest
             .map(|(key, (sequence, value))| (sequence, None, CoordinatorRecord { key, value }))
             .collect();
         for (producer, records) in self.open_transactions.into_values() {
@@ -117,7 +117,7 @@ impl RescuedRecords {
         let mut runs: Vec<(Option<ProducerIdAndEpoch>, Vec<CoordinatorRecord>)> = Vec::new();
         for (_, producer, record) in ordered {
             match runs.last_mut() {
-                Some((last, records)) if *last == producer => records.push(record),
+                Some((run_producer, records)) if *run_producer == producer => records.push(record),
                 _ => runs.push((producer, vec![record])),
             }
         }

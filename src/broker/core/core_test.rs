@@ -355,7 +355,7 @@ fn silent_replicas_soon_leave_the_isr_if_one_is_corrupt() {
                 bench.step_peer(&mut second);
                 core.rt.sleep(SHORT).await;
             }
-            let is_behind = behind().iter().any(|behind| behind.node == NodeId(3));
+            let is_behind = behind().iter().any(|replica| replica.node == NodeId(3));
             assert_eq!(is_behind, is_corrupt);
         }
     });
@@ -418,8 +418,8 @@ async fn produce_with_acks_all(bench: &CoreFixture, key: PartitionKey) {
 
 /// Returns the number of members in the Raft configuration of `group`.
 fn member_count(bench: &CoreFixture, group: GroupId) -> usize {
-    let configuration = |shard: &mut Shard| shard.view().consensus.configuration(group).cloned();
-    let configuration = bench.core.shard.with(configuration);
+    let configuration_of = |shard: &mut Shard| shard.view().consensus.configuration(group).cloned();
+    let configuration = bench.core.shard.with(configuration_of);
     configuration.map_or(0, |configuration| configuration.members().len())
 }
 

@@ -148,7 +148,11 @@ fn a_witness_reports_only_on_nodes_that_it_reaches() {
             }
         };
         let report = query();
-        let led: Vec<_> = report.led_groups.iter().map(|led| led.leadership).collect();
+        let led: Vec<_> = report
+            .led_groups
+            .iter()
+            .map(|group| group.leadership)
+            .collect();
         assert_eq!(
             (report.reachable_nodes, led),
             (vec![TWO], vec![led_by_two()])

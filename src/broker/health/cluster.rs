@@ -59,9 +59,9 @@ pub(crate) fn cluster_findings(
     super::acls::add_findings(view, reports, &mut findings);
     add_shared_rack_warnings(image, &mut findings);
     let reported = findings.report(view.node, image);
-    let summaries = reported.into_iter().map(|reported| FindingSummary {
+    let summaries = reported.into_iter().map(|entry| FindingSummary {
         node: None,
-        ..reported.into()
+        ..entry.into()
     });
     summaries.collect()
 }

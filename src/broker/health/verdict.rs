@@ -168,16 +168,16 @@ impl<'a> NodeReports<'a> {
     /// Returns one problem per pair of nodes with a broken link. Links to a node that the local
     /// node can't reach are skipped, because that node is reported as unreachable anyway.
     pub(crate) fn link_findings(&self) -> Vec<FindingSummary> {
-        let mut cores: BTreeMap<(NodeId, NodeId), BTreeSet<CoreId>> = BTreeMap::new();
+        let mut cores_by_link: BTreeMap<(NodeId, NodeId), BTreeSet<CoreId>> = BTreeMap::new();
         for (reporter, link) in &self.broken_links {
             if self.status.unreachable_since(link.peer_node).is_none() {
-                cores
+                cores_by_link
                     .entry((*reporter, link.peer_node))
                     .or_default()
                     .insert(link.peer_core);
             }
         }
-        let findings = cores.into_iter().flat_map(|((reporter, node), cores)| {
+        let findings = cores_by_link.into_iter().flat_map(|((reporter, node), cores)| {
             let peers = self.image.node(node).and_then(|node| node.peers.as_ref());
             let addresses = cores.iter().filter_map(|core| core_peer_address(peers?, *core));
             let addresses: Vec<String> = addresses.collect();

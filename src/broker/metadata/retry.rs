@@ -53,7 +53,7 @@ pub(crate) fn interpret_reply(
     to_do: &[bool],
     image: &MetadataImage,
 ) -> AdminReply {
-    let was_to_do = |index: usize| to_do.get(index).is_some_and(|to_do| *to_do);
+    let was_to_do = |index: usize| to_do.get(index).is_some_and(|flag| *flag);
     match (reply, request) {
         (AdminReply::Created(outcomes), AdminRequest::CreateTopics { topics, .. }) => {
             let parts = outcomes.into_iter().zip(topics).enumerate();

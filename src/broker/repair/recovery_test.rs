@@ -134,7 +134,7 @@ fn a_log_that_is_not_in_the_metadata_is_kept_and_frees_its_group_id() {
             ..LogOptions::default()
         };
         rt.create_dir_all(&options.dir).await.unwrap();
-        let shares = async |before: &[JournalId], epoch| {
+        let scan = async |before: &[JournalId], epoch| {
             let scanned = corelog_log::scan(&rt, &options.dir, before).await.unwrap();
             scanned.split_by_core(&[JournalId(1)], epoch, |_| CoreId(0))
         };
@@ -145,7 +145,7 @@ fn a_log_that_is_not_in_the_metadata_is_kept_and_frees_its_group_id() {
             let log = Log::open(rt.clone(), options.clone(), shares.remove(0), checkpoints);
             log.await.unwrap()
         };
-        let log = open(shares(&[], 1).await).await;
+        let log = open(scan(&[], 1).await).await;
         let topic = empty_group().topic;
         let partition = empty_group().partition;
         for (group, topic) in [(GroupId::METADATA, TopicId::METADATA), (GROUP, topic)] {
@@ -177,7 +177,7 @@ fn a_log_that_is_not_in_the_metadata_is_kept_and_frees_its_group_id() {
         written.unwrap();
         logs[0].close().await.unwrap();
 
-        let shares = shares(&[JournalId(1)], 2).await;
+        let shares = scan(&[JournalId(1)], 2).await;
         assert!(shares[0].group(GROUP).is_none());
         let log = open(shares).await;
         let kept = log.kept_logs(Some(topic)).await.unwrap();

@@ -244,8 +244,8 @@ pub(super) fn read_only_partition(
     now: TimestampMs,
 ) -> Partition {
     let mut epochs = LeaderEpochCache::default();
-    for start in &log.terms {
-        epochs.record_batch(LeaderEpoch::of(start.term), start.offset);
+    for term_start in &log.terms {
+        epochs.record_batch(LeaderEpoch::of(term_start.term), term_start.offset);
     }
     let start = committed_log_start(log);
     let end = readable_end(log).max(start);

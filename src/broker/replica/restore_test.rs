@@ -228,13 +228,13 @@ fn a_state_of_entries_that_were_replaced_is_cut() {
     let restored = RestoredPartition::from_log(&log, AckedDurability::MaybeLost, NOW);
     assert_eq!(restored.checkpoint_index, LogIndex(1));
     let partition = replay(restored, &log.entries);
-    let last = |id| {
+    let last_of = |id| {
         partition
             .producers()
             .last_write(ProducerId(id))
             .and_then(|last| last.1)
     };
-    assert_eq!((last(1), last(2)), (Some(Offset(1)), Some(Offset(4))));
+    assert_eq!((last_of(1), last_of(2)), (Some(Offset(1)), Some(Offset(4))));
 }
 
 /// The transaction's batch is in the journal, and only the checkpoint has its marker.

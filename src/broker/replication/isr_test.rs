@@ -28,7 +28,7 @@ fn assigned_replicas_are_out_of_sync_until_they_vote() {
         let behind = harness
             .core
             .view(|view| view.status.out_of_sync(group).to_vec());
-        let nodes: Vec<NodeId> = behind.iter().map(|behind| behind.node).collect();
+        let nodes: Vec<NodeId> = behind.iter().map(|replica| replica.node).collect();
         assert_eq!(nodes, [NodeId(2), NodeId(3)]);
     });
 }

@@ -76,7 +76,7 @@ pub(crate) fn update_cluster_time(
     // that interval counts.
     let ahead_ms = local_wall.start.0.saturating_sub(cluster_time.0);
     let behind_ms = cluster_time.0.saturating_sub(local_wall.end.0);
-    let (ahead_ms, consequence) = if ahead_ms > behind_ms {
+    let (skew_ms, consequence) = if ahead_ms > behind_ms {
         (
             ahead_ms,
             "the age of records is measured by the cluster's time",
@@ -87,8 +87,8 @@ pub(crate) fn update_cluster_time(
             "it deletes old records that much later",
         )
     };
-    let finding = (ahead_ms.saturating_abs() > CLOCK_SKEW_MS_MAX).then(|| {
-        let skew = format_skew(ahead_ms);
+    let finding = (skew_ms.saturating_abs() > CLOCK_SKEW_MS_MAX).then(|| {
+        let skew = format_skew(skew_ms);
         Finding::new(format!(
             "its clock is {skew} the cluster's time, on which a majority of the nodes agrees; {consequence}"
         ))

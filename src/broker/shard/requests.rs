@@ -348,15 +348,15 @@ fn fetch(shard: &mut Shard, reply_to: ReplyTo, visit: ShardFetchRequest, effects
     let has_failed = parts.iter().any(PartitionRead::has_failed);
     let is_cut = bytes_in_memory > 0 && parts.iter().any(PartitionRead::has_more);
     let is_done = has_failed || is_cut || bytes_in_memory >= visit.bytes_min;
-    let arm = visit.watch.filter(|_| !is_done);
-    if let Some(arm) = arm {
+    let watch = visit.watch.filter(|_| !is_done);
+    if let Some(watch) = watch {
         let replicas = &mut shard.replicas;
         shard
             .waiting
             .fetches
-            .arm(arm, visit.isolation, &visit.items, replicas);
+            .arm(watch, visit.isolation, &visit.items, replicas);
     }
-    let armed = arm.is_some();
+    let armed = watch.is_some();
     if parts
         .iter()
         .any(|part| !matches!(part, PartitionRead::Done(_)))

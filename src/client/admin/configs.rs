@@ -241,9 +241,9 @@ impl Client {
         validate_only: bool,
     ) -> Result<BTreeMap<String, Result<(), Error>>, Error> {
         let mut outcomes = BTreeMap::new();
-        for topics in topics.chunks(ALTER_TOPICS_MAX) {
+        for chunk in topics.chunks(ALTER_TOPICS_MAX) {
             let mut resources = Vec::new();
-            for (topic, values) in topics {
+            for (topic, values) in chunk {
                 let configs = values
                     .iter()
                     .map(|(name, value)| IncrementalAlterableConfig {

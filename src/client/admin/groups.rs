@@ -294,10 +294,10 @@ impl Client {
         let topology = described.topology.as_ref();
         let subtopologies = topology.and_then(|topology| topology.subtopologies.as_ref());
         let input_topics = |id: &str| {
-            let subtopology = subtopologies
+            let candidates = subtopologies
                 .into_iter()
                 .flat_map(|subtopologies| subtopologies.iter());
-            let subtopology = subtopology
+            let subtopology = candidates
                 .filter(|subtopology| subtopology.subtopology_id == id)
                 .last();
             subtopology.map_or_else(Vec::new, |subtopology| {

@@ -110,11 +110,11 @@ impl ClusterHealth {
         let health = &response.corelog_health;
         let now_ms = response.corelog_now_ms;
         let findings = || response.corelog_findings.iter();
-        let time = |ms: i64| Some(TimestampMs(ms)).filter(|time| time.0 >= 0);
+        let to_time = |ms: i64| Some(TimestampMs(ms)).filter(|time| time.0 >= 0);
         let nodes = health.nodes.iter().map(|node| NodeHealth {
             node: NodeId(node.node_id),
             is_reachable: node.is_reachable,
-            since: time(node.since_ms),
+            since: to_time(node.since_ms),
             leader_count: count_from_wire(node.leader_count),
             replica_count: count_from_wire(node.replica_count),
             cores: Some(count_from_wire(node.cores)),
@@ -132,7 +132,7 @@ impl ClusterHealth {
                     .iter()
                     .map(|replica| OutOfSyncReplicaInfo {
                         node: NodeId(replica.node_id),
-                        since: time(replica.since_ms),
+                        since: to_time(replica.since_ms),
                         has_lost_state: replica.has_lost_state,
                     })
                     .collect(),

@@ -53,16 +53,16 @@ impl Client {
         names: &[&str],
     ) -> Result<BTreeMap<String, Result<TopicMirrorConfig, Error>>, Error> {
         let mut configs = BTreeMap::new();
-        for names in names.chunks(MirrorPairRequest::PARTS_MAX) {
+        for chunk in names.chunks(MirrorPairRequest::PARTS_MAX) {
             let request = MirrorPairRequest {
-                topics: names.to_vec().into(),
+                topics: chunk.to_vec().into(),
                 ..Default::default()
             };
             let Some(reply) = self.read_mirror_pair(request).await? else {
                 return Ok(BTreeMap::new());
             };
             let response: MirrorPairResponse<'_> = reply.decode()?;
-            for (name, result) in names.iter().zip(response.topics.iter()) {
+            for (name, result) in chunk.iter().zip(response.topics.iter()) {
                 let context = || format!("describe the mirroring of topic '{name}'");
                 let topic =
                     check_code(result.error_code, None, context).map(|()| TopicMirrorConfig {
@@ -89,9 +89,9 @@ impl Client {
         changes: &[PairChange],
     ) -> Result<Vec<Result<(), Error>>, Error> {
         let mut outcomes = Vec::new();
-        for changes in changes.chunks(MirrorPairRequest::PARTS_MAX) {
+        for chunk in changes.chunks(MirrorPairRequest::PARTS_MAX) {
             let request = MirrorPairRequest {
-                changes: changes.iter().map(PairChangeData::from_change).collect(),
+                changes: chunk.iter().map(PairChangeData::from_change).collect(),
                 ..Default::default()
             };
             let reply = self.call_mirror_pair(request).await?;

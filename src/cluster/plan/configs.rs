@@ -438,7 +438,7 @@ fn apply_operation(
     for element in split_list(value) {
         match (is_append, elements.contains(&element)) {
             (true, false) => elements.push(element),
-            (false, true) => elements.retain(|existing| *existing != element),
+            (false, true) => elements.retain(|other| *other != element),
             _ => {}
         }
     }

@@ -188,8 +188,8 @@ fn plan_edited_settings(
         // A member that has not reported may have the current value in its file. Until all have
         // reported, adopt only values that retain at least as much.
         let retains_as_much = |entries: &Configs| {
-            let [old, new] =
-                [recorded, entries].map(|file| setting.effective_value(&image.file_layers(file)));
+            let [old, new] = [recorded, entries]
+                .map(|values| setting.effective_value(&image.file_layers(values)));
             setting.safest_value([old, new.clone()].into_iter()) == Some(new)
         };
         if let Some(entries) = uncontested_proposal(setting, files)

@@ -89,8 +89,8 @@ pub fn plan_node_state(
     let others: Vec<&NodeRegistration> = image.nodes().filter(|other| other.id != id).collect();
     let active = others.iter().filter(|o| o.state == NodeState::Active);
     let active_count = active.count();
-    let mut drained = others.iter().filter(|o| o.state == NodeState::Draining);
-    let drained = drained.next().map(|drained| drained.id);
+    let mut draining_nodes = others.iter().filter(|o| o.state == NodeState::Draining);
+    let drained = draining_nodes.next().map(|drained| drained.id);
     let undrain_hint = drained.map_or(String::new(), |drained| {
         format!("undrain node {drained} or ")
     });

@@ -3,11 +3,11 @@ use std::collections::BTreeSet;
 use super::*;
 use crate::testing::{apply, cluster, create, id, node, spec, voter};
 
-/// Returns a cluster with one node per element of `racks`, of which the first `voters` vote.
-fn image_of(racks: &[&str], voters: usize) -> MetadataImage {
+/// Returns a cluster with one node per element of `racks`, of which the first `voter_count` vote.
+fn image_of(racks: &[&str], voter_count: usize) -> MetadataImage {
     let mut image = cluster(1);
     let members: Vec<RaftMember> = (0..).zip(racks).map(|(n, _)| voter(n)).collect();
-    let (voters, learners) = members.split_at(voters);
+    let (voters, learners) = members.split_at(voter_count);
     let _ = image.apply(&MetadataRecord::Voters(voters.to_vec()));
     let _ = image.apply(&MetadataRecord::Learners(learners.to_vec()));
     for (n, rack) in (0..).zip(racks) {

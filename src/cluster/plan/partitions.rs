@@ -69,8 +69,8 @@ pub fn plan_add_partitions(
         check_assignments(image, &request.assignments, topic.replication_factor())?;
         image.check_cordons(request.assignments.iter().flatten())?;
         check_reachable(observed, &request.assignments)?;
-        let nodes = request.assignments.iter();
-        nodes.map(|nodes| placer.assign(nodes)).collect()
+        let assignments = request.assignments.iter();
+        assignments.map(|nodes| placer.assign(nodes)).collect()
     };
     let (partitions, moves) = build_partitions(
         image,

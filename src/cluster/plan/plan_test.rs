@@ -575,18 +575,21 @@ fn a_cluster_of_the_first_release_gets_what_it_lacks() {
         supported_levels: 1..=1,
         ..node(1)
     };
-    let level = |level| MetadataRecord::Feature {
+    let level_record = |level| MetadataRecord::Feature {
         name: crate::LEVEL_FEATURE.into(),
         level,
     };
     let first = [
         MetadataRecord::Cluster(ClusterId([5; 16])),
-        level(1),
+        level_record(1),
         MetadataRecord::Node(old),
     ];
     let _ = apply(&mut image, &first);
     let records = plan_bootstrap(&image, ClusterId([5; 16]), &[voter(1)]);
-    assert_eq!(records, [level(2), MetadataRecord::Voters(vec![voter(1)])]);
+    assert_eq!(
+        records,
+        [level_record(2), MetadataRecord::Voters(vec![voter(1)])]
+    );
     let new = crate::NodeRegistration {
         incarnation: 7,
         ..node(1)

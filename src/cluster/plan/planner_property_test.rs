@@ -217,10 +217,10 @@ impl RandomHistory {
         self.balancing_moves += balances;
         self.world.apply(&records);
         self.check_quorums(&before);
-        for (node, before) in peaks {
+        for (node, peak_before) in peaks {
             let peak = self.peak_usage(node, 0);
             assert!(
-                peak <= before.max(0.9),
+                peak <= peak_before.max(0.9),
                 "seed {seed}: node {node} at {peak}"
             );
         }
@@ -242,8 +242,8 @@ impl RandomHistory {
     }
 
     /// Checks that each partition with a new target has a quorum there.
-    fn check_quorums(&self, before: &[PartitionRegistration]) {
-        for (before, after) in before.iter().zip(self.world.partitions()) {
+    fn check_quorums(&self, partitions_before: &[PartitionRegistration]) {
+        for (before, after) in partitions_before.iter().zip(self.world.partitions()) {
             let nodes = after.target_nodes();
             // Replicas that are only added vote once they have caught up.
             let only_adds = after.replicas.iter().all(|m| nodes.contains(&m.node));

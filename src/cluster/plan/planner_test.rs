@@ -177,7 +177,7 @@ fn each_node_leads_its_share_whatever_came_before() {
         let loads = node_loads(image);
         let leads = loads.values().map(|(leads, _)| *leads);
         let share = leads.clone().sum::<u32>() / u32::try_from(loads.len()).unwrap();
-        let is_fair = |leads: u32| leads * 100 >= share * 75 && leads * 100 <= share * 115;
+        let is_fair = |count: u32| count * 100 >= share * 75 && count * 100 <= share * 115;
         assert!(leads.clone().all(is_fair), "{case}: {loads:?}");
     };
     let mut image = cluster_with_topics(3, 3);

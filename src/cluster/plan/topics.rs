@@ -216,14 +216,14 @@ pub(super) fn build_partitions(
     };
     let mut moves = Vec::new();
     let placed = placed.into_iter().zip(first_index..);
-    let partitions = placed.map(|(placed, index)| {
+    let partitions = placed.map(|(placement, index)| {
         let mut partition = PartitionRegistration {
             index: PartitionIndex(i32::try_from(index).expect("counts are bounded")),
-            group: placed.group,
-            replicas: placed.nodes.iter().copied().map(&mut member).collect(),
+            group: placement.group,
+            replicas: placement.nodes.iter().copied().map(&mut member).collect(),
             moving: None,
         };
-        if !observed.reaches_majority(&placed.nodes) && image.feature_level() >= LEVEL_OF_MOVES {
+        if !observed.reaches_majority(&placement.nodes) && image.feature_level() >= LEVEL_OF_MOVES {
             let moving = PartitionMove {
                 target: partition.replicas.clone(),
                 leftover_members: Vec::new(),

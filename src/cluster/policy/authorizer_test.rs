@@ -168,7 +168,7 @@ fn the_index_decides_as_a_search_through_all_acls() {
         index.insert(&rule);
         if index.len() > 40 {
             let removed: Vec<Acl> = index.iter().step_by(3).cloned().collect();
-            removed.iter().for_each(|removed| index.remove(removed));
+            removed.iter().for_each(|acl| index.remove(acl));
         }
         assert_eq!(index.len(), index.iter().count());
         for name in names {

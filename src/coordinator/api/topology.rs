@@ -165,7 +165,7 @@ impl From<&StreamsTopology<'_>> for Topology {
 
 impl From<&StreamsSubtopology<'_>> for Subtopology {
     fn from(subtopology: &StreamsSubtopology<'_>) -> Self {
-        let topics = |topics: &Array<'_, StreamsTopicInfo<'_>>| {
+        let convert_topics = |topics: &Array<'_, StreamsTopicInfo<'_>>| {
             topics
                 .iter()
                 .map(|topic| InternalTopic::from(&topic))
@@ -179,13 +179,13 @@ impl From<&StreamsSubtopology<'_>> for Subtopology {
                 .iter()
                 .map(str::to_owned)
                 .collect(),
-            changelogs: topics(&subtopology.state_changelog_topics),
+            changelogs: convert_topics(&subtopology.state_changelog_topics),
             repartition_sinks: subtopology
                 .repartition_sink_topics
                 .iter()
                 .map(str::to_owned)
                 .collect(),
-            repartition_sources: topics(&subtopology.repartition_source_topics),
+            repartition_sources: convert_topics(&subtopology.repartition_source_topics),
             copartition_groups: groups
                 .map(|group| CopartitionGroup {
                     sources: group.source_topics.iter().collect(),

@@ -328,8 +328,11 @@ fn one_that_joins_a_thousand_stops_nobody() {
     clients.push(TestConsumer::new("new"));
     converge(&mut harness, &mut clients);
     assert!(clients[100].owned.len() >= 19);
-    for (client, before) in clients.iter().zip(&before) {
-        assert!(client.owned.is_subset(before), "nobody moves to make room");
+    for (client, owned_before) in clients.iter().zip(&before) {
+        assert!(
+            client.owned.is_subset(owned_before),
+            "nobody moves to make room"
+        );
     }
 }
 

@@ -212,8 +212,8 @@ impl ShareGroup {
             let count = count as usize;
             for turn in 0..count.max(subscribers.len()) {
                 let partition = turn % count.max(1);
-                let subscriber = turn % subscribers.len().max(1);
-                if let Some(subscriber) = subscribers.get(subscriber)
+                let subscriber_index = turn % subscribers.len().max(1);
+                if let Some(subscriber) = subscribers.get(subscriber_index)
                     && let Some(assignment) = target.get_mut(*subscriber)
                     && let Ok(partition) = i32::try_from(partition)
                 {

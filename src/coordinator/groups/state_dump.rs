@@ -15,9 +15,9 @@ pub(super) type StateDump = BTreeMap<String, Vec<String>>;
 /// Asserts that two dumps are equal, and shows the lines around their first difference.
 pub(super) fn assert_same_state(live: &StateDump, restored: &StateDump) {
     for id in live.keys().chain(restored.keys()) {
-        let lines = |dump: &StateDump| dump.get(id).map(|lines| lines.join("\n"));
-        let live = lines(live);
-        let restored = lines(restored);
+        let text_of = |dump: &StateDump| dump.get(id).map(|lines| lines.join("\n"));
+        let live = text_of(live);
+        let restored = text_of(restored);
         let live = live.unwrap_or_default();
         let restored = restored.unwrap_or_default();
         let live: Vec<_> = live.lines().collect();
@@ -61,8 +61,8 @@ pub(super) fn dump_state(harness: &mut GroupHarness, offsets_only: &BTreeSet<Str
     else {
         panic!("groups are always listed");
     };
-    for listed in listed {
-        let id = listed.group.clone();
+    for overview in listed {
+        let id = overview.group.clone();
         let mut lines = Vec::new();
         for require_stable in [false, true] {
             let reply = harness.call(GroupRequest::Fetch(OffsetFetchParams {
@@ -104,7 +104,7 @@ pub(super) fn dump_state(harness: &mut GroupHarness, offsets_only: &BTreeSet<Str
             GroupMembers::Streams(streams) => streams.dump_state(),
             GroupMembers::Share(_) => unreachable!("these tests have no share groups"),
         });
-        lines.push(format!("{listed:?}"));
+        lines.push(format!("{overview:?}"));
         for request in [
             GroupRequest::Describe(id.clone()),
             GroupRequest::DescribeConsumer(id.clone()),

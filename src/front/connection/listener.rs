@@ -225,11 +225,12 @@ impl ListenerState {
     fn admit(self: &Rc<Self>, stream: TcpStream) {
         let pipeline = RequestPipeline::new(self.rt.now(), &self.options);
         let session = ClientSession::new(stream.peer_addr(), Rc::clone(&self.budget.pools));
-        let permit = || ConnectionPermit::acquire(&self.budget, &self.options, &session, &pipeline);
+        let acquire_permit =
+            || ConnectionPermit::acquire(&self.budget, &self.options, &session, &pipeline);
         let admitted = self
             .gate
             .enter()
-            .and_then(|gate_guard| Some((permit()?, gate_guard)));
+            .and_then(|gate_guard| Some((acquire_permit()?, gate_guard)));
         let Some((permit, gate_guard)) = admitted else {
             self.counters
                 .with(|counters| counters.connections_refused += 1);
@@ -330,10 +331,10 @@ impl ListenerState {
                 let connections = open.values();
                 let check =
                     |(pipeline, stream, session): &(RequestPipeline, TcpStream, ClientSession)| {
-                        let pools = [&*self.budget.pools, session.pools()];
+                        let pool_sets = [&*self.budget.pools, session.pools()];
                         let pressure = MemoryPressure {
-                            frames: pools.iter().any(|pools| pools.frames.has_waiters()),
-                            any: pools.iter().any(|pools| pools.has_waiters()),
+                            frames: pool_sets.iter().any(|pools| pools.frames.has_waiters()),
+                            any: pool_sets.iter().any(|pools| pools.has_waiters()),
                         };
                         Some((
                             pipeline.check_deadlines(now, idle_max, pressure)?,

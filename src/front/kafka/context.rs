@@ -124,7 +124,7 @@ fn advertised_address<'n>(node: &'n NodeRegistration, listener: &str) -> Option<
     let first_address = (node.host.as_str(), node.port);
     let named_addresses = node.listeners.iter();
     let mut named_addresses =
-        named_addresses.map(|listener| (&listener.name, (listener.host.as_str(), listener.port)));
+        named_addresses.map(|named| (&named.name, (named.host.as_str(), named.port)));
     if let Some((_, matching)) = named_addresses.clone().find(|(name, _)| *name == listener) {
         return Some(matching);
     }

@@ -267,9 +267,9 @@ impl ConnectionLogin {
             return Err(LoginError::AlreadyLoggedIn);
         };
         let outcome = match self.advance_exchange(token) {
-            Ok(ServerStep::Challenge(token)) => {
+            Ok(ServerStep::Challenge(challenge)) => {
                 return Ok(SaslStep {
-                    token,
+                    token: challenge,
                     lifetime_ms: 0,
                 });
             }
@@ -277,12 +277,15 @@ impl ConnectionLogin {
                 .verify(check)
                 .await
                 .map(|identity| (identity, Vec::new())),
-            Ok(ServerStep::Done(identity, token)) => Ok((identity, token)),
+            Ok(ServerStep::Done(identity, reply)) => Ok((identity, reply)),
             Err(error) => Err(error),
         };
-        let accepted = outcome.and_then(|(identity, token)| {
+        let accepted = outcome.and_then(|(identity, reply)| {
             let lifetime_ms = self.complete_login(mechanism, identity)?;
-            Ok(SaslStep { token, lifetime_ms })
+            Ok(SaslStep {
+                token: reply,
+                lifetime_ms,
+            })
         });
         let error = match accepted {
             Ok(step) => return Ok(step),

@@ -173,7 +173,7 @@ impl CachedRoutes {
             return Some(self.topic.clone());
         };
         let versioned = self.topic.partitions.iter().zip(&self.changed_versions);
-        let changed = versioned.filter(|(_, changed)| **changed > since);
+        let changed = versioned.filter(|(_, version)| **version > since);
         let partitions: Vec<_> = changed.map(|(partition, _)| partition.clone()).collect();
         (!partitions.is_empty()).then(|| Topic {
             name: self.topic.name.clone(),

@@ -60,7 +60,7 @@ impl From<ErrorCode> for BatchRejection {
 
 impl From<corelog_record::Error> for BatchRejection {
     fn from(error: corelog_record::Error) -> Self {
-        let record = error.record.and_then(|record| i32::try_from(record).ok());
+        let record = error.record.and_then(|index| i32::try_from(index).ok());
         Self {
             error: ApiError::new(batch_error_code(error.kind), error.to_string()),
             record_errors: record
@@ -142,10 +142,10 @@ impl BatchValidator {
     ) -> BatchValidator {
         let millis = |bound: Duration| i64::try_from(bound.as_millis()).unwrap_or(i64::MAX);
         // A topic with LogAppendTime replaces the timestamps, so it accepts any.
-        let bound =
+        let enforced_ms =
             |bound: Option<Duration>| bound.filter(|_| !settings.uses_log_append_time).map(millis);
-        let before = bound(settings.timestamp_before_max);
-        let after = bound(settings.timestamp_after_max);
+        let before = enforced_ms(settings.timestamp_before_max);
+        let after = enforced_ms(settings.timestamp_after_max);
         BatchValidator {
             topic,
             zstd,

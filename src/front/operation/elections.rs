@@ -79,14 +79,14 @@ pub(crate) async fn query_leaders<P: Clone, T>(
     query: impl AsyncFn(Vec<P>) -> Outcomes<T>,
 ) -> Outcomes<T> {
     let mut outcomes = query(parts.clone()).await;
-    let key_of = |index: usize, error: &Error| {
+    let key_to_retry = |index: usize, error: &Error| {
         let is_transient = is_leader_unknown(error) || matches!(error, Error::OffsetNotAvailable);
         is_transient.then(|| key_of(&parts[index]))
     };
     let retry = async |indexes: &[usize]| {
         query(indexes.iter().map(|index| parts[*index].clone()).collect()).await
     };
-    retry_during_elections(broker, &mut outcomes, LEADER_WAIT_MAX, key_of, retry).await;
+    retry_during_elections(broker, &mut outcomes, LEADER_WAIT_MAX, key_to_retry, retry).await;
     outcomes
 }
 

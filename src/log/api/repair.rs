@@ -84,11 +84,11 @@ impl Log {
     pub fn segment_end(&self, group: GroupId, offset: Offset) -> Offset {
         let end = self.with(|core| {
             let state = core.groups.get(&group)?;
-            let end = state
+            let summary = state
                 .segments
                 .containing(offset)
                 .and_then(|segment| segment.summary);
-            let end = end.map(|end| end.last.next_offset);
+            let end = summary.map(|summary| summary.last.next_offset);
             let end = end.filter(|end| *end > offset);
             end.or_else(|| state.segments.next_base_offset(offset))
         });

@@ -173,9 +173,9 @@ impl<'a> CompactionPlanner<'a> {
         now: TimestampMs,
     ) -> bool {
         let is_dirty = |segment: &&SegmentMeta| {
-            segment
-                .summary
-                .is_some_and(|end| end.last.next_offset > self.state.segments.clean_offset())
+            segment.summary.is_some_and(|summary| {
+                summary.last.next_offset > self.state.segments.clean_offset()
+            })
         };
         let total_bytes: u64 = segments.iter().map(|segment| segment.bytes).sum();
         let dirty_bytes: u64 = segments
@@ -194,7 +194,7 @@ impl<'a> CompactionPlanner<'a> {
             .find(is_dirty)
             .and_then(|segment| segment.summary);
         let is_overdue = match (config.lag_max, oldest_dirty) {
-            (Some(lag), Some(end)) => end.created_at <= time_before(now, lag),
+            (Some(lag), Some(summary)) => summary.created_at <= time_before(now, lag),
             _ => false,
         };
         is_dirty_enough || is_overdue
@@ -238,7 +238,7 @@ impl CompactionPlan {
             let fits = first.is_some_and(|first| {
                 let end = segment
                     .summary
-                    .map_or(Offset(i64::MAX), |end| end.last.next_offset);
+                    .map_or(Offset(i64::MAX), |summary| summary.last.next_offset);
                 let span = end.0.saturating_sub(first.base_offset.0);
                 list_bytes + segment.bytes <= self.segment_bytes_max
                     && span <= MERGED_OFFSET_SPAN_MAX

@@ -97,8 +97,8 @@ impl GroupRecord {
         let removed = u16::from(self.removed) * FLAG_REMOVED;
         let replaced = u16::from(self.replaced) * FLAG_REPLACED;
         let lost_state = u16::from(self.has_lost_state) * FLAG_LOST_STATE;
-        let last = u16::from(self.last.is_some()) * FLAG_HAS_LAST;
-        let flags = removed | replaced | lost_state | last;
+        let last_flag = u16::from(self.last.is_some()) * FLAG_HAS_LAST;
+        let flags = removed | replaced | lost_state | last_flag;
         put(&mut bytes, 2, flags.to_le_bytes());
         put(&mut bytes, 4, self.partition.0.to_le_bytes());
         put(&mut bytes, 8, self.topic.0);

@@ -133,10 +133,10 @@ async fn resume_journal(
     }
     journal.adopt_files(opened, corrupt_through);
     // Remove them last. The frame that releases them may not have been durable until now.
-    for surplus in surplus {
-        rt.remove_file(&surplus.path)
+    for file in surplus {
+        rt.remove_file(&file.path)
             .await
-            .map_err(|e| Error::io("remove unused journal file", &surplus.path, e))?;
+            .map_err(|e| Error::io("remove unused journal file", &file.path, e))?;
     }
     Ok(())
 }

@@ -78,7 +78,9 @@ pub(crate) async fn rebuild_compacted_maps(
             continue;
         }
         let rebuilt = match read_map_unless_lost(rt, dir, next).await {
-            Ok(Some(next)) => rebuild_map(rt, dir, base, generation, &next, block_bytes).await,
+            Ok(Some(next_map)) => {
+                rebuild_map(rt, dir, base, generation, &next_map, block_bytes).await
+            }
             _ => Ok(None),
         };
         match rebuilt {

@@ -306,9 +306,9 @@ impl<'a> SegmentReceiver<'a> {
     }
 
     /// Creates the file for the segment that an encoded map describes. See [`Log::copy_segment`].
-    pub(crate) async fn begin_segment(&self, map: &[u8]) -> Result<SegmentCopy, Error> {
+    pub(crate) async fn begin_segment(&self, map_bytes: &[u8]) -> Result<SegmentCopy, Error> {
         let group = self.group;
-        let parsed = parse_map(map).map;
+        let parsed = parse_map(map_bytes).map;
         let is_valid = |map: &SegmentMap| map.group == group && map.sealed && map.tail.is_empty();
         let mut map = parsed
             .filter(is_valid)

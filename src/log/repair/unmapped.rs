@@ -208,7 +208,7 @@ impl UnmappedScanner {
                 return Ok(false);
             }
             let last = self.marks.last_key_value();
-            if last.is_none_or(|(_, last)| position >= last + WINDOW_BYTES) {
+            if last.is_none_or(|(_, marked)| position >= marked + WINDOW_BYTES) {
                 self.marks.insert(unit.base_offset, position);
             }
             if unit.next_offset > *next_offset && collector.skip_bytes >= unit.bytes {

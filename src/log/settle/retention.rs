@@ -72,22 +72,22 @@ impl<'a> RetentionPolicy<'a> {
         let mut deletable_end = None;
         for (segment_index, segment) in self.state.segments.list().iter().enumerate() {
             // The age of a segment is unknown until its map is read.
-            let Some(end) = segment.summary else {
+            let Some(summary) = segment.summary else {
                 return deletable_end;
             };
 
-            let time = match end.max_timestamp {
+            let time = match summary.max_timestamp {
                 TimestampMs::NONE => self.last_write_bound(segment_index, times),
                 time => time,
             };
             // An emptied log has a segment without offsets, which must not protect the old segments
             // after it. A segment that compaction has emptied is different: a consumer's position
             // may lie in it.
-            let has_offsets = end.last.next_offset > segment.base_offset;
-            if has_offsets && !is_expired(time, end.last.next_offset) {
+            let has_offsets = summary.last.next_offset > segment.base_offset;
+            if has_offsets && !is_expired(time, summary.last.next_offset) {
                 return deletable_end;
             }
-            deletable_end = Some(end.last);
+            deletable_end = Some(summary.last);
         }
         // All segments have expired. The committed entries in memory expire only all together.
         let from = self.state.tail_index(self.state.settled.index.next());

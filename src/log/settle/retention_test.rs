@@ -119,10 +119,13 @@ impl ModelLog {
             }
             end = next_end;
         }
-        let time = |time: &i64| if *time == -1 { idle_since } else { *time };
+        let effective_time = |time: &i64| if *time == -1 { idle_since } else { *time };
         let next_end = end + self.tail.len() as i64;
-        let is_expired =
-            next_end <= recent_from && self.tail.iter().all(|timestamp| is_old(time(timestamp)));
+        let is_expired = next_end <= recent_from
+            && self
+                .tail
+                .iter()
+                .all(|timestamp| is_old(effective_time(timestamp)));
         if is_expired { next_end } else { end }
     }
 }
@@ -134,23 +137,23 @@ fn whole_segments_go_when_every_record_in_them_is_old() {
         let mut random = Random::new(seed);
         let mut created_at = NOW - 40 * DAY_MS;
         // Most logs are old at the front.
-        let mut times = |count: u64, created_at: i64| -> Vec<i64> {
-            let time = |random: &mut Random| match random.below(4) {
+        let mut draw_times = |count: u64, created_at: i64| -> Vec<i64> {
+            let draw_time = |random: &mut Random| match random.below(4) {
                 0 => -1,
                 1 => created_at - 90 * DAY_MS,
                 _ => created_at,
             };
-            (0..count).map(|_| time(&mut random)).collect()
+            (0..count).map(|_| draw_time(&mut random)).collect()
         };
         let mut counts = Random::new(seed + 1_000_000);
         let mut model = ModelLog::default();
         for _ in 0..counts.below(5) {
             created_at += counts.below(20) as i64 * DAY_MS;
-            let times = times(counts.below(4), created_at);
+            let times = draw_times(counts.below(4), created_at);
             model.segments.push((created_at, times));
         }
         created_at += counts.below(20) as i64 * DAY_MS;
-        model.tail = times(counts.below(4), created_at);
+        model.tail = draw_times(counts.below(4), created_at);
         let record_counts = model.segments.iter().map(|(_, times)| times.len());
         let end = record_counts.sum::<usize>() + model.tail.len();
         let recent_from = match counts.below(2) {

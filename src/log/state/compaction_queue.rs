@@ -45,7 +45,7 @@ impl<Job> CompactionQueue<Job> {
     /// was idle, so that the caller must start the compaction task.
     #[must_use]
     pub(crate) fn push(&mut self, request: CompactionRequest<Job>) -> bool {
-        let mut waiting = self.waiting.iter().map(|waiting| waiting.group);
+        let mut waiting = self.waiting.iter().map(|entry| entry.group);
         // A group that is being compacted repeats its request when it is due again.
         let is_duplicate =
             self.running == Some(request.group) || waiting.any(|g| g == request.group);

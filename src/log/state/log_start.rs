@@ -122,10 +122,10 @@ impl GroupState {
             next.base_offset <= start.offset
                 && next
                     .summary
-                    .is_some_and(|end| end.base_index <= start.index)
+                    .is_some_and(|summary| summary.base_index <= start.index)
         };
         let is_below = |segment_index: &usize| match list[*segment_index].summary {
-            Some(end) => self.is_below_start(end.last),
+            Some(summary) => self.is_below_start(summary.last),
             // The segment's end is not known, but the beginning of any later segment bounds it.
             None => list[segment_index + 1..].iter().any(begins_below),
         };

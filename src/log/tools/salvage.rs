@@ -205,8 +205,8 @@ async fn read_segment(
     };
     let path = map_path(log_dir, base);
     // Without the map, only the tail is missing.
-    let map = read_map_file(rt, &path).await.unwrap_or_default();
-    let map = parse_map(&map).map;
+    let map_bytes = read_map_file(rt, &path).await.unwrap_or_default();
+    let map = parse_map(&map_bytes).map;
     let mut unmapped = Vec::new();
     if let Some(map) = &map {
         unmapped = bytes.split_off(bytes.len().min(to_usize(map.settled_bytes)));

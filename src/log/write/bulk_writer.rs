@@ -132,7 +132,7 @@ fn start_run(
     let notify = notify.clone();
     log.spawn(async move {
         let written = writing.await;
-        completion_slot.with(|completion_slot| *completion_slot = Some(written));
+        completion_slot.with(|slot| *slot = Some(written));
         notify.notify();
     });
     Some(RunInFlight {

@@ -187,7 +187,7 @@ impl DiskSpaceTracker {
             .collect();
         // One deletion may take several samples.
         rises.dedup();
-        if freed_bytes == 0 || rises.iter().filter(|rises| **rises).count() > 1 {
+        if freed_bytes == 0 || rises.iter().filter(|rose| **rose).count() > 1 {
             return 0;
         }
         let recent = self

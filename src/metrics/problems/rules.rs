@@ -280,8 +280,8 @@ fn lagging_group_hint(group: &ConsumerGroupMetrics, lags: &LagHistories) -> Hint
         let records = format_quantity(group.lag_records, "record");
         format!("group {id} lags by {age} and {records}{topic_clause}, and {trend_clause}{cause}")
     };
-    let topic_clause = group.topic.as_ref();
-    let topic_clause = topic_clause.map_or_else(String::new, |topic| format!(" in topic {topic}"));
+    let topic = group.topic.as_ref();
+    let topic_clause = topic.map_or_else(String::new, |topic| format!(" in topic {topic}"));
     Hint {
         group: Some(group.id.clone()),
         topic: group.topic.clone(),

@@ -62,8 +62,8 @@ fn run(
     for second in span.clone() {
         let mut metrics = healthy_metrics();
         change(second - span.start, &mut metrics);
-        for change in history.observe(second, 0, metrics) {
-            lines.push(match change {
+        for hint_change in history.observe(second, 0, metrics) {
+            lines.push(match hint_change {
                 HintChange::Began(hint) => hint.message,
                 HintChange::Ended(hint) => format!("ended: {}", hint.kind),
             });

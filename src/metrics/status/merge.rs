@@ -100,7 +100,7 @@ impl ClusterOverview {
     /// traffic.
     fn add_topics(&mut self, metrics: &[&RecentMetrics]) {
         self.topics.sort_by(|a, b| a.name.cmp(&b.name));
-        for load in metrics.iter().flat_map(|metrics| &metrics.topics) {
+        for load in metrics.iter().flat_map(|node| &node.topics) {
             if let Ok(index) = self.topics.binary_search_by(|t| t.name.cmp(&load.name)) {
                 let topic = &mut self.topics[index];
                 topic.in_bytes_per_second += load.in_bytes_per_second;
@@ -109,8 +109,7 @@ impl ClusterOverview {
                 topic.size_bytes += load.size_bytes;
             }
         }
-        self.mirrors =
-            MirrorMetrics::merge_by_topic(metrics.iter().flat_map(|metrics| &metrics.mirrors));
+        self.mirrors = MirrorMetrics::merge_by_topic(metrics.iter().flat_map(|node| &node.mirrors));
         for mirror in &mut self.mirrors {
             let index = self.topics.binary_search_by(|t| t.name.cmp(&mirror.topic));
             // The total lag is unknown unless the leaders of all partitions have reported.
@@ -167,7 +166,7 @@ fn merge_history(history: &mut Vec<HistoryPoint>, received: &ReceivedReport<'_>)
 /// reported twice only just after its coordinator has moved, and the first entry is kept.
 fn merge_groups(metrics: &[&RecentMetrics]) -> Vec<ConsumerGroupMetrics> {
     let mut by_id: BTreeMap<&str, ConsumerGroupMetrics> = BTreeMap::new();
-    for group in metrics.iter().flat_map(|metrics| &metrics.groups) {
+    for group in metrics.iter().flat_map(|node| &node.groups) {
         let add = |sum: &mut ConsumerGroupMetrics| {
             if group.members.is_none() {
                 sum.lag_records += group.lag_records;
@@ -190,7 +189,7 @@ fn merge_groups(metrics: &[&RecentMetrics]) -> Vec<ConsumerGroupMetrics> {
 /// Sums each client's rates over all nodes, and returns the clients with the highest load first.
 fn merge_clients(metrics: &[&RecentMetrics]) -> Vec<ClientRates> {
     let mut by_name: BTreeMap<(&str, &str), ClientRates> = BTreeMap::new();
-    for client in metrics.iter().flat_map(|metrics| &metrics.clients) {
+    for client in metrics.iter().flat_map(|node| &node.clients) {
         let add = |sum: &mut ClientRates| {
             sum.connections += client.connections;
             sum.busy_per_mille += client.busy_per_mille;

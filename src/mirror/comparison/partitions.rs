@@ -61,13 +61,13 @@ impl PartitionComparison {
             .iter()
             .filter(|topic| !replaced.contains(&topic.name))
             .collect();
-        let (old, new) = match scope.direction {
+        let (old_cluster, new_cluster) = match scope.direction {
             SwitchDirection::ToDestination => (source, destination),
             SwitchDirection::ToSource => (destination, source),
         };
         // In this order, the mirror of a growing log never seems to be ahead of it.
-        let new = new.read(&topics).await;
-        let old = old.read(&topics).await;
+        let new = new_cluster.read(&topics).await;
+        let old = old_cluster.read(&topics).await;
         differences.extend(condense(
             self.transactions.differences(scope, stage, &old).await?,
         ));

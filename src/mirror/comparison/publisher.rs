@@ -73,10 +73,10 @@ impl<'a> ReportPublisher<'a> {
             Some(connection) => connection,
             None => self.cluster.client.open_connection(&address).await?,
         };
-        for parts in parts.chunks(REPORTS_PER_REQUEST_MAX) {
+        for chunk in parts.chunks(REPORTS_PER_REQUEST_MAX) {
             // Holder 0 claims no partition. A part is refused while its leader or role changes, and
             // `status` then shows the age of an older report.
-            connection.mirror_append(0, parts).await?;
+            connection.mirror_append(0, chunk).await?;
         }
         self.connections.insert(address, connection);
         Ok(())

@@ -142,7 +142,7 @@ async fn transactional_ids(
         return Ok(ids);
     }
     let partitions: Vec<TopicPartition> = stuck.keys().cloned().collect();
-    let producers = cluster.client.describe_producers(partitions).await;
+    let by_partition = cluster.client.describe_producers(partitions).await;
     let listed = cluster
         .client
         .list_transactions(&OPEN_TRANSACTION_STATES.map(str::to_owned))
@@ -152,7 +152,7 @@ async fn transactional_ids(
         .iter()
         .map(|transaction| (transaction.producer, &transaction.id))
         .collect();
-    for (partition, producers) in producers {
+    for (partition, producers) in by_partition {
         // If the leader refuses, the transaction is still reported, only without its id.
         let open = producers
             .iter()

@@ -142,14 +142,17 @@ impl JobSupervisor {
 
     /// Spawns the task of one partition.
     fn spawn_task(&self, job: PartitionJob) -> PartitionTaskHandle {
-        let (job, jobs) = watch::channel(job);
+        let (sender, jobs) = watch::channel(job);
         let tracker = SharedProgress::default();
         tokio::spawn(partition::serve(
             Arc::clone(&self.engine),
             jobs,
             tracker.clone(),
         ));
-        PartitionTaskHandle { job, tracker }
+        PartitionTaskHandle {
+            job: sender,
+            tracker,
+        }
     }
 
     /// Logs how many partitions are up to date, if the line has changed and is due.

@@ -42,21 +42,21 @@ impl<'a> SettingsRound<'a> {
         let sender = &self.engine.sender.side;
         let receiver = &self.engine.receiver.side;
         let names = Vec::from_iter(topics.iter().map(|topic| topic.name.as_str()));
-        let source = if self.is_reverse {
+        let sources = if self.is_reverse {
             read_settings_with_source(&sender.client, &names).await
         } else {
             read_settings(&sender.client, &names).await
         };
-        let mut source = source.map_err(|error| (sender, error))?;
-        let mut mirror = read_settings_with_source(&receiver.client, &names)
+        let mut sources = sources.map_err(|error| (sender, error))?;
+        let mut mirrors = read_settings_with_source(&receiver.client, &names)
             .await
             .map_err(|error| (receiver, error))?;
-        self.postpone_raised_delete_retentions(topics, &mut source, &mirror)
+        self.postpone_raised_delete_retentions(topics, &mut sources, &mirrors)
             .await;
         let mut summaries = BTreeMap::new();
         let mut due = Vec::new();
         for &topic in topics {
-            let summary = match (source.remove(&topic.name), mirror.remove(&topic.name)) {
+            let summary = match (sources.remove(&topic.name), mirrors.remove(&topic.name)) {
                 (Some(Ok(source)), Some(Ok(mirror))) => {
                     let (mut summary, alignment) = self.plan_alignment(source, &mirror);
                     if mirror.is_changed_by(&alignment) && !self.is_switching(topic) {
@@ -119,16 +119,16 @@ impl<'a> SettingsRound<'a> {
                 && !self.sender_view.mirrors.contains_key(&topic.name)
         }));
         let names = Vec::from_iter(reversed.iter().map(|topic| topic.name.as_str()));
-        let at_source = read_settings(&source.client, &names)
+        let sources = read_settings(&source.client, &names)
             .await
             .map_err(|error| (source, error))?;
-        let mut at_destination = (read_settings_with_source(&destination.client, &names).await)
+        let mut destinations = (read_settings_with_source(&destination.client, &names).await)
             .map_err(|error| (destination, error))?;
         let mut due = Vec::new();
         for topic in reversed {
             // Without stored settings, any value may be a safeguard.
-            if let Some(Ok(at_source)) = at_source.get(&topic.name)
-                && let Some(Ok(at_destination)) = at_destination.get_mut(&topic.name)
+            if let Some(Ok(at_source)) = sources.get(&topic.name)
+                && let Some(Ok(at_destination)) = destinations.get_mut(&topic.name)
                 && at_destination
                     .source_settings
                     .as_ref()
@@ -163,14 +163,14 @@ impl<'a> SettingsRound<'a> {
     async fn postpone_raised_delete_retentions(
         &self,
         topics: &[&MirroredTopic],
-        source: &mut BTreeMap<String, Result<ObservedSettings, Error>>,
-        mirror: &BTreeMap<String, Result<ObservedSettings, Error>>,
+        sources: &mut BTreeMap<String, Result<ObservedSettings, Error>>,
+        mirrors: &BTreeMap<String, Result<ObservedSettings, Error>>,
     ) {
         let mut raised = BTreeMap::new();
         let mut partitions = Vec::new();
         for topic in topics {
-            if let Some(Ok(source)) = source.get(&topic.name)
-                && let Some(Ok(mirror)) = mirror.get(&topic.name)
+            if let Some(Ok(source)) = sources.get(&topic.name)
+                && let Some(Ok(mirror)) = mirrors.get(&topic.name)
                 && let Some(followed) = followed_delete_retention(mirror)
                 && rules::compaction_policy(&source.values).delete_retention > Some(followed)
             {
@@ -191,7 +191,7 @@ impl<'a> SettingsRound<'a> {
             });
             if !has_caught_up
                 && let Some(followed) = raised.get(&partition.topic)
-                && let Some(Ok(source)) = source.get_mut(&partition.topic)
+                && let Some(Ok(source)) = sources.get_mut(&partition.topic)
             {
                 let value = followed.as_millis().to_string();
                 source
@@ -281,7 +281,7 @@ impl<'a> SettingsRound<'a> {
         let current = sender.client.metadata(TopicFilter::Named(&names)).await;
         let current = current.map_err(|error| (sender, error))?.topics;
         let recreated = due.extract_if(.., |(topic, _)| {
-            current.get(&topic.name).map(|current| current.id) != Some(topic.target.source)
+            current.get(&topic.name).map(|listed| listed.id) != Some(topic.target.source)
         });
         Ok(recreated.map(|(topic, _)| topic.name.clone()).collect())
     }

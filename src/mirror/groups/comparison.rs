@@ -134,9 +134,9 @@ impl GroupComparison {
     /// Reads the members and offsets of all groups, with bounded concurrency.
     async fn read_groups(&mut self, round: &Arc<RoundContext>) {
         let ids: Vec<_> = self.groups.keys().cloned().collect();
-        for ids in ids.chunks(CONCURRENT_GROUPS_MAX) {
+        for chunk in ids.chunks(CONCURRENT_GROUPS_MAX) {
             let mut tasks = JoinSet::new();
-            for mut group in self.take_groups(ids) {
+            for mut group in self.take_groups(chunk) {
                 let round = Arc::clone(round);
                 tasks.spawn(async move {
                     group.read(&round).await;
@@ -169,7 +169,7 @@ impl GroupComparison {
                     .await?,
             );
         }
-        for ids in ids.chunks(CONCURRENT_GROUPS_MAX) {
+        for chunk in ids.chunks(CONCURRENT_GROUPS_MAX) {
             // Suppose that this round has read offset 10 and waited. Meanwhile a switch has
             // committed 20, and the group has moved. The switch's first step changed the topic's
             // revision, so this round skips the topic.
@@ -178,7 +178,7 @@ impl GroupComparison {
             Arc::make_mut(&mut active)
                 .retain(|partition, _| round.targets.is_unchanged(&current, &partition.topic));
             let mut tasks = JoinSet::new();
-            for mut group in self.take_groups(ids) {
+            for mut group in self.take_groups(chunk) {
                 let round = Arc::clone(round);
                 let active = Arc::clone(&active);
                 tasks.spawn(async move {

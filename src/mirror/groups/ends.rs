@@ -130,9 +130,9 @@ impl OffsetFlow {
         let partitions: Vec<_> = topics.iter().flat_map(partitions_of).collect();
         let mut progress = self.read_progress(targets, &partitions).await?;
         let ends = self.sender.high_watermarks(&partitions).await;
-        progress.retain(|partition, progress| {
+        progress.retain(|partition, entry| {
             ends.get(partition)
-                .is_some_and(|end| progress.mirrored_end <= *end)
+                .is_some_and(|end| entry.mirrored_end <= *end)
         });
 
         let mut active = ActivePartitions::new();

@@ -51,11 +51,11 @@ pub(super) async fn reconcile(
             ids.push(group.id.as_str());
         }
     }
-    let at_sender = read_group_settings(sender, &ids).await?;
-    let at_receiver = read_group_settings(receiver, &ids).await?;
+    let sender_groups = read_group_settings(sender, &ids).await?;
+    let receiver_groups = read_group_settings(receiver, &ids).await?;
     let mut by_group = BTreeMap::new();
     for group in groups {
-        let findings = match (at_sender.get(&group.id), at_receiver.get(&group.id)) {
+        let findings = match (sender_groups.get(&group.id), receiver_groups.get(&group.id)) {
             (Some(Ok(at_sender)), Some(Ok(at_receiver))) => {
                 resolve_mismatches(
                     group,

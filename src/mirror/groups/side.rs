@@ -123,7 +123,7 @@ impl ClusterSide {
         let listed = self.client.list_offsets(requested, isolation).await;
         listed
             .into_iter()
-            .filter_map(|(partition, listed)| Some((partition, listed.ok()?.offset?)))
+            .filter_map(|(partition, outcome)| Some((partition, outcome.ok()?.offset?)))
             .collect()
     }
 

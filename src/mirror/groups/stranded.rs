@@ -26,7 +26,7 @@ pub(super) fn stranded_commit(group: &TrackedGroup, round: &RoundContext) -> Opt
                 .offsets
                 .commits
                 .get(partition)
-                .map(|(at_destination, _)| at_destination.0);
+                .map(|(offset, _)| offset.0);
             let note = forward_note(group, partition).unwrap_or_default();
             if [at_destination, note.sender_offset].contains(&Some(offset.0)) {
                 return None;
@@ -45,9 +45,7 @@ pub(super) fn stranded_commit(group: &TrackedGroup, round: &RoundContext) -> Opt
     } else {
         Severity::Warning
     };
-    let at_destination = at_destination.map_or("no offset".to_owned(), |at_destination| {
-        at_destination.to_string()
-    });
+    let at_destination = at_destination.map_or("no offset".to_owned(), |offset| offset.to_string());
     let message = format!(
         "its commit at the source was not mirrored, and reverse mirroring may replace it: {partition} has {offset} at the source and {at_destination} at the destination"
     );

@@ -292,19 +292,19 @@ async fn compare_settings(
             names.push(topic.name.as_str());
         }
     }
-    let source = if sides.source_has_roles && !is_promotion {
+    let sources = if sides.source_has_roles && !is_promotion {
         read_settings_with_source(&sides.source, &names).await
     } else {
         read_settings(&sides.source, &names).await
     };
-    let mut source =
-        source.map_err(|error| Error::from_client(error, "read the source's settings"))?;
-    let mut destination = (read_settings_with_source(&sides.destination, &names).await)
+    let mut sources =
+        sources.map_err(|error| Error::from_client(error, "read the source's settings"))?;
+    let mut destinations = (read_settings_with_source(&sides.destination, &names).await)
         .map_err(|error| Error::from_client(error, "read the destination's settings"))?;
     let mut compared = Vec::new();
     let mut unread = Vec::new();
     for name in names {
-        match (source.remove(name), destination.remove(name)) {
+        match (sources.remove(name), destinations.remove(name)) {
             (Some(Ok(source)), Some(Ok(destination))) if is_promotion => {
                 compared.push(SettingsComparison::new(name, source.values, destination));
             }

@@ -103,7 +103,7 @@ pub(crate) async fn group_topic_differences(
     let differences = owned.into_iter().filter_map(|(name, group)| {
         let exclusion = stored
             .remove(name)
-            .and_then(|stored| stored.ok()?.exclusion);
+            .and_then(|configs| configs.ok()?.exclusion);
         let (severity, state, remedy) = assess_group_topic(scope, mirrors.get(name), exclusion)?;
         let message = format!("topic '{name}' belongs to group '{group}', and {state}");
         let difference = Difference::new(DifferenceKind::Topics, severity, message);
@@ -199,8 +199,8 @@ fn assess_group_topic(
 async fn stored_selection(sides: &ClusterPair) -> Result<Option<TopicSelection>, Error> {
     let stored = super::stored::read_patterns(&sides.destination).await?;
     let for_source = (stored.unwrap_or_default().into_keys())
-        .filter(|stored| stored.source_cluster == sides.source_cluster_id);
-    let patterns = Vec::from_iter(for_source.map(|stored| stored.pattern));
+        .filter(|entry| entry.source_cluster == sides.source_cluster_id);
+    let patterns = Vec::from_iter(for_source.map(|entry| entry.pattern));
     Ok(TopicSelection::parse(&patterns)
         .ok()
         .filter(|_| !patterns.is_empty()))

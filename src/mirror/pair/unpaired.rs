@@ -66,10 +66,10 @@ impl TopicListings<'_> {
             }
         }
         let names = Vec::from_iter(names);
-        let mut stored = (destination.topic_mirror_configs(&names).await)
+        let mut by_topic = (destination.topic_mirror_configs(&names).await)
             .map_err(|error| Error::from_client(error, "read the destination's excluded topics"))?;
         let reasons = names.into_iter().map(|name| {
-            let stored = stored.remove(name).transpose();
+            let stored = by_topic.remove(name).transpose();
             let exclusion = stored.map(|stored| stored?.exclusion);
             (name.to_owned(), self.unpaired_reason(name, exclusion))
         });

@@ -109,7 +109,7 @@ impl LogDigest {
         for (offset, digest) in &self.digests {
             match (digest, other.digests.get(offset)) {
                 (_, None) | (None, Some(None)) => {}
-                (Some(digest), Some(Some(other))) if digest.matches(other) => {
+                (Some(digest), Some(Some(other_digest))) if digest.matches(other_digest) => {
                     comparison.last_shared = Some(*offset)
                 }
                 _ => {

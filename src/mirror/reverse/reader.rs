@@ -160,13 +160,13 @@ impl<'a> PartitionReader<'a> {
 
     /// Requests one offset of the partition with ListOffsets.
     async fn list_offset(&self, spec: OffsetSpec, isolation: Isolation) -> Result<Offset, Error> {
-        let mut listed = self
+        let mut outcomes = self
             .client
             .list_offsets(vec![(self.partition.clone(), spec)], isolation)
             .await;
-        let listed = listed
+        let listed = outcomes
             .pop()
-            .map(|(_, listed)| listed)
+            .map(|(_, outcome)| outcome)
             .transpose()
             .map_err(|error| self.read_error(error))?;
         let missing = || {

@@ -90,13 +90,13 @@ impl SettingsAlignment {
         let mut desired = mirror.clone();
         // A change from `delete` to `compact` leaves the mirror with neither. It may delete again
         // if the source goes back to `delete`.
-        if let (Some(source_policy), Some(mirror_policy), Some(stored)) = (
+        if let (Some(source_policy), Some(mirror_policy), Some(stored_policy)) = (
             source.get(CLEANUP_POLICY),
             desired.get_mut(CLEANUP_POLICY),
             stored.get(CLEANUP_POLICY),
         ) && !is_same_value(CLEANUP_POLICY, source_policy, mirror_policy)
         {
-            mirror_policy.clone_from(&stored.last_followed);
+            mirror_policy.clone_from(&stored_policy.last_followed);
         }
         let SettingChanges { set, withheld } = plan_changes(&followed, &desired, follow_deletes);
         desired.extend(set);

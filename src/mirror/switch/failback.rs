@@ -262,7 +262,7 @@ impl SwitchCommand for GatedFailback<'_> {
         before
             .iter()
             .zip(after)
-            .try_for_each(|(before, after)| check_not_reopened(before, after))
+            .try_for_each(|(old, new)| check_not_reopened(old, new))
     }
 
     async fn roll_back(&self, records: &mut [TopicRecord]) -> Result<Vec<OutputLine>, Error> {

@@ -198,14 +198,14 @@ impl<'a> ReverseSetup<'a> {
     ) -> Result<Vec<(NewTopic, MirrorTarget)>, Error> {
         let failed = |error| self.destination.request_error("read the settings", error);
         let names = Vec::from_iter(records.iter().map(TopicRecord::name));
-        let settings = self
+        let by_topic = self
             .destination
             .client
             .topics_settings(&names, MIRRORED_SETTINGS)
             .await;
-        let mut settings = BTreeMap::from_iter(settings.map_err(failed)?);
+        let mut by_topic = BTreeMap::from_iter(by_topic.map_err(failed)?);
         let mirror_of = |record: &TopicRecord| {
-            let Some(settings) = settings.remove(record.name()) else {
+            let Some(settings) = by_topic.remove(record.name()) else {
                 return Err(record.refusal("the destination reports no settings for it"));
             };
             let mut source_record = SourceFence::new(self.sides).initial_source_record(record);

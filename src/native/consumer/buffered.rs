@@ -109,7 +109,7 @@ impl BufferedBatches {
     /// read. Stops at a corrupt batch.
     pub(super) fn skip_markers(&mut self, mut from: Offset, bytes_max: usize) -> Offset {
         let has_no_records =
-            |next: BatchHeader| next.attributes.is_control() || next.record_count == 0;
+            |header: BatchHeader| header.attributes.is_control() || header.record_count == 0;
         while BatchHeader::parse(&self.bytes).is_ok_and(has_no_records)
             && let Ok(Some(next)) = self.decode_next_batch(from, bytes_max, &mut VecDeque::new())
         {

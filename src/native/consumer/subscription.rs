@@ -158,24 +158,24 @@ impl Subscription {
         };
         check_code(error, "", || "subscribe".to_owned())?;
         let payload = reply.payload();
-        let ranges = sent.iter().map(|sent| sent.payload_range);
+        let ranges = sent.iter().map(|header| header.payload_range);
         check_payload_ranges(ranges, reply.meta.header().payload_bytes)?;
-        let received = sent.into_iter().map(|sent| {
-            let part = usize::try_from(sent.request_index).ok();
-            let partition = part.and_then(|part| self.partitions.get(part));
+        let received = sent.into_iter().map(|header| {
+            let index = usize::try_from(header.request_index).ok();
+            let partition = index.and_then(|index| self.partitions.get(index));
             let partition = partition.ok_or_else(|| {
                 Error::new(
                     Kind::Protocol,
                     "the broker sent a partition that is not in the subscription",
                 )
             })?;
-            let begin = sent.payload_range.position as usize;
-            let bytes = payload.slice(begin..begin + sent.payload_range.bytes as usize);
-            let aborted = AbortedFilter::new(sent.aborted);
+            let begin = header.payload_range.position as usize;
+            let bytes = payload.slice(begin..begin + header.payload_range.bytes as usize);
+            let aborted = AbortedFilter::new(header.aborted);
             Ok(ReceivedPartition {
-                error: check_code(sent.error, "", || format!("read partition {partition}")),
-                high_watermark: sent.high_watermark,
-                log_start: sent.log_start,
+                error: check_code(header.error, "", || format!("read partition {partition}")),
+                high_watermark: header.high_watermark,
+                log_start: header.log_start,
                 buffered: BufferedBatches::new(partition.clone(), leader, bytes, aborted),
             })
         });
@@ -214,9 +214,9 @@ impl PartitionHeader {
 
     fn from_v2(sent: &v2::ArchivedPushedPart) -> Self {
         let fetched = &sent.fetched;
-        let aborted = fetched.aborted.iter().map(|aborted| {
-            let first = Offset(aborted.first.to_native());
-            (first, ProducerId(aborted.producer.to_native()))
+        let aborted = fetched.aborted.iter().map(|txn| {
+            let first = Offset(txn.first.to_native());
+            (first, ProducerId(txn.producer.to_native()))
         });
         Self {
             request_index: sent.part.to_native(),

@@ -272,7 +272,7 @@ async fn one_refused_record_fails_and_others_go_on() {
 #[tokio::test]
 async fn the_lower_of_both_versions_is_spoken() {
     let produce = Api::Produce.number();
-    for (broker, client, negotiated) in [
+    for (broker_max, client_max, negotiated) in [
         (1, 2, 1),
         (2, 1, 1),
         (2, 2, 2),
@@ -282,14 +282,14 @@ async fn the_lower_of_both_versions_is_spoken() {
     ] {
         let fake = FakeBroker::start(1, 1).await;
         fake.change(|state| {
-            state.ranges = ranges(broker);
+            state.ranges = ranges(broker_max);
             state.ranges.push(ApiRange {
                 api: 99,
                 min: 1,
                 max: 1,
             });
         });
-        let builder: Builder = fake.builder().ranges(ranges(client));
+        let builder: Builder = fake.builder().ranges(ranges(client_max));
         let client = builder.connect().await.unwrap();
         let producer = client.producer(TOPIC).build().await.unwrap();
         soon(send(&producer, 0).await).await.unwrap();

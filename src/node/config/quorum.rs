@@ -335,7 +335,7 @@ impl QuorumConfig<'_> {
         let others = native.into_iter().chain([self.settings.http_listen]);
         let taken = clients.chain(others.map(|address| address.port()));
         let taken = taken.chain(neighbours.iter().copied());
-        let next_taken = taken.filter(|taken| *taken > port).min();
+        let next_taken = taken.filter(|other| *other > port).min();
         let free_ports = usize::from(next_taken.unwrap_or(u16::MAX) - port);
         let is_crowded = neighbours
             .iter()

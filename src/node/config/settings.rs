@@ -399,10 +399,10 @@ impl NodeSettings {
         ];
         let is_two = |name: &str| self.broker.get(name).is_some_and(|v| v.trim() == "2");
         let two = advice.into_iter().filter(|(name, _)| is_two(name));
-        let lines = two.map(|(name, advice)| {
+        let lines = two.map(|(name, text)| {
             format!(
                 "warning: {name}=2: a partition with two replicas needs both for a quorum, so it is offline while \
-                 either node is stopped; {advice}"
+                 either node is stopped; {text}"
             )
         });
         lines.collect()

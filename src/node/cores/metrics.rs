@@ -121,7 +121,7 @@ pub fn metric_descriptions() -> Vec<MetricDescription> {
         labels: vec!["core"],
         help,
     };
-    let kind = |metric: &CoreMetric| {
+    let kind_of = |metric: &CoreMetric| {
         if metric.is_counter {
             MetricKind::Counter
         } else {
@@ -130,7 +130,7 @@ pub fn metric_descriptions() -> Vec<MetricDescription> {
     };
     let mut descriptions = describe_metric_table();
     descriptions
-        .extend(core_metrics().map(|metric| describe(metric.name, kind(metric), metric.help)));
+        .extend(core_metrics().map(|metric| describe(metric.name, kind_of(metric), metric.help)));
     descriptions.push(describe("core_alive", MetricKind::Gauge, ALIVE_HELP));
     descriptions
 }
@@ -148,9 +148,9 @@ pub(crate) fn render_core_metrics(stats: &[Option<CoreStats>], alive: &[bool]) -
         let CoreMetric { name, help, .. } = metric;
         push_line(&mut text, format_args!("# HELP corelog_{name} {help}."));
         push_line(&mut text, format_args!("# TYPE corelog_{name} {kind}"));
-        for (core, stats) in stats.iter().enumerate() {
-            if let Some(stats) = stats {
-                let value = (metric.value)(stats);
+        for (core, core_stats) in stats.iter().enumerate() {
+            if let Some(core_stats) = core_stats {
+                let value = (metric.value)(core_stats);
                 push_line(
                     &mut text,
                     format_args!("corelog_{name}{{core=\"{core}\"}} {value}"),
@@ -163,8 +163,8 @@ pub(crate) fn render_core_metrics(stats: &[Option<CoreStats>], alive: &[bool]) -
         format_args!("# HELP corelog_core_alive {ALIVE_HELP}."),
     );
     push_line(&mut text, format_args!("# TYPE corelog_core_alive gauge"));
-    for (core, alive) in alive.iter().enumerate() {
-        let alive = u64::from(*alive);
+    for (core, is_alive) in alive.iter().enumerate() {
+        let alive = u64::from(*is_alive);
         push_line(
             &mut text,
             format_args!("corelog_core_alive{{core=\"{core}\"}} {alive}"),

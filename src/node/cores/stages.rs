@@ -167,8 +167,8 @@ impl CoreListeners {
                 acceptor.with_context(|| format!("listen on {}", listener.bind_address))?;
             listeners.kafka.push(acceptor);
         }
-        if let Some((listen, advertised)) = &plan.native_listener {
-            let listen = listen[usize::from(broker.core().0)];
+        if let Some((addresses, advertised)) = &plan.native_listener {
+            let listen = addresses[usize::from(broker.core().0)];
             let options = options(ListenerKind::Native, NATIVE_LISTENER_NAME);
             let acceptor =
                 native::open(broker.clone(), listen, advertised.clone(), options, budget);

@@ -220,9 +220,9 @@ impl<'a> Supervisor<'a> {
         let shares = scan.split_by_core(&placement.journals, placement.epoch, |group| {
             corelog_cluster::core_of(group.group, cores)
         });
-        let mesh =
+        let endpoints =
             corelog_broker::build_mesh(cores, self.machine.resources().mesh_channel_capacity);
-        for ((core, share), mesh) in shares.into_iter().enumerate().zip(mesh) {
+        for ((core, share), mesh) in shares.into_iter().enumerate().zip(endpoints) {
             self.send_command(
                 core,
                 CoreCommand::Open {

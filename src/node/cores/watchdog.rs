@@ -39,12 +39,12 @@ impl Watchdog {
 
     /// Returns for each core whether it has made progress recently. Logs each stall once.
     pub(crate) fn check(&mut self, now: Instant) -> Vec<bool> {
-        let turns: Vec<u64> = self
+        let turns_by_core: Vec<u64> = self
             .heartbeats
             .cores()
             .map(|core| self.heartbeats.turns(core).unwrap_or(0))
             .collect();
-        let cores = self.progress.iter_mut().zip(turns).enumerate();
+        let cores = self.progress.iter_mut().zip(turns_by_core).enumerate();
         cores
             .map(|(core, (progress, turns))| progress.update(core, turns, now))
             .collect()

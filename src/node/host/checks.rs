@@ -264,7 +264,7 @@ pub(crate) async fn try_reserve_default_peer_ports(
     let mut reserved = Vec::with_capacity(ports.len());
     for port in ports {
         match reserve_port(rt, PEERS_LISTEN_KEY, port, deadline).await {
-            Ok(port) => reserved.push(port),
+            Ok(reservation) => reserved.push(reservation),
             Err(_) => {
                 tracing::info!("no other node can join this one: {port} is taken");
                 return None;

@@ -206,29 +206,29 @@ mod tests {
     #[test]
     fn budgets_that_do_not_fit_are_refused_and_connections_give_way() {
         let settings = NodeSettings::default();
-        let limits = |memory_bytes, descriptors| ProcessLimits {
+        let limits_of = |memory_bytes, descriptors| ProcessLimits {
             memory_bytes,
             descriptors,
         };
         let connections = |limits: ProcessLimits| limits.connections_max(&settings, 2, &[]);
-        assert_eq!(connections(limits(u64::MAX, 1 << 20)), Ok(16_384));
-        assert_eq!(connections(limits(u64::MAX, 1024)), Ok(320));
+        assert_eq!(connections(limits_of(u64::MAX, 1 << 20)), Ok(16_384));
+        assert_eq!(connections(limits_of(u64::MAX, 1024)), Ok(320));
         let budgets = BASE_BYTES + 2 * ((256 + 192 + 64 + 64 + 32) << 20);
         let least = budgets + 2 * 64 * CONNECTION_BYTES;
-        assert_eq!(connections(limits(least, 1 << 20)), Ok(64));
-        let refused = connections(limits(least - 1, 1 << 20))
+        assert_eq!(connections(limits_of(least, 1 << 20)), Ok(64));
+        let refused = connections(limits_of(least - 1, 1 << 20))
             .unwrap_err()
             .to_string();
         assert!(refused.contains("lower kafka.memory_bytes"), "{refused}");
         // Two other nodes may send 16 MiB to each core.
-        let in_cluster = |bytes| limits(bytes, 1 << 20).connections_max(&settings, 2, &[2, 2]);
+        let in_cluster = |bytes| limits_of(bytes, 1 << 20).connections_max(&settings, 2, &[2, 2]);
         assert!(in_cluster(least).is_err());
         let needed = least + 2 * 2 * (16 << 20) + 24 * (64 << 10);
         assert!(in_cluster(needed - 1).is_err());
         assert_eq!(in_cluster(needed), Ok(64));
         let mut secure = settings.clone();
         secure.set("security.dir", "keys").unwrap();
-        let with_tls = |bytes| limits(bytes, 1 << 20).connections_max(&secure, 2, &[2, 2]);
+        let with_tls = |bytes| limits_of(bytes, 1 << 20).connections_max(&secure, 2, &[2, 2]);
         assert!(with_tls(needed).is_err());
         // Such a node has TLS with other nodes and with its clients.
         assert_eq!(with_tls(needed + (24 + 2 * 64) * (320 << 10)), Ok(64));

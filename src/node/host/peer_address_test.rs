@@ -140,8 +140,8 @@ async fn a_member_listens_where_it_did_while_its_name_is_unknown() {
     let names = crate::config::peer_name::parse_peer_names("no-such-node.invalid:9292").unwrap();
     let find = async |last: &str, listen: &[&str]| {
         let mut settings = NodeSettings::default();
-        for listen in listen {
-            settings.set("peers.listen", listen).unwrap();
+        for address in listen {
+            settings.set("peers.listen", address).unwrap();
         }
         let local_node = locate_local_node(rt, &mut settings, &names, last.parse().ok(), &[]).await;
         local_node

@@ -293,7 +293,7 @@ mod tests {
         let names = [PeerName::from_address(listen)];
         let mut settings = NodeSettings::default();
         settings.set("peers.listen", "127.0.0.1:1").unwrap();
-        let (report_wait, mut last_report) = watch::channel(String::new());
+        let (report_sender, mut last_report) = watch::channel(String::new());
         let member = async {
             let mut wait_for_report = async |reason: &str| {
                 let prefix = format!("waits for {listen} ({reason})");
@@ -325,7 +325,7 @@ mod tests {
             std::future::pending::<()>().await;
         };
         let dir_state = DataDirState::Blank(LocalMember::new());
-        let report_wait = |reason| drop(report_wait.send_replace(reason));
+        let report_wait = |reason| drop(report_sender.send_replace(reason));
         let local_address = tokio::select! {
             local_address = discover_local_address(rt, &mut settings, &dir_state, &names, report_wait) => local_address.unwrap().unwrap(),
             () = member => unreachable!("it is pending"),

@@ -480,7 +480,7 @@ impl MembershipMonitor<'_> {
         view.next_replica = self.member_list.next_replica;
         for member in &mut view.members {
             let mut known = self.member_list.members.iter();
-            member.is_new = known.any(|known| known.node == member.node && known.is_new);
+            member.is_new = known.any(|listed| listed.node == member.node && listed.is_new);
             if let Some(name) = self
                 .name
                 .as_ref()

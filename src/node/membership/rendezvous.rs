@@ -96,7 +96,7 @@ impl Rendezvous<'_> {
                 .ok()
                 .filter(|peer| self.is_other_member(peer))
             {
-                let members = peer.membership.iter().flat_map(|cluster| &cluster.members);
+                let members = peer.membership.iter().flat_map(|view| &view.members);
                 let others =
                     members.filter(|listed| listed.node != local.node && !listed.name.is_empty());
                 names.extend(others.map(|listed| listed.name.clone()));

@@ -145,9 +145,9 @@ fn a_waiting_node_reports_the_reason() {
 
 #[test]
 fn only_voters_count_for_the_majority_and_only_registered_members_must_respond() {
-    let change = |index: usize, change: fn(&mut MemberInfo)| {
+    let change = |index: usize, edit: fn(&mut MemberInfo)| {
         let mut a = member_response("a:1", 11, LOST_INCARNATION);
-        change(&mut a.membership.as_mut().unwrap().members[index]);
+        edit(&mut a.membership.as_mut().unwrap().members[index]);
         a
     };
     // Both have lost their data, and a:1 is the only voter.

@@ -88,10 +88,10 @@ async fn sample_core(broker: Broker, meter: RequestMeter, samples: SampleSender)
 async fn sample_groups(broker: Broker, samples: SampleSender) {
     while !samples.is_disconnected() {
         let sample = broker.sample_groups().await;
-        let count = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
-        let offsets = count(sample.pages.iter().map(Vec::len).sum());
+        let to_u32 = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
+        let offsets = to_u32(sample.pages.iter().map(Vec::len).sum());
         let pause = PAUSE_PER_OFFSET * offsets
-            + PAUSE_PER_REMOTE_PARTITION * count(sample.remote_high_watermarks.len());
+            + PAUSE_PER_REMOTE_PARTITION * to_u32(sample.remote_high_watermarks.len());
         let _ = samples.try_send((broker.core(), MetricsSample::Groups(sample)));
         broker.runtime().sleep(SAMPLE_INTERVAL.max(pause)).await;
     }

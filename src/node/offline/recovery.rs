@@ -282,7 +282,7 @@ async fn check_members_are_down(
             Err(QueryError::LocalShortage(reason)) => {
                 return Err(reason).with_context(|| format!("check whether {} runs", peer.name));
             }
-            Err(evidence) => format!("{evidence}; {CREDENTIALS_HINT}"),
+            Err(reason) => format!("{reason}; {CREDENTIALS_HINT}"),
         };
         return Err(Error::new(format!(
             "a process responds at {}, where node {} was ({evidence}). If that node is not lost, {remedy}. If it is given \

@@ -36,11 +36,11 @@ impl Mount {
             m.parent_id == m.id || candidates.iter().all(|other| other.id != m.parent_id)
         };
         let mut mount = candidates.remove(candidates.iter().position(is_top)?);
-        while let Some(child) = candidates
+        while let Some(child_index) = candidates
             .iter()
             .position(|child| child.parent_id == mount.id)
         {
-            mount = candidates.remove(child);
+            mount = candidates.remove(child_index);
         }
         Some(mount)
     }

@@ -156,7 +156,7 @@ fn a_host_that_shows_nothing_deviates_in_nothing() {
 fn interrupts_follow_the_cores_that_the_operator_chose() {
     let tree = Tree::server(&temp_dir());
     let check = |cores, expected: &[&str]| check_with(&tree, "/srv", cores, expected);
-    let cpus = |cpus: &[usize]| CoresSetting::Cpus(cpus.to_vec());
+    let cpus = |list: &[usize]| CoresSetting::Cpus(list.to_vec());
     check(
         CoresSetting::Cpus((16..31).collect()),
         &[

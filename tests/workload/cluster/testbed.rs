@@ -74,9 +74,9 @@ impl Testbed {
         {
             self.record_violation(panic_message(panic));
         }
-        let lines = |shared: &Shared<Vec<String>>| shared.with(|lines| lines.join("\n"));
-        let violations = lines(&self.violations);
-        let step_log = lines(&self.step_log);
+        let join_lines = |shared: &Shared<Vec<String>>| shared.with(|lines| lines.join("\n"));
+        let violations = join_lines(&self.violations);
+        let step_log = join_lines(&self.step_log);
 
         match result {
             Ok(report) if violations.is_empty() => report,

@@ -73,7 +73,7 @@ impl TopicChurn {
                 validate_only: false,
             };
             let created = match self.send_admin_request(request).await {
-                Some(AdminReply::Created(created)) => created.into_iter().next(),
+                Some(AdminReply::Created(outcomes)) => outcomes.into_iter().next(),
                 _ => None,
             };
             let id = match created {

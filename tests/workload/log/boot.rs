@@ -60,8 +60,8 @@ pub(crate) async fn boot(
         opening.push(rx);
     }
     let mut logs = Vec::new();
-    for log in opening {
-        logs.push(log.await.expect("the core's task runs to its end")?);
+    for task in opening {
+        logs.push(task.await.expect("the core's task runs to its end")?);
     }
     placement.commit(&rt).await?;
     model.with(|model| reset_model(model, &recovered));

@@ -271,11 +271,11 @@ impl ReadChecker {
     /// meanwhile.
     pub(super) async fn check_all(&self, disk: DiskCondition) {
         let id = self.id;
-        let model = self.model.with(|model| {
+        let modelled = self.model.with(|model| {
             let group = model.groups.get(&id)?;
             Some((group.entries.clone(), group.log_start(), group.end_offset()))
         });
-        let Some((expected_entries, start, end)) = model else {
+        let Some((expected_entries, start, end)) = modelled else {
             return;
         };
         let mut next = start.index;

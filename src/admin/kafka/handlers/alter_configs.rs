@@ -95,7 +95,7 @@ fn resource_responses<'a>(
 ) -> Array<'a, AlterConfigsResourceResponse<'a>> {
     let responses = requested.iter().zip(outcomes);
     responses
-        .map(|(requested, outcome)| AlterConfigsResourceResponse {
+        .map(|(entry, outcome)| AlterConfigsResourceResponse {
             error_code: outcome
                 .as_ref()
                 .map_or_else(|error| error.code, |()| ErrorCode::NONE),
@@ -103,8 +103,8 @@ fn resource_responses<'a>(
                 .as_ref()
                 .err()
                 .and_then(|error| error.message.as_deref()),
-            resource_type: requested.resource_type,
-            resource_name: requested.name,
+            resource_type: entry.resource_type,
+            resource_name: entry.name,
         })
         .collect()
 }
@@ -135,20 +135,20 @@ async fn alter_resources(
     let repeated = find_duplicates(
         requested
             .iter()
-            .map(|requested| (requested.resource_type, requested.name)),
+            .map(|entry| (entry.resource_type, entry.name)),
     );
     // The log level is local to this node, so its changes don't go to the controller.
     let parts: Vec<_> = requested
         .iter()
-        .filter(|requested| requested.resource_type != BROKER_LOGGER)
-        .map(|requested| {
-            authorize_config_resource(call, requested.resource_type, requested.name)?;
-            if repeated.contains(&(requested.resource_type, requested.name)) {
+        .filter(|entry| entry.resource_type != BROKER_LOGGER)
+        .map(|entry| {
+            authorize_config_resource(call, entry.resource_type, entry.name)?;
+            if repeated.contains(&(entry.resource_type, entry.name)) {
                 let message = "the resource is named twice";
                 return Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
             }
-            let resource = parse_resource(call, requested)?;
-            let changes = requested.changes.clone()?;
+            let resource = parse_resource(call, entry)?;
+            let changes = entry.changes.clone()?;
             check_cordoned_log_dirs(call, &resource, &changes)?;
             authorize_dead_letter_topics(call, &changes)?;
             Ok((resource, changes))

@@ -57,7 +57,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         .map(|outcome| effective_configs(call, outcome))
         .collect();
     let topics = request.topics.iter().zip(outcomes.iter().zip(&described));
-    let topics = topics.map(|(topic, (outcome, described))| match outcome {
+    let topics = topics.map(|(topic, (outcome, configs))| match outcome {
         Ok(created) if !may_describe_configs(call, topic.name) => CreatableTopicResult {
             name: topic.name,
             topic_id: created.id,
@@ -69,7 +69,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
             topic_id: created.id,
             num_partitions: created.partition_count.0,
             replication_factor: created.replication_factor,
-            configs: Some(described.iter().map(config_to_wire).collect()),
+            configs: Some(configs.iter().map(config_to_wire).collect()),
             ..Default::default()
         },
         Err(error) => CreatableTopicResult {

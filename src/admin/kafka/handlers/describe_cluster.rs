@@ -204,14 +204,14 @@ fn finding_to_wire(summary: &FindingSummary) -> ClusterFinding<'_> {
 /// Converts the health of nodes and partitions for the response to `corelog cluster health`.
 fn health_to_wire(verdict: &HealthVerdict) -> ClusterHealth<'_> {
     let health = &verdict.partitions;
-    let count = |count: u32| i32::try_from(count).unwrap_or(i32::MAX);
+    let to_wire = |count: u32| i32::try_from(count).unwrap_or(i32::MAX);
     let nodes = health.nodes.iter().map(|node| ClusterHealthNode {
         node_id: node.node.id.0,
         cores: i32::from(node.node.cores),
         is_reachable: node.is_reachable,
         since_ms: node.since.map_or(-1, |since| since.0),
-        leader_count: count(node.leader_count),
-        replica_count: count(node.replica_count),
+        leader_count: to_wire(node.leader_count),
+        replica_count: to_wire(node.replica_count),
         is_active: node.node.state == NodeState::Active,
     });
     let replica_to_wire = |replica: &OutOfSyncReplica| ClusterHealthReplica {
@@ -226,13 +226,13 @@ fn health_to_wire(verdict: &HealthVerdict) -> ClusterHealth<'_> {
             topic: &partition.topic,
             partition_index: partition.partition.0,
             leader_id: partition.leader.map_or(-1, |leader| leader.0),
-            replica_count: count(partition.replica_count),
+            replica_count: to_wire(partition.replica_count),
             out_of_sync: partition.out_of_sync.iter().map(replica_to_wire).collect(),
         });
     ClusterHealth {
-        partitions: count(health.partition_count),
-        leaderless: count(health.leaderless),
-        under_replicated: count(health.under_replicated),
+        partitions: to_wire(health.partition_count),
+        leaderless: to_wire(health.leaderless),
+        under_replicated: to_wire(health.under_replicated),
         nodes: nodes.collect(),
         unhealthy: unhealthy.collect(),
     }

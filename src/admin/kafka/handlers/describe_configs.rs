@@ -43,7 +43,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
     let local_node = call.context.broker.node();
     let mut seen = BTreeSet::new();
     let resources = request.resources.iter();
-    let is_first_mention: Vec<bool> = resources
+    let first_mentions: Vec<bool> = resources
         .map(|resource| seen.insert((resource.resource_type, resource.resource_name)))
         .collect();
     let credit = call
@@ -51,7 +51,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         .pools()
         .take_work(DESCRIBED_RESOURCE_BYTES * seen.len() as u64)
         .await;
-    let resources = request.resources.iter().zip(&is_first_mention);
+    let resources = request.resources.iter().zip(&first_mentions);
     let described = resources.map(|(resource, is_first_mention)| {
         if !is_first_mention {
             let message = "the resource is named twice";
@@ -66,13 +66,13 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         .resources
         .iter()
         .zip(&described)
-        .map(|(resource, described)| {
+        .map(|(resource, outcome)| {
             let result = DescribeConfigsResult {
                 resource_type: resource.resource_type,
                 resource_name: resource.resource_name,
                 ..Default::default()
             };
-            match described {
+            match outcome {
                 Ok(configs) => DescribeConfigsResult {
                     configs: configs
                         .iter()

@@ -58,10 +58,10 @@ pub(in super::super) async fn list(call: &KafkaCall) -> Result<Reply, MalformedR
     });
     let states = listed
         .iter()
-        .map(|listed| ListTransactionsTransactionState {
-            transactional_id: &listed.transactional_id,
-            producer_id: listed.producer.0,
-            transaction_state: listed.state,
+        .map(|overview| ListTransactionsTransactionState {
+            transactional_id: &overview.transactional_id,
+            producer_id: overview.producer.0,
+            transaction_state: overview.state,
         });
     Ok(call.reply(&ListTransactionsResponse {
         error_code,

@@ -61,11 +61,11 @@ async fn apply_feature_update(
             None => refused("corelog doesn't have this feature"),
         };
     }
-    let Ok(level @ 1..) = u16::try_from(update.max_version_level) else {
+    let Ok(requested @ 1..) = u16::try_from(update.max_version_level) else {
         return refused("the feature level can't be disabled");
     };
     let admin_request = AdminRequest::FinalizeFeatureLevel {
-        level,
+        level: requested,
         validate_only: request.validate_only,
     };
     let outcomes = change_metadata(

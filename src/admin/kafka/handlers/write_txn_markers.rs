@@ -47,9 +47,9 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
                         .iter()
                         .zip(&mut written)
                         .map(
-                            |(partition_index, written)| WritableTxnMarkerPartitionResult {
+                            |(partition_index, outcome)| WritableTxnMarkerPartitionResult {
                                 partition_index,
-                                error_code: written
+                                error_code: outcome
                                     .map_or_else(|error| error.code, |()| ErrorCode::NONE),
                             },
                         )

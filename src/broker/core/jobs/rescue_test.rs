@@ -189,11 +189,11 @@ fn a_rescue_that_was_interrupted_ends_although_others_are_added() {
         let expected = call_coordinator(&bench, key, fetch(7)).await;
         bench.publish_metadata([UpdateContent::Records(vec![grow_to_three_replicas()])]);
         core.rt.sleep(Duration::from_secs(2)).await;
-        let members = |shard: &mut Shard| {
+        let member_count = |shard: &mut Shard| {
             let configuration = shard.view().consensus.configuration(group);
             configuration.map(|configuration| configuration.members().len())
         };
-        assert_eq!(core.shard.with(members), Some(3));
+        assert_eq!(core.shard.with(member_count), Some(3));
         let batches = core
             .run(|shard, effects| export_coordinator_state(shard, group, effects))
             .unwrap()
@@ -222,7 +222,7 @@ fn a_rescue_that_was_interrupted_ends_although_others_are_added() {
         for _ in 0..1_000 {
             let is_shared = core.shard.with(|shard| {
                 let is_old = shard.coordinators_mut().rescues.is_in_progress(group);
-                !is_old && members(shard).is_some_and(|members| members > 1)
+                !is_old && member_count(shard).is_some_and(|count| count > 1)
             });
             let has_file = core.rt.read_small(&path).await.is_ok();
             assert!(!is_shared || !has_file);
@@ -232,7 +232,7 @@ fn a_rescue_that_was_interrupted_ends_although_others_are_added() {
             core.rt.read_small(&path).await.is_err(),
             "the rescue has not finished"
         );
-        assert_eq!(core.shard.with(members), Some(3));
+        assert_eq!(core.shard.with(member_count), Some(3));
         assert_eq!(call_coordinator(&bench, key, fetch(7)).await, expected);
     });
 }

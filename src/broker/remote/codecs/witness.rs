@@ -87,11 +87,11 @@ fn decode_node_ids(numbers: Vec<i32>) -> Vec<NodeId> {
 
 impl From<&WitnessReport> for WitnessResponseV1 {
     fn from(report: &WitnessReport) -> Self {
-        let led = report.led_groups.iter().map(|led| WitnessedGroupV1 {
-            group: led.group.0,
-            leader: led.leadership.leader.map(|node| node.0),
-            epoch: led.leadership.epoch.0,
-            out_of_sync: encode_node_ids(&led.out_of_sync),
+        let led = report.led_groups.iter().map(|entry| WitnessedGroupV1 {
+            group: entry.group.0,
+            leader: entry.leadership.leader.map(|node| node.0),
+            epoch: entry.leadership.epoch.0,
+            out_of_sync: encode_node_ids(&entry.out_of_sync),
         });
         Self {
             reachable_nodes: encode_node_ids(&report.reachable_nodes),
@@ -103,13 +103,13 @@ impl From<&WitnessReport> for WitnessResponseV1 {
 
 impl From<WitnessResponseV1> for WitnessReport {
     fn from(report: WitnessResponseV1) -> Self {
-        let led = report.led_groups.into_iter().map(|led| WitnessedGroup {
-            group: GroupId(led.group),
+        let led = report.led_groups.into_iter().map(|entry| WitnessedGroup {
+            group: GroupId(entry.group),
             leadership: Leadership {
-                leader: led.leader.map(NodeId),
-                epoch: LeaderEpoch(led.epoch),
+                leader: entry.leader.map(NodeId),
+                epoch: LeaderEpoch(entry.epoch),
             },
-            out_of_sync: decode_node_ids(led.out_of_sync),
+            out_of_sync: decode_node_ids(entry.out_of_sync),
         });
         Self {
             reachable_nodes: decode_node_ids(report.reachable_nodes),

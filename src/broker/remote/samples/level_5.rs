@@ -26,13 +26,13 @@ use crate::{Error, OutOfSyncReplica};
 
 /// Returns the sample frames that feature level 5 added.
 pub(in crate::remote) fn frames() -> NamedSamples<Frame> {
-    let report = |report| response_frame(PeerResponse::Health(Box::new(report)));
+    let health_frame = |report| response_frame(PeerResponse::Health(Box::new(report)));
     let unreachable_nodes = vec![NodeId(2), NodeId(1)];
     let metrics = PeerResponse::Status(Bytes::from_static(b"figures"));
     let mut frames = vec![
         ("health/ask", request_frame(PeerRequest::Health)),
-        ("health/report", report(health_report())),
-        ("health/report/empty", report(HealthReport::default())),
+        ("health/report", health_frame(health_report())),
+        ("health/report/empty", health_frame(HealthReport::default())),
         ("disk", disk_frame()),
         (
             "witness/ask",

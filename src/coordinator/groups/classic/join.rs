@@ -259,8 +259,8 @@ impl ClassicGroup {
             return self.add_member(id, join, token, cx);
         };
         let waiting = [member.pending_join.take(), member.pending_sync.take()];
-        for waiting in waiting.into_iter().flatten() {
-            cx.reply(waiting, Err(Error::FencedInstance));
+        for pending in waiting.into_iter().flatten() {
+            cx.reply(pending, Err(Error::FencedInstance));
         }
         let previous_leader = self.leader.clone();
         member.update(join);

@@ -165,7 +165,7 @@ impl ClassicGroup {
             }
         }
         // A tie goes to the first name, so that the result is deterministic.
-        let winner = votes.into_iter().rev().max_by_key(|(_, votes)| *votes);
+        let winner = votes.into_iter().rev().max_by_key(|(_, count)| *count);
         winner.map(|(name, _)| name.to_owned())
     }
 

@@ -177,8 +177,8 @@ fn balance_heterogeneous<'a>(
         for (topic, count) in input.partition_counts {
             let subscribers: Vec<&String> = subscribers_of(input, *topic).collect();
             for partition in partition_indexes(*count) {
-                let load = |id: &&String| (loads.get(*id).copied().unwrap_or(0), (*id).clone());
-                let Some(least_loaded) = subscribers.iter().copied().min_by_key(load) else {
+                let load_key = |id: &&String| (loads.get(*id).copied().unwrap_or(0), (*id).clone());
+                let Some(least_loaded) = subscribers.iter().copied().min_by_key(load_key) else {
                     continue;
                 };
                 let owner = owners.get(&(*topic, partition)).copied();

@@ -156,8 +156,8 @@ impl ConsumerGroup {
             let partitions = topic.partitions.iter();
             partitions.map(|partition| (topic.id, partition.partition))
         });
-        let since = &member.current.assignment_epochs;
-        let was_owned = |partition| since.get(&partition).is_some_and(|since| *since <= epoch);
+        let epochs = &member.current.assignment_epochs;
+        let was_owned = |partition| epochs.get(&partition).is_some_and(|since| *since <= epoch);
         if epoch < member.current.epoch && partitions.all(was_owned) {
             Ok(())
         } else {

@@ -116,9 +116,7 @@ impl ConsumerGroup {
                 .members
                 .values()
                 .map(|m| m.metadata.assignor.as_deref());
-            preferred
-                .filter(|preferred| *preferred == Some(name))
-                .count()
+            preferred.filter(|assignor| *assignor == Some(name)).count()
         };
         let [default, other] = assignor::ASSIGNOR_NAMES;
         if votes(other) > votes(default) {

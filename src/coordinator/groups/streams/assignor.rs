@@ -48,10 +48,10 @@ struct TaskAssignor<'a> {
 /// Computes each member's target tasks: first the stateful active ones, then the stateless ones,
 /// then the standbys.
 pub(super) fn assign(input: &TaskAssignorInput<'_>) -> BTreeMap<String, TaskAssignment> {
-    let tasks = |stateful: bool| -> Vec<StreamsTask> {
+    let tasks = |is_stateful: bool| -> Vec<StreamsTask> {
         let subtopologies = input.subtopologies.iter();
         let subtopologies =
-            subtopologies.filter(|(_, subtopology)| subtopology.stateful == stateful);
+            subtopologies.filter(|(_, subtopology)| subtopology.stateful == is_stateful);
         let tasks_of_kind = subtopologies.flat_map(|(id, subtopology)| {
             let partitions =
                 (0..subtopology.task_count).filter_map(|index| i32::try_from(index).ok());
@@ -80,8 +80,8 @@ impl<'a> TaskAssignor<'a> {
         processes.resize_with(process_indexes.len(), ProcessLoad::default);
         let mut members = Vec::new();
         let mut previous_owners: BTreeMap<&StreamsTask, Vec<(usize, bool)>> = BTreeMap::new();
-        for (id, process) in &input.members {
-            let process = process_indexes.get(process).copied().unwrap_or(0);
+        for (id, process_id) in &input.members {
+            let process = process_indexes.get(process_id).copied().unwrap_or(0);
             processes[process].member_count += 1;
             for task in input
                 .previous_target

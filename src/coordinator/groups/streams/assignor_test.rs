@@ -58,11 +58,11 @@ fn check(target: &Target, parts: &BTreeMap<String, SubtopologyPlan>) {
             .filter(|(p, _)| parts[p].stateful)
             .count()
     };
-    let loads: [Vec<usize>; 2] = [
+    let loads_by_kind: [Vec<usize>; 2] = [
         target.values().map(|tasks| tasks.active.len()).collect(),
         target.values().map(stateful).collect(),
     ];
-    for loads in loads {
+    for loads in loads_by_kind {
         let least = loads.iter().min().unwrap();
         let most = loads.iter().max().unwrap();
         assert!(most - least <= 1, "{loads:?}");

@@ -403,9 +403,9 @@ fn build_partition_data<'a>(
         (Isolation::Uncommitted, _) => None,
         (Isolation::Committed, Err(_)) => Some(Array::EMPTY),
         (Isolation::Committed, Ok(fetched)) => {
-            let aborted = fetched.aborted.iter().map(|aborted| AbortedTransaction {
-                producer_id: aborted.producer.0,
-                first_offset: aborted.first_offset.0,
+            let aborted = fetched.aborted.iter().map(|txn| AbortedTransaction {
+                producer_id: txn.producer.0,
+                first_offset: txn.first_offset.0,
             });
             Some(aborted.collect())
         }

@@ -91,9 +91,9 @@ fn visible_topics(call: &KafkaCall) -> BTreeSet<TopicId> {
         return BTreeSet::new();
     };
     call.context.broker.image(|image| {
-        let find = |requested: MetadataRequestTopic<'_>| match requested.name {
-            Some(name) if requested.topic_id == TopicId::ZERO => image.topic_named(name),
-            _ => image.topic(requested.topic_id),
+        let find = |topic: MetadataRequestTopic<'_>| match topic.name {
+            Some(name) if topic.topic_id == TopicId::ZERO => image.topic_named(name),
+            _ => image.topic(topic.topic_id),
         };
         let mut topics: BTreeSet<TopicId> = BTreeSet::new();
         match requested_topics(&request, call.version) {
@@ -246,7 +246,7 @@ fn build_response(
     lookups: &[TopicLookup<'_>],
 ) -> Reply {
     let context = &call.context;
-    let routes: Vec<Vec<PartitionRoute>> = lookups
+    let routes_by_topic: Vec<Vec<PartitionRoute>> = lookups
         .iter()
         .map(|lookup| match lookup {
             TopicLookup::Found(id) => replicas::topic_routes(&context.broker, *id),
@@ -260,14 +260,17 @@ fn build_response(
     let controller = context.broker.admin_node();
     context.broker.image(|image| {
         let cluster_id = image.cluster_id().map(|id| id.to_string());
-        let topics = lookups.iter().zip(&routes).map(|(lookup, routes)| {
-            let mut entry = build_topic(image, lookup, routes);
-            if includes_topic_operations {
-                entry.topic_authorized_operations =
-                    authorized_operations::for_topic(call, image, entry.name);
-            }
-            entry
-        });
+        let topics = lookups
+            .iter()
+            .zip(&routes_by_topic)
+            .map(|(lookup, routes)| {
+                let mut entry = build_topic(image, lookup, routes);
+                if includes_topic_operations {
+                    entry.topic_authorized_operations =
+                        authorized_operations::for_topic(call, image, entry.name);
+                }
+                entry
+            });
         let brokers = endpoints.iter().map(|endpoint| MetadataResponseBroker {
             node_id: endpoint.node.0,
             host: &endpoint.host,

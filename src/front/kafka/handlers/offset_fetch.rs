@@ -200,14 +200,14 @@ fn build_single_group_response<'t>(
             topics: requested
                 .unwrap_or_default()
                 .iter()
-                .map(|requested| {
-                    let rows = requested.partitions.iter();
+                .map(|requested_topic| {
+                    let rows = requested_topic.partitions.iter();
                     let rows = rows.map(|index| OffsetFetchResponsePartitions {
                         error_code: *code,
                         ..build_partition(*index, &Ok(None))
                     });
                     topic(
-                        requested.name.as_deref().unwrap_or_default(),
+                        requested_topic.name.as_deref().unwrap_or_default(),
                         rows.collect(),
                     )
                 })

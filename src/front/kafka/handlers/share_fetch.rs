@@ -102,7 +102,7 @@ impl AcquireBudget<'_> {
             .map(|range| range.last.0 - range.first.0 + 1);
         let count = u32::try_from(count.sum::<i64>()).unwrap_or(u32::MAX);
         let records = select_acquired_batches(batches, &acquired);
-        let bytes = records.iter().map(|records| records.len() as u64);
+        let bytes = records.iter().map(|chunk| chunk.len() as u64);
         self.records_left = self.records_left.saturating_sub(count);
         self.bytes_left = self.bytes_left.saturating_sub(bytes.sum());
         AcquireOutcome::Records(records, acquired)
@@ -495,10 +495,10 @@ fn build_response(
 
 /// Builds one partition of the ShareFetch response, without the leader hint.
 fn build_partition_data(index: i32, result: &SharePartitionResult) -> ShareFetchPartitionData<'_> {
-    let acquired = result.acquired.iter().map(|acquired| AcquiredRecords {
-        first_offset: acquired.first.0,
-        last_offset: acquired.last.0,
-        delivery_count: acquired.delivery_count,
+    let acquired = result.acquired.iter().map(|range| AcquiredRecords {
+        first_offset: range.first.0,
+        last_offset: range.last.0,
+        delivery_count: range.delivery_count,
     });
     ShareFetchPartitionData {
         partition_index: index,

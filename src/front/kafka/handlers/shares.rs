@@ -291,7 +291,7 @@ pub(super) fn group_by_topic<T>(rows: Vec<(TopicIdPartition, T)>) -> Vec<(TopicI
     let mut topics: Vec<(TopicId, Vec<(i32, T)>)> = Vec::new();
     for ((topic, partition), row) in rows {
         match topics.iter_mut().find(|(existing, _)| *existing == topic) {
-            Some((_, rows)) => rows.push((partition, row)),
+            Some((_, topic_rows)) => topic_rows.push((partition, row)),
             None => topics.push((topic, vec![(partition, row)])),
         }
     }

@@ -166,7 +166,7 @@ fn heartbeat_from_request(request: &StreamsGroupHeartbeatRequest<'_>) -> Streams
         });
         Some(task_keys.collect_tree())
     };
-    let offsets = |offsets: &Option<Array<'_, StreamsTaskOffset<'_>>>| {
+    let convert_offsets = |offsets: &Option<Array<'_, StreamsTaskOffset<'_>>>| {
         let offsets = offsets.as_ref()?.iter();
         let task = |o: &StreamsTaskOffset<'_>| (o.subtopology_id.to_owned(), o.partition);
         Some(
@@ -204,8 +204,8 @@ fn heartbeat_from_request(request: &StreamsGroupHeartbeatRequest<'_>) -> Streams
             tags.map(|tag| (tag.key.to_owned(), tag.value.to_owned()))
                 .collect_tree()
         }),
-        offsets: offsets(&request.task_offsets),
-        end_offsets: offsets(&request.task_end_offsets),
+        offsets: convert_offsets(&request.task_offsets),
+        end_offsets: convert_offsets(&request.task_end_offsets),
         shutdown: request.shutdown_application,
         ..Default::default()
     }

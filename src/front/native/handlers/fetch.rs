@@ -163,9 +163,9 @@ impl FetchPayload {
                 let bytes = u32::try_from(fetched.bytes()).unwrap_or(u32::MAX);
                 self.bytes = self.bytes.saturating_add(bytes);
                 self.batches.extend(fetched.batches);
-                let aborted = fetched.aborted.iter().map(|aborted| v2::AbortedTxn {
-                    producer: aborted.producer.0,
-                    first: aborted.first_offset.0,
+                let aborted = fetched.aborted.iter().map(|txn| v2::AbortedTxn {
+                    producer: txn.producer.0,
+                    first: txn.first_offset.0,
                 });
                 v2::FetchedPart {
                     high_watermark: fetched.high_watermark.0,

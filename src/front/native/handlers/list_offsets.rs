@@ -56,10 +56,9 @@ async fn look_up_offsets(
     parts: &[ArchivedListOffsetsPart],
     isolation: Isolation,
 ) -> Vec<ListedPart> {
-    let requested = parts.iter().map(|requested| {
-        call.authorizer()
-            .authorize_topic_id(TopicId(requested.topic))?;
-        decode_part(requested, isolation).ok_or(ErrorCode::INVALID_REQUEST)
+    let requested = parts.iter().map(|part| {
+        call.authorizer().authorize_topic_id(TopicId(part.topic))?;
+        decode_part(part, isolation).ok_or(ErrorCode::INVALID_REQUEST)
     });
     let requested: Vec<Result<ListOffsetPart, ErrorCode>> = requested.collect();
     let valid = requested.iter().flatten().copied().collect();

@@ -136,7 +136,7 @@ async fn submit_mutation<M: PartitionMutation, T>(
     mutation: M,
     excess: OverQuotaPolicy,
     request: impl FnOnce(Vec<M>) -> AdminRequest,
-    outcomes: impl FnOnce(AdminReply) -> Outcomes<T>,
+    outcomes_of: impl FnOnce(AdminReply) -> Outcomes<T>,
 ) -> Option<ApiError> {
     let broker = &call.context.broker;
     let mut parts = [Ok(mutation)];
@@ -148,7 +148,7 @@ async fn submit_mutation<M: PartitionMutation, T>(
                 request(vec![mutation]),
                 CHANGE_TIMEOUT,
                 1,
-                outcomes,
+                outcomes_of,
             )
             .await;
             outcomes.into_iter().map(|outcome| Ok(outcome?)).collect()

@@ -119,7 +119,7 @@ fn find_topic_anomalies(
             format!("partitions-changed: there are {}", actual.partitions.len()),
         );
     }
-    for (index, (partition, actual)) in expected
+    for (index, (partition, actual_partition)) in expected
         .partitions
         .iter()
         .zip(&actual.partitions)
@@ -127,7 +127,7 @@ fn find_topic_anomalies(
     {
         let location = format!(
             "partition {index} with offsets {}..{}",
-            actual.start, actual.end
+            actual_partition.start, actual_partition.end
         );
         let is_uncommitted = |record: &&OwnedRecord| {
             record
@@ -135,13 +135,13 @@ fn find_topic_anomalies(
                 .as_ref()
                 .is_some_and(|key| ledger.uncommitted_keys.contains(key))
         };
-        if let Some(record) = actual.records.iter().find(is_uncommitted) {
+        if let Some(record) = actual_partition.records.iter().find(is_uncommitted) {
             report(
                 None,
                 format!("aborted-read: offset {} of {location}", record.offset),
             );
         }
-        if let Some(message) = find_record_anomaly(expected, partition, actual) {
+        if let Some(message) = find_record_anomaly(expected, partition, actual_partition) {
             report(
                 Some(DifferenceKind::Partitions),
                 format!("{message} of {location}"),

@@ -111,9 +111,9 @@ impl SwitchLedger {
         self.offsets
             .retain(|(_, topic_partition), _| self.topics.contains_key(&*topic_partition.topic));
         for (name, topic) in &mut self.topics {
-            let actual = &view.topics[*name];
-            topic.settings = actual.settings.clone();
-            for (partition, actual) in topic.partitions.iter_mut().zip(&actual.partitions) {
+            let actual_topic = &view.topics[*name];
+            topic.settings = actual_topic.settings.clone();
+            for (partition, actual) in topic.partitions.iter_mut().zip(&actual_topic.partitions) {
                 partition.start = partition.start.max(actual.start);
                 partition.end = actual.end;
             }

@@ -25,9 +25,9 @@ fn each_operation_may_fail_once() {
         }
     }
     let writes = ["write", "commit", "flush", "flush folder"];
-    let count = |of: &dyn Fn(&DiskCallSite) -> bool| all.keys().filter(|s| of(s)).count();
-    let written = count(&|s| writes.contains(&s.operation));
-    let read = count(&|s| s.operation == "read");
+    let count_sites = |of: &dyn Fn(&DiskCallSite) -> bool| all.keys().filter(|s| of(s)).count();
+    let written = count_sites(&|s| writes.contains(&s.operation));
+    let read = count_sites(&|s| s.operation == "read");
     println!(
         "{} lines, {written} that write or flush, {read} that read",
         all.len()

@@ -118,10 +118,10 @@ impl From<&Error> for ErrorV1 {
                 CODE_NOT_CONTROLLER
             }
             Error::Cluster(error) => {
-                let kind = CLUSTER_ERROR_KINDS
+                let kind_index = CLUSTER_ERROR_KINDS
                     .iter()
                     .position(|kind| *kind == error.kind);
-                encoded.first_number = kind.map_or(-1, |kind| kind as i64);
+                encoded.first_number = kind_index.map_or(-1, |index| index as i64);
                 encoded.message.clone_from(&error.message);
                 CODE_CLUSTER_ERROR
             }
@@ -156,9 +156,9 @@ impl TryFrom<ErrorV1> for Error {
             CODE_READ_ONLY => Error::ReadOnly(error.message),
             CODE_NOT_CONTROLLER => Error::NotController { leader: node },
             CODE_CLUSTER_ERROR => {
-                let kind = usize::try_from(error.first_number).ok();
-                let kind = kind
-                    .and_then(|kind| CLUSTER_ERROR_KINDS.get(kind))
+                let kind_index = usize::try_from(error.first_number).ok();
+                let kind = kind_index
+                    .and_then(|index| CLUSTER_ERROR_KINDS.get(index))
                     .ok_or(FrameError)?;
                 Error::Cluster(corelog_cluster::Error {
                     kind: *kind,

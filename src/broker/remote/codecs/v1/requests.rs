@@ -252,12 +252,13 @@ impl From<&AdminRequest> for RequestV1 {
                 replace,
                 validate_only,
             } => {
-                let resource = |(resource, changes): &(ConfigResource, Vec<ConfigChange>)| {
-                    let changes = changes.iter().map(ConfigChangeV1::from).collect();
-                    (ConfigResourceV1::from(resource), changes)
-                };
+                let encode_resource =
+                    |(resource, changes): &(ConfigResource, Vec<ConfigChange>)| {
+                        let changes = changes.iter().map(ConfigChangeV1::from).collect();
+                        (ConfigResourceV1::from(resource), changes)
+                    };
                 Self::AlterConfigs {
-                    resources: resources.iter().map(resource).collect(),
+                    resources: resources.iter().map(encode_resource).collect(),
                     replace: *replace,
                     validate_only: *validate_only,
                 }

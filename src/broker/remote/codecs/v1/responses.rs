@@ -148,7 +148,7 @@ fn decode_outcomes<V, T>(
     outcomes: Vec<Result<V, ErrorV1>>,
     decode_value: impl Fn(V) -> T,
 ) -> Result<Outcomes<T>, FrameError> {
-    let decode_outcome = |decode_outcome: Result<V, ErrorV1>| match decode_outcome {
+    let decode_outcome = |outcome: Result<V, ErrorV1>| match outcome {
         Ok(value) => Ok(Ok(decode_value(value))),
         Err(error) => Error::try_from(error).map(Err),
     };
@@ -178,14 +178,14 @@ impl From<&PeerResponse> for ResponseV1 {
                 Err(error) => Self::Refused(applied.0, ErrorV1::from(error)),
             },
             PeerResponse::Quorum(result, _) => {
-                let quorum = |quorum: &QuorumStatus| QuorumStatusV1 {
+                let encode_quorum = |quorum: &QuorumStatus| QuorumStatusV1 {
                     leader: quorum.leader.0,
                     epoch: quorum.epoch.0,
                     high_watermark: quorum.high_watermark,
                     log_end: quorum.log_end,
                     voters: encode_node_ids(&quorum.voters),
                 };
-                Self::Quorum(result.as_ref().map(quorum).map_err(ErrorV1::from))
+                Self::Quorum(result.as_ref().map(encode_quorum).map_err(ErrorV1::from))
             }
             PeerResponse::Produced(outcomes) => {
                 Self::Produced(encode_outcomes(outcomes, |produced| ProducedBatchV1 {
@@ -289,10 +289,10 @@ impl From<&LeaderAnnouncementV1> for LeaderAnnouncement {
 
 impl From<&(GroupId, Vec<OutOfSyncReplica>)> for IsrUpdateV1 {
     fn from((group, behind): &(GroupId, Vec<OutOfSyncReplica>)) -> Self {
-        let behind = behind.iter().map(|behind| OutOfSyncReplicaV1 {
-            node: behind.node.0,
-            since_ms: behind.since.0,
-            has_lost_state: behind.has_lost_state,
+        let behind = behind.iter().map(|replica| OutOfSyncReplicaV1 {
+            node: replica.node.0,
+            since_ms: replica.since.0,
+            has_lost_state: replica.has_lost_state,
         });
         Self {
             group: group.0,
@@ -306,10 +306,10 @@ impl From<IsrUpdateV1> for (GroupId, Vec<OutOfSyncReplica>) {
         let behind = announcement
             .out_of_sync
             .into_iter()
-            .map(|behind| OutOfSyncReplica {
-                node: NodeId(behind.node),
-                since: TimestampMs(behind.since_ms),
-                has_lost_state: behind.has_lost_state,
+            .map(|replica| OutOfSyncReplica {
+                node: NodeId(replica.node),
+                since: TimestampMs(replica.since_ms),
+                has_lost_state: replica.has_lost_state,
             });
         (GroupId(announcement.group), behind.collect())
     }
