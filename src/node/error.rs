@@ -8,6 +8,7 @@ use std::io;
 use std::sync::Arc;
 
 use corelog_log::is_out_of_space;
+use corelog_tls::authority::SecurityDirError;
 
 /// Any error or message that can cause an [`Error`].
 type BoxError = Box<dyn StdError + Send + Sync>;
@@ -62,8 +63,7 @@ impl Error {
         }
         match cause.downcast_ref::<io::Error>() {
             Some(error) if error.raw_os_error().is_some() => is_out_of_space(error),
-            // A fenced log, a starting broker and the security directory keep only the text of the
-            // operating system's error.
+            // A fenced log and a starting broker keep only the text of the system's error.
             _ => quoted_os_errors(&cause.to_string()).any(|error| is_out_of_space(&error)),
         }
     }
@@ -102,6 +102,18 @@ impl From<String> for Error {
 impl From<&str> for Error {
     fn from(message: &str) -> Self {
         Self::new(message)
+    }
+}
+
+impl From<corelog_tls::Error> for Error {
+    fn from(error: corelog_tls::Error) -> Self {
+        Self::new(error)
+    }
+}
+
+impl From<SecurityDirError> for Error {
+    fn from(error: SecurityDirError) -> Self {
+        Self::new(error)
     }
 }
 
@@ -166,6 +178,12 @@ mod tests {
             let text = format!("write a file: {cause}");
             for source in [
                 Error::new(cause),
+                Error::from(SecurityDirError::Io {
+                    verb: "write",
+                    path: "security/node.pem".into(),
+                    files_dir: "security".into(),
+                    source: errno.into(),
+                }),
                 Error::new(io::Error::other(text.clone())),
                 Error::new(text),
             ] {

@@ -1,6 +1,7 @@
 //! The error type of this crate.
 
 use std::fmt;
+use std::path::{Path, PathBuf};
 
 /// The reason why a key, a certificate or a TLS setting can't be used. It is displayed as one
 /// sentence with the remedy, and never contains a secret.
@@ -8,6 +9,7 @@ use std::fmt;
 pub struct Error {
     kind: ErrorKind,
     message: String,
+    unreadable_path: Option<PathBuf>,
 }
 
 /// The category of a TLS configuration [`Error`].
@@ -27,12 +29,34 @@ pub enum ErrorKind {
     Version1,
     /// A setting has an invalid value, or requires another setting that is missing.
     Setting,
+    /// The cryptography library has failed to generate a key or to sign a certificate.
+    Generation,
+    /// A step that replaces the cluster's authority was requested out of order.
+    RotationOrder,
 }
 
 impl Error {
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
         let message = message.into();
-        Self { kind, message }
+        Self {
+            kind,
+            message,
+            unreadable_path: None,
+        }
+    }
+
+    /// Creates the error for a file that can't be read.
+    pub fn unreadable(path: &Path, cause: impl fmt::Display) -> Self {
+        Self {
+            kind: ErrorKind::Unreadable,
+            message: format!("read {}: {cause}", path.display()),
+            unreadable_path: Some(path.to_owned()),
+        }
+    }
+
+    /// Returns the file that can't be read, or `None` if the error has another cause.
+    pub fn unreadable_path(&self) -> Option<&Path> {
+        self.unreadable_path.as_deref()
     }
 
     pub fn kind(&self) -> ErrorKind {
@@ -46,7 +70,8 @@ impl Error {
 
     /// Prefixes the message with the file or the setting that caused the error.
     pub(crate) fn with_origin(self, origin: impl fmt::Display) -> Self {
-        Self::new(self.kind, format!("{origin}: {}", self.message))
+        let message = format!("{origin}: {}", self.message);
+        Self { message, ..self }
     }
 }
 

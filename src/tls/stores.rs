@@ -171,16 +171,10 @@ fn read_file(path: &Path) -> Result<Vec<u8>, Error> {
     let mut bytes = Vec::new();
     let read =
         File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
-    let display_path = path.display();
-    read.map_err(|error| {
-        Error::new(
-            ErrorKind::Unreadable,
-            format!("read {display_path}: {error}"),
-        )
-    })?;
+    read.map_err(|error| Error::unreadable(path, error))?;
     if bytes.len() as u64 > FILE_BYTES_MAX {
         return Err(
-            Error::invalid_format("it is too large for a key store").with_origin(display_path)
+            Error::invalid_format("it is too large for a key store").with_origin(path.display())
         );
     }
     Ok(bytes)

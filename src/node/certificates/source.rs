@@ -200,13 +200,7 @@ impl CertificateSource {
         use corelog_tls::{Error, ErrorKind};
         let mut stores = self.config.stores.clone();
         for (key, path) in &self.config.password_files {
-            let unreadable = |error| {
-                Error::new(
-                    ErrorKind::Unreadable,
-                    format!("read {}: {error}", path.display()),
-                )
-            };
-            let text = read_saved_text(path).map_err(unreadable)?;
+            let text = read_saved_text(path).map_err(|error| Error::unreadable(path, error))?;
             stores.set(key, text.trim_end_matches('\n'))?;
         }
         let missing = || {

@@ -1,6 +1,7 @@
 //! Watches all certificates of a node, and reports on them to the log, the metrics and the
 //! cluster's health.
 
+use std::ffi::OsString;
 use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
 
@@ -56,12 +57,11 @@ impl CertificateWatcher {
         }
         // The start creates the node's own files later, so errors that they are missing are
         // ignored.
-        let ignored_prefixes = node_stores
+        let missing_files: Vec<OsString> = node_stores
             .iter()
             .flat_map(|node_stores| node_stores.files())
-            .filter(|path| !path.exists());
-        let ignored_prefixes: Vec<String> = ignored_prefixes
-            .map(|path| format!("read {}:", path.display()))
+            .filter(|path| !path.exists())
+            .map(OsString::from)
             .collect();
         sources.extend(node_stores.map(CertificateSource::for_node));
         sources.iter_mut().for_each(|source| source.load(now()));
@@ -70,11 +70,10 @@ impl CertificateWatcher {
             node_certificate_lifetime: settings.security.certificate_lifetime,
             reported: [None, None],
         };
-        let mut errors = certificates.load_errors();
-        errors.retain(|line| {
-            !ignored_prefixes
-                .iter()
-                .any(|prefix| line.starts_with(prefix))
+        let errors = certificates.load_errors_where(|error| {
+            error
+                .unreadable_path()
+                .is_none_or(|path| !missing_files.contains(&path.into()))
         });
         if !errors.is_empty() {
             return Err(errors.join("\n").into());
@@ -293,10 +292,16 @@ impl CertificateWatcher {
 
     /// Returns the errors of the last loads. Duplicates are removed, because listeners share files.
     fn load_errors(&self) -> Vec<String> {
+        self.load_errors_where(|_| true)
+    }
+
+    /// Returns the distinct messages of the load errors that `is_relevant` accepts, sorted.
+    fn load_errors_where(&self, is_relevant: impl Fn(&corelog_tls::Error) -> bool) -> Vec<String> {
         let failures = self
             .sources
             .iter()
-            .filter_map(|source| source.load_error.as_ref());
+            .filter_map(|source| source.load_error.as_ref())
+            .filter(|error| is_relevant(error));
         let mut lines: Vec<String> = failures.map(ToString::to_string).collect();
         lines.sort();
         lines.dedup();

@@ -497,7 +497,7 @@ fn issue_applicant_certificate(keys: &AuthorityKeyRing) -> SecurityReply {
             pem: key.pem.expose_secret().to_owned(),
             trusted: keys.anchors().iter().map(TrustAnchor::to_pem).collect(),
         },
-        Err(reason) => SecurityReply::Later(reason),
+        Err(error) => SecurityReply::Later(error.to_string()),
     }
 }
 

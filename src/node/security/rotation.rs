@@ -35,7 +35,10 @@ pub enum RotationStep {
 
 impl RotationRequest {
     /// Returns the key ring after this step, or the reason why the step is invalid.
-    pub(super) fn apply(&self, keys: &AuthorityKeyRing) -> Result<AuthorityKeyRing, String> {
+    pub(super) fn apply(
+        &self,
+        keys: &AuthorityKeyRing,
+    ) -> Result<AuthorityKeyRing, corelog_tls::Error> {
         match self {
             Self::Add { pem } => {
                 keys.add_successor(CertificateAuthority::from_pem(pem.as_bytes())?)

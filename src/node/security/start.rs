@@ -305,7 +305,9 @@ impl SecurityTasks {
 pub(crate) async fn delete_keys_after_removal(settings: &NodeSettings) {
     let settings = settings.clone();
     let deleting = run_blocking(move || match settings.security_dir() {
-        Some(dir) if belongs_to_data_dir(&dir, &settings.data_dir) => dir.delete_keys(),
+        Some(dir) if belongs_to_data_dir(&dir, &settings.data_dir) => {
+            dir.delete_keys().map_err(Error::from)
+        }
         _ => Ok(()),
     });
     let deleted = timeout(DELETE_KEYS_TIMEOUT, deleting).await;

@@ -15,7 +15,7 @@ use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, RootCertStore};
 
 use super::holder::CertificateHolder;
-use crate::{CertificateInfo, now, provider};
+use crate::{CertificateInfo, Error, now, provider};
 
 /// The number of base64 characters per line of PEM (RFC 7468).
 const PEM_LINE_BYTES: usize = 64;
@@ -39,10 +39,10 @@ impl TrustAnchor {
     ///
     /// # Errors
     /// If there is no valid certificate. The message is meant to follow the file's name.
-    pub fn from_pem(pem: &[u8]) -> Result<Self, String> {
+    pub fn from_pem(pem: &[u8]) -> Result<Self, Error> {
         let der = CertificateDer::from_pem_slice(pem).ok();
         der.and_then(Self::from_der)
-            .ok_or_else(|| "holds no certificate in PEM".to_owned())
+            .ok_or_else(|| Error::invalid_format("holds no certificate in PEM"))
     }
 
     /// Parses a certificate in DER. Returns `None` if it is malformed.

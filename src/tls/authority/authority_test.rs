@@ -147,7 +147,7 @@ fn secrets_are_for_the_owner_and_are_never_replaced() {
     let temp = tempfile::tempdir().unwrap();
     let dir = SecurityDir::new(temp.path().join("zürich"));
     let _lock = dir.lock().unwrap();
-    assert!(dir.lock().unwrap_err().contains("in use"));
+    assert!(dir.lock().unwrap_err().to_string().contains("in use"));
     assert!(dir.load_authority().unwrap().is_none() && !dir.has_authority());
     // Simulate the temporary file that a killed process leaves.
     fs::write(dir.path().join("authority.key.new"), "half").unwrap();
@@ -177,7 +177,12 @@ fn secrets_are_for_the_owner_and_are_never_replaced() {
         MEMBER
     );
     fs::write(dir.client_properties_path(), "mine").unwrap();
-    assert!(dir.create_admin().unwrap_err().contains("exists already"));
+    assert!(
+        dir.create_admin()
+            .unwrap_err()
+            .to_string()
+            .contains("exists already")
+    );
     dir.delete_keys().unwrap();
     assert!(dir.load_authority().unwrap().is_none() && dir.has_authority());
 }
@@ -195,14 +200,14 @@ fn a_corrupt_authority_is_an_error_and_not_a_missing_one() {
         (mixed, "doesn't belong"),
     ] {
         fs::write(dir.authority_key_path(), text).unwrap();
-        let message = dir.load_authority().map(drop).unwrap_err();
+        let message = dir.load_authority().map(drop).unwrap_err().to_string();
         assert!(message.contains(expected), "{message}");
     }
 }
 
 #[test]
 fn nodes_that_are_one_step_apart_trust_each_other_and_no_step_is_skipped() {
-    let round_trip = |keys: Result<AuthorityKeyRing, String>| {
+    let round_trip = |keys: Result<AuthorityKeyRing, crate::Error>| {
         AuthorityKeyRing::from_pem(keys.unwrap().to_pem().expose_secret().as_bytes()).unwrap()
     };
     let first = AuthorityKeyRing::from(CertificateAuthority::generate(now()).unwrap());

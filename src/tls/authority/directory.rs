@@ -28,6 +28,7 @@ use corelog_base::fill_with_entropy;
 use secrecy::{ExposeSecret, SecretSlice, SecretString};
 
 use super::anchor::TrustAnchor;
+use super::directory_error::SecurityDirError;
 use super::issuer::NodeKey;
 use super::key_ring::AuthorityKeyRing;
 use crate::KeyWithChain;
@@ -131,7 +132,7 @@ impl SecurityDir {
     /// # Errors
     /// If a node is using the directory, `destination` has another authority, or a file can't be
     /// read or written.
-    pub fn move_files(&self, destination: &Path) -> Result<(), String> {
+    pub fn move_files(&self, destination: &Path) -> Result<(), SecurityDirError> {
         let _lock = self.lock()?;
         let target = Self::new(destination);
         let files = |dir: &Self| {
@@ -154,10 +155,7 @@ impl SecurityDir {
             if target_authority.is_some_and(|target_authority| {
                 !source_keys.is_some_and(|source_keys| source_keys.recognizes(target_authority))
             }) {
-                return Err(format!(
-                    "{} has another authority: move it away first",
-                    destination.display()
-                ));
+                return Err(SecurityDirError::OtherAuthority(destination.to_owned()));
             }
             // Read everything first, so that an unreadable file leaves no second copy of a key.
             let mut links = Vec::new();
@@ -177,7 +175,7 @@ impl SecurityDir {
                 let link_target = std::path::absolute(&file);
                 target.replace_with_symlink(
                     &new,
-                    &link_target.map_err(|error| self.describe_io_error("find", &file, &error))?,
+                    &link_target.map_err(|error| self.io_error("find", &file, error))?,
                 )?;
             }
             for (new, bytes, mode) in copies {
@@ -212,12 +210,12 @@ impl SecurityDir {
     }
 
     /// Atomically and durably replaces `path` with a symlink to `target`.
-    fn replace_with_symlink(&self, path: &Path, target: &Path) -> Result<(), String> {
+    fn replace_with_symlink(&self, path: &Path, target: &Path) -> Result<(), SecurityDirError> {
         let temp_path = path.with_added_extension("new");
         self.delete_file(&temp_path)?;
         let linked = symlink(target, &temp_path).and_then(|()| fs::rename(&temp_path, path));
         let synced = linked.and_then(|()| File::open(&self.0)?.sync_all());
-        synced.map_err(|error| self.describe_io_error("link", path, &error))
+        synced.map_err(|error| self.io_error("link", path, error))
     }
 
     /// Returns the path of `authority.pem`, the trust store for clients.
@@ -260,10 +258,10 @@ impl SecurityDir {
     ///
     /// # Errors
     /// If another process holds the lock, or the directory is not writable.
-    pub fn lock(&self) -> Result<File, String> {
+    pub fn lock(&self) -> Result<File, SecurityDirError> {
         let mut builder = DirBuilder::new();
         let created = builder.recursive(true).mode(DIRECTORY_MODE).create(&self.0);
-        created.map_err(|error| self.describe_io_error("create", &self.0, &error))?;
+        created.map_err(|error| self.io_error("create", &self.0, error))?;
         let path = self.files_dir().join("LOCK");
         let mut options = File::options();
         let file = options
@@ -271,14 +269,11 @@ impl SecurityDir {
             .write(true)
             .mode(PRIVATE_MODE)
             .open(&path);
-        let file = file.map_err(|error| self.describe_io_error("open", &path, &error))?;
+        let file = file.map_err(|error| self.io_error("open", &path, error))?;
         match file.try_lock() {
             Ok(()) => Ok(file),
-            Err(TryLockError::Error(error)) => Err(self.describe_io_error("lock", &path, &error)),
-            Err(TryLockError::WouldBlock) => Err(format!(
-                "{} is in use by another process: each node needs a --security-dir DIR of its own",
-                self.0.display()
-            )),
+            Err(TryLockError::Error(error)) => Err(self.io_error("lock", &path, error)),
+            Err(TryLockError::WouldBlock) => Err(SecurityDirError::InUse(self.0.clone())),
         }
     }
 
@@ -286,19 +281,13 @@ impl SecurityDir {
     ///
     /// # Errors
     /// If the file can't be read, or is corrupt.
-    pub fn load_authority(&self) -> Result<Option<AuthorityKeyRing>, String> {
+    pub fn load_authority(&self) -> Result<Option<AuthorityKeyRing>, SecurityDirError> {
         let path = self.authority_key_path();
-        let corrupt = |reason| {
-            format!(
-                "{} {reason}: restore it from another node, or delete it and start with --token",
-                path.display()
-            )
-        };
         let parse = |pem: SecretSlice<u8>| AuthorityKeyRing::from_pem(pem.expose_secret());
         self.read_file(&path)?
             .map(parse)
             .transpose()
-            .map_err(corrupt)
+            .map_err(|source| SecurityDirError::CorruptAuthority { path, source })
     }
 
     /// Durably writes `authority.key` and `authority.pem`, and deletes the join secret. Files that
@@ -306,7 +295,7 @@ impl SecurityDir {
     ///
     /// # Errors
     /// If a file can't be written, or the existing key file is unreadable or corrupt.
-    pub fn store_authority(&self, keys: &AuthorityKeyRing) -> Result<(), String> {
+    pub fn store_authority(&self, keys: &AuthorityKeyRing) -> Result<(), SecurityDirError> {
         // Compare the parsed keys. The file may be mounted read-only, with the same keys formatted
         // differently.
         let pem = keys.to_pem();
@@ -328,7 +317,7 @@ impl SecurityDir {
     ///
     /// # Errors
     /// If the file can't be read or written.
-    pub fn load_or_create_join_secret(&self) -> Result<SecretString, String> {
+    pub fn load_or_create_join_secret(&self) -> Result<SecretString, SecurityDirError> {
         let path = self.files_dir().join(JOIN_SECRET_FILE);
         let secret = stored_or_random_secret(self.read_file(&path)?.as_ref());
         self.write_file(&path, secret.expose_secret(), PRIVATE_MODE)?;
@@ -339,7 +328,7 @@ impl SecurityDir {
     ///
     /// # Errors
     /// If the file can't be read.
-    pub fn load_tokens(&self) -> Result<Option<Vec<u8>>, String> {
+    pub fn load_tokens(&self) -> Result<Option<Vec<u8>>, SecurityDirError> {
         let stored = self.read_file(&self.files_dir().join(TOKENS_FILE))?;
         Ok(stored.map(|json| json.expose_secret().to_vec()))
     }
@@ -348,7 +337,7 @@ impl SecurityDir {
     ///
     /// # Errors
     /// If the file can't be written.
-    pub fn store_tokens(&self, json: &str) -> Result<(), String> {
+    pub fn store_tokens(&self, json: &str) -> Result<(), SecurityDirError> {
         self.write_file(&self.files_dir().join(TOKENS_FILE), json, PRIVATE_MODE)
     }
 
@@ -363,7 +352,7 @@ impl SecurityDir {
     ///
     /// # Errors
     /// If the file can't be written.
-    pub fn store_node_key(&self, key: &NodeKey) -> Result<(), String> {
+    pub fn store_node_key(&self, key: &NodeKey) -> Result<(), SecurityDirError> {
         self.write_file(
             &self.node_key_store_path(),
             key.pem.expose_secret(),
@@ -376,11 +365,11 @@ impl SecurityDir {
     ///
     /// # Errors
     /// If a file can't be deleted.
-    pub fn delete_keys(&self) -> Result<(), String> {
+    pub fn delete_keys(&self) -> Result<(), SecurityDirError> {
         self.delete_file(&self.authority_key_path())?;
         self.delete_file(&self.node_key_store_path())?;
         self.sync_dir()
-            .map_err(|error| self.describe_io_error("flush", &self.0, &error))
+            .map_err(|error| self.io_error("flush", &self.0, error))
     }
 
     /// Generates the first administrator's password, and writes a `client.properties` that logs in
@@ -388,7 +377,7 @@ impl SecurityDir {
     ///
     /// # Errors
     /// If a file can't be written, or a different `client.properties` exists.
-    pub fn create_admin(&self) -> Result<(), String> {
+    pub fn create_admin(&self) -> Result<(), SecurityDirError> {
         let stored = self.read_file(&self.admin_password_path())?;
         let password = stored_or_random_secret(stored.as_ref());
         let properties = self.admin_properties(&password)?;
@@ -396,8 +385,7 @@ impl SecurityDir {
         let properties = properties.expose_secret();
         let existing = self.read_file(&path)?;
         if existing.is_some_and(|existing| existing.expose_secret() != properties.as_bytes()) {
-            let path = path.display();
-            return Err(format!("{path} exists already: move it away first"));
+            return Err(SecurityDirError::FileExists(path));
         }
         if stored.is_none() {
             let line = format!("{}\n", password.expose_secret());
@@ -407,10 +395,9 @@ impl SecurityDir {
     }
 
     /// Returns the text of a `client.properties` that logs in as the first administrator.
-    fn admin_properties(&self, password: &SecretString) -> Result<SecretString, String> {
+    fn admin_properties(&self, password: &SecretString) -> Result<SecretString, SecurityDirError> {
         let trust_store = std::path::absolute(self.authority_certificate_path());
-        let trust_store =
-            trust_store.map_err(|error| self.describe_io_error("find", &self.0, &error))?;
+        let trust_store = trust_store.map_err(|error| self.io_error("find", &self.0, error))?;
         // The password is escaped twice: for the quoted JAAS string, and then for the properties
         // file.
         let password = password.expose_secret().replace('\\', "\\\\");
@@ -451,7 +438,7 @@ impl SecurityDir {
     ///
     /// # Errors
     /// If the file can't be written.
-    pub fn store_address(&self, address: &NodeAddress) -> Result<(), String> {
+    pub fn store_address(&self, address: &NodeAddress) -> Result<(), SecurityDirError> {
         let lines = [
             ("bootstrap.servers", &address.kafka),
             ("tls", &Some(address.has_tls.to_string())),
@@ -464,17 +451,22 @@ impl SecurityDir {
     }
 
     /// Reads a file that may contain secrets. Returns `None` if it doesn't exist.
-    fn read_file(&self, path: &Path) -> Result<Option<SecretSlice<u8>>, String> {
+    fn read_file(&self, path: &Path) -> Result<Option<SecretSlice<u8>>, SecurityDirError> {
         match fs::read(path) {
             Ok(bytes) => Ok(Some(bytes.into())),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(self.describe_io_error("read", path, &error)),
+            Err(error) => Err(self.io_error("read", path, error)),
         }
     }
 
     /// Atomically and durably replaces a file. Writes nothing if the file already has these
     /// contents, so that a node can start on a full disk.
-    fn write_file(&self, path: &Path, contents: impl AsRef<[u8]>, mode: u32) -> Result<(), String> {
+    fn write_file(
+        &self,
+        path: &Path,
+        contents: impl AsRef<[u8]>,
+        mode: u32,
+    ) -> Result<(), SecurityDirError> {
         let existing = self.read_file(path).ok().flatten();
         if existing.is_some_and(|existing| existing.expose_secret() == contents.as_ref()) {
             return Ok(());
@@ -497,14 +489,14 @@ impl SecurityDir {
             fs::rename(&temp_path, path)?;
             self.sync_dir()
         };
-        replace().map_err(|error| self.describe_io_error("write", path, &error))
+        replace().map_err(|error| self.io_error("write", path, error))
     }
 
     /// Deletes a file if it exists.
-    fn delete_file(&self, path: &Path) -> Result<(), String> {
+    fn delete_file(&self, path: &Path) -> Result<(), SecurityDirError> {
         match fs::remove_file(path) {
             Err(error) if error.kind() != ErrorKind::NotFound => {
-                Err(self.describe_io_error("delete", path, &error))
+                Err(self.io_error("delete", path, error))
             }
             _ => Ok(()),
         }
@@ -515,21 +507,14 @@ impl SecurityDir {
         File::open(self.files_dir())?.sync_all()
     }
 
-    /// Formats a failed file operation. Adds a remedy for missing permissions and for a read-only
-    /// file system.
-    fn describe_io_error(&self, verb: &str, path: &Path, error: &io::Error) -> String {
-        let dir = self.files_dir().display().to_string();
-        let remedy = match error.kind() {
-            ErrorKind::PermissionDenied => format!(
-                ". {dir} must belong to the user that runs the node and its commands, as after `chown -R USER {dir}`"
-            ),
-            ErrorKind::ReadOnlyFilesystem => format!(
-                ". The node renews its certificate in {dir}, so it must be writable: under systemd, add \
-                 ReadWritePaths={dir}"
-            ),
-            _ => String::new(),
-        };
-        format!("{verb} {}: {error}{remedy}", path.display())
+    /// Creates the error for the failed operation `verb` on `path`.
+    fn io_error(&self, verb: &'static str, path: &Path, source: io::Error) -> SecurityDirError {
+        SecurityDirError::Io {
+            verb,
+            path: path.to_owned(),
+            files_dir: self.files_dir(),
+            source,
+        }
     }
 }
 

@@ -18,7 +18,7 @@ use secrecy::SecretString;
 use super::anchor::{TrustAnchor, since_epoch};
 use super::holder::CertificateHolder;
 use super::token::{JoinToken, JoinTokenError};
-use crate::{CertificateInfo, KeyWithChain};
+use crate::{CertificateInfo, Error, ErrorKind, KeyWithChain};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 /// The validity period of an authority's certificate. It is long because only an operator replaces
@@ -72,7 +72,7 @@ impl CertificateAuthority {
     ///
     /// # Errors
     /// If the cryptography library fails.
-    pub fn generate(now: TimestampMs) -> Result<Self, String> {
+    pub fn generate(now: TimestampMs) -> Result<Self, Error> {
         Self::generate_with(&PKCS_ECDSA_P256_SHA256, random_authority_name(), now)
     }
 
@@ -80,9 +80,8 @@ impl CertificateAuthority {
     ///
     /// # Errors
     /// If the cryptography library fails.
-    pub fn generate_successor(&self, now: TimestampMs) -> Result<Self, String> {
-        let certificate =
-            CertificateInfo::parse(self.anchor.certificate()).map_err(|error| error.to_string())?;
+    pub fn generate_successor(&self, now: TimestampMs) -> Result<Self, Error> {
+        let certificate = CertificateInfo::parse(self.anchor.certificate())?;
         let original_name = lineage(&certificate.subject).trim_start_matches("CN=");
         let name = format!("{original_name}{RENEWAL}{:016x}", entropy());
         Self::generate_with(&PKCS_ECDSA_P256_SHA256, name, now)
@@ -93,7 +92,7 @@ impl CertificateAuthority {
     ///
     /// # Errors
     /// If the cryptography library fails.
-    pub fn for_simulation(now: TimestampMs) -> Result<Self, String> {
+    pub fn for_simulation(now: TimestampMs) -> Result<Self, Error> {
         Self::generate_with(&PKCS_ED25519, random_authority_name(), now)
     }
 
@@ -102,8 +101,13 @@ impl CertificateAuthority {
         algorithm: &'static SignatureAlgorithm,
         name: String,
         now: TimestampMs,
-    ) -> Result<Self, String> {
-        let failed = |error| format!("generate the certificate authority: {error}");
+    ) -> Result<Self, Error> {
+        let failed = |error| {
+            Error::new(
+                ErrorKind::Generation,
+                format!("generate the certificate authority: {error}"),
+            )
+        };
         let mut params = certificate_params(name, now, AUTHORITY_LIFETIME);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
@@ -117,15 +121,21 @@ impl CertificateAuthority {
     /// # Errors
     /// If the key or the certificate is missing or invalid, or they don't match. The message is
     /// meant to follow the file's name.
-    pub fn from_pem(pem: &[u8]) -> Result<Self, String> {
+    pub fn from_pem(pem: &[u8]) -> Result<Self, Error> {
         let anchor = TrustAnchor::from_pem(pem)?;
-        let key = PrivateKeyDer::from_pem_slice(pem).map_err(|_| "holds no key in PEM")?;
-        let key_pair =
-            KeyPair::try_from(&key).map_err(|error| format!("holds no usable key ({error})"))?;
-        KeyWithChain::from_der(vec![anchor.certificate().clone()], key)
-            .map_err(|_| "holds a key that doesn't belong to its certificate")?;
+        let key = PrivateKeyDer::from_pem_slice(pem)
+            .map_err(|_| Error::invalid_format("holds no key in PEM"))?;
+        let key_pair = KeyPair::try_from(&key)
+            .map_err(|error| Error::invalid_format(format!("holds no usable key ({error})")))?;
+        KeyWithChain::from_der(vec![anchor.certificate().clone()], key).map_err(|_| {
+            Error::new(
+                ErrorKind::KeyMismatch,
+                "holds a key that doesn't belong to its certificate",
+            )
+        })?;
         let issuer = Issuer::from_ca_cert_der(anchor.certificate(), key_pair);
-        let issuer = issuer.map_err(|error| format!("holds no authority ({error})"))?;
+        let issuer = issuer
+            .map_err(|error| Error::invalid_format(format!("holds no authority ({error})")))?;
         Ok(Self { anchor, issuer })
     }
 
@@ -143,8 +153,13 @@ impl CertificateAuthority {
     ///
     /// # Errors
     /// If the cryptography library fails.
-    pub fn issue(&self, spec: &CertificateSpec, now: TimestampMs) -> Result<NodeKey, String> {
-        let failed = |error| format!("issue a certificate: {error}");
+    pub fn issue(&self, spec: &CertificateSpec, now: TimestampMs) -> Result<NodeKey, Error> {
+        let failed = |error| {
+            Error::new(
+                ErrorKind::Generation,
+                format!("issue a certificate: {error}"),
+            )
+        };
         let mut params = certificate_params(spec.holder.common_name(), now, spec.lifetime);
         params.is_ca = IsCa::ExplicitNoCa;
         params.use_authority_key_identifier_extension = true;
@@ -161,8 +176,7 @@ impl CertificateAuthority {
         let key = KeyPair::generate_for(self.issuer.key().algorithm()).map_err(failed)?;
         let certificate = params.signed_by(&key, &self.issuer).map_err(failed)?;
         let pem = key.serialize_pem() + &certificate.pem() + &self.anchor.to_pem();
-        let identity =
-            KeyWithChain::from_pem(pem.as_bytes(), None).map_err(|error| error.to_string())?;
+        let identity = KeyWithChain::from_pem(pem.as_bytes(), None)?;
         let pem = pem.into();
         Ok(NodeKey { identity, pem })
     }

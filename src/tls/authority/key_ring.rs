@@ -21,6 +21,7 @@ use secrecy::{ExposeSecret, SecretString};
 
 use super::anchor::{Fingerprint, TrustAnchor};
 use super::issuer::CertificateAuthority;
+use crate::{Error, ErrorKind};
 
 const CERTIFICATE_END: &str = "-----END CERTIFICATE-----";
 /// The prefix of a line in `authority.key` that has the fingerprint of a former authority.
@@ -66,7 +67,7 @@ impl AuthorityKeyRing {
     /// # Errors
     /// If a key or a certificate is missing or invalid. The message is meant to follow the file's
     /// name.
-    pub fn from_pem(pem: &[u8]) -> Result<Self, String> {
+    pub fn from_pem(pem: &[u8]) -> Result<Self, Error> {
         let signer = Arc::new(CertificateAuthority::from_pem(pem)?);
         let text = String::from_utf8_lossy(pem);
         let rest = text.split_once(CERTIFICATE_END).unwrap_or_default().1;
@@ -151,14 +152,17 @@ impl AuthorityKeyRing {
     ///
     /// # Errors
     /// If the previous rotation is not finished.
-    pub fn add_successor(&self, next: CertificateAuthority) -> Result<Self, String> {
+    pub fn add_successor(&self, next: CertificateAuthority) -> Result<Self, Error> {
         match self.secondary {
             SecondaryAuthority::None => Ok(Self {
                 secondary: SecondaryAuthority::Next(Arc::new(next)),
                 ..self.clone()
             }),
             SecondaryAuthority::Next(_) => Ok(self.clone()),
-            SecondaryAuthority::Previous(_) => Err("it still trusts the previous authority".into()),
+            SecondaryAuthority::Previous(_) => Err(Error::new(
+                ErrorKind::RotationOrder,
+                "it still trusts the previous authority",
+            )),
         }
     }
 
@@ -167,7 +171,7 @@ impl AuthorityKeyRing {
     ///
     /// # Errors
     /// If the new authority was not added.
-    pub fn promote_successor(&self, new_fingerprint: &str) -> Result<Self, String> {
+    pub fn promote_successor(&self, new_fingerprint: &str) -> Result<Self, Error> {
         let signer = self.signer.anchor().fingerprint().to_string();
         match &self.secondary {
             _ if signer == new_fingerprint => Ok(self.clone()),
@@ -181,7 +185,10 @@ impl AuthorityKeyRing {
                     replaced: replaced.take(REPLACED_MAX).collect(),
                 })
             }
-            _ => Err("it lacks the new authority".into()),
+            _ => Err(Error::new(
+                ErrorKind::RotationOrder,
+                "it lacks the new authority",
+            )),
         }
     }
 
@@ -190,7 +197,7 @@ impl AuthorityKeyRing {
     ///
     /// # Errors
     /// If that authority doesn't sign, or is itself being replaced.
-    pub fn drop_previous(&self, new_fingerprint: &str) -> Result<Self, String> {
+    pub fn drop_previous(&self, new_fingerprint: &str) -> Result<Self, Error> {
         if self.signer.anchor().fingerprint().to_string() == new_fingerprint
             && self.next().is_none()
         {
@@ -199,7 +206,10 @@ impl AuthorityKeyRing {
                 ..self.clone()
             })
         } else {
-            Err("its certificate is not reissued yet".into())
+            Err(Error::new(
+                ErrorKind::RotationOrder,
+                "its certificate is not reissued yet",
+            ))
         }
     }
 }

@@ -8,6 +8,7 @@
 
 mod anchor;
 mod directory;
+mod directory_error;
 mod holder;
 mod issuer;
 mod key_ring;
@@ -17,6 +18,7 @@ mod trust_list;
 
 pub use anchor::{Fingerprint, TrustAnchor};
 pub use directory::{ADMIN, NodeAddress, SecurityDir};
+pub use directory_error::SecurityDirError;
 pub use holder::{CertificateHolder, CertifiedMember};
 pub use issuer::{CertificateAuthority, CertificateSpec, NodeKey, lineage};
 pub use key_ring::AuthorityKeyRing;
