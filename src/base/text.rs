@@ -48,7 +48,7 @@ pub struct TextDecoder {
     pending: Vec<u8>,
 }
 
-/// The content of a text file, converted to UTF-8.
+/// The content of a text file as UTF-8, with the lines that had to be read as Latin-1.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DecodedText {
     /// The text without byte order marks, and with `\n` as the only line ending.

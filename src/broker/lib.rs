@@ -62,7 +62,7 @@ pub use handle::{Broker, BrokerStats, LEADER_WAIT_MAX, SubmittedMirror, Submitte
 pub use health::{HealthVerdict, StopObstacle, StopVerdict};
 pub use repair::leaderless::LeaderlessPartition;
 pub use repair::recovery::{RecoverableNode, RecoverablePartition};
-pub use shard::aside_files;
+pub use shard::spill_files;
 pub use status::cluster::{ClusterHealth, NodeHealth, OutOfSyncReplica, UnhealthyPartition};
 pub use status::findings::{
     Finding, FindingKind, FindingScope, FindingSubject, FindingSummary, ReportedFinding, Severity,

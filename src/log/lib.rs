@@ -27,7 +27,6 @@
 //! | `api` | the public methods of [`Log`] |
 
 mod api;
-mod aside_files;
 mod codec;
 mod compact;
 mod disk;
@@ -43,6 +42,7 @@ mod scheduler;
 mod segment;
 mod settle;
 mod space_monitor;
+mod spill_files;
 mod state;
 mod tools;
 mod types;
@@ -67,9 +67,9 @@ pub use state::flush_times::FlushTimes;
 pub use state::handle::Log;
 pub use state::load::{DiskLoad, DiskUsers};
 pub use tools::salvage::{SalvagedLog, salvage};
-pub use tools::verify::{VerifyFinding, dump, verify, verify_with_aside_files};
+pub use tools::verify::{VerifyFinding, dump, verify, verify_with_spill_files};
 pub use types::{
-    AbortedRange, AsideFile, Checkpoint, CompactionStats, CoreStats, CorruptRange, GroupStats,
-    JournalId, LastProducerWrite, LogEvent, LogPosition, NoProducerState, ProducerStateSource,
-    RestoredGroup, ScrubStats, TermStart,
+    AbortedRange, Checkpoint, CompactionStats, CoreStats, CorruptRange, GroupStats, JournalId,
+    LastProducerWrite, LogEvent, LogPosition, NoProducerState, ProducerStateSource, RestoredGroup,
+    ScrubStats, SpillFile, TermStart,
 };

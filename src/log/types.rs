@@ -97,14 +97,14 @@ pub trait ProducerStateSource: 'static {
     /// compaction.
     fn aborted_transactions(&self, group: GroupId, from: Offset, end: Offset) -> Vec<AbortedRange>;
 
-    /// Returns the aside files that may list further aborted transactions in this range, in
+    /// Returns the spill files that may list further aborted transactions in this range, in
     /// ascending order. Each must exist, unless its last marker lies below the log start or in a
     /// compacted segment.
-    fn aside_files(&self, _group: GroupId, _from: Offset, _end: Offset) -> Vec<AsideFile> {
+    fn spill_files(&self, _group: GroupId, _from: Offset, _end: Offset) -> Vec<SpillFile> {
         Vec::new()
     }
 
-    /// Decodes an aside file, and returns its aborted transactions that may have records in this
+    /// Decodes a spill file, and returns its aborted transactions that may have records in this
     /// range.
     fn decode_aborted(&self, _aside: &[u8], _from: Offset, _end: Offset) -> Vec<AbortedRange> {
         Vec::new()
@@ -300,14 +300,14 @@ pub struct CoreStats {
 
 /// The offset range covered by a file of aborted transactions, as the group's owner lists it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct AsideFile {
+pub struct SpillFile {
     /// The lowest offset that the file covers.
     pub first: Offset,
     /// The highest offset that the file covers, which is also its name.
     pub last: Offset,
 }
 
-impl AsideFile {
+impl SpillFile {
     /// Returns the offsets that the file covers, without those below `from`.
     pub(crate) fn offsets_from(self, from: Offset) -> Range<Offset> {
         self.first.max(from)..self.last.plus(1)

@@ -129,9 +129,7 @@ impl<'a> Server<'a> {
     async fn restart_after_disk_full(&self, cause: Error) -> ExitReason {
         disk_space::pause_before_restart(self.rt, self.http_state, &cause).await;
         let error = self.machine.restart().await;
-        ExitReason::Failed(cause.hint(format!(
-            ". The node could not restart itself: {error}"
-        )))
+        ExitReason::Failed(cause.hint(format!(". The node could not restart itself: {error}")))
     }
 
     /// Does all that precedes the start of the cores: security, addresses, checks of the host, and

@@ -50,6 +50,9 @@ mod zstandard;
 pub use aborted::AbortedFilter;
 pub use builder::{BatchBuilder, BatchProducer, filler_batch, record_bytes_max};
 pub use codec::{Codec, compress, decompress_capped};
+/// The released name of [`ErrorKind`]. Errors of `corelog-native` carry this type.
+#[doc(hidden)]
+pub use error::ErrorKind as Kind;
 pub use error::{Error, ErrorKind};
 pub use header::{BatchAttributes, BatchHeader};
 pub use iter::{BatchIter, Record, RecordHeader, RecordHeaders, RecordIter, iter_batches};

@@ -75,7 +75,10 @@ fn a_way_back_ends_without_the_source_and_a_new_standby_takes_over() {
         assert!(plan.contains("may lack offsets 1 to 1"), "{plan}");
         assert!(plan.contains("the source was not checked"), "{plan}");
     }
-    assert!(run_ok(&new.source, &words("mirror end-reverse t"), "").contains("has no reverse mirroring"));
+    assert!(
+        run_ok(&new.source, &words("mirror end-reverse t"), "")
+            .contains("has no reverse mirroring")
+    );
     until_json(&new.source.address, &words("mirror status"), |status| {
         status["topics"][0]["state"] == "idle"
     });

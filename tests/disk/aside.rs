@@ -7,8 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use corelog_base::{CoreId, GroupId, LogIndex, Offset, ProducerId};
 use corelog_log::{
-    AbortedRange, AsideFile, Checkpoint, ErrorKind, JournalId, LastProducerWrite, Log, LogEvent,
-    LogOptions, ProducerStateSource, ScrubOptions, scan, verify_with_aside_files,
+    AbortedRange, Checkpoint, ErrorKind, JournalId, LastProducerWrite, Log, LogEvent, LogOptions,
+    ProducerStateSource, ScrubOptions, SpillFile, scan, verify_with_spill_files,
 };
 use corelog_rt::Runtime;
 
@@ -16,7 +16,7 @@ use crate::common::{GROUP, in_temp_dir};
 use crate::compact::{ask_to_compact, compact, config, open, options, write_from};
 use crate::mend::segments;
 
-const FILE: AsideFile = AsideFile {
+const FILE: SpillFile = SpillFile {
     first: Offset(10),
     last: Offset(99),
 };
@@ -41,7 +41,7 @@ impl ProducerStateSource for Owner {
         Vec::new()
     }
 
-    fn aside_files(&self, _group: GroupId, from: Offset, upto: Offset) -> Vec<AsideFile> {
+    fn spill_files(&self, _group: GroupId, from: Offset, upto: Offset) -> Vec<SpillFile> {
         Vec::from_iter((FILE.last >= from && FILE.first < upto).then_some(FILE))
     }
 
@@ -77,7 +77,7 @@ async fn write(rt: &Runtime, path: &Path) -> PathBuf {
     log.create_group(GROUP, topic, partition, config()).unwrap();
     write_from(&log, 1, 200).await;
     log.settle_all(GROUP).await.unwrap();
-    log.write_aside_file(GROUP, FILE.last, b"rows")
+    log.write_spill_file(GROUP, FILE.last, b"rows")
         .await
         .unwrap();
     log.close().await.unwrap();
@@ -86,7 +86,7 @@ async fn write(rt: &Runtime, path: &Path) -> PathBuf {
 }
 
 async fn findings(rt: &Runtime, path: &Path) -> Vec<(PathBuf, String)> {
-    let found = verify_with_aside_files(rt, path, &|_| vec![FILE])
+    let found = verify_with_spill_files(rt, path, &|_| vec![FILE])
         .await
         .unwrap();
     found.into_iter().map(|f| (f.path, f.message)).collect()
@@ -126,11 +126,11 @@ fn a_list_that_is_lost_or_corrupt_is_named_refused_and_stops_compaction() {
             let log = reopen(&rt, &path, 0).await;
             log.start_scrubber();
             is_named(&log).await;
-            let read = log.read_aside_file(GROUP, FILE.last).await;
+            let read = log.read_spill_file(GROUP, FILE.last).await;
             assert_eq!(read.unwrap_err().kind, ErrorKind::Corrupt);
             // Another replica that is being rebuilt gets an error for the names, or for the
             // contents.
-            assert_eq!(log.list_aside_files(GROUP).await.is_err(), bytes.is_none());
+            assert_eq!(log.list_spill_files(GROUP).await.is_err(), bytes.is_none());
             log.close().await.unwrap();
         }
     });
@@ -163,7 +163,7 @@ fn a_list_may_be_gone_once_its_records_are_deleted_or_compacted() {
             let path = path.join(way);
             let file = write(&rt, &path).await;
             let log = reopen(&rt, &path, 0).await;
-            log.remove_aside_files(GROUP, FILE.last).await.unwrap();
+            log.remove_spill_files(GROUP, FILE.last).await.unwrap();
             assert!(file.exists(), "it is still needed");
             if way == "compacted" {
                 compact(&rt, &log).await;
@@ -171,13 +171,13 @@ fn a_list_may_be_gone_once_its_records_are_deleted_or_compacted() {
                 let start = log.log_start_for(GROUP, FILE.last.plus(1), LogIndex(u64::MAX));
                 log.advance_log_start(GROUP, start.unwrap());
             }
-            log.remove_aside_files(GROUP, FILE.last).await.unwrap();
+            log.remove_spill_files(GROUP, FILE.last).await.unwrap();
             assert!(!file.exists());
             log.close().await.unwrap();
             assert_eq!(findings(&rt, &path).await, []);
             let log = reopen(&rt, &path, 0).await;
-            assert_eq!(log.read_aside_file(GROUP, FILE.last).await.unwrap(), None);
-            assert_eq!(log.list_aside_files(GROUP).await.unwrap(), []);
+            assert_eq!(log.read_spill_file(GROUP, FILE.last).await.unwrap(), None);
+            assert_eq!(log.list_spill_files(GROUP).await.unwrap(), []);
             log.close().await.unwrap();
         }
     });

@@ -209,7 +209,7 @@ fn what_was_copied_goes_with_its_group() {
     in_temp_dir(|rt, path| async move {
         let log = written(&rt, &path).await;
         log.begin_copy(GROUP).await.unwrap();
-        log.copy_aside_file(GROUP, Offset(1), b"rows")
+        log.copy_spill_file(GROUP, Offset(1), b"rows")
             .await
             .unwrap();
         let topic = path.join("topics").join(TOPIC.to_string());

@@ -235,3 +235,6 @@ async fn describe(client: &Client) -> Result<(), Error> {
     }));
     Ok(())
 }
+
+/// A program that matches on the cause of a record's error names this type.
+const _: Kind = Kind::Record(corelog_record::Kind::TooLarge);

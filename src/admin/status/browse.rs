@@ -29,7 +29,7 @@ const SCAN_TIME_MAX: Duration = Duration::from_secs(1);
 /// How long a request waits for a permit to browse partitions or records.
 const PERMIT_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// Where in a partition a search for records starts.
+/// Where a search for records starts: near the newest record, at an offset, or at a time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum SearchStart {
     /// One page before the end, so that the response ends with the newest record.

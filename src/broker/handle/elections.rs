@@ -14,7 +14,8 @@ use crate::view::routing;
 /// How long one change of a partition's leader may delay responses on one core. The elections after
 /// the loss of a node that led a thousand partitions end within this time.
 pub const LEADER_WAIT_MAX: Duration = Duration::from_millis(500);
-/// How often a roll call checks whether a node that did not respond has been marked as unreachable.
+/// How often a liveness probe checks whether a node that did not respond has been marked as
+/// unreachable.
 const REACHABILITY_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 impl Broker {
@@ -43,7 +44,7 @@ impl Broker {
     /// Pings all other nodes, and waits until each has responded or is marked as unreachable.
     /// Returns `false` if that takes longer than `wait_max`. Below feature level 5, returns `true`
     /// at once.
-    pub async fn roll_call(&self, wait_max: Duration) -> bool {
+    pub async fn probe_liveness(&self, wait_max: Duration) -> bool {
         let core = &self.0;
         if !witness::is_supported(core) {
             return true;

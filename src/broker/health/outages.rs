@@ -101,7 +101,9 @@ impl OutageLogger {
                     missing.join(", ")
                 );
             }
-            OutageEvent::QuorumRestored => tracing::info!("the controller quorum is reachable again"),
+            OutageEvent::QuorumRestored => {
+                tracing::info!("the controller quorum is reachable again")
+            }
         }
     }
 }

@@ -198,7 +198,7 @@ async fn repair_range(
     // The files of aborted transactions can only be checked, not fetched: each replica divides them
     // in its own way.
     let rest = range.start..core.log().segment_end(group, range.start);
-    Ok(core.log().verify_aside_files(group, rest).await?)
+    Ok(core.log().verify_spill_files(group, rest).await?)
 }
 
 /// Repairs one hole with the bytes of the first replica that has them. With `may_combine`, falls

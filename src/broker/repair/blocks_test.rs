@@ -3,7 +3,7 @@ use std::path::PathBuf;
 use corelog_base::{
     EntryKind, LeaderEpoch, LogEntry, LogIndex, ProducerEpoch, ProducerId, Term, TimestampMs,
 };
-use corelog_log::{AsideFile, GroupConfig};
+use corelog_log::{GroupConfig, SpillFile};
 use corelog_partition::AbortedSpillFile;
 use corelog_record::{BatchBuilder, BatchProducer, Codec, EndMarker, stamp};
 use corelog_rt::Runtime;
@@ -169,7 +169,7 @@ fn lose_aborted_list(bench: &CoreFixture, group: GroupId) {
                 last_marker: last,
             }));
             let checkpoint = replica.partition().producers().checkpoint();
-            assert_eq!(crate::aside_files(&checkpoint), [AsideFile { first, last }]);
+            assert_eq!(crate::spill_files(&checkpoint), [SpillFile { first, last }]);
         })
     });
 }

@@ -146,11 +146,11 @@ async fn read_part(
 ) -> Result<SegmentResponse, corelog_log::Error> {
     let data = match part {
         SegmentRequest::List => {
-            let aside = log.list_aside_files(group).await?;
+            let spill_files = log.list_spill_files(group).await?;
             let segments = log.segments_to_copy(group).await?;
             return Ok(SegmentResponse::List {
                 segments,
-                spill_files: aside,
+                spill_files,
             });
         }
         SegmentRequest::Map(file) => log.segment_map_to_copy(group, file).await?,
@@ -158,7 +158,7 @@ async fn read_part(
             let read = log.read_segment_to_copy(group, file, position, bytes_max, urgency);
             read.await?
         }
-        SegmentRequest::SpillFile(name) => match log.read_aside_file(group, name).await {
+        SegmentRequest::SpillFile(name) => match log.read_spill_file(group, name).await {
             // A crash left this file before any checkpoint named it, so the requester doesn't need
             // it either.
             Err(error) if error.kind == ErrorKind::OutOfRange => Bytes::new(),
@@ -181,7 +181,7 @@ pub(super) async fn fetch(
     let group = job.group;
     let SegmentResponse::List {
         segments,
-        spill_files: aside,
+        spill_files,
     } = request_part(core, job, SegmentRequest::List).await?
     else {
         return Err(InstallError::Refused(
@@ -206,10 +206,10 @@ pub(super) async fn fetch(
     }
     // Copy the files of aborted transactions before the segments. If one is dropped meanwhile,
     // compaction has removed its records, and so has also replaced their segments.
-    for name in aside {
+    for name in spill_files {
         let data = request_bytes(core, job, SegmentRequest::SpillFile(name)).await?;
         if !data.is_empty() {
-            core.log().copy_aside_file(group, name, &data).await?;
+            core.log().copy_spill_file(group, name, &data).await?;
         }
     }
     for file in needed.into_iter().skip(copied_count) {

@@ -2,7 +2,7 @@
 //! compacts.
 
 use corelog_base::{GroupId, Offset, ProducerId, TimestampMs};
-use corelog_log::{AbortedRange, AsideFile, Checkpoint, LastProducerWrite, ProducerStateSource};
+use corelog_log::{AbortedRange, Checkpoint, LastProducerWrite, ProducerStateSource, SpillFile};
 use corelog_partition::{AbortedSpillFile, AbortedTransaction, Partition, ProducerStates};
 use corelog_rt::{Shared, WeakShared};
 
@@ -65,15 +65,15 @@ impl ProducerStateSource for CheckpointSource {
         aborted.map(to_aborted_range).collect()
     }
 
-    fn aside_files(&self, group: GroupId, from: Offset, end: Offset) -> Vec<AsideFile> {
+    fn spill_files(&self, group: GroupId, from: Offset, end: Offset) -> Vec<SpillFile> {
         let files = self.with_partition(group, |partition| {
             aborted_files_within(partition.producers(), from, end)
         });
         files.unwrap_or_default()
     }
 
-    fn decode_aborted(&self, aside: &[u8], from: Offset, end: Offset) -> Vec<AbortedRange> {
-        let aborted = AbortedTransaction::decode_overlapping(aside, from, end).into_iter();
+    fn decode_aborted(&self, content: &[u8], from: Offset, end: Offset) -> Vec<AbortedRange> {
+        let aborted = AbortedTransaction::decode_overlapping(content, from, end).into_iter();
         aborted.map(to_aborted_range).collect()
     }
 
@@ -88,7 +88,7 @@ impl ProducerStateSource for CheckpointSource {
 
 /// Returns the files of aborted transactions that a partition's checkpoint names. Returns none for
 /// a malformed checkpoint, which startup reports.
-pub fn aside_files(checkpoint: &[u8]) -> Vec<AsideFile> {
+pub fn spill_files(checkpoint: &[u8]) -> Vec<SpillFile> {
     let producers = ProducerStates::restore(checkpoint, TimestampMs(0));
     producers.map_or(Vec::new(), |producers| {
         aborted_files_within(&producers, Offset(0), Offset(i64::MAX))
@@ -96,14 +96,14 @@ pub fn aside_files(checkpoint: &[u8]) -> Vec<AsideFile> {
 }
 
 /// Returns the files that list aborted transactions within the offsets `from..end`.
-fn aborted_files_within(producers: &ProducerStates, from: Offset, end: Offset) -> Vec<AsideFile> {
+fn aborted_files_within(producers: &ProducerStates, from: Offset, end: Offset) -> Vec<SpillFile> {
     let files = producers.aborted().overlapping_files(from, end);
     files
         .map(
             |AbortedSpillFile {
                  first_offset: first,
                  last_marker: last,
-             }| AsideFile { first, last },
+             }| SpillFile { first, last },
         )
         .collect()
 }

@@ -38,7 +38,7 @@ pub(crate) mod timers;
 mod waiting;
 
 pub(crate) use checkpoints::CheckpointSource;
-pub use checkpoints::aside_files;
+pub use checkpoints::spill_files;
 pub(crate) use log_events::handle_log_events;
 pub(crate) use outputs::flush_consensus;
 pub(crate) use repairs::{detach_for_snapshot, run_repair_step};

@@ -47,7 +47,7 @@ impl LeaderCache {
         &self,
         nodes: &[NodeId],
     ) -> impl Iterator<Item = (GroupId, Leadership)> {
-        // A witness request without nodes is only a roll call, and must not scan all groups.
+        // A witness request without nodes is only a liveness probe, and must not scan all groups.
         let groups = (!nodes.is_empty()).then_some(&self.by_group).into_iter();
         let groups = groups.flatten().map(|(group, cached)| (*group, *cached));
         groups.filter(|(_, cached)| cached.leader.is_some_and(|leader| nodes.contains(&leader)))

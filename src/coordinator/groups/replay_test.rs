@@ -470,7 +470,7 @@ fn stable_len(log: &[TestLogEntry]) -> usize {
         match logged {
             TestLogEntry::Marker(marker) => drop(open.remove(&marker.producer.id)),
             TestLogEntry::Record(_, Some(producer), _) => {
-                drop(open.entry(producer.id).or_insert(index))
+                open.entry(producer.id).or_insert(index);
             }
             TestLogEntry::Record(..) => {}
         }

@@ -39,7 +39,7 @@ pub(super) struct NativeContext {
     pub(super) address: NativeAddress,
     pub(super) ledger: QuotaLedger,
     /// Checks that the other nodes are alive before a client is directed to one.
-    pub(super) roll_calls: LivenessProbe,
+    pub(super) liveness_probe: LivenessProbe,
     /// The size limit of a request's payload, and of a decompressed batch.
     pub(super) payload_bytes_max: u32,
     /// The time without frames after which a subscription sends an empty one. So both sides detect

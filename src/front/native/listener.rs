@@ -84,7 +84,7 @@ pub fn open(
             meter: budget.meter.clone(),
             address: advertised,
             ledger: options.ledger.clone(),
-            roll_calls: LivenessProbe::default(),
+            liveness_probe: LivenessProbe::default(),
             payload_bytes_max: options.request_bytes_max,
             keepalive_interval: keepalive_interval(options.idle_max),
         });

@@ -111,7 +111,7 @@ pub(crate) async fn await_leaders(broker: &Broker, keys: &[PartitionKey]) {
     retry_during_elections(broker, &mut leaders, LEADER_WAIT_MAX, key_of, retry).await;
 }
 
-/// Probes the other nodes (a roll call), so that a response names no leader whose process ended
+/// Probes the other nodes, so that a response names no leader whose process ended
 /// before the request arrived.
 ///
 /// The sockets of a killed process close one after the other. A client requests metadata as soon as
@@ -150,7 +150,7 @@ impl LivenessProbe {
                 continue;
             }
             self.in_flight_until.set(now + PROBE_TIMEOUT);
-            if !broker.roll_call(PROBE_TIMEOUT).await {
+            if !broker.probe_liveness(PROBE_TIMEOUT).await {
                 self.paused_until.set(rt.now() + PROBE_BACKOFF);
             }
             self.last_probe_start.set(Some(now));

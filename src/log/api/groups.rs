@@ -1,14 +1,14 @@
-//! Creates, configures, inspects and removes groups, and stores their aside files.
+//! Creates, configures, inspects and removes groups, and stores their spill files.
 
 use std::ops::Range;
 
 use bytes::Bytes;
 use corelog_base::{GroupId, GroupSlot, LogIndex, LogStart, Offset, PartitionIndex, Term, TopicId};
 
-use crate::aside_files::AsideFiles;
 use crate::codec::to_u32;
 use crate::repair::former_log::FormerLog;
 use crate::settle::removal::remove_held_group;
+use crate::spill_files::SpillFiles;
 use crate::state::group::GroupState;
 use crate::{CorruptRange, Error, ErrorKind, GroupConfig, GroupStats, Log, LogPosition, TermStart};
 
@@ -256,47 +256,47 @@ impl Log {
     }
 }
 
-/// Aside files: opaque files that a group's owner stores beside its segments.
+/// Spill files: opaque files that a group's owner stores beside its segments.
 impl Log {
-    /// Durably writes an aside file, replacing any file of the same name. The group must have
+    /// Durably writes a spill file, replacing any file of the same name. The group must have
     /// settled entries, so that its directory exists.
     ///
     /// # Errors
     /// `NoSuchGroup` or `Io`: the file was not written.
-    pub async fn write_aside_file(
+    pub async fn write_spill_file(
         &self,
         group: GroupId,
         name: Offset,
         data: &[u8],
     ) -> Result<(), Error> {
-        AsideFiles::new(self, group).put(name, data).await
+        SpillFiles::new(self, group).put(name, data).await
     }
 
-    /// Returns the names of a group's aside files in ascending order, for [`Log::read_aside_file`].
+    /// Returns the names of a group's spill files in ascending order, for [`Log::read_spill_file`].
     ///
     /// # Errors
     /// `Corrupt` if a file that the owner lists is missing; `NoSuchGroup` or `Io`.
-    pub async fn list_aside_files(&self, group: GroupId) -> Result<Vec<Offset>, Error> {
-        AsideFiles::new(self, group).names().await
+    pub async fn list_spill_files(&self, group: GroupId) -> Result<Vec<Offset>, Error> {
+        SpillFiles::new(self, group).names().await
     }
 
-    /// Writes an aside file for the new log that a snapshot is about to install. See
+    /// Writes a spill file for the new log that a snapshot is about to install. See
     /// [`Log::begin_copy`].
     ///
     /// # Errors
-    /// As [`Log::write_aside_file`].
-    pub async fn copy_aside_file(
+    /// As [`Log::write_spill_file`].
+    pub async fn copy_spill_file(
         &self,
         group: GroupId,
         name: Offset,
         data: &[u8],
     ) -> Result<(), Error> {
-        AsideFiles::new(self, group)
+        SpillFiles::new(self, group)
             .put_for_snapshot(name, data)
             .await
     }
 
-    /// Returns the contents of an aside file.
+    /// Returns the contents of a spill file.
     ///
     /// Returns None if the file is unreadable and no longer needed, because its name lies below the
     /// log start or in a compacted segment.
@@ -304,34 +304,34 @@ impl Log {
     /// # Errors
     /// `Corrupt` if the file is missing or corrupt, which is also reported to the broker.
     /// `OutOfRange` instead if the owner lists no such file. `NoSuchGroup`, `Io`.
-    pub async fn read_aside_file(
+    pub async fn read_spill_file(
         &self,
         group: GroupId,
         name: Offset,
     ) -> Result<Option<Bytes>, Error> {
-        AsideFiles::new(self, group).read(name).await
+        SpillFiles::new(self, group).read(name).await
     }
 
-    /// Verifies the aside files that cover `offsets`, and reports each missing or corrupt one to
+    /// Verifies the spill files that cover `offsets`, and reports each missing or corrupt one to
     /// the broker.
     ///
     /// # Errors
     /// `Corrupt` for the first such file; `NoSuchGroup`, `Closed`, `Io`.
-    pub async fn verify_aside_files(
+    pub async fn verify_spill_files(
         &self,
         group: GroupId,
         offsets: Range<Offset>,
     ) -> Result<(), Error> {
-        AsideFiles::new(self, group).check(offsets).await
+        SpillFiles::new(self, group).check(offsets).await
     }
 
-    /// Removes the aside files named `through` or lower, if they lie below the log start or in a
+    /// Removes the spill files named `through` or lower, if they lie below the log start or in a
     /// compacted segment. Files that remain after a failure are removed by the next call, or with
     /// the group.
     ///
     /// # Errors
     /// `NoSuchGroup` or `Io`.
-    pub async fn remove_aside_files(&self, group: GroupId, through: Offset) -> Result<(), Error> {
-        AsideFiles::new(self, group).remove_through(through).await
+    pub async fn remove_spill_files(&self, group: GroupId, through: Offset) -> Result<(), Error> {
+        SpillFiles::new(self, group).remove_through(through).await
     }
 }

@@ -14,12 +14,12 @@ use super::key_table::KeyOffsetTable;
 use super::plan::CompactionPlan;
 use super::segment_writer::CompactedSegmentWriter;
 use super::swap::replace_segments;
-use crate::aside_files::AsideFiles;
 use crate::disk::files::{open_or_create, remove_unused_file};
 use crate::read::group_reader::GroupReader;
 use crate::scheduler::DiskJob;
 use crate::segment::map::SegmentMap;
 use crate::segment::meta::{SegmentMeta, SegmentSummary};
+use crate::spill_files::SpillFiles;
 use crate::{Error, ErrorKind, Log};
 
 /// One compaction pass over one group.
@@ -338,16 +338,16 @@ impl<'a> CompactionPass<'a> {
         }
         let start = map.base_offset;
         let end = map.settled.next_offset;
-        let (mut aborted, aside) = log.checkpoints.with(|checkpoints| {
+        let (mut aborted, files) = log.checkpoints.with(|checkpoints| {
             let in_memory = checkpoints.aborted_transactions(self.plan.group, start, end);
             (
                 in_memory,
-                checkpoints.aside_files(self.plan.group, start, end),
+                checkpoints.spill_files(self.plan.group, start, end),
             )
         });
-        let aside_files = AsideFiles::new(&log, self.plan.group);
-        for file in aside {
-            let read = aside_files.read(file.last);
+        let spill_files = SpillFiles::new(&log, self.plan.group);
+        for file in files {
+            let read = spill_files.read(file.last);
             if let Some(contents) = self.cleaner.time_slice.wait_for(read).await? {
                 let from_file = log
                     .checkpoints

@@ -89,7 +89,7 @@ impl<'a> CompactionPlanner<'a> {
         // A merged segment would cover a gap, which would then look like records that compaction
         // has removed. Without the list of aborted transactions, aborted records would replace
         // committed ones.
-        if self.state.first_gap().is_some() || self.state.has_lost_aside() {
+        if self.state.first_gap().is_some() || self.state.has_lost_spill_file() {
             return CompactionStep::Idle;
         }
         let mut segments = self.compactable_segments(older_segments, config, now, stable_end);

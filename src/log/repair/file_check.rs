@@ -13,9 +13,9 @@ use std::path::PathBuf;
 use corelog_base::{GroupId, Offset};
 
 use super::placed::PlacedBatchRepair;
-use crate::aside_files::AsideFiles;
 use crate::disk::dirs::list_dir;
 use crate::read::group_reader::GroupReader;
+use crate::spill_files::SpillFiles;
 use crate::state::group::GroupState;
 use crate::{Error, ErrorKind, Log};
 
@@ -45,7 +45,7 @@ impl<'a> FileCheck<'a> {
         groups.sort_unstable();
         for group in groups {
             let check = FileCheck::new(log, group);
-            let older_files = check.check_maps_and_aside_files().await;
+            let older_files = check.check_maps_and_spill_files().await;
             match older_files.and(check.check_newest_file().await) {
                 Ok(()) => {}
                 Err(error) if error.kind == ErrorKind::Closed => return,
@@ -83,7 +83,7 @@ impl<'a> FileCheck<'a> {
 
     /// Whether each file of the group is on disk with its full length. See [`Log::has_all_files`].
     pub(crate) async fn has_all_files(&self) -> bool {
-        if self.check_maps_and_aside_files().await.is_err() || self.check_no_gaps().is_err() {
+        if self.check_maps_and_spill_files().await.is_err() || self.check_no_gaps().is_err() {
             return false;
         }
         // Settling, compaction and retention change the directory and the list of segments in
@@ -145,7 +145,7 @@ impl<'a> FileCheck<'a> {
 
     /// Reads all maps that were not read yet, and checks the files of aborted transactions. Reports
     /// unreadable files and gaps between segments to the broker.
-    async fn check_maps_and_aside_files(&self) -> Result<(), Error> {
+    async fn check_maps_and_spill_files(&self) -> Result<(), Error> {
         let group = self.group;
         let unread: Vec<Offset> = self.log.with(|core| {
             let list = core.group(group)?.segments.list().iter();
@@ -167,7 +167,7 @@ impl<'a> FileCheck<'a> {
             self.log
                 .report_corruption(&Error::corrupt("find segment", group, gap));
         }
-        AsideFiles::new(self.log, group)
+        SpillFiles::new(self.log, group)
             .check(Offset(0)..Offset(i64::MAX))
             .await
     }

@@ -14,7 +14,6 @@ use corelog_rt::timeout;
 
 use super::file_check::FileCheck;
 use super::placed::PlacedBatchRepair;
-use crate::aside_files::AsideFiles;
 use crate::codec::{to_u64, to_usize};
 use crate::error::is_data_loss;
 use crate::read::group_reader::GroupReader;
@@ -23,6 +22,7 @@ use crate::scheduler::{DiskJob, Urgency, WorkKind};
 use crate::segment::map::{CHUNK_BYTES, SegmentMap};
 use crate::segment::map_codec::{ParsedMap, parse_map};
 use crate::segment::map_file::{install_replacement_map, read_map_file, write_replacement_map};
+use crate::spill_files::SpillFiles;
 use crate::state::core::Core;
 use crate::state::holds::GroupHold;
 use crate::{Error, ErrorKind, Log, ScrubOptions};
@@ -154,17 +154,17 @@ impl ScrubPass {
                 }
                 segment = self.log.with(|core| core.next_segment(group, segment));
             }
-            self.scrub_aside_files(group).await?;
+            self.scrub_spill_files(group).await?;
         }
         Ok(())
     }
 
     /// Verifies a group's files of aborted transactions, and reports missing or corrupt ones to the
     /// broker.
-    async fn scrub_aside_files(&self, group: GroupId) -> Result<(), Error> {
-        let aside_files = AsideFiles::new(&self.log, group);
-        for file in aside_files.expected_files(Offset(0)..Offset(i64::MAX)) {
-            let read = aside_files.read(file.last).await;
+    async fn scrub_spill_files(&self, group: GroupId) -> Result<(), Error> {
+        let spill_files = SpillFiles::new(&self.log, group);
+        for file in spill_files.expected_files(Offset(0)..Offset(i64::MAX)) {
+            let read = spill_files.read(file.last).await;
             match &read {
                 Err(error) if error.kind == ErrorKind::Corrupt => {
                     self.log.with(|core| core.stats.scrub.corrupt += 1);

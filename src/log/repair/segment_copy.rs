@@ -247,7 +247,7 @@ fn may_copy_entries(state: &GroupState, group: GroupId) -> bool {
             .iter()
             .all(|base_offset| state.segments.find(*base_offset).is_none())
         && state.first_gap().is_none()
-        && !state.has_lost_aside()
+        && !state.has_lost_spill_file()
         && !state
             .segments
             .list()

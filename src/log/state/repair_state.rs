@@ -16,9 +16,9 @@ pub(crate) struct RepairState {
     unreported_missing: Vec<Range<Offset>>,
     /// The base offsets of the segments with corruption that no replica can repair.
     corrupt_segments: BTreeSet<Offset>,
-    /// The names of the aside files that were missing or corrupt when they were last read. Bounded
+    /// The names of the spill files that were missing or corrupt when they were last read. Bounded
     /// by the files that the group's owner lists.
-    lost_aside_files: BTreeSet<Offset>,
+    lost_spill_files: BTreeSet<Offset>,
     /// The segments received for the next snapshot. None unless a copy has begun.
     copy: Option<CopiedSegments>,
     /// The log from before the last snapshot may still be on disk, to repair other replicas.
@@ -63,19 +63,19 @@ impl RepairState {
         &self.corrupt_segments
     }
 
-    /// Records that an aside file is missing or corrupt. Returns false if that was known.
-    pub(crate) fn mark_aside_lost(&mut self, name: Offset) -> bool {
-        self.lost_aside_files.insert(name)
+    /// Records that a spill file is missing or corrupt. Returns false if that was known.
+    pub(crate) fn mark_spill_lost(&mut self, name: Offset) -> bool {
+        self.lost_spill_files.insert(name)
     }
 
-    /// Records that an aside file was read with a valid checksum.
-    pub(crate) fn mark_aside_intact(&mut self, name: Offset) {
-        self.lost_aside_files.remove(&name);
+    /// Records that a spill file was read with a valid checksum.
+    pub(crate) fn mark_spill_intact(&mut self, name: Offset) {
+        self.lost_spill_files.remove(&name);
     }
 
-    /// Returns whether an aside file named `from` or higher is known to be missing or corrupt.
-    pub(super) fn has_lost_aside_from(&self, from: Offset) -> bool {
-        self.lost_aside_files
+    /// Returns whether a spill file named `from` or higher is known to be missing or corrupt.
+    pub(super) fn has_lost_spill_file_from(&self, from: Offset) -> bool {
+        self.lost_spill_files
             .last()
             .is_some_and(|name| *name >= from)
     }
@@ -134,7 +134,7 @@ impl RepairState {
     pub(super) fn take_copy(&mut self) -> CopiedSegments {
         let copy = self.copy.take().unwrap_or_default();
         for pair in copy.list.windows(2) {
-            let end = pair[0].summary.map(|end| end.last.next_offset);
+            let end = pair[0].summary.map(|summary| summary.last.next_offset);
             assert_eq!(
                 end,
                 Some(pair[1].base_offset),

@@ -37,15 +37,16 @@ impl GroupState {
             .or_else(|| self.gaps().next())
     }
 
-    /// Returns the lowest name of an aside file that is still needed. Lower files describe only
+    /// Returns the lowest name of a spill file that is still needed. Lower files describe only
     /// deleted or compacted records.
-    pub(crate) fn aside_needed_from(&self) -> Offset {
+    pub(crate) fn spill_needed_from(&self) -> Offset {
         self.start.offset.max(self.segments.compacted_end())
     }
 
-    /// Returns whether an aside file that is still needed is known to be missing or corrupt.
-    pub(crate) fn has_lost_aside(&self) -> bool {
-        self.repair.has_lost_aside_from(self.aside_needed_from())
+    /// Returns whether a spill file that is still needed is known to be missing or corrupt.
+    pub(crate) fn has_lost_spill_file(&self) -> bool {
+        self.repair
+            .has_lost_spill_file_from(self.spill_needed_from())
     }
 
     /// Returns whether the end of some segment is unknown, because its map has not been read since

@@ -1,8 +1,8 @@
 //! The `corelog log` tools, which work on the files of a stopped node. A running broker uses none
 //! of them.
 
-mod aside_check;
 pub(crate) mod offline;
 pub(crate) mod salvage;
+mod spill_check;
 mod unsettled_check;
 pub(crate) mod verify;

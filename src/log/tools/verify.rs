@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use corelog_base::{CollectTree, GroupId, Offset};
 use corelog_rt::{AlignedBuf, BoxFuture, OpenMode, Runtime};
 
-use super::aside_check::check_aside_files;
+use super::spill_check::check_spill_files;
 use super::unsettled_check::check_unsettled_entries;
 use crate::codec::{round_up, to_u64, to_usize};
 use crate::disk::bad_blocks::read_zeroing_bad_blocks;
@@ -23,7 +23,7 @@ use crate::segment::framing::FramedEntry;
 use crate::segment::map::{CHUNK_BYTES, SegmentMap};
 use crate::segment::map_codec::parse_map;
 use crate::segment::map_file::read_map_file;
-use crate::{AsideFile, Error, JournalId};
+use crate::{Error, JournalId, SpillFile};
 
 /// The size of one read from a segment. It is a multiple of the chunk size.
 const WINDOW_BYTES: u64 = 4 << 20;
@@ -48,18 +48,18 @@ pub struct VerifyFinding {
 /// # Errors
 /// `Io` if a file cannot be read at all.
 pub async fn verify(rt: &Runtime, data_dir: &Path) -> Result<Vec<VerifyFinding>, Error> {
-    verify_with_aside_files(rt, data_dir, &|_| Vec::new()).await
+    verify_with_spill_files(rt, data_dir, &|_| Vec::new()).await
 }
 
-/// Runs [`verify`], and also checks the `.aside` files. `list_aside_files` decodes a checkpoint,
+/// Runs [`verify`], and also checks the `.aside` files. `list_spill_files` decodes a checkpoint,
 /// and returns the files that it refers to.
 ///
 /// # Errors
 /// As [`verify`].
-pub fn verify_with_aside_files<'a>(
+pub fn verify_with_spill_files<'a>(
     rt: &'a Runtime,
     data_dir: &'a Path,
-    list_aside_files: &'a dyn Fn(&[u8]) -> Vec<AsideFile>,
+    list_spill_files: &'a dyn Fn(&[u8]) -> Vec<SpillFile>,
 ) -> BoxFuture<'a, Result<Vec<VerifyFinding>, Error>> {
     Box::pin(async move {
         let mut findings = Vec::new();
@@ -98,7 +98,7 @@ pub fn verify_with_aside_files<'a>(
                 check_partition_dir(rt, &dir, start, &mut findings).await?;
             }
         }
-        findings.extend(check_aside_files(rt, data_dir, &restored, list_aside_files).await?);
+        findings.extend(check_spill_files(rt, data_dir, &restored, list_spill_files).await?);
         let starts = restored.groups().iter().map(|g| (g.group, g.start.offset));
         let starts: BTreeMap<GroupId, Offset> = starts.collect_tree();
         for finding in &mut findings {

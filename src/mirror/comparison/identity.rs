@@ -80,10 +80,13 @@ pub(crate) fn check_topic_id(
                 .with_remedy(
                     "'corelog mirror failover' makes a mirror writable without its source.",
                 ),
-            _ => fatal_difference(topic, &format!("{REPLACED}, so nothing can be mirrored back to it"))
-                .with_remedy(
-                    "The records stay here. 'corelog mirror end-reverse' ends reverse mirroring.",
-                ),
+            _ => fatal_difference(
+                topic,
+                &format!("{REPLACED}, so nothing can be mirrored back to it"),
+            )
+            .with_remedy(
+                "The records stay here. 'corelog mirror end-reverse' ends reverse mirroring.",
+            ),
         },
     )
 }
@@ -122,7 +125,8 @@ fn check_reversible(
     source_topic: Option<&MirroredTopic>,
 ) -> Result<Option<Difference>, Error> {
     if TopicNote::from_target(&topic.target)?.has_ended_reverse {
-        let message = "its reverse mirroring was ended, so the records can't go back at the same offsets";
+        let message =
+            "its reverse mirroring was ended, so the records can't go back at the same offsets";
         return Ok(Some(
             fatal_difference(topic, message).with_remedy(irreversible_remedy(sides)),
         ));

@@ -210,7 +210,8 @@ async fn publish_at_standby(
             let mut warnings = Vec::new();
             if !report.groups.is_empty() || !report.differences.is_empty() {
                 warnings.push(
-                    "in the comparison of reversed topics, 'the source' means this cluster".to_owned(),
+                    "in the comparison of reversed topics, 'the source' means this cluster"
+                        .to_owned(),
                 );
             }
             let report = ComparisonReport {

@@ -295,8 +295,9 @@ impl TopicSync {
         }
         if let Err((side, error)) = round.raise_source_limits(topics).await {
             let side = side.name;
-            self.warnings
-                .insert(format!("settings are not mirrored back: at the {side}: {error}"));
+            self.warnings.insert(format!(
+                "settings are not mirrored back: at the {side}: {error}"
+            ));
         }
     }
 }

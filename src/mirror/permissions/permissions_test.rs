@@ -151,7 +151,10 @@ fn each_permission_that_the_mirror_lacks_is_named() {
     }
     let reader = MIRROR.replace("read,write", "read");
     let mut snapshot = promotion(&[&reader, APP], &[MIRROR, APP]);
-    check(&snapshot, &[(Fatal, "'orders': reverse mirroring needs Write")]);
+    check(
+        &snapshot,
+        &[(Fatal, "'orders': reverse mirroring needs Write")],
+    );
     snapshot.source.is_corelog = true;
     check(
         &snapshot,

@@ -57,7 +57,12 @@ const REVERSE_TO_CORELOG: &[Requirement] = &[
 /// The permissions to repeat later changes of a promoted topic at the source.
 const LATER_CHANGES: &[Requirement] = &[
     require(Alter, Topic, "mirroring new partitions back", Warning),
-    require(AlterConfigs, Topic, "mirroring changed settings back", Warning),
+    require(
+        AlterConfigs,
+        Topic,
+        "mirroring changed settings back",
+        Warning,
+    ),
 ];
 /// The permissions that every failback needs at the source.
 const FAILBACK: &[Requirement] = &[require(Read, Group, "mirroring offsets back", Blocking)];

@@ -207,7 +207,9 @@ async fn report_periodically(
                 let cached = slot.take();
                 match reuse_or_connect(&corelog, cached, &address).await {
                     Ok(leader) => *slot = send_reports(leader, &partitions, holder).await,
-                    Err(error) => tracing::debug!("report the status of reverse mirroring: {error}"),
+                    Err(error) => {
+                        tracing::debug!("report the status of reverse mirroring: {error}")
+                    }
                 }
             });
         }

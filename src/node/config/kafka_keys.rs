@@ -4,7 +4,7 @@
 //! directories are translated in `kafka.rs`. Some names here are not Kafka settings, but come from
 //! the environment variables of its Docker images.
 
-/// The handling of a Kafka setting that corelog doesn't support.
+/// Whether a Kafka setting that corelog doesn't support is ignored or refused.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Treatment {
     /// The setting is accepted and has no effect.

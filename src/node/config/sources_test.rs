@@ -200,7 +200,10 @@ fn a_list_of_folders_counts_more_than_a_folder() {
     for text in ["log.dirs=/a\nlog.dir=/b\n", "log.dir=/b\nlog.dirs=/a\n"] {
         let (settings, lines) = sources(text, &[], &[]).finish("explain").unwrap();
         assert_eq!(settings.data_dir.to_str(), Some("/a"));
-        assert!(lines[0].contains("log.dir (log.dirs takes precedence)"), "{lines:?}");
+        assert!(
+            lines[0].contains("log.dir (log.dirs takes precedence)"),
+            "{lines:?}"
+        );
     }
 }
 

@@ -238,9 +238,9 @@ impl ClusterFormation {
         match (self.proposed_cluster(), &self.agreed) {
             (Err(conflict), _) => FormationDecision::Wait(conflict),
             (Ok(view), None) => FormationDecision::Agree(view),
-            (Ok(view), Some(agreed)) if view == *agreed => {
-                FormationDecision::Wait("waits for the other nodes to agree on forming the cluster".into())
-            }
+            (Ok(view), Some(agreed)) if view == *agreed => FormationDecision::Wait(
+                "waits for the other nodes to agree on forming the cluster".into(),
+            ),
             (Ok(_), Some(_)) => FormationDecision::Wait(self.conflicting_agreement_message()),
         }
     }

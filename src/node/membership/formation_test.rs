@@ -270,7 +270,10 @@ fn no_cluster_forms_before_all_nodes_respond_and_agree() {
     let b = introduction("b:1", JOIN, 2);
     let c = introduction("c:1", JOIN, 3);
     assert_waits(&[], &["waits for b:1 (not contacted yet) and c:1"]);
-    assert_waits(std::slice::from_ref(&b), &["waits for c:1 (not contacted yet)"]);
+    assert_waits(
+        std::slice::from_ref(&b),
+        &["waits for c:1 (not contacted yet)"],
+    );
     let FormationDecision::Agree(view) = decide(&[b.clone(), c.clone()]) else {
         panic!("all are there");
     };
@@ -307,7 +310,10 @@ fn each_conflict_is_reported() {
         &with(|c| c.join = vec!["c:1".into(), "a:1".into()]),
         &["c:1 was started with --join a:1,c:1", "--join a:1,b:1,c:1"],
     );
-    assert_waits(&with(|c| c.name = "b:1".into()), &["c:1 is the address of", "b:1"]);
+    assert_waits(
+        &with(|c| c.name = "b:1".into()),
+        &["c:1 is the address of", "b:1"],
+    );
     assert_waits(
         &with(|c| c.incarnation = 1),
         &["c:1 has the same data directory"],

@@ -224,7 +224,9 @@ fn format_wait_reason(
             Err(reason) => reason.clone(),
             Ok(peer) => match seceded_to(identity, member, peer) {
                 Some(cluster) => {
-                    format!("was recovered without this node as cluster {cluster}: {SALVAGE_ADVICE}")
+                    format!(
+                        "was recovered without this node as cluster {cluster}: {SALVAGE_ADVICE}"
+                    )
                 }
                 None if is_unlisted_by(identity, peer) => REASON_NOT_LISTED.to_owned(),
                 None => peer.join_refusal.clone()?,

@@ -111,7 +111,11 @@ fn a_waiting_node_reports_the_reason() {
         Err("not started"),
         "waits for b:1 (not started): all members",
     );
-    assert_waits(a.clone(), Ok(a.clone()), "b:1 (a:1 responds at that address)");
+    assert_waits(
+        a.clone(),
+        Ok(a.clone()),
+        "b:1 (a:1 responds at that address)",
+    );
     let connected = Introduction {
         connected_nodes: Some(vec![1, 3]),
         ..b.clone()
@@ -185,7 +189,11 @@ fn an_impossible_rejoin_is_refused() {
             earlier,
             "start this version on b:1 first",
         ),
-        (other_id, b, "has registered c:1 as node 3: leave out --node-id"),
+        (
+            other_id,
+            b,
+            "has registered c:1 as node 3: leave out --node-id",
+        ),
     ] {
         let decision = decide(&local, a.clone(), Ok(b));
         let FormationDecision::Refuse(reason) = &decision else {

@@ -290,7 +290,7 @@ impl GroupLag {
     }
 
     /// Converts the lag to the metrics row of the group `name`.
-    fn to_row(&self, name: &str, image: &MetadataImage) -> ConsumerGroupMetrics {
+    fn to_row(self, name: &str, image: &MetadataImage) -> ConsumerGroupMetrics {
         let topic = self
             .worst_partition
             .and_then(|(_, key)| image.topic(key.topic));

@@ -28,7 +28,7 @@ use crate::security::operator_tls;
 pub fn verify(dir: &Path) -> Result<Vec<VerifyFinding>, Error> {
     block_on_core(dir, async |rt, dir| {
         let log_findings =
-            corelog_log::verify_with_aside_files(rt, dir, &corelog_broker::aside_files).await;
+            corelog_log::verify_with_spill_files(rt, dir, &corelog_broker::spill_files).await;
         let problems = inspect_node_files(rt, dir)
             .await
             .with_context(|| format!("list {}", dir.display()))?;

@@ -201,7 +201,9 @@ impl SecurityClient {
                 Ok(SecurityReply::Done) => return Ok(()),
                 Ok(SecurityReply::Refused(reason)) => break Error::new(reason),
                 Err(error) if started_at.elapsed() > STEP_TIMEOUT => break Error::new(error),
-                _ if started_at.elapsed() > STEP_TIMEOUT => break Error::new("the request timed out"),
+                _ if started_at.elapsed() > STEP_TIMEOUT => {
+                    break Error::new("the request timed out");
+                }
                 _ => sleep(QUERY_INTERVAL).await,
             }
         };

@@ -99,9 +99,7 @@ impl TokenEnrolment {
     /// Sends the join request to each node in turn, until one replies or retrying can't help.
     async fn send_join(&self, machine: JoiningMachine) -> Result<GrantedCredentials, Error> {
         if self.peer_names.is_empty() {
-            return Err(
-                "the token needs a node to join: name one with --join HOST:9292".into(),
-            );
+            return Err("the token needs a node to join: name one with --join HOST:9292".into());
         }
         let connector =
             Connector::from_config(key_holder_client_config(vec![self.token.authority()], None));

@@ -38,7 +38,7 @@ const SPIN_BEFORE_PARK: Duration = Duration::from_secs(1);
 #[derive(Clone)]
 pub(crate) struct GlommioRuntime(pub(super) Rc<GlommioCore>);
 
-/// The state that this crate keeps for one glommio executor.
+/// Tracks the tasks, the operations in flight and the shutdown of one glommio executor.
 pub(super) struct GlommioCore {
     id: CoreId,
     blocking_thread: BlockingThread,

@@ -36,8 +36,8 @@ fn seconds_from_now(seconds: i64) -> TimestampMs {
 fn only_a_valid_certificate_of_this_authority_makes_a_node() {
     let trusted = CertificateAuthority::generate(now()).unwrap();
     let foreign = CertificateAuthority::generate(now()).unwrap();
-    let holder = |issuer: &CertificateAuthority, holder, issued_at| {
-        let key = issuer.issue(&spec_for(holder), issued_at).unwrap();
+    let holder = |issuer: &CertificateAuthority, subject, issued_at| {
+        let key = issuer.issue(&spec_for(subject), issued_at).unwrap();
         trusted.anchor().verified_holder(key.identity.chain())
     };
     for issued in [

@@ -286,11 +286,11 @@ pub(super) fn files_with_extension(node: &ClusterNode, extension: &str) -> Vec<(
 /// killed first.
 fn delete_random_file(testbed: &dyn FaultModel, node: &ClusterNode) {
     let extension = testbed.one_of(["log", "log", "log", "map", "map", "map", "journal"]);
-    let aside = testbed
+    let spill_file = testbed
         .pick(&files_with_extension(node, "aside"))
         .filter(|_| testbed.chance(700));
     let Some((mut path, _)) =
-        aside.or_else(|| testbed.pick(&files_with_extension(node, extension)))
+        spill_file.or_else(|| testbed.pick(&files_with_extension(node, extension)))
     else {
         return;
     };

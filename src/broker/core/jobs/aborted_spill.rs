@@ -22,7 +22,7 @@ pub(crate) async fn run(core: &Rc<Core>, job: SpillAbortedJob) {
         remove_through: dropped,
     } = job;
     if let Some(last_obsolete) = dropped
-        && let Err(error) = core.log.remove_aside_files(group, last_obsolete).await
+        && let Err(error) = core.log.remove_spill_files(group, last_obsolete).await
     {
         tracing::debug!(
             group = group.0,
@@ -35,7 +35,7 @@ pub(crate) async fn run(core: &Rc<Core>, job: SpillAbortedJob) {
         // log's monitor already reports a full disk.
         match core
             .log
-            .write_aside_file(group, file.last_marker, &bytes)
+            .write_spill_file(group, file.last_marker, &bytes)
             .await
         {
             Ok(()) => written = Some(file),
@@ -98,7 +98,7 @@ pub(super) async fn add_aborted_transactions(
             if loaded_files.contains_key(&name) {
                 continue;
             }
-            let file = core.log.read_aside_file(item.group, name).await;
+            let file = core.log.read_spill_file(item.group, name).await;
             let file = file.map_err(|error| Error::Storage(error.to_string()))?;
             // A file that is gone covered only deleted or compacted records. The next round checks
             // whether these batches are among them.

@@ -82,7 +82,10 @@ async fn write_all_markers(
         let outcomes = scatter::write_markers(core, parts.clone()).await;
         done.extend(parts.iter().map(|part| part.key));
         let Some(failed) = markers_to_retry(core, id, parts, outcomes) else {
-            tracing::warn!(id, "another coordinator has taken over ending this transaction");
+            tracing::warn!(
+                id,
+                "another coordinator has taken over ending this transaction"
+            );
             return false;
         };
         for (part, _) in &failed {
@@ -91,7 +94,11 @@ async fn write_all_markers(
         if let Some((part, error)) = failed.first() {
             if backoff == RETRY_BACKOFF_MAX && !std::mem::replace(&mut has_warned, true) {
                 let partition = core.view(|view| partition_label(view.image, part.key));
-                tracing::warn!(id, partition, "cannot write a transaction's markers yet: {error}");
+                tracing::warn!(
+                    id,
+                    partition,
+                    "cannot write a transaction's markers yet: {error}"
+                );
             }
             core.rt.sleep(backoff).await;
             backoff = (backoff * 2).min(RETRY_BACKOFF_MAX);

@@ -45,7 +45,7 @@ async fn find_coordinator(
     let broker = &call.context.broker;
     // Wait for a liveness check and for a running election, so that the response doesn't name a
     // node that has just stopped.
-    call.context.roll_calls.probe(broker).await;
+    call.context.liveness_probe.probe(broker).await;
     await_leaders(broker, &[partition]).await;
     let leader = routes::leader(broker, &call.context.address, partition);
     let (node, core) = leader.ok_or(Error::Unavailable)?;

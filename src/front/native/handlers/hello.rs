@@ -61,7 +61,8 @@ pub(in super::super) async fn handle_unexpected_login(
 
 /// Builds the ILLEGAL_SASL_STATE response to a login that is not expected.
 pub(in super::super) fn unexpected_login_response() -> LoginResponse {
-    let message = "no login is expected: this listener has no SASL, or the client has logged in already";
+    let message =
+        "no login is expected: this listener has no SASL, or the client has logged in already";
     login_response(ErrorCode::ILLEGAL_SASL_STATE, message)
 }
 

@@ -139,10 +139,10 @@ impl From<&SegmentResponse> for SegmentResponseV1 {
         match piece {
             SegmentResponse::List {
                 segments,
-                spill_files: aside,
+                spill_files,
             } => Self::List(
                 segments.iter().map(SegmentFileV1::from).collect(),
-                aside.iter().map(|name| name.0).collect(),
+                spill_files.iter().map(|name| name.0).collect(),
             ),
             SegmentResponse::Data(data) => Self::Data(data.to_vec()),
         }
@@ -152,9 +152,9 @@ impl From<&SegmentResponse> for SegmentResponseV1 {
 impl From<SegmentResponseV1> for SegmentResponse {
     fn from(piece: SegmentResponseV1) -> Self {
         match piece {
-            SegmentResponseV1::List(segments, aside) => Self::List {
+            SegmentResponseV1::List(segments, spill_files) => Self::List {
                 segments: segments.into_iter().map(SegmentFile::from).collect(),
-                spill_files: aside.into_iter().map(Offset).collect(),
+                spill_files: spill_files.into_iter().map(Offset).collect(),
             },
             SegmentResponseV1::Data(data) => Self::Data(data.into()),
         }

@@ -5,27 +5,27 @@ use std::path::Path;
 
 use corelog_rt::Runtime;
 
-use crate::aside_files::{aside_path, load_aside_file};
 use crate::segment::meta::compacted_end_offset;
-use crate::{AsideFile, Error, RecoveryScan, VerifyFinding};
+use crate::spill_files::{load_spill_file, spill_path};
+use crate::{Error, RecoveryScan, SpillFile, VerifyFinding};
 
 /// Returns a finding for each `.aside` file that a checkpoint refers to and that is missing or
 /// corrupt. Skips files whose transactions all ended below the log start or in compacted segments.
-pub(crate) async fn check_aside_files(
+pub(crate) async fn check_spill_files(
     rt: &Runtime,
     data_dir: &Path,
     scan: &RecoveryScan,
-    list_aside_files: &dyn Fn(&[u8]) -> Vec<AsideFile>,
+    list_spill_files: &dyn Fn(&[u8]) -> Vec<SpillFile>,
 ) -> Result<Vec<VerifyFinding>, Error> {
     let mut findings = Vec::new();
     for ((group, dir), scanned) in scan.group_dirs(data_dir).zip(&scan.group_details) {
         let start = group.start.offset.max(group.settled_log_start);
         let needed_from = start.max(compacted_end_offset(&scanned.segments));
         let checkpoint = group.checkpoint.iter();
-        let files = checkpoint.flat_map(|checkpoint| list_aside_files(&checkpoint.data));
+        let files = checkpoint.flat_map(|checkpoint| list_spill_files(&checkpoint.data));
         for file in files.filter(|file| file.last >= needed_from) {
-            let path = aside_path(&dir, file.last);
-            if let Err(problem) = load_aside_file(rt, &path).await? {
+            let path = spill_path(&dir, file.last);
+            if let Err(problem) = load_spill_file(rt, &path).await? {
                 findings.push(VerifyFinding {
                     path,
                     bytes: 0..0,

@@ -1,4 +1,4 @@
-//! Aside files: opaque files that a group's owner stores beside its segments, each written once.
+//! Spill files: opaque files that a group's owner stores beside its segments, each written once.
 //!
 //! A file is named by an offset that the owner chooses. A file that the owner lists may be absent
 //! only if that offset lies below the log start or in a compacted segment. Otherwise its absence is
@@ -18,7 +18,7 @@ use crate::disk::layout::{files_by_offset, next_log_path};
 use crate::error::is_data_loss;
 use crate::segment::files::PartitionDir;
 use crate::state::group::GroupState;
-use crate::{AsideFile, Error, ErrorKind, Log};
+use crate::{Error, ErrorKind, Log, SpillFile};
 
 const MAGIC: [u8; 8] = *b"CLGASIDE";
 const VERSION: u32 = 1;
@@ -26,35 +26,35 @@ const VERSION: u32 = 1;
 const HEADER_BYTES: usize = 16;
 const SUFFIX: &str = ".aside";
 
-/// The reason why an aside file cannot be read.
+/// The reason why a spill file cannot be read.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum AsideFileDefect {
+pub(crate) enum SpillFileDefect {
     Missing,
     Corrupt,
 }
 
-impl fmt::Display for AsideFileDefect {
+impl fmt::Display for SpillFileDefect {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            AsideFileDefect::Missing => "is missing",
-            AsideFileDefect::Corrupt => "is corrupt",
+            SpillFileDefect::Missing => "is missing",
+            SpillFileDefect::Corrupt => "is corrupt",
         })
     }
 }
 
 /// Reads and writes the files that one group's owner stores beside its segments, such as lists of
 /// aborted transactions.
-pub(crate) struct AsideFiles<'a> {
+pub(crate) struct SpillFiles<'a> {
     log: &'a Log,
     group: GroupId,
 }
 
-impl<'a> AsideFiles<'a> {
+impl<'a> SpillFiles<'a> {
     pub(crate) fn new(log: &'a Log, group: GroupId) -> Self {
         Self { log, group }
     }
 
-    /// Writes a file durably. See [`Log::write_aside_file`].
+    /// Writes a file durably. See [`Log::write_spill_file`].
     pub(crate) async fn put(&self, name: Offset, data: &[u8]) -> Result<(), Error> {
         // The hold keeps the directory from being removed during the write.
         let hold = self.log.hold(self.group).await;
@@ -73,12 +73,12 @@ impl<'a> AsideFiles<'a> {
         bytes.extend_from_slice(&VERSION.to_le_bytes());
         bytes.extend_from_slice(&crc32c(data).to_le_bytes());
         bytes.extend_from_slice(data);
-        let path = aside_path(dir, name);
+        let path = spill_path(dir, name);
         let written = self.log.rt.write_small(&path, bytes).await;
         written.map_err(|e| Error::io("write list of aborted transactions", &path, e))
     }
 
-    /// Returns the names of all files, ascending. See [`Log::list_aside_files`].
+    /// Returns the names of all files, ascending. See [`Log::list_spill_files`].
     pub(crate) async fn names(&self) -> Result<Vec<Offset>, Error> {
         let files = list_dir(&self.log.rt, &self.dir()?).await?;
         let mut names: Vec<Offset> = files_by_offset(&files, SUFFIX)
@@ -95,21 +95,21 @@ impl<'a> AsideFiles<'a> {
         Ok(names)
     }
 
-    /// Writes a file for the log that the next snapshot begins. See [`Log::copy_aside_file`].
+    /// Writes a file for the log that the next snapshot begins. See [`Log::copy_spill_file`].
     pub(crate) async fn put_for_snapshot(&self, name: Offset, data: &[u8]) -> Result<(), Error> {
         let dir = next_log_path(&self.dir()?);
         self.write_file(&dir, name, data).await
     }
 
-    /// Reads a file and verifies its checksum. See [`Log::read_aside_file`].
+    /// Reads a file and verifies its checksum. See [`Log::read_spill_file`].
     pub(crate) async fn read(&self, name: Offset) -> Result<Option<Bytes>, Error> {
-        let path = aside_path(&self.dir()?, name);
-        let mut loaded = load_aside_file(&self.log.rt, &path).await?;
+        let path = spill_path(&self.dir()?, name);
+        let mut loaded = load_spill_file(&self.log.rt, &path).await?;
         if loaded.is_err() {
             // The directory is briefly absent while a snapshot is installed. Retry under the hold,
             // which waits for that.
             let hold = self.log.hold(self.group).await;
-            let reloaded = load_aside_file(&self.log.rt, &path).await;
+            let reloaded = load_spill_file(&self.log.rt, &path).await;
             self.log.release_hold(hold);
             loaded = reloaded?;
         }
@@ -117,7 +117,7 @@ impl<'a> AsideFiles<'a> {
             Ok(data) => {
                 self.log.with(|core| {
                     if let Some(state) = core.groups.get_mut(&self.group) {
-                        state.repair.mark_aside_intact(name);
+                        state.repair.mark_spill_intact(name);
                     }
                 });
                 Ok(Some(data))
@@ -131,14 +131,14 @@ impl<'a> AsideFiles<'a> {
     fn handle_unreadable(
         &self,
         name: Offset,
-        defect: AsideFileDefect,
+        defect: SpillFileDefect,
         path: &Path,
     ) -> Result<(), Error> {
         let group = self.group;
         const CONTEXT: &str = "read list of aborted transactions";
         let needed_from = self
             .log
-            .with(|core| core.group(group).map(GroupState::aside_needed_from))?;
+            .with(|core| core.group(group).map(GroupState::spill_needed_from))?;
         if name < needed_from {
             return Ok(());
         }
@@ -148,7 +148,7 @@ impl<'a> AsideFiles<'a> {
         };
         let is_newly_lost = self.log.with(|core| {
             let state = core.groups.get_mut(&group);
-            state.is_some_and(|state| state.repair.mark_aside_lost(name))
+            state.is_some_and(|state| state.repair.mark_spill_lost(name))
         });
         if is_newly_lost {
             let path = path.display();
@@ -159,7 +159,7 @@ impl<'a> AsideFiles<'a> {
         Err(error)
     }
 
-    /// Verifies the files that cover these offsets. See [`Log::verify_aside_files`].
+    /// Verifies the files that cover these offsets. See [`Log::verify_spill_files`].
     pub(crate) async fn check(&self, offsets: Range<Offset>) -> Result<(), Error> {
         let mut outcome = Ok(());
         for file in self.expected_files(offsets) {
@@ -177,14 +177,14 @@ impl<'a> AsideFiles<'a> {
     }
 
     /// Returns the files that the owner lists as covering `offsets`.
-    pub(crate) fn expected_files(&self, offsets: Range<Offset>) -> Vec<AsideFile> {
+    pub(crate) fn expected_files(&self, offsets: Range<Offset>) -> Vec<SpillFile> {
         let Range { start, end } = offsets;
         self.log
             .checkpoints
-            .with(|checkpoints| checkpoints.aside_files(self.group, start, end))
+            .with(|checkpoints| checkpoints.spill_files(self.group, start, end))
     }
 
-    /// Removes the unneeded files named `through` or lower. See [`Log::remove_aside_files`].
+    /// Removes the unneeded files named `through` or lower. See [`Log::remove_spill_files`].
     pub(crate) async fn remove_through(&self, through: Offset) -> Result<(), Error> {
         let group = self.group;
         // The hold keeps a snapshot from installing files of the same names meanwhile.
@@ -203,10 +203,10 @@ impl<'a> AsideFiles<'a> {
         // has since replaced.
         let needed_from = self
             .log
-            .with(|core| core.group(group).map(GroupState::aside_needed_from))?;
+            .with(|core| core.group(group).map(GroupState::spill_needed_from))?;
         let names = files_by_offset(&files, SUFFIX).map(|(name, _)| name);
         for name in names.filter(|name| *name <= through && *name < needed_from) {
-            let path = aside_path(&dir, name);
+            let path = spill_path(&dir, name);
             let removed = self.log.rt.remove_file(&path).await;
             removed.map_err(|e| Error::io("remove list of aborted transactions", &path, e))?;
         }
@@ -222,33 +222,33 @@ impl<'a> AsideFiles<'a> {
     }
 }
 
-/// Returns the path of the aside file `name` in a partition's directory.
-pub(crate) fn aside_path(dir: &Path, name: Offset) -> PathBuf {
+/// Returns the path of the spill file `name` in a partition's directory.
+pub(crate) fn spill_path(dir: &Path, name: Offset) -> PathBuf {
     dir.join(format!("{:020}{SUFFIX}", name.0))
 }
 
-/// Reads an aside file, and returns its verified data or its defect.
+/// Reads a spill file, and returns its verified data or its defect.
 ///
 /// # Errors
 /// `Io` for a failure that is not caused by the file itself.
-pub(crate) async fn load_aside_file(
+pub(crate) async fn load_spill_file(
     rt: &Runtime,
     path: &Path,
-) -> Result<Result<Bytes, AsideFileDefect>, Error> {
+) -> Result<Result<Bytes, SpillFileDefect>, Error> {
     let bytes = match rt.read_small(path).await {
         Ok(bytes) => Bytes::from(bytes),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            return Ok(Err(AsideFileDefect::Missing));
+            return Ok(Err(SpillFileDefect::Missing));
         }
-        Err(error) if is_data_loss(&error) => return Ok(Err(AsideFileDefect::Corrupt)),
+        Err(error) if is_data_loss(&error) => return Ok(Err(SpillFileDefect::Corrupt)),
         Err(error) => return Err(Error::io("read list of aborted transactions", path, error)),
     };
     let Some((header, data)) = bytes.split_first_chunk::<HEADER_BYTES>() else {
-        return Ok(Err(AsideFileDefect::Corrupt));
+        return Ok(Err(SpillFileDefect::Corrupt));
     };
     let checksum = crc32c(data).to_le_bytes();
     if header[..8] != MAGIC || header[8..12] != VERSION.to_le_bytes() || header[12..] != checksum {
-        return Ok(Err(AsideFileDefect::Corrupt));
+        return Ok(Err(SpillFileDefect::Corrupt));
     }
     Ok(Ok(bytes.slice(HEADER_BYTES..)))
 }
