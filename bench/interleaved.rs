@@ -13,7 +13,7 @@ const SIDE_DIRS: [&str; 2] = ["a", "b"];
 /// subdirectory in the directory of its side.
 ///
 /// # Errors
-/// `Usage` if the output directory already has runs. Also any error of [`run`] or [`compare`].
+/// `Usage` if the output directory already has runs. Also any error of [`run()`] or [`compare()`].
 pub fn run_against(
     settings: &RunSettings,
     other_bootstrap: &[String],

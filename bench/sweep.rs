@@ -70,7 +70,7 @@ impl SweepPoint {
 /// its own subdirectory.
 ///
 /// # Errors
-/// `Usage` if the mode doesn't produce, or a rate is out of range. Also any error of [`run`].
+/// `Usage` if the mode doesn't produce, or a rate is out of range. Also any error of [`run()`].
 pub fn sweep(
     settings: &RunSettings,
     rates: &SweepRates,

@@ -1,4 +1,4 @@
-//! Parses HTTP's `AuthorizationHeader` header: Basic (RFC 7617) or Bearer (RFC 6750).
+//! Parses HTTP's `Authorization` header: Basic (RFC 7617) or Bearer (RFC 6750).
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -8,7 +8,7 @@ use crate::credential::ScramHash;
 use crate::error::Error;
 use crate::users::check_username;
 
-/// The credentials in an HTTP `AuthorizationHeader` header.
+/// The credentials in an HTTP `Authorization` header.
 #[derive(Debug)]
 pub enum AuthorizationHeader {
     Basic {
@@ -19,7 +19,7 @@ pub enum AuthorizationHeader {
 }
 
 impl AuthorizationHeader {
-    /// Parses the value of an `AuthorizationHeader` header.
+    /// Parses the value of an `Authorization` header.
     ///
     /// # Errors
     /// If the scheme is neither Basic nor Bearer, or the value is malformed.

@@ -50,7 +50,7 @@ impl GroupEngine {
             && self.raw_node.raft.lead_transferee.is_none()
     }
 
-    /// Processes one raft-rs `LeaderReady`, and adds the resulting outputs to `out`.
+    /// Processes one raft-rs `Ready`, and adds the resulting outputs to `out`.
     /// `window_bytes_max` limits the entries that a leader keeps in memory for lagging followers.
     ///
     /// # Errors
@@ -106,7 +106,7 @@ impl GroupEngine {
         self.raw_node.advance_append_async(ready);
         self.apply_committed(now, &committed, out)?;
         self.apply_ahead_of_flush(now, out)?;
-        // A `LeaderReady` that writes nothing gets no event from the log, so release it here.
+        // A `Ready` that writes nothing gets no event from the log, so release it here.
         self.release_durable(out);
         self.shrink_window(window_bytes_max);
         Ok(())

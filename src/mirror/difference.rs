@@ -180,7 +180,7 @@ impl Difference {
         }
     }
 
-    /// Creates a difference of the kind `ReversePartitions`, whose message starts with the
+    /// Creates a difference of the kind `Partitions`, whose message starts with the
     /// partition.
     pub(crate) fn for_partition(
         partition: &TopicPartition,

@@ -23,7 +23,7 @@ impl Backoff {
     }
 
     /// Sleeps before the next attempt, or returns `error` if it is not to be retried. See
-    /// [`corelog_connect::Backoff::wait_before_retry`].
+    /// [`corelog_connect::Backoff::wait_for_retry`].
     pub(crate) async fn wait_before_retry(&mut self, error: Error) -> Result<(), Error> {
         let log_retry = |error: Error, pause: Duration| {
             tracing::debug!(%error, ?pause, "trying again");

@@ -29,7 +29,7 @@ pub enum PeerTlsStage {
     Require,
 }
 
-/// The sender of a security request. See [`crate::request`].
+/// The sender of a security request. See [`crate::request()`].
 #[derive(Clone, Copy, Debug)]
 pub struct Requester {
     pub address: SocketAddr,

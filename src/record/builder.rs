@@ -95,7 +95,7 @@ impl BatchBuilder {
         self
     }
 
-    /// Sets the base offset and the leader epoch, as [`crate::stamp`] does for a finished batch.
+    /// Sets the base offset and the leader epoch, as [`crate::stamp()`] does for a finished batch.
     pub fn stamp(&mut self, base_offset: Offset, epoch: LeaderEpoch) -> &mut Self {
         self.base_offset = base_offset;
         self.epoch = epoch;

@@ -141,7 +141,7 @@ pub(crate) struct RecordPrefix<'a> {
 
 /// Consumes the next record of `section`, and parses everything but its headers.
 ///
-/// `offset_delta_min` is the lowest offset delta that the record may have. It is advanced for the
+/// `delta_min` is the lowest offset delta that the record may have. It is advanced for the
 /// next record.
 pub(crate) fn read_record_prefix<'a>(
     section: &mut Cursor<'a>,

@@ -115,7 +115,7 @@ impl BrokerSetup {
     /// Starts the process and waits until it is ready. Returns it with its startup time.
     ///
     /// # Errors
-    /// The errors of [`BrokerSetup::spawn`] and [`BrokerProcess::ready`].
+    /// The errors of [`BrokerSetup::spawn`] and `BrokerProcess::ready`.
     pub async fn start_and_wait(&self) -> Result<(BrokerProcess, Duration), String> {
         let spawned = self.spawn();
         let mut broker = spawned.map_err(|e| format!("start {}: {e}", self.binary.display()))?;

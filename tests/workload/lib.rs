@@ -1,5 +1,6 @@
 //! Workloads for the simulator: operations and faults for a log or for entire nodes, with the
-//! properties that must hold. Each workload is a function of a seed, and [`seeds`] runs many seeds.
+//! properties that must hold. Each workload is a function of a seed, and [`run_seeds`] runs many
+//! seeds.
 //!
 //! The broker uses nothing in this crate, and this crate doesn't depend on the simulator's
 //! internals.

@@ -326,9 +326,9 @@ pub struct RemainingReplica {
 pub(crate) enum ReplicaInspection {
     /// Reports whether the replica has its state, and whether it is known to be corrupt.
     State,
-    /// Like `RouteChangesState`, and also verifies all segments unless that was done recently.
+    /// Like `State`, and also verifies all segments unless that was done recently.
     Scrub,
-    /// Like `RouteChangesState`, and also checks that the replica has all records of a log with
+    /// Like `State`, and also checks that the replica has all records of a log with
     /// this end.
     HoldsLog(corelog_log::LogEnd),
 }

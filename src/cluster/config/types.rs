@@ -36,7 +36,7 @@ pub enum ConfigValidator {
     ThrottledReplicas,
     /// A list of `address:count`.
     AddressCounts,
-    /// A value of `share.auto.offset.reset`: see [`ShareOffsetReset`](crate::ShareOffsetReset).
+    /// A value of `share.auto.offset.reset`: see [`ShareOffsetReset`].
     ShareOffsetReset,
     /// The single value that the broker supports, and the reason for that restriction.
     Only(&'static str, &'static str),

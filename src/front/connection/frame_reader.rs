@@ -87,10 +87,10 @@ pub(crate) struct FrameReader<S: Stream> {
 }
 
 impl<S: Stream> FrameReader<S> {
-    /// Creates a reader that accepts requests of up to `request_bytes_max`.
+    /// Creates a reader that accepts requests of up to `bytes_max`.
     ///
     /// # Panics
-    /// If the pool can't hold one frame of `request_bytes_max`.
+    /// If the pool can't hold one frame of `bytes_max`.
     pub(crate) fn new(
         stream: S,
         pipeline: RequestPipeline,

@@ -64,7 +64,7 @@ pub(super) struct ReportedOffsets {
 
 /// The fields of a Fetch request that open, update or close its session.
 pub(super) struct FetchSessionRequest {
-    /// The client's principal, or `Sessionless` if ACLs are not enforced. Other principals can
+    /// The client's principal, or `None` if ACLs are not enforced. Other principals can
     /// neither use nor close its session, because a session contains topic names.
     pub(super) owner: Option<Principal>,
     pub(super) session_id: i32,
@@ -122,14 +122,14 @@ pub(super) struct FetchSessionPlan {
 /// The state that a fetch session keeps for one partition between requests.
 struct CachedPartition {
     params: PartitionFetchParams,
-    /// The offsets in the last response. `Sessionless` before the first response and after an
+    /// The offsets in the last response. `None` before the first response and after an
     /// error.
     reported: Option<ReportedOffsets>,
 }
 
 /// The cached partitions of one consumer that fetches incrementally.
 struct FetchSession {
-    /// The principal that opened the session, or `Sessionless` if ACLs are not enforced.
+    /// The principal that opened the session, or `None` if ACLs are not enforced.
     owner: Option<Principal>,
     /// The epoch that the next request must have; 1 or above.
     next_epoch: i32,
@@ -207,7 +207,7 @@ impl FetchSessionCache {
         }
     }
 
-    /// Opens a session with the request's partitions, and returns its id. Returns `Sessionless` if
+    /// Opens a session with the request's partitions, and returns its id. Returns `None` if
     /// there are no partitions, the id is 0 or in use, or the cache is full.
     fn create(
         &mut self,
@@ -361,7 +361,7 @@ impl FetchSessionCache {
     }
 
     /// Records the result of reading one partition, and returns whether the response must include
-    /// the partition. `reported` is `Sessionless` if the read has failed.
+    /// the partition. `reported` is `None` if the read has failed.
     pub(super) fn record_result(
         &mut self,
         mode: SessionMode,

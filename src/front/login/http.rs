@@ -1,4 +1,4 @@
-//! Authenticates HTTP requests by their `AuthorizationHeader` header, on the housekeeping thread.
+//! Authenticates HTTP requests by their `Authorization` header, on the housekeeping thread.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -31,7 +31,7 @@ const CACHE_TTL: Duration = Duration::from_secs(60);
 /// The most verified headers in the cache.
 const CACHED_HEADERS_MAX: usize = 256;
 
-/// Resolves an `AuthorizationHeader` header to a principal. Passwords and signatures are verified
+/// Resolves an `Authorization` header to a principal. Passwords and signatures are verified
 /// on the crypto thread.
 pub struct HttpAuthenticator {
     verifiers: CredentialVerifiers,
@@ -96,7 +96,7 @@ impl HttpAuthenticator {
         self.with_state(|state| state.users = Some(users));
     }
 
-    /// Returns the principal for a request's `AuthorizationHeader` header, from the cache if
+    /// Returns the principal for a request's `Authorization` header, from the cache if
     /// possible.
     ///
     /// # Errors

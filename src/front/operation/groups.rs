@@ -130,7 +130,7 @@ async fn send_with_credits(
     }
 }
 
-/// Returns the error code for a coordinator's result, which is `NO_MECHANISM` on success.
+/// Returns the error code for a coordinator's result, which is `NONE` on success.
 pub(crate) fn outcome_code(outcome: corelog_coordinator::Result<()>) -> ErrorCode {
     outcome.map_or_else(coordinator_error_code, |()| ErrorCode::NONE)
 }

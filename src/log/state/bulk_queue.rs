@@ -35,7 +35,7 @@ pub(crate) struct BulkQueue {
     rate: BulkRate,
     /// The mean of the core's bytes that wait for the disk.
     queue_depth: MeanQueueDepth,
-    /// The groups that wait for a writer. A group whose turn is no longer `DequeuedItem` is
+    /// The groups that wait for a writer. A group whose turn is no longer `Waiting` is
     /// skipped.
     waiting: VecDeque<GroupId>,
     /// The groups that have a writer task.

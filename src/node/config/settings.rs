@@ -82,7 +82,7 @@ pub struct NodeSettings {
     /// file descriptors are short.
     pub connections_max: u32,
     /// The size of each core's memory pool for requests and responses. See
-    /// [`NodeSettings::request_memory`] for the default.
+    /// `NodeSettings::request_memory` for the default.
     pub request_memory_bytes: Option<u64>,
     /// The time that a request may take to arrive, in addition to one second per MiB.
     pub request_wait: Duration,

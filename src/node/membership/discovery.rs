@@ -36,7 +36,7 @@ pub(crate) fn may_need_peers(dir_state: &DataDirState, names: &[PeerName]) -> bo
 }
 
 /// Determines this node's peer name and listen address, like
-/// [`peer_address::discover_local_address`].
+/// [`peer_address::locate_local_node`].
 ///
 /// If a blank node's `--join` names only other nodes, this waits until one of them responds. It
 /// then replaces `settings.join` with all members and this node. Meanwhile it calls `report_wait`

@@ -22,7 +22,7 @@ use crate::data_dir::member::LocalMember;
 use crate::host::peer_address::{self, JoinListMatch, NameFit, PeerAddress, PeerAddressError};
 
 /// Determines the peer name and listen address of an existing member, like
-/// [`peer_address::choose_member_address`]. `names` has the advertised name, or else the stored
+/// [`peer_address::locate_local_node`]. `names` has the advertised name, or else the stored
 /// one.
 ///
 /// # Errors

@@ -199,7 +199,7 @@ impl SocketReadiness {
 }
 
 impl DirectionReadiness {
-    /// Returns `StartBarrier` if the task may make a system call now, and counts that call.
+    /// Returns `Ready` if the task may make a system call now, and counts that call.
     ///
     /// After `calls_max` calls in one turn, the task waits for the next turn. Otherwise a peer that
     /// never pauses would monopolise the core.

@@ -79,7 +79,7 @@ impl EpollConnection {
         Poll::Ready(Ok(count))
     }
 
-    /// Sends the remaining `parts`. Returns `StartBarrier` when all are sent, or on an error.
+    /// Sends the remaining `parts`. Returns `Ready` when all are sent, or on an error.
     fn poll_send(&self, parts: &mut SendParts, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         while parts.remaining().next().is_some() {
             let send = |socket: &TcpStream| {

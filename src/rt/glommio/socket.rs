@@ -64,7 +64,7 @@ impl GlommioStream {
         polled
     }
 
-    /// Sends the remaining `parts`. Returns `StartBarrier` when all are sent, or on an error.
+    /// Sends the remaining `parts`. Returns `Ready` when all are sent, or on an error.
     fn poll_send(&self, parts: &mut SendParts, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let socket = &mut *self.socket.borrow_mut();
         loop {

@@ -23,7 +23,7 @@ pub(super) struct CompactionChecker {
 struct ScannedLog {
     headers: Vec<BatchHeader>,
     records: BTreeMap<Offset, DecodedRecord>,
-    /// The value of each key, as a `apply_committed_records` consumer has it after these reads.
+    /// The value of each key, as a `read_committed` consumer has it after these reads.
     committed_values: BTreeMap<Vec<u8>, Vec<u8>>,
 }
 
@@ -118,7 +118,7 @@ impl CompactionChecker {
     }
 
     /// Applies the result of one read to the values in `scanned`, and skips aborted transactions as
-    /// a `apply_committed_records` consumer does.
+    /// a `read_committed` consumer does.
     fn apply_committed_records(
         &self,
         expected_log: &ExpectedLog,

@@ -19,7 +19,7 @@ pub async fn send_group_request(
 }
 
 /// Sends a request to every coordinator of a kind on this node. Returns their replies, and the last
-/// error or `NO_MECHANISM`.
+/// error or `NONE`.
 pub async fn send_to_local_coordinators(
     call: &KafkaCall,
     kind: CoordinatorKind,

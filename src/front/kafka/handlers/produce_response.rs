@@ -150,7 +150,7 @@ pub(super) fn leader_hint_from_error(error: &Error) -> LeaderIdAndEpoch {
     }
 }
 
-/// Converts a leader and its epoch to the `leader_hint_from_error` field of a response (KIP-951).
+/// Converts a leader and its epoch to the `current_leader` field of a response (KIP-951).
 /// The id is -1 if there is no leader.
 pub(super) fn leader_hint(leadership: Leadership) -> LeaderIdAndEpoch {
     LeaderIdAndEpoch {

@@ -48,7 +48,7 @@ pub(in crate::remote) enum TransactionResponseV1 {
 }
 
 impl TransactionRequestV1 {
-    /// Encodes an `AddPartitionsParams` or `VerifyPartitionsParams` request. Returns `None` for
+    /// Encodes an `AddPartitions` or `Verify` request. Returns `None` for
     /// other requests, which leaders never send.
     pub(in crate::remote) fn new(group: GroupId, request: &TxnRequest) -> Option<Self> {
         let (id, producer, partitions, operation) = match request {
@@ -96,7 +96,7 @@ impl TransactionRequestV1 {
         })
     }
 
-    /// Decodes the `AddPartitionsParams` or `VerifyPartitionsParams` request for the coordinator.
+    /// Decodes the `AddPartitions` or `Verify` request for the coordinator.
     pub(super) fn into_request(self) -> TxnRequest {
         let producer = ProducerIdAndEpoch {
             id: ProducerId(self.producer),
@@ -148,7 +148,7 @@ impl From<&CoordinatorResult<TxnReply>> for TransactionResponseV1 {
                     .map(|result| result.as_ref().copied().map_err(encode_error));
                 Self::PerPartition(results.collect())
             }
-            // `Done` is the only other reply to `AddPartitionsParams` and `VerifyPartitionsParams`.
+            // `Done` is the only other reply to `AddPartitions` and `Verify`.
             Ok(_) => Self::Done,
             Err(error) => Self::Refused(encode_error(error)),
         }
