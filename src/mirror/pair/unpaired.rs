@@ -92,6 +92,15 @@ impl TopicListings<'_> {
             .is_some_and(|(at_destination, at_source)| at_source.target.source == at_destination.id)
     }
 
+    /// Returns whether the source's topic has received its records from the destination.
+    fn is_standby_of_destination(self, name: &str) -> bool {
+        let destination_cluster = self.destination.metadata.cluster_id.as_deref();
+        self.source.mirrors.get(name).is_some_and(|at_source| {
+            TopicNote::from_target(&at_source.target)
+                .is_ok_and(|note| Some(note.source_cluster.as_str()) == destination_cluster)
+        })
+    }
+
     /// Determines why a topic has no mirror, given the exclusion that the destination stores for
     /// it.
     fn unpaired_reason(
@@ -113,12 +122,14 @@ impl TopicListings<'_> {
             None => {}
         }
         let is_taken = self.destination.metadata.topics.contains_key(name);
+        // A standby that `promote --reverse` has created has another id than the first source.
+        let is_counterpart = |id| id == at_source.id || self.is_standby_of_destination(name);
         match exclusion {
-            Ok(Some(MirrorExclusion::PromotedDeleted(id))) if id == at_source.id && is_taken => {
+            Ok(Some(MirrorExclusion::PromotedDeleted(id))) if is_counterpart(id) && is_taken => {
                 UnpairedReason::PromotedRecreated
             }
             _ if is_taken => UnpairedReason::NameTaken,
-            Ok(Some(MirrorExclusion::PromotedDeleted(id))) if id == at_source.id => {
+            Ok(Some(MirrorExclusion::PromotedDeleted(id))) if is_counterpart(id) => {
                 UnpairedReason::PromotedDeleted
             }
             Ok(Some(MirrorExclusion::MirrorDeleted(id))) if id == at_source.id => {
