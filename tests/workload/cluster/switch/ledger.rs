@@ -126,6 +126,11 @@ impl SwitchLedger {
         if let Some((topic, actual)) = self.topics.get_mut(name).zip(view.topics.get(name)) {
             return topic.adopt_records(actual);
         }
+        self.abandon_topic(name);
+    }
+
+    /// Notes that clients no longer use a topic.
+    pub(super) fn abandon_topic(&mut self, name: &str) {
         self.remove_topic(name);
         self.abandoned_topics.insert(static_topic_name(name));
         self.obstacles.insert(static_topic_name(name));

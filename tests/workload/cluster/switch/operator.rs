@@ -179,6 +179,44 @@ impl SwitchOperator {
                 bed.record_violation(format!("{open}, after {switch:?}"));
             }
         }
+        self.check_writable(switch, is_excused);
+    }
+
+    /// Fails the seed for each topic that is still a mirror at the new primary, unless the switch
+    /// has named it as left behind. Clients abandon such a topic.
+    fn check_writable(
+        &mut self,
+        switch: SwitchSubcommand,
+        is_excused: impl Fn(&SwitchAnomaly) -> bool,
+    ) {
+        let SwitchScenario { pair, ledger, .. } = &mut self.scenario;
+        let brokers = Vec::from_iter(
+            pair.nodes(pair.primary)
+                .iter()
+                .filter_map(|node| node.broker(0)),
+        );
+        for name in Vec::from_iter(ledger.topics.keys().copied()) {
+            // A single node may have old metadata.
+            let is_mirror = brokers.iter().all(|broker| {
+                broker.image(|image| {
+                    image
+                        .topic_named(name)
+                        .is_some_and(|topic| topic.is_mirror())
+                })
+            });
+            if is_mirror && !brokers.is_empty() {
+                let anomaly = SwitchAnomaly::new(
+                    Some(DifferenceKind::Topics),
+                    name,
+                    "topic-read-only".into(),
+                );
+                if !is_excused(&anomaly) {
+                    pair.bed
+                        .record_violation(format!("{anomaly}, after {switch:?}"));
+                }
+                ledger.abandon_topic(name);
+            }
+        }
     }
 
     /// Waits for the mirror to catch up, checks its status, and returns true. Returns false at once

@@ -23,3 +23,10 @@ fn a_seed_replays() {
         assert_eq!(switches(seed), switches(seed));
     }
 }
+
+#[test]
+fn seeds_that_have_found_a_fault_pass() {
+    let seeds = [20238, 20366, 20475, 20704, 30177];
+    let (_, failures) = run_seeds("switch", seeds.into_iter(), 1, switches);
+    assert_eq!(failures, []);
+}
