@@ -3,6 +3,7 @@
 use std::mem;
 use std::time::Duration;
 
+use corelog_base::MirrorRole;
 use corelog_mirror::{DifferenceKind, Severity};
 use corelog_rt::{Shared, Task, timeout};
 use corelog_simkafka::{AdminChange, ClusterView, SwitchOutput, SwitchSubcommand};
@@ -201,7 +202,8 @@ impl SwitchOperator {
                 broker.image(|image| {
                     image
                         .topic_named(name)
-                        .is_some_and(|topic| topic.is_mirror())
+                        .and_then(|topic| topic.mirror())
+                        .is_some_and(|target| target.role == MirrorRole::Mirror)
                 })
             });
             if is_mirror && !brokers.is_empty() {
