@@ -131,3 +131,30 @@ fn the_end_of_a_map_comes_from_the_journal() {
         }
     });
 }
+
+/// A kill between the creation of a map and its first write leaves the newest map empty.
+#[test]
+fn verify_takes_an_empty_map_for_a_loss_only_if_the_journal_lacks_its_entries() {
+    in_temp_dir(|rt, path| async move {
+        let log = first(&rt, &path).await;
+        write(&log, 1..=200, SIZE).await;
+        log.close().await.unwrap();
+        drop(log);
+        let topic_dir = path.join("topics").join(TOPIC.to_string());
+        let files = fs::read_dir(topic_dir.join(PARTITION.to_string())).unwrap();
+        let files = files.map(|file| file.unwrap().path());
+        let maps = files.filter(|path| path.extension().is_some_and(|end| end == "map"));
+        let newest = maps.max().unwrap();
+        fs::write(&newest, []).unwrap();
+        assert_eq!(verify(&rt, &path).await.unwrap(), vec![]);
+        fs::remove_dir_all(path.join("journal")).unwrap();
+        fs::create_dir(path.join("journal")).unwrap();
+        let findings = verify(&rt, &path).await.unwrap();
+        assert!(
+            findings
+                .iter()
+                .any(|finding| finding.path == newest && finding.offsets.is_some()),
+            "{findings:?}"
+        );
+    });
+}

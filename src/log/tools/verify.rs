@@ -23,7 +23,7 @@ use crate::segment::framing::FramedEntry;
 use crate::segment::map::{CHUNK_BYTES, SegmentMap};
 use crate::segment::map_codec::parse_map;
 use crate::segment::map_file::read_map_file;
-use crate::{Error, JournalId, SpillFile};
+use crate::{Error, JournalId, RestoredGroup, SpillFile};
 
 /// The size of one read from a segment. It is a multiple of the chunk size.
 const WINDOW_BYTES: u64 = 4 << 20;
@@ -84,7 +84,8 @@ pub fn verify_with_spill_files<'a>(
             });
         }
         let logs = restored.group_dirs(data_dir);
-        let logs: BTreeMap<PathBuf, Offset> = logs.map(|(g, f)| (f, g.start.offset)).collect();
+        let logs: BTreeMap<PathBuf, &RestoredGroup> =
+            logs.map(|(group, dir)| (dir, group)).collect();
         // If a staged log has taken effect, check it instead of the log that it replaces.
         let staged_logs: Vec<&PathBuf> = logs.keys().filter(|dir| is_staged_log_dir(dir)).collect();
         for dir in list_partition_dirs(rt, data_dir).await? {
@@ -94,8 +95,8 @@ pub fn verify_with_spill_files<'a>(
                 !staged_logs.contains(&&next_log_path(&dir))
             };
             if is_current {
-                let start = logs.get(&dir).copied();
-                check_partition_dir(rt, &dir, start, &mut findings).await?;
+                let group = logs.get(&dir).copied();
+                check_partition_dir(rt, &dir, group, &mut findings).await?;
             }
         }
         findings.extend(check_spill_files(rt, data_dir, &restored, list_spill_files).await?);
@@ -226,11 +227,11 @@ fn find_gap_of_frame(file: &ScannedJournalFile, sequence: u64) -> Option<Range<u
 }
 
 /// Checks every map and segment in a partition's directory, and that they cover all offsets from
-/// the log `start` on.
+/// the log start on. `group` is `None` if no journal records the partition.
 async fn check_partition_dir(
     rt: &Runtime,
     dir: &Path,
-    start: Option<Offset>,
+    group: Option<&RestoredGroup>,
     findings: &mut Vec<VerifyFinding>,
 ) -> Result<(), Error> {
     let entries = list_dir(rt, dir).await?;
@@ -239,11 +240,21 @@ async fn check_partition_dir(
         .await?
         .obsolete_files;
     let is_current = |base: Offset| !obsolete.contains(&map_path(dir, base));
-    let maps: Vec<(Offset, u64)> = files_by_offset(&entries, ".map")
+    let mut maps: Vec<(Offset, u64)> = files_by_offset(&entries, ".map")
         .filter(|(base, _)| is_current(*base))
         .collect();
+    // A kill between the creation of a map and its first write leaves it empty. The journal still
+    // has the entries of that segment.
+    maps.pop_if(|(base, bytes)| {
+        *bytes == 0
+            && group.is_some_and(|group| {
+                group.corruption.is_empty()
+                    && group.settled.next_offset == *base
+                    && !group.entries.is_empty()
+            })
+    });
     // The end offset of the previous segment, or `None` if it is unknown.
-    let mut end = start;
+    let mut end = group.map(|group| group.start.offset);
     for (map_index, (base_offset, _)) in maps.iter().enumerate() {
         let path = map_path(dir, *base_offset);
         if let Some(end) = end.filter(|end| end < base_offset) {
