@@ -136,8 +136,8 @@ fn a_readable_key_and_a_host_that_is_not_named_are_reported() {
     let warnings = certificates.configuration_warnings(&settings);
     assert!(
         warnings.len() == 2
-            && warnings[0].contains("told other")
-            && warnings[1].contains("chmod 600"),
+            && warnings[0].contains("chmod 600")
+            && warnings[1].contains("advertised host is other"),
         "{warnings:?}"
     );
 }
