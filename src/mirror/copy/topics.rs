@@ -126,7 +126,11 @@ impl TopicSync {
         self.warnings.extend(selection.warnings(&names));
         let is_selected = |name: &str| selection.matches(name);
         self.unpaired = listings
-            .find_unpaired(&self.engine.receiver.side.client, is_selected)
+            .find_unpaired(
+                &self.engine.sender.side.client,
+                &self.engine.receiver.side.client,
+                is_selected,
+            )
             .await?;
         let mut new_topics = names;
         new_topics.retain(|name| {

@@ -39,7 +39,10 @@ pub async fn include(
     }
     let is_selected = |name: &str| selection.matches(name);
     let mut changes = Vec::new();
-    for (name, reason) in listings.find_unpaired(destination, is_selected).await? {
+    for (name, reason) in listings
+        .find_unpaired(&sides.source, destination, is_selected)
+        .await?
+    {
         if matches!(
             reason,
             UnpairedReason::Excluded
@@ -53,7 +56,10 @@ pub async fn include(
     let mut lines = Vec::new();
     let mut refusals = Vec::new();
     // With the exclusions removed, this shows what else prevents a mirror.
-    for (name, reason) in listings.find_unpaired(destination, is_selected).await? {
+    for (name, reason) in listings
+        .find_unpaired(&sides.source, destination, is_selected)
+        .await?
+    {
         match reason {
             UnpairedReason::New => {
                 let text = "will be mirrored by a 'corelog mirror run' whose --topics match it";

@@ -48,7 +48,7 @@ pub(crate) async fn differences(scope: &ComparisonScope<'_>) -> Result<Vec<Diffe
     };
     for (name, reason) in inventory
         .listings()
-        .find_unpaired(&sides.destination, is_compared)
+        .find_unpaired(&sides.source, &sides.destination, is_compared)
         .await?
     {
         let is_selected = scope.selection.matches(&name);

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use corelog_base::{MirrorExclusion, TopicId};
-use corelog_client::{Client, Error as ClientError, Metadata, MirroredTopic};
+use corelog_client::{Client, Error as ClientError, Metadata, MirroredTopic, TopicFilter};
 
 use crate::difference::SwitchDirection;
-use crate::{Difference, DifferenceKind, Error, Severity, TopicNote};
+use crate::{Difference, DifferenceKind, Error, ErrorKind, Severity, TopicNote};
 
 /// The topics of one cluster.
 #[derive(Clone, Copy)]
@@ -54,6 +54,7 @@ impl TopicListings<'_> {
     /// read after the listings, so a topic whose mirror was just deleted never counts as new.
     pub(crate) async fn find_unpaired(
         self,
+        source: &Client,
         destination: &Client,
         is_selected: impl Fn(&str) -> bool,
     ) -> Result<BTreeMap<String, UnpairedReason>, Error> {
@@ -68,12 +69,39 @@ impl TopicListings<'_> {
         let names = Vec::from_iter(names);
         let mut by_topic = (destination.topic_mirror_configs(&names).await)
             .map_err(|error| Error::from_client(error, "read the destination's excluded topics"))?;
-        let reasons = names.into_iter().map(|name| {
+        let mut reasons = BTreeMap::new();
+        let mut recreated = Vec::new();
+        for name in names {
             let stored = by_topic.remove(name).transpose();
             let exclusion = stored.map(|stored| stored?.exclusion);
-            (name.to_owned(), self.unpaired_reason(name, exclusion))
-        });
-        Ok(reasons.collect())
+            let was_deleted = matches!(exclusion, Ok(Some(_)));
+            let reason = self.unpaired_reason(name, exclusion);
+            if was_deleted && matches!(reason, UnpairedReason::New) {
+                recreated.push(name);
+            }
+            reasons.insert(name.to_owned(), reason);
+        }
+        if !recreated.is_empty() {
+            self.confirm_source_ids(source, &recreated).await?;
+        }
+        Ok(reasons)
+    }
+
+    /// Fails unless the source's topics still have the listed ids. An id that differs from that of
+    /// an exclusion means a new topic, but a stale listing would show an older topic instead.
+    async fn confirm_source_ids(self, source: &Client, names: &[&str]) -> Result<(), Error> {
+        let current = Box::pin(source.metadata_from_two_brokers(TopicFilter::All))
+            .await
+            .map_err(|error| Error::from_client(error, "list the source's topics"))?;
+        for name in names {
+            let topic_id = |metadata: &Metadata| metadata.topics.get(*name).map(|topic| topic.id);
+            if topic_id(&current) != topic_id(self.source.metadata) {
+                let message =
+                    format!("topic '{name}' has just been deleted or created again at the source");
+                return Err(Error::new(ErrorKind::Refused, message));
+            }
+        }
+        Ok(())
     }
 
     /// Returns whether the topic belongs to this pair, or to a pair without this source.
@@ -90,15 +118,6 @@ impl TopicListings<'_> {
         at_destination
             .zip(at_source)
             .is_some_and(|(at_destination, at_source)| at_source.target.source == at_destination.id)
-    }
-
-    /// Returns whether the source's topic has received its records from the destination.
-    fn is_standby_of_destination(self, name: &str) -> bool {
-        let destination_cluster = self.destination.metadata.cluster_id.as_deref();
-        self.source.mirrors.get(name).is_some_and(|at_source| {
-            TopicNote::from_target(&at_source.target)
-                .is_ok_and(|note| Some(note.source_cluster.as_str()) == destination_cluster)
-        })
     }
 
     /// Determines why a topic has no mirror, given the exclusion that the destination stores for
@@ -122,14 +141,12 @@ impl TopicListings<'_> {
             None => {}
         }
         let is_taken = self.destination.metadata.topics.contains_key(name);
-        // A standby that `promote --reverse` has created has another id than the first source.
-        let is_counterpart = |id| id == at_source.id || self.is_standby_of_destination(name);
         match exclusion {
-            Ok(Some(MirrorExclusion::PromotedDeleted(id))) if is_counterpart(id) && is_taken => {
+            Ok(Some(MirrorExclusion::PromotedDeleted(id))) if id == at_source.id && is_taken => {
                 UnpairedReason::PromotedRecreated
             }
             _ if is_taken => UnpairedReason::NameTaken,
-            Ok(Some(MirrorExclusion::PromotedDeleted(id))) if is_counterpart(id) => {
+            Ok(Some(MirrorExclusion::PromotedDeleted(id))) if id == at_source.id => {
                 UnpairedReason::PromotedDeleted
             }
             Ok(Some(MirrorExclusion::MirrorDeleted(id))) if id == at_source.id => {
