@@ -164,7 +164,7 @@ fn a_read_that_ignores_checksums_is_caught() {
         has_bit_rot: true,
         ..log::LogRunOptions::default()
     };
-    check_caught("log", &["other bytes", "is not Entry"], |seed| {
+    check_caught("log", &["other bytes", "is not LogEntry"], |seed| {
         enable_bug(PlantedBug::IgnoresChecksums);
         log::run(seed, &setting)
     });
