@@ -38,11 +38,9 @@ pub async fn include(
         return Err(Error::new(ErrorKind::Refused, message));
     }
     let is_selected = |name: &str| selection.matches(name);
+    let find_unpaired = || listings.find_unpaired(&sides.source, destination, is_selected);
     let mut changes = Vec::new();
-    for (name, reason) in listings
-        .find_unpaired(&sides.source, destination, is_selected)
-        .await?
-    {
+    for (name, reason) in find_unpaired().await? {
         if matches!(
             reason,
             UnpairedReason::Excluded
@@ -56,10 +54,7 @@ pub async fn include(
     let mut lines = Vec::new();
     let mut refusals = Vec::new();
     // With the exclusions removed, this shows what else prevents a mirror.
-    for (name, reason) in listings
-        .find_unpaired(&sides.source, destination, is_selected)
-        .await?
-    {
+    for (name, reason) in find_unpaired().await? {
         match reason {
             UnpairedReason::New => {
                 let text = "will be mirrored by a 'corelog mirror run' whose --topics match it";
