@@ -162,6 +162,10 @@ image *ARGUMENTS:
     ${ENGINE:-podman} build --tag localhost/corelog --file tuning/packaging/container/Containerfile \
         --build-arg FILES=prebuilt target/packages/image
 
+# The packages, the image's files, notes and checksums of the tagged commit, in target/packages/release
+release *ARGUMENTS:
+    tuning/packaging/release {{ARGUMENTS}}
+
 # Installs, upgrades and removes each package under systemd in a fresh Debian root; `containers` runs the image. Needs root
 package-test WHAT="packages" *ARGUMENTS:
     tests/package/run {{WHAT}} {{ARGUMENTS}}

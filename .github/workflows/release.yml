@@ -1,0 +1,29 @@
+# Drafts a GitHub release from a pushed tag. CONTRIBUTING.md has the steps before and after.
+name: release
+
+on:
+  push:
+    tags: ["v[0-9]*"]
+
+permissions:
+  contents: write
+
+jobs:
+  release:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - name: Install the tools
+        run: |
+          rustup default "$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)"
+          cargo install --locked cargo-deb@3.8.0 cargo-generate-rpm@0.21.1
+      - name: Make the files
+        run: tuning/packaging/release --link-base "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$GITHUB_REF_NAME" "$GITHUB_REF_NAME"
+      - name: Draft the release
+        env:
+          GH_TOKEN: ${{ github.token }}
+        working-directory: target/packages/release
+        run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag --title "corelog ${GITHUB_REF_NAME#v}" --notes-file NOTES.md ./*
