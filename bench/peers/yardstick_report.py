@@ -16,13 +16,18 @@ TAIL = "1000:16:12, half rate"
 # The part `one` runs its loads of single records no longer.
 SMALL_SECONDS = 5
 AIMS_PAGE = "internals/performance.md"
+LOAD_COLUMNS = ["partitions", "records per batch", "connections", "in flight on each"]
+# The parts that the manual shows, with the titles of their loads. AIMS_PAGE has all parts, brokers and figures.
+MANUAL_PARTS = {"latency": ["load"], "one": LOAD_COLUMNS, "three": LOAD_COLUMNS}
+MANUAL_BROKERS = (FLUSHED, KAFKA, FLUSHED_KAFKA)
+MANUAL_FIGURES = ("rate", "p50", "p99")
 COLUMNS = {
     "rate": "records/s", "p50": "p50, ms", "p99": "p99, ms", "p99.9": "p99.9, ms", "bytes": "bytes written per byte",
     "cpu": "CPU per record, µs", "instructions": "instructions per record", "allocations": "allocations per record",
     "background": "background work, MB/s", "steal": "steal, %",
 }
 COLOURS = {FLUSHED: "#0072b2", WRITTEN: "#56b4e9", KAFKA: "#999999"}
-LINE_COLOURS = {FLUSHED: COLOURS[FLUSHED], "before, flushed": "#56b4e9", KAFKA: "#666666", FLUSHED_KAFKA: "#d55e00"}
+LINE_COLOURS = {FLUSHED: COLOURS[FLUSHED], KAFKA: "#666666", FLUSHED_KAFKA: "#d55e00"}
 
 
 class Aim(NamedTuple):
@@ -118,6 +123,13 @@ def tables(part: str, runs: list[Run]) -> str:
     return figures + "\n" + table(["load", "", "reached", "aim"], aims) if aims else figures
 
 
+def manual_table(part: str, runs: list[Run]) -> str:
+    """The main figures of today's brokers, with a column for each number of a load."""
+    cases = dict.fromkeys((who, load) for who, load, _ in runs if who in MANUAL_BROKERS)
+    rows = [[*load.split(":"), who, *(number(median(runs, (who, load, name))) for name in MANUAL_FIGURES)] for who, load in cases]
+    return table([*MANUAL_PARTS[part], "broker", *(COLUMNS[name] for name in MANUAL_FIGURES)], rows)
+
+
 def plot(runs: list[Run]) -> str:
     """A group of bars per load, each on its own scale."""
     parts, y = [], 0
@@ -181,17 +193,17 @@ def replace(path: pathlib.Path, part: str, text: str) -> None:
 
 
 def rewrite(page: str, part: str, runs: list[Run], seconds: float) -> None:
-    """Writes the figures of a part to the users' page, and its aims to the developers' page if that lies below it."""
+    """Writes the main figures of a part to the users' page, and all figures and aims to the developers' page if that lies below it."""
     path = pathlib.Path(page)
-    figures, _, aims = tables(part, runs).rstrip().partition("\n\n")
     count = len(rounds(runs, (*runs[0][:2], "")))
     method = f"Medians of {count} rounds" if count > 1 else "One run"
-    text = f"{method}{'' if part in ('repair', 'counts') else f' of {seconds} s'}.\n\n{figures}"
+    method += "." if part in ("repair", "counts") else f" of {seconds} s."
     if part == "one":
-        text += f"\n\nLoads of single records run for {min(seconds, SMALL_SECONDS)} s."
+        method += f" Loads of single records run for {min(seconds, SMALL_SECONDS)} s."
         path.with_name("one-node.svg").write_text(plot(runs))
     if part == "latency":
         path.with_name("latency.svg").write_text(latency_plot(runs))
-    replace(path, part, text)
+    if part in MANUAL_PARTS:
+        replace(path, part, f"{method}\n\n{manual_table(part, runs)}")
     if (developers := path.parent / AIMS_PAGE).exists():
-        replace(developers, part, aims)
+        replace(developers, part, f"{method}\n\n{tables(part, runs)}")

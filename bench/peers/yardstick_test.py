@@ -23,7 +23,10 @@ class Report(unittest.TestCase):
             aims = page.parent / report.AIMS_PAGE
             aims.parent.mkdir()
             aims.write_text(page.read_text())
-            report.rewrite(str(page), "one", RUNS, 30)
+            report.rewrite(str(page), "one", [*RUNS, ("before, flushed", "6:100:6:5", {"rate": 70})], 30)
+            self.assertIn("| 6 | 100 | 6 | 5 | Apache Kafka | 300 |", page.read_text())
+            self.assertNotIn("before, flushed", page.read_text())
+            self.assertIn("| 6:100:6:5 | before, flushed | 70 |", aims.read_text())
             self.assertIn("| **0.8** | 1.1 |", aims.read_text().split(mark)[1])
             self.assertNotIn("| aim |", page.read_text())
             before, tables, after = page.read_text().split(mark)
