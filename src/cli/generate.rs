@@ -19,7 +19,7 @@ pub(crate) struct GenerateArgs {
 /// The subcommands of `corelog generate`.
 #[derive(Subcommand)]
 enum GenerateCommand {
-    /// Print ten alerting rules, as a file for Prometheus' rule_files.
+    /// Print the alerting rules, as a file for Prometheus' rule_files.
     #[command(
         after_help = "For example: corelog generate alerts > /etc/prometheus/corelog.rules.yml"
     )]
