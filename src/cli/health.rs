@@ -21,6 +21,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const LISTED_NAMES_MAX: usize = 3;
 /// The kind of the problem that keeps all replicas of a node out of sync.
 const DISK_FULL: &str = "disk_full";
+/// The name under which brokers list the metadata log. Their counts of partitions leave it out.
+const METADATA_TOPIC: &str = "__cluster_metadata";
 
 /// Check that every partition accepts writes and has all its replicas in sync, and that no node has
 /// a problem. Exits with 0 if so, 1 if not, and 3 if no broker was reached. Warnings and hints
@@ -232,11 +234,12 @@ fn unhealthy_reasons(health: &ClusterHealth, now: Option<TimestampMs>) -> Vec<St
             format!("node {node} is out of sync in {names}{since}")
         });
     }
+    let (metadata, counted): (Vec<_>, Vec<_>) = health
+        .unhealthy_partitions
+        .iter()
+        .partition(|p| p.topic == METADATA_TOPIC);
     if health.leaderless > 0 {
-        let leaderless = health
-            .unhealthy_partitions
-            .iter()
-            .filter(|p| p.leader.is_none());
+        let leaderless = counted.iter().copied().filter(|p| p.leader.is_none());
         let names = abbreviate_partitions(leaderless, health.leaderless as usize);
         reasons.push(match health.leaderless {
             _ if names.is_empty() => format!("offline partitions: {}", health.leaderless),
@@ -256,10 +259,10 @@ fn unhealthy_reasons(health: &ClusterHealth, now: Option<TimestampMs>) -> Vec<St
             "under-replicated until new replicas have caught up: {growing}"
         ));
     }
-    // Brokers list only a limited number of unhealthy partitions.
-    let listed = health.unhealthy_partitions.iter();
-    let listed = listed.filter(|p| !p.out_of_sync.is_empty() || p.leader.is_some());
-    if listed.count() < health.under_replicated as usize {
+    // Brokers list only a limited number of partitions, and none that the ACLs hide. The metadata
+    // counts only if nothing else does.
+    let listed = counted.iter().filter(|p| p.leader.is_some());
+    if listed.count().max(metadata.len()) < health.under_replicated as usize {
         let count = health.under_replicated;
         reasons.push(format!("under-replicated partitions in total: {count}"));
     }
@@ -361,7 +364,7 @@ mod tests {
             active_nodes: Vec::new(),
             partitions: 9,
             leaderless: 1,
-            under_replicated: 7,
+            under_replicated: 6,
             unhealthy_partitions: vec![
                 unhealthy_partition(0, Some(1), &[(2, false)]),
                 unhealthy_partition(1, None, &[(2, false), (3, true)]),
@@ -444,6 +447,27 @@ mod tests {
             unhealthy_reasons(&health, None)[0],
             "offline partitions: 70"
         );
+    }
+
+    #[test]
+    fn the_metadata_is_not_one_of_the_offline_partitions() {
+        let offline = |index| unhealthy_partition(index, None, &[(2, false)]);
+        let metadata = UnhealthyPartitionInfo {
+            topic: METADATA_TOPIC.into(),
+            ..offline(0)
+        };
+        for (count, expected) in [
+            (1, "t-0 is offline"),
+            (6, "6 partitions are offline: t-0, t-1, t-2 and 3 more"),
+        ] {
+            let health = ClusterHealth {
+                nodes: vec![node(1, true), node(2, false)],
+                leaderless: u32::try_from(count).unwrap(),
+                unhealthy_partitions: (0..count).map(offline).chain([metadata.clone()]).collect(),
+                ..ClusterHealth::default()
+            };
+            assert_eq!(unhealthy_reasons(&health, None)[1..], [expected]);
+        }
     }
 
     #[test]

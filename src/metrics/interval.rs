@@ -85,7 +85,8 @@ pub struct ClusterMetrics {
     pub moving: Vec<NamedCount>,
 }
 
-/// The number of partitions in each degraded state. A partition may be in several states.
+/// The number of partitions in each degraded state. A partition is either offline or
+/// under-replicated, and may also be below `min.insync.replicas`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct DegradedPartitionCounts {
     pub offline: u32,

@@ -148,6 +148,7 @@ fn a_follower_that_is_silent_lags_and_a_lost_quorum_shows_without_any_request() 
         rt.sleep(100 * STEP).await;
         let cluster = broker.sample().await.cluster.unwrap();
         degraded.offline = 1;
+        degraded.under_replicated = 0;
         assert_eq!((cluster.has_quorum, cluster.controller), (false, None));
         assert_eq!(
             (cluster.degraded[&TOPIC], cluster.leader_count),

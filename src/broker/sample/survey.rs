@@ -70,7 +70,7 @@ pub(crate) fn count_partition(
             .min(topic.settings().min_insync_replicas as usize);
         let degraded = sample.degraded.entry(topic.id).or_default();
         degraded.offline += u32::from(leader.is_none());
-        degraded.under_replicated += u32::from(is_under_replicated);
+        degraded.under_replicated += u32::from(leader.is_some());
         degraded.below_min_isr +=
             u32::from(nodes.len().saturating_sub(out_of_sync.len()) < min_isr);
     }

@@ -57,6 +57,7 @@ pub struct ClusterHealth {
     /// The number of partitions without a leader.
     pub leaderless: u32,
     /// The number of partitions with an out-of-sync or unreachable replica, or with too few voters.
+    /// Offline partitions are not counted again.
     pub under_replicated: u32,
     /// The offline or under-replicated partitions, up to a limit, with users' topics first.
     pub unhealthy_partitions: Vec<UnhealthyPartition>,
@@ -269,7 +270,7 @@ impl ClusterStatus {
                 let out_of_sync = self.missing_replicas(partition.group, &replica_nodes);
                 let is_under_replicated =
                     !out_of_sync.is_empty() || self.has_too_few_voters(topic, partition);
-                health.under_replicated += u32::from(is_under_replicated);
+                health.under_replicated += u32::from(is_under_replicated && leader.is_some());
                 let is_unhealthy = leader.is_none() || is_under_replicated;
                 if is_unhealthy && health.unhealthy_partitions.len() < LISTED_PARTITIONS_MAX {
                     health.unhealthy_partitions.push(UnhealthyPartition {
@@ -287,9 +288,10 @@ impl ClusterStatus {
         let mut out_of_sync = self.out_of_sync(GroupId::METADATA).to_vec();
         out_of_sync.retain(|replica| replica_nodes.contains(&replica.node));
         if !out_of_sync.is_empty() {
-            // The metadata is not counted as a partition, but clients treat a count of 0 as
-            // healthy.
-            health.under_replicated = health.under_replicated.max(1);
+            // The metadata is not counted as a partition, but clients take the cluster for healthy
+            // if both counts are 0.
+            let count_min = u32::from(health.leaderless == 0);
+            health.under_replicated = health.under_replicated.max(count_min);
             health.unhealthy_partitions.push(UnhealthyPartition {
                 topic: METADATA_TOPIC_NAME.to_owned(),
                 partition: PartitionIndex(0),

@@ -83,7 +83,7 @@ fn an_unreachable_node_is_out_of_sync_and_leads_nothing() {
     // A repeated report keeps the time of the first.
     status.set_reachability(NodeId(3), reachability(false, TimestampMs(9_000)));
     let health = status.cluster_health(&cluster(), |group| led_by(1 + (group.0 % 3) as i32));
-    assert_eq!((health.leaderless, health.under_replicated), (1, 3));
+    assert_eq!((health.leaderless, health.under_replicated), (1, 2));
     let offline = health
         .unhealthy_partitions
         .iter()
@@ -143,6 +143,7 @@ fn nobody_leads_without_a_majority() {
     status.set_reachability(NodeId(2), lost);
     let health = status.cluster_health(&cluster(), |_| led_by(1));
     assert_eq!((health.leaderless, health.nodes[0].leader_count), (3, 0));
+    assert_eq!(health.under_replicated, 0);
 }
 
 /// A partition continues with one replica, and two new replicas are added.

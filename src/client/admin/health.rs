@@ -18,7 +18,7 @@ pub struct ClusterHealth {
     /// The number of partitions without a leader.
     pub leaderless: u32,
     /// The number of partitions with a replica that is out of sync, unreachable, or still being
-    /// built.
+    /// built. Offline partitions are not counted again.
     pub under_replicated: u32,
     /// The offline and under-replicated partitions. The broker may list only the first ones.
     pub unhealthy_partitions: Vec<UnhealthyPartitionInfo>,
@@ -258,7 +258,8 @@ impl Client {
                 });
                 let out_of_sync: Vec<OutOfSyncReplicaInfo> = out_of_sync.collect();
                 health.leaderless += u32::from(partition.leader.is_none());
-                health.under_replicated += u32::from(!out_of_sync.is_empty());
+                health.under_replicated +=
+                    u32::from(partition.leader.is_some() && !out_of_sync.is_empty());
                 if partition.leader.is_none() || !out_of_sync.is_empty() {
                     health.unhealthy_partitions.push(UnhealthyPartitionInfo {
                         topic: name.clone(),

@@ -161,7 +161,7 @@ metrics! {
     Gauge "leader_partitions" [] "Partitions that this node leads" single_series!(|f| f.cluster.leader_partitions);
     Gauge "offline_partitions" [] "Partitions in the cluster whose leader or quorum this node cannot reach"
         single_series!(|f| f.cluster.degraded.offline);
-    Gauge "under_replicated_partitions" [] "Partitions in the cluster with a replica that is out of sync or unreachable"
+    Gauge "under_replicated_partitions" [] "Partitions in the cluster with a replica that is out of sync or unreachable, excluding offline partitions"
         single_series!(|f| f.cluster.degraded.under_replicated);
     Gauge "under_min_isr_partitions" [] "Partitions in the cluster with fewer in-sync replicas than min.insync.replicas"
         single_series!(|f| f.cluster.degraded.below_min_isr);

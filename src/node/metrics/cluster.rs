@@ -55,7 +55,7 @@ pub(super) fn cluster_metrics(cluster: &ClusterSample, cores: &[IntervalSample])
         total += degraded_counts(topic);
     }
     // Like `cluster health`, count at least one if the metadata is under-replicated.
-    let count_min = u32::from(cluster.is_metadata_under_replicated);
+    let count_min = u32::from(cluster.is_metadata_under_replicated && total.offline == 0);
     total.under_replicated = total.under_replicated.max(count_min);
     ClusterMetrics {
         nodes: u32::try_from(image.nodes().count()).unwrap_or(u32::MAX),
