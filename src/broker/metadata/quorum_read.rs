@@ -124,6 +124,7 @@ pub(crate) fn majority_times(
         lower_bound: steady_times.iter().rev().nth(half).copied(),
         upper_bound: *steady_times.get(half).or(steady_times.last())?,
         wall_upper_bound: *wall_times.get(half).or(wall_times.last())?,
+        wall_lower_bound: wall_times.iter().rev().nth(half).copied(),
     })
 }
 
@@ -154,7 +155,8 @@ mod tests {
                 Some(ClusterTime {
                     lower_bound: reached,
                     upper_bound: latest,
-                    wall_upper_bound: latest_wall
+                    wall_upper_bound: latest_wall,
+                    wall_lower_bound: reached.map(|time| TimestampMs(time.0 + 1)),
                 }),
                 "{clocks:?}"
             );

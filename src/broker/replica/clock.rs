@@ -34,6 +34,8 @@ pub(crate) struct SteadyClock {
     cluster_lower_offset_ms: Option<i64>,
     /// The time that a majority of the nodes has not passed, minus the monotonic clock.
     cluster_upper_offset_ms: Option<i64>,
+    /// The time that a majority of the raw wall clocks has reached, minus the monotonic clock.
+    cluster_wall_offset_ms: Option<i64>,
 }
 
 /// The state of a [`SteadyClock`] that is stored on disk for the next start.
@@ -59,6 +61,9 @@ pub(crate) struct ClusterTime {
     /// The time that a majority of the nodes' raw wall clocks has not passed, or the latest of them
     /// if no majority has responded.
     pub(crate) wall_upper_bound: TimestampMs,
+    /// The time that a majority of the nodes' raw wall clocks has reached. `None` if no majority
+    /// has responded.
+    pub(crate) wall_lower_bound: Option<TimestampMs>,
 }
 
 impl SteadyClock {
@@ -73,6 +78,7 @@ impl SteadyClock {
             wall_offset_ms_max: offset_ms,
             cluster_lower_offset_ms: None,
             cluster_upper_offset_ms: None,
+            cluster_wall_offset_ms: None,
         }
     }
 
@@ -152,6 +158,9 @@ impl SteadyClock {
         };
         self.cluster_lower_offset_ms = Some(offset_from_monotonic(now, lower_bound));
         self.cluster_upper_offset_ms = upper_bound;
+        self.cluster_wall_offset_ms = cluster_time
+            .wall_lower_bound
+            .map(|time| offset_from_monotonic(now, time));
         self.steady_offset_ms = self
             .steady_offset_ms
             .max(offset_from_monotonic(now, lower_bound.min(wall)));
@@ -161,6 +170,13 @@ impl SteadyClock {
     pub(crate) fn forget_peers(&mut self) {
         self.cluster_lower_offset_ms = None;
         self.cluster_upper_offset_ms = None;
+        self.cluster_wall_offset_ms = None;
+    }
+
+    /// Returns the time that a majority of the nodes' raw wall clocks has reached, if it is known.
+    /// It is only for warnings: all of these clocks may have jumped together.
+    pub(crate) fn majority_wall_time(&self, now: Monotonic) -> Option<TimestampMs> {
+        Some(time_from_offset(now, self.cluster_wall_offset_ms?))
     }
 
     /// Returns the earlier of the steady time and the wall clock. The node measures ages by this
@@ -285,6 +301,7 @@ mod tests {
                     lower_bound: reached,
                     upper_bound: wall,
                     wall_upper_bound: wall,
+                    wall_lower_bound: reached,
                 },
                 now,
                 wall,

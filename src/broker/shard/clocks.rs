@@ -1,7 +1,7 @@
 //! Keeps a core's steady clock up to date, and warns if the host's clock differs from it or from
-//! the cluster's time.
+//! the clocks of the other hosts.
 
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 
 use corelog_base::TimestampMs;
 
@@ -12,10 +12,15 @@ use crate::metadata::quorum_read::{
 use crate::status::findings::{Finding, FindingKind, FindingSubject};
 use crate::step::message::METADATA_CORE;
 
-/// The health warning for a host clock that differs from the cluster's time.
+/// The health warning for a host clock that differs from those of the other hosts.
 const CLOCK_SKEW: FindingKind = FindingKind::warning("clock");
 /// The health warning for a host clock that has jumped away from the node's steady time.
 const CLOCK_JUMP: FindingKind = FindingKind::warning("clock_jump");
+
+/// The message about a jump forward that most nodes share. It has no number, so that it is equal on
+/// all nodes and health shows it once.
+const SHARED_JUMP_MESSAGE: &str = "the cluster was stopped for over 5 minutes, or its clocks were set forward together. \
+    If the clocks are right, nothing needs doing: retention catches up within an hour. Otherwise correct them before then";
 
 const MS_PER_MINUTE: u64 = 60_000;
 /// The smallest clock difference that is shown in hours.
@@ -34,22 +39,35 @@ pub(super) fn check_host_clock(shard: &mut Shard) {
         return;
     }
     let rt = &shard.site.rt;
-    let message = shard.site.clock.jump_ms(rt.now(), rt.wall()).map(|ahead_ms| {
-        format!(
-            "its clock is {} the time that the node uses: the clock has jumped, or the node was stopped for a long time. \
-             The node adopts the clock within an hour, and then uses it for retention. If the clock is wrong, correct it before then",
-            format_skew(ahead_ms)
-        )
-    });
-    if let (Some(message), None) = (
-        &message,
-        shard.findings.message(CLOCK_JUMP, FindingSubject::Node),
-    ) {
+    let findings = &mut shard.findings;
+    let mut was_reported = false;
+    for subject in [FindingSubject::Node, FindingSubject::Cluster] {
+        was_reported |= findings.message(CLOCK_JUMP, subject).is_some();
+        findings.clear(CLOCK_JUMP, subject);
+    }
+    let Some(ahead_ms) = shard.site.clock.jump_ms(rt.now(), rt.wall()) else {
+        return;
+    };
+    let message = format!(
+        "its clock is {} the time that the node uses: the clock has jumped, or the node was stopped for a long time. \
+         If the clock is right, nothing needs doing: retention uses it within an hour. Otherwise correct it before then",
+        format_skew(ahead_ms)
+    );
+    if !was_reported {
         tracing::warn!(node = shard.site.node.0, "{message}");
     }
-    shard
-        .findings
-        .set_or_clear(CLOCK_JUMP, FindingSubject::Node, message.map(Finding::new));
+    let majority_time = shard.site.clock.majority_wall_time(rt.now());
+    let is_shared =
+        majority_time.is_some_and(|time| rt.wall().0.saturating_sub(time.0) <= CLOCK_SKEW_MS_MAX);
+    if ahead_ms > 0 && is_shared {
+        findings.set(
+            CLOCK_JUMP,
+            FindingSubject::Cluster,
+            Finding::new(SHARED_JUMP_MESSAGE),
+        );
+    } else {
+        findings.set(CLOCK_JUMP, FindingSubject::Node, Finding::new(message));
+    }
 }
 
 /// Adjusts the steady clock to the times in the responses to a quorum read, and sets or clears the
@@ -66,36 +84,48 @@ pub(crate) fn update_cluster_time(
     site.clock
         .apply_cluster_time(comparison, site.rt.now(), site.rt.wall());
     site.update_clock();
-    let Some(cluster_time) = comparison
-        .lower_bound
-        .filter(|_| site.core() == METADATA_CORE)
-    else {
-        return;
-    };
-    // The other clocks were read at some point during the quorum read, so only a difference beyond
+    // Compare wall clocks with each other. The steady times all lag after a stop of the cluster.
+    if let Some(reached) = comparison.wall_lower_bound
+        && site.core() == METADATA_CORE
+    {
+        let message = describe_skew(&local_wall, &(reached..=comparison.wall_upper_bound));
+        shard
+            .findings
+            .set_or_clear(CLOCK_SKEW, FindingSubject::Node, message.map(Finding::new));
+    }
+}
+
+/// Returns the warning for a host clock that differs from the others. A majority of the clocks has
+/// reached the start of `majority`, and a majority has not passed its end.
+fn describe_skew(
+    local_wall: &Range<TimestampMs>,
+    majority: &RangeInclusive<TimestampMs>,
+) -> Option<String> {
+    // The other clocks were read at some point during `local_wall`, so only a difference beyond
     // that interval counts.
-    let ahead_ms = local_wall.start.0.saturating_sub(cluster_time.0);
-    let behind_ms = cluster_time.0.saturating_sub(local_wall.end.0);
-    let (skew_ms, consequence) = if ahead_ms > behind_ms {
+    let excess_ms = |later: TimestampMs, earlier: TimestampMs| {
+        Some(later.0.saturating_sub(earlier.0)).filter(|ms| *ms > CLOCK_SKEW_MS_MAX)
+    };
+    let (skew_ms, explanation) = if let Some(ms) = excess_ms(local_wall.start, *majority.end()) {
         (
-            ahead_ms,
-            "the age of records is measured by the cluster's time",
+            ms,
+            "the clocks of most nodes, by which retention goes: correct it",
+        )
+    } else if let Some(ms) = excess_ms(*majority.start(), local_wall.end) {
+        (
+            -ms,
+            "the clocks of most nodes, so it deletes old records that much later: correct it",
         )
     } else {
         (
-            behind_ms.saturating_neg(),
-            "it deletes old records that much later",
+            excess_ms(local_wall.start, *majority.start())?,
+            "another node's, and too few nodes agree to show which is right: check all clocks",
         )
     };
-    let finding = (skew_ms.saturating_abs() > CLOCK_SKEW_MS_MAX).then(|| {
-        let skew = format_skew(skew_ms);
-        Finding::new(format!(
-            "its clock is {skew} the cluster's time, on which a majority of the nodes agrees; {consequence}"
-        ))
-    });
-    shard
-        .findings
-        .set_or_clear(CLOCK_SKEW, FindingSubject::Node, finding);
+    Some(format!(
+        "its clock is {} {explanation}",
+        format_skew(skew_ms)
+    ))
 }
 
 /// Formats a clock difference for a message, such as "5 min behind" or "3 h ahead of".
@@ -105,5 +135,29 @@ fn format_skew(ahead_ms: i64) -> String {
         minutes @ ..SHOW_HOURS_FROM_MINUTES => format!("{minutes} min {side}"),
         // Round to the nearest hour.
         minutes => format!("{} h {side}", (minutes + 30) / 60),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_majority_shows_that_a_clock_is_wrong() {
+        let minute = |number: i64| TimestampMs(number * 60_000);
+        let describe = |local, reached, not_passed| {
+            describe_skew(
+                &(minute(local)..minute(local)),
+                &(minute(reached)..=minute(not_passed)),
+            )
+        };
+        assert_eq!([describe(9, 8, 8), describe(0, 0, 9)], [None, None]);
+        for (message, expected) in [
+            (describe(9, 0, 0), "9 min ahead of the clocks of most nodes"),
+            (describe(0, 9, 9), "9 min behind the clocks of most nodes"),
+            (describe(9, 0, 9), "9 min ahead of another node's"),
+        ] {
+            assert!(message.unwrap().contains(expected), "{expected}");
+        }
     }
 }

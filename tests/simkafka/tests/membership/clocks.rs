@@ -168,3 +168,28 @@ fn a_single_node_serves_at_once_and_deletes_only_when_peers_could_have_dialled()
     node.until(|| (log_start(&node, partition) == Offset(10)).then_some(()));
     assert!(world.sim.now().since(started) > Duration::from_millis(2500));
 }
+
+#[test]
+fn after_a_long_stop_of_all_health_blames_only_a_clock_that_differs() {
+    const STOP_MS: i64 = 15 * 60_000;
+    let world = World::new();
+    let (nodes, join) = world.cluster::<3>();
+    let clock_warnings = || {
+        world.sim.run_for(Duration::from_secs(70));
+        let warnings = nodes[0].run(async |client| client.health().await).warnings;
+        let about_clocks = warnings
+            .iter()
+            .filter(|warning| warning.kind.starts_with("clock"));
+        Vec::from_iter(about_clocks.map(|warning| warning.node))
+    };
+    assert_eq!(clock_warnings(), []);
+    nodes.iter().for_each(|node| node.kill());
+    for node in &nodes {
+        start(node, &join, STOP_MS);
+    }
+    nodes.iter().for_each(Node::is_ready);
+    assert_eq!(clock_warnings(), [None]);
+    restart(&nodes[1], &join, EIGHT_DAYS_MS);
+    let wrong = Some(NodeId(nodes[1].id()));
+    assert_eq!(clock_warnings(), [None, wrong, wrong]);
+}
