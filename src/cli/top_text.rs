@@ -5,8 +5,8 @@ use corelog_metrics::humanize::{
     format_trend,
 };
 use corelog_metrics::{
-    ClientRates, ClusterOverview, ConsumerGroupMetrics, LatencyPercentiles, NodeOverview,
-    ReassignmentOverview, StatusFinding, TopicOverview,
+    ClientRates, ClusterOverview, ConsumerGroupMetrics, LatencyPercentiles, LimitedClient,
+    NodeOverview, ReassignmentOverview, StatusFinding, TopicOverview,
 };
 
 use super::screen::{shorten_middle, wrap_sentence};
@@ -63,7 +63,7 @@ pub(super) fn format_status(status: &ClusterOverview, layout: TopLayout) -> Stri
     let moves = ["MOVING", "FROM", "TO", "REASON"];
     let rows = usize::MAX;
     let unlimited = TopLayout { rows, ..layout };
-    let sections: [String; 7] = [
+    let sections: [String; 8] = [
         summary_lines(status).into_iter().map(wrap).collect(),
         sentences.map(wrap).collect(),
         format_top_rows(&nodes, &status.nodes, unlimited, 0, |node_status| {
@@ -90,6 +90,7 @@ pub(super) fn format_status(status: &ClusterOverview, layout: TopLayout) -> Stri
             status.clients.len(),
             client_row,
         ),
+        format_throttled_clients(&status.throttled_clients, layout),
         format_top_rows(&moves, &status.moves, layout, status.move_count, move_row),
     ];
     let sections: Vec<String> = sections.into_iter().filter(|s| !s.is_empty()).collect();
@@ -299,6 +300,18 @@ fn client_row(client: &ClientRates) -> Vec<String> {
     ]
 }
 
+/// Formats the table of the clients that quotas slow down. Empty if there are none.
+fn format_throttled_clients(clients: &[LimitedClient], layout: TopLayout) -> String {
+    let header = ["THROTTLED-CLIENT", "QUOTA", "PRINCIPAL"];
+    format_top_rows(&header, clients, layout, clients.len(), |client| {
+        vec![
+            format_name(&client.id),
+            client.throttled_by.join(","),
+            format_name(&client.principal),
+        ]
+    })
+}
+
 /// Returns the table cells of a reassignment.
 fn move_row(reassignment: &ReassignmentOverview) -> Vec<String> {
     let list = |nodes: &[i32]| {
@@ -331,7 +344,8 @@ mod tests {
                 {"id": 2, "since_ms": 15000}],
             "groups": [{"id": "g\n", "members": 3, "lag_records": 4112930, "lag_seconds": 2280,
                 "trend_records_per_minute": 54000}, {"id": "other"}],
-            "group_count": 7
+            "group_count": 7,
+            "throttled_clients": [{"id": "c", "principal": "User:a", "throttled_by": ["producer_byte_rate"]}]
         }"#;
         let status = ClusterOverview::from_json(json.as_bytes()).unwrap();
         let expected = "\
@@ -348,6 +362,9 @@ NODE  STATE          LEADS  IN/S  OUT/S  P99  FLUSH   DISK  FULL-IN  BUSIEST-COR
 GROUP  MEMBERS  LAG        LAG-TIME  TREND
 g\\n    3        4,112,930  38 min    grows by 900/s
 and 6 more
+
+THROTTLED-CLIENT  QUOTA               PRINCIPAL
+c                 producer_byte_rate  User:a
 ";
         let columns = 100;
         let rows = 1;

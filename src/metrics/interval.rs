@@ -3,6 +3,7 @@
 //! Counts cover the interval; they are not totals since the start. All other values describe the
 //! state at the end of the interval.
 
+use crate::throttling::LimitedClient;
 use crate::{
     BackgroundWorkMetrics, ConsumerGroupMetrics, DiskSpaceMetrics, Hint, LatencyHistogram,
     MirrorMetrics, SlowProduce,
@@ -11,6 +12,8 @@ use crate::{
 /// The number of topics, of groups and of clients that get a row of their own. The rest of each
 /// list is summed into one row.
 pub const NAMED_ROWS_MAX: usize = 1_000;
+/// The length to which group names are truncated. Groups that then have the same name share a row.
+pub const GROUP_NAME_BYTES_MAX: usize = 256;
 /// The number of busiest partitions that a node lists.
 pub const HOT_PARTITIONS_MAX: usize = 20;
 /// The name of the row that sums up all items without a row of their own. It is not a valid topic
@@ -55,6 +58,8 @@ pub struct IntervalMetrics {
     /// The named clients, ordered by their cost in the last minutes with the highest first,
     /// followed by the row [`OTHER_ROW_NAME`].
     pub clients: Vec<ClientMetrics>,
+    /// The clients that were throttled, or that have a quota and consume in a group.
+    pub limited_clients: Vec<LimitedClient>,
     /// The mirrored partitions that this node leads, summed by topic, worst state first.
     pub mirrors: Vec<MirrorMetrics>,
     /// The node's active hints. [`crate::NodeMonitor`] fills them in.

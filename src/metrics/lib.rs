@@ -21,14 +21,15 @@ pub mod prometheus;
 mod ranking;
 mod recent;
 mod status;
+mod throttling;
 mod window;
 
 pub use arrivals::ArrivalTimes;
 pub use background::BackgroundWorkMetrics;
 pub use interval::{
     ApiMetrics, ClientMetrics, ClientTraffic, ClusterMetrics, CoreMetrics, DegradedPartitionCounts,
-    HOT_PARTITIONS_MAX, IntervalMetrics, NAMED_ROWS_MAX, NamedCount, OTHER_ROW_NAME,
-    PartitionMetrics, PeerMetrics, RequestPhase, TopicCoreShare, TopicMetrics,
+    GROUP_NAME_BYTES_MAX, HOT_PARTITIONS_MAX, IntervalMetrics, NAMED_ROWS_MAX, NamedCount,
+    OTHER_ROW_NAME, PartitionMetrics, PeerMetrics, RequestPhase, TopicCoreShare, TopicMetrics,
 };
 pub use lag::{has_left_topic, lag_records};
 pub use latencies::{LatencyHistogram, LatencyRecorder};
@@ -46,3 +47,4 @@ pub use status::{
     ReassignmentOverview, ReceivedReport, StatusDetail, StatusFinding, StatusResource,
     TopicOverview,
 };
+pub use throttling::LimitedClient;

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::mirror::MirrorMetrics;
+use crate::throttling::LimitedClient;
 
 /// A node's rates and latencies over about the last ten seconds, with its current disk usage and
 /// lags. The fields marked as derived are filled in by [`crate::NodeMonitor`].
@@ -30,6 +31,9 @@ pub struct RecentMetrics {
     /// The consumer groups that this node coordinates.
     pub groups: Vec<ConsumerGroupMetrics>,
     pub clients: Vec<ClientRates>,
+    /// The clients that quotas throttle, and those with a quota that consume in a group.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub limited_clients: Vec<LimitedClient>,
     pub mirrors: Vec<MirrorMetrics>,
 }
 

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use crate::{
-    ClientTraffic, IntervalMetrics, LatencyHistogram, OTHER_ROW_NAME, RequestPhase, SlowProduce,
-    TopicMetrics,
+    ClientTraffic, IntervalMetrics, LatencyHistogram, LimitedClient, OTHER_ROW_NAME, RequestPhase,
+    SlowProduce, TopicMetrics,
 };
 
 use crate::recent::{
@@ -16,6 +16,8 @@ use crate::recent::{
 
 /// The number of intervals in the window. Each is about a second long.
 const INTERVALS_MAX: usize = 10;
+/// The number of intervals in which a quota must have delayed a client. Fewer are a burst.
+const THROTTLED_INTERVALS_MIN: usize = INTERVALS_MAX / 2;
 /// The age from which a flush in progress counts as the flush latency, because it may never
 /// complete.
 const STALLED_FLUSH_SECONDS: f64 = 2.0;
@@ -82,6 +84,10 @@ impl MetricsWindow {
             topics: self.topic_loads(latest),
             groups,
             clients: self.client_rates(),
+            limited_clients: LimitedClient::merge_frequent(
+                self.0.iter().flat_map(|interval| &interval.limited_clients),
+                THROTTLED_INTERVALS_MIN,
+            ),
             mirrors: latest.mirrors.clone(),
         }
     }

@@ -5,18 +5,22 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::ops::Bound::{Excluded, Unbounded};
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
 
-use corelog_base::Principal;
+use corelog_base::{Monotonic, Principal};
 use corelog_broker::sample::YieldCounter;
+use corelog_metrics::LimitedClient;
 use corelog_rt::{Runtime, Shared};
 
 use super::sampler::TimingSampler;
+use super::session::ClientSession;
 
 /// The most clients that a core tracks separately. Further ones are counted together.
 const CLIENTS_MAX: usize = 4096;
+/// The most connections with a quota whose throttling a core reports.
+const LIMITED_CONNECTIONS_MAX: usize = 16_384;
 /// The most request timings that are kept per interval. The samplers of the busy APIs choose fewer.
 const TIMINGS_MAX: usize = 32_768;
 /// The most pairs of API and error code that are counted per interval. Far fewer occur in practice.
@@ -44,6 +48,8 @@ pub struct RequestsSample {
     /// The usage per client. The entry without a name covers unidentified clients, and those beyond
     /// the tracking limit.
     pub clients: Vec<(Option<Arc<ClientName>>, ClientCost)>,
+    /// One entry per connection that was throttled, or that has a quota and consumes in a group.
+    pub limited_clients: Vec<LimitedClient>,
 }
 
 /// The latency of one sampled request, divided into its phases.
@@ -89,6 +95,12 @@ pub struct ClientCost {
 /// The usage counters of one client, which its connections update without a lookup.
 pub(super) type SharedClientCost = Rc<Cell<ClientCost>>;
 
+/// A connection to which a quota applies, with the name of its client.
+pub(super) struct LimitedConnection {
+    name: ClientName,
+    session: ClientSession,
+}
+
 /// The request metrics of one core in the current interval.
 struct RequestCounts {
     /// Count the requests and choose those to time, indexed by [`ApiId`].
@@ -101,6 +113,8 @@ struct RequestCounts {
     clients: BTreeMap<Arc<ClientName>, SharedClientCost>,
     /// The combined usage of unidentified clients, and of those beyond [`CLIENTS_MAX`].
     other_clients: SharedClientCost,
+    /// The connections with a quota. Each sample removes those that have closed.
+    limited_connections: Vec<Weak<LimitedConnection>>,
 }
 
 impl ApiId {
@@ -158,6 +172,7 @@ impl RequestMeter {
             times: Vec::new(),
             clients: BTreeMap::new(),
             other_clients: SharedClientCost::default(),
+            limited_connections: Vec::new(),
         }))
     }
 
@@ -206,6 +221,25 @@ impl RequestMeter {
         })
     }
 
+    /// Includes a connection's throttling in the samples, until the result is dropped. Returns
+    /// `None` if too many connections are tracked.
+    pub(super) fn track_throttling(
+        &self,
+        name: &ClientName,
+        session: &ClientSession,
+    ) -> Option<Rc<LimitedConnection>> {
+        self.0.with(|counts| {
+            (counts.limited_connections.len() < LIMITED_CONNECTIONS_MAX).then(|| {
+                let connection = Rc::new(LimitedConnection {
+                    name: name.clone(),
+                    session: session.clone(),
+                });
+                counts.limited_connections.push(Rc::downgrade(&connection));
+                connection
+            })
+        })
+    }
+
     /// Returns and resets the metrics collected since the last call. Yields to other tasks while it
     /// goes through the clients.
     pub async fn sample(&self, rt: &Runtime) -> RequestsSample {
@@ -217,7 +251,33 @@ impl RequestMeter {
             last = Some(name);
             slices.step(rt, 1).await;
         }
+        let connections = self.0.with(|counts| {
+            counts
+                .limited_connections
+                .retain(|connection| connection.strong_count() > 0);
+            counts.limited_connections.clone()
+        });
+        for connection in connections {
+            let client = connection.upgrade().and_then(|open| open.sample(rt.now()));
+            sample.limited_clients.extend(client);
+            slices.step(rt, 1).await;
+        }
         sample
+    }
+}
+
+impl LimitedConnection {
+    /// Returns the connection's groups, and the quotas that have throttled it since the last call.
+    /// Returns `None` if it has neither.
+    fn sample(&self, now: Monotonic) -> Option<LimitedClient> {
+        let quotas = self.session.account().take_throttling_quotas(now);
+        let groups = self.session.groups();
+        (!quotas.is_empty() || !groups.is_empty()).then(|| LimitedClient {
+            id: self.name.id.clone(),
+            principal: self.name.principal.as_str().to_owned(),
+            throttled_by: quotas.iter().map(|kind| kind.key().to_owned()).collect(),
+            groups,
+        })
     }
 }
 
@@ -232,6 +292,7 @@ impl RequestCounts {
             errors: std::mem::take(&mut self.errors),
             times: std::mem::replace(&mut self.times, times),
             clients: vec![(None, self.other_clients.take())],
+            limited_clients: Vec::new(),
         }
     }
 

@@ -4,13 +4,16 @@
 //! allocated or looked up.
 
 use std::future::poll_fn;
+use std::rc::Rc;
 use std::time::Duration;
 
 use corelog_base::Monotonic;
 use corelog_broker::sample::RequestTiming;
 use corelog_rt::{Runtime, Shared};
 
-use super::meter::{ApiId, ClientCost, ClientName, RequestMeter, RequestTime, SharedClientCost};
+use super::meter::{
+    ApiId, ClientCost, ClientName, LimitedConnection, RequestMeter, RequestTime, SharedClientCost,
+};
 use super::service::{Reply, RequestFrame, RequestService, Started, Task};
 use super::session::ClientSession;
 
@@ -56,6 +59,8 @@ struct RequestTimerState {
     client_id: String,
     /// The usage counters to which the connection adds.
     cost: SharedClientCost,
+    /// Keeps the connection's throttling in the meter's samples. `None` until a quota applies.
+    limited: Option<Rc<LimitedConnection>>,
     /// The timed requests whose responses are not sent yet, each with the time at which its
     /// response was ready. Bounded by the requests in flight.
     unsent: Vec<(RequestTime, Monotonic)>,
@@ -78,6 +83,7 @@ impl RequestTimer {
             client_name: None,
             client_id: String::new(),
             cost: meter.other_clients_cost(),
+            limited: None,
             unsent: Vec::new(),
             sending_count: 0,
         });
@@ -100,6 +106,12 @@ impl RequestTimer {
             state.request_count += 1;
             if frame.timed.is_some() || state.request_count <= IDENTIFYING_REQUESTS {
                 state.identify_client(&frame.bytes, &self.meter);
+                if state.session.account().is_limited()
+                    && state.limited.is_none()
+                    && let Some(name) = &state.client_name
+                {
+                    state.limited = self.meter.track_throttling(name, &state.session);
+                }
             }
             let bytes = frame.bytes.len() as u64;
             let is_produce = api == state.produce_api;
@@ -238,6 +250,7 @@ impl RequestTimerState {
         if current.is_some_and(|name| name.principal == principal && name.id == self.client_id) {
             return;
         }
+        self.limited = None;
         let id = self.client_id.clone();
         let name = ClientName { principal, id };
         (self.client_name, self.cost) = match meter.client_cost(&name) {

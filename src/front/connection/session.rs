@@ -6,12 +6,16 @@ use std::rc::Rc;
 use std::sync::{Arc, Weak};
 
 use corelog_base::Principal;
+use corelog_metrics::GROUP_NAME_BYTES_MAX;
 use corelog_tls::rustls::pki_types::CertificateDer;
 
 use super::budget::MemoryPools;
 use super::urgent_requests::UrgentRequests;
 use crate::access::{ClientIdentity, GrantCache, LoginCredential};
 use crate::quota::QuotaAccount;
+
+/// The number of groups that a connection remembers. A Kafka consumer has one.
+const GROUPS_MAX: usize = 8;
 
 /// The client of one connection: its identity, quota account, cached grants and memory pools.
 /// Clones share the state.
@@ -29,6 +33,8 @@ struct ClientSessionState {
     /// The client's certificate chain, which may be empty. Unset without TLS.
     certificates: OnceCell<Vec<CertificateDer<'static>>>,
     account: QuotaAccount,
+    /// The groups in which the client has consumed while it had a quota, newest first.
+    groups: RefCell<Vec<String>>,
     /// The authenticated principal, or `User:ANONYMOUS` until there is one.
     principal: RefCell<Principal>,
     /// Whether the client has authenticated with the key of a node of this cluster.
@@ -51,6 +57,7 @@ impl ClientSession {
             principal_pools: OnceCell::new(),
             certificates: OnceCell::new(),
             account: QuotaAccount::default(),
+            groups: RefCell::default(),
             principal: RefCell::new(Principal::anonymous()),
             is_node: Cell::new(false),
             credential: LoginCredential::default(),
@@ -98,6 +105,22 @@ impl ClientSession {
     /// Returns the connection's quota account.
     pub fn account(&self) -> &QuotaAccount {
         &self.0.account
+    }
+
+    /// Records that the client consumes in a group, so that a hint about the group's lag can name
+    /// the client's quota.
+    pub(crate) fn record_group(&self, name: &str) {
+        let name = &name[..name.floor_char_boundary(GROUP_NAME_BYTES_MAX)];
+        let mut groups = self.0.groups.borrow_mut();
+        if groups.iter().all(|group| group != name) {
+            groups.truncate(GROUPS_MAX - 1);
+            groups.insert(0, name.to_owned());
+        }
+    }
+
+    /// Returns the names from [`Self::record_group`], truncated as in metrics.
+    pub(super) fn groups(&self) -> Vec<String> {
+        self.0.groups.borrow().clone()
     }
 
     /// Returns a weak reference that expires when the connection and its requests have ended. Other

@@ -109,7 +109,15 @@ impl Authorizer<'_> {
 
     /// Checks that the client may perform the API's operation on this group.
     pub fn authorize_group(&self, name: &str) -> AuthorizationResult {
-        self.authorize(ResourceType::Group, name)
+        self.authorize(ResourceType::Group, name)?;
+        // Every kind of group in both protocols passes here, and only its consumers need Read.
+        if self.session.account().is_limited()
+            && let Some(action) = self.required.action_for(ResourceType::Group, name)
+            && action.operation == AclOperation::Read
+        {
+            self.session.record_group(name);
+        }
+        Ok(())
     }
 
     /// Checks that the client may perform the API's operation on this transactional id.

@@ -59,6 +59,8 @@ struct QuotaMeter {
     throttled_until: Monotonic,
     /// The throttle time that has not been added to the metric yet.
     unreported: Duration,
+    /// Whether the quota has caused a delay since [`QuotaAccount::take_throttling_quotas`].
+    has_throttled: bool,
 }
 
 /// The progress of a connection's first request under one quota.
@@ -217,6 +219,16 @@ impl QuotaAccount {
         until.map_or(Duration::ZERO, |until| until.since(now))
     }
 
+    /// Returns the quotas that have delayed the connection since the last call, or still do.
+    pub(crate) fn take_throttling_quotas(&self, now: Monotonic) -> Vec<QuotaKind> {
+        let mut state = self.0.borrow_mut();
+        let throttling = state.meters.iter_mut().filter_map(|meter| {
+            (std::mem::take(&mut meter.has_throttled) || meter.throttled_until > now)
+                .then_some(meter.kind)
+        });
+        throttling.collect()
+    }
+
     /// Calls `visit` with the meter of this kind. Returns `None` if no such quota applies.
     fn with_meter<O>(
         &self,
@@ -246,6 +258,7 @@ impl QuotaMeter {
             stage: FirstRequestStage::New,
             throttled_until: Monotonic::default(),
             unreported: Duration::ZERO,
+            has_throttled: false,
         }
     }
 
@@ -304,6 +317,7 @@ impl QuotaMeter {
 
     /// Accumulates throttle time, and adds it to the metric once there is enough.
     fn record_throttle_time(&mut self, throttled: Duration) {
+        self.has_throttled |= !throttled.is_zero();
         self.unreported = self.unreported.saturating_add(throttled);
         if self.unreported >= METRIC_FLUSH_THRESHOLD {
             self.flush_metric();

@@ -9,6 +9,7 @@ use crate::humanize::{
     format_trend,
 };
 use crate::recent::{ClientRates, ConsumerGroupMetrics, CoreUtilization, RecentMetrics};
+use crate::throttling::add_quota_cause;
 
 /// The utilization from which a core is hot.
 const HOT_CORE_PERCENT: u8 = 80;
@@ -255,7 +256,12 @@ pub(crate) fn detect_tiny_batches(client: &ClientRates) -> Option<Hint> {
 pub(super) fn detect_lagging_groups(input: RuleInput<'_>) -> Vec<Hint> {
     let groups = input.metrics.groups.iter();
     let lagging = groups.filter(|group| input.lags.is_lagging(group));
-    lagging.map(|g| lagging_group_hint(g, input.lags)).collect()
+    let hints = lagging.map(|group| {
+        let mut hint = lagging_group_hint(group, input.lags);
+        add_quota_cause(&mut hint, &input.metrics.limited_clients);
+        hint
+    });
+    hints.collect()
 }
 
 /// Builds the hint about a lagging group. The message states only what is known: members that don't

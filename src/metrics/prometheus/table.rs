@@ -247,6 +247,8 @@ metrics! {
         series_per_row!(clients, |c| [c.principal, c.client_id] c.busy_seconds);
     Gauge "client_connections" [principal, client_id] "Open connections from the client to this node"
         series_per_row!(clients, |c| [c.principal, c.client_id] c.connections);
+    Gauge "client_throttled" [principal, client_id, quota] "1 if the quota has delayed the client on this node in the last second. Absent otherwise"
+        MetricSource::Current(collect_throttled_clients);
 
     Gauge "certificate_expiry_timestamp_seconds" [certificate] "Expiry time of the certificate, in seconds since 1970"
         MetricSource::ProcessWide(&process_wide::CERTIFICATE_EXPIRY);
@@ -340,6 +342,15 @@ fn collect_group_lag_topics(metrics: &IntervalMetrics, sink: &mut dyn SeriesSink
     for group in &metrics.groups {
         if let Some(topic) = &group.topic {
             sink.add_value(&[&group.id, topic], 1.0);
+        }
+    }
+}
+
+/// Emits a series for each client and each quota that throttles it.
+fn collect_throttled_clients(metrics: &IntervalMetrics, sink: &mut dyn SeriesSink) {
+    for client in &metrics.limited_clients {
+        for quota in &client.throttled_by {
+            sink.add_value(&[&client.principal, &client.id, quota], 1.0);
         }
     }
 }

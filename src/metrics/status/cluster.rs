@@ -1,6 +1,6 @@
 //! The status of the whole cluster, as one node sees it.
 
-use crate::SlowProduce;
+use crate::{LimitedClient, SlowProduce};
 use serde::{Deserialize, Serialize};
 
 use super::report::HistoryPoint;
@@ -78,6 +78,8 @@ pub struct ClusterOverview {
     pub group_count: usize,
     /// The clients, highest load first.
     pub clients: Vec<ClientRates>,
+    /// The clients that a quota slows down on any node, without their groups.
+    pub throttled_clients: Vec<LimitedClient>,
     /// The partition reassignments in progress.
     pub moves: Vec<ReassignmentOverview>,
     /// The number of reassignments before `moves` was truncated.

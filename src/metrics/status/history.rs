@@ -102,6 +102,12 @@ impl NodeHistory {
             Reverse((rate, topic.size_bytes))
         });
         metrics.clients.truncate(REPORTED_CLIENTS_MAX);
+        // Other nodes need a client's groups only to explain a hint.
+        let lagging = Vec::from_iter(self.hints.active().filter_map(|hint| hint.group.as_ref()));
+        metrics.limited_clients.retain_mut(|client| {
+            client.groups.retain(|group| lagging.contains(&group));
+            client.is_throttled() || !client.groups.is_empty()
+        });
         self.latest_second = second;
         self.latest = metrics;
         changes

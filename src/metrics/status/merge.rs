@@ -11,6 +11,7 @@ use crate::mirror::MirrorMetrics;
 use crate::problems::rules::detect_tiny_batches;
 use crate::problems::{Hint, PROBLEMS};
 use crate::recent::{ClientRates, ConsumerGroupMetrics, RecentMetrics, select_slowest};
+use crate::throttling::{LimitedClient, add_quota_cause};
 
 /// The age up to which a report counts as current. An older report only contributes to the history.
 const REPORT_AGE_SECONDS_MAX: u64 = 5;
@@ -58,6 +59,7 @@ impl ClusterOverview {
                     topics: Vec::new(),
                     groups: Vec::new(),
                     clients: Vec::new(),
+                    limited_clients: Vec::new(),
                     mirrors: Vec::new(),
                     ..received.report.figures.clone()
                 });
@@ -93,7 +95,23 @@ impl ClusterOverview {
                 .iter()
                 .flat_map(|received| &received.report.hints),
         );
+        self.add_throttling(&metrics);
         self
+    }
+
+    /// Lists the throttled clients of all nodes, and names their quotas in the hints about their
+    /// groups.
+    fn add_throttling(&mut self, metrics: &[&RecentMetrics]) {
+        let mut clients =
+            LimitedClient::merge(metrics.iter().flat_map(|node| &node.limited_clients));
+        clients.retain(LimitedClient::is_throttled);
+        for hint in &mut self.hints {
+            add_quota_cause(hint, &clients);
+        }
+        for client in &mut clients {
+            client.groups.clear();
+        }
+        self.throttled_clients = clients;
     }
 
     /// Sums the nodes' metrics into the lists of topics and mirrors, and sorts the topics by

@@ -238,3 +238,63 @@ fn a_disk_with_hours_left_hides_no_other_problem() {
     let status = cluster(&[true], 0, 0).with_reports(&[received(1, 0, &report)]);
     assert_eq!(messages(&status), ["4", "3", "2", "1"]);
 }
+
+/// Returns the hint about a lagging group of `User:a`, which node 1 coordinates. In the last
+/// `seconds`, the node `leader` has throttled a client of `principal` by `quota`.
+fn lag_hint(leader: i32, principal: &str, quota: &str, seconds: u64) -> String {
+    let client = |principal: &str| LimitedClient {
+        id: "app".into(),
+        principal: principal.into(),
+        ..LimitedClient::default()
+    };
+    let member = LimitedClient {
+        groups: vec!["readers".into()],
+        ..client("User:a")
+    };
+    let throttled = LimitedClient {
+        throttled_by: vec![quota.into()],
+        ..client(principal)
+    };
+    let [first, second] = [1, 2].map(|node| {
+        let mut monitor = NodeMonitor::new(node);
+        let mut report = MetricsReport::default();
+        for second in 0..60 {
+            let mut metrics = IntervalMetrics::default();
+            if node == 1 {
+                metrics.limited_clients.push(member.clone());
+                metrics.groups.push(ConsumerGroupMetrics {
+                    id: "readers".into(),
+                    lag_records: second * 100,
+                    lag_seconds: second,
+                    ..ConsumerGroupMetrics::default()
+                });
+            }
+            if node == leader && second + seconds >= 60 {
+                metrics.limited_clients.push(throttled.clone());
+            }
+            report = monitor.observe(second, metrics).1;
+        }
+        MetricsReport::decode(&report.encode(&ClusterMetrics::default())).unwrap()
+    });
+    let status =
+        cluster(&[true; 2], 0, 0).with_reports(&[received(1, 0, &first), received(2, 0, &second)]);
+    messages(&status).concat()
+}
+
+#[test]
+fn a_lagging_group_has_its_quota_named_whichever_node_throttles() {
+    let fetch = "consumer_byte_rate";
+    let plain = lag_hint(2, "User:a", fetch, 0);
+    assert!(plain.starts_with("group readers lags") && !plain.contains("quota"));
+    let cause =
+        "the quota consumer_byte_rate throttles its client app of User:a: see 'corelog quota list'";
+    for leader in [1, 2] {
+        assert_eq!(
+            lag_hint(leader, "User:a", fetch, 30),
+            format!("{plain}; {cause}")
+        );
+    }
+    assert_eq!(lag_hint(2, "User:a", fetch, 2), plain, "a burst");
+    assert_eq!(lag_hint(2, "User:b", fetch, 30), plain);
+    assert_eq!(lag_hint(2, "User:a", "producer_byte_rate", 30), plain);
+}

@@ -8,7 +8,7 @@ use corelog_broker::sample::{ClusterSample, CoreSample};
 use corelog_log::{WorkKind, WorkSample};
 use corelog_metrics::{
     BackgroundWorkMetrics, CoreMetrics, DiskSpaceMetrics, IntervalMetrics, LatencyRecorder,
-    MirrorMetrics,
+    LimitedClient, MirrorMetrics,
 };
 
 use super::clients::ClientAggregator;
@@ -141,6 +141,11 @@ impl MetricsCollector {
             groups,
             other_groups,
             clients: self.clients.aggregate(seconds, &self.cores),
+            limited_clients: LimitedClient::merge(
+                self.cores
+                    .iter()
+                    .flat_map(|core| &core.requests.limited_clients),
+            ),
             mirrors: MirrorMetrics::merge_by_topic(
                 self.cores.iter().flat_map(|core| &core.mirrors),
             ),

@@ -9,14 +9,12 @@ use corelog_broker::PartitionKey;
 use corelog_broker::sample::{GroupPartitionProgress, GroupsSample};
 use corelog_cluster::MetadataImage;
 use corelog_metrics::{
-    ArrivalTimes, ConsumerGroupMetrics, NAMED_ROWS_MAX, OTHER_ROW_NAME, Ranking, RankingCandidate,
-    lag_records,
+    ArrivalTimes, ConsumerGroupMetrics, GROUP_NAME_BYTES_MAX, NAMED_ROWS_MAX, OTHER_ROW_NAME,
+    Ranking, RankingCandidate, lag_records,
 };
 
 use super::sampling::IntervalSample;
 
-/// Longer group names are truncated. Groups that then have the same name share a row.
-const GROUP_NAME_BYTES_MAX: usize = 256;
 /// A partition is dropped after this long without a sample of its high watermark, unless a group
 /// has an offset in it.
 const UNSEEN_SECONDS_MAX: f64 = 600.0;
