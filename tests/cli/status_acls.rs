@@ -104,6 +104,53 @@ fn check_topics_and_groups(node: &Secured) {
     node.check_page("admin", "/api/group?group=none", 404);
 }
 
+/// Checks what the viewer scrapes, before and after the command that health suggests.
+fn check_metrics(node: &Secured) {
+    let scrape = |user| node.check_page(user, "/metrics", 200);
+    let hidden = ["topic=\"secret\"", "group=\"secret-readers\"", "User:admin"];
+    let is_complete = |text: String| {
+        hidden.iter().all(|name| text.contains(name)) && !text.contains("scrape_missing_acl{")
+    };
+    node.until("admin", "topic list", |_| is_complete(scrape("admin")));
+    let text = scrape("viewer");
+    assert!(!hidden.iter().any(|name| text.contains(name)), "{text}");
+    for shown in [
+        "topic=\"listed\"",
+        "group=\"open-readers\"",
+        "resource_type=\"Group\"} 1",
+        "corelog_core_alive{",
+    ] {
+        assert!(text.contains(shown), "{shown}: {text}");
+    }
+    let remedy = "acl allow viewer --monitor";
+    let health = node.until("admin", "cluster health", |(_, out, _)| {
+        out.contains(remedy)
+    });
+    assert!(health.contains("User:viewer lacks Describe on some groups and topics"));
+    node.until("admin", remedy, |(code, ..)| *code == 0);
+    assert!(is_complete(scrape("viewer")));
+    node.until("admin", "cluster health", |(code, out, _)| {
+        *code == 0 && !out.contains(remedy)
+    });
+}
+
+#[test]
+fn may_stop_names_only_the_topics_that_a_viewer_may_describe() {
+    let node = with_records();
+    for command in [
+        "topic create hidden",
+        "acl allow viewer --operation Describe --cluster",
+    ] {
+        node.until("admin", command, |(code, ..)| *code == 0);
+    }
+    for (user, is_shown) in [("admin", true), ("viewer", false)] {
+        let shown = node.until(user, "cluster may-stop 1", |(_, out, _)| {
+            out.contains("only replica")
+        });
+        assert_eq!(shown.contains("hidden-0"), is_shown, "{shown}");
+    }
+}
+
 #[test]
 fn a_viewer_sees_what_its_acls_allow() {
     let node = Secured::start();
@@ -130,7 +177,10 @@ fn a_viewer_sees_what_its_acls_allow() {
             shown.contains("\"listed\"") && shown.contains("open-readers"),
             "{shown}"
         );
-        assert!(!shown.contains("secret"), "{shown}");
+        assert!(
+            !shown.contains("secret") && !shown.contains("User:admin"),
+            "{shown}"
+        );
     }
     node.check_page("viewer", "/api/records?topic=open", 200);
     node.check_page("viewer", "/api/partitions?topic=listed", 200);
@@ -155,6 +205,7 @@ fn a_viewer_sees_what_its_acls_allow() {
     for path in ["/api/status", "/api/records?topic=open"] {
         assert_eq!(get(&node.address, path, &["Host: localhost"]).0, 401);
     }
+    check_metrics(&node);
 }
 
 #[test]

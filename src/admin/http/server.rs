@@ -76,9 +76,6 @@ pub async fn serve(port: impl Into<HttpPort>, state: Arc<HttpState>, idle_timeou
                         Ok(auth_error_response(error))
                     };
                 }
-                if let Err(error) = authorize_scrape(state, &request, peer).await {
-                    return Ok(scrape_error_response(&error));
-                }
                 route_request(state, request, peer).await
             });
             let served = http1::Builder::new()
@@ -110,23 +107,16 @@ async fn route_anonymous(
     if request.uri().path() == "/metrics" {
         request.extensions_mut().insert(Principal::anonymous());
     }
-    let response = match authorize_scrape(state, &request, peer).await {
-        Ok(()) => route_request(state, request, peer).await?,
-        Err(error) => scrape_error_response(&error),
-    };
+    let response = route_request(state, request, peer).await?;
     Ok(match response.status() {
         StatusCode::FORBIDDEN => auth_error_response(HttpAuthError::Unauthorized),
         _ => response,
     })
 }
 
-/// Checks the ACLs of a client that requests `/metrics` with a login, or with a certificate from
-/// beyond loopback. All other requests pass.
-async fn authorize_scrape(
-    state: &HttpState,
-    request: &Request<Incoming>,
-    peer: &HttpPeer,
-) -> Result<(), StatusError> {
+/// Returns the client whose ACLs apply to a request for `/metrics`: one with a login, or with a
+/// certificate from beyond loopback.
+fn scraper_identity(request: &Request<Incoming>, peer: &HttpPeer) -> Option<ClientIdentity> {
     let certificate_principal = peer
         .principal
         .as_ref()
@@ -134,16 +124,12 @@ async fn authorize_scrape(
     let principal = request
         .extensions()
         .get::<Principal>()
-        .or(certificate_principal);
-    let Some(principal) = principal.filter(|_| request.uri().path() == "/metrics") else {
-        return Ok(());
-    };
-    let viewer = ClientIdentity {
+        .or(certificate_principal)?;
+    Some(ClientIdentity {
         principal: principal.clone(),
         address: peer.address,
         is_node: false,
-    };
-    state.status_service().authorize_scrape(&viewer).await
+    })
 }
 
 /// Builds the response to a rejected scrape: 503 if the ACLs could not be checked, and otherwise
@@ -175,15 +161,22 @@ async fn route_request(
         Method::GET | Method::HEAD => page::handle_request(state, &page_request).await,
         _ => None,
     };
-    Ok(page_response.unwrap_or_else(|| handle_probe_or_metrics(state, method, uri.path())))
+    Ok(match page_response {
+        Some(response) => response,
+        None => {
+            handle_probe_or_metrics(state, method, uri.path(), scraper_identity(&request, peer))
+                .await
+        }
+    })
 }
 
 /// Serves `/live`, `/ready` and `/metrics`. Any other path gets 404, and any method but GET and
 /// HEAD gets 405.
-fn handle_probe_or_metrics(
+async fn handle_probe_or_metrics(
     state: &HttpState,
     method: &Method,
     path: &str,
+    scraper: Option<ClientIdentity>,
 ) -> Response<Full<Bytes>> {
     const PLAIN_TEXT: &str = "text/plain; charset=utf-8";
     const PROMETHEUS_TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -202,7 +195,13 @@ fn handle_probe_or_metrics(
                 format!("{reason}\n"),
             ),
         },
-        "/metrics" => (StatusCode::OK, PROMETHEUS_TEXT, state.render_metrics()),
+        "/metrics" => match scraper {
+            None => (StatusCode::OK, PROMETHEUS_TEXT, state.render_metrics()),
+            Some(scraper) => match state.render_metrics_for(&scraper).await {
+                Ok(text) => (StatusCode::OK, PROMETHEUS_TEXT, text),
+                Err(error) => return scrape_error_response(&error),
+            },
+        },
         _ => {
             let message = "this port serves / (the status page), /live, /ready and /metrics\n";
             (StatusCode::NOT_FOUND, PLAIN_TEXT, message.into())

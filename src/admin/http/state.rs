@@ -2,11 +2,12 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
+use corelog_front::ClientIdentity;
 use corelog_front::login::HttpAuthenticator;
 use corelog_metrics::IntervalMetrics;
-use corelog_metrics::prometheus::Exposition;
+use corelog_metrics::prometheus::{Exposition, Scrape};
 
-use crate::status::StatusService;
+use crate::status::{StatusError, StatusService};
 
 /// The node's readiness, metrics and status service, as the HTTP listeners serve them.
 ///
@@ -25,7 +26,7 @@ struct HttpStateInner {
     exposition: Exposition,
     /// The text of `exposition`, rendered by the first scrape after each change. A flood of scrapes
     /// therefore costs only copies.
-    cached_exposition_text: Option<String>,
+    cached_scrape: Option<Arc<Scrape>>,
     status_service: StatusService,
     /// Checks the credentials of requests. `None` if the node requires no login.
     authenticator: Option<Arc<HttpAuthenticator>>,
@@ -54,7 +55,7 @@ impl HttpState {
         self.with_inner(|inner| {
             inner.unready_reason = reason;
             // Readiness is one of the metrics, so the cached text is now stale.
-            inner.cached_exposition_text = None;
+            inner.cached_scrape = None;
         });
     }
 
@@ -67,7 +68,7 @@ impl HttpState {
     pub fn add_interval_stats(&self, stats: Arc<IntervalMetrics>) {
         self.with_inner(|inner| {
             inner.exposition.add(stats);
-            inner.cached_exposition_text = None;
+            inner.cached_scrape = None;
         });
     }
 
@@ -83,16 +84,28 @@ impl HttpState {
 
     /// Returns the body of `/metrics`, in Prometheus' text format.
     pub(super) fn render_metrics(&self) -> String {
+        let scrape = self.scrape();
+        self.with_inner(|inner| [scrape.text(), &inner.core_metrics_text].concat())
+    }
+
+    /// Returns the part of `/metrics` that the scraper's ACLs allow. The cores' own metrics name no
+    /// topic, group or client.
+    pub(super) async fn render_metrics_for(
+        &self,
+        scraper: &ClientIdentity,
+    ) -> Result<String, StatusError> {
+        let text = self
+            .status_service()
+            .visible_metrics(scraper, &self.scrape())
+            .await?;
+        Ok(self.with_inner(|inner| text + &inner.core_metrics_text))
+    }
+
+    /// Returns the node's measured stats as text, and renders them if they have changed.
+    fn scrape(&self) -> Arc<Scrape> {
         self.with_inner(|inner| {
-            let render = || inner.exposition.render(inner.unready_reason.is_none());
-            [
-                inner
-                    .cached_exposition_text
-                    .get_or_insert_with(render)
-                    .as_str(),
-                &inner.core_metrics_text,
-            ]
-            .concat()
+            let render = || Arc::new(inner.exposition.render(inner.unready_reason.is_none()));
+            Arc::clone(inner.cached_scrape.get_or_insert_with(render))
         })
     }
 

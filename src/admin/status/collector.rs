@@ -6,13 +6,14 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use corelog_base::{NodeId, TimestampMs};
+use corelog_broker::FindingSummary;
 use corelog_cluster::{LEVEL_OF_LONG_REPORTS, MetadataImage};
-use corelog_metrics::{ClusterOverview, MetricsReport, ReceivedReport, StatusFinding};
+use corelog_metrics::{ClusterOverview, MetricsReport, ReceivedReport};
 use tokio::sync::{Mutex, Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::core_requests::{CoreRequestError, CoreRequestQueue, StatusCoreRequest};
-use super::topology::{status_finding, topology_status};
+use super::topology::topology_status;
 
 /// How long a status is reused for further viewers.
 const STATUS_CACHE_TTL: Duration = Duration::from_secs(1);
@@ -43,7 +44,7 @@ pub(super) struct StatusCollector {
     /// who arrive meanwhile share its result.
     cache: Mutex<ReportCache>,
     /// The latest health findings, and when they were collected.
-    findings: watch::Sender<Option<(Instant, Vec<StatusFinding>)>>,
+    findings: watch::Sender<Option<(Instant, Vec<FindingSummary>)>>,
     /// Wakes the task that refreshes the findings.
     findings_requested: Notify,
 }
@@ -91,16 +92,16 @@ impl StatusCollector {
     }
 
     /// Requests a refresh of the health findings, and returns recent ones. Returns
-    /// [`StatusFinding::pending`] if there are none within [`FINDINGS_WAIT_MAX`].
-    pub(super) async fn findings(&self) -> Vec<StatusFinding> {
+    /// `None` if there are none within [`FINDINGS_WAIT_MAX`].
+    pub(super) async fn findings(&self) -> Option<Vec<FindingSummary>> {
         self.findings_requested.notify_one();
         let mut findings = self.findings.subscribe();
         let is_recent =
             |(collected_at, _): &(Instant, _)| collected_at.elapsed() < FINDINGS_AGE_MAX;
         let recent = findings.wait_for(|cached| cached.as_ref().is_some_and(is_recent));
         match timeout(FINDINGS_WAIT_MAX, recent).await {
-            Ok(Ok(cached)) => cached.clone().map(|(_, list)| list).unwrap_or_default(),
-            _ => vec![StatusFinding::pending()],
+            Ok(Ok(cached)) => cached.clone().map(|(_, list)| list),
+            _ => None,
         }
     }
 
@@ -109,11 +110,10 @@ impl StatusCollector {
     pub(super) async fn run_findings_refresh(&self, core_requests: &CoreRequestQueue) -> ! {
         loop {
             self.findings_requested.notified().await;
-            if let Ok(summaries) = core_requests
+            if let Ok(findings) = core_requests
                 .call(FINDINGS_ROUND_TIMEOUT, StatusCoreRequest::Findings)
                 .await
             {
-                let findings = summaries.into_iter().map(status_finding).collect();
                 self.findings.send_replace(Some((Instant::now(), findings)));
             }
             sleep(FINDINGS_PAUSE).await;

@@ -6,7 +6,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use corelog_base::{Monotonic, NodeId, Offset};
-use corelog_broker::{Broker, ClusterHealth, FindingSummary, OffsetQuery, PartitionKey, Result};
+use corelog_broker::{
+    Broker, ClusterHealth, Finding, FindingKind, FindingSubject, FindingSummary, OffsetQuery,
+    PartitionKey, Result,
+};
 use corelog_cluster::MetadataImage;
 use tokio::sync::{mpsc, oneshot};
 
@@ -20,6 +23,8 @@ const QUEUED_REQUESTS_MAX: usize = 256;
 pub(super) enum StatusCoreRequest {
     /// Sets the encoded report that other nodes get from this one.
     PublishReport(Bytes),
+    /// Sets or clears a health finding about this node.
+    PutFinding(FindingKind, Option<Finding>),
     /// Returns the current metadata image.
     Image(oneshot::Sender<Arc<MetadataImage>>),
     /// Returns the time on the clock that quotas use.
@@ -113,6 +118,15 @@ impl CoreRequestQueue {
         );
     }
 
+    /// Queues a change of a health finding about this node. The change is dropped if the queue is
+    /// full, so the caller must repeat it from time to time.
+    pub(super) fn put_finding(&self, kind: FindingKind, finding: Option<Finding>) {
+        drop(
+            self.sender
+                .try_send(StatusCoreRequest::PutFinding(kind, finding)),
+        );
+    }
+
     /// Sends core 0 the request that `make_request` builds around a reply channel, and waits for
     /// the reply.
     ///
@@ -149,6 +163,9 @@ impl CoreRequestQueue {
 async fn execute_request(broker: Broker, request: StatusCoreRequest) {
     match request {
         StatusCoreRequest::PublishReport(report) => broker.publish_status_report(report),
+        StatusCoreRequest::PutFinding(kind, finding) => {
+            broker.put_finding(kind, FindingSubject::Node, finding)
+        }
         StatusCoreRequest::Image(reply_to) => send_reply(reply_to, broker.shared_image()),
         StatusCoreRequest::Now(reply_to) => send_reply(reply_to, broker.runtime().now()),
         StatusCoreRequest::PeerReports(reply_to) => {

@@ -20,6 +20,7 @@ mod lookup;
 mod permission;
 mod quotas;
 mod records;
+mod scrapes;
 mod service;
 mod topics;
 mod topology;

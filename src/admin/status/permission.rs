@@ -23,11 +23,16 @@ pub(super) struct ViewerPermissions<'a> {
 }
 
 impl ViewerPermissions<'_> {
-    /// Returns whether the viewer has Describe on a topic or group. Audits nothing.
+    /// Returns whether the viewer may see a topic, a group or clients. Audits nothing.
     pub(super) fn may_describe(&self, resource: StatusResource<'_>) -> bool {
         let (resource_type, name) = match resource {
             StatusResource::Topic(name) => (ResourceType::Topic, name),
             StatusResource::Group(name) => (ResourceType::Group, name),
+            StatusResource::ClientsOf(principal) => {
+                return principal == self.viewer.principal.as_str()
+                    || self.may_describe(StatusResource::ALL_TOPICS)
+                        && self.may_describe(StatusResource::ALL_GROUPS);
+            }
         };
         self.allows((AclOperation::Describe, resource_type, name))
     }

@@ -10,7 +10,9 @@ use corelog_broker::Broker;
 use corelog_cluster::{AclFilter, MetadataImage, Permission, ResourceType};
 use corelog_front::QuotaLedger;
 use corelog_front::{AccessControl, ClientIdentity};
-use corelog_metrics::{ClusterMetrics, ClusterOverview, MetricsReport, StatusDetail};
+use corelog_metrics::{
+    ClusterMetrics, ClusterOverview, MetricsReport, StatusDetail, StatusFinding, StatusResource,
+};
 use corelog_rt::Runtime;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc, oneshot};
@@ -22,6 +24,8 @@ use super::collector::StatusCollector;
 use super::core_requests::{CoreRequestError, CoreRequestQueue};
 use super::error::StatusError;
 use super::permission::ViewerPermissions;
+use super::scrapes::IncompleteScrapes;
+use super::topology::status_finding;
 
 /// The maximum number of status requests from cores that wait for the housekeeping thread.
 const QUEUED_STATUS_REQUESTS_MAX: usize = 64;
@@ -53,6 +57,7 @@ pub(super) struct StatusServiceState {
     pub(super) audited_reads: AuditedReads,
     /// Bounds the concurrent lookups that this node sends to the others.
     pub(super) lookup_permits: Semaphore,
+    pub(super) incomplete_scrapes: Mutex<IncompleteScrapes>,
     breakdowns: Mutex<BreakdownHistory>,
     /// The tokio runtime on which other nodes' lookups are handled. Empty until
     /// [`StatusService::start`].
@@ -89,6 +94,7 @@ impl Default for StatusServiceState {
             browse_permits: Semaphore::new(CONCURRENT_BROWSES_MAX),
             audited_reads: AuditedReads::default(),
             lookup_permits: Semaphore::new(CONCURRENT_LOOKUPS_MAX),
+            incomplete_scrapes: Mutex::default(),
             breakdowns: Mutex::default(),
             housekeeping_runtime: OnceLock::new(),
             collector: StatusCollector::default(),
@@ -155,10 +161,12 @@ impl StatusService {
                 .run_findings_refresh(&shared.core_requests)
                 .await
         });
-        let shared = Arc::clone(&self.0);
+        let service = self.clone();
         tokio::spawn(async move {
+            let shared = &service.0;
             loop {
                 sleep(REPORT_COLLECTION_INTERVAL).await;
+                service.publish_scrape_warning();
                 shared
                     .collector
                     .refresh_reports(&shared.core_requests)
@@ -190,7 +198,17 @@ impl StatusService {
         permissions.require_describe_cluster("/api/status")?;
         let mut status = status.clone();
         if detail == StatusDetail::Everything {
-            status.findings = self.0.collector.findings().await;
+            status.findings = match self.0.collector.findings().await {
+                Some(mut findings) => {
+                    let may_describe =
+                        |name: &str| permissions.may_describe(StatusResource::Topic(name));
+                    for finding in &mut findings {
+                        finding.hide_topics(image, &may_describe);
+                    }
+                    findings.into_iter().map(status_finding).collect()
+                }
+                None => vec![StatusFinding::pending()],
+            };
         }
         Ok(status
             .for_viewer(detail, &|resource| permissions.may_describe(resource))
@@ -237,17 +255,6 @@ impl StatusService {
             .acls()
             .matching(&filter)
             .is_empty())
-    }
-
-    /// Requires Describe on the cluster for `/metrics`, because metrics name all topics, groups and
-    /// clients.
-    pub(crate) async fn authorize_scrape(
-        &self,
-        viewer: &ClientIdentity,
-    ) -> Result<(), StatusError> {
-        let image = self.fetch_image().await?;
-        self.permissions(&image, viewer)?
-            .require_describe_cluster("/metrics")
     }
 
     /// Has the housekeeping thread run [`StatusService::visible_status_json`], and waits for the

@@ -8,6 +8,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use corelog_base::{CoreId, GroupId, Monotonic, NodeId};
+use corelog_cluster::MetadataImage;
 use corelog_rt::local::Receiver;
 use corelog_rt::timeout;
 
@@ -80,9 +81,19 @@ pub(crate) async fn check_cluster(core: &Rc<Core>) -> HealthVerdict {
 
 /// Collects the reports of all nodes, and decides whether the cluster stays available without
 /// `node`.
-pub(crate) async fn may_stop(core: &Rc<Core>, node: NodeId) -> StopVerdict {
+pub(crate) async fn may_stop(
+    core: &Rc<Core>,
+    node: NodeId,
+    may_describe: &dyn Fn(&MetadataImage, &str) -> bool,
+) -> StopVerdict {
     let ClusterReports { reports, .. } = collect_consistent_reports(core).await;
-    core.view(|view| check_may_stop(&NodeReports::new(view.image, view.status, &reports), node))
+    core.view(|view| {
+        check_may_stop(
+            &NodeReports::new(view.image, view.status, &reports),
+            node,
+            may_describe,
+        )
+    })
 }
 
 /// Collects the health reports of all nodes, and repeats that once if they contradict this node

@@ -1,6 +1,7 @@
 //! The findings of this core, and the health checks of the whole cluster.
 
 use corelog_base::NodeId;
+use corelog_cluster::MetadataImage;
 
 use crate::Broker;
 use crate::core::health;
@@ -41,7 +42,13 @@ impl Broker {
     /// Checks with fresh reports from all nodes whether all partitions and the controller quorum
     /// stay available without `node`. A node that does not respond, or runs a version before 0.2.0,
     /// counts as stopped too. Takes at most a few seconds.
-    pub async fn may_stop(&self, node: NodeId) -> StopVerdict {
-        health::may_stop(&self.0, node).await
+    ///
+    /// The obstacles name only the topics that `may_describe` accepts.
+    pub async fn may_stop(
+        &self,
+        node: NodeId,
+        may_describe: &dyn Fn(&MetadataImage, &str) -> bool,
+    ) -> StopVerdict {
+        health::may_stop(&self.0, node, may_describe).await
     }
 }

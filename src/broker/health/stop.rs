@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use corelog_base::{ColdSort, GroupId, NodeId};
-use corelog_cluster::{TopicImage, is_internal};
+use corelog_cluster::{MetadataImage, TopicImage, is_internal};
 
 use super::verdict::NodeReports;
 
@@ -57,13 +57,19 @@ enum StopImpact {
 }
 
 /// Returns the obstacles to stopping `node`, with the partitions grouped by how they are affected.
-pub(crate) fn check_may_stop(reports: &NodeReports<'_>, node: NodeId) -> StopVerdict {
+/// The partitions of a topic that `may_describe` refuses are counted, but not named.
+pub(crate) fn check_may_stop(
+    reports: &NodeReports<'_>,
+    node: NodeId,
+    may_describe: &dyn Fn(&MetadataImage, &str) -> bool,
+) -> StopVerdict {
     let mut obstacles: Vec<StopObstacle> = controller_obstacle(reports, node).into_iter().collect();
     let mut topics: Vec<&TopicImage> = reports.image.topics().collect();
     // Only the first partitions are listed by name, so put the users' topics first.
     topics.cold_sort_by_key(|topic| is_internal(&topic.name));
-    let mut affected: BTreeMap<StopImpact, Vec<String>> = BTreeMap::new();
+    let mut affected: BTreeMap<StopImpact, Vec<Option<String>>> = BTreeMap::new();
     for topic in topics {
+        let is_visible = may_describe(reports.image, &topic.name);
         let min_isr = topic.settings().min_insync_replicas as usize;
         for partition in topic.partitions() {
             let has_replica = partition.members().any(|member| member.node == node);
@@ -74,7 +80,7 @@ pub(crate) fn check_may_stop(reports: &NodeReports<'_>, node: NodeId) -> StopVer
                 None => stop_impact(reports, partition.group, &replicas, min_isr, node),
             };
             if let Some(impact) = impact {
-                let name = format!("{}-{}", topic.name, partition.index.0);
+                let name = is_visible.then(|| format!("{}-{}", topic.name, partition.index.0));
                 affected.entry(impact).or_default().push(name);
             }
         }
@@ -228,10 +234,13 @@ impl StopImpact {
     }
 }
 
-/// Joins the first few names with commas, and appends the count of the rest.
-fn abbreviate_list(names: &[String]) -> String {
-    let (first, others) = names.split_at(names.len().min(LISTED_PARTITIONS_MAX));
-    match others.len() {
+/// Joins the first few names with commas, and appends the count of the rest. `None` is a name that
+/// the client may not see.
+fn abbreviate_list(names: &[Option<String>]) -> String {
+    let visible = names.iter().filter_map(Option::as_deref);
+    let first = Vec::from_iter(visible.take(LISTED_PARTITIONS_MAX));
+    match names.len() - first.len() {
+        _ if first.is_empty() => "partitions that you may not describe".to_owned(),
         0 => first.join(", "),
         more => format!("{} and {more} more", first.join(", ")),
     }

@@ -8,7 +8,7 @@ use corelog_cluster::{MetadataImage, NodeEndpoint, PartitionRegistration, core_o
 use crate::api::Leadership;
 use crate::status::cluster::{ClusterHealth, ClusterStatus};
 use crate::status::findings::{
-    Finding, FindingKind, FindingSubject, FindingSummary, Findings, Severity,
+    Finding, FindingKind, FindingSubject, FindingSummary, Findings, METADATA_TOPIC_NAME, Severity,
 };
 use crate::status::report::{CoreLink, HealthReport, LeaderReport};
 
@@ -25,6 +25,18 @@ pub struct HealthVerdict {
 }
 
 impl HealthVerdict {
+    /// Removes the names and details of the topics that `may_describe` refuses. The counts and the
+    /// verdict stay.
+    pub fn hide_topics(&mut self, image: &MetadataImage, may_describe: &dyn Fn(&str) -> bool) {
+        let listed = &mut self.partitions.unhealthy_partitions;
+        listed.retain(|partition| {
+            partition.topic == METADATA_TOPIC_NAME || may_describe(&partition.topic)
+        });
+        for finding in &mut self.findings {
+            finding.hide_topics(image, may_describe);
+        }
+    }
+
     /// Returns whether every partition has a leader and a full ISR, all nodes reach each other, and
     /// no finding is a problem.
     pub fn is_healthy(&self) -> bool {

@@ -88,7 +88,7 @@ impl TestCluster {
     fn obstacles(&self, node: i32) -> Vec<StopObstacle> {
         let status = ClusterStatus::default();
         let reports = NodeReports::new(&self.image, &status, &self.reports);
-        check_may_stop(&reports, NodeId(node)).obstacles
+        check_may_stop(&reports, NodeId(node), &|_, _| true).obstacles
     }
 
     /// Returns for each of the three nodes whether it may stop.
@@ -175,6 +175,9 @@ fn a_partition_that_its_leader_does_not_claim_is_offline() {
     let mut cluster = cluster(3, "1");
     cluster.report(1).led_groups.remove(0);
     assert_eq!(cluster.health().partitions.leaderless, 1);
+    let mut hidden = cluster.health();
+    hidden.hide_topics(&cluster.image, &|_| false);
+    assert!(hidden.partitions.unhealthy_partitions.is_empty() && !hidden.is_healthy());
     assert_eq!(cluster.may_stop(), [false; 3]);
     // A node of an older version gets no health request, so its announcement still counts.
     cluster.reports.remove(&NodeId(1));

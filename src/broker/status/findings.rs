@@ -102,6 +102,10 @@ pub struct FindingSummary {
 }
 
 impl FindingKind {
+    /// The warning that topics match a mirror's pattern and are not mirrored. It is the only kind
+    /// whose message may name topics other than its subject.
+    pub const MIRROR_INCOMPLETE: Self = Self::warning("mirror_incomplete");
+
     /// Declares a kind of finding that makes the cluster unhealthy.
     pub const fn problem(name: &'static str) -> Self {
         let severity = Severity::Problem;
@@ -232,6 +236,34 @@ impl Findings {
     }
 }
 
+impl FindingSummary {
+    /// Removes the names and details of the topics that `may_describe` refuses. The finding itself
+    /// stays, because the cluster's health is the same for every client.
+    pub fn hide_topics(&mut self, image: &MetadataImage, may_describe: &dyn Fn(&str) -> bool) {
+        if self.kind == FindingKind::MIRROR_INCOMPLETE.name {
+            // The message may be older than the image, so it also needs an ACL for all topics.
+            let mut named = image.unmirrored_topics();
+            if !(may_describe("*") && named.all(|entry| may_describe(&entry.topic))) {
+                self.message = "some topics match a mirror's pattern and are not mirrored".into();
+            }
+        }
+        let is_visible = |(topic, _): &(String, PartitionIndex)| {
+            topic == METADATA_TOPIC_NAME || may_describe(topic)
+        };
+        let is_first_visible = self.partitions.first().is_none_or(is_visible);
+        self.partitions.retain(is_visible);
+        if !is_first_visible {
+            let also = if self.partitions.is_empty() {
+                ""
+            } else {
+                ", also"
+            };
+            self.message = format!("{}{also} in a topic that you may not describe", self.kind);
+            self.command = None;
+        }
+    }
+}
+
 impl From<ReportedFinding> for FindingSummary {
     fn from(reported: ReportedFinding) -> Self {
         let (node, partition) = match reported.scope {
@@ -339,6 +371,30 @@ mod tests {
         assert_eq!(line.partitions[1], ("orders".into(), PartitionIndex(7)));
         let counts = (line.partitions.len(), line.partition_count);
         assert_eq!(counts, (LISTED_PARTITIONS_MAX, 152));
+    }
+
+    #[test]
+    fn a_hidden_topic_leaves_neither_its_name_nor_its_details() {
+        let image = MetadataImage::default();
+        let lines = merge_summaries(["a", "b"].map(|topic| summary(FULL, 2, partition(topic, 0))));
+        for (visible, message, command) in [
+            ("a", "why", Some("end a 0 at 2")),
+            ("b", "full, also in a topic that you may not describe", None),
+            ("c", "full in a topic that you may not describe", None),
+        ] {
+            let mut line = lines[0].clone();
+            line.hide_topics(&image, &|topic| topic == visible);
+            assert_eq!(
+                (&*line.message, line.command.as_deref()),
+                (message, command)
+            );
+            assert!(line.partitions.iter().all(|(topic, _)| topic == visible));
+        }
+        for may_describe in [false, true] {
+            let mut line = summary(FindingKind::MIRROR_INCOMPLETE, 2, FindingScope::Cluster);
+            line.hide_topics(&image, &|_| may_describe);
+            assert_eq!(line.message == "why", may_describe);
+        }
     }
 
     #[test]

@@ -24,6 +24,9 @@ pub struct Hint {
     pub group: Option<String>,
     /// The `client.id` that the hint concerns.
     pub client: Option<String>,
+    /// The principal of `client`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub principal: Option<String>,
     /// The quota that throttles a consumer of `group`, such as `consumer_byte_rate`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub quota: Option<String>,

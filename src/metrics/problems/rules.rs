@@ -248,6 +248,7 @@ pub(crate) fn detect_tiny_batches(client: &ClientRates) -> Option<Hint> {
     );
     Some(Hint {
         client: Some(client.id.clone()),
+        principal: Some(client.principal.clone()),
         ..Hint::new(Hint::TINY_BATCHES, message)
     })
 }

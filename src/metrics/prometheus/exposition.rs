@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::sync::Arc;
 
+use super::scrape::{ProtectedLabel, Scrape};
 use super::table::{
-    METRICS, Metric, MetricKind, MetricSource, READY_HELP, READY_METRIC, SeriesSink,
+    HINT_METRIC, METRICS, Metric, MetricKind, MetricSource, READY_HELP, READY_METRIC, SeriesSink,
 };
 use crate::{IntervalMetrics, LatencyHistogram, NAMED_ROWS_MAX};
 
@@ -44,6 +45,8 @@ struct Series {
     buckets: Vec<u64>,
     /// The number of the last interval that had a value for this series.
     last_seen_interval: u64,
+    /// The labels that a scraper must be allowed to see.
+    protected_labels: Vec<ProtectedLabel>,
 }
 
 /// Adds the values of one interval to the series of a metric.
@@ -75,13 +78,15 @@ impl Exposition {
 
     /// Returns all metrics in Prometheus' text format, ending in a newline. Before the first
     /// interval, there is only `corelog_ready`.
-    pub fn render(&self, is_ready: bool) -> String {
-        let mut text = String::new();
-        write_header(&mut text, READY_METRIC, MetricKind::Gauge, READY_HELP);
+    pub fn render(&self, is_ready: bool) -> Scrape {
+        let mut scrape = Scrape::default();
+        let text = &mut scrape.text;
+        write_header(text, READY_METRIC, MetricKind::Gauge, READY_HELP);
         let _ = writeln!(text, "{READY_METRIC} {}", u8::from(is_ready));
         let Some(metrics) = &self.latest else {
-            return text;
+            return scrape;
         };
+        scrape.interval = Arc::clone(metrics);
         let node = format!("node=\"{}\"", metrics.node);
         for (index, metric) in METRICS.iter().enumerate() {
             let mut current = SeriesByLabels::new();
@@ -96,15 +101,42 @@ impl Exposition {
             };
             let is_permanent = matches!(metric.source, MetricSource::Permanent(_));
             let name = format!("corelog_{}", metric.name);
-            write_header(&mut text, &name, metric.kind, metric.help);
+            write_header(text, &name, metric.kind, metric.help);
+            let metric_start = text.len();
             for (labels, series) in totals {
                 if is_permanent || series.last_seen_interval == self.interval_count {
-                    series.write(&mut text, &name, &format!("{node}{labels}"));
+                    let start = text.len();
+                    series.write(text, &name, &format!("{node}{labels}"));
+                    for label in &series.protected_labels {
+                        let lines = scrape.protected_lines.entry(label.clone()).or_default();
+                        lines.push(start..text.len());
+                    }
                 }
             }
+            if metric.name == HINT_METRIC || matches!(metric.source, MetricSource::Scraper) {
+                scrape
+                    .rewritten_gauges
+                    .push((metric, metric_start..text.len()));
+            }
         }
-        text
+        scrape
     }
+}
+
+/// Returns the lines of a gauge of `node`, with the series that `collect` emits.
+pub(super) fn render_gauge(
+    metric: &Metric,
+    node: i32,
+    collect: impl FnOnce(&mut dyn SeriesSink),
+) -> String {
+    let mut current = SeriesByLabels::new();
+    collect(&mut SeriesAccumulator::new(metric, &mut current, 0));
+    let name = format!("corelog_{}", metric.name);
+    let mut text = String::new();
+    for (labels, series) in current {
+        series.write(&mut text, &name, &format!("node=\"{node}\"{labels}"));
+    }
+    text
 }
 
 /// Adds the values of `metric` in one interval to `totals`. Does nothing for a process-wide metric.
@@ -164,7 +196,7 @@ impl<'a> SeriesAccumulator<'a> {
     }
 
     /// Applies `update` to the series with these label values, and creates the series if needed.
-    /// SeriesSink with the same labels share a series, because Prometheus rejects duplicates.
+    /// Values with the same labels share a series, because Prometheus rejects duplicates.
     fn update_series(&mut self, label_values: &[&str], update: impl FnOnce(&mut Series)) {
         self.label_buffer.clear();
         for (name, value) in self.metric.labels.iter().zip(label_values) {
@@ -186,7 +218,13 @@ impl<'a> SeriesAccumulator<'a> {
         // Look up first, so that the key is cloned only for a new series.
         let series = match self.totals.get_mut(&self.label_buffer) {
             Some(series) => series,
-            None => self.totals.entry(self.label_buffer.clone()).or_default(),
+            None => self
+                .totals
+                .entry(self.label_buffer.clone())
+                .or_insert(Series {
+                    protected_labels: ProtectedLabel::of_series(self.metric, label_values),
+                    ..Series::default()
+                }),
         };
         series.last_seen_interval = self.interval;
         update(series);

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use super::{Exposition, MetricKind, describe_metric_table};
 use crate::{
-    ApiMetrics, ClientMetrics, IntervalMetrics, LatencyHistogram, NAMED_ROWS_MAX, NodeMonitor,
-    RequestPhase, process_wide,
+    ApiMetrics, ClientMetrics, ConsumerGroupMetrics, Hint, IntervalMetrics, LatencyHistogram,
+    NAMED_ROWS_MAX, NodeMonitor, RequestPhase, StatusResource, TopicMetrics, process_wide,
 };
 
 /// Returns an interval of node 2 in which each client has sent five requests.
@@ -27,7 +27,7 @@ fn interval_with_clients(ids: impl IntoIterator<Item = impl ToString>) -> Arc<In
 
 /// Returns the rest of each line that starts with `prefix`.
 fn lines_after_prefix(exposition: &Exposition, prefix: &str) -> Vec<String> {
-    let text = exposition.render(true);
+    let text = exposition.render(true).text;
     let matching = text.lines().filter_map(|line| line.strip_prefix(prefix));
     matching.map(str::to_owned).collect()
 }
@@ -47,7 +47,7 @@ fn names_follow_the_conventions() {
 
 #[test]
 fn a_starting_node_exposes_only_that_it_is_not_ready() {
-    let text = Exposition::default().render(false);
+    let text = Exposition::default().render(false).text;
     assert!(text.ends_with("gauge\ncorelog_ready 0\n") && text.lines().count() == 3);
 }
 
@@ -168,4 +168,58 @@ fn each_hint_has_an_alert_and_a_tile_that_read_its_series() {
             problem.alert_name
         );
     }
+}
+
+#[test]
+fn a_scraper_gets_no_series_that_its_acls_hide() {
+    let mut metrics = IntervalMetrics::default();
+    for name in ["open", "secret\",x=\"open"] {
+        let topic = Some("secret".to_owned());
+        metrics.topics.push(TopicMetrics {
+            name: name.into(),
+            ..TopicMetrics::default()
+        });
+        metrics.groups.push(ConsumerGroupMetrics {
+            id: name.into(),
+            topic: topic.clone(),
+            ..ConsumerGroupMetrics::default()
+        });
+        metrics.clients.push(ClientMetrics {
+            principal: name.into(),
+            ..ClientMetrics::default()
+        });
+        metrics.hints.push(Hint {
+            group: Some(name.into()),
+            topic,
+            without_topic: Some(String::new()),
+            ..Hint::new(Hint::LAGGING_GROUP, String::new())
+        });
+    }
+    let mut exposition = Exposition::default();
+    exposition.add(Arc::new(metrics));
+    let scrape = exposition.render(true);
+    let complete = scrape.filter(&|_| true);
+    assert!(complete.text == scrape.text() && complete.missing_acls.is_empty());
+
+    let text = scrape
+        .filter(&|resource| {
+            use StatusResource::{ClientsOf, Group, Topic};
+            matches!(resource, Topic("open") | Group("open") | ClientsOf("open"))
+        })
+        .text;
+    let (kept, added): (Vec<_>, Vec<_>) =
+        text.lines().partition(|line| scrape.text().contains(line));
+    assert!(
+        scrape
+            .text()
+            .lines()
+            .filter(|line| !line.contains("secret"))
+            .eq(kept)
+    );
+    let expected = [
+        r#"corelog_hint{node="0",kind="lagging_group",peer="",core="",topic="",partition="",group="open",client_id=""} 1"#,
+        r#"corelog_scrape_missing_acl{node="0",operation="Describe",resource_type="Group"} 1"#,
+        r#"corelog_scrape_missing_acl{node="0",operation="Describe",resource_type="Topic"} 1"#,
+    ];
+    assert_eq!(added, expected);
 }

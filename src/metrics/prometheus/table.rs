@@ -41,6 +41,8 @@ pub(super) enum MetricSource {
     Current(fn(&IntervalMetrics, &mut dyn SeriesSink)),
     /// Read from a process-wide metric at each scrape.
     ProcessWide(&'static ProcessMetric),
+    /// Written for each scraper by [`super::Scrape::filter`].
+    Scraper,
 }
 
 /// The definition of one Prometheus metric.
@@ -70,6 +72,9 @@ impl MetricKind {
 pub(super) const READY_METRIC: &str = "corelog_ready";
 pub(super) const READY_HELP: &str =
     "1 if /ready reports that the node is ready. A node that is still starting has no other metric";
+
+/// The table's name of the metric that has the hints.
+pub(super) const HINT_METRIC: &str = "hint";
 
 /// Returns the descriptions of `corelog_ready` and of all metrics of this table, in the order of
 /// `/metrics`.
@@ -148,6 +153,8 @@ metrics! {
         MetricSource::Current(|_, sink| sink.add_value(&[env!("CARGO_PKG_VERSION")], 1.0));
     Gauge "hint" [kind, peer, core, topic, partition, group, client_id] "1 for each active hint of this node; the labels identify the cause. Alerts are based on it. Absent while no hint is active"
         MetricSource::Current(collect_hints);
+    Gauge "scrape_missing_acl" [operation, resource_type] "1 if this scrape lacks series, because its user may not describe all topics or groups. Absent for a user with the ACLs of --monitor"
+        MetricSource::Scraper;
     Gauge "nodes" [] "Nodes in the cluster" single_series!(|f| f.cluster.nodes);
     Gauge "unreachable_nodes" [] "Nodes that this node cannot reach"
         single_series!(|f| f.peers.iter().filter(|p| !p.is_reachable).count() as u64);
@@ -375,7 +382,7 @@ fn collect_mirror_values(
 }
 
 /// Emits a series of `corelog_hint` for each active hint.
-fn collect_hints(metrics: &IntervalMetrics, sink: &mut dyn SeriesSink) {
+pub(super) fn collect_hints(metrics: &IntervalMetrics, sink: &mut dyn SeriesSink) {
     // Outages have no rule, so they are not in the list of hints.
     if !metrics.cluster.has_quorum {
         sink.add_value(&[Hint::QUORUM_LOST], 1.0);

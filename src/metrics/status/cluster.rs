@@ -26,11 +26,21 @@ pub enum StatusDetail {
     Everything = 3,
 }
 
-/// A topic or group whose name appears in a status only if the viewer may describe it.
+/// Something whose name and metrics are shown only if the viewer may describe it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum StatusResource<'a> {
     Topic(&'a str),
     Group(&'a str),
+    /// The clients of a principal. Their ids often contain the name of a group, and their traffic
+    /// is that of topics. So another principal needs Describe on all topics and groups.
+    ClientsOf(&'a str),
+}
+
+impl StatusResource<'_> {
+    /// The topic name that only an ACL for all topics matches.
+    pub const ALL_TOPICS: Self = Self::Topic("*");
+    /// The group name that only an ACL for all groups matches.
+    pub const ALL_GROUPS: Self = Self::Group("*");
 }
 
 /// The health, load and hints of the whole cluster, as the status page and `corelog top` show them.
@@ -190,8 +200,8 @@ impl StatusDetail {
 }
 
 impl ClusterOverview {
-    /// Returns the status that one viewer may see: without the names of topics and groups that
-    /// `may_describe` refuses, and with lists of bounded length.
+    /// Returns the status that one viewer may see: without the topics, groups and clients that
+    /// `may_describe` refuses, and with lists of bounded length. The caller filters the findings.
     pub fn for_viewer(
         &self,
         detail: StatusDetail,
@@ -226,17 +236,13 @@ impl ClusterOverview {
             core.busiest
                 .take_if(|busiest| !may_see_topic(&busiest.topic));
         }
-        for finding in &mut visible.findings {
-            if finding
-                .partition
-                .take_if(|(name, _)| !may_see_topic(name))
-                .is_some()
-            {
-                // The message and the command may contain the topic's name.
-                finding.message = format!("{} in a topic that you may not describe", finding.kind);
-                finding.command = None;
-            }
-        }
+        let may_see_clients = |principal: &str| may_describe(StatusResource::ClientsOf(principal));
+        visible
+            .clients
+            .retain(|client| may_see_clients(&client.principal));
+        visible
+            .throttled_clients
+            .retain(|client| may_see_clients(&client.principal));
         // Count after filtering, so that the counts reveal nothing about hidden resources.
         visible.topic_count = visible.topics.len();
         visible.group_count = visible.groups.len();
@@ -287,13 +293,21 @@ impl ClusterOverview {
 }
 
 /// Removes the topic from a hint if the viewer may not describe it. Returns `None` if the hint then
-/// has no message, or if the viewer may not describe its group.
-fn redact_hint(mut hint: Hint, may_describe: &dyn Fn(StatusResource<'_>) -> bool) -> Option<Hint> {
+/// has no message, or if the viewer may not describe its group or client.
+pub(crate) fn redact_hint(
+    mut hint: Hint,
+    may_describe: &dyn Fn(StatusResource<'_>) -> bool,
+) -> Option<Hint> {
     let without_topic = hint.without_topic.take();
     let is_hidden = |name: &mut String| !may_describe(StatusResource::Topic(name));
     if hint.topic.take_if(is_hidden).is_some() {
         hint.message = without_topic?;
         hint.partition = None;
+    }
+    // The hints of earlier releases have no principal.
+    let principal = hint.principal.as_deref().unwrap_or_default();
+    if hint.client.is_some() && !may_describe(StatusResource::ClientsOf(principal)) {
+        return None;
     }
     let group = hint.group.as_deref();
     let may_see = group.is_none_or(|group| may_describe(StatusResource::Group(group)));

@@ -66,6 +66,7 @@ fn report_with_hints(node: i32) -> MetricsReport {
             groups: vec![group("readers"), group("secret-readers")],
             clients: vec![ClientRates {
                 id: "logs".into(),
+                principal: "secret-user".into(),
                 connections: 1,
                 produces_per_second: 1_000,
                 in_bytes_per_second: 90_000,
@@ -185,20 +186,16 @@ fn a_viewer_reads_no_name_that_is_forbidden() {
         topic: "secret".into(),
         ..ReassignmentOverview::default()
     }];
-    status.findings = vec![StatusFinding {
-        partition: Some(("secret".into(), 0)),
-        message: "secret is corrupt".into(),
-        command: Some("corelog topic trim secret".into()),
-        ..StatusFinding::default()
-    }];
     let may_describe = |resource: StatusResource<'_>| {
-        let (StatusResource::Topic(name) | StatusResource::Group(name)) = resource;
+        let (StatusResource::Topic(name)
+        | StatusResource::Group(name)
+        | StatusResource::ClientsOf(name)) = resource;
         !name.starts_with("secret")
     };
     for detail in [StatusDetail::Hints, StatusDetail::Everything] {
         let visible = status.for_viewer(detail, &may_describe);
         assert!(!visible.to_json().contains("secret"), "{visible:#?}");
-        assert_eq!(visible.hints.len(), 4);
+        assert_eq!(visible.hints.len(), 3);
         assert_eq!(messages(&visible)[1], "node 1: core 0 is at 99 % load");
     }
     let visible = status.for_viewer(StatusDetail::Everything, &may_describe);

@@ -16,6 +16,7 @@ mod report;
 #[cfg(test)]
 mod report_test;
 
+pub(crate) use cluster::redact_hint;
 pub use cluster::{
     ClusterOverview, NodeOverview, ReassignmentOverview, StatusDetail, StatusFinding,
     StatusResource, TopicOverview,

@@ -18,8 +18,6 @@ const REPORT_AGE_MAX: Duration = Duration::from_secs(15);
 const HOLD_ENDING: FindingKind = FindingKind::warning("mirror_hold_ending");
 /// The health warning that the mirror's retention hold has ended.
 const HOLD_ENDED: FindingKind = FindingKind::warning("mirror_hold_ended");
-/// The health warning that topics match a mirror's patterns, but are not mirrored.
-const UNMIRRORED: FindingKind = FindingKind::warning("mirror_incomplete");
 /// How many unmirrored topics a warning names. It only counts the others.
 const UNMIRRORED_NAMED_MAX: usize = 3;
 
@@ -67,7 +65,8 @@ impl MirrorSampler {
         if broker.core().0 == 0
             && let Some(message) = broker.image(unmirrored_warning)
         {
-            self.warn(broker, UNMIRRORED, FindingSubject::Cluster, &message);
+            let kind = FindingKind::MIRROR_INCOMPLETE;
+            self.warn(broker, kind, FindingSubject::Cluster, &message);
         }
         let cluster_id = broker
             .image(MetadataImage::cluster_id)

@@ -2,10 +2,12 @@
 
 use corelog_base::NodeId;
 use corelog_broker::{FindingSummary, HealthVerdict, OutOfSyncReplica, Severity, StopVerdict};
-use corelog_cluster::{LEVEL_OF_SAFETY_RULES, NodeState};
-use corelog_front::Reply;
+use corelog_cluster::{
+    AclOperation, LEVEL_OF_SAFETY_RULES, MetadataImage, NodeState, ResourceType,
+};
 use corelog_front::kafka::handlers::authorized_operations;
 use corelog_front::kafka::{ApiError, KafkaCall, MalformedRequest};
+use corelog_front::{Reply, RequiredAcls};
 use corelog_metrics::StatusDetail;
 use corelog_wire::kafka::{
     ClusterFinding, ClusterFindingPartition, ClusterHealth, ClusterHealthNode,
@@ -161,7 +163,17 @@ async fn cluster_health(call: &KafkaCall, request: &DescribeClusterRequest) -> H
     if findings.any(|finding| finding.severity == Severity::Problem) && !request.corelog_findings {
         verdict.partitions.under_replicated = verdict.partitions.under_replicated.max(1);
     }
+    call.context
+        .broker
+        .image(|image| verdict.hide_topics(image, &|topic| may_describe_topic(call, image, topic)));
     verdict
+}
+
+/// Returns whether the client has Describe on a topic. Audits nothing.
+fn may_describe_topic(call: &KafkaCall, image: &MetadataImage, topic: &str) -> bool {
+    call.authorizer()
+        .requiring(RequiredAcls::on_topic(AclOperation::Describe))
+        .is_visible(image, ResourceType::Topic, topic)
 }
 
 /// Checks whether `node` can be stopped safely.
@@ -177,7 +189,11 @@ async fn check_may_stop(call: &KafkaCall, node: NodeId) -> Option<StopVerdict> {
                 .all(|member| *member.supported_levels.end() >= LEVEL_OF_SAFETY_RULES)
     });
     if can_check {
-        Some(broker.may_stop(node).await)
+        Some(
+            broker
+                .may_stop(node, &|image, topic| may_describe_topic(call, image, topic))
+                .await,
+        )
     } else {
         None
     }
