@@ -7,11 +7,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::humanize::format_name;
-use crate::{Hint, NAMED_ROWS_MAX};
-
-/// The quotas that slow down a consumer.
-const CONSUMER_QUOTAS: [&str; 2] = ["consumer_byte_rate", "request_percentage"];
+/// The number of clients in a merged list.
+const CLIENTS_MAX: usize = 1_000;
 
 /// A client to which a quota applies: all connections with the same client id and principal.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -27,7 +24,7 @@ pub struct LimitedClient {
 }
 
 impl LimitedClient {
-    /// Merges `parts` into one entry per client. Returns at most [`NAMED_ROWS_MAX`], throttled
+    /// Merges `parts` into one entry per client. Returns at most [`CLIENTS_MAX`], throttled
     /// clients first.
     pub fn merge<'a>(parts: impl Iterator<Item = &'a Self>) -> Vec<Self> {
         Self::merge_frequent(parts, 1)
@@ -57,43 +54,13 @@ impl LimitedClient {
         });
         let (mut merged, others): (Vec<_>, Vec<_>) = clients.partition(Self::is_throttled);
         merged.extend(others);
-        merged.truncate(NAMED_ROWS_MAX);
+        merged.truncate(CLIENTS_MAX);
         merged
     }
 
     pub(crate) fn is_throttled(&self) -> bool {
         !self.throttled_by.is_empty()
     }
-}
-
-/// Adds to a hint about a group the quota that throttles one of the group's consumers. Does nothing
-/// if there is none, or if the hint already names a quota.
-pub(crate) fn add_quota_cause(hint: &mut Hint, clients: &[LimitedClient]) {
-    let (Some(group), None) = (&hint.group, &hint.quota) else {
-        return;
-    };
-    let mut consumers = clients
-        .iter()
-        .filter(|client| client.groups.contains(group));
-    let cause = consumers.find_map(|client| {
-        let mut quotas = client.throttled_by.iter();
-        Some((
-            client,
-            quotas.find(|quota| CONSUMER_QUOTAS.contains(&quota.as_str()))?,
-        ))
-    });
-    let Some((client, quota)) = cause else {
-        return;
-    };
-    let clause = format!(
-        "; the quota {quota} throttles its client {} of {}: see 'corelog quota list'",
-        format_name(&client.id),
-        format_name(&client.principal)
-    );
-    for message in hint.without_topic.iter_mut().chain([&mut hint.message]) {
-        message.push_str(&clause);
-    }
-    hint.quota = Some(quota.clone());
 }
 
 /// Returns the names that occur at least `count_min` times, sorted and each once.

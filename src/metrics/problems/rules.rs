@@ -9,7 +9,7 @@ use crate::humanize::{
     format_trend,
 };
 use crate::recent::{ClientRates, ConsumerGroupMetrics, CoreUtilization, RecentMetrics};
-use crate::throttling::add_quota_cause;
+use crate::throttling::LimitedClient;
 
 /// The utilization from which a core is hot.
 const HOT_CORE_PERCENT: u8 = 80;
@@ -29,6 +29,8 @@ const TINY_REQUESTS_PER_SECOND_MIN: u64 = 500;
 const TINY_REQUEST_BYTES: u64 = 1_024;
 /// The highest rate of small produce requests that one connection sends with `linger.ms=5`.
 const LINGER_REQUESTS_PER_SECOND: u64 = 200;
+/// The quotas that slow down a consumer.
+const CONSUMER_QUOTAS: [&str; 2] = ["consumer_byte_rate", "request_percentage"];
 
 /// The metrics and history against which the hint rules are evaluated each second.
 #[derive(Clone, Copy)]
@@ -295,4 +297,34 @@ fn lagging_group_hint(group: &ConsumerGroupMetrics, lags: &LagHistories) -> Hint
         without_topic: Some(sentence("")),
         ..Hint::new(Hint::LAGGING_GROUP, sentence(&topic_clause))
     }
+}
+
+/// Adds to a hint about a group the quota that throttles one of the group's consumers. Does nothing
+/// if there is none, or if the hint already names a quota.
+pub(crate) fn add_quota_cause(hint: &mut Hint, clients: &[LimitedClient]) {
+    let (Some(group), None) = (&hint.group, &hint.quota) else {
+        return;
+    };
+    let mut consumers = clients
+        .iter()
+        .filter(|client| client.groups.contains(group));
+    let cause = consumers.find_map(|client| {
+        let mut quotas = client.throttled_by.iter();
+        Some((
+            client,
+            quotas.find(|quota| CONSUMER_QUOTAS.contains(&quota.as_str()))?,
+        ))
+    });
+    let Some((client, quota)) = cause else {
+        return;
+    };
+    let clause = format!(
+        "; the quota {quota} throttles its client {} of {}: see 'corelog quota list'",
+        format_name(&client.id),
+        format_name(&client.principal)
+    );
+    for message in hint.without_topic.iter_mut().chain([&mut hint.message]) {
+        message.push_str(&clause);
+    }
+    hint.quota = Some(quota.clone());
 }

@@ -8,10 +8,10 @@ use super::history::{HISTORY_POINTS_MAX, HISTORY_STEP_SECONDS};
 use super::outage::outage_hints;
 use super::report::{HistoryPoint, MetricsReport};
 use crate::mirror::MirrorMetrics;
-use crate::problems::rules::detect_tiny_batches;
+use crate::problems::rules::{add_quota_cause, detect_tiny_batches};
 use crate::problems::{Hint, PROBLEMS};
 use crate::recent::{ClientRates, ConsumerGroupMetrics, RecentMetrics, select_slowest};
-use crate::throttling::{LimitedClient, add_quota_cause};
+use crate::throttling::LimitedClient;
 
 /// The age up to which a report counts as current. An older report only contributes to the history.
 const REPORT_AGE_SECONDS_MAX: u64 = 5;

@@ -81,6 +81,7 @@ fn report() -> MetricsReport {
         seconds_left: Some(5),
         message: "message".into(),
         without_topic: Some("without topic".into()),
+        ..Hint::default()
     };
     MetricsReport {
         version: "version".into(),

@@ -328,3 +328,43 @@ fn a_paused_request_that_wants_an_answer_ends_with_its_client() {
         assert_eq!(node.client(1).await.fetch_all("t", 0).await.len(), 1);
     });
 }
+
+#[test]
+fn a_consumer_is_sampled_with_its_group_and_for_as_long_as_it_is_throttled() {
+    check(|node| async move {
+        node.create_topic("t", &[]).await;
+        let rt = node.runtime();
+        let mut client = node.client(0).await;
+        produce(&mut client, &large_batch()).await;
+        set_quota(&node, None, QuotaKind::Fetch, Some(20.0)).await;
+        let heartbeat = HeartbeatRequest {
+            group_id: "g",
+            ..Default::default()
+        };
+        client.call(4, &heartbeat).await;
+        let bytes = client.fetch_bytes("t", 0, 0).await.len();
+        let sample = async || {
+            node.kafka_listener(0)
+                .meter()
+                .sample(rt)
+                .await
+                .limited_clients
+        };
+        for _ in 0..3 {
+            let clients = sample().await;
+            assert_eq!(clients[0].throttled_by, ["consumer_byte_rate"]);
+            assert_eq!(clients[0].groups, ["g"]);
+            rt.sleep(SECOND).await;
+        }
+        rt.sleep(u32::try_from(bytes / 20).unwrap() * SECOND).await;
+        assert!(
+            sample()
+                .await
+                .iter()
+                .all(|client| client.throttled_by.is_empty())
+        );
+        client.close();
+        rt.sleep(5 * SECOND).await;
+        assert_eq!(sample().await, []);
+    });
+}
