@@ -145,3 +145,38 @@ fn without_a_quorum_a_member_gets_the_key_and_a_revocation_holds() {
     nodes[1].is_ready();
     lists(keys, &[("valid", 3), ("revoked", 0)]);
 }
+
+/// No request comes from an address in `--join`, as behind a NAT: their source is 127.0.0.1.
+#[test]
+fn only_the_machine_at_a_member_s_address_gets_the_key() {
+    let keys = scratch_dir();
+    let secured = ClusterSecurity::init(BINARY, keys.path());
+    let mut nodes = [(); 3].map(|()| Node::new());
+    let names = nodes
+        .each_ref()
+        .map(|node| node.name().replace("127.0.0.1", "127.0.0.2"));
+    let join = names.join(",");
+    let start_at = |node: &mut Node, index: usize, listen: &str| {
+        let (key, value) = secured.setting(index);
+        let setting = format!("{key}={value}");
+        let address = ["--listen-peers", listen, "--advertise-peers", &names[index]];
+        node.start(&[["--join", &join, "--set", &setting], address].concat());
+    };
+    for (index, node) in nodes.iter_mut().enumerate() {
+        start_at(node, index, &names[index]);
+    }
+    nodes.iter().for_each(Node::is_ready);
+    lists(keys.path(), &[("valid", 2)]);
+
+    let [_, _, third] = &mut nodes;
+    third.kill();
+    fs::remove_dir_all(third.data().join("security")).unwrap();
+    let elsewhere = third.name();
+    start_at(third, 2, &elsewhere);
+    third.says(&format!("only the machine at {}", names[2]));
+    assert!(!third.has(KEY));
+    third.kill();
+    start_at(third, 2, &names[2]);
+    third.is_ready();
+    assert!(third.has(KEY));
+}

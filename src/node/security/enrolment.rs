@@ -4,6 +4,7 @@
 //! never sent to anybody else. `grants.rs` decides what the machine receives. Once it has the
 //! authority's key, the machine generates its own key, which never leaves it.
 
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use corelog_peers::{MutualTls, TlsHandshakeFailure};
@@ -11,10 +12,12 @@ use corelog_tls::authority::{
     AuthorityKeyRing, JoinToken, JoinTokenError, TrustAnchor, key_holder_client_config,
 };
 use corelog_tls::{Connector, ExposeSecret, KeyWithChain, SecretString};
+use futures_lite::future::or;
 use tokio::time::sleep;
 
 use crate::error::{Context, Error};
 use crate::membership::query::QUERY_INTERVAL;
+use crate::security::address_proof::{AddressProof, listen_on_reserved_port};
 use crate::security::messages::{JoiningMachine, SecurityReply, SecurityRequest};
 use crate::security::request_sender::{SendError, send_request};
 
@@ -55,15 +58,16 @@ impl TokenEnrolment {
     }
 
     /// Presents the token until a node grants the authority's key. The machine must be a member by
-    /// now.
-    pub(super) async fn fetch_key(&self) -> Result<AuthorityKeyRing, Error> {
-        match self
-            .send_join(JoiningMachine {
-                needs_key: true,
-                ..self.machine()
-            })
-            .await?
-        {
+    /// now. Meanwhile it serves its [`AddressProof`] at `listen`, its address for peers.
+    pub(super) async fn fetch_key(&self, listen: SocketAddr) -> Result<AuthorityKeyRing, Error> {
+        let listener =
+            listen_on_reserved_port(listen).with_context(|| format!("listen on {listen}"))?;
+        let proof = AddressProof::from_secret(self.secret.expose_secret());
+        let machine = JoiningMachine {
+            needs_key: true,
+            ..self.machine()
+        };
+        match or(self.send_join(machine), proof.serve(listener)).await? {
             GrantedCredentials::Key(keys) => Ok(keys),
             GrantedCredentials::Certificate(..) => {
                 Err("a member has sent a certificate, and not the authority's key".into())

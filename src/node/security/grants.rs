@@ -12,8 +12,9 @@
 //! A machine requests admission with the short-lived certificate. Once it is listed as a member, it
 //! presents its token again.
 //!
-//! Nothing proves that a data directory belongs to the machine: any applicant can read the members'
-//! incarnations.
+//! Any applicant can read the members' incarnations, so naming one proves nothing. The machine must
+//! also be at that member's address, or in a new cluster at an address in `--join`: see
+//! `address_proof.rs`. Until it has shown that, it gets only the short-lived certificate.
 
 use corelog_base::NodeId;
 use corelog_cluster::{LEVEL_OF_JOIN_TOKENS, SUPPORTED_FEATURE_LEVELS};
@@ -26,6 +27,8 @@ use crate::security::messages::JoiningMachine;
 pub(super) enum JoinGrant {
     /// The authority's key. The use is recorded locally, because the metadata can't record it yet.
     Key,
+    /// The authority's key, for a machine that forms a new cluster with this node.
+    KeyForInitialMember,
     /// The authority's key, for a machine that claims the data directory of this stopped member.
     KeyForMember(NodeId),
     /// A short-lived certificate, recorded only locally. There is no quorum, and the machine may be

@@ -19,6 +19,7 @@ use tokio::time::sleep;
 
 use crate::data_dir::member::MemberList;
 use crate::error::Error;
+use crate::security::address_proof::{AddressEvidence, AddressProof};
 use crate::security::anonymous::AnonymousAclCreator;
 use crate::security::auditor::SecurityAuditor;
 use crate::security::certificate_manager::{ActiveKeys, CertificateManager};
@@ -50,6 +51,8 @@ pub(super) struct SecurityHandler {
     active_keys: watch::Receiver<ActiveKeys>,
     ledger: TokenLedger,
     auditor: SecurityAuditor,
+    /// The peer names in `--join`, with which this node may form a new cluster.
+    join_names: Vec<String>,
     /// The node's view of its cluster. Empty until the node is a member.
     cluster: OnceLock<ClusterContext>,
 }
@@ -108,6 +111,7 @@ impl SecurityHandler {
         manager: CertificateManager,
         ledger: TokenLedger,
         auditor: SecurityAuditor,
+        join_names: Vec<String>,
     ) -> Arc<Self> {
         let handler = Arc::new(Self {
             tls: manager.tls(),
@@ -115,6 +119,7 @@ impl SecurityHandler {
             certificate_manager: Arc::new(Mutex::new(manager)),
             ledger,
             auditor,
+            join_names,
             cluster: OnceLock::new(),
         });
         tokio::spawn(CertificateManager::renewal_loop(Arc::clone(
@@ -272,18 +277,34 @@ impl SecurityHandler {
     ) -> Result<SecurityReply, LedgerError> {
         let grant = match self.cluster.get() {
             Some(cluster) => cluster.grant_for(machine),
-            None if self.tls.is_forming() => JoinGrant::Key,
+            None if self.tls.is_forming() => JoinGrant::KeyForInitialMember,
             None => JoinGrant::RetryLater("it is not a member yet"),
         };
+        let location = self.check_address(grant, machine, address).await;
+        if let Err(reason) = &location
+            && machine.is_none_or(|machine| machine.needs_key)
+        {
+            let principal = Some(token_principal(token));
+            self.auditor
+                .log_refusal(address, principal, reason.clone())
+                .await;
+            return Ok(SecurityReply::Later(reason.clone()));
+        }
         let id = token.id();
         let record = TokenRecord::new(token).with_use(machine_hash(machine, address));
         match grant {
             JoinGrant::RetryLater(reason) => return Ok(SecurityReply::Later(reason.into())),
-            JoinGrant::Key => self.ledger.record_locally(&id, record).await?,
+            JoinGrant::Key | JoinGrant::KeyForInitialMember => {
+                self.ledger.record_locally(&id, record).await?
+            }
             JoinGrant::CertificateWithoutQuorum => {
                 self.record_use_without_quorum(&id, record).await?
             }
             JoinGrant::Certificate => self.ledger.commit(&id, record).await?,
+            // A new cluster can't record a use until this member has registered.
+            JoinGrant::KeyForMember(_) if self.status().feature_level < LEVEL_OF_JOIN_TOKENS => {
+                self.record_use_without_quorum(&id, record).await?
+            }
             JoinGrant::KeyForMember(_) => match self.ledger.commit(&id, record.clone()).await {
                 Err(LedgerError::NoQuorum(_)) => {
                     self.record_use_without_quorum(&id, record).await?
@@ -296,8 +317,10 @@ impl SecurityHandler {
             pem: keys.to_pem().expose_secret().to_owned(),
         };
         let (reply, granted) = match grant {
-            JoinGrant::Key => (key(), "the authority's key".to_owned()),
-            JoinGrant::KeyForMember(node) => (
+            JoinGrant::Key | JoinGrant::KeyForInitialMember if location.is_ok() => {
+                (key(), "the authority's key".to_owned())
+            }
+            JoinGrant::KeyForMember(node) if location.is_ok() => (
                 key(),
                 format!("the authority's key, and claims to be node {node}"),
             ),
@@ -311,6 +334,39 @@ impl SecurityHandler {
             .log_change(address, token_principal(token), change)
             .await;
         Ok(reply)
+    }
+
+    /// Checks that the machine is at the peer address that `grant` requires, if there is one. The
+    /// error tells its operator what to do.
+    async fn check_address(
+        &self,
+        grant: JoinGrant,
+        machine: Option<&JoiningMachine>,
+        source: SocketAddr,
+    ) -> Result<(), String> {
+        let status = self.status();
+        let names = match grant {
+            JoinGrant::KeyForInitialMember => self.join_names.clone(),
+            JoinGrant::KeyForMember(node) => {
+                let claimed = status.members.into_iter().filter(|(id, _)| *id == node.0);
+                claimed.map(|(_, name)| name).collect()
+            }
+            _ => return Ok(()),
+        };
+        let listening = machine.filter(|machine| machine.needs_key);
+        let evidence = AddressEvidence {
+            proof: listening.map(|machine| AddressProof::from_secret(&machine.secret)),
+            // Every release with a higher feature level serves the proof.
+            source: (status.feature_level <= LEVEL_OF_JOIN_TOKENS).then_some(source.ip()),
+        };
+        if evidence.matches_any(&names).await {
+            return Ok(());
+        }
+        Err(format!(
+            "only the machine at {} gets the authority's key. Start the node there, or copy \
+             authority.key from another node into its security directory",
+            names.join(" or ")
+        ))
     }
 
     /// Records a token's use on this node only. A node that has just started first waits for the
@@ -528,6 +584,7 @@ mod tests {
             manager,
             TokenLedger::open(dir).unwrap(),
             SecurityAuditor::new(settings),
+            vec!["127.0.0.1:1".into()],
         );
         (handler, keys)
     }
@@ -583,6 +640,12 @@ mod tests {
         tls.set_forming(true);
         let forming = send(CertificateHolder::Other, join(600_000)).await;
         assert!(matches!(forming, SecurityReply::Authority { .. }));
+        let stranger = Requester {
+            address: ([127, 0, 0, 2], 1).into(),
+            holder: CertificateHolder::Other,
+        };
+        let unlisted = handler.handle_request(stranger, join(600_000)).await;
+        assert!(matches!(unlisted, SecurityReply::Later(_)), "not in --join");
         let SecurityReply::Status(status) = send(
             CertificateHolder::UnjoinedNode,
             SecurityRequest::Advance { stage },

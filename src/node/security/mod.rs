@@ -4,6 +4,7 @@
 //! `messages.rs` to a node's peer port. `corelog-peers` has the TLS between nodes, and
 //! `corelog-tls` has the authority.
 
+mod address_proof;
 mod anonymous;
 mod auditor;
 mod certificate_manager;

@@ -190,6 +190,7 @@ async fn start_handler(
         manager?,
         ledger?,
         SecurityAuditor::new(settings.clone()),
+        settings.join.iter().map(ToString::to_string).collect(),
     ))
 }
 
@@ -238,7 +239,9 @@ impl JoiningSecurity {
                     peer_names: join_candidates(settings, member),
                     ..enrolment
                 };
-                let keys = enrolment.fetch_key().await?;
+                let peer_address =
+                    peer_address.ok_or("the token needs a port for peers: add --listen-peers")?;
+                let keys = enrolment.fetch_key(peer_address.listen).await?;
                 start_handler(settings, &self.dir, keys, spec, Some(tls)).await?
             }
         };
