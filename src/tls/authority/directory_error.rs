@@ -59,7 +59,8 @@ impl fmt::Display for SecurityDirError {
             ),
             Self::InUse(dir) => write!(
                 f,
-                "{} is in use by another process: each node needs a --security-dir DIR of its own",
+                "{} is in use by another process: each node needs a --security-dir DIR of its own. \
+                 For a second broker on a backup, name a copy of this directory",
                 dir.display()
             ),
             Self::OtherAuthority(dir) => write!(
