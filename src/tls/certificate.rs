@@ -32,7 +32,7 @@ pub struct CertificateInfo {
     pub ip_addresses: Vec<IpAddr>,
     /// The URIs among the subject alternative names.
     pub uris: Vec<String>,
-    /// Whether the certificate is older than X.509 version 3, which rustls requires.
+    /// Whether the certificate is older than X.509 version 3, which an intermediate one needs.
     pub(crate) is_version_1: bool,
     /// The SubjectPublicKeyInfo, in DER.
     pub(crate) public_key: Vec<u8>,

@@ -102,7 +102,7 @@ fn explain_certificate_error(reason: &CertificateError) -> String {
             format!("is not meant for {required}: issue it with that extendedKeyUsage")
         }
         _ if is_webpki_error("UnsupportedCertVersion") => {
-            format!("is X.509 version 1: {VERSION_1_REMEDY}")
+            format!("has an issuer of X.509 version 1: {VERSION_1_REMEDY}")
         }
         _ if is_webpki_error("CaUsedAsEndEntity") => {
             "is that of an authority: issue one with basicConstraints=CA:FALSE".into()

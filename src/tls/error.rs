@@ -25,7 +25,7 @@ pub enum ErrorKind {
     KeyMismatch,
     /// A certificate has expired, or is not valid yet.
     Expired,
-    /// A certificate is of X.509 version 1, which rustls refuses.
+    /// An intermediate certificate is of X.509 version 1, which rustls refuses.
     Version1,
     /// A setting has an invalid value, or requires another setting that is missing.
     Setting,

@@ -14,9 +14,9 @@ use crate::error::{Error, ErrorKind};
 use crate::formats::{self, StoreContents, StoreRequest};
 use crate::provider::provider;
 
-/// The advice for a certificate of X.509 version 1, which rustls refuses.
+/// The advice for an intermediate certificate of X.509 version 1, which rustls refuses.
 pub(crate) const VERSION_1_REMEDY: &str = "sign it again with an extension, such as \
-    `openssl x509 -req … -extfile <(echo subjectAltName=DNS:HOST)`";
+    `openssl x509 -req … -extfile <(echo basicConstraints=CA:TRUE)`";
 
 /// A private key with its certificate chain, with which one side of a TLS connection authenticates
 /// itself. Cheap to clone.
@@ -43,8 +43,8 @@ impl KeyWithChain {
     /// Creates an identity from a key and its certificates, in any order.
     ///
     /// # Errors
-    /// If the key type is not supported, no certificate matches the key, or a certificate has X.509
-    /// version 1.
+    /// If the key type is not supported, no certificate matches the key, or an intermediate
+    /// certificate has X.509 version 1.
     pub fn from_der(
         chain: Vec<CertificateDer<'static>>,
         key: PrivateKeyDer<'static>,
@@ -132,10 +132,10 @@ impl KeyWithChain {
             chain.push(candidates.remove(issuer_index));
         }
         // The other side has the root already, so its version doesn't matter.
-        let version_1 = chain.iter().enumerate().find(|(index, (certificate, _))| {
-            certificate.is_version_1 && (*index == 0 || certificate.issuer != certificate.subject)
+        let version_1 = chain.iter().skip(1).find(|(certificate, _)| {
+            certificate.is_version_1 && certificate.issuer != certificate.subject
         });
-        if let Some((_, (version_1, _))) = version_1 {
+        if let Some((version_1, _)) = version_1 {
             let subject = &version_1.subject;
             let message =
                 format!("the certificate of {subject} is X.509 version 1: {VERSION_1_REMEDY}");

@@ -24,6 +24,7 @@ pub mod testing;
 mod trust;
 mod trust_entry;
 mod verifiers;
+mod version_1;
 
 pub use acceptor::{Acceptor, ClientAuth, TlsServerOptions};
 pub use certificate::{CertificateInfo, format_date, now};

@@ -180,11 +180,6 @@ fn what_cannot_be_used_is_refused_with_the_remedy() {
         ErrorKind::KeyMismatch,
         "leaf.pem and ssl.keystore.key: the key does not match",
     );
-    check_refused(
-        &[(leaf.0, "version1.pem"), key],
-        ErrorKind::Version1,
-        "-extfile",
-    );
     check_refused(&[leaf], ErrorKind::Format, "no private key");
     check_refused(&[key], ErrorKind::Format, "no certificate");
     check_refused(

@@ -9,7 +9,7 @@ use x509_cert::ext::Extension;
 use x509_cert::ext::pkix::{BasicConstraints, ExtendedKeyUsage, KeyUsage, SubjectAltName};
 
 /// The DER tag of a certificate's optional `version` field (RFC 5280, section 4.1).
-const VERSION_TAG: u8 = 0xa0;
+pub(crate) const VERSION_TAG: u8 = 0xa0;
 /// The DER tag of a certificate's optional `extensions` field.
 const EXTENSIONS_TAG: u8 = 0xa3;
 /// The `keyCertSign` bit in the first byte of the key usage extension.
@@ -70,7 +70,7 @@ impl TrustEntry {
 }
 
 /// Splits a DER sequence into the encodings of its elements.
-fn sequence_elements(sequence: &[u8]) -> der::Result<Vec<Vec<u8>>> {
+pub(crate) fn sequence_elements(sequence: &[u8]) -> der::Result<Vec<Vec<u8>>> {
     let items = Vec::<AnyRef<'_>>::from_der(sequence)?;
     items.iter().map(Encode::to_der).collect()
 }

@@ -17,6 +17,7 @@ use crate::certificate::CertificateInfo;
 use crate::provider::provider;
 use crate::trust::TrustStore;
 use crate::trust_entry::TrustEntry;
+use crate::version_1::{to_version_3, version_1_provider};
 
 /// Verifies the certificates of a listener's clients.
 #[derive(Debug)]
@@ -34,6 +35,8 @@ pub(crate) struct ClientVerifier {
     /// Verifies chains against the authorities of the trust store. `None` if no entry is an
     /// authority.
     chain_verifier: Option<Arc<dyn ClientCertVerifier>>,
+    /// The same for chains whose leaf has X.509 version 1.
+    version_1_chain_verifier: Option<Arc<dyn ClientCertVerifier>>,
 }
 
 /// Verifies the certificates of the servers that a client connects to.
@@ -47,14 +50,19 @@ pub(crate) struct ServerVerifier {
 impl ClientVerifier {
     /// Creates a verifier that requires a client certificate and verifies its chain.
     pub(crate) fn new(trust: &TrustStore) -> Self {
-        let chain_verifier = WebPkiClientVerifier::builder_with_provider(trust.roots(), provider());
+        let chain_verifier = |provider| {
+            WebPkiClientVerifier::builder_with_provider(trust.roots(), provider)
+                .build()
+                .ok()
+        };
         Self {
             is_required: true,
             checks_chain: true,
             cluster_authority: None,
             trust: trust.clone(),
             issuer_hints: trust.issuer_hints(),
-            chain_verifier: chain_verifier.build().ok(),
+            chain_verifier: chain_verifier(provider()),
+            version_1_chain_verifier: chain_verifier(version_1_provider()),
         }
     }
 
@@ -86,6 +94,8 @@ macro_rules! signature_methods {
             signature: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
             let algorithms = provider().signature_verification_algorithms;
+            let converted = to_version_3(leaf);
+            let leaf = converted.as_ref().unwrap_or(leaf);
             verify_tls12_signature(message, leaf, signature, &algorithms)
         }
 
@@ -96,6 +106,8 @@ macro_rules! signature_methods {
             signature: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
             let algorithms = provider().signature_verification_algorithms;
+            let converted = to_version_3(leaf);
+            let leaf = converted.as_ref().unwrap_or(leaf);
             verify_tls13_signature(message, leaf, signature, &algorithms)
         }
 
@@ -122,12 +134,15 @@ impl ClientCertVerifier for ClientVerifier {
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         if self.checks_chain && !self.is_member_certificate(leaf, now) {
-            verify_leaf(&self.trust, leaf, now, |_| {
-                let chain_verifier = self
-                    .chain_verifier
-                    .as_ref()
-                    .ok_or(CertificateError::UnknownIssuer)?;
+            verify_leaf(&self.trust, leaf, now, || {
+                let converted = to_version_3(leaf);
+                let (leaf, chain_verifier) = match &converted {
+                    Some(converted) => (converted, &self.version_1_chain_verifier),
+                    None => (leaf, &self.chain_verifier),
+                };
                 chain_verifier
+                    .as_ref()
+                    .ok_or(CertificateError::UnknownIssuer)?
                     .verify_client_cert(leaf, intermediates, now)
                     .map(drop)
             })?;
@@ -148,10 +163,18 @@ impl ServerCertVerifier for ServerVerifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let roots = self.trust.roots();
-        let algorithms = provider().signature_verification_algorithms.all;
-        verify_leaf(&self.trust, leaf, now, |parsed| {
+        let converted = to_version_3(leaf);
+        let (parsed, provider) = match &converted {
+            Some(converted) => (
+                ParsedCertificate::try_from(converted)?,
+                version_1_provider(),
+            ),
+            None => (ParsedCertificate::try_from(leaf)?, provider()),
+        };
+        let algorithms = provider.signature_verification_algorithms.all;
+        verify_leaf(&self.trust, leaf, now, || {
             verify_server_cert_signed_by_trust_anchor(
-                parsed,
+                &parsed,
                 &roots,
                 intermediates,
                 now,
@@ -159,7 +182,7 @@ impl ServerCertVerifier for ServerVerifier {
             )
         })?;
         if self.checks_host_name {
-            verify_server_name(&ParsedCertificate::try_from(leaf)?, name)?;
+            verify_server_name(&parsed, name)?;
         }
         Ok(ServerCertVerified::assertion())
     }
@@ -173,15 +196,15 @@ fn verify_leaf(
     trust: &TrustStore,
     leaf: &CertificateDer<'_>,
     now: UnixTime,
-    check_chain: impl FnOnce(&ParsedCertificate<'_>) -> Result<(), Error>,
+    check_chain: impl FnOnce() -> Result<(), Error>,
 ) -> Result<(), Error> {
-    let parsed = ParsedCertificate::try_from(leaf)?;
+    ParsedCertificate::try_from(to_version_3(leaf).as_ref().unwrap_or(leaf))?;
     if trust.contains(leaf) {
         return Ok(check_validity_period(leaf, now)?);
     }
     let is_self_issued =
         || TrustEntry::parse(leaf).is_some_and(|entry| entry.issuer == entry.subject);
-    check_chain(&parsed).map_err(|error| match error {
+    check_chain().map_err(|error| match error {
         // rustls complains that an authority is used as a leaf. The real problem is that the
         // self-signed certificate is not trusted.
         Error::InvalidCertificate(CertificateError::Other(_)) if is_self_issued() => {

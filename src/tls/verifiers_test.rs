@@ -107,14 +107,14 @@ fn an_entry_with_corrupt_names_is_no_authority() {
 }
 
 #[test]
-fn an_entry_still_needs_its_dates_its_version_and_the_host_s_name() {
+fn an_entry_still_needs_its_dates_and_the_host_s_name() {
     let expired = make_certificate("a", None, |p| p.not_after = date_time_ymd(2000, 1, 1));
     check(expired.der(), expired.der(), "expired on 2000");
     let early = make_certificate("a", None, |p| p.not_before = date_time_ymd(4000, 1, 1));
     check(early.der(), early.der(), "not valid before 4000");
     let version_1 =
         CertificateDer::from_pem_slice(include_bytes!("fixtures/version1.pem")).unwrap();
-    check(&version_1, &version_1, "version 1: sign it again");
+    check(&version_1, &version_1, "passes");
     assert!(trust_store_with(&version_1).roots().is_empty());
     let leaf = CertificateDer::from_pem_slice(include_bytes!("fixtures/leaf.pem")).unwrap();
     let verifier = ServerVerifier {
@@ -138,4 +138,46 @@ fn an_entry_still_needs_its_dates_its_version_and_the_host_s_name() {
             .as_ref()
             .ends_with(b"middle")
     );
+}
+
+#[test]
+fn a_leaf_of_version_1_needs_its_issuer_its_signature_and_its_dates() {
+    let parse = |pem: &str| CertificateDer::from_pem_slice(pem.as_bytes()).unwrap();
+    let leaf = parse(include_str!("fixtures/version1.pem"));
+    let middle = parse(include_str!("fixtures/middle.pem"));
+    let root = parse(include_str!("fixtures/root.pem"));
+    check(&middle, &leaf, "passes");
+    check(&root, &leaf, UNTRUSTED);
+    let verifier = ClientVerifier::new(&trust_store_with(&root));
+    let passes = |leaf: &[u8], issuer: &CertificateDer<'_>, time| {
+        let issuers = std::slice::from_ref(issuer);
+        verifier
+            .verify_client_cert(&leaf.into(), issuers, time)
+            .is_ok()
+    };
+    let now = UnixTime::now();
+    assert!(passes(&leaf, &middle, now));
+    let namesake = make_certificate("middle", None, |p| p.is_ca = AUTHORITY);
+    assert!(!passes(&leaf, namesake.der(), now));
+    assert!(!passes(&to_version_3(&leaf).unwrap(), &middle, now));
+    for seconds in [0, 1 << 34] {
+        let time = UnixTime::since_unix_epoch(Duration::from_secs(seconds));
+        assert!(!passes(&leaf, &middle, time));
+    }
+    for index in 0..leaf.len() {
+        let mut altered = leaf.to_vec();
+        altered[index] ^= 1;
+        assert!(!passes(&altered, &middle, now), "byte {index}");
+    }
+}
+
+#[test]
+fn a_key_store_may_have_a_leaf_of_version_1() {
+    let pem = [
+        include_str!("fixtures/version1.pem"),
+        include_str!("fixtures/key.pem"),
+    ]
+    .concat();
+    let identity = crate::KeyWithChain::from_pem(pem.as_bytes(), None).unwrap();
+    assert_eq!(identity.certificate().subject, "CN=old");
 }
