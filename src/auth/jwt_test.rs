@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE, URL_SAFE_NO_PAD};
 use corelog_base::TimestampMs;
 use serde_json::{Value, json};
 
@@ -187,4 +187,20 @@ fn a_key_set_needs_a_public_signing_key() {
     );
     assert!(parse(&format!("{unusable_keys},{}", rsa(r#""kid":"a""#))).is_ok());
     assert!(KeySet::parse(b"<html>").is_err());
+}
+
+#[test]
+fn a_key_may_have_leading_zeros_padding_and_either_alphabet() {
+    let modulus = URL_SAFE_NO_PAD.decode(MODULUS).unwrap();
+    for engine in [URL_SAFE_NO_PAD, URL_SAFE, STANDARD] {
+        for (prefix, expected) in [
+            (&[][..], "User:billing"),
+            (&[0], "User:billing"),
+            (&[1], "signature"),
+        ] {
+            let n = engine.encode([prefix, &modulus].concat());
+            let keys = json!({"keys": [{"kty": "RSA", "n": n, "e": engine.encode([0, 1, 0, 1])}]});
+            check(&keys.to_string(), RS256_TOKEN, expected);
+        }
+    }
 }

@@ -1,5 +1,7 @@
 //! The public keys of an identity provider (JWKS, RFC 7517).
 
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jsonwebtoken::jwk::{AlgorithmParameters, EllipticCurve, Jwk, KeyOperations, PublicKeyUse};
 use jsonwebtoken::{Algorithm, DecodingKey};
 use serde::Deserialize;
@@ -100,7 +102,8 @@ impl VerificationKey {
     /// Parses a JSON Web Key. Returns `None` unless it is a supported public key for signatures.
     fn from_jwk(json: serde_json::Value) -> Option<Self> {
         use Algorithm::{ES256, ES384, EdDSA, PS256, PS384, PS512, RS256, RS384, RS512};
-        let jwk: Jwk = serde_json::from_value(json).ok()?;
+        let mut jwk: Jwk = serde_json::from_value(json).ok()?;
+        normalize_numbers(&mut jwk.algorithm)?;
         let usage = &jwk.common.public_key_use;
         let operations = &jwk.common.key_operations;
         if usage
@@ -134,4 +137,32 @@ impl VerificationKey {
             algorithm,
         })
     }
+}
+
+/// Rewrites a key's numbers in the one form that RFC 7518 allows. Providers also publish them with
+/// padding, in standard base64, or with more or fewer leading zeros. `None` if one is malformed.
+fn normalize_numbers(key: &mut AlgorithmParameters) -> Option<()> {
+    let (numbers, bytes_min) = match key {
+        AlgorithmParameters::RSA(key) => (vec![&mut key.n, &mut key.e], 0),
+        AlgorithmParameters::EllipticCurve(key) => {
+            let bits = if key.curve == EllipticCurve::P256 {
+                256
+            } else {
+                384
+            };
+            (vec![&mut key.x, &mut key.y], bits / 8)
+        }
+        // An Ed25519 key has 32 bytes.
+        AlgorithmParameters::OctetKeyPair(key) => (vec![&mut key.x], 32_usize),
+        _ => return None,
+    };
+    for number in numbers {
+        let text = number.replace(['=', '\r', '\n'], "");
+        let text = text.replace('+', "-").replace('/', "_");
+        let bytes = URL_SAFE_NO_PAD.decode(text).ok()?;
+        let digits: Vec<u8> = bytes.into_iter().skip_while(|byte| *byte == 0).collect();
+        let zeros = vec![0; bytes_min.saturating_sub(digits.len())];
+        *number = URL_SAFE_NO_PAD.encode([zeros, digits].concat());
+    }
+    Some(())
 }
