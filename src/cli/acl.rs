@@ -15,6 +15,7 @@ use super::common::{
     CommandError, CommonArgs, EXIT_PARTIAL, check_failures, format_table, has_error_code, print,
     print_json, print_stderr, run,
 };
+use super::names::{parse_single_name, split_names};
 use super::terminal::escape_line;
 
 /// Manage ACLs. Once clients authenticate, they can only do what an ACL allows.
@@ -81,21 +82,23 @@ struct ListAclsArgs {
     /// Only the ACLs that apply to this user.
     #[arg(value_name = "USER", value_parser = parse_principal)]
     principal: Option<String>,
-    /// Only the ACLs that apply to this topic.
+    /// Only the ACLs that apply to these topics.
     #[arg(long, value_name = "TOPIC")]
-    topic: Option<String>,
-    /// Only the ACLs that apply to this group.
+    topic: Vec<String>,
+    /// Only the ACLs that apply to these groups.
     #[arg(long, value_name = "GROUP")]
-    group: Option<String>,
+    group: Vec<String>,
     #[command(flatten)]
     common: CommonArgs,
 }
 
 /// Parses a user name, with or without `User:`, into the principal `User:NAME`.
 fn parse_principal(text: &str) -> Result<String, String> {
-    Ok(Principal::user(&super::user::parse_user_name(text)?)
-        .as_str()
-        .to_owned())
+    Ok(
+        Principal::user(&super::user::parse_user_name(&parse_single_name(text)?)?)
+            .as_str()
+            .to_owned(),
+    )
 }
 
 /// Accepts `*`, an IP address or a CIDR range as the host of an ACL. Brokers compare addresses, so
@@ -335,7 +338,10 @@ impl ListAclsArgs {
         ];
         let names: Vec<_> = names
             .into_iter()
-            .filter_map(|(resource, name)| Some((resource, name.as_ref()?)))
+            .flat_map(|(resource, lists)| {
+                let names = lists.iter().flat_map(|list| split_names(list));
+                names.map(move |name| (resource, name))
+            })
             .collect();
         acls.retain(|acl| {
             self.principal

@@ -6,6 +6,7 @@ use clap::Args;
 use corelog_client::{Acl, AclOperation, AclPattern, AclPermission, AclResource};
 
 use super::common::CommandError;
+use super::names::split_names;
 
 /// The name that Kafka's ACLs use for the cluster resource.
 const CLUSTER_RESOURCE_NAME: &str = "kafka-cluster";
@@ -23,12 +24,13 @@ pub(crate) struct AclScopeArgs {
     /// Create, change, trim and delete these topics.
     #[arg(long, value_name = "TOPIC", value_delimiter = ',', value_parser = parse_topic_pattern)]
     manage: Vec<NamePattern>,
-    /// Join this group, and commit its offsets. '*' works as for topics.
-    #[arg(long, value_name = "GROUP", value_parser = parse_name_pattern)]
-    group: Vec<NamePattern>,
-    /// Run transactions with this transactional id. '*' works as for topics.
-    #[arg(long, alias = "txn", value_name = "ID", value_parser = parse_name_pattern)]
-    transactional_id: Vec<NamePattern>,
+    /// Join these groups, and commit their offsets. Commas and '*' work as for topics, and '\,' is
+    /// a comma within a name.
+    #[arg(long, value_name = "GROUP", value_parser = parse_name_patterns)]
+    group: Vec<NamePatterns>,
+    /// Run transactions with these transactional ids, which are written like groups.
+    #[arg(long, alias = "txn", value_name = "ID", value_parser = parse_name_patterns)]
+    transactional_id: Vec<NamePatterns>,
     /// See the cluster, its health, and all topics, groups and settings, but no records.
     #[arg(long)]
     monitor: bool,
@@ -50,6 +52,15 @@ pub(crate) struct AclScopeArgs {
 /// A resource name in an ACL, and whether it matches literally or as a prefix.
 #[derive(Clone, PartialEq, Debug)]
 struct NamePattern(AclPattern, String);
+
+/// The patterns in one value of a flag.
+type NamePatterns = Vec<NamePattern>;
+
+/// Parses a list of names or patterns that may have escaped commas.
+fn parse_name_patterns(text: &str) -> Result<NamePatterns, String> {
+    let names = split_names(text);
+    names.iter().map(|name| parse_name_pattern(name)).collect()
+}
 
 /// Parses `NAME`, `PREFIX*` or `*`.
 fn parse_name_pattern(text: &str) -> Result<NamePattern, String> {
@@ -144,10 +155,10 @@ impl AclScopeArgs {
         add(Topic, &self.write, &[Write]);
         add(Topic, &self.manage, &[Create, Delete, Alter, AlterConfigs]);
         add(Topic, &self.topic, &self.operation);
-        add(Group, &self.group, &operations_or(Read));
+        add(Group, &self.group.concat(), &operations_or(Read));
         add(
             TransactionalId,
-            &self.transactional_id,
+            &self.transactional_id.concat(),
             &operations_or(Write),
         );
         if self.cluster {

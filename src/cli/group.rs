@@ -15,6 +15,7 @@ use super::common::{
 use super::group_details::{DescribeGroupsArgs, display_or_dash, no_such_group};
 use super::group_lags::fetch_group_lags;
 use super::listing::GROUP_LISTING;
+use super::names::{parse_list_item, parse_literal_name};
 use super::offsets::{OFFSET_HELP, OffsetArg, ResolvedOffset, parse_offset_arg};
 use super::selection::PartitionFilterArgs;
 use super::terminal::{escape_line, pluralize};
@@ -58,7 +59,7 @@ struct ListGroupsArgs {
 #[command(after_help = OFFSET_HELP)]
 struct SeekGroupArgs {
     /// The group id.
-    #[arg(value_name = "GROUP")]
+    #[arg(value_name = "GROUP", value_parser = parse_literal_name)]
     group: String,
     /// The new offset: start, end, N, +N after the start, -N before the end, @TIME.
     #[arg(long, value_name = "OFFSET", value_parser = parse_offset_arg, allow_hyphen_values = true)]
@@ -69,7 +70,8 @@ struct SeekGroupArgs {
         long,
         alias = "topic",
         value_delimiter = ',',
-        value_name = "TOPIC"
+        value_name = "TOPIC",
+        value_parser = parse_list_item
     )]
     topics: Vec<String>,
     #[command(flatten)]
@@ -85,7 +87,7 @@ struct SeekGroupArgs {
 #[derive(Args)]
 struct DeleteOffsetsArgs {
     /// The group id.
-    #[arg(value_name = "GROUP")]
+    #[arg(value_name = "GROUP", value_parser = parse_literal_name)]
     group: String,
     /// The topics whose offsets are deleted.
     #[arg(
@@ -94,7 +96,8 @@ struct DeleteOffsetsArgs {
         alias = "topic",
         required = true,
         value_delimiter = ',',
-        value_name = "TOPIC"
+        value_name = "TOPIC",
+        value_parser = parse_list_item
     )]
     topics: Vec<String>,
     #[command(flatten)]
@@ -110,7 +113,7 @@ struct DeleteOffsetsArgs {
 #[derive(Args)]
 struct DeleteGroupsArgs {
     /// The group ids.
-    #[arg(required = true, value_name = "GROUP")]
+    #[arg(required = true, value_name = "GROUP", value_parser = parse_literal_name)]
     groups: Vec<String>,
     /// Only show which groups would be deleted.
     #[arg(long, alias = "dry-run")]

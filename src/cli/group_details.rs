@@ -13,6 +13,7 @@ use super::common::{
     format_table, has_error_code, print, print_json, print_stderr,
 };
 use super::keyboard::run_until_quit;
+use super::names::parse_literal_name;
 use super::screen::{REDRAW_INTERVAL, redraw, short_timeout_options};
 use super::terminal::{escape_line, format_fields};
 
@@ -20,7 +21,7 @@ use super::terminal::{escape_line, format_fields};
 #[derive(Args)]
 pub(super) struct DescribeGroupsArgs {
     /// The group ids.
-    #[arg(required = true, value_name = "GROUP")]
+    #[arg(required = true, value_name = "GROUP", value_parser = parse_literal_name)]
     groups: Vec<String>,
     /// Keep running and show each change, until you press q or Ctrl-C.
     #[arg(short, long)]

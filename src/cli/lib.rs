@@ -48,6 +48,7 @@ mod mirror_recovery;
 mod mirror_status;
 mod mirror_switch;
 mod moves;
+mod names;
 mod offsets;
 mod owner;
 mod produce;

@@ -7,13 +7,14 @@ use serde_json::{Value, json};
 use super::common::{CommandError, CommonArgs, print, print_json, print_stderr};
 use super::mirror::SourceArgs;
 use super::mirror_switch::multiline_error;
+use super::names::parse_list_item;
 use super::terminal::escape_line;
 
 /// The arguments of `corelog mirror include`.
 #[derive(Args)]
 pub(crate) struct IncludeArgs {
     /// The topics, by name or by a pattern such as 'orders-*'.
-    #[arg(value_name = "TOPIC", required = true)]
+    #[arg(value_name = "TOPIC", required = true, value_delimiter = ',', value_parser = parse_list_item)]
     topics: Vec<String>,
     #[command(flatten)]
     source: SourceArgs,
@@ -25,7 +26,7 @@ pub(crate) struct IncludeArgs {
 #[derive(Args)]
 pub(crate) struct ExcludeArgs {
     /// The names of topics, or patterns that 'mirror run' no longer uses.
-    #[arg(value_name = "TOPIC", required = true)]
+    #[arg(value_name = "TOPIC", required = true, value_delimiter = ',', value_parser = parse_list_item)]
     topics: Vec<String>,
     #[command(flatten)]
     common: CommonArgs,

@@ -8,13 +8,14 @@ use serde_json::json;
 use super::common::{
     CommandError, CommonArgs, check_none_offline, format_table, print, print_json,
 };
+use super::names::parse_list_item;
 use super::terminal::escape_line;
 
 /// The arguments of `corelog mirror status`.
 #[derive(Args)]
 pub(crate) struct MirrorStatusArgs {
     /// Names or patterns, such as 'orders-*'. Default: all mirrored topics.
-    #[arg(value_name = "PATTERN")]
+    #[arg(value_name = "PATTERN", value_delimiter = ',', value_parser = parse_list_item)]
     topics: Vec<String>,
     #[command(flatten)]
     common: CommonArgs,

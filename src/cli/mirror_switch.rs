@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 
 use super::common::{CommandError, CommonArgs, print, print_json, print_stderr};
 use super::mirror::SourceArgs;
+use super::names::parse_list_item;
 use super::quantity::parse_duration;
 use super::terminal::escape_line;
 
@@ -76,7 +77,7 @@ struct AcceptArgs {
 #[derive(Args)]
 pub(super) struct SwitchArgs {
     /// The topics, by name or by a pattern such as 'orders-*'.
-    #[arg(value_name = "TOPIC", required = true)]
+    #[arg(value_name = "TOPIC", required = true, value_delimiter = ',', value_parser = parse_list_item)]
     pub(super) topics: Vec<String>,
     /// Only show what would be done.
     #[arg(long, visible_alias = "dry-run")]

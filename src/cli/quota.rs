@@ -8,6 +8,7 @@ use corelog_client::{QuotaEntity, QuotaValues};
 use serde_json::{Value, json};
 
 use super::common::{CommandError, CommonArgs, format_table, print, print_json, run};
+use super::names::parse_single_name;
 use super::quantity::parse_size;
 use super::terminal::escape_line;
 
@@ -54,7 +55,7 @@ struct QuotaEntityArgs {
     default_user: bool,
     /// The client id to which the quota applies; with a user, only that user's clients with this
     /// id.
-    #[arg(long, value_name = "ID")]
+    #[arg(long, value_name = "ID", value_parser = parse_single_name)]
     client_id: Option<String>,
     /// Each client id that has no quota of its own.
     #[arg(long, conflicts_with = "client_id")]
@@ -138,7 +139,7 @@ impl QuotaLimit {
 fn parse_quota_user(text: &str) -> Result<String, String> {
     match text {
         "*" | DEFAULT_ENTITY => Err("use --default-user for all users".to_owned()),
-        _ => super::user::parse_user_name(text),
+        _ => super::user::parse_user_name(&parse_single_name(text)?),
     }
 }
 

@@ -9,15 +9,16 @@ use corelog_client::{TopicMetadata, TopicPartition};
 
 use super::common::{CommandError, print_stderr};
 use super::datetime::is_digits;
+use super::names::parse_list_item;
 
 /// One or more topic names, given as positional arguments or with `--topic`.
 #[derive(Args)]
 pub(crate) struct TopicNamesArgs {
     /// The topics, by name.
-    #[arg(value_name = "TOPIC", required_unless_present = "flagged")]
+    #[arg(value_name = "TOPIC", required_unless_present = "flagged", value_delimiter = ',', value_parser = parse_list_item)]
     topics: Vec<String>,
     /// A topic as a flag, as Kafka's tools take it.
-    #[arg(long = "topic", value_name = "TOPIC", hide = true)]
+    #[arg(long = "topic", value_name = "TOPIC", hide = true, value_delimiter = ',', value_parser = parse_list_item)]
     flagged: Vec<String>,
 }
 

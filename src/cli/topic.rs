@@ -13,6 +13,7 @@ use super::common::{
     CommandError, CommonArgs, check_failures, fetch_topics, has_error_code, print, print_json,
     print_stderr, run,
 };
+use super::names::parse_list_item;
 use super::quantity::parse_with_unit;
 use super::selection::TopicNamesArgs;
 use super::terminal::{escape_line, pluralize};
@@ -80,7 +81,7 @@ struct CreateTopicsArgs {
 #[derive(Args)]
 struct ListTopicsArgs {
     /// Only these topics. Default: all.
-    #[arg(value_name = "TOPIC")]
+    #[arg(value_name = "TOPIC", value_delimiter = ',', value_parser = parse_list_item)]
     topics: Vec<String>,
     /// Include internal topics.
     #[arg(short, long)]
@@ -107,7 +108,7 @@ struct AlterTopicsArgs {
     #[arg(short, long, visible_short_alias = 'c', aliases = ["config", "add-config"], value_name = "KEY=VALUE", value_parser = parse_setting)]
     set: Vec<TopicSettingArg>,
     /// Reset a setting to its default; may be repeated.
-    #[arg(short, long, alias = "delete-config", value_name = "KEY")]
+    #[arg(short, long, alias = "delete-config", value_name = "KEY", value_delimiter = ',', value_parser = parse_list_item)]
     delete: Vec<String>,
     /// Add a value to a setting that is a list.
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse_setting)]

@@ -16,6 +16,7 @@ use super::common::{
     format_table, print, print_json, run,
 };
 use super::listing::TRANSACTION_LISTING;
+use super::names::{parse_list_item, parse_literal_name};
 use super::offsets::parse_offset;
 use super::selection::parse_partition_index;
 use super::terminal::{escape_line, format_fields};
@@ -45,7 +46,7 @@ enum TxnCommand {
 struct ListTransactionsArgs {
     /// Only these states: Empty, Ongoing, PrepareCommit, PrepareAbort, CompleteCommit,
     /// CompleteAbort.
-    #[arg(long, value_delimiter = ',', value_name = "STATE")]
+    #[arg(long, value_delimiter = ',', value_name = "STATE", value_parser = parse_list_item)]
     states: Vec<String>,
     /// List the transactions that are open in a partition, but unknown to their coordinator. They
     /// block read_committed consumers until they are aborted.
@@ -57,7 +58,8 @@ struct ListTransactionsArgs {
         long,
         value_delimiter = ',',
         value_name = "TOPIC",
-        requires = "hanging"
+        requires = "hanging",
+        value_parser = parse_list_item
     )]
     topics: Vec<String>,
     #[command(flatten)]
@@ -68,7 +70,7 @@ struct ListTransactionsArgs {
 #[derive(Args)]
 struct DescribeTransactionsArgs {
     /// Transactional ids.
-    #[arg(required = true, value_name = "ID")]
+    #[arg(required = true, value_name = "ID", value_parser = parse_literal_name)]
     ids: Vec<String>,
     #[command(flatten)]
     common: CommonArgs,
@@ -78,7 +80,7 @@ struct DescribeTransactionsArgs {
 #[derive(Args)]
 struct AbortTransactionsArgs {
     /// Transactional ids: their open transactions are aborted, and their producers fenced.
-    #[arg(value_name = "ID", required_unless_present_any = ["topic", "hanging"])]
+    #[arg(value_name = "ID", required_unless_present_any = ["topic", "hanging"], value_parser = parse_literal_name)]
     ids: Vec<String>,
     /// The topic of a hanging transaction. Use it with --partition and --start, instead of ids.
     #[arg(short, long, value_name = "TOPIC", requires_all = ["partition", "start"], conflicts_with = "ids")]

@@ -17,6 +17,7 @@ use serde_json::json;
 use super::common::{
     CommandError, CommonArgs, EXIT_PARTIAL, format_table, print, print_json, print_stderr, run,
 };
+use super::names::parse_literal_name;
 use super::terminal::{escape_line, pluralize};
 use super::user_settings::UserClientSettings;
 
@@ -52,7 +53,7 @@ enum UserCommand {
 #[derive(Args)]
 struct UserPasswordArgs {
     /// The user's name.
-    #[arg(value_parser = parse_user_name)]
+    #[arg(value_parser = parse_literal_user)]
     name: String,
     /// Read the password from the first line of this file, or of standard input with '-'. It is
     /// then not printed.
@@ -73,7 +74,7 @@ struct ListUsersArgs {
 #[derive(Args)]
 struct DeleteUsersArgs {
     /// The users' names.
-    #[arg(required = true, value_name = "NAME", value_parser = parse_user_name)]
+    #[arg(required = true, value_name = "NAME", value_parser = parse_literal_user)]
     names: Vec<String>,
     /// Only show what would be deleted.
     #[arg(long, alias = "dry-run")]
@@ -88,6 +89,12 @@ pub(crate) fn parse_user_name(text: &str) -> Result<String, String> {
         "" => Err("a user name must not be empty".to_owned()),
         name => Ok(name.to_owned()),
     }
+}
+
+/// Parses the name of a user to create, change or delete.
+fn parse_literal_user(text: &str) -> Result<String, String> {
+    let Ok(name) = parse_literal_name(text);
+    parse_user_name(&name)
 }
 
 impl UserArgs {

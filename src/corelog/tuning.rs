@@ -73,7 +73,7 @@ enum TuneCommand {
     /// Show why each setting is proposed, what it risks, and whether it survives a reboot.
     Explain {
         /// Ids of settings, or parts of ids such as io_uring. Without it: all.
-        #[arg(value_name = "ID")]
+        #[arg(value_name = "ID", value_delimiter = ',')]
         ids: Vec<String>,
     },
 }
@@ -82,7 +82,7 @@ enum TuneCommand {
 #[derive(Args)]
 struct SettingIds {
     /// Ids of settings. Without it: all.
-    #[arg(value_name = "ID")]
+    #[arg(value_name = "ID", value_delimiter = ',')]
     ids: Vec<String>,
 }
 

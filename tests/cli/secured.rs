@@ -340,3 +340,44 @@ fn a_running_cluster_turns_security_on_under_a_producer() {
         "they don't come back: {out}"
     );
 }
+
+#[test]
+fn a_list_with_commas_is_never_one_name_in_silence() {
+    let keys = scratch_dir();
+    let secured = ClusterSecurity::init(BINARY, keys.path());
+    let mut node = Node::new();
+    let name = node.name();
+    start_secured(&mut node, &name, secured.setting(0));
+    node.is_ready();
+    let run = |line: &str| run_at(keys.path(), &node.kafka(), &Vec::from_iter(line.split(' ')));
+    let names = |line: &str| {
+        let out = until_done(|| run(&format!("{line} --format json")));
+        let rows: Vec<Value> = serde_json::from_str(&out).unwrap();
+        let mut names = Vec::from_iter(
+            rows.iter()
+                .map(|row| row["name"].as_str().unwrap().to_owned()),
+        );
+        names.sort();
+        names
+    };
+    until_done(|| run(r"acl deny CN=u,O=x --read a,b --group c,d\,e --txn f,g*"));
+    assert_eq!(names("acl list CN=u,O=x"), ["a", "b", "c", "d,e", "f", "g"]);
+    assert_eq!(
+        names("acl list CN=u,O=x --topic a,b --group c,z"),
+        ["a", "b", "c"]
+    );
+    until_done(|| run("topic create a,b,c --if-not-exists"));
+    assert_eq!(names("topic list a,c"), ["a", "c"]);
+    for line in [
+        "acl deny u,v --read a",
+        "quota set u,v --produce 1MB",
+        "quota set --client-id u,v --produce 1MB",
+    ] {
+        let (code, _, error) = run(line);
+        assert!(code == 2 && error.contains("takes one name"), "{error}");
+    }
+    for line in ["group delete u,v", "txn describe u,v", "user delete u,v"] {
+        let (_, _, error) = run(line);
+        assert!(error.contains("'u,v' is read as one name"), "{error}");
+    }
+}
