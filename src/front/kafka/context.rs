@@ -105,6 +105,12 @@ impl KafkaContext {
             .image(|image| image.nodes().filter_map(endpoint).collect())
     }
 
+    /// Returns the listener's name as operators see it. A listener without a name of its own is
+    /// called after its protocol.
+    pub fn listener_label(&self) -> &str {
+        &self.audit_label
+    }
+
     /// Returns the entries of [`KafkaContext::live_endpoints`] that belong to `nodes`, without
     /// duplicates.
     pub(super) fn endpoints_of(&self, nodes: impl Iterator<Item = NodeId>) -> Vec<BrokerEndpoint> {

@@ -11,8 +11,6 @@ use corelog_wire::kafka::{
 
 /// Kafka's topic name for the metadata log.
 const METADATA_TOPIC: &str = "__cluster_metadata";
-/// The listener name that the response gives to every node's client endpoint.
-const LISTENER_NAME: &str = "PLAINTEXT";
 
 /// Handles DescribeQuorum: returns the leader, voters and observers of the metadata log, with their
 /// log end offsets.
@@ -61,7 +59,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
     let nodes = endpoints.iter().map(|endpoint| QuorumNode {
         node_id: endpoint.node.0,
         listeners: vec![QuorumListener {
-            name: LISTENER_NAME,
+            name: call.context.listener_label(),
             host: &endpoint.host,
             port: endpoint.port,
         }]

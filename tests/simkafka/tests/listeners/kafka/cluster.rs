@@ -18,7 +18,7 @@ use corelog_wire::kafka::{
 
 use super::shares::set;
 use crate::fixtures::kafka::{BROKER, BROKER_LOGGER, TOPIC};
-use crate::fixtures::node::check;
+use crate::fixtures::node::{check, check_with};
 
 const NONE: ErrorCode = ErrorCode::NONE;
 const UNKNOWN: ErrorCode = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
@@ -117,7 +117,9 @@ fn only_the_present_assignment_is_accepted() {
 
 #[test]
 fn the_quorum_of_the_metadata() {
-    check(|node| async move {
+    let named = "-s kafka.listen=INSIDE://0.0.0.0:9092 -s kafka.advertise=INSIDE://broker.test:9092 \
+                 -s kafka.protocol=INSIDE:PLAINTEXT";
+    check_with(named, |node| async move {
         let mut client = node.client(1).await;
         let mut before = 0;
         for version in 0..=2 {
@@ -145,6 +147,7 @@ fn the_quorum_of_the_metadata() {
             if version == 2 {
                 let listener = response.nodes.first().unwrap().listeners.first().unwrap();
                 assert_eq!((listener.host, listener.port), ("broker.test", 9092));
+                assert_eq!(listener.name, "INSIDE");
             }
         }
     });
