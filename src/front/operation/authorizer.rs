@@ -74,6 +74,21 @@ impl Authorizer<'_> {
         self.authorize(ResourceType::Topic, name)
     }
 
+    /// Checks that the client may delete the topic with this name. As in Kafka, an ACL that denies
+    /// Describe prevents that, unless the client has Delete on the cluster.
+    pub fn authorize_topic_deletion(&self, name: &str) -> AuthorizationResult {
+        self.authorize_topic(name)?;
+        let describing = self.requiring(self.required.and_topic(AclOperation::Describe));
+        // Delete implies Describe, so only a denial is worth a second audit line.
+        if self
+            .broker
+            .image(|image| describing.is_visible(image, ResourceType::Topic, name))
+        {
+            return Ok(());
+        }
+        describing.authorize_topic(name)
+    }
+
     /// Checks the ACLs of each topic, and stops at the first denial.
     pub fn authorize_topics<'n>(
         &self,

@@ -97,7 +97,7 @@ fn resolve_topic_id(call: &KafkaCall, topic: &DeleteTopicState<'_>) -> Result<To
             "a topic is named by its name or by its id, not by both",
         )),
         Some(name) => {
-            call.authorizer().authorize_topic(name)?;
+            call.authorizer().authorize_topic_deletion(name)?;
             let id = broker.image(|image| image.topic_named(name).map(|topic| topic.id));
             id.ok_or_else(|| Error::UnknownPartition.into())
         }

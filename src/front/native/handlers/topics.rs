@@ -75,7 +75,7 @@ pub(in super::super) async fn delete(call: &NativeCall) -> Result<Reply, Malform
     let name = request.name.as_str();
     // A topic with this name may have just been created through another node.
     broker.catch_up_metadata().await;
-    if let Err(denied) = call.authorizer().authorize_topic(name) {
+    if let Err(denied) = call.authorizer().authorize_topic_deletion(name) {
         let (error, message) = error_fields(Some(denied));
         return Ok(call.reply(&DeleteTopicResponse { error, message }));
     }

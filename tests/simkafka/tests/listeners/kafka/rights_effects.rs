@@ -421,3 +421,20 @@ fn each_change_has_a_line_without_secrets() {
         assert_eq!(found, expected);
     });
 }
+
+#[test]
+fn a_topic_that_may_not_be_described_is_deleted_only_with_delete_on_the_cluster() {
+    check_with_acls(|node| async move {
+        node.create_topic("t", &[]).await;
+        let mut client = node.client(0).await;
+        let request = of! { DeleteTopicsRequest timeout_ms: 30_000, topic_names: vec!["t"].into() };
+        let denied = [topic(Describe, "t"), cluster(Delete)];
+        for (denied, expected) in [(&denied[..], FORBIDDEN), (&denied[..1], ErrorCode::NONE)] {
+            node.allow_all_but(denied).await;
+            let body = client.call(5, &request).await;
+            let response = wire::DeleteTopicsResponse::decode(5, &body).unwrap();
+            assert_eq!(response.responses.first().unwrap().error_code, expected);
+            assert_eq!(exists(&node, "t"), expected == FORBIDDEN);
+        }
+    });
+}
