@@ -20,6 +20,7 @@
 //! let ack = producer.send(Record::new("book").key("ann")).await?; // waits only for buffer space
 //! let written = ack.await?; // waits until it is flushed
 //! println!("{}/{}", written.partition, written.offset);
+//! producer.finish().await?; // fails if a record has failed unnoticed
 //!
 //! let group = client.group("billing").topics(["orders"]);
 //! let mut consumer = group.start(Position::Earliest).build().await?;
@@ -69,7 +70,8 @@
 //! [`Client::counters`] has the totals of records, bytes, commits and connections. The crate emits
 //! `tracing` events under the target `corelog_native`: failed connections at `WARN`, lost ones at
 //! `INFO`, and new ones, logins and retries at `DEBUG`. No event holds a record's contents or a
-//! secret.
+//! secret. Failed records whose [`Ack`] was not awaited are logged at `ERROR`, or on standard error
+//! if the program has no subscriber.
 
 mod admin;
 mod backoff;

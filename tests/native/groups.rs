@@ -230,7 +230,7 @@ async fn open_transactions_are_waited_for_and_markers_are_no_lag() {
 
     // The second member must not start at the offset from before this transaction.
     let mut transaction = producer.begin().await.unwrap();
-    transaction.send(Record::new("1")).await.unwrap();
+    transaction.send(Record::new("1")).await.unwrap().detach();
     transaction.send_offsets(&first.offsets()).await.unwrap();
     first.close().await.unwrap();
     let mut second = join(builder.commit(OFTEN)).await;

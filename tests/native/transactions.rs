@@ -90,7 +90,7 @@ async fn copy<'a>(
 ) -> Transaction<'a> {
     let value = next(consumer).await.into_record().value.unwrap();
     let mut transaction = producer.begin().await.unwrap();
-    transaction.send(Record::new(value)).await.unwrap();
+    transaction.send(Record::new(value)).await.unwrap().detach();
     let offsets = consumer.offsets();
     transaction.send_offsets(&offsets).await.unwrap();
     transaction
@@ -99,7 +99,7 @@ async fn copy<'a>(
 async fn fill(client: &Client, values: &[&'static str]) {
     let producer = client.producer(TOPIC).build().await.unwrap();
     for value in values {
-        producer.send(Record::new(*value)).await.unwrap();
+        producer.send(Record::new(*value)).await.unwrap().detach();
     }
     producer.close().await;
 }
@@ -115,7 +115,11 @@ async fn readers_of_each_topic_see_only_what_was_committed() {
     producer.begin().await.unwrap().commit().await.unwrap();
 
     let mut failed = begin(&mut producer, "failed").await.unwrap();
-    failed.send(Record::new(vec![0_u8; 2 << 20])).await.unwrap();
+    failed
+        .send(Record::new(vec![0_u8; 2 << 20]))
+        .await
+        .unwrap()
+        .detach();
     let error = failed.commit().await.unwrap_err();
     assert_eq!(error.kind, Kind::Broker(ErrorCode::MESSAGE_TOO_LARGE));
 

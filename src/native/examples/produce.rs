@@ -44,7 +44,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     while !pending.is_empty() {
         print_outcome(pending.pop_front()).await?;
     }
-    producer.close().await;
+    producer.finish().await?;
     Ok(())
 }
 
@@ -52,10 +52,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// permanent or has lasted long.
 async fn print_outcome(ack: Option<Ack>) -> Result<(), Error> {
     let Some(ack) = ack else { return Ok(()) };
-    match ack.await {
-        Ok(written) => println!("{}/{}", written.partition, written.offset),
-        Err(error) if error.is_retriable() => eprintln!("not written in time: {error}"),
-        Err(error) => return Err(error),
-    }
+    let written = ack.await?;
+    println!("{}/{}", written.partition, written.offset);
     Ok(())
 }

@@ -1,17 +1,19 @@
 //! The accumulator: batches that are filling, or that wait to be sent.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 use corelog_base::{PartitionIndex, TimestampMs, entropy};
 use corelog_record::{BatchBuilder, Codec, StickyPartitioner};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
-use super::ack::{Ack, BatchCompletion, CompletedBatches, CompletionGuard};
+use super::ack::{Ack, CompletedBatches, CompletionGuard};
 use super::destination::DestinationTopic;
 use super::in_flight::ProducerIdentity;
 use super::partitioner::PartitionChoice;
 use super::record::Record;
+use super::unseen_failures::UnseenFailures;
 use crate::error::closed_error;
 use crate::{Error, Kind};
 
@@ -92,6 +94,7 @@ pub(super) struct RecordAccumulator {
     transaction_error: Option<Error>,
     /// Whether the driver has stopped.
     is_closed: bool,
+    unseen_failures: Arc<UnseenFailures>,
 }
 
 impl RecordAccumulator {
@@ -108,6 +111,7 @@ impl RecordAccumulator {
             transaction: None,
             transaction_error: None,
             is_closed: false,
+            unseen_failures: Arc::default(),
         }
     }
 
@@ -196,7 +200,10 @@ impl RecordAccumulator {
             batch.builder.uncompressed_bytes().saturating_add(bytes) > self.batch_bytes_max
         };
         if queue.batches.back().is_none_or(is_full) {
-            let completion = BatchCompletion::new(key.partition);
+            let unseen = self
+                .transaction
+                .is_none()
+                .then(|| Arc::clone(&self.unseen_failures));
             self.last_batch_id += 1;
             self.incomplete.insert(self.last_batch_id, key);
             // The batch starts with an empty permit, into which each record's permit is merged.
@@ -205,7 +212,7 @@ impl RecordAccumulator {
             queue.batches.push_back(UnsentBatch {
                 id: self.last_batch_id,
                 builder: BatchBuilder::new(self.codec),
-                completion: CompletionGuard(completion),
+                completion: CompletionGuard::new(self.last_batch_id, key.partition, unseen),
                 buffer_permit: empty,
                 created_at: Instant::now(),
                 transaction: self.transaction,
@@ -215,7 +222,6 @@ impl RecordAccumulator {
             .batches
             .back_mut()
             .expect("the queue has a batch with free space");
-        let record_index = batch.builder.record_count().unsigned_abs();
         let timestamp = record.timestamp.unwrap_or(now);
         let pushed = batch.builder.push(
             timestamp,
@@ -231,7 +237,7 @@ impl RecordAccumulator {
             return Err(error.into());
         }
         batch.buffer_permit.merge(permit);
-        let ack = batch.completion.0.ack(record_index);
+        let ack = batch.completion.next_ack();
         let must_wake = !queue.is_driver_notified || was_idle;
         if must_wake {
             queue.is_driver_notified = true;
@@ -323,6 +329,16 @@ impl RecordAccumulator {
         }
     }
 
+    /// Returns an error if a record has failed, and its `Ack` has not returned that.
+    pub(super) fn check_delivered(&self) -> Result<(), Error> {
+        self.unseen_failures.check()?;
+        // A driver that stops closes the accumulator before it fails its batches in flight.
+        if self.is_closed {
+            return Err(closed_error());
+        }
+        Ok(())
+    }
+
     /// Takes all unsent batches if the transaction has failed. They are taken in one step, because
     /// the queues belong to the next transaction once the last batch is complete.
     pub(super) fn take_failed_transaction(&mut self) -> Option<FailedTransaction> {
@@ -376,8 +392,6 @@ fn queue_mut(topics: &mut [TopicQueues], key: ProducerPartition) -> &mut Partiti
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use tokio::sync::Semaphore;
 
     use super::super::in_flight_test::{PARTITION, one_partition};

@@ -6,6 +6,7 @@ use std::task::{Context, Poll, Waker};
 
 use corelog_base::{Offset, PartitionIndex, TimestampMs};
 
+use super::unseen_failures::UnseenFailures;
 use crate::Error;
 use crate::error::closed_error;
 
@@ -25,11 +26,14 @@ pub(super) struct AppendedBatch {
     pub append_time: Option<TimestampMs>,
 }
 
-/// The future result of a batch, for which the [`Ack`]s of its records wait. Clones share it.
-#[derive(Clone, Debug)]
-pub(super) struct BatchCompletion {
+/// The future result of a batch, for which the [`Ack`]s of its records wait.
+#[derive(Debug)]
+struct BatchCompletion {
+    batch_id: u64,
     partition: PartitionIndex,
-    state: Arc<Mutex<CompletionState>>,
+    state: Mutex<CompletionState>,
+    /// `None` in a transaction, whose commit reports each failure.
+    unseen: Option<Arc<UnseenFailures>>,
 }
 
 /// A batch's result, or the wakers that wait for it.
@@ -41,24 +45,20 @@ enum CompletionState {
 }
 
 impl BatchCompletion {
-    pub(super) fn new(partition: PartitionIndex) -> Self {
-        Self {
-            partition,
-            state: Arc::new(Mutex::new(CompletionState::Waiting(Vec::new()))),
-        }
-    }
-
     fn lock(&self) -> MutexGuard<'_, CompletionState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Stores the batch's result, and wakes all waiting records. Only the first call has an effect.
-    pub(super) fn complete(&self, result: Result<AppendedBatch, Error>) {
+    fn complete(&self, records: u32, result: Result<AppendedBatch, Error>) {
         let mut state = self.lock();
         let CompletionState::Waiting(wakers) = &mut *state else {
             return;
         };
         let wakers = std::mem::take(wakers);
+        if let (Err(error), Some(unseen)) = (&result, &self.unseen) {
+            unseen.add_batch(self.batch_id, records, error.clone());
+        }
         *state = CompletionState::Completed(result);
         drop(state);
         wakers.into_iter().flatten().for_each(Waker::wake);
@@ -84,12 +84,14 @@ impl BatchCompletion {
             }
         }
     }
+}
 
-    /// Returns the acknowledgement future of one record of the batch.
-    pub(super) fn ack(&self, record_index: u32) -> Ack {
-        Ack {
-            completion: self.clone(),
-            record_index,
+impl Drop for BatchCompletion {
+    fn drop(&mut self) {
+        if let Ok(CompletionState::Completed(Err(_))) = self.state.get_mut()
+            && let Some(unseen) = &self.unseen
+        {
+            unseen.mark_acks_dropped(self.batch_id);
         }
     }
 }
@@ -97,11 +99,48 @@ impl BatchCompletion {
 /// The duty to complete a batch. Dropping it without a result fails the batch's records with
 /// `Closed`.
 #[derive(Debug)]
-pub(super) struct CompletionGuard(pub(super) BatchCompletion);
+pub(super) struct CompletionGuard {
+    completion: Arc<BatchCompletion>,
+    record_count: u32,
+}
+
+impl CompletionGuard {
+    pub(super) fn new(
+        batch_id: u64,
+        partition: PartitionIndex,
+        unseen: Option<Arc<UnseenFailures>>,
+    ) -> Self {
+        let state = Mutex::new(CompletionState::Waiting(Vec::new()));
+        Self {
+            completion: Arc::new(BatchCompletion {
+                batch_id,
+                partition,
+                state,
+                unseen,
+            }),
+            record_count: 0,
+        }
+    }
+
+    /// Returns the acknowledgement future of the batch's next record.
+    pub(super) fn next_ack(&mut self) -> Ack {
+        let record_index = self.record_count;
+        self.record_count += 1;
+        Ack {
+            completion: Arc::clone(&self.completion),
+            record_index,
+            has_returned_error: false,
+        }
+    }
+
+    fn complete(&self, result: Result<AppendedBatch, Error>) {
+        self.completion.complete(self.record_count, result);
+    }
+}
 
 impl Drop for CompletionGuard {
     fn drop(&mut self) {
-        self.0.complete(Err(closed_error()));
+        self.complete(Err(closed_error()));
     }
 }
 
@@ -134,25 +173,51 @@ impl CompletedBatches {
             }
         }
         self.batch_ids.push(batch_id);
-        completion.0.complete(result);
+        completion.complete(result);
     }
 }
 
 /// A future that resolves when a record is acknowledged or has failed. The record is sent even if
 /// this is dropped. In a transaction, an acknowledged record counts only once the transaction
 /// commits.
+///
+/// The compiler warns of an `Ack` that is neither awaited nor [detached](Ack::detach):
+///
+/// ```compile_fail
+/// #![deny(unused_must_use)]
+/// # use corelog_native::{Error, Producer, Record};
+/// # async fn run(producer: Producer) -> Result<(), Error> {
+/// producer.send(Record::new("book")).await?;
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Debug)]
+#[must_use = "the record is only buffered, and may still fail: await this `Ack` too, or call \
+              `.detach()` and check `Producer::finish` or `Transaction::commit`"]
 pub struct Ack {
-    completion: BatchCompletion,
+    completion: Arc<BatchCompletion>,
     /// The record's index in its batch.
     record_index: u32,
+    has_returned_error: bool,
+}
+
+impl Ack {
+    /// Drops the acknowledgement without a warning. If the record fails, then so do
+    /// [`crate::Producer::confirm`] and [`crate::Producer::finish`], or the transaction's commit.
+    pub fn detach(self) {}
 }
 
 impl Future for Ack {
     type Output = Result<Acknowledged, Error>;
 
-    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let polled = self.completion.poll(self.record_index as usize, context);
+        if matches!(polled, Poll::Ready(Err(_)))
+            && !std::mem::replace(&mut self.has_returned_error, true)
+            && let Some(unseen) = &self.completion.unseen
+        {
+            unseen.mark_record_seen(self.completion.batch_id);
+        }
         polled.map(|result| {
             result.map(|appended| Acknowledged {
                 partition: self.completion.partition,

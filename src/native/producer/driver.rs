@@ -477,8 +477,7 @@ impl ProducerDriver {
         if let Some(error) = &completed.first_error {
             let records = completed.records_failed;
             self.client.add_to_counter(Count::RecordsFailed, records);
-            // Outside a transaction the application may have dropped its `Ack`s, and would never
-            // see the error.
+            // An abort fails records too, which is no reason for a warning.
             if self.options.transactional_id.is_none() {
                 tracing::warn!(records, %error, "records were given up");
             }

@@ -77,8 +77,9 @@ impl ProducerShared {
 
 /// Writes records to its topic, and to others by [`Producer::send_to`]. Clones share it.
 ///
-/// When the last clone is dropped, buffered records are still sent; [`Producer::close`] waits for
-/// them. If the runtime shuts down, pending acknowledgements fail with `Closed`.
+/// End it with [`Producer::finish`], which waits for the buffered records and reports failed ones.
+/// When the last clone is dropped, they are still sent, until the runtime shuts down. Pending
+/// acknowledgements then fail with `Closed`.
 #[derive(Clone)]
 pub struct Producer {
     inner: Arc<ProducerInner>,
@@ -123,9 +124,9 @@ impl Producer {
         &self.inner.shared
     }
 
-    /// Adds a record to the buffer, and waits for space if the buffer is full. The returned [`Ack`]
-    /// resolves when the record is written, and may be dropped. Records of one partition are
-    /// written in the order of these calls.
+    /// Adds a record to the buffer, and waits for space if the buffer is full. **That is not the
+    /// delivery**: await the returned [`Ack`] too, or detach it and check [`Producer::finish`].
+    /// Records of one partition are written in the order of these calls.
     ///
     /// # Cancel safety
     /// Safe: a call that is dropped while it waits has buffered nothing.
@@ -249,7 +250,33 @@ impl Producer {
         Ok(ack)
     }
 
-    /// Waits until every record that was sent so far is written or has failed.
+    /// Waits for every record that was sent so far, and checks that none has failed unnoticed.
+    ///
+    /// # Cancel safety
+    /// Safe: the records are sent all the same.
+    ///
+    /// # Errors
+    /// If a record of this producer or of a clone has failed, and its [`Ack`] has not returned the
+    /// error. The error has the number of such records, and the kind of the first. Later calls
+    /// report these records too, so build a new producer to send them again.
+    pub async fn confirm(&self) -> Result<(), Error> {
+        self.flush().await;
+        self.shared().accumulator().check_delivered()
+    }
+
+    /// Calls [`Producer::confirm`], and drops this handle. Clones remain usable.
+    ///
+    /// # Cancel safety
+    /// Safe: the records are sent all the same.
+    ///
+    /// # Errors
+    /// As [`Producer::confirm`].
+    pub async fn finish(self) -> Result<(), Error> {
+        self.confirm().await
+    }
+
+    /// Waits until every record that was sent so far is written or has failed. It reports no
+    /// failure, unlike [`Producer::confirm`].
     ///
     /// # Cancel safety
     /// Safe: the records are sent all the same.
@@ -269,7 +296,7 @@ impl Producer {
     }
 
     /// Waits until every record is written or has failed, and drops this handle. Clones remain
-    /// usable.
+    /// usable. It reports no failure, unlike [`Producer::finish`].
     ///
     /// # Cancel safety
     /// Safe: the records are sent all the same.

@@ -19,6 +19,7 @@ mod record;
 mod request;
 mod response;
 mod transactions;
+mod unseen_failures;
 
 #[cfg(test)]
 mod in_flight_test;

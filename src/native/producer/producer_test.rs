@@ -345,8 +345,56 @@ async fn a_custom_partitioner_runs_under_no_lock_and_is_checked() {
     }
     let panicked = std::panic::catch_unwind(|| producer.try_send(&Record::new("no number")));
     assert!(panicked.is_err());
-    producer.send(Record::new("2")).await.unwrap();
+    producer.send(Record::new("2")).await.unwrap().detach();
     soon(producer.flush()).await;
     assert_eq!(values(&fake, 0), ["asked"; 4]);
     assert_eq!(values(&fake, 2), ["2"]);
+}
+
+#[tokio::test]
+async fn confirm_reports_exactly_the_failures_that_no_ack_has_returned() {
+    let fake = FakeBroker::start(1, 1).await;
+    let producer = fake.client().await.producer(TOPIC).build().await.unwrap();
+    let refused = async || producer.send_to(FORBIDDEN, Record::new("v")).await.unwrap();
+    send(&producer, 0).await.detach();
+    soon(refused().await).await.unwrap_err();
+    soon(producer.confirm()).await.unwrap();
+
+    let held = refused().await;
+    refused().await.detach();
+    refused().await.detach();
+    let error = soon(producer.confirm()).await.unwrap_err();
+    assert_eq!(
+        error.kind,
+        Kind::Broker(ErrorCode::TOPIC_AUTHORIZATION_FAILED)
+    );
+    assert!(error.context.contains("of 3 records"), "{error}");
+    held.await.unwrap_err();
+    for clone in [producer.clone(), producer.clone()] {
+        let error = soon(clone.finish()).await.unwrap_err();
+        assert!(error.context.contains("of 2 records"), "{error}");
+    }
+}
+
+/// Runs itself as a child process, which has no `tracing` subscriber.
+#[tokio::test]
+async fn a_program_that_ignores_lost_records_has_them_on_standard_error() {
+    const IS_CHILD: &str = "NATIVE_TEST_LOSES_RECORDS";
+    if std::env::var_os(IS_CHILD).is_some() {
+        let fake = FakeBroker::start(1, 1).await;
+        let producer = fake.client().await.producer(TOPIC).build().await.unwrap();
+        for _ in 0..3 {
+            drop(producer.send_to(FORBIDDEN, Record::new("refused")).await);
+        }
+        producer.flush().await;
+        // The runtime ends before this one is written.
+        return send(&producer, 0).await.detach();
+    }
+    let mut child = std::process::Command::new(std::env::current_exe().unwrap());
+    child
+        .arg("a_program_that_ignores_lost_records")
+        .env(IS_CHILD, "1");
+    let logged = String::from_utf8(child.output().unwrap().stderr).unwrap();
+    assert!(logged.contains("TOPIC_AUTHORIZATION_FAILED"), "{logged}");
+    assert!(logged.contains("of 4 records has failed"), "{logged}");
 }

@@ -77,7 +77,10 @@ async fn transact(
         count += messages.len();
         for message in messages {
             // The commit waits for the acknowledgements.
-            transaction.send(transform(message.into_record())).await?;
+            transaction
+                .send(transform(message.into_record()))
+                .await?
+                .detach();
         }
         if Instant::now() >= deadline {
             break;

@@ -59,7 +59,7 @@ pub(crate) async fn run(address: &str) -> Result<Vec<String>, Error> {
     let ends = client.offsets(TOPIC, &wanted).await?;
     let end = ends.get(&ZERO).copied().unwrap_or_default();
     output.push(format!("end {end}"));
-    producer.close().await;
+    producer.finish().await?;
     client.delete_topic(TOPIC).await?;
     let gone = client.topic(TOPIC).await.err();
     output.push(gone.map_or("still there".into(), |error| error.to_string()));

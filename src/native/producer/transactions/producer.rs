@@ -29,7 +29,7 @@ use crate::{Ack, Error, GroupOffsets, Kind, Producer, Record};
 ///         let mut transaction = producer.begin().await?;
 ///         for message in messages {
 ///             let value = message.into_record().value;
-///             transaction.send(Record { value, ..Record::default() }).await?;
+///             transaction.send(Record { value, ..Record::default() }).await?.detach();
 ///         }
 ///         transaction.send_offsets(&offsets).await?;
 ///         transaction.commit().await
@@ -71,7 +71,7 @@ enum TransactionState {
 /// An open transaction. Dropping it aborts it in the background.
 ///
 /// Once a call or a record has failed, the whole transaction has: its other records are given up,
-/// and [`Transaction::commit`] aborts it. So no [`Ack`] needs to be awaited.
+/// and [`Transaction::commit`] aborts it. So each [`Ack`] may be [detached](Ack::detach).
 #[must_use = "a transaction that is dropped is aborted"]
 pub struct Transaction<'a> {
     owner: &'a mut TransactionalProducer,
@@ -113,7 +113,7 @@ impl TransactionalProducer {
     /// # use corelog_native::{Error, Record, TransactionalProducer};
     /// # async fn run(mut producer: TransactionalProducer) -> Result<(), Error> {
     /// let mut transaction = producer.begin().await?;
-    /// transaction.send(Record::new("book")).await?;
+    /// transaction.send(Record::new("book")).await?.detach();
     /// let mut committed = transaction.commit().await;
     /// while committed.as_ref().is_err_and(|e| e.is_outcome_unknown() && !e.is_fatal()) {
     ///     committed = producer.settle().await;

@@ -142,7 +142,11 @@ async fn an_abort_awaits_no_batch_and_leaves_none_to_the_next_transaction() {
     }
     fake.change(|state| state.holds_produces = false);
     let mut transaction = begin(&mut producer).await;
-    transaction.send(Record::new("second")).await.unwrap();
+    transaction
+        .send(Record::new("second"))
+        .await
+        .unwrap()
+        .detach();
     soon(transaction.commit()).await.unwrap();
     assert_eq!(batch_stamps(&fake), [(0, 2, 0), (0, 2, 1)]);
 }
@@ -212,7 +216,7 @@ async fn wrong_settings_and_an_old_leader_are_reported() {
     }
     let mut producer = plain().transactional("id").build().await.unwrap();
     let mut transaction = producer.begin().await.unwrap();
-    transaction.send(Record::new("v")).await.unwrap();
+    transaction.send(Record::new("v")).await.unwrap().detach();
     let error = soon(transaction.commit()).await.unwrap_err();
     assert_eq!(error.kind, Kind::Unsupported);
     assert!(error.to_string().contains("lacks transactions"), "{error}");
