@@ -8,6 +8,7 @@ use corelog_wire::native::groups::{CommitPart, OffsetCommitRequest};
 
 use crate::consumer::ReadProgress;
 use crate::membership::{ClaimToken, PartitionClaim, SharedMembership};
+use crate::rewind_backoff::RewindBackoff;
 use crate::{Error, Kind, TopicPartition};
 
 /// The positions of a [`crate::GroupConsumer`] at one moment, for a transaction to commit. See
@@ -94,6 +95,7 @@ impl GroupOffsets {
     /// Records in the membership that these offsets were committed.
     pub(crate) fn mark_committed(&self) {
         self.shared.update(|membership| {
+            membership.rewinds = RewindBackoff::default();
             for part in &self.parts {
                 if let Some(claim) = membership.claim_mut(&part.token) {
                     claim.mark_committed(part.progress);

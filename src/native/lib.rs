@@ -94,6 +94,7 @@ mod options;
 mod producer;
 mod released_api;
 mod reply;
+mod rewind_backoff;
 mod socket;
 mod spare_buffers;
 mod topic_partition;

@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use crate::cluster::WatchedTopic;
 use crate::consumer::ReadProgress;
+use crate::rewind_backoff::RewindBackoff;
 use crate::{Error, TopicPartition};
 
 /// A partition as the coordinator identifies it: by topic id and index.
@@ -47,6 +48,7 @@ pub(crate) struct Membership {
     pub is_commit_due: bool,
     /// An error of the background task, for the next poll to return.
     pub error: Option<Error>,
+    pub rewinds: RewindBackoff,
     /// The last serial number that was given to a claim's token.
     last_serial: u64,
     /// Wakes a consumer that is waiting for records.
@@ -122,6 +124,7 @@ impl SharedMembership {
                 polling: PollStatus::Building,
                 is_commit_due: false,
                 error: None,
+                rewinds: RewindBackoff::default(),
                 last_serial: 0,
                 waker: None,
             }),

@@ -229,6 +229,9 @@ impl GroupConsumer {
     /// without one goes back to where it has started, and one whose offset was out of range to
     /// where it was reset.
     ///
+    /// Rewinds without a commit between them are spaced out, from 50 ms up to 2 s. No rewind helps
+    /// after an error that [is permanent](Error::is_permanent).
+    ///
     /// # Cancel safety
     /// Safe: a call that is cancelled or fails has moved nothing. No transaction takes this
     /// consumer's offsets until another call has succeeded.
@@ -239,10 +242,21 @@ impl GroupConsumer {
         // Set first and cleared last, so that a failed or cancelled rewind blocks transactions.
         let context = "the consumer's last `rewind` did not finish: abort, and call it again";
         self.needs_rewind = Some(Error::new(Kind::Invalid, context));
+        let pause = self
+            .session
+            .shared
+            .read(|m| m.rewinds.pause(tokio::time::Instant::now()));
+        if !pause.is_zero() {
+            // The pause must leave the member time for its next poll.
+            tokio::time::sleep(pause.min(self.session.settings.poll_interval_max / 4)).await;
+        }
         let _guard = self.session.commit_lock.lock().await;
         self.session.shared.update(Membership::invalidate_tokens);
         let committed = self.session.fetch_committed(reading_tokens).await?;
         self.session.shared.update(|membership| {
+            membership
+                .rewinds
+                .record_rewind(tokio::time::Instant::now());
             for claim in membership.held_claims_mut() {
                 // A partition whose offset was not fetched yields no more records, and nothing more
                 // is committed for it.

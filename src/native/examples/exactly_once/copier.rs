@@ -13,11 +13,10 @@ use tokio::time::{Instant, timeout_at};
 const COMMIT_INTERVAL: Duration = Duration::from_millis(100);
 /// The longest time for which a dead or hung instance blocks the readers of committed records.
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(10);
-/// The limit of consecutive failed transactions. A record that the broker rejects would fail for
-/// ever.
+/// The limit of consecutive failed transactions. An error that may pass can also last.
 const FAILURES_MAX: u32 = 20;
 
-/// Parses the command line, and copies records until a fatal error or too many failures.
+/// Parses the command line, and copies records until a permanent error or too many failures.
 pub(crate) async fn run(
     mut arguments: impl Iterator<Item = String>,
 ) -> Result<(), Box<dyn std::error::Error>> {
@@ -54,7 +53,9 @@ pub(crate) async fn run(
                 println!("copied {count}");
                 failures = 0;
             }
-            Err(error) if error.is_fatal() || failures == FAILURES_MAX => return Err(error.into()),
+            Err(error) if error.is_permanent() || failures == FAILURES_MAX => {
+                return Err(error.into());
+            }
             Err(error) => {
                 eprintln!("trying again: {error}");
                 failures += 1;

@@ -11,34 +11,36 @@ use crate::{Ack, Error, GroupOffsets, Kind, Producer, Record};
 /// Writes records and a group's offsets in transactions, one at a time. A consumer with
 /// [`crate::Isolation::Committed`] sees all of a transaction or nothing.
 ///
-/// This loop copies each record exactly once. After any error that is not fatal, it goes back to
-/// the committed offsets. That is right even if the outcome is unknown, because those offsets are
-/// only returned once the transaction has ended.
+/// This loop copies each record exactly once. After an error that may pass, it goes back to the
+/// committed offsets. That is right even if the outcome is unknown, because those offsets are only
+/// returned once the transaction has ended.
 ///
 /// ```no_run
-/// use corelog_native::{Client, Commit, Error, Isolation, Record};
+/// use corelog_native::{Client, Commit, Error, Isolation, Position, Record};
 ///
 /// # async fn run(client: Client) -> Result<(), Error> {
 /// let mut producer = client.producer("out").transactional("copy-1").build().await?;
 /// let group = client.group("copy").topics(["in"]).isolation(Isolation::Committed);
-/// let mut consumer = group.commit(Commit::Manual).build().await?;
+/// let mut consumer = group.start(Position::Earliest).commit(Commit::Manual).build().await?;
+/// let mut failures = 0;
 /// loop {
 ///     let messages = consumer.next_batch().await?;
 ///     let offsets = consumer.offsets();
 ///     let copied = async {
 ///         let mut transaction = producer.begin().await?;
 ///         for message in messages {
-///             let value = message.into_record().value;
-///             transaction.send(Record { value, ..Record::default() }).await?.detach();
+///             let read = message.into_record();
+///             let record = Record { key: read.key, value: read.value, ..Record::default() };
+///             transaction.send(record).await?.detach();
 ///         }
 ///         transaction.send_offsets(&offsets).await?;
 ///         transaction.commit().await
 ///     };
 ///     match copied.await {
-///         Ok(()) => {}
-///         Err(error) if error.is_fatal() => return Err(error),
+///         Ok(()) => failures = 0,
+///         Err(error) if error.is_permanent() || failures == 20 => return Err(error),
 ///         Err(error) => {
-///             // A record that the broker rejects fails each time: skip it, or limit the tries.
+///             failures += 1;
 ///             eprintln!("trying again: {error}");
 ///             consumer.rewind().await?;
 ///         }
