@@ -39,6 +39,9 @@ pub(crate) struct ClientOptions {
 /// created may not be known on every node.
 pub(crate) const UNKNOWN_TOPIC_TRIES: u32 = 4;
 
+/// The longest time that a setting can have: ten years. `Duration::MAX` would overflow a deadline.
+pub(crate) const DURATION_MAX: Duration = Duration::from_secs(10 * 365 * 86_400);
+
 /// The settings of a [`crate::Client`].
 #[derive(Clone, Debug)]
 pub struct Builder {
@@ -99,41 +102,41 @@ impl Builder {
 
     /// Sets how long one attempt to connect may take; 10 s by default.
     pub fn connect_timeout(mut self, time: Duration) -> Self {
-        self.options.connect_timeout = time;
+        self.options.connect_timeout = time.min(DURATION_MAX);
         self
     }
 
     /// Sets how long to wait for one response; 30 s by default.
     pub fn request_timeout(mut self, time: Duration) -> Self {
-        self.options.request_timeout = time;
+        self.options.request_timeout = time.min(DURATION_MAX);
         self
     }
 
     /// Sets how long a call keeps retrying after retriable errors; 30 s by default. A producer has
     /// its own limit, [`crate::ProducerBuilder::delivery_timeout`].
     pub fn retry_for(mut self, time: Duration) -> Self {
-        self.options.retry_for = time;
+        self.options.retry_for = time.min(DURATION_MAX);
         self
     }
 
     /// Sets the first and the longest pause between attempts; 20 ms and 1 s by default. Each pause
     /// doubles the previous one. A change of leader ends the pause of a producer or a consumer.
     pub fn backoff(mut self, first: Duration, longest: Duration) -> Self {
-        self.options.backoff_min = first;
-        self.options.backoff_max = longest;
+        self.options.backoff_min = first.min(DURATION_MAX);
+        self.options.backoff_max = longest.min(DURATION_MAX);
         self
     }
 
     /// Sets the silence after which the broker is pinged; 10 s by default.
     pub fn keep_alive(mut self, time: Duration) -> Self {
-        self.options.keep_alive = time;
+        self.options.keep_alive = time.min(DURATION_MAX);
         self
     }
 
     /// Sets how often producers and consumers check for new partitions; 60 s by default. Brokers
     /// from 0.2.0 on push them at once.
     pub fn metadata_age_max(mut self, time: Duration) -> Self {
-        self.options.metadata_age_max = time;
+        self.options.metadata_age_max = time.min(DURATION_MAX);
         self
     }
 

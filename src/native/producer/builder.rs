@@ -15,6 +15,7 @@ use super::partitioner::Partitioner;
 use super::transactions::TransactionalBuilder;
 use crate::client::TopicQuery;
 use crate::error::check_code;
+use crate::options::DURATION_MAX;
 use crate::{Client, Error, Kind};
 
 /// The condition for acknowledging a record. Either way it is flushed as the topic's `durability`
@@ -125,7 +126,7 @@ impl ProducerBuilder {
 
     /// Sets how long a record is retried before it fails; 120 s by default.
     pub fn delivery_timeout(mut self, time: Duration) -> Self {
-        self.options.delivery_timeout = time;
+        self.options.delivery_timeout = time.min(DURATION_MAX);
         self
     }
 

@@ -398,3 +398,31 @@ async fn a_program_that_ignores_lost_records_has_them_on_standard_error() {
     assert!(logged.contains("TOPIC_AUTHORIZATION_FAILED"), "{logged}");
     assert!(logged.contains("of 4 records has failed"), "{logged}");
 }
+
+#[tokio::test]
+async fn the_longest_durations_outlast_a_fault() {
+    let fake = FakeBroker::start(1, 1).await;
+    let max = Duration::MAX;
+    let builder = fake
+        .builder()
+        .retry_for(max)
+        .connect_timeout(max)
+        .request_timeout(max);
+    let builder = builder
+        .keep_alive(max)
+        .metadata_age_max(max)
+        .backoff(Duration::from_millis(1), max);
+    let client = builder.connect().await.unwrap();
+    let producer = client
+        .producer(TOPIC)
+        .delivery_timeout(max)
+        .build()
+        .await
+        .unwrap();
+    let mut consumer = client.consumer(TOPIC).build().await.unwrap();
+    for n in 0..3 {
+        let written = soon(send(&producer, n).await).await.unwrap();
+        assert_eq!(soon(consumer.next()).await.unwrap().offset, written.offset);
+        fake.break_connections();
+    }
+}
