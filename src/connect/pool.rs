@@ -46,6 +46,14 @@ impl<C, E> Default for SharedConnection<C, E> {
 }
 
 impl<C: Clone, E: Clone> SharedConnection<C, E> {
+    /// Returns the connection that was opened last, if that needs no waiting. It may have closed.
+    pub fn try_get(&self) -> Option<C> {
+        match &*self.0.try_lock().ok()? {
+            OpenState::Open(connection) => Some(connection.clone()),
+            OpenState::Empty | OpenState::Failed(..) => None,
+        }
+    }
+
     /// Returns the connection if it is usable, or else opens a new one. Callers that arrive
     /// meanwhile share the outcome of `open`. If this call is cancelled, the next caller tries.
     ///

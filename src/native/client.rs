@@ -16,6 +16,7 @@ use crate::connection::Connection;
 use crate::counters::{Count, Counters};
 use crate::options::{Builder, ClientOptions};
 use crate::reply::Reply;
+use crate::task::run_as_task;
 use crate::topics::{LeaderCore, Partition, Topic};
 use crate::{Error, Kind};
 
@@ -273,6 +274,8 @@ impl Client {
 
     /// Returns the shared connection to `leader`, and opens it if necessary.
     pub(crate) async fn pooled_connection(&self, leader: LeaderCore) -> Result<Connection, Error> {
-        self.shared.pool.get(&self.shared.cluster, leader).await
+        let shared = Arc::clone(&self.shared);
+        let open = async move { shared.pool.get(&shared.cluster, leader).await };
+        run_as_task(self.runtime(), open).await
     }
 }

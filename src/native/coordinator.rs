@@ -19,6 +19,7 @@ use tokio::time::sleep;
 use crate::connection::Connection;
 use crate::error::check_code;
 use crate::reply::Reply;
+use crate::task::run_as_task;
 use crate::topics::LeaderCore;
 use crate::{Client, Error, Kind};
 
@@ -63,8 +64,7 @@ impl CoordinatorClient {
     /// Sends a request to the coordinator, and decodes the response. Makes one attempt. `hold_time`
     /// is how long the request lets the coordinator delay its response.
     ///
-    /// Cancel safe: the request may take effect, and a late response is dropped. A call that is
-    /// neither polled nor dropped may block the calls of clones.
+    /// Cancel safe: the request may take effect, and a late response is dropped.
     ///
     /// # Errors
     /// Those of `decode` and of the connection. `Unsupported` names a node that is too old.
@@ -74,9 +74,7 @@ impl CoordinatorClient {
         hold_time: Duration,
         decode: impl FnOnce(&Reply) -> Result<T, Error>,
     ) -> Result<T, Error> {
-        let is_usable = |cached: &CoordinatorConnection| !cached.connection.is_closed();
-        let CoordinatorConnection { leader, connection } =
-            self.slot.get_or_open(is_usable, || self.connect()).await?;
+        let CoordinatorConnection { leader, connection } = self.get_or_connect().await?;
         let (api, _) = request.api_and_error();
         let encode_request = |correlation| request.frame(correlation, 0, Vec::new());
         let reply = tokio::select! {
@@ -90,6 +88,19 @@ impl CoordinatorClient {
             connection.close(self.moved_error(leader));
         }
         outcome
+    }
+
+    /// Returns the shared connection, and opens it if necessary.
+    async fn get_or_connect(&self) -> Result<CoordinatorConnection, Error> {
+        fn is_usable(cached: &CoordinatorConnection) -> bool {
+            !cached.connection.is_closed()
+        }
+        if let Some(cached) = self.slot.try_get().filter(is_usable) {
+            return Ok(cached);
+        }
+        let this = self.clone();
+        let open = async move { this.slot.get_or_open(is_usable, || this.connect()).await };
+        run_as_task(self.client.runtime(), Box::pin(open)).await
     }
 
     /// Finds the coordinator, and opens a connection to it.

@@ -12,6 +12,7 @@ use corelog_wire::native::{
     Api, ApiRange, FLAG_MORE, FrameMeta, HEADER_BYTES, META_BYTES_MAX, NativeFrameLimits,
     NativeHeader, Outbound, v1, v2,
 };
+use futures_lite::future::poll_once;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, watch};
@@ -317,6 +318,21 @@ async fn answers_come_in_any_order_and_a_late_one_goes_nowhere() {
     second.respond(Ok(2));
     assert_eq!(outcome(long_poll).await, Ok(2));
     assert!(first.out.same_channel(&third.out));
+}
+
+#[tokio::test]
+async fn calls_that_are_not_polled_while_they_connect_block_no_heartbeat() {
+    let nodes = FakeCluster::start().await;
+    let group = nodes.group(nodes.builder()).await;
+    let home = group.client.home_connection().await.unwrap();
+    home.close(Error::new(Kind::Disconnected, "broken"));
+    let mut to_home = Box::pin(group.client.topics());
+    let mut to_coordinator = Box::pin(group.call(&group.find_request, HOUR, |_| Ok(())));
+    assert!(poll_once(&mut to_home).await.is_none());
+    assert!(poll_once(&mut to_coordinator).await.is_none());
+    let (call, request) = nodes.deliver_heartbeat(&group, HOUR).await;
+    request.respond(Ok(2));
+    assert_eq!(outcome(call).await, Ok(2));
 }
 
 #[tokio::test]

@@ -97,6 +97,7 @@ mod reply;
 mod rewind_backoff;
 mod socket;
 mod spare_buffers;
+mod task;
 mod topic_partition;
 mod topics;
 

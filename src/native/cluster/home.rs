@@ -10,6 +10,7 @@ use tokio::time::sleep;
 
 use super::cluster::{ClusterView, ConnectTarget};
 use crate::connection::Connection;
+use crate::task::run_as_task;
 use crate::{Error, Kind, Mismatch};
 
 /// How long one address is tried before the next is tried in parallel. A hung node accepts
@@ -35,6 +36,15 @@ impl HomeConnection {
     /// Returns the connection. If it has closed, connects to a new home node, with one attempt per
     /// address.
     pub(crate) async fn get_or_connect(&self) -> Result<Connection, Error> {
+        if let Some(connection) = self.if_connected() {
+            return Ok(connection);
+        }
+        let home = self.clone();
+        run_as_task(&self.cluster.runtime, async move { home.reconnect().await }).await
+    }
+
+    /// Connects to a new home node, unless another caller has done so meanwhile.
+    async fn reconnect(&self) -> Result<Connection, Error> {
         let mut slot = self.connection.lock().await;
         if let Some(connection) = slot.as_ref().filter(|connection| !connection.is_closed()) {
             return Ok(connection.clone());
@@ -48,8 +58,13 @@ impl HomeConnection {
 
     /// Returns the connection if it is open and goes to `node`. Never waits.
     pub(super) fn if_connected_to(&self, node: NodeId) -> Option<Connection> {
+        self.if_connected()
+            .filter(|connection| connection.hello().node == node)
+    }
+
+    fn if_connected(&self) -> Option<Connection> {
         let connection = self.connection.try_lock().ok()?.clone();
-        connection.filter(|connection| !connection.is_closed() && connection.hello().node == node)
+        connection.filter(|connection| !connection.is_closed())
     }
 
     /// Tries the candidate nodes with staggered starts, and returns the first connection that

@@ -27,8 +27,7 @@ use crate::{Error, Kind, Message, Position, TopicPartition};
 /// A *poll* is a call of [`next`](Self::next), [`next_batch`](Self::next_batch) or
 /// [`next_event`](Self::next_event), or of the `Stream`. Partitions come and go only in a poll. The
 /// consumer stays usable after an error. Heartbeats are sent by a task on the client's runtime, so
-/// don't block all of its threads for long. Finish or drop each call that you have started: one
-/// that is kept unpolled while it reconnects holds up the heartbeats.
+/// don't block all of its threads for long.
 ///
 /// End it with [`close`](Self::close). A consumer that is dropped leaves in the background, without
 /// a last commit.
