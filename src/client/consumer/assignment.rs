@@ -18,8 +18,6 @@ pub struct ConsumerOptions {
     pub fetch_bytes_max: i32,
     /// The size limit per partition in one fetch response.
     pub partition_bytes_max: i32,
-    /// The limit on fetched bytes that the caller has not polled yet. Fetching pauses there.
-    pub buffered_bytes_max: usize,
     /// The size limit of one batch after decompression.
     pub decompressed_bytes_max: usize,
     pub out_of_range: OffsetResetPolicy,
@@ -33,7 +31,6 @@ impl Default for ConsumerOptions {
             fetch_bytes_min: 1,
             fetch_bytes_max: 50 << 20,
             partition_bytes_max: 1 << 20,
-            buffered_bytes_max: 64 << 20,
             decompressed_bytes_max: 128 << 20,
             out_of_range: OffsetResetPolicy::Fail,
         }

@@ -29,8 +29,8 @@ struct FinishedFetch {
     result: Result<Reply, Error>,
 }
 
-/// Reads assigned partitions, with one fetch in flight per leader. Responses are buffered up to a
-/// limit, and decompressed batch by batch.
+/// Reads assigned partitions, with one fetch in flight per leader. It fetches only when its buffer
+/// is empty, so it holds at most one response per leader. It decompresses batch by batch.
 #[derive(Debug)]
 pub struct Consumer {
     client: Client,
@@ -44,7 +44,6 @@ pub struct Consumer {
     busy_brokers: BTreeSet<NodeId>,
     /// The fetched batches that `poll` has not returned yet, oldest first.
     buffered: VecDeque<FetchedBatches>,
-    buffered_bytes: usize,
     /// A counter that rotates the partitions in each request, so that full responses starve none.
     rotation: usize,
     /// The back-off of the current run of retriable errors. A response without errors clears it.
@@ -73,7 +72,6 @@ impl Consumer {
             fetches: JoinSet::new(),
             busy_brokers: BTreeSet::new(),
             buffered: VecDeque::new(),
-            buffered_bytes: 0,
             rotation: 0,
             backoff: None,
         };
@@ -152,11 +150,6 @@ impl Consumer {
         self.cursors.remove(partition);
         self.buffered
             .retain(|fetched| *fetched.partition != *partition);
-        self.buffered_bytes = self
-            .buffered
-            .iter()
-            .map(FetchedBatches::remaining_bytes)
-            .sum();
     }
 
     /// Returns the records of the next batch of any partition, in offset order. The result is empty
@@ -204,9 +197,7 @@ impl Consumer {
         while let Some(fetched) = self.buffered.front_mut() {
             let cursor = self.cursors.get_mut(&fetched.partition);
             let cursor = cursor.expect("only assigned partitions are buffered");
-            let bytes_before = fetched.remaining_bytes();
             let batch = fetched.next_batch(cursor.position, self.options.decompressed_bytes_max);
-            self.buffered_bytes -= bytes_before - fetched.remaining_bytes();
             match batch {
                 Ok(Some(batch)) => {
                     cursor.position = batch.next_offset;
@@ -214,7 +205,7 @@ impl Consumer {
                         return Ok(Some(batch.records));
                     }
                 }
-                Ok(None) => self.drop_oldest_buffered(),
+                Ok(None) => drop(self.buffered.pop_front()),
                 Err(error) => {
                     let context = format!("{} at offset {}", cursor.partition, cursor.position);
                     // Drop the partition's buffered batches, so that the next poll fetches the
@@ -223,22 +214,11 @@ impl Consumer {
                     let partition = Arc::clone(&cursor.partition);
                     self.buffered
                         .retain(|fetched| fetched.partition != partition);
-                    self.buffered_bytes = self
-                        .buffered
-                        .iter()
-                        .map(FetchedBatches::remaining_bytes)
-                        .sum();
                     return Err(error.with_context(context));
                 }
             }
         }
         Ok(None)
-    }
-
-    fn drop_oldest_buffered(&mut self) {
-        if let Some(fetched) = self.buffered.pop_front() {
-            self.buffered_bytes -= fetched.remaining_bytes();
-        }
     }
 
     /// Refreshes the metadata of the partitions whose leader is not known, if there are any.
@@ -287,11 +267,8 @@ impl Consumer {
         backoff.wait_to_retry(error).await
     }
 
-    /// Starts a fetch from each leader that has none in flight, unless the buffer is full.
+    /// Starts a fetch from each leader that has none in flight.
     fn start_fetches(&mut self) {
-        if self.buffered_bytes >= self.options.buffered_bytes_max {
-            return;
-        }
         let mut by_leader: BTreeMap<NodeId, Vec<&mut PartitionCursor>> = BTreeMap::new();
         for cursor in self
             .cursors
@@ -414,7 +391,6 @@ impl Consumer {
         let fetched = FetchedBatches::new(partition, bytes, AbortedFilter::new(aborted), isolation);
         if let Some(end) = fetched.end_offset()? {
             cursor.fetch_offset = end.max(cursor.fetch_offset);
-            self.buffered_bytes += fetched.remaining_bytes();
             self.buffered.push_back(fetched);
         }
         Ok(())

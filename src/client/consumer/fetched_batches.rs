@@ -73,11 +73,6 @@ impl FetchedBatches {
         Ok(end)
     }
 
-    /// Returns the size of the batches that have not been decoded yet.
-    pub(crate) fn remaining_bytes(&self) -> usize {
-        self.bytes.len()
-    }
-
     /// Decodes the next batch, and returns its records from `position` on. Returns `None` once all
     /// complete batches are read.
     ///
