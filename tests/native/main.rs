@@ -3,6 +3,7 @@
 mod bench;
 mod bytes;
 mod cluster;
+mod commit_order;
 #[path = "../../src/native/examples/exactly_once/copier.rs"]
 mod copier;
 mod exactly_once;

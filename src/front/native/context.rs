@@ -3,8 +3,10 @@
 use std::time::Duration;
 
 use corelog_broker::Broker;
+use corelog_rt::Shared;
 use corelog_wire::native::Outbound;
 
+use super::commit_order::CommitOrder;
 use super::route_cache::RouteCache;
 use crate::access::AccessControl;
 use crate::connection::{ApiId, ClientSession, RequestMeter};
@@ -33,6 +35,7 @@ impl NativeAddress {
 pub(super) struct NativeContext {
     pub(super) access: AccessControl,
     pub(super) route_cache: RouteCache,
+    pub(super) commit_order: Shared<CommitOrder>,
     pub(super) broker: Broker,
     pub(super) meter: RequestMeter,
     /// The address that is advertised to clients.

@@ -9,6 +9,7 @@
 //! It makes no decisions about records.
 
 mod call;
+mod commit_order;
 mod context;
 mod handlers;
 mod listener;

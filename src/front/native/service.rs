@@ -11,6 +11,7 @@ use corelog_rt::Shared;
 use corelog_wire::native::{Api, HEADER_BYTES};
 
 use super::call::{MalformedFrame, NativeCall};
+use super::commit_order::{CommitOrder, ConnectionSerial};
 use super::context::NativeContext;
 use super::handlers::heartbeat::HeartbeatQueue;
 use super::handlers::subscribe::{self, SubscribeVersion};
@@ -33,6 +34,7 @@ const _: () = assert!(API_NUMBER_POSITION + 2 <= HEADER_BYTES);
 pub(super) struct NativeService {
     context: Rc<NativeContext>,
     peer: SocketAddr,
+    serial: ConnectionSerial,
     session: ClientSession,
     /// The connection's subscriptions. Created on first use, because their memory pool depends on
     /// the login.
@@ -51,6 +53,7 @@ impl NativeService {
             heartbeats: OnceCell::new(),
             lookups: Shared::new(CutOffLookups::default()),
             throttle: ConnectionThrottle::new(&context.broker, &context.ledger, &session),
+            serial: context.commit_order.with(CommitOrder::next_connection),
             context,
             peer: session.peer(),
             session,
@@ -89,9 +92,9 @@ impl NativeService {
 
 /// Boxes a future that runs a handler to completion. A malformed request closes the connection.
 macro_rules! whole {
-    ($call:ident, $handler:path) => {
+    ($call:ident, $handler:path $(, $argument:ident)?) => {
         Box::pin(async move {
-            let reply = $handler(&$call).await;
+            let reply = $handler(&$call $(, $argument)?).await;
             Started::Done(reply.unwrap_or_else(|malformed| $call.refuse(&malformed)))
         })
     };
@@ -168,7 +171,10 @@ impl RequestService for NativeService {
             (Some(Api::DescribeTopic), 1) => whole!(call, topics::describe),
             (Some(Api::InitProducer), 1) => whole!(call, init_producer::handle),
             (Some(Api::FindCoordinator), 1) => whole!(call, find_coordinator::handle),
-            (Some(Api::OffsetCommit), 1) => whole!(call, offsets::commit),
+            (Some(Api::OffsetCommit), 1) => {
+                let serial = self.serial;
+                whole!(call, offsets::commit, serial)
+            }
             (Some(Api::OffsetFetch), 1) => whole!(call, offsets::fetch),
             (Some(Api::InitTransactions), 1) => whole!(call, transactions::init),
             (Some(Api::TxnOffsetCommit), 1) => whole!(call, offsets::commit_in_transaction),

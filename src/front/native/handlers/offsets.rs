@@ -13,6 +13,7 @@ use corelog_wire::native::transactions::{
 };
 
 use super::super::call::{MalformedFrame, NativeCall};
+use super::super::commit_order::ConnectionSerial;
 use super::names::{decode_member, decode_transaction, validate_name};
 use crate::connection::Reply;
 use crate::operation::offsets::{self, OffsetCommitFilter, TopicOffsetsRequest};
@@ -30,12 +31,15 @@ const FETCH_PARTITIONS_MAX: usize = META_BYTES_MAX as usize / 16 - 1;
 type CommitResult = Result<Vec<ErrorCode>, ErrorCode>;
 
 /// Handles an OffsetCommit request.
-pub(in super::super) async fn commit(call: &NativeCall) -> Result<Reply, MalformedFrame> {
+pub(in super::super) async fn commit(
+    call: &NativeCall,
+    connection: ConnectionSerial,
+) -> Result<Reply, MalformedFrame> {
     let credit = call
         .reserve_memory(call.frame_bytes() * COMMIT_DECODED_SIZE_FACTOR)
         .await;
     let view = call.view()?;
-    let outcome = commit_offsets(&call.authorizer(), view.read::<OffsetCommitRequest>()?).await;
+    let outcome = commit_offsets(call, connection, view.read::<OffsetCommitRequest>()?).await;
     let response = build_commit_response(ApiKey::OffsetCommit, outcome);
     Ok(call.reply(&response).holding(credit))
 }
@@ -79,10 +83,17 @@ pub(in super::super) async fn fetch(call: &NativeCall) -> Result<Reply, Malforme
 
 /// Authorizes an offset commit, and sends it to the group's coordinator.
 async fn commit_offsets(
-    authorizer: &Authorizer<'_>,
+    call: &NativeCall,
+    connection: ConnectionSerial,
     request: &ArchivedOffsetCommitRequest,
 ) -> CommitResult {
+    let authorizer = &call.authorizer();
     let (commit, refusals) = prepare_commit(authorizer, request)?;
+    let order = &call.context.commit_order;
+    if order.with(|order| order.record_commit(&request.member, connection)) > connection {
+        // A client that still waits for this response connects again, and repeats the commit.
+        return Err(ErrorCode::NOT_COORDINATOR);
+    }
     let reply = groups::authorize_and_send(
         authorizer,
         &request.member.group,
