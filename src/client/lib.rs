@@ -52,7 +52,7 @@ pub use consumer::{
     OffsetResetPolicy, PartitionToFetch, RawPartitionData,
 };
 pub use corelog_auth::{ScramHash, SecretString};
-pub use corelog_connect::{Mismatch, Properties, Security, SecurityError};
+pub use corelog_connect::{Mismatch, Properties, Security, SecurityError, parse_address};
 pub use corelog_record::key_partition;
 pub use corelog_wire::kafka::{ConfigSource, RecoveryProspect};
 pub use error::{Error, ErrorKind};

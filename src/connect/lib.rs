@@ -5,6 +5,7 @@
 //! protocol, so each client transports the messages of a login itself. It never puts a secret into
 //! an error.
 
+mod address;
 mod backoff;
 mod config_providers;
 mod error;
@@ -21,6 +22,7 @@ mod tokens;
 #[cfg(test)]
 mod security_test;
 
+pub use address::parse_address;
 pub use backoff::{Backoff, RetriableError};
 pub use error::{ConnectError, SecurityError};
 pub use login::Login;

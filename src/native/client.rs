@@ -8,6 +8,7 @@ use corelog_wire::native::{Api, Outbound, encode, v2};
 use tokio::runtime::Handle;
 
 use crate::backoff::Backoff;
+use crate::bootstrap::parse_bootstrap;
 use crate::cluster::{
     ClusterView, ConnectionPool, HomeConnection, MetadataUpdate, MetadataWatcher, TopicMetadata,
     WatchedTopic,
@@ -52,8 +53,8 @@ impl Builder {
     /// which then runs the client's tasks.
     ///
     /// # Errors
-    /// `Invalid` without an address; else the last address's error once [`Builder::retry_for`] has
-    /// passed.
+    /// `Invalid` without a valid address, or if all are Kafka listeners. Otherwise the last
+    /// address's error, once [`Builder::retry_for`] has passed.
     ///
     /// # Cancel safety
     /// Cancel safe: dropping the call closes its connections.
@@ -70,6 +71,7 @@ impl Client {
 
     /// Connects to a first node, with retries, and starts the metadata watches.
     async fn connect(mut options: ClientOptions) -> Result<Self, Error> {
+        options.bootstrap = parse_bootstrap(&options.bootstrap)?;
         // Clones of one builder would otherwise share their counters.
         options.totals = Arc::default();
         let mut backoff = Backoff::new(&options);

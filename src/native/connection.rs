@@ -213,6 +213,14 @@ async fn connect_socket(
 ) -> Result<Socket, ConnectError> {
     let error = match Socket::connect(address, options.security.tls()).await {
         Ok(socket) => return Ok(socket),
+        Err(SocketError::Tcp(error)) if error.kind() == io::ErrorKind::ConnectionRefused => {
+            let text =
+                format!("{error}. If the node runs, check its native.listen and native.advertise");
+            return Err(ConnectError::from_io(
+                address,
+                io::Error::new(error.kind(), text),
+            ));
+        }
         Err(SocketError::Tcp(error)) => return Err(ConnectError::from_io(address, error)),
         Err(SocketError::Handshake(error)) => error,
     };

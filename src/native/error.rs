@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use corelog_connect::{ConnectError, Mismatch, RetriableError};
+use corelog_connect::{ConnectError, Mismatch, RetriableError, SecurityError};
 use corelog_wire::kafka::ErrorCode;
 
 /// The category of an [`Error`], on which callers can branch.
@@ -189,6 +189,12 @@ impl From<ConnectError> for Error {
             mismatch: error.mismatch,
             source: error.source,
         }
+    }
+}
+
+impl From<SecurityError> for Error {
+    fn from(error: SecurityError) -> Self {
+        Self::with_source(Kind::Invalid, "read the security settings", error)
     }
 }
 

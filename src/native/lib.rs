@@ -75,6 +75,7 @@
 
 mod admin;
 mod backoff;
+mod bootstrap;
 mod client;
 mod cluster;
 mod connection;

@@ -13,7 +13,7 @@ use crate::hello::supported_versions;
 /// them.
 #[derive(Clone, Debug)]
 pub(crate) struct ClientOptions {
-    /// The bootstrap addresses, each `HOST:PORT`.
+    /// The bootstrap addresses: in a builder as given, and in a client each `HOST:PORT`.
     pub bootstrap: Vec<String>,
     /// The client id, which the broker's logs show.
     pub name: String,
@@ -69,9 +69,9 @@ impl Builder {
         }
     }
 
-    /// Adds the native address of any node, `HOST:PORT`. Several addresses are tried in turn, each
-    /// at most half a second after the previous one. Once connected, the client discovers all
-    /// nodes.
+    /// Adds the native address of any node, `HOST[:PORT]`, or several with commas between them. The
+    /// default port is 9192. The addresses are tried in turn, each at most half a second after the
+    /// previous one. Once connected, the client discovers all nodes.
     pub fn bootstrap(mut self, address: impl Into<String>) -> Self {
         self.options.bootstrap.push(address.into());
         self

@@ -1,6 +1,7 @@
 //! Tests the native client against broker processes.
 
 mod bench;
+mod bootstrap;
 mod bytes;
 mod cluster;
 mod commit_order;

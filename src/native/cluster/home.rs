@@ -9,6 +9,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::cluster::{ClusterView, ConnectTarget};
+use crate::bootstrap::explain_kafka_port;
 use crate::connection::Connection;
 use crate::task::run_as_task;
 use crate::{Error, Kind, Mismatch};
@@ -70,7 +71,7 @@ impl HomeConnection {
     /// Tries the candidate nodes with staggered starts, and returns the first connection that
     /// succeeds.
     async fn connect_to_first(&self) -> Result<Connection, Error> {
-        let mut last_error = Error::new(Kind::Invalid, "no bootstrap address was given");
+        let mut errors = Vec::new();
         let mut targets = self.cluster.home_candidates().into_iter();
         let mut attempts = JoinSet::new();
         loop {
@@ -80,7 +81,7 @@ impl HomeConnection {
                     let opened = match &target {
                         ConnectTarget::Node(node) => cluster.connect_to_node(*node).await,
                         ConnectTarget::Bootstrap(address) => {
-                            cluster.connect_to_address(address).await
+                            connect_to_bootstrap(&cluster, address).await
                         }
                     };
                     (target, opened)
@@ -92,22 +93,45 @@ impl HomeConnection {
                 () = sleep(CONNECT_HEAD_START), if targets.len() > 0 => continue,
             };
             match finished {
-                None => return Err(last_error),
+                None => return Err(most_telling_error(errors)),
                 Some(Err(_)) => return Err(crate::error::closed_error()),
                 Some(Ok((_, Ok(connection)))) => return Ok(connection),
                 Some(Ok((_, Err(error)))) if error.mismatch() == Some(Mismatch::Credentials) => {
                     return Err(error);
                 }
                 // Report only errors of bootstrap addresses, which are the ones that the
-                // application knows. A security mismatch is more informative than a broker that is
-                // down, so it is kept.
-                Some(Ok((ConnectTarget::Bootstrap(_), Err(error))))
-                    if last_error.mismatch().is_none() =>
-                {
-                    last_error = error;
-                }
+                // application knows.
+                Some(Ok((ConnectTarget::Bootstrap(_), Err(error)))) => errors.push(error),
                 Some(Ok(_)) => {}
             }
         }
+    }
+}
+
+/// Connects to a bootstrap address. The error is `Invalid` if a Kafka listener is there.
+async fn connect_to_bootstrap(cluster: &ClusterView, address: &str) -> Result<Connection, Error> {
+    match cluster.connect_to_address(address).await {
+        Ok(connection) => Ok(connection),
+        Err(error) => Err(explain_kafka_port(address, cluster.options.security.tls(), error).await),
+    }
+}
+
+/// Chooses among the errors of all bootstrap addresses: a security mismatch, or else the last.
+/// A wrong port is always named, but it ends the retries only if no other address is left.
+fn most_telling_error(errors: Vec<Error>) -> Error {
+    if let Some(mismatch) = errors.iter().find(|error| error.mismatch().is_some()) {
+        return mismatch.clone();
+    }
+    let (mut wrong_ports, mut others): (Vec<_>, Vec<_>) = errors
+        .into_iter()
+        .partition(|error| error.kind == Kind::Invalid);
+    match (wrong_ports.pop(), others.pop()) {
+        (Some(wrong_port), Some(mut other)) => {
+            other.context = format!("{wrong_port}; {}", other.context);
+            other
+        }
+        (wrong_port, other) => wrong_port
+            .or(other)
+            .expect("a client has a bootstrap address"),
     }
 }

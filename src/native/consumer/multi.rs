@@ -68,6 +68,8 @@ impl MultiConsumerBuilder {
     /// Also reads the topics whose whole name matches this regular expression, except for internal
     /// topics. The consumer looks for new ones every 2 s, or every
     /// [`crate::Builder::metadata_age_max`] if that is less. It drops deleted ones.
+    ///
+    /// Write `orders-.*`: the wildcard of the command line, `orders-*`, misses `orders-eu` here.
     pub fn pattern(mut self, pattern: impl Into<String>) -> Self {
         self.selection.pattern = pattern.into();
         self

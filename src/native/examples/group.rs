@@ -5,7 +5,7 @@
 
 use std::pin::pin;
 
-use corelog_native::{Builder, Client, Event, Position};
+use corelog_native::{Client, Event, Position};
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -14,10 +14,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let topic = arguments.next().ok_or(usage)?;
     let group = arguments.next().ok_or(usage)?;
     let addresses = arguments.next().unwrap_or("127.0.0.1:9192".into());
-    let builder = addresses
-        .split(',')
-        .fold(Client::builder(), Builder::bootstrap);
-    let client = builder.connect().await?;
+    let client = Client::builder().bootstrap(addresses).connect().await?;
     let group = client.group(group).topics([topic]);
     let mut consumer = group.start(Position::Earliest).build().await?;
 

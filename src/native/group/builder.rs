@@ -94,6 +94,8 @@ impl GroupConsumerBuilder {
 
     /// Also reads the topics whose whole name matches this regular expression, now or later. The
     /// coordinator matches it.
+    ///
+    /// Write `orders-.*`: the wildcard of the command line, `orders-*`, misses `orders-eu` here.
     pub fn pattern(mut self, pattern: impl Into<String>) -> Self {
         self.settings.selection.pattern = pattern.into();
         self

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use corelog_native::{
-    Builder, Client, Commit, Consumed, Error, Event, GroupConsumer, Isolation, Position, Record,
+    Client, Commit, Consumed, Error, Event, GroupConsumer, Isolation, Position, Record,
     TransactionalProducer,
 };
 use tokio::time::{Instant, timeout_at};
@@ -27,10 +27,7 @@ pub(crate) async fn run(
     let group = next()?;
     let id = next()?;
     let addresses = arguments.next().unwrap_or("127.0.0.1:9192".into());
-    let builder = addresses
-        .split(',')
-        .fold(Client::builder(), Builder::bootstrap);
-    let client = builder.connect().await?;
+    let client = Client::builder().bootstrap(addresses).connect().await?;
 
     // The producer comes first: it aborts what the last instance with this id has left open.
     let producer = client.producer(to).transactional(id);
