@@ -2,7 +2,7 @@
 //!
 //! ```toml
 //! [dependencies]
-//! corelog-native = { git = "URL" } # where you cloned corelog from
+//! corelog-native = { path = "../corelog/src/native" } # in your checkout
 //! tokio = { version = "1", features = ["macros", "rt-multi-thread"] }
 //! ```
 //!

@@ -13,6 +13,7 @@ mod groups_faults;
 mod groups_setup;
 mod kill;
 mod ledger;
+mod manual;
 mod many_topics;
 mod nodes;
 mod partitioners;
