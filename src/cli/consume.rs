@@ -26,6 +26,7 @@ use super::selection::{PartitionFilterArgs, TopicNamesArgs};
 use super::stdout_writer::StdoutWriter;
 use super::stop_signals::StopSignals;
 use super::template::{RecordTemplate, TEMPLATE_HELP, parse_template};
+use super::terminal::OutputDevice;
 
 /// Read records and print them. By default, it begins at the start and runs until it is stopped.
 #[derive(Args)]
@@ -53,7 +54,7 @@ pub(crate) struct ConsumeArgs {
     num: Option<u64>,
     #[command(flatten)]
     partitions: PartitionFilterArgs,
-    /// How a record is printed.
+    /// How a record is printed. On a terminal, control characters in its fields are escaped.
     #[arg(short, long = "output-format", value_name = "FORMAT", default_value = "%v\\n", value_parser = parse_template)]
     f: RecordTemplate,
     /// Stop at the end offset that each partition has when the command starts.
@@ -64,6 +65,8 @@ pub(crate) struct ConsumeArgs {
     read_committed: bool,
     #[command(flatten)]
     common: CommonArgs,
+    #[arg(skip = OutputDevice::of_stdout())]
+    device: OutputDevice,
 }
 
 /// The size of the chunks in which a group member writes its output. It commits only the records of
@@ -351,10 +354,12 @@ impl ConsumeArgs {
     /// Appends the record to `out`, as a line of JSON or by the output template.
     fn format_record(&self, record: &ConsumedRecord, out: &mut Vec<u8>) {
         if self.common.is_json() {
+            let start = out.len();
             out.extend_from_slice(record_to_json(record).to_string().as_bytes());
+            self.device.escape_from(out, start);
             out.push(b'\n');
         } else {
-            self.f.render(record, out);
+            self.f.render(record, self.device, out);
         }
     }
 }

@@ -5,6 +5,8 @@ use std::io::{self, BufRead};
 use bytes::Bytes;
 use corelog_client::ConsumedRecord;
 
+use super::terminal::OutputDevice;
+
 /// The part of a record that a `%` placeholder stands for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum RecordField {
@@ -108,12 +110,17 @@ fn parse_escape(chars: &mut std::str::Chars<'_>) -> Result<u8, String> {
 }
 
 impl RecordTemplate {
-    /// Appends the record to `out`, formatted by this template.
-    pub(crate) fn render(&self, record: &ConsumedRecord, out: &mut Vec<u8>) {
+    /// Appends the record to `out`, formatted by this template. The fields are escaped for
+    /// `device`, but the template's own text is not.
+    pub(crate) fn render(&self, record: &ConsumedRecord, device: OutputDevice, out: &mut Vec<u8>) {
         for part in &self.0 {
             match part {
                 TemplatePart::Text(text) => out.extend_from_slice(text),
-                TemplatePart::Field(field) => write_field(*field, record, out),
+                TemplatePart::Field(field) => {
+                    let start = out.len();
+                    write_field(*field, record, out);
+                    device.escape_from(out, start);
+                }
             }
         }
     }

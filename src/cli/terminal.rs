@@ -2,6 +2,7 @@
 //! contain escape codes and line ends.
 
 use std::fmt::Write;
+use std::io::{self, IsTerminal};
 
 /// Escapes every character that a terminal would interpret, including line ends, so that a name or
 /// a message stays on one line.
@@ -15,6 +16,35 @@ pub(crate) fn escape_output(text: &str) -> String {
     escape_matching(text, |c| {
         c.is_control() && c != '\n' && c != '\t' || is_unicode_layout_control(c)
     })
+}
+
+/// The kind of destination to which records are printed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum OutputDevice {
+    Terminal,
+    PipeOrFile,
+}
+
+impl OutputDevice {
+    pub(crate) fn of_stdout() -> Self {
+        if io::stdout().is_terminal() {
+            Self::Terminal
+        } else {
+            Self::PipeOrFile
+        }
+    }
+
+    /// Makes the bytes of `out` from position `from` on safe for this device. For a terminal, text
+    /// is escaped as by [`escape_output`], and other bytes as `\xff`. Elsewhere nothing changes.
+    pub(crate) fn escape_from(self, out: &mut Vec<u8>, from: usize) {
+        if self == Self::PipeOrFile {
+            return;
+        }
+        for chunk in out.split_off(from).utf8_chunks() {
+            out.extend_from_slice(escape_output(chunk.valid()).as_bytes());
+            out.extend(chunk.invalid().escape_ascii());
+        }
+    }
 }
 
 /// Formats a table whose columns are as wide as their widest cell, and two spaces apart. Cells are
@@ -82,6 +112,16 @@ mod tests {
         let expected =
             "A           B\na\\nb        x\n\\u001b[31m  x\ngrün        x\n\\u202e      x\n";
         assert_eq!(format_table(&["A", "B"], &rows), expected);
+    }
+
+    #[test]
+    fn only_a_terminal_gets_binary_data_escaped() {
+        let raw = b"\x1b \x1b\x9b\xc3\xbc\n\xc3";
+        let mut out = raw.to_vec();
+        OutputDevice::PipeOrFile.escape_from(&mut out, 1);
+        assert_eq!(out, raw);
+        OutputDevice::Terminal.escape_from(&mut out, 1);
+        assert_eq!(out, "\x1b \\u001b\\x9bü\n\\xc3".as_bytes());
     }
 
     #[test]

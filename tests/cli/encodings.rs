@@ -1,5 +1,7 @@
 //! Files of settings and lines for `produce`, as editors and shells save them.
 
+mod terminal;
+
 use super::*;
 
 /// The same text in each encoding, with its name.
