@@ -1,6 +1,7 @@
 """Makes docs/status-page.png from three nodes under load, in about two minutes: picture.py BINARY DIR PORT.
 
 It needs an idle machine, and 2 GB in DIR until it ends. The ports are those of page_test.py.
+It fails if the page has a warning. So the file system must have room for a day of the load: a sparse loop device of 2 TB will do.
 """
 
 import contextlib
@@ -48,6 +49,7 @@ def main() -> None:
         browser.until("#groups", "analytics")
         browser.screenshots(f"{DIR}/picture")
         print(browser.text())
+        assert browser.text("#verdict") == "healthy" and not browser.text(".note"), "the cluster is not healthy"
     shutil.copy(f"{DIR}/picture-light.png", Path(__file__).resolve().parents[2] / "docs/status-page.png")
 
 
