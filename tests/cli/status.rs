@@ -1,6 +1,8 @@
 //! `corelog top`, the figures in lists, and what the status page asks for. `tests/page` has the
 //! page in a browser.
 
+mod transactions;
+
 use std::io::{BufRead, BufReader, Read};
 use std::net::TcpStream;
 
@@ -132,6 +134,10 @@ fn the_page_refuses_what_it_must_not_show() {
     let proxied = [LOCAL, "X-Forwarded-For: 192.0.2.7"];
     check("/api/status", &proxied, 200, "\"hints\"");
     check("/api/records?topic=t", &proxied, 403, "only after a login");
+    let all = "/api/records?topic=t&partition=all";
+    check(all, &proxied, 403, "only after a login");
+    check(&format!("{all}&key=k"), &[LOCAL], 400, "leave out key");
+    check(&format!("{all}&first=1"), &[LOCAL], 404, "0 to 0");
     check("/api/records?topic=u", &[LOCAL], 404, "no such topic");
     check("/api/records?topic=t&partition=-1", &[LOCAL], 404, "0 to 0");
     check(

@@ -100,6 +100,10 @@ fn check_topics_and_groups(node: &Secured) {
                 .contains(settings)
         );
     }
+    let topic = node.check_page("viewer", "/api/topic?topic=listed", 200);
+    assert!(topic.contains("\"effective_settings\":null"), "{topic}");
+    node.check_page("viewer", "/api/records?topic=open&partition=all", 200);
+    node.check_page("viewer", "/api/records?topic=listed&partition=all", 403);
     node.check_page("viewer", "/api/group?group=none", 403);
     node.check_page("admin", "/api/group?group=none", 404);
 }

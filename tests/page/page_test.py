@@ -23,13 +23,13 @@ GROUP = MARKUP + "g" * 150
 FIRST_MS = 1714978800000
 
 
-def start(stack, host):
+def start(stack, host, *flags):
     join = ",".join(f"{other}:{PORT + 2}" for other in HOSTS)
     listen = ["--listen-kafka", f"{host}:{PORT}", "--listen-http", f"{host}:{PORT + 1}", "--listen-native", "off"]
     serve = [BINARY, "serve", "--data", f"{DIR}/{host}", "--cores", "1", *listen, "--listen-peers", f"{host}:{PORT + 2}"]
     environment = {name: value for name, value in os.environ.items() if not name.startswith("CORELOG_")}
     with open(f"{DIR}/{host}.log", "wb") as log:
-        node = subprocess.Popen([*serve, "--join", join], stdout=log, stderr=log, env=environment)
+        node = subprocess.Popen([*serve, *flags, "--join", join], stdout=log, stderr=log, env=environment)
     stack.callback(node.wait)
     stack.callback(node.kill)
     return node
@@ -118,7 +118,7 @@ def check_topic(browser):
     assert "53" in browser.until("#partitions", "partition 2")
     browser.wait("document.querySelectorAll('#partitions [data-column=size] .portion').length === 3")
     assert GROUP in browser.until("#readers", "153")
-    assert "retention.ms\t-1\t604800000\ttopic" in browser.text("#settings")
+    assert "retention.ms\tforever (-1)\t7 days (604800000)\ttopic" in browser.text("#settings")
     assert "cleanup.policy" not in browser.text("#settings")
     # Each node leads one of them.
     for partition in range(3):
@@ -138,6 +138,30 @@ def check_topic(browser):
     assert values(browser, "0 @ 52")[-3:] == [MARKUP + "\\u202e", "00 ff 1b", "x" * 4096]
     assert f"h: {MARKUP}" in browser.text("#records")
     check_looks(browser, "topic")
+
+
+def check_settings(browser):
+    shown = browser.text("#all-settings")
+    for row in [
+        "retention.ms\tforever (-1)\tthis topic",
+        "segment.ms\t1 day 12 hours (129600000)\tnode configuration\nlog.roll.",
+        "segment.bytes\t1 GiB (1073741824)\tdefault",
+        "cleanup.policy\tdelete\tdefault",
+    ]:
+        assert row in shown, (row, shown)
+    for setting, value, words in [
+        ("retention.ms", 90061000, "about 1 day 1 hour"),
+        ("retention.ms", 1, "1 millisecond"),
+        ("flush.ms", 2**63 - 1, "no limit"),
+        ("retention.bytes", -1, "no limit"),
+        ("retention.bytes", 50 * 10**9, "50 GB"),
+        ("retention.bytes", 3 << 29, "1.5 GiB"),
+        ("max.message.bytes", 1048588, "about 1 MiB"),
+        ("compression.gzip.level", -1, None),
+        ("min.insync.replicas", 2, None),
+    ]:
+        found = browser.run(f"import('{PAGE}page/settings.js').then(({{ inWords }}) => inWords('{setting}', '{value}'))")
+        assert found == words, (setting, value, found)
 
 
 def check_group(browser, stack):
@@ -220,12 +244,13 @@ def main():
     shutil.rmtree(DIR, ignore_errors=True)
     os.makedirs(DIR)
     with contextlib.ExitStack() as stack:
-        nodes = [start(stack, host) for host in HOSTS]
+        nodes = [start(stack, host, "--set", "broker.log.roll.hours=36") for host in HOSTS]
         browser = stack.enter_context(Browser())
         browser.call("Emulation.setTimezoneOverride", timezoneId="UTC")
         fill()
         check_cluster(browser)
         check_topic(browser)
+        check_settings(browser)
         check_group(browser, stack)
         check_lists(browser)
         check_order_of_notes(browser)

@@ -4,8 +4,9 @@ import contextlib
 import json
 import os
 import shutil
+import time
 
-from browser import Browser
+from browser import WAIT_SECONDS, Browser
 from page_test import (
     DIR,
     FIRST_MS,
@@ -130,12 +131,48 @@ def check_wide_tail(browser):
     assert requests(browser, "records?topic=events") == asked, "a tail outlives its view"
 
 
+def check_outcomes(browser):
+    """How the outcomes look. tests/cli/status/transactions.rs checks them with real transactions."""
+    record = {"topic": "t", "partition": 0, "offset": "1", "timestamp_ms": FIRST_MS, "key": None, "value": {"text": "paid"}}
+    records = [{**record, "transaction": outcome} for outcome in [None, "committed", "aborted", "open", "unknown"]]
+    browser.run(f"""import('{PAGE}page/record.js').then(({{ recordsTable }}) =>
+        document.querySelector('#records form').nextSibling.replaceChildren(recordsTable({json.dumps(records)})))""")
+    labels = browser.run("[...document.querySelectorAll('#records td:first-child')].map((cell) => cell.lastChild.textContent)")
+    assert labels == ["0 @ 1", "committed", "aborted", "open when read", "outcome unknown"], labels
+
+
+def newest(browser, scope):
+    """Repeats the request until it covers `scope`, because a busy node may miss one."""
+    deadline = time.monotonic() + WAIT_SECONDS
+    while True:
+        search(browser, "")
+        browser.wait("!document.getElementById('records').innerText.includes('…') || !!document.querySelector('#records .note')")
+        if f"The last records of {scope}," in (shown := browser.text("#records")):
+            return values(browser, scope)
+        assert time.monotonic() < deadline, shown
+
+
+def check_newest(browser, nodes):
+    # One request covers 500 partitions.
+    corelog("topic", "create", "sensors", "-p", "510", "-r", "1", "-c", "retention.ms=-1")
+    corelog("cluster", "health")
+    partitions = [*range(40), *[7] * 30, *[509, 3, 499, 500] * 3]
+    lines = "".join(f"{partition} {FIRST_MS + n * 1000} reading-{n}\n" for n, partition in enumerate(partitions))
+    corelog("produce", "sensors", "-f", r"%p %d %v\n", given=lines.encode())
+    visit(browser, "topic=sensors")
+    assert newest(browser, "510 partitions") == [f"reading-{n}" for n in range(81, 61, -1)]
+    visit(browser, "topic=events")
+    nodes[2].kill()
+    assert len(newest(browser, "2 of 3 partitions")) == 20
+    assert "could not be read: node 3 has not responded" in browser.text("#records .note")
+    check_looks(browser, "newest")
+
+
 def main():
     shutil.rmtree(DIR, ignore_errors=True)
     os.makedirs(DIR)
     with contextlib.ExitStack() as stack:
-        for host in HOSTS:
-            start(stack, host)
+        nodes = [start(stack, host) for host in HOSTS]
         browser = stack.enter_context(Browser())
         browser.call("Emulation.setTimezoneOverride", timezoneId="UTC")
         for topic, partitions in [("events", "3"), ("wide", "51")]:
@@ -149,6 +186,8 @@ def main():
         check_formats_and_links(browser)
         check_tail(browser)
         check_wide_tail(browser)
+        check_outcomes(browser)
+        check_newest(browser, nodes)
         assert browser.errors == [], browser.errors
     print(f"records on the status page work; screenshots are in {DIR}")
 

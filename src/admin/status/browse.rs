@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use corelog_base::{NodeId, Offset, PartitionIndex, TimestampMs};
+use corelog_base::{NodeId, Offset, PartitionIndex, TimestampMs, TopicId};
 use corelog_broker::{OffsetQuery, PartitionKey};
 use corelog_cluster::{
     LEVEL_OF_SAFETY_RULES, MetadataImage, PartitionRegistration, QuotaKind, TopicImage,
@@ -19,7 +19,8 @@ use tokio::time::{Instant, timeout};
 use super::collector::CORE_REQUEST_TIMEOUT;
 use super::core_requests::StatusCoreRequest;
 use super::error::StatusError;
-use super::records::{PAGE_RECORDS_MAX, RecordScan, RecordSearchFilter};
+use super::lookup::LookupRequest;
+use super::records::{FoundRecord, PAGE_RECORDS_MAX, RecordScan, RecordSearchFilter};
 use super::service::StatusService;
 
 /// The maximum number of partitions in one response.
@@ -97,19 +98,14 @@ impl StatusService {
     }
 
     /// Serves `/api/records`: one page of the records that match `search`. Records of open and
-    /// aborted transactions are included.
+    /// aborted transactions are included, and marked.
     pub(crate) async fn search_records(
         &self,
         viewer: &ClientIdentity,
         search: RecordSearch,
     ) -> Result<Value, StatusError> {
         let image = self.fetch_image().await?;
-        self.permissions(&image, viewer)?
-            .require_read_topic(&search.topic, &self.0.audited_reads)?;
-        self.wait_for_quota(viewer, QuotaKind::Fetch).await?;
-        let _permit = self.acquire_browse_permit().await?;
-        // Check again: concurrent requests were all admitted before the first one was charged.
-        self.check_quota(viewer, QuotaKind::Fetch).await?;
+        let _permit = self.admit_read(&image, viewer, &search.topic).await?;
         let topic = find_topic(&image, &search.topic)?;
         let key = select_partition(topic, &search)?;
         let replicas = self
@@ -130,8 +126,11 @@ impl StatusService {
             }
         };
         let from = from.min(end).max(start);
-        let scan = RecordScan::new(from, search.filter);
+        let scan = RecordScan::new(key.partition, from, search.filter);
         let scan = self.run_scan(viewer, key, scan, end).await?;
+        let records = self
+            .records_with_outcomes(&image, topic.id, scan.matches)
+            .await;
         Ok(json!({
             "partition": key.partition.0,
             "partition_count": topic.partition_count(),
@@ -142,16 +141,69 @@ impl StatusService {
             // This is beyond `end` if records were appended during the scan.
             "scanned_to": scan.next_offset.to_string(),
             "scanned_records": scan.scanned_records,
-            "records": scan.matches,
+            "records": records,
             "skipped": scan.skipped,
         }))
+    }
+
+    /// Checks that the viewer may read the topic, and waits for its fetch quota and for a permit.
+    pub(super) async fn admit_read(
+        &self,
+        image: &MetadataImage,
+        viewer: &ClientIdentity,
+        topic: &str,
+    ) -> Result<SemaphorePermit<'_>, StatusError> {
+        self.permissions(image, viewer)?
+            .require_read_topic(topic, &self.0.audited_reads)?;
+        self.wait_for_quota(viewer, QuotaKind::Fetch).await?;
+        let permit = self.acquire_browse_permit().await?;
+        // Check again: concurrent requests were all admitted before the first one was charged.
+        self.check_quota(viewer, QuotaKind::Fetch).await?;
+        Ok(permit)
+    }
+
+    /// Returns the records as JSON. Their key `transaction` is null outside of a transaction, and
+    /// `unknown` if no leader has reported the outcome.
+    pub(super) async fn records_with_outcomes(
+        &self,
+        image: &MetadataImage,
+        topic: TopicId,
+        records: Vec<FoundRecord>,
+    ) -> Vec<Value> {
+        let mut batches = Vec::new();
+        for batch in records
+            .iter()
+            .filter_map(|record| record.transactional_batch)
+        {
+            if !batches.contains(&batch) {
+                batches.push(batch);
+            }
+        }
+        let mut outcomes = Vec::new();
+        if !batches.is_empty() {
+            let responses = self
+                .look_up(image, LookupRequest::Outcomes(topic.0, batches))
+                .await;
+            let responses = responses.unwrap_or_default().by_node.into_values();
+            outcomes.extend(responses.flat_map(|response| response.outcomes));
+        }
+        let outcome_of = |batch| {
+            let found = outcomes.iter().find(|(reported, _)| *reported == batch);
+            found.map_or(json!("unknown"), |(_, outcome)| json!(outcome))
+        };
+        let to_json = |mut record: FoundRecord| {
+            record.json["partition"] = record.partition.0.into();
+            record.json["transaction"] = record.transactional_batch.map(outcome_of).into();
+            record.json
+        };
+        records.into_iter().map(to_json).collect()
     }
 
     /// Reads batches from the partition's leader into `scan`, until the scan is full, reaches
     /// `end`, or runs out of time or quota.
     ///
     /// Time and quota are checked only after a read, so each request makes progress.
-    async fn run_scan(
+    pub(super) async fn run_scan(
         &self,
         viewer: &ClientIdentity,
         key: PartitionKey,
@@ -323,9 +375,6 @@ fn select_partition(
             topic: topic.id,
             partition,
         }),
-        None => Err(StatusError::NotFound(format!(
-            "the topic has the partitions 0 to {}",
-            count - 1
-        ))),
+        None => Err(StatusError::no_such_partition(count)),
     }
 }

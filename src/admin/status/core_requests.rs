@@ -1,11 +1,13 @@
 //! Requests from the housekeeping thread to core 0. Only a core can call the broker.
 
+use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use corelog_base::{Monotonic, NodeId, Offset};
+use corelog_base::{Monotonic, NodeId, Offset, TopicId};
 use corelog_broker::{
     Broker, ClusterHealth, Finding, FindingKind, FindingSubject, FindingSummary, OffsetQuery,
     PartitionKey, Result,
@@ -14,6 +16,8 @@ use corelog_cluster::MetadataImage;
 use tokio::sync::{mpsc, oneshot};
 
 use super::group_snapshot::{GroupLookupOutcome, describe_local_group};
+use super::log_extents::{LogExtent, local_extents};
+use super::transactions::{TransactionOutcome, TransactionalBatch, local_outcomes};
 
 /// The maximum number of requests that wait for core 0.
 const QUEUED_REQUESTS_MAX: usize = 256;
@@ -48,6 +52,18 @@ pub(super) enum StatusCoreRequest {
     QueryOffset(PartitionKey, OffsetQuery, oneshot::Sender<Result<Offset>>),
     /// Reads record batches from a partition's leader, starting at an offset.
     ReadBatches(PartitionKey, Offset, oneshot::Sender<Result<Bytes>>),
+    /// Returns the extents of those partitions in a range that this node leads.
+    Extents(
+        TopicId,
+        Range<i32>,
+        oneshot::Sender<BTreeMap<i32, LogExtent>>,
+    ),
+    /// Returns the outcomes of transactional batches in the partitions that this node leads.
+    Outcomes(
+        TopicId,
+        Vec<TransactionalBatch>,
+        oneshot::Sender<Vec<(TransactionalBatch, TransactionOutcome)>>,
+    ),
 }
 
 /// The leader and the out-of-sync replicas of one partition.
@@ -194,6 +210,12 @@ async fn execute_request(broker: Broker, request: StatusCoreRequest) {
         }
         StatusCoreRequest::ReadBatches(key, offset, reply_to) => {
             send_reply(reply_to, broker.read_at_leader(key, offset).await)
+        }
+        StatusCoreRequest::Extents(topic, partitions, reply_to) => {
+            send_reply(reply_to, local_extents(&broker, topic, partitions).await)
+        }
+        StatusCoreRequest::Outcomes(topic, batches, reply_to) => {
+            send_reply(reply_to, local_outcomes(&broker, topic, batches).await)
         }
     }
 }

@@ -25,6 +25,11 @@ impl StatusError {
         Self::Unavailable(format!("query core 0 of node {node}: {error}"))
     }
 
+    /// Returns the error for a partition index that a topic with `count` partitions lacks.
+    pub(super) fn no_such_partition(count: i32) -> Self {
+        Self::NotFound(format!("the topic has the partitions 0 to {}", count - 1))
+    }
+
     pub(super) fn unavailable(message: impl ToString) -> Self {
         Self::Unavailable(message.to_string())
     }

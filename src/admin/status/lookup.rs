@@ -17,7 +17,9 @@ use super::collector::CORE_REQUEST_TIMEOUT;
 use super::core_requests::StatusCoreRequest;
 use super::error::StatusError;
 use super::group_snapshot::GroupLookupOutcome;
+use super::log_extents::LogExtent;
 use super::service::StatusService;
+use super::transactions::{TransactionOutcome, TransactionalBatch};
 
 /// The maximum size of a response to a lookup, which shares a connection with votes and heartbeats.
 const RESPONSE_BYTES_MAX: usize = 2 << 20;
@@ -31,6 +33,10 @@ pub(super) enum LookupRequest {
     Readers([u8; 16]),
     /// Requests the description and the offsets of the group with this id.
     Group(String),
+    /// Requests the extents of a range of partitions of the topic with this id.
+    Extents([u8; 16], Range<i32>),
+    /// Requests the outcomes of transactional batches in the topic with this id.
+    Outcomes([u8; 16], Vec<TransactionalBatch>),
 }
 
 /// One node's response to a lookup. Only the requested fields are filled in.
@@ -46,6 +52,12 @@ pub(super) struct LookupResponse {
     /// The group's offsets, by topic name and partition index. Those of a share group are spread
     /// over the nodes.
     pub(super) offsets: BTreeMap<String, BTreeMap<i32, GroupPartitionOffsets>>,
+    /// The extents of the partitions that the responding node leads, by partition index.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) extents: BTreeMap<i32, LogExtent>,
+    /// The outcomes of the batches in partitions that the responding node leads.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) outcomes: Vec<(TransactionalBatch, TransactionOutcome)>,
 }
 
 /// A group's committed offset and lag in one partition.
@@ -122,8 +134,8 @@ impl StatusService {
         }
     }
 
-    /// Builds this node's response to a lookup, from its per-partition stats and its group
-    /// coordinators.
+    /// Builds this node's response to a lookup, from its per-partition stats, its logs and its
+    /// group coordinators.
     async fn look_up_locally(&self, lookup: LookupRequest) -> LookupResult {
         let mut response = LookupResponse::default();
         match lookup {
@@ -142,6 +154,18 @@ impl StatusService {
                         .or_insert(ConsumerLag::ZERO);
                     *total_lag = total_lag.combine(row.lag);
                 }
+            }
+            LookupRequest::Extents(topic, partitions) => {
+                let request =
+                    |reply_to| StatusCoreRequest::Extents(TopicId(topic), partitions, reply_to);
+                let extents = self.call_core(request).await;
+                response.extents = extents.map_err(|error| error.message().to_owned())?;
+            }
+            LookupRequest::Outcomes(topic, batches) => {
+                let request =
+                    |reply_to| StatusCoreRequest::Outcomes(TopicId(topic), batches, reply_to);
+                let outcomes = self.call_core(request).await;
+                response.outcomes = outcomes.map_err(|error| error.message().to_owned())?;
             }
             LookupRequest::Group(id) => {
                 let core_requests = &self.0.core_requests;

@@ -8,7 +8,15 @@ use serde::de::DeserializeOwned;
 
 use super::super::breakdown::{ConsumerLag, PartitionLoad};
 use super::super::group_snapshot::{GroupLookupOutcome, GroupSnapshot, GroupType, MemberSnapshot};
+use super::super::log_extents::LogExtent;
+use super::super::transactions::{TransactionOutcome, TransactionalBatch};
 use super::{GroupPartitionOffsets, LookupRequest, LookupResponse, LookupResult, encode_json};
+
+const BATCH: TransactionalBatch = TransactionalBatch {
+    partition: 1,
+    last_offset: 2,
+    producer: 3,
+};
 
 fn sample<T: PartialEq + Serialize + DeserializeOwned + 'static>(
     name: &str,
@@ -23,20 +31,24 @@ fn request_samples() -> Vec<FrameSample> {
         ("loads", LookupRequest::Loads([1; 16], 2..3)),
         ("readers", LookupRequest::Readers([4; 16])),
         ("group", LookupRequest::Group("group".into())),
+        ("extents", LookupRequest::Extents([5; 16], 6..7)),
+        ("outcomes", LookupRequest::Outcomes([8; 16], vec![BATCH])),
     ];
     assert_each_variant!(
         requests.iter().map(|(_, request)| request),
         [
             LookupRequest::Loads(..),
             LookupRequest::Readers(_),
-            LookupRequest::Group(_)
+            LookupRequest::Group(_),
+            LookupRequest::Extents(..),
+            LookupRequest::Outcomes(..)
         ]
     );
     let samples = requests.map(|(name, request)| sample(&format!("question/{name}"), request));
     samples.into()
 }
 
-/// Returns a response in which every field is set.
+/// Returns a response in which every field about loads and groups is set.
 fn full_response(group: GroupLookupOutcome) -> LookupResult {
     let load = PartitionLoad {
         in_bytes: 1.5,
@@ -58,6 +70,7 @@ fn full_response(group: GroupLookupOutcome) -> LookupResult {
         readers: BTreeMap::from([("reader".into(), backlog(10))]),
         group,
         offsets: BTreeMap::from([("topic".into(), BTreeMap::from([(12, offsets)]))]),
+        ..LookupResponse::default()
     })
 }
 
@@ -98,6 +111,22 @@ fn response_samples() -> Vec<FrameSample> {
         groups.map(|(name, group)| sample(&format!("answer/{name}"), full_response(group)));
     let mut samples = Vec::from(responses);
     samples.push(sample("answer/error", LookupResult::Err("why".into())));
+    let extent = LogExtent {
+        start: 5,
+        end: 6,
+        timestamp_ms_max: 7,
+    };
+    let outcomes = [
+        TransactionOutcome::Committed,
+        TransactionOutcome::Aborted,
+        TransactionOutcome::Open,
+    ];
+    let logs = LookupResponse {
+        extents: BTreeMap::from([(4, extent)]),
+        outcomes: outcomes.map(|outcome| (BATCH, outcome)).into(),
+        ..LookupResponse::default()
+    };
+    samples.push(sample("answer/logs", LookupResult::Ok(logs)));
     samples
 }
 

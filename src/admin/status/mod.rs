@@ -16,7 +16,9 @@ mod error;
 mod group_snapshot;
 mod groups;
 mod listing;
+mod log_extents;
 mod lookup;
+mod newest;
 mod permission;
 mod quotas;
 mod records;
@@ -24,6 +26,7 @@ mod scrapes;
 mod service;
 mod topics;
 mod topology;
+mod transactions;
 
 pub use breakdown::{ConsumerLag, PartitionBreakdown, PartitionLag};
 pub(crate) use browse::{RecordSearch, SearchStart};

@@ -1,8 +1,12 @@
 //! Selects records from batches, and truncates each to what the status page can show.
 
-use corelog_base::Offset;
+use std::ops::Range;
+
+use corelog_base::{Offset, PartitionIndex, TimestampMs};
 use corelog_record::{BatchHeader, Record, RecordIter, iter_batches, records_section};
 use serde_json::{Value, json};
+
+use super::transactions::TransactionalBatch;
 
 /// The maximum number of records in one response.
 pub(super) const PAGE_RECORDS_MAX: usize = 20;
@@ -66,13 +70,27 @@ fn unescape_json(text: &str) -> Option<String> {
     Some(value.to_string())
 }
 
+/// A record that a scan has selected.
+pub(super) struct FoundRecord {
+    pub(super) partition: PartitionIndex,
+    pub(super) offset: Offset,
+    pub(super) timestamp: TimestampMs,
+    /// The record's batch, if it was written in a transaction.
+    pub(super) transactional_batch: Option<TransactionalBatch>,
+    /// The record's truncated fields.
+    pub(super) json: Value,
+}
+
 /// The progress and the results of a search through one partition's records.
 pub(super) struct RecordScan {
+    partition: PartitionIndex,
     filter: RecordSearchFilter,
+    /// The offset from which records are ignored.
+    end: Offset,
     /// The first offset that has not been examined.
     pub(super) next_offset: Offset,
-    /// The matching records, as JSON.
-    pub(super) matches: Vec<Value>,
+    /// The matching records, by ascending offset.
+    pub(super) matches: Vec<FoundRecord>,
     /// A message for each batch that could not be read.
     pub(super) skipped: Vec<String>,
     /// The number of records that were compared with the filter.
@@ -82,9 +100,11 @@ pub(super) struct RecordScan {
 }
 
 impl RecordScan {
-    pub(super) fn new(from: Offset, filter: RecordSearchFilter) -> Self {
+    pub(super) fn new(partition: PartitionIndex, from: Offset, filter: RecordSearchFilter) -> Self {
         Self {
+            partition,
             filter,
+            end: Offset(i64::MAX),
             next_offset: from,
             matches: Vec::new(),
             skipped: Vec::new(),
@@ -93,11 +113,20 @@ impl RecordScan {
         }
     }
 
+    /// Creates a scan for all records at `offsets`.
+    pub(super) fn within(partition: PartitionIndex, offsets: Range<Offset>) -> Self {
+        Self {
+            end: offsets.end,
+            ..Self::new(partition, offsets.start, RecordSearchFilter::default())
+        }
+    }
+
     /// Returns whether the scan must stop: it has a full page, has spent its byte budget, or has
-    /// passed the one requested offset.
+    /// passed the requested offsets.
     pub(super) fn is_full(&self) -> bool {
         self.matches.len() >= PAGE_RECORDS_MAX
             || self.scanned_bytes >= SCANNED_BYTES_MAX
+            || self.next_offset >= self.end
             || self
                 .filter
                 .offset
@@ -139,15 +168,29 @@ impl RecordScan {
         }
         let records = records_section(batch, DECOMPRESSED_BYTES_MAX)?;
         self.scanned_bytes += records.len();
+        let transactional_batch =
+            header
+                .attributes
+                .is_transactional()
+                .then(|| TransactionalBatch {
+                    partition: self.partition.0,
+                    last_offset: header.last_offset().0,
+                    producer: header.producer_id.0,
+                });
         for record in RecordIter::new(header, &records) {
             let record = record?;
-            if record.offset < self.next_offset {
+            if !(self.next_offset..self.end).contains(&record.offset) {
                 continue;
             }
             self.scanned_records += 1;
             if self.filter.matches(&record) {
-                self.matches
-                    .push(record_json(&record, self.filter.field_bytes_max()));
+                self.matches.push(FoundRecord {
+                    partition: self.partition,
+                    offset: record.offset,
+                    timestamp: record.timestamp,
+                    transactional_batch,
+                    json: record_json(&record, self.filter.field_bytes_max()),
+                });
                 self.next_offset = record.offset.plus(1);
                 if self.matches.len() == PAGE_RECORDS_MAX {
                     break;
@@ -217,7 +260,6 @@ fn is_colour_code(bytes: &[u8]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use corelog_base::TimestampMs;
     use corelog_record::{BatchBuilder, Codec};
 
     use super::*;
@@ -240,9 +282,9 @@ mod tests {
                 key: key.map(Into::into),
                 ..RecordSearchFilter::default()
             };
-            let mut scan = RecordScan::new(Offset(from), filter);
+            let mut scan = RecordScan::new(PartitionIndex(0), Offset(from), filter);
             scan.scan_batches(&batch(50, b"v"));
-            assert_eq!(scan.matches[0]["offset"], first);
+            assert_eq!(scan.matches[0].json["offset"], first);
             assert_eq!(
                 (scan.matches.len(), scan.next_offset),
                 (count, Offset(next))
@@ -255,11 +297,19 @@ mod tests {
 
     #[test]
     fn a_batch_that_expands_too_far_is_skipped_and_ends_the_scan() {
-        let mut scan = RecordScan::new(Offset(0), RecordSearchFilter::default());
+        let mut scan = RecordScan::new(PartitionIndex(0), Offset(0), RecordSearchFilter::default());
         scan.scan_batches(&batch(17, &vec![0; 1 << 20]));
         assert!(scan.is_full() && scan.matches.is_empty());
         assert_eq!(scan.next_offset, Offset(17));
         assert!(scan.skipped[0].starts_with("offsets 0 to 16 are not shown"));
+    }
+
+    #[test]
+    fn a_scan_of_a_range_ignores_the_rest_of_its_batch() {
+        let mut scan = RecordScan::within(PartitionIndex(0), Offset(3)..Offset(5));
+        scan.scan_batches(&batch(50, b"v"));
+        assert!(scan.is_full());
+        assert!(scan.matches.iter().map(|record| record.offset.0).eq(3..5));
     }
 
     fn search(text: &str, batches: &[u8]) -> RecordScan {
@@ -267,7 +317,7 @@ mod tests {
             uppercase_text: Some(text.to_uppercase()),
             ..RecordSearchFilter::default()
         };
-        let mut scan = RecordScan::new(Offset(0), filter);
+        let mut scan = RecordScan::new(PartitionIndex(0), Offset(0), filter);
         scan.scan_batches(batches);
         scan
     }
@@ -302,13 +352,13 @@ mod tests {
                 offset: Some(Offset(1)),
                 ..RecordSearchFilter::default()
             };
-            let mut scan = RecordScan::new(Offset(start), filter);
+            let mut scan = RecordScan::new(PartitionIndex(0), Offset(start), filter);
             scan.scan_batches(&batch(3, &vec![b'x'; SINGLE_RECORD_FIELD_BYTES_MAX + 1]));
             assert!(scan.is_full());
             scan.matches
         };
         let records = scan_from(1);
-        let text = records[0]["value"]["text"].as_str().unwrap();
+        let text = records[0].json["value"]["text"].as_str().unwrap();
         assert_eq!(
             (records.len(), text.len()),
             (1, SINGLE_RECORD_FIELD_BYTES_MAX)

@@ -80,8 +80,8 @@ impl StatusService {
         Ok(page)
     }
 
-    /// Serves `/api/topic`: a topic's stats, non-default settings and consuming groups, as far as
-    /// the viewer's ACLs allow.
+    /// Serves `/api/topic`: a topic's stats, settings and consuming groups, as far as the viewer's
+    /// ACLs allow.
     pub(crate) async fn describe_topic(
         &self,
         viewer: &ClientIdentity,
@@ -116,6 +116,7 @@ impl StatusService {
         Ok(json!({
             "topic": TopicRow::new(&snapshot.0, &image, topic, stats),
             "settings": permissions.may_describe_configs(name).then(|| non_default_settings(&image, topic)),
+            "effective_settings": permissions.may_describe_configs(name).then(|| effective_settings(&image, topic)),
             "groups": Vec::from_iter(listed),
             "group_count": groups.len(),
             "gaps": responses.failures,
@@ -199,6 +200,31 @@ fn is_measured(status: &ClusterOverview, partition: &PartitionRegistration) -> b
     };
     let mut running = status.nodes.iter().filter(hosts_live_replica).peekable();
     running.peek().is_some() && running.all(|node| node.figures.is_some())
+}
+
+/// Returns each setting of the topic as JSON, with its effective value and its source.
+fn effective_settings(image: &MetadataImage, topic: &TopicImage) -> Vec<Value> {
+    let settings = image.describe_topic(topic).into_iter().map(|config| {
+        let broker_setting = config.synonyms.first().map(|synonym| synonym.name);
+        let (source, inherited_from) = match config.source {
+            ConfigSource::DynamicTopic => ("topic", None),
+            ConfigSource::DynamicBroker => ("broker", broker_setting),
+            ConfigSource::DynamicDefaultBroker => ("cluster", broker_setting),
+            ConfigSource::StaticBroker => ("file", broker_setting),
+            // A topic inherits nothing from groups or loggers.
+            ConfigSource::Default
+            | ConfigSource::DynamicGroup
+            | ConfigSource::DynamicBrokerLogger => ("default", None),
+        };
+        json!({
+            "name": config.name,
+            "value": config.value,
+            "source": source,
+            "inherited_from": inherited_from,
+            "documentation": config.documentation,
+        })
+    });
+    settings.collect()
 }
 
 /// Returns, as JSON, the topic's settings that differ from the built-in default or from the value

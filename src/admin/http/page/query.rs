@@ -45,6 +45,21 @@ impl QueryString<'_> {
         self.parse_parameter(name, "a whole number")
     }
 
+    /// Returns whether `/api/records` has `partition=all`. Rejects that together with a search.
+    pub(super) fn selects_all_partitions(&self) -> Result<bool, StatusError> {
+        if self.parameter_bytes("partition")?.as_deref() != Some(b"all") {
+            return Ok(false);
+        }
+        for name in ["offset", "time", "key", "text", "record"] {
+            if self.parameter_bytes(name)?.is_some() {
+                return Err(StatusError::Invalid(format!(
+                    "partition=all returns the newest records: leave out {name}, or name one partition"
+                )));
+            }
+        }
+        Ok(true)
+    }
+
     /// Parses the parameters of `/api/records`. A search for a key or a text starts at the oldest
     /// record, unless an offset or a time is given.
     pub(super) fn record_search(&self) -> Result<RecordSearch, StatusError> {

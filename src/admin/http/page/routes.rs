@@ -21,7 +21,7 @@ const CONTENT_TYPE_JSON: &str = "application/json";
 const JAVASCRIPT: &str = "text/javascript; charset=utf-8";
 
 /// The files of the status page, as (URL path, content type, content).
-const STATIC_FILES: [(&str, &str, &str); 14] = [
+const STATIC_FILES: [(&str, &str, &str); 16] = [
     (
         "/",
         "text/html; charset=utf-8",
@@ -58,6 +58,16 @@ const STATIC_FILES: [(&str, &str, &str); 14] = [
     ("/page/group.js", JAVASCRIPT, include_str!("files/group.js")),
     ("/page/lists.js", JAVASCRIPT, include_str!("files/lists.js")),
     ("/page/live.js", JAVASCRIPT, include_str!("files/live.js")),
+    (
+        "/page/newest.js",
+        JAVASCRIPT,
+        include_str!("files/newest.js"),
+    ),
+    (
+        "/page/settings.js",
+        JAVASCRIPT,
+        include_str!("files/settings.js"),
+    ),
     ("/page/notes.js", JAVASCRIPT, include_str!("files/notes.js")),
     ("/page/topic.js", JAVASCRIPT, include_str!("files/topic.js")),
 ];
@@ -188,6 +198,10 @@ async fn route_api_request(
             let topic = query.topic()?;
             let first = query.number("first")?.unwrap_or(0);
             service.list_partitions(viewer, &topic, first).await
+        }
+        "records" if query.selects_all_partitions()? => {
+            let first = query.number("first")?.unwrap_or(0);
+            service.newest_records(viewer, &query.topic()?, first).await
         }
         "records" => service.search_records(viewer, query.record_search()?).await,
         _ => Err(StatusError::NotFound(

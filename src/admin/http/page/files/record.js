@@ -9,11 +9,18 @@ const DEPTH_MAX = 20;
 const JSON_TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"|\{\s*\}|\[\s*\]|[{}[\],:]|[^\s{}[\],:]+/g;
 /** The end of a field may cut the last one. */
 const COLOUR_CODE = /\x1b(?:\[[0-9;:]*(?:[mK]|$)|$)/g;
+/** The style, label and explanation of each outcome of a record's transaction. */
+const OUTCOMES = {
+  committed: ["faint", "committed", "Its transaction was committed."],
+  aborted: ["bad", "aborted", "Consumers with read_committed never get this record."],
+  open: ["warn", "open when read", "Its transaction had not ended. Consumers with read_committed get it only after a commit."],
+  unknown: ["warn", "outcome unknown", "Its transaction may be open or aborted: the leader has not reported which."],
+};
 
 /** The answer of the node, whose records know their topic and partition. */
 export async function askRecords(parameters) {
   const answer = await ask("records", parameters);
-  answer.records.forEach((record) => Object.assign(record, { topic: parameters.topic, partition: answer.partition }));
+  answer.records.forEach((record) => Object.assign(record, { topic: parameters.topic }));
   answer.skipped = answer.skipped.map((why) => `in partition ${answer.partition}, ${why}`);
   return answer;
 }
@@ -22,7 +29,7 @@ export const skippedNotes = (sentences) => sentences.map((why) => note(false, "S
 
 export function recordsTable(records) {
   return table([
-    ["partition @ offset", link],
+    ["partition @ offset", (record) => [link(record), outcome(record)]],
     ["time", time],
     ["key", (record) => content(record.key), "words"],
     ["value", (record) => content(record.value), "words"],
@@ -61,7 +68,8 @@ function recordOrReason({ records: [record], skipped, start, end }, offset, time
   }
   const both = (field) => [content(field), field?.text !== undefined && readable(field) !== field.text &&
     el("details", el("summary.faint", "as written"), el("pre", plain(field.text)))];
-  const parts = { time: time(record), key: both(record.key), value: both(record.value), headers: headers(record) };
+  const transaction = record.transaction && [outcome(record), OUTCOMES[record.transaction][2]];
+  const parts = { time: time(record), transaction, key: both(record.key), value: both(record.value), headers: headers(record) };
   return [
     el("dl", Object.entries(parts).map(([title, part]) => part && [el("dt.faint", title), el("dd", part)])),
     el("p.faint", "The address of this page is a link to this record."),
@@ -79,6 +87,12 @@ function link({ topic, partition, offset, timestamp_ms: timestamp }) {
     openLinkedRecord();
   };
   return withProperties(el("a", `${partition} @ ${offset}`), { href, onclick });
+}
+
+function outcome({ transaction }) {
+  if (!transaction) return null;
+  const [style, label, title] = OUTCOMES[transaction];
+  return withProperties(el(`div.${style}.${transaction}`, label), { title });
 }
 
 function time({ timestamp_ms: ms }) {

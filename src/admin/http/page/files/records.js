@@ -1,5 +1,6 @@
 // The records of one topic: the form, and what it finds by offset, time, key or text.
 
+import { showNewestOfAll } from "./newest.js";
 import { button, count, counted, el, note, section, withProperties } from "./parts.js";
 import { RECORDS_MAX, askRecords, openLinkedRecord, recordsTable, skippedNotes } from "./record.js";
 import { tailView } from "./tail.js";
@@ -10,7 +11,7 @@ const SEARCH_MAX_MS = 10000;
 export function recordsPart(topic) {
   const field = (label, properties) => el("label", label, withProperties(el("input"), { autocomplete: "off", ...properties }));
   const form = el("form",
-    field("partition", { name: "partition", type: "number", min: 0, placeholder: "any" }),
+    field("partition", { name: "partition", type: "number", min: 0, placeholder: "all" }),
     field("from offset", { name: "offset", inputMode: "numeric", pattern: "[0-9]*" }),
     field("or from time (your zone)", { name: "time", type: "datetime-local", step: 1 }),
     field("key is", { name: "key" }),
@@ -28,7 +29,8 @@ export function recordsPart(topic) {
     event.preventDefault();
     const [search, node] = [wanted(), el("div")];
     show(node);
-    if ((search.key ?? search.text) === null) browse(node, search);
+    if ((search.partition ?? search.offset ?? search.time ?? search.key ?? search.text) === null) showNewestOfAll(node, topic);
+    else if ((search.key ?? search.text) === null) browse(node, search);
     else find(node, search, { partition: search.partition, records: 0, partitions: 0, matches: 0 });
   };
   const showNewest = (partition) => {
@@ -38,7 +40,7 @@ export function recordsPart(topic) {
     form.scrollIntoView({ block: "center" });
   };
   openLinkedRecord();
-  return { node: section("records", "Records", "also those of open and aborted transactions", form, content), showNewest };
+  return { node: section("records", "Records", "leave the fields empty for the newest of all partitions", form, content), showNewest };
 }
 
 /** Shows consecutive records of one partition. `place` overrides where the form says that they start. */

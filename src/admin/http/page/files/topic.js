@@ -8,18 +8,21 @@ import {
   bytes, card, count, el, groupLink, known, name, offset, portion, rate, redraw, seconds, section, table, withProperties,
 } from "./parts.js";
 import { recordsPart } from "./records.js";
+import { allSettings, changedSettings } from "./settings.js";
 
 export function topicView(topic) {
-  const [hints, summary, rows, records] = [el("div"), el("div"), el("div"), recordsPart(topic)];
-  const about = source("topic", () => ({ topic }), (answer) =>
-    redraw(summary, gapNotes(answer), cards(answer.topic), el("div.pair", groups(answer), settings(answer))));
+  const [hints, summary, rows, settings, records] = [el("div"), el("div"), el("div"), el("div"), recordsPart(topic)];
+  const about = source("topic", () => ({ topic }), (answer) => {
+    redraw(summary, gapNotes(answer), cards(answer.topic), el("div.pair", groups(answer), changedSettings(answer)));
+    redraw(settings, allSettings(answer));
+  });
   // A link to a record replaces the address, which must not turn the page.
   let { first } = place();
   const turn = () => { first = place().first; partitions.load(); };
   const partitions = source("partitions", () => ({ topic, first }), (answer) =>
     redraw(rows, partitionsTable(answer.partitions, records.showNewest), pager({ ...answer, matching: answer.partition_count }, turn)));
   const node = el("div", el("h2.title", el("span.faint", "Topic "), name(topic)), hints, el("div", about.failure, summary),
-    section("partitions", "Partitions", "click one for its newest records", partitions.failure, rows), records.node);
+    records.node, section("partitions", "Partitions", "click one for its newest records", partitions.failure, rows), settings);
   const update = (status) => {
     const mirror = status.mirrors?.find((one) => one.topic === topic);
     redraw(hints, hintNotes(status, (hint) => hint.topic === topic),
@@ -44,17 +47,6 @@ function groups({ groups: all, group_count: total }) {
     figure("lag", "lag_records", count),
     figure("lag in time", "lag_seconds", seconds),
   ], all), total > all.length && el("p.faint", `and ${count(total - all.length)} more`));
-}
-
-function settings({ settings: all }) {
-  const value = (key) => (setting) => known(setting[key], (text) => (text === "" ? el("span.faint", "empty") : name(text)));
-  const none = all === null ? "You need an ACL for DescribeConfigs on this topic." : "All settings have their defaults.";
-  return section("settings", "Settings", "that differ from the defaults", all?.length ? table([
-    ["setting", (setting) => withProperties(el("code", setting.name), { title: setting.documentation }), "words"],
-    ["value", value("value"), "words"],
-    ["default", value("default"), "words"],
-    ["set on", (setting) => setting.set_on],
-  ], all) : el("p.faint", none));
 }
 
 function partitionsTable(rows, choose) {
