@@ -251,13 +251,16 @@ pub(crate) fn default_peer_address(settings: &NodeSettings, cores: u16) -> Optio
     let wanted = SocketAddr::new(first.bind_address.ip(), DEFAULT_PEER_PORT);
     let listen = default_ports::find_peer_ports(settings, wanted, cores)?;
     let mut advertised = settings.kafka_advertise.iter();
-    let name = if advertised.any(|address| address.host == first.advertised_host) {
-        format!("{}:{}", first.advertised_host, listen.port())
+    let host = if advertised.any(|address| address.host == first.advertised_host) {
+        first.advertised_host.clone()
     } else {
-        format!("{}:{}", first.bind_address.ip(), listen.port())
+        first.bind_address.ip().to_string()
     };
     Some(PeerAddress {
-        name: name.parse().ok()?,
+        name: HostPort::new(host, listen.port())
+            .to_string()
+            .parse()
+            .ok()?,
         listen,
     })
 }

@@ -241,6 +241,12 @@ fn a_node_alone_listens_for_others_beside_its_clients() {
     let anywhere = ("kafka.listen", "0.0.0.0:7");
     let named = ("kafka.advertise", "a:8");
     check(&[anywhere, named], Some(["a:9292", "0.0.0.0:9292"]));
+    check(&[("kafka.listen", "[::1]:7")], Some(["[::1]:9292"; 2]));
+    let ipv6 = [
+        ("kafka.listen", "[::]:7"),
+        ("kafka.advertise", "[2001:db8::1]:8"),
+    ];
+    check(&ipv6, Some(["[2001:db8::1]:9292", "[::]:9292"]));
     // This address would send each peer to its own machine, as it does with clients.
     check(&[anywhere, ("kafka.advertise", "0.0.0.0:8")], None);
 }
