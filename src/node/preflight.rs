@@ -9,9 +9,9 @@ use tokio::task::LocalSet;
 
 use crate::certificates::CertificateWatcher;
 use crate::config::NodeSettings;
-use crate::data_dir::identity::check_node_id;
+use crate::data_dir::identity::{check_node_id, load_error};
 use crate::data_dir::kafka_dir::check_not_kafka_dir;
-use crate::data_dir::member::LocalMember;
+use crate::data_dir::member::{self, LocalMember};
 use crate::error::Error;
 use crate::host::checks::{assign_cpus, check_ports};
 use crate::host::peer_address::{JoinListMatch, find_in_join_list};
@@ -83,7 +83,9 @@ async fn check_addresses(
     mut settings: NodeSettings,
     cores: u16,
 ) -> Result<(), Error> {
-    let member = LocalMember::load_blocking(&settings.data_dir).map_err(Error::new)?;
+    let path = settings.data_dir.join(member::FILE_NAME);
+    let member = LocalMember::load_blocking(&settings.data_dir)
+        .map_err(|error| load_error(path.display(), error))?;
     let join = settings.join.clone();
     let mut peers_listen = settings.peers_listen;
     // A member has stored its own name, and doesn't search for it in `join`.

@@ -154,7 +154,7 @@ pub(crate) async fn load_data_dir_state(
 /// Checks the configured node id against `node.json`, if that file can be read. Writes nothing.
 ///
 /// # Errors
-/// If the directory belongs to a node with another id.
+/// If the directory belongs to a node with another id, or `node.json` can't be loaded.
 pub(crate) async fn check_node_id(
     rt: &Runtime,
     dir: &Path,
@@ -169,6 +169,7 @@ pub(crate) async fn check_node_id(
                 identity.node
             )))
         }
+        (Err(error), _) => Err(load_error(dir.join(FILE_NAME).display(), error)),
         _ => Ok(()),
     }
 }
@@ -184,7 +185,7 @@ const RECOVERY_INTERRUPTED: &str =
     "shows that `corelog log recover` was cut short: run it again, with the same --lost";
 
 /// Returns the error that ends a start because `file` can't be loaded, with the remedy.
-fn load_error(file: impl Display, source: FileError) -> Error {
+pub(crate) fn load_error(file: impl Display, source: FileError) -> Error {
     if source.needs_newer_release() {
         Error::in_file(file, source)
     } else {
