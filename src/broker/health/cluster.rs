@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use corelog_base::NodeId;
-use corelog_cluster::{LEVEL_OF_SAFETY_RULES, MetadataImage};
+use corelog_cluster::{LEVEL_OF_SAFETY_RULES, MetadataImage, NodeEndpoint};
 
 use super::reassignments::METADATA_BEHIND;
 use super::{NodeReports, controller};
@@ -15,6 +15,8 @@ use crate::view::View;
 const SHARED_ADDRESS: FindingKind = FindingKind::problem("shared_address");
 /// The warning that several nodes advertise the same loopback address on one of their listeners.
 const SHARED_LOOPBACK: FindingKind = FindingKind::warning("shared_loopback");
+/// The warning that native clients on other machines reach only some of the nodes.
+const NATIVE_UNREACHABLE: FindingKind = FindingKind::warning("native_unreachable");
 /// The warning that the feature level with the safety rules is not finalized.
 const LEVEL_NOT_FINALIZED: FindingKind = FindingKind::warning("level_not_finalized");
 /// The warning that a partition has two replicas, and so tolerates no failure.
@@ -46,6 +48,11 @@ pub(crate) fn cluster_findings(
             check_shared_addresses(image, kind),
         );
     }
+    let native = image
+        .nodes()
+        .filter_map(|node| Some((node.id, node.native.as_ref()?)));
+    let native = check_native_addresses(&Vec::from_iter(native)).map(Finding::new);
+    findings.set_or_clear(NATIVE_UNREACHABLE, FindingSubject::Cluster, native);
     let level = check_feature_level(image)
         .map(|message| Finding::new(message).with_command(FINALIZE_COMMAND));
     findings.set_or_clear(LEVEL_NOT_FINALIZED, FindingSubject::Cluster, level);
@@ -103,11 +110,40 @@ fn check_feature_level(image: &MetadataImage) -> Option<String> {
     ))
 }
 
+/// Returns whether an advertised host leads each client to its own machine.
+fn is_loopback(host: &str) -> bool {
+    matches!(host, "localhost" | "::1") || host.starts_with("127.")
+}
+
+/// Returns a warning if some native listeners serve other machines, while others advertise loopback
+/// or share an address. Loopback on all nodes is the default, and gets no warning.
+fn check_native_addresses(advertised: &[(NodeId, &NodeEndpoint)]) -> Option<String> {
+    if advertised
+        .iter()
+        .all(|(_, address)| is_loopback(&address.host))
+    {
+        return None;
+    }
+    let unreachable = advertised.iter().filter(|(node, address)| {
+        let mut others = advertised.iter().filter(|(other, _)| other != node);
+        is_loopback(&address.host) || others.any(|(_, other)| other == address)
+    });
+    let listed: Vec<String> = unreachable
+        .map(|(node, address)| format!("node {node} at {address}"))
+        .collect();
+    (!listed.is_empty()).then(|| {
+        format!(
+            "native clients on other machines cannot reach {}: restart each with --listen-native 0.0.0.0:PORT \
+             and --advertise-native with its own host name",
+            listed.join(", ")
+        )
+    })
+}
+
 /// Returns the kind of finding for a `host` that several nodes advertise. A loopback address among
 /// several listeners is only a warning, because it may be meant for local tools.
 fn shared_address_kind(host: &str, listener_count: usize) -> FindingKind {
-    let is_loopback = matches!(host, "localhost" | "::1") || host.starts_with("127.");
-    if is_loopback && listener_count > 1 {
+    if is_loopback(host) && listener_count > 1 {
         SHARED_LOOPBACK
     } else {
         SHARED_ADDRESS
@@ -205,6 +241,27 @@ pub(super) fn format_node_list(nodes: &[NodeId]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn native_listeners_serve_other_machines_on_all_nodes_or_on_none() {
+        for (hosts, expected) in [
+            (["127.0.0.1", "127.0.0.1"], None),
+            (["a", "b"], None),
+            (["a", "localhost"], Some("node 2 at localhost:9192")),
+            (["a", "a"], Some("node 1 at a:9192, node 2 at a:9192")),
+        ] {
+            let addresses = hosts.map(|host| NodeEndpoint {
+                host: host.into(),
+                port: 9192,
+            });
+            let warning =
+                check_native_addresses(&Vec::from_iter((1..).map(NodeId).zip(&addresses)));
+            let listed = warning
+                .as_ref()
+                .and_then(|text| text.split_once("reach ")?.1.split(": ").next());
+            assert_eq!(listed, expected);
+        }
+    }
 
     #[test]
     fn a_shared_loopback_listener_beside_others_is_only_a_warning() {
