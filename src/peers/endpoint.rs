@@ -185,6 +185,11 @@ impl PeerEndpoint {
         });
     }
 
+    /// Returns whether this core has an open connection for sending to `node`.
+    pub fn has_connection_to(&self, node: NodeId) -> bool {
+        self.0.table.with(|table| table.has_connection_to(node))
+    }
+
     /// Returns whether the last attempt to connect to some core of `node` has failed. The node may
     /// have moved.
     pub fn has_connect_failed(&self, node: NodeId) -> bool {

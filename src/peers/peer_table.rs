@@ -307,6 +307,12 @@ impl PeerTable {
             .is_some_and(|node| node.connection_count > 0)
     }
 
+    /// Returns whether this core has an open connection to `node` that it has made itself.
+    pub(crate) fn has_connection_to(&self, node: NodeId) -> bool {
+        let mut keys = self.connections.keys();
+        keys.any(|(peer, .., direction)| *peer == node && *direction == ConnectionDirection::Out)
+    }
+
     /// Marks a node as lost unless a connection with it is open. Returns the reachability if it has
     /// changed.
     pub(crate) fn mark_lost_if_disconnected(&mut self, node: NodeId) -> Option<PeerReachability> {

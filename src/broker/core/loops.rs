@@ -92,7 +92,7 @@ async fn upkeep_loop(core: Rc<Core>) {
     loop {
         core.rt.sleep(UPKEEP_INTERVAL).await;
         if core.rt.core() == METADATA_CORE {
-            core.view(|view| outages.log_changes(view));
+            core.view(|view| outages.log_changes(view, |node| core.peers.has_connection_to(node)));
         }
         let due_deletions = core.run(timers::upkeep);
         permit::renew_in_background(&core, due_deletions);

@@ -22,6 +22,12 @@ pub trait BrokerTransport: 'static {
     /// Passes a node's new or changed address from the metadata to the transport.
     fn update_node(&self, node: &NodeRegistration);
 
+    /// Returns whether this core has an open connection for sending to `node`. A node also counts
+    /// as reachable if only its own connections to this node work.
+    fn has_connection_to(&self, _node: NodeId) -> bool {
+        true
+    }
+
     /// Returns the time within which any node that considers this node its peer connects to it.
     /// Zero if no node can connect.
     fn redial_interval(&self) -> Duration {

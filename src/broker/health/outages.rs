@@ -34,12 +34,23 @@ enum OutageEvent {
 
 impl OutageLogger {
     /// Logs the outages that have started or ended since the previous call.
-    pub(crate) fn log_changes(&mut self, view: &View<'_>) {
+    ///
+    /// An outage ends only once this node has connected to the other. A node that listens on a
+    /// wrong address still connects to its peers.
+    pub(crate) fn log_changes(
+        &mut self,
+        view: &View<'_>,
+        has_connection_to: impl Fn(NodeId) -> bool,
+    ) {
         let lost = view.status.unreachable_nodes().filter(|(node, since)| {
             view.image.node(*node).is_some() && view.now().since(*since) >= OUTAGE_DURATION_MIN
         });
+        let still_lost = self.unreachable_nodes.iter().copied();
+        let still_lost =
+            still_lost.filter(|node| view.image.node(*node).is_some() && !has_connection_to(*node));
+        let lost = lost.map(|(node, _)| node).chain(still_lost).collect_tree();
         let voters: Vec<NodeId> = view.image.voters().iter().map(|voter| voter.node).collect();
-        for change in self.update(lost.map(|(node, _)| node).collect_tree(), &voters) {
+        for change in self.update(lost, &voters) {
             self.log_event(change, &voters, view);
         }
     }

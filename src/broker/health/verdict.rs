@@ -194,7 +194,8 @@ impl<'a> NodeReports<'a> {
             let addresses = cores.iter().filter_map(|core| core_peer_address(peers?, *core));
             let addresses: Vec<String> = addresses.collect();
             let message = format!(
-                "it cannot reach node {node} at {}: check the network and the firewalls between the two",
+                "it cannot reach node {node} at {}: check in the log of node {node} that it still has this address. If \
+                 so, check the network and the firewalls between the two",
                 addresses.join(", ")
             );
             let mut link_findings = Findings::default();

@@ -256,6 +256,10 @@ impl corelog_broker::BrokerTransport for PeerTransport {
         self.peers.send(to, core, class, frame) == SendOutcome::Queued
     }
 
+    fn has_connection_to(&self, node: NodeId) -> bool {
+        self.peers.has_connection_to(node)
+    }
+
     fn redial_interval(&self) -> Duration {
         corelog_peers::REDIAL_INTERVAL_MAX
     }
