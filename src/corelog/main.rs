@@ -12,6 +12,7 @@ mod config;
 mod join_tokens;
 mod migration;
 mod offline;
+mod ready;
 mod security;
 mod serve;
 mod tuning;
@@ -27,6 +28,7 @@ static ALLOCATOR: corelog_rt::Allocator = corelog_rt::Allocator;
 enum NodeCommand {
     /// Run a broker.
     Serve(Box<serve::ServeArgs>),
+    Ready(ready::ReadyArgs),
     Config(Box<config::ConfigArgs>),
     Log(offline::LogArgs),
     Security(security::SecurityArgs),
@@ -37,6 +39,7 @@ impl LocalCommand for NodeCommand {
     fn run(self) -> ExitCode {
         match self {
             Self::Serve(serve) => serve.run(),
+            Self::Ready(ready) => ready.run(),
             Self::Config(config) => config.run(),
             Self::Log(log) => log.run(),
             Self::Security(security) => security.run(),
