@@ -58,6 +58,7 @@ pub(crate) fn print_banner(
     if let Some(address) = settings.metrics_listen {
         writeln!(out, "  metrics     {address} (/metrics, no login)")?;
     }
+    print_loopback_notes(&mut out, settings, plan)?;
     writeln!(out, "  durability  {}", durability_summary(settings))?;
     if let Some(first) = plan.kafka_listeners.first() {
         let advertised = HostPort::new(first.advertised_host.clone(), first.advertised_port);
@@ -95,6 +96,36 @@ fn print_listeners(
             "  native      {listen} to {last_port}, one port per core (advertised as {advertised}){}",
             protocol_suffix(settings, ListenerKind::Native, NATIVE_LISTENER_NAME)
         )?;
+    }
+    Ok(())
+}
+
+/// Names the listeners that are on loopback although Kafka's clients come from other hosts. A
+/// published port of a container doesn't reach them.
+fn print_loopback_notes(
+    out: &mut impl Write,
+    settings: &NodeSettings,
+    plan: &NodePlan,
+) -> io::Result<()> {
+    let mut kafka = plan.kafka_listeners.iter();
+    if kafka.all(|listener| listener.bind_address.ip().is_loopback()) {
+        return Ok(());
+    }
+    let native = settings.native_listen().ok().flatten();
+    for (address, listener, flag) in [
+        (
+            Some(settings.http_listen),
+            "the status page",
+            "--listen-http",
+        ),
+        (native, "the native listener", "--listen-native"),
+    ] {
+        if address.is_some_and(|address| address.ip().is_loopback()) {
+            writeln!(
+                out,
+                "  note        only this machine or container reaches {listener}: see {flag}"
+            )?;
+        }
     }
     Ok(())
 }

@@ -57,14 +57,19 @@ impl Error {
 
     /// Returns whether the root cause is a full disk or an exceeded disk quota.
     pub(crate) fn is_disk_full(&self) -> bool {
+        self.is_caused_by(is_out_of_space)
+    }
+
+    /// Returns whether the root cause is an error of the system that `matches` accepts.
+    pub(crate) fn is_caused_by(&self, matches: impl Fn(&io::Error) -> bool) -> bool {
         let mut cause: &(dyn StdError + 'static) = self;
         while let Some(source) = cause.source() {
             cause = source;
         }
         match cause.downcast_ref::<io::Error>() {
-            Some(error) if error.raw_os_error().is_some() => is_out_of_space(error),
+            Some(error) if error.raw_os_error().is_some() => matches(error),
             // A fenced log and a starting broker keep only the text of the system's error.
-            _ => quoted_os_errors(&cause.to_string()).any(|error| is_out_of_space(&error)),
+            _ => quoted_os_errors(&cause.to_string()).any(|error| matches(&error)),
         }
     }
 }

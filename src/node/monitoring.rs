@@ -19,6 +19,8 @@ use crate::process::HostProcess;
 
 /// The health problem that a core makes no progress.
 const CORE_STUCK: FindingKind = FindingKind::problem("core_stuck");
+/// The health problem that the machine no longer has the address of a listener.
+const ADDRESS_LOST: FindingKind = FindingKind::problem("address_lost");
 
 /// How often the heartbeats are checked and the statistics are published.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -36,7 +38,8 @@ pub(crate) async fn monitor_cores(
         let stuck = monitor
             .as_mut()
             .and_then(|monitor| monitor.check_cores(supervisor));
-        http_state.set_unready_reason(stuck.or_else(|| supervisor.unready_reason()));
+        let lost = process.and_then(|process| report_lost_address(process, supervisor));
+        http_state.set_unready_reason(stuck.or(lost).or_else(|| supervisor.unready_reason()));
         let samples = supervisor.samples();
         let sampling = async {
             while let (Ok((core, sample)), Some(monitor)) =
@@ -56,6 +59,17 @@ pub(crate) async fn monitor_cores(
             return error;
         }
     }
+}
+
+/// Sets or clears the health problem of a lost address, and returns its message.
+fn report_lost_address(process: &HostProcess, supervisor: &Supervisor<'_>) -> Option<String> {
+    let message = process.address_watch().problem();
+    let finding = message.clone().map(Finding::new);
+    supervisor
+        .plan()
+        .findings
+        .put(ADDRESS_LOST, FindingSubject::Node, finding);
+    message
 }
 
 /// Checks the heartbeats of the cores, and publishes their metrics. The simulator has none, because

@@ -30,10 +30,12 @@ use crate::data_dir::blocking::run_blocking;
 use crate::data_dir::empty_topic_dirs::remove_empty_topic_dirs;
 use crate::data_dir::identity::lock_data_dir;
 use crate::data_dir::kafka_dir::check_not_kafka_dir;
+use crate::data_dir::permissions::advise_on_access;
 use crate::data_dir::placement::unshare_journal_blocks;
 use crate::disk_space::retry_while_disk_full;
 use crate::error::{Context, Error};
 use crate::exit_reason::ExitReason;
+use crate::host::address_watch::AddressWatch;
 use crate::host::checks::{
     assign_cpus, check_host, reserve_ports, segment_files_max, try_reserve_default_peer_ports,
     wait_for_http_port,
@@ -74,12 +76,15 @@ pub fn serve(settings: &NodeSettings) -> Result<(), ExitReason> {
         .enable_all()
         .build_local(LocalOptions::default());
     let runtime = runtime.context("start the housekeeping thread")?;
-    let descriptors = runtime.block_on(retry_while_disk_full(|| check_host(settings)))?;
+    let advise = |error| advise_on_access(error, &settings.data_dir);
+    let descriptors = runtime.block_on(retry_while_disk_full(|| {
+        check_host(settings).map_err(advise)
+    }))?;
     // Only the exit of the process releases the lock, because a write may still hang on another
     // thread.
-    let _lock = ManuallyDrop::new(
-        runtime.block_on(retry_while_disk_full(|| lock_data_dir(&settings.data_dir)))?,
-    );
+    let _lock = ManuallyDrop::new(runtime.block_on(retry_while_disk_full(|| {
+        lock_data_dir(&settings.data_dir).map_err(advise)
+    }))?);
     let _latency = CpuLatencyGuard::acquire(settings.latency)?;
     let served = runtime.block_on(async {
         let rt = Runtime::housekeeping();
@@ -109,6 +114,7 @@ pub(crate) struct HostProcess {
     cores: Shared<Option<CoreThreads>>,
     /// The ports that this process keeps reserved for its listeners.
     reserved_ports: Cell<Vec<PortReservation>>,
+    address_watch: AddressWatch,
     signals: Mutex<Signals>,
     systemd: SystemdNotifier,
     /// The readiness and metrics that the HTTP listener serves.
@@ -139,6 +145,7 @@ impl HostProcess {
             runtime_options: Cell::default(),
             cores: Shared::new(None),
             reserved_ports: Cell::default(),
+            address_watch: AddressWatch::new(),
             signals: Mutex::new(signals),
             systemd: SystemdNotifier::start(Arc::clone(&http_state)),
             http_state,
@@ -149,6 +156,10 @@ impl HostProcess {
     /// Returns the readiness and metrics that the HTTP listener serves.
     pub(crate) fn http_state(&self) -> &HttpState {
         &self.http_state
+    }
+
+    pub(crate) fn address_watch(&self) -> &AddressWatch {
+        &self.address_watch
     }
 
     pub(crate) fn systemd(&self) -> &SystemdNotifier {
@@ -189,6 +200,8 @@ impl HostProcess {
             peer_address = Some(default);
         }
         self.reserved_ports.set(ports);
+        self.address_watch
+            .begin(rt, settings, peer_address.as_ref());
         Ok(peer_address)
     }
 

@@ -14,7 +14,7 @@ use corelog_front::kafka::KafkaListenerConfig;
 use corelog_front::native::NativeAddress;
 use corelog_peers::Introduction;
 use corelog_rt::{BoxFuture, Runtime, timeout};
-use futures_lite::future::{or, pending};
+use futures_lite::future::{or, pending, poll_once};
 use tokio::sync::{mpsc, watch};
 
 use crate::certificates::CertificateWatcher;
@@ -104,7 +104,7 @@ impl<'a> Server<'a> {
     }
 
     /// Runs a phase of startup, and fails if a stop signal arrives first. If the phase finds the
-    /// disk full, the process restarts after a pause.
+    /// disk full, the process restarts after a pause. It also restarts if its address changes.
     async fn run_startup_phase<O>(
         &self,
         phase: impl Future<Output = Result<O, ExitReason>>,
@@ -121,7 +121,41 @@ impl<'a> Server<'a> {
                 result => result,
             }
         };
-        or(phase, stopped).await
+        let moved = async {
+            self.wait_until_moved().await;
+            Err(self.restart_on_new_address().await)
+        };
+        or(phase, or(stopped, moved)).await
+    }
+
+    /// Waits until the listeners have lost their address, and a restart would find the new one.
+    async fn wait_until_moved(&self) {
+        match self.process {
+            Some(process) => process.address_watch().wait_until_moved(self.rt).await,
+            None => pending().await,
+        }
+    }
+
+    /// Replaces this process with a new one, which resolves and checks all addresses again. Returns
+    /// only if the restart fails.
+    async fn restart_on_new_address(&self) -> ExitReason {
+        let error = Error::new(self.machine.restart().await);
+        let error = error.context("restart on the new address");
+        ExitReason::Failed(error.hint(": start the node again"))
+    }
+
+    /// Stops the cores gracefully and restarts, unless a stop signal arrives meanwhile. It reports
+    /// no stop to systemd, which would end the new process.
+    async fn drain_and_restart(&self, supervisor: &mut Supervisor<'_>) -> Result<(), ExitReason> {
+        self.http_state
+            .set_unready_reason(Some("restarting on a new address".into()));
+        let stopped = self.stop_cores(supervisor).await;
+        supervisor.plan().listener_options.access.audit().flush();
+        stopped?;
+        match poll_once(self.machine.stop_signal()).await {
+            Some(()) => Ok(()),
+            None => Err(self.restart_on_new_address().await),
+        }
     }
 
     /// Pauses, then replaces this process with a new one, because the contents of the disk are
@@ -362,6 +396,7 @@ impl<'a> Server<'a> {
             biased;
             reason = monitoring => Err(reason),
             () = self.machine.stop_signal() => Ok(()),
+            () = self.wait_until_moved() => return self.drain_and_restart(&mut supervisor).await,
             error = monitor_cores(self.rt, &mut supervisor, self.http_state, self.process) => Err(ExitReason::Failed(error)),
         };
         let drained = self.drain(&mut supervisor).await;
@@ -417,14 +452,15 @@ impl<'a> Server<'a> {
                 None => pending().await,
             }
         };
-        let drained = or(
-            interrupted,
-            timeout(self.rt, DRAIN_TIMEOUT, supervisor.stop()),
-        )
-        .await;
-        drained.map_err(|_| format!("not drained within {DRAIN_TIMEOUT:?}"))??;
+        or(interrupted, self.stop_cores(supervisor)).await?;
         tracing::info!("node {node} has stopped");
         Ok(())
+    }
+
+    /// Hands over the leaderships and closes the logs. Fails after [`DRAIN_TIMEOUT`].
+    async fn stop_cores(&self, supervisor: &mut Supervisor<'_>) -> Result<(), Error> {
+        let stopped = timeout(self.rt, DRAIN_TIMEOUT, supervisor.stop()).await;
+        stopped.map_err(|_| format!("not drained within {DRAIN_TIMEOUT:?}"))?
     }
 }
 

@@ -1,5 +1,6 @@
 //! Tests the output and the exit codes of the command line, against brokers that each test starts.
 
+mod addresses;
 mod administration;
 mod authority;
 mod authorization;

@@ -2,6 +2,7 @@
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
 use super::formation::Node;
 use super::*;
@@ -33,6 +34,46 @@ fn check_refuses_what_serve_refuses() {
         let (code, _, error) = run("", &[&["config", "check"], flags].concat(), "");
         assert!(code == 2 && error.contains(says), "{flags:?}: {error}");
     }
+}
+
+#[test]
+fn check_names_a_corrupt_file_and_the_remedy() {
+    for name in ["member.json", "node.json"] {
+        let dir = scratch_dir();
+        let data = dir.path().to_str().unwrap();
+        fs::write(dir.path().join(name), "{").unwrap();
+        let (code, _, error) = run("", &["config", "check", "--data", data], "");
+        let is_named = error.contains(&format!("{data}/{name} "));
+        assert!(
+            code == 2 && is_named && error.contains("restore"),
+            "{error}"
+        );
+    }
+}
+
+#[test]
+fn a_denied_data_directory_is_reported_with_its_path_user_and_remedy() {
+    let dir = scratch_dir();
+    let path = dir.path().canonicalize().unwrap();
+    let user = path.metadata().unwrap().uid();
+    fs::set_permissions(&path, fs::Permissions::from_mode(0o555)).unwrap();
+    let mut command = Command::new("setpriv");
+    if user == 0 {
+        command.args(["--bounding-set=-dac_override", "--inh-caps=-dac_override"]);
+    }
+    command
+        .args([BINARY, "serve"])
+        .env_remove("CORELOG_REWRITE");
+    let output = command.current_dir(&path).output().unwrap();
+    let error = String::from_utf8(output.stderr).unwrap();
+    let remedy = format!("{}/corelog-data && chown -R {user}:", path.display());
+    assert!(error.contains(&remedy), "{error}");
+}
+
+#[test]
+fn ready_fails_without_a_node() {
+    let (code, _, error) = run("", &["ready", "--http", &free_address()], "");
+    assert!(code == 1 && error.contains("no node responds"), "{error}");
 }
 
 #[test]

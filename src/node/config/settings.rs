@@ -102,6 +102,10 @@ pub struct NodeSettings {
     pub broker: BTreeMap<String, String>,
     /// A warning for each host in `max.connections.per.ip.overrides` that doesn't resolve.
     pub(crate) override_warnings: Vec<String>,
+    /// The unresolved addresses of each `*.listen` setting.
+    pub(crate) listen_addresses: BTreeMap<String, Vec<HostPort>>,
+    /// Whether the settings file is a pipe, which a restart of the process would find empty.
+    pub(crate) is_read_from_pipe: bool,
 }
 
 /// The value of `native.listen`: where the native protocol is served.
@@ -178,6 +182,8 @@ impl Default for NodeSettings {
             log_format: corelog_logging::Format::default(),
             broker: BTreeMap::new(),
             override_warnings: Vec::new(),
+            listen_addresses: BTreeMap::new(),
+            is_read_from_pipe: false,
         }
     }
 }

@@ -73,8 +73,6 @@ pub struct SettingsLoader {
     unread_env_vars: Vec<String>,
     /// Whether `kafka.listen` was derived from `advertised.listeners`.
     is_listen_implied: bool,
-    /// The unresolved addresses of each `*.listen` setting.
-    listen_addresses: BTreeMap<String, Vec<HostPort>>,
     /// The startup notices about Kafka's quorum settings. `None` until
     /// [`SettingsLoader::apply_quorum_settings`] has run.
     quorum_notices: Option<Vec<String>>,
@@ -83,6 +81,7 @@ pub struct SettingsLoader {
 impl SettingsLoader {
     /// Loads a file in TOML or in Kafka's properties format.
     pub fn load_file(&mut self, path: &Path) {
+        self.settings.is_read_from_pipe = !path.is_file();
         let shown = path.display().to_string();
         let bytes = std::fs::read(path).map_err(|e| format!("read {shown}: {e}"));
         let decode = |bytes: Vec<u8>| {
@@ -240,7 +239,9 @@ impl SettingsLoader {
     fn set(&mut self, name: &str, pair: &RawSetting) {
         if name.ends_with(".listen") {
             let addresses = HostPort::parse_list(&pair.value).unwrap_or_default();
-            self.listen_addresses.insert(name.to_owned(), addresses);
+            self.settings
+                .listen_addresses
+                .insert(name.to_owned(), addresses);
         }
         match self.settings.set(name, &pair.value) {
             Ok(()) => {
@@ -523,6 +524,7 @@ impl SettingsLoader {
     pub fn listen_names(&mut self) -> Vec<String> {
         self.apply_quorum_settings();
         let hosts = self
+            .settings
             .listen_addresses
             .values()
             .flatten()

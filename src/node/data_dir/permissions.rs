@@ -6,6 +6,10 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
 use std::path::Path;
 
+use rustix::process::{getegid, geteuid};
+
+use crate::error::Error;
+
 const MODE_OWNER_ONLY: u32 = 0o700;
 const MODE_STICKY: u32 = 0o1000;
 /// The mode bits that let the group or other users enter a directory.
@@ -45,6 +49,27 @@ pub(crate) fn create_private_dir(dir: &Path) -> io::Result<()> {
         ));
     }
     Ok(())
+}
+
+/// Adds the full path, the user and the remedy to `error`, if its cause is that this process may
+/// not write to the data directory `dir`.
+pub(crate) fn advise_on_access(error: Error, dir: &Path) -> Error {
+    let dir = std::path::absolute(dir).unwrap_or_else(|_| dir.to_owned());
+    let path = dir.display();
+    let user = format!("{}:{}", geteuid().as_raw(), getegid().as_raw());
+    if error.is_caused_by(|cause| cause.kind() == io::ErrorKind::PermissionDenied) {
+        error.hint(format!(
+            ". The node runs as user {user}, who must be able to reach and write {path}: as root, run \
+             `mkdir -p {path} && chown -R {user} {path}`, or name another --data DIR. For a container, \
+             run `chown -R {user}` on the host's directory that is mounted there"
+        ))
+    } else if error.is_caused_by(|cause| cause.kind() == io::ErrorKind::ReadOnlyFilesystem) {
+        error.hint(format!(
+            ". Mount a writable volume at {path}, or name another --data DIR"
+        ))
+    } else {
+        error
+    }
 }
 
 /// Returns a warning if other users can access the files in `dir`.

@@ -103,7 +103,7 @@ pub(crate) async fn salvage_hint(rt: &Runtime, dir: &Path) -> Option<String> {
 pub(crate) fn exit_message(identity: NodeIdentity) -> String {
     format!(
         "node {} was removed from cluster {}, and stays stopped: disable its service. To let it join again as a \
-         new node, start it with an empty --data DIR and --join",
+         new node, start it with an empty --data DIR and --join. In a container, delete its volume or claim",
         identity.node, identity.cluster
     )
 }

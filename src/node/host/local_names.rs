@@ -11,12 +11,17 @@ const ADDRESSES_MAX: usize = 16;
 /// Returns this machine's host name, the loopback names, and up to [`ADDRESSES_MAX`] other local
 /// addresses.
 pub(crate) fn local_names() -> Vec<String> {
-    let read = |path| read_to_string(path).unwrap_or_default();
-    let name = read("/proc/sys/kernel/hostname");
+    let name = read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     let names = [name.trim(), "localhost", "127.0.0.1", "::1"].map(str::to_owned);
-    let addresses = parse_local_addresses(&read("/proc/net/fib_trie"), &read("/proc/net/if_inet6"));
+    let addresses = local_addresses();
     let addresses = addresses.iter().take(ADDRESSES_MAX).map(IpAddr::to_string);
     names.into_iter().chain(addresses).collect()
+}
+
+/// Returns this machine's addresses, except loopback and IPv6 link-local ones.
+pub(super) fn local_addresses() -> BTreeSet<IpAddr> {
+    let read = |path| read_to_string(path).unwrap_or_default();
+    parse_local_addresses(&read("/proc/net/fib_trie"), &read("/proc/net/if_inet6"))
 }
 
 /// Extracts the local addresses, except loopback and IPv6 link-local ones.

@@ -1,6 +1,7 @@
 //! The node's host: CPUs, memory, file descriptors, ports, addresses, name resolution and systemd.
 //! Nothing here depends on the state of a cluster.
 
+pub(crate) mod address_watch;
 pub(crate) mod checks;
 pub(crate) mod default_ports;
 mod default_route;
