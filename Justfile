@@ -159,8 +159,8 @@ package *ARGUMENTS:
 # The container image localhost/corelog. With Docker: ENGINE=docker just image
 image *ARGUMENTS:
     tuning/packaging/build image {{ARGUMENTS}}
-    ${ENGINE:-podman} build --tag localhost/corelog --file tuning/packaging/container/Containerfile \
-        --build-arg FILES=prebuilt target/packages/image
+    BUILDAH_FORMAT=docker ${ENGINE:-podman} build --tag localhost/corelog --file tuning/packaging/container/Containerfile \
+        --target prebuilt target/packages/image
 
 # The packages, the image's files, notes and checksums of the tagged commit, in target/packages/release
 release *ARGUMENTS:

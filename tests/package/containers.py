@@ -10,6 +10,7 @@ import os
 import re
 import shlex
 import shutil
+import socket
 import sys
 from pathlib import Path
 
@@ -32,6 +33,32 @@ def consumed(port, topic):
     return run("kcat", "-C", "-b", f"localhost:{port}", "-t", topic, "-e", "-q")
 
 
+def serves_http_and_native(node, http_port, native_port):
+    for path in ("/", "/metrics"):
+        connection = http.client.HTTPConnection("localhost", http_port, timeout=60)
+        connection.request("GET", path)
+        same(connection.getresponse().status, 200)
+    accepts(node, native_port)
+
+
+def accepts(node, port):
+    socket.create_connection((f"{NETWORK}.{node.number}", port), timeout=60).close()
+
+
+def other_users(image):
+    variables = {"CORELOG_INSECURE": "true", "CORELOG_CORES": "1"}
+    node = Container(image, "any-user", variables=variables, mounts=[image.volume("any:/var/lib/corelog")], user="1234:0")
+    node.exec("corelog", "ready", "--wait", "120")
+    same(node.stop(), 0)
+    folder = image.home / "of-root"
+    folder.mkdir(mode=0o755)
+    for mounts, remedy in (([(folder, "/var/lib/corelog", False)], "chown -R 10001:10001"), ([], "writable volume at")):
+        refused = Container(image, "denied", variables=variables, mounts=mounts)
+        same(refused.wait(), 1)
+        has(refused.log(), f"{remedy} /var/lib/corelog/corelog-data")
+    passed("any user of group 0 can run the image, and a volume that can't be written is refused with the remedy")
+
+
 def one_node(image):
     refused = Container(image, "refused")
     same(refused.wait(), 2)
@@ -46,13 +73,15 @@ def one_node(image):
     def start():
         variables = dict(one.split("=", 1) for one in line.e)
         node = Container(image, line.name, variables=variables, ports=line.p, mounts=map(image.volume, line.v))
-        until("is ready", node.log)
+        node.exec("corelog", "ready", *documented(f"docker exec {line.name} corelog ready"))
         return node
 
     node = start()
     has(Path(f"/proc/{node.process}/status").read_text(), "Uid:\t10001\t10001")
     has(node.log(), "using the epoll runtime")
-    node.exec(*documented(f"docker exec {line.name}"))
+    node.exec("corelog", "topic", *documented(f"docker exec {line.name} corelog topic"))
+    node.exec(*image.health_check)
+    serves_http_and_native(node, 9644, 9192)
     run("kcat", "-P", "-b", "localhost:9092", "-t", "greetings", input="hello\n")
     same(node.stop(), 0)
     node = start()
@@ -71,12 +100,14 @@ def compose(image):
 
     def up():
         nodes = [start(*one) for one in services.items()]
+        for node, service in zip(nodes, services.values()):
+            node.exec(*service["healthcheck"]["test"][1:], "--wait", "120")
         until("healthy: 3 nodes", lambda: run(image.binary, "cluster", "health", code=None))
         return nodes
 
     nodes = up()
-    for node, service in zip(nodes, services.values()):
-        node.exec(*service["healthcheck"]["test"][1:])
+    for index, node in enumerate(nodes):
+        serves_http_and_native(node, 9644 + index, 9192 + index)
     nodes[0].exec("corelog", "topic", "create", "orders", "-b", "corelog-2:29092")
     run("kcat", "-P", "-b", "localhost:9093", "-t", "orders", input="book\n")
     same(nodes[0].stop(), 0)
@@ -153,6 +184,8 @@ def stateful_set(image):
     def are_ready():
         for pod in pods:
             template.answers(pod, "readinessProbe", 200)
+            pod.exec(*image.health_check)
+            accepts(pod, 9192)
         until("healthy: 3 nodes", lambda: pods[2].exec("corelog", "cluster", "health", code=None))
 
     run(image.binary, "security", "init", "--dir", keys)
@@ -184,5 +217,6 @@ def stateful_set(image):
 
 with Image(Path(sys.argv[1]) / "containers", FILES / "Containerfile") as built:
     one_node(built)
+    other_users(built)
     compose(built)
     stateful_set(built)

@@ -40,8 +40,11 @@ class Image:
             Path(folder).mkdir(exist_ok=True)
             run("mount", "-t", "tmpfs", "tmpfs", folder)
         podman = ["podman", "--root", home / "store", "--storage-driver=vfs", "--cgroup-manager=cgroupfs"]
-        run(*podman, "build", "--tag", self.TAG, "--file", containerfile, "--build-arg", "FILES=prebuilt", "target/packages/image")
-        self.config = json.loads(run(*podman, "image", "inspect", self.TAG))[0]["Config"]
+        # Docker's old builder skips no stage before the target.
+        options = ["--format=docker", "--skip-unused-stages=false", "--pull=never", "--target=prebuilt"]
+        run(*podman, "build", "--tag", self.TAG, "--file", containerfile, *options, "target/packages/image")
+        (details,) = json.loads(run(*podman, "image", "inspect", self.TAG))
+        self.config, self.health_check = details["Config"], details["Healthcheck"]["Test"][1:]
         self.files = Path(run(*podman, "image", "mount", self.TAG))
         self.binary = self.files / self.config["Entrypoint"][0][1:]
         open_network(self.names)
@@ -71,11 +74,11 @@ class Image:
 class Container:
     """Each gets a new address. `mounts` are (source, path, is read-only), and `ports` are as for `docker run -p`."""
 
-    def __init__(self, image, name, command=None, *, variables=None, mounts=(), ports=(), names=None):
+    def __init__(self, image, name, command=None, *, variables=None, mounts=(), ports=(), names=None, user=None):
         self.number, config = next(image.numbers), image.config
         self.root, self.proxies = image.home / f"{name}-{self.number}", []
         binds = self.prepare(image, mounts)
-        user, group = config["User"].split(":")
+        user, group = (user or config["User"]).split(":")
         variables = [*config["Env"], *(f"{key}={value}" for key, value in (variables or {}).items())]
         self.enter = [f"--setuid={user}", f"--setgid={group}"]
         self.environment = dict(one.split("=", 1) for one in variables)
@@ -93,6 +96,11 @@ class Container:
             self.proxies.append(publish(host, port, self.number, inner))
         self.keeper.stdin.write(b"\n")
         self.keeper.stdin.close()
+        # An engine returns once the command runs.
+        until("True", lambda: str(self.keeper.poll() is not None or self.program() == "corelog"))
+
+    def program(self):
+        return run("cat", f"/proc/{self.process}/comm", code=None)
 
     def prepare(self, image, mounts):
         run("cp", "-al", image.files, self.root)

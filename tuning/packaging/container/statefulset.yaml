@@ -11,6 +11,7 @@ spec:
   selector: {app.kubernetes.io/name: corelog}
   ports:
     - {name: kafka, port: 9092}
+    - {name: native, port: 9192}
     - {name: http, port: 9644}
 ---
 apiVersion: policy/v1
@@ -74,6 +75,8 @@ spec:
             - --advertise-peers=$(POD).corelog.$(NAMESPACE).svc:9292
             - --listen-kafka=0.0.0.0:9092
             - --advertise-kafka=$(POD).corelog.$(NAMESPACE).svc:9092
+            - --listen-native=0.0.0.0:9192
+            - --advertise-native=$(POD).corelog.$(NAMESPACE).svc
             - --listen-http=0.0.0.0:9644
             # Clients may bootstrap by the name of the Service.
             - --set=security.names=corelog,corelog.$(NAMESPACE).svc
@@ -84,9 +87,10 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
           ports:
             - {name: kafka, containerPort: 9092}
+            - {name: native, containerPort: 9192}
             - {name: peers, containerPort: 9292}
             - {name: http, containerPort: 9644}
-          # The node takes one core for each CPU of the limit, and each core may take 600 MiB.
+          # The node takes one core for each CPU of the limit, and 1 GiB per core is enough.
           resources:
             limits: {cpu: "2", memory: 3Gi}
           securityContext:
