@@ -64,6 +64,7 @@ def named():
     for node in (a, b, c):
         until("is ready", node.log)
     until("healthy: 3 nodes", lambda: health("a"))
+    run(BINARY, "topic", "create", "orders", "-b", "b:9092")
     run(BINARY, "produce", "orders", "-b", "b:9092", input="book\n")
 
     before = len(a.log())
