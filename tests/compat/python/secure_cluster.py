@@ -73,7 +73,7 @@ class SecureNode(Node):
 
 
 class SecureCluster(Cluster):
-    def __init__(self, build, port, binary, options, count):
+    def __init__(self, build, port, binary, options, count, session_ms=SESSION_MS):
         self.folder, self.secrets, self.user = f"{build}/secure", [], None
         shutil.rmtree(self.folder, ignore_errors=True)
         os.makedirs(self.folder)
@@ -91,7 +91,7 @@ class SecureCluster(Cluster):
         nodes = [SecureNode(build, port, binary, options) for port in ports_from(port, count)]
         for node in nodes:
             node.join(",".join(node.name for node in nodes))
-            node.options += ["--config", self.server_properties(node.port, store)]
+            node.options += ["--config", self.server_properties(node.port, store, session_ms)]
             node.options += ["--security-dir", self.security] if node is nodes[0] else ["--token", token]
         super().__init__(nodes, binary)
 
@@ -99,14 +99,14 @@ class SecureCluster(Cluster):
         self.secrets.append(secrets.token_hex(12))
         return self.secrets[-1]
 
-    def server_properties(self, port, store):
+    def server_properties(self, port, store, session_ms):
         plain = f'{MODULES}.plain.PlainLoginModule required user_listed="{self.plain_password}";'
         entries = {
             "listeners": f"USERS://127.0.0.1:{port},MACHINES://127.0.0.1:{port + 7}",
             "listener.security.protocol.map": "USERS:SASL_SSL,MACHINES:SSL",
             "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
             "sasl.enabled.mechanisms": "SCRAM-SHA-256,SCRAM-SHA-512,PLAIN,OAUTHBEARER",
-            "connections.max.reauth.ms": SESSION_MS,
+            "connections.max.reauth.ms": session_ms,
             "listener.name.users.plain.sasl.jaas.config": plain,
             "listener.name.users.oauthbearer.sasl.server.callback.handler.class": (
                 f"{MODULES}.oauthbearer.OAuthBearerValidatorCallbackHandler"
