@@ -196,7 +196,7 @@ fn a_viewer_reads_no_name_that_is_forbidden() {
         let visible = status.for_viewer(detail, &may_describe);
         assert!(!visible.to_json().contains("secret"), "{visible:#?}");
         assert_eq!(visible.hints.len(), 3);
-        assert_eq!(messages(&visible)[1], "node 1: core 0 is at 99 % load");
+        assert_eq!(messages(&visible)[0], "node 1: core 0 is at 99 % load");
     }
     let visible = status.for_viewer(StatusDetail::Everything, &may_describe);
     assert_eq!((visible.topic_count, visible.group_count), (1, 1));
