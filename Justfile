@@ -89,7 +89,7 @@ soak *ARGUMENTS: _release
 versions *ARGUMENTS: _release
     BINARY={{release}} OLDER=$(.ci/older) cargo run -p corelog-faults -- nodes-versions {{ARGUMENTS}}
 
-# An application outside the checkout that gets the native client by a git URL. With a release's examples: just native-outside 23bcccd
+# An application outside the checkout that gets the native client by its path. With a release's examples: just native-outside 23bcccd
 native-outside *COMMIT: _release
     BINARY={{release}} tests/native/run outside {{COMMIT}}
 
