@@ -35,14 +35,25 @@ GROUP = "waiting-join"
 LONG_SESSION_SECONDS = 300
 
 
-def full_coordinator(context):
-    """The id of the group's coordinator; None unless it has all three members."""
+def group_with_members(context, count):
+    """The description of the group; None unless it has that many members."""
     describe = ["group", "describe", GROUP, "--format", "json", "-b", context.bootstrap]
     done = subprocess.run([context.options.binary, *describe], capture_output=True, check=False)
     if done.returncode != 0:
         return None
     [group] = json.loads(done.stdout)
-    return group["coordinator"] if len(group["members"]) == 3 else None
+    return group if len(group["members"]) == count else None
+
+
+def full_coordinator(context):
+    """The id of the group's coordinator; None unless it has all three members."""
+    group = group_with_members(context, 3)
+    return group and group["coordinator"]
+
+
+def is_stable(context, member_count):
+    group = group_with_members(context, member_count)
+    return group and group["state"] == "Stable"
 
 
 def node_with_id(context, wanted):
@@ -85,7 +96,10 @@ def a_waiting_join_outlives_its_coordinator(context):
         node.start()
         elect_preferred_leaders(context)
         until("both joins wait there again", lambda: full_coordinator(context) == first)
+        # librdkafka doesn't repeat a LeaveGroup that has reached the former coordinator. A join finds the new one.
+        until("the first member has joined", lambda: holder.poll(0.1) is None and is_stable(context, 3))
         holder.close()
+        until("the first member has left", lambda: is_stable(context, 2))
         produce(context, topic, 0, PARTITIONS)
         until("both members read", lambda: all(member.seen for member in members))
     finally:
