@@ -41,6 +41,8 @@ pub struct Error {
     pub context: String,
     /// The conflict between the client's security settings and the listener, if that is the cause.
     mismatch: Option<Mismatch>,
+    /// Whether the only cause is an earlier call that did not finish, or an abort.
+    pub(crate) is_interruption: bool,
     source: Option<Arc<dyn std::error::Error + Send + Sync>>,
 }
 
@@ -50,7 +52,17 @@ impl Error {
             kind,
             context: context.into(),
             mismatch: None,
+            is_interruption: false,
             source: None,
+        }
+    }
+
+    /// Creates the error that follows from an unfinished call or an abort. It is not
+    /// [permanent](Self::is_permanent), whatever its kind.
+    pub(crate) fn interrupted(kind: Kind, context: &str) -> Self {
+        Self {
+            is_interruption: true,
+            ..Self::new(kind, context)
         }
     }
 
@@ -64,6 +76,7 @@ impl Error {
             kind,
             context: context.into(),
             mismatch: None,
+            is_interruption: false,
             source: Some(Arc::new(source)),
         }
     }
@@ -187,6 +200,7 @@ impl From<ConnectError> for Error {
             kind: Kind::Connect,
             context: error.context,
             mismatch: error.mismatch,
+            is_interruption: false,
             source: error.source,
         }
     }

@@ -270,6 +270,17 @@ async fn an_ignored_revocation_fails_transactions_until_a_rewind() {
         .unwrap_err();
     assert_eq!(error.kind, Kind::Broker(ErrorCode::FENCED_MEMBER_EPOCH));
     transaction.abort().await.unwrap();
+
+    // A cancelled rewind is not enough, but the next one is.
+    tokio::select! {
+        biased;
+        _ = first.rewind() => panic!("a rewind waits for the coordinator"),
+        () = std::future::ready(()) => {}
+    }
+    let mut transaction = producer.begin().await.unwrap();
+    let refused = transaction.send_offsets(&first.offsets()).await;
+    assert!(!refused.unwrap_err().is_permanent());
+    transaction.abort().await.unwrap();
     first.rewind().await.unwrap();
     expect_numbers(&mut first, kept..kept + 1).await;
     let mut transaction = producer.begin().await.unwrap();

@@ -240,7 +240,7 @@ impl GroupConsumer {
     pub async fn rewind(&mut self) -> Result<(), Error> {
         // Set first and cleared last, so that a failed or cancelled rewind blocks transactions.
         let context = "the consumer's last `rewind` did not finish: abort, and call it again";
-        self.needs_rewind = Some(Error::new(Kind::Invalid, context));
+        self.needs_rewind = Some(Error::interrupted(Kind::Invalid, context));
         let pause = self
             .session
             .shared

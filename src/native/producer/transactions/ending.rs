@@ -72,7 +72,7 @@ impl PendingEnd {
         end: EndDecision,
     ) -> Self {
         if end == EndDecision::Abort {
-            let aborted = Error::new(Kind::Closed, "the transaction was aborted");
+            let aborted = Error::interrupted(Kind::Closed, "the transaction was aborted");
             producer.shared().fail_transaction(&aborted);
         }
         let (error_sender, last_error) = watch::channel(String::new());

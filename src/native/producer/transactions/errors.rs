@@ -62,6 +62,7 @@ impl Error {
         // A fenced record may only mean a timeout. Otherwise the abort fails, and that is fatal.
         let may_pass = ends_with_transaction
             || ends_with_rebalance
+            || self.is_interruption
             || is_fenced(self)
             || self.is_retriable()
             || self.is_outcome_unknown();

@@ -313,6 +313,7 @@ impl FailOnDrop<'_> {
 impl Drop for FailOnDrop<'_> {
     fn drop(&mut self) {
         let context = "a call that adds to the transaction was cancelled";
-        self.0.fail_transaction(&Error::new(Kind::Invalid, context));
+        self.0
+            .fail_transaction(&Error::interrupted(Kind::Invalid, context));
     }
 }

@@ -119,6 +119,8 @@ async fn a_failure_that_was_ignored_fails_the_commit() {
         }
         let error = soon(transaction.commit()).await.unwrap_err();
         assert_eq!(error.kind, kind);
+        // A missing topic may appear, and a cancelled call can be repeated.
+        assert_eq!(error.is_permanent(), matches!(case, 0 | 2), "{error}");
         assert_eq!(classify(Err(error)), "aborted");
     }
     commit(&mut producer).await.unwrap();
@@ -138,7 +140,9 @@ async fn an_abort_awaits_no_batch_and_leaves_none_to_the_next_transaction() {
     let unsent = transaction.send(Record::new("unsent")).await.unwrap();
     soon(transaction.abort()).await.unwrap();
     for ack in [sent, unsent] {
-        assert_eq!(soon(ack).await.unwrap_err().kind, Kind::Closed);
+        let error = soon(ack).await.unwrap_err();
+        assert_eq!(error.kind, Kind::Closed);
+        assert!(!error.is_permanent());
     }
     fake.change(|state| state.holds_produces = false);
     let mut transaction = begin(&mut producer).await;
