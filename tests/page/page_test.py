@@ -221,6 +221,18 @@ def check_order_of_notes(browser):
     assert shown.startswith("Problem. corrupt.Slow disk."), shown
 
 
+def check_throttled_clients(browser):
+    client = {"id": MARKUP, "principal": "User:a", "throttled_by": ["consumer_byte_rate"]}
+    shown = browser.run(f"""import('{PAGE}page/cluster.js').then(async ({{ clusterView }}) => {{
+        const [view, status] = [clusterView(), await (await fetch('{PAGE}api/status')).json()];
+        return [[], [{json.dumps(client)}]].map((clients) => {{
+            view.update({{ ...status, throttled_clients: clients }});
+            return [...view.node.querySelectorAll('#throttled td')].map((cell) => cell.textContent);
+        }});
+    }})""")
+    assert shown == [[], [MARKUP, "User:a", "consumer_byte_rate"]], shown
+
+
 def check_outages(browser, nodes):
     click(browser, "Cluster")
     nodes[2].kill()
@@ -254,6 +266,7 @@ def main():
         check_group(browser, stack)
         check_lists(browser)
         check_order_of_notes(browser)
+        check_throttled_clients(browser)
         check_outages(browser, nodes)
     print(f"the status page works; screenshots are in {DIR}")
 

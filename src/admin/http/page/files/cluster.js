@@ -34,7 +34,7 @@ export function clusterView() {
     };
     redraw(upper, notes(status), cards(status), phases(status), nodes(status));
     lists.forEach((list) => list.update(status));
-    redraw(lower, mirrors(status, listed), clients(status, listed), moves(status, listed));
+    redraw(lower, mirrors(status, listed), clients(status, listed), throttledClients(status, listed), moves(status, listed));
   };
   return { node, update };
 }
@@ -153,6 +153,14 @@ function clients(status, listed) {
     ["per produce", marked(size)],
     ["core time", (client) => `${(client.busy_per_mille / 10).toFixed(1)} %`],
   ], status.clients, 0, "No client has sent a request in the last 10 s."));
+}
+
+function throttledClients({ throttled_clients: all }, listed) {
+  return all?.length > 0 && section("throttled", "Throttled clients", "see 'corelog quota list'", listed("throttled", [
+    ["client", (client) => name(client.id), "words"],
+    ["principal", (client) => name(client.principal), "words"],
+    ["quota", (client) => el("span.warn", client.throttled_by.join(", ")), "words"],
+  ], all, 0));
 }
 
 function moves(status, listed) {
