@@ -39,8 +39,8 @@ pub use problems::{Hint, HintChange};
 pub use ranking::{Ranking, RankingCandidate};
 pub use recent::{
     BusiestTopic, ClientRates, ConsumerGroupMetrics, CoreUtilization, DiskSpaceMetrics,
-    LatencyPercentiles, PartitionSkew, ProducePhaseLatencies, RecentMetrics, SlowProduce,
-    TopicLoad,
+    GroupTopicLag, LatencyPercentiles, PartitionSkew, ProducePhaseLatencies, RecentMetrics,
+    SlowProduce, TopicLoad,
 };
 pub use status::{
     ClusterOverview, HISTORY_STEP_SECONDS, HistoryPoint, MetricsReport, NodeOverview,

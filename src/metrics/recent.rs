@@ -149,7 +149,7 @@ pub struct ConsumerGroupMetrics {
     /// The age of the oldest record that the group has not committed. It is at most the time for
     /// which this node has tracked the partition.
     pub lag_seconds: u64,
-    /// Whether the current end of some partition is unknown, so that the real lag may be larger.
+    /// Whether the real lag may be larger: a partition's end is unknown, or ACLs hide a topic.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_lag_partial: bool,
     /// The longest time for which records have waited in a partition without any commit for that
@@ -163,6 +163,18 @@ pub struct ConsumerGroupMetrics {
     /// The rate at which the lag grows, negative if it shrinks (derived). `None` during the first
     /// seconds.
     pub trend_records_per_minute: Option<i64>,
+    /// The lag by topic, for applying ACLs. If this is empty, all lag counts as that of `topic`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub topic_lags: Vec<GroupTopicLag>,
+}
+
+/// The part of a group's lag that is in one topic.
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct GroupTopicLag {
+    pub topic: String,
+    pub records: u64,
+    pub seconds: u64,
 }
 
 /// The recent request and byte rates of a client: all connections with the same client id and
@@ -198,6 +210,20 @@ pub(crate) fn select_slowest(requests: impl Iterator<Item = SlowProduce>) -> Vec
     requests.sort_by_key(|request| std::cmp::Reverse(request.total_us));
     requests.truncate(SLOWEST_PRODUCES_MAX);
     requests
+}
+
+impl ConsumerGroupMetrics {
+    /// Removes the lag by topic from the row, and returns it. The totals stay.
+    pub(crate) fn take_topic_lags(&mut self) -> Vec<GroupTopicLag> {
+        match &self.topic {
+            Some(topic) if self.topic_lags.is_empty() => vec![GroupTopicLag {
+                topic: topic.clone(),
+                records: self.lag_records,
+                seconds: self.lag_seconds,
+            }],
+            _ => std::mem::take(&mut self.topic_lags),
+        }
+    }
 }
 
 impl DiskSpaceMetrics {

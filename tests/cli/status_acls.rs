@@ -139,6 +139,43 @@ fn check_metrics(node: &Secured) {
 }
 
 #[test]
+fn the_lag_of_a_group_leaves_out_hidden_topics() {
+    let node = Secured::start();
+    for command in [
+        "topic create open hidden",
+        "group seek readers --to start -t open",
+        "group seek readers --to start -t hidden",
+        "user create viewer --password-file FILE",
+        "acl allow viewer --read open --group readers",
+        "acl allow viewer --operation Describe --cluster",
+    ] {
+        node.until("admin", command, |(code, ..)| *code == 0);
+    }
+    let login = login("admin");
+    for (topic, count) in [("open", 5), ("hidden", 2)] {
+        let mut produce = vec!["produce", topic];
+        produce.extend(login.iter().flat_map(|x| ["-X", x]));
+        assert_eq!(run(&node.address, &produce, &"record\n".repeat(count)).0, 0);
+    }
+    for (path, before, after) in [
+        ("/api/status", "\"lag_records\":", ","),
+        ("/api/groups", "\"lag_records\":", ","),
+        (
+            "/metrics",
+            "_lag_records{node=\"1\",group=\"readers\"} ",
+            "\n",
+        ),
+    ] {
+        for (user, lag) in [("admin", 7), ("viewer", 5)] {
+            let expected = format!("{before}{lag}{after}");
+            node.until("admin", "topic list", |_| {
+                node.page(user, path).1.contains(&expected)
+            });
+        }
+    }
+}
+
+#[test]
 fn may_stop_names_only_the_topics_that_a_viewer_may_describe() {
     let node = with_records();
     for command in [

@@ -40,9 +40,9 @@ impl StatusService {
         let visible = status
             .groups
             .iter()
-            .filter(|group| permissions.may_describe(StatusResource::Group(&group.id)));
+            .filter_map(|group| group.for_viewer(&|resource| permissions.may_describe(resource)));
         let mut page = query.select_page(
-            visible.collect::<Vec<&ConsumerGroupMetrics>>(),
+            visible.collect::<Vec<ConsumerGroupMetrics>>(),
             |group| &group.id,
             &[
                 ("lag_records", |group| Some(group.lag_records.into())),
@@ -52,13 +52,7 @@ impl StatusService {
                     group.trend_records_per_minute.map(i128::from)
                 }),
             ],
-            |&group| {
-                let mut redacted = group.clone();
-                redacted
-                    .topic
-                    .take_if(|name| !permissions.may_describe(StatusResource::Topic(name)));
-                json!(redacted)
-            },
+            |group| json!(group),
         )?;
         page["gaps"] = missing_stats_notes(status, image.feature_level()).into();
         Ok(page)

@@ -113,7 +113,10 @@ impl Exposition {
                     }
                 }
             }
-            if metric.name == HINT_METRIC || matches!(metric.source, MetricSource::Scraper) {
+            if metric.name == HINT_METRIC
+                || metric.is_group_lag()
+                || matches!(metric.source, MetricSource::Scraper)
+            {
                 scrape
                     .rewritten_gauges
                     .push((metric, metric_start..text.len()));

@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::exposition::render_gauge;
-use super::table::{HINT_METRIC, Metric, collect_hints};
+use super::table::{HINT_METRIC, Metric, MetricSource};
 use crate::status::redact_hint;
 use crate::{IntervalMetrics, StatusResource};
 
@@ -62,16 +62,26 @@ impl Scrape {
                 missing_acls.extend(missing);
             }
         }
+        if self
+            .interval
+            .groups
+            .iter()
+            .any(|group| group.has_hidden_lag(may_describe))
+        {
+            missing_acls.insert("Topic");
+        }
+        let visible = self.visible_interval(may_describe);
         for (metric, lines) in &self.rewritten_gauges {
             let replacement = render_gauge(metric, self.interval.node, |sink| {
-                if metric.name == HINT_METRIC {
-                    collect_hints(&self.visible_hints(may_describe), sink);
+                if let MetricSource::Current(collect) = metric.source {
+                    collect(&visible, sink);
                 } else {
                     for resource_type in &missing_acls {
                         sink.add_value(&["Describe", resource_type], 1.0);
                     }
                 }
             });
+            edits.retain(|start, _| !lines.contains(start));
             edits.insert(lines.start, (lines.end, replacement));
         }
         let mut text = String::new();
@@ -84,12 +94,21 @@ impl Scrape {
         FilteredScrape { text, missing_acls }
     }
 
-    /// Returns an interval that has only the hints and outages that the scraper may see.
-    fn visible_hints(&self, may_describe: &dyn Fn(StatusResource<'_>) -> bool) -> IntervalMetrics {
+    /// Returns an interval that has only the hints, outages and groups that the scraper may see.
+    fn visible_interval(
+        &self,
+        may_describe: &dyn Fn(StatusResource<'_>) -> bool,
+    ) -> IntervalMetrics {
         let hints = self.interval.hints.iter();
         IntervalMetrics {
             cluster: self.interval.cluster.clone(),
             peers: self.interval.peers.clone(),
+            groups: self
+                .interval
+                .groups
+                .iter()
+                .filter_map(|group| group.for_viewer(may_describe))
+                .collect(),
             hints: hints
                 .filter_map(|hint| redact_hint(hint.clone(), may_describe))
                 .collect(),

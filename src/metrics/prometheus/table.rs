@@ -76,6 +76,13 @@ pub(super) const READY_HELP: &str =
 /// The table's name of the metric that has the hints.
 pub(super) const HINT_METRIC: &str = "hint";
 
+impl Metric {
+    /// Returns whether the metric is computed from a group's lag in all its topics.
+    pub(super) fn is_group_lag(&self) -> bool {
+        self.name.starts_with("group_lag_")
+    }
+}
+
 /// Returns the descriptions of `corelog_ready` and of all metrics of this table, in the order of
 /// `/metrics`.
 pub fn describe_metric_table() -> Vec<MetricDescription> {
@@ -382,7 +389,7 @@ fn collect_mirror_values(
 }
 
 /// Emits a series of `corelog_hint` for each active hint.
-pub(super) fn collect_hints(metrics: &IntervalMetrics, sink: &mut dyn SeriesSink) {
+fn collect_hints(metrics: &IntervalMetrics, sink: &mut dyn SeriesSink) {
     // Outages have no rule, so they are not in the list of hints.
     if !metrics.cluster.has_quorum {
         sink.add_value(&[Hint::QUORUM_LOST], 1.0);

@@ -1,9 +1,12 @@
 //! The status of the whole cluster, as one node sees it.
 
+use std::cmp::Reverse;
+
 use crate::{LimitedClient, SlowProduce};
 use serde::{Deserialize, Serialize};
 
 use super::report::HistoryPoint;
+use crate::humanize::format_name;
 use crate::mirror::MirrorMetrics;
 use crate::problems::Hint;
 use crate::recent::{
@@ -209,7 +212,9 @@ impl ClusterOverview {
     ) -> Self {
         let may_see_topic = |name: &str| may_describe(StatusResource::Topic(name));
         let hints = self.hints.iter();
-        let hints = hints.filter_map(|hint| redact_hint(hint.clone(), may_describe));
+        let hints = hints.filter_map(|hint| {
+            redact_hint(self.without_hidden_lag(hint, may_describe), may_describe)
+        });
         if detail == StatusDetail::Hints {
             return Self {
                 now_ms: self.now_ms,
@@ -225,12 +230,14 @@ impl ClusterOverview {
             .mirrors
             .retain(|listed| may_see_topic(&listed.topic));
         visible.moves.retain(|listed| may_see_topic(&listed.topic));
+        visible.groups = self
+            .groups
+            .iter()
+            .filter_map(|group| group.for_viewer(may_describe))
+            .collect();
         visible
             .groups
-            .retain(|group| may_describe(StatusResource::Group(&group.id)));
-        for group in &mut visible.groups {
-            group.topic.take_if(|name| !may_see_topic(name));
-        }
+            .sort_by_key(|group| Reverse(group.lag_records));
         let metrics = visible.nodes.iter_mut().flat_map(|node| &mut node.figures);
         for core in metrics.flat_map(|metrics| &mut metrics.cores) {
             core.busiest
@@ -254,6 +261,35 @@ impl ClusterOverview {
         visible.clients.truncate(LIST_ITEMS_MAX);
         visible.moves.truncate(LIST_ITEMS_MAX);
         visible
+    }
+
+    /// Returns the hint, without its figures if they include a group's lag in a hidden topic.
+    fn without_hidden_lag(
+        &self,
+        hint: &Hint,
+        may_describe: &dyn Fn(StatusResource<'_>) -> bool,
+    ) -> Hint {
+        let mut redacted = hint.clone();
+        let is_hidden = |name: &str| !may_describe(StatusResource::Topic(name));
+        if let Some(id) = &hint.group
+            && (hint.topic.as_deref().is_some_and(is_hidden)
+                || self
+                    .groups
+                    .iter()
+                    .any(|group| group.id == *id && group.has_hidden_lag(may_describe)))
+        {
+            let cause = hint
+                .quota
+                .as_ref()
+                .map(|quota| format!("; the quota {quota} throttles it"));
+            redacted.message = format!(
+                "group {} lags, at least partly in a topic that you may not describe{}",
+                format_name(id),
+                cause.unwrap_or_default()
+            );
+            redacted.without_topic = Some(redacted.message.clone());
+        }
+        redacted
     }
 
     /// Returns whether the cluster is healthy by the rule of `corelog cluster health`. Hints don't
@@ -289,6 +325,41 @@ impl ClusterOverview {
     /// The parser's message, if `text` is not a valid status.
     pub fn from_json(text: &[u8]) -> Result<Self, String> {
         serde_json::from_slice(text).map_err(|error| error.to_string())
+    }
+}
+
+impl ConsumerGroupMetrics {
+    /// Returns the row with only the lag in the topics that the viewer may describe. Returns `None`
+    /// if the viewer may not describe the group.
+    pub fn for_viewer(&self, may_describe: &dyn Fn(StatusResource<'_>) -> bool) -> Option<Self> {
+        let mut visible = may_describe(StatusResource::Group(&self.id)).then(|| self.clone())?;
+        let mut lags = visible.take_topic_lags();
+        if self.has_hidden_lag(may_describe) {
+            lags.retain(|lag| may_describe(StatusResource::Topic(&lag.topic)));
+            visible.lag_records = lags
+                .iter()
+                .map(|lag| lag.records)
+                .fold(0, u64::saturating_add);
+            visible.lag_seconds = lags.iter().map(|lag| lag.seconds).max().unwrap_or(0);
+            visible.uncommitted_seconds = self.uncommitted_seconds.min(visible.lag_seconds);
+            visible.topic = lags
+                .into_iter()
+                .max_by_key(|lag| lag.records)
+                .map(|lag| lag.topic);
+            visible.is_lag_partial = true;
+            visible.trend_records_per_minute = None;
+        }
+        Some(visible)
+    }
+
+    /// Returns whether the group lags in a topic that the viewer may not describe.
+    pub(crate) fn has_hidden_lag(&self, may_describe: &dyn Fn(StatusResource<'_>) -> bool) -> bool {
+        let mut topics = self
+            .topic_lags
+            .iter()
+            .map(|lag| &lag.topic)
+            .chain(&self.topic);
+        topics.any(|name| !may_describe(StatusResource::Topic(name)))
     }
 }
 

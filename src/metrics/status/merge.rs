@@ -187,6 +187,7 @@ fn merge_groups(metrics: &[&RecentMetrics]) -> Vec<ConsumerGroupMetrics> {
     for group in metrics.iter().flat_map(|node| &node.groups) {
         let add = |sum: &mut ConsumerGroupMetrics| {
             if group.members.is_none() {
+                sum.topic_lags = [sum.take_topic_lags(), group.clone().take_topic_lags()].concat();
                 sum.lag_records += group.lag_records;
                 sum.is_lag_partial |= group.is_lag_partial;
                 sum.lag_seconds = sum.lag_seconds.max(group.lag_seconds);

@@ -179,6 +179,40 @@ fn what_several_nodes_report_is_summed_and_listed_once() {
 }
 
 #[test]
+fn a_share_group_and_its_hint_have_no_figures_of_a_hidden_topic() {
+    let mut reports = [1, 2].map(report_with_hints);
+    for (report, (topic, lag)) in reports.iter_mut().zip([("open", 3), ("secret", 40)]) {
+        report.figures.groups = vec![ConsumerGroupMetrics {
+            id: "readers".into(),
+            topic: Some(topic.into()),
+            lag_records: lag,
+            lag_seconds: lag,
+            ..ConsumerGroupMetrics::default()
+        }];
+        for hint in &mut report.hints {
+            hint.topic = Some(topic.into());
+        }
+    }
+    let status = cluster(&[true; 2], 0, 0)
+        .with_reports(&[received(1, 0, &reports[0]), received(2, 0, &reports[1])]);
+    let redacted = "group readers lags, at least partly in a topic that you may not describe";
+    for (hidden, expected) in [("other", (43, 40, false)), ("secret", (3, 3, true))] {
+        let visible = status.for_viewer(StatusDetail::Everything, &|resource| {
+            resource != StatusResource::Topic(hidden)
+        });
+        let group = &visible.groups[0];
+        assert_eq!(
+            (
+                group.lag_records,
+                group.lag_seconds,
+                messages(&visible).contains(&redacted)
+            ),
+            expected
+        );
+    }
+}
+
+#[test]
 fn a_viewer_reads_no_name_that_is_forbidden() {
     let report = report_with_hints(1);
     let mut status = cluster(&[true], 0, 0).with_reports(&[received(1, 0, &report)]);

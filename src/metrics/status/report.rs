@@ -73,6 +73,14 @@ impl MetricsReport {
             if bytes.len() <= bytes_max || items_max == 0 {
                 return bytes;
             }
+            let groups = &mut self.figures.groups;
+            if groups.iter().any(|group| !group.topic_lags.is_empty()) {
+                // These details must not displace whole rows.
+                for group in groups {
+                    group.topic_lags.clear();
+                }
+                continue;
+            }
             items_max /= 2;
             self.figures.topics.truncate(items_max);
             self.figures.groups.truncate(items_max);

@@ -1,6 +1,6 @@
 //! Computes the lag of the groups that this node coordinates, in records and in seconds.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use corelog_admin::{ConsumerLag, PartitionLag};
@@ -9,8 +9,8 @@ use corelog_broker::PartitionKey;
 use corelog_broker::sample::{GroupPartitionProgress, GroupsSample};
 use corelog_cluster::MetadataImage;
 use corelog_metrics::{
-    ArrivalTimes, ConsumerGroupMetrics, GROUP_NAME_BYTES_MAX, NAMED_ROWS_MAX, OTHER_ROW_NAME,
-    Ranking, RankingCandidate, lag_records,
+    ArrivalTimes, ConsumerGroupMetrics, GROUP_NAME_BYTES_MAX, GroupTopicLag, NAMED_ROWS_MAX,
+    OTHER_ROW_NAME, Ranking, RankingCandidate, lag_records,
 };
 
 use super::sampling::IntervalSample;
@@ -64,7 +64,7 @@ struct TrackedPartition {
 }
 
 /// A group's lag in one partition, or combined over several.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Default)]
 struct GroupLag {
     /// The number of members. `None` for a share group.
     members: Option<u32>,
@@ -79,6 +79,8 @@ struct GroupLag {
     last_commit: Option<TimestampMs>,
     /// The largest lag in records, and the partition that has it.
     worst_partition: Option<(u64, PartitionKey)>,
+    /// The lag in records and in seconds of each topic that has any. Empty for a single partition.
+    by_topic: BTreeMap<TopicId, (u64, f64)>,
 }
 
 impl GroupLagTracker {
@@ -202,9 +204,12 @@ impl CoreGroups {
             let end = current.map(|partition| Offset(partition.arrivals.high_watermark()));
             let lag =
                 tracked.map(|tracked| tracked.group_lag(now, time.wall_ms, reading_since, row));
-            sum.merge(&lag.unwrap_or_default());
+            if let Some(lag) = &lag {
+                sum.merge(lag);
+                sum.add_topic_lag(row.topic, lag.records, lag.seconds);
+            }
             sum.is_partial |= end.is_none();
-            let lag = end.and(lag);
+            let lag = end.and(lag.as_ref());
             by_partition.push(PartitionLag {
                 group: Arc::clone(&row.group),
                 key: partition_key(row),
@@ -271,6 +276,7 @@ impl TrackedPartition {
             uncommitted_seconds: since_commit.min(seconds).min(now - reading_since),
             last_commit: row.committed_at,
             worst_partition: (records > 0).then_some((records, partition_key(row))),
+            by_topic: BTreeMap::new(),
         }
     }
 }
@@ -285,13 +291,34 @@ impl GroupLag {
         self.uncommitted_seconds = self.uncommitted_seconds.max(other.uncommitted_seconds);
         self.last_commit = self.last_commit.max(other.last_commit);
         self.worst_partition = self.worst_partition.max(other.worst_partition);
+        for (&topic, &(records, seconds)) in &other.by_topic {
+            self.add_topic_lag(topic, records, seconds);
+        }
+    }
+
+    /// Adds to the lag of one topic, but not to the totals.
+    fn add_topic_lag(&mut self, topic: TopicId, records: u64, seconds: f64) {
+        if records > 0 {
+            let sum = self.by_topic.entry(topic).or_default();
+            *sum = (sum.0.saturating_add(records), sum.1.max(seconds));
+        }
     }
 
     /// Converts the lag to the metrics row of the group `name`.
-    fn to_row(self, name: &str, image: &MetadataImage) -> ConsumerGroupMetrics {
+    fn to_row(&self, name: &str, image: &MetadataImage) -> ConsumerGroupMetrics {
         let topic = self
             .worst_partition
             .and_then(|(_, key)| image.topic(key.topic));
+        let topic_lags = self
+            .by_topic
+            .iter()
+            .filter_map(|(&id, &(records, seconds))| {
+                Some(GroupTopicLag {
+                    topic: image.topic(id)?.name.clone(),
+                    records,
+                    seconds: seconds.round() as u64,
+                })
+            });
         ConsumerGroupMetrics {
             id: name.to_owned(),
             members: self.members.filter(|_| name != OTHER_ROW_NAME),
@@ -302,6 +329,11 @@ impl GroupLag {
             last_commit_ms: self.last_commit.map(|time| time.0),
             topic: topic.map(|topic| topic.name.clone()),
             trend_records_per_minute: None,
+            topic_lags: if self.by_topic.len() > 1 {
+                topic_lags.collect()
+            } else {
+                Vec::new()
+            },
         }
     }
 }
