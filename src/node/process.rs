@@ -59,6 +59,8 @@ const FREED_MEMORY_RETENTION: Duration = Duration::from_secs(10);
 const MESH_CHANNEL_CAPACITY: usize = 64;
 /// The kernel's id of the current boot. A container sees the id of its host.
 const BOOT_ID_PATH: &str = "/proc/sys/kernel/random/boot_id";
+/// The kernel's link to this program. It works even after an upgrade has replaced the file.
+const RUNNING_PROGRAM_PATH: &str = "/proc/self/exe";
 
 /// Runs a broker until SIGTERM or SIGINT. A second signal ends the process at once.
 ///
@@ -319,10 +321,10 @@ impl Machine for HostProcess {
         let mut arguments = std::env::args_os();
         let arg0 = arguments.next().unwrap_or_default();
         Box::pin(async {
-            match std::env::current_exe() {
-                Ok(program) => Command::new(program).arg0(arg0).args(arguments).exec(),
-                Err(error) => error,
-            }
+            // The file's path is preferred, because `ps` shows its last part as the process's name.
+            let path = std::env::current_exe().ok().filter(|path| path.exists());
+            let program = path.unwrap_or_else(|| RUNNING_PROGRAM_PATH.into());
+            Command::new(program).arg0(arg0).args(arguments).exec()
         })
     }
 }

@@ -35,3 +35,8 @@ fn all_listeners_follow_their_host_name_to_a_new_address() {
 fn a_lost_address_is_reported_until_it_returns() {
     check("fixed");
 }
+
+#[test]
+fn a_node_restarts_itself_after_its_program_was_replaced() {
+    check("upgraded");
+}

@@ -4,6 +4,8 @@ tests/cli/addresses.rs runs this in new network, mount and process namespaces.
 """
 
 import http.client
+import os
+import shutil
 import socket
 import subprocess
 import sys
@@ -20,9 +22,9 @@ NAMES = {}
 class Node:
     """A node in its own network namespace. `number` is its id, and the last byte of its first address."""
 
-    def __init__(self, name, number, flags):
+    def __init__(self, name, number, flags, *, binary=BINARY):
         self.number, self.log_file = number, SCRATCH / f"{name}.log"
-        serve = [BINARY, "serve", "--data", SCRATCH / name, f"--node-id={number}", "--cores=1", "--insecure", *flags.split()]
+        serve = [binary, "serve", "--data", SCRATCH / name, f"--node-id={number}", "--cores=1", "--insecure", *flags.split()]
         serve += ["--security-dir=off", "--set=log.journal_file_bytes=16MiB"]
         waiting = ["unshare", "--net", "sh", "-c", 'echo isolated; read -r _; exec "$@"', "_"]
         with self.log_file.open("w") as log:
@@ -110,13 +112,30 @@ def fixed():
     same(node.log().count("is ready"), 1)
 
 
+def upgraded():
+    installed = SCRATCH / "corelog"
+    try:
+        os.link(BINARY, installed)
+    except OSError:
+        shutil.copy(BINARY, installed)
+    node = Node("a", 2, "--listen-kafka a:9092 --advertise-kafka a:9092", binary=installed)
+    until("is ready", node.log)
+    installed.unlink()
+    installed.write_text("another version")
+    for number in (12, 22):
+        node.drop_address()
+        node.add_address(number)
+        NAMES["a"] = number
+        until(f"kafka       {NETWORK}.{number}:9092", node.log)
+
+
 run("ip", "link", "set", "lo", "up")
 for file, text in (("resolv.conf", RESOLV_CONF), ("nsswitch.conf", "hosts: dns")):
     (SCRATCH / file).write_text(text + "\n")
     run("mount", "--bind", SCRATCH / file, f"/etc/{file}")
 open_network(NAMES)
 try:
-    {"named": named, "fixed": fixed}[SCENARIO]()
+    {"named": named, "fixed": fixed, "upgraded": upgraded}[SCENARIO]()
 except Exception:
     for path in sorted(SCRATCH.glob("*.log")):
         print(f"-- {path.name}\n{path.read_text()[-4000:]}", file=sys.stderr)
