@@ -40,3 +40,8 @@ fn a_lost_address_is_reported_until_it_returns() {
 fn a_node_restarts_itself_after_its_program_was_replaced() {
     check("upgraded");
 }
+
+#[test]
+fn a_start_without_the_address_blames_no_other_program() {
+    check("absent");
+}

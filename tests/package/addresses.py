@@ -112,6 +112,12 @@ def fixed():
     same(node.log().count("is ready"), 1)
 
 
+def absent():
+    node = Node("a", 2, f"--listen-native {NETWORK}.12:9192")
+    same(node.process.wait(timeout=120), 1)
+    has(node.log(), "Give this machine that address, or choose another native.listen")
+
+
 def upgraded():
     installed = SCRATCH / "corelog"
     try:
@@ -135,7 +141,7 @@ for file, text in (("resolv.conf", RESOLV_CONF), ("nsswitch.conf", "hosts: dns")
     run("mount", "--bind", SCRATCH / file, f"/etc/{file}")
 open_network(NAMES)
 try:
-    {"named": named, "fixed": fixed, "upgraded": upgraded}[SCENARIO]()
+    {"named": named, "fixed": fixed, "absent": absent, "upgraded": upgraded}[SCENARIO]()
 except Exception:
     for path in sorted(SCRATCH.glob("*.log")):
         print(f"-- {path.name}\n{path.read_text()[-4000:]}", file=sys.stderr)

@@ -308,9 +308,13 @@ async fn reserve_port(
         match PortReservation::reserve(address) {
             Ok(reserved) => return Ok(reserved),
             Err(error) if rt.now() >= deadline => {
+                let remedy = match error.kind() {
+                    ErrorKind::AddrNotAvailable => "Give this machine that address",
+                    _ => "Stop what uses it",
+                };
                 return Err(Error::new(error)
                     .context(format!("cannot listen on {address}"))
-                    .hint(format!(". Stop what uses it, or choose another {setting}")));
+                    .hint(format!(". {remedy}, or choose another {setting}")));
             }
             Err(_) => rt.sleep(PORT_RETRY_INTERVAL).await,
         }
