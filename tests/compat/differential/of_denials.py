@@ -4,6 +4,8 @@ Only what the ACLs decide is compared: the codes of refusals and where they stan
 authorized operations. A case notes that for a user without a deny, and for each deny that makes a difference.
 """
 
+import itertools
+
 import bodies
 from batches import TRANSACTIONAL, batch
 from of_policy import (
@@ -30,8 +32,11 @@ OPERATIONS += ["IdempotentWrite", "CreateTokens", "DescribeTokens", "TwoPhaseCom
 DENIES = {
     f"{operation}On{kind}": (number, TYPES[kind]) for kind in TYPES for number, operation in enumerate(OPERATIONS, ALL_OPERATIONS)
 }
+# Three operations decide on the deletion of a topic, so each combination of their denies has a user.
+DELETION_DENIES = ["DescribeOnTopic", "DeleteOnTopic", "DeleteOnCluster"]
+DELETERS = {"But".join(["All", *denied]): denied for count in range(4) for denied in itertools.combinations(DELETION_DENIES, count)}
 FREE, ADMIN, PASSWORD = "NoDeny", "admin", "secret"
-PASSWORDS = " ".join(f'user_{user}="{PASSWORD}"' for user in [ADMIN, FREE, *DENIES])
+PASSWORDS = " ".join(f'user_{user}="{PASSWORD}"' for user in [ADMIN, FREE, *DENIES, *DELETERS])
 JAAS = f'org.apache.kafka.common.security.plain.PlainLoginModule required username="{ADMIN}" password="{PASSWORD}" {PASSWORDS};'
 REFUSALS = {29, 30, 31, 53}
 # Parts of the names of the APIs that corelog doesn't serve.
@@ -209,4 +214,22 @@ def denials(probe: Probe) -> None:
                     noted[user] = found
 
 
-ALL = [denials]
+def denied_deletions(probe: Probe) -> None:
+    """DeleteTopics by name and by id: the error code, and whether the response has the topic's name and id."""
+    until("a login", lambda: log_in(probe, ADMIN))
+    acls = [acl(user, ALLOW, ALL_OPERATIONS, kind) for user in DELETERS for kind in [TOPIC, CLUSTER]]
+    acls += [acl(user, DENY, *DENIES[deny]) for user, denied in DELETERS.items() for deny in denied]
+    probe.insist("CreateAcls", 1, {"Creations": acls})
+    for user, key, state in itertools.product(DELETERS, ["Name", "TopicId"], ["existing", "missing"]):
+        assert log_in(probe, ADMIN)
+        [topic] = probe.insist("CreateTopics", 1, new_topic(probe.name("deleted")))["Topics"]
+        body = {"Topics": [{"Name": None, key: topic[key]}], "TimeoutMs": 20_000}
+        if state == "missing":
+            probe.insist("DeleteTopics", 1, body, 6)
+        assert log_in(probe, user), user
+        [result] = probe.send("DeleteTopics", 1, body, 6)["Responses"]
+        shown = {f"Has{field}": result[field] == topic[field] for field in ["Name", "TopicId"]}
+        probe.note("DeleteTopics", f"{state}, by {key}, as {user}", {"ErrorCode": result["ErrorCode"], **shown}, 6)
+
+
+ALL = [denials, denied_deletions]
