@@ -15,7 +15,7 @@ use super::common::{
     CommandError, CommonArgs, EXIT_PARTIAL, check_failures, format_table, has_error_code, print,
     print_json, print_stderr, run,
 };
-use super::names::{parse_single_name, split_names};
+use super::names::{format_single_name, parse_single_name, split_names};
 use super::terminal::escape_line;
 
 /// Manage ACLs. Once clients authenticate, they can only do what an ACL allows.
@@ -282,9 +282,9 @@ impl RevokeAclsArgs {
             .filter(is_selected)
             .collect();
         let hint = Some(format!(
-            "'corelog acl list {}' shows its ACLs. Revoke one by the name that it has there, or override it with \
-             'corelog acl deny'.",
-            escape_line(change.principal.trim_start_matches("User:"))
+            "'corelog acl list {}' shows its ACLs. Revoke one by the name that it has there, with '\\,' for a \
+             comma in it, or override it with 'corelog acl deny'.",
+            format_single_name(change.principal.trim_start_matches("User:"))
         ));
         if selected.is_empty() {
             let message = format!("{} has no such ACL", escape_line(&change.principal));

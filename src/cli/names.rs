@@ -4,7 +4,7 @@
 //! |---|---|
 //! | topics or settings, which never have one | separates them |
 //! | the groups or transactional ids of ACLs | separates them |
-//! | the one user or client id of an ACL or a quota | is refused, except in an X.509 subject |
+//! | the one user or client id of an ACL or a quota | is refused, unless the name starts with `KEY=` |
 //! | groups, transactional ids or users to act on | is part of the name, and a note says so |
 //!
 //! In ACLs and quotas, `\,` is a comma within a name.
@@ -42,8 +42,15 @@ pub(crate) fn split_names(text: &str) -> Vec<String> {
 pub(crate) fn parse_single_name(text: &str) -> Result<String, String> {
     let names = split_names(text);
     // A certificate's subject, such as `CN=a,O=b\, c`, keeps its commas and its escapes.
-    let is_attribute = |name: &String| name.contains('=');
-    if names.iter().all(is_attribute) && !names[1..].iter().any(|name| name.starts_with("User:")) {
+    let starts_like_subject = text
+        .split(',')
+        .next()
+        .is_some_and(|first| first.contains('='));
+    if starts_like_subject && !names[1..].iter().any(|name| name.starts_with("User:")) {
+        // `app=a,b` is no subject. It has no other spelling, because an escape would be kept.
+        if !names.iter().all(|name| name.contains('=')) {
+            print_one_name_note(text);
+        }
         return Ok(text.to_owned());
     }
     match &names[..] {
@@ -55,16 +62,31 @@ pub(crate) fn parse_single_name(text: &str) -> Result<String, String> {
     }
 }
 
+/// Formats a name for a command in a hint, with the escapes that [`parse_single_name`] needs.
+pub(crate) fn format_single_name(name: &str) -> String {
+    let name = escape_line(name);
+    match name.split_once(',') {
+        // Without quotes, a shell would drop the backslashes.
+        Some((first, _)) if first.contains('=') => format!("\"{name}\""),
+        Some(_) => format!("\"{}\"", name.replace(',', r"\,")),
+        None => name,
+    }
+}
+
 /// Takes a name as it is, and prints a note if it looks like a list. Splitting it could make a
 /// command delete `a` and `b` in place of `a,b`.
 pub(crate) fn parse_literal_name(text: &str) -> Result<String, Infallible> {
     if text.contains(',') {
-        print_stderr(&format!(
-            "corelog: note: '{}' is read as one name, and not as a list",
-            escape_line(text)
-        ));
+        print_one_name_note(text);
     }
     Ok(text.to_owned())
+}
+
+fn print_one_name_note(text: &str) {
+    print_stderr(&format!(
+        "corelog: note: '{}' is read as one name, and not as a list",
+        escape_line(text)
+    ));
 }
 
 #[cfg(test)]
@@ -83,8 +105,17 @@ mod tests {
             assert_eq!(parse_single_name(name).as_deref(), Ok(name));
         }
         assert_eq!(parse_single_name(r"a\,b").as_deref(), Ok("a,b"));
-        for list in ["a,b", "a,", "CN=a,b", "User:CN=a,User:CN=b"] {
+        for list in ["a,b", "a,", "b,CN=a", "User:CN=a,User:CN=b"] {
             assert!(parse_single_name(list).is_err(), "{list}");
+        }
+    }
+
+    #[test]
+    fn a_name_from_a_hint_is_read_as_that_name() {
+        for name in ["a", "a,b", "app=a,b", "a,zone=b", r"CN=a\,b,O=c"] {
+            let shown = format_single_name(name);
+            let parsed = parse_single_name(shown.trim_matches('"'));
+            assert_eq!(parsed.as_deref(), Ok(name));
         }
     }
 }

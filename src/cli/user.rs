@@ -17,7 +17,7 @@ use serde_json::json;
 use super::common::{
     CommandError, CommonArgs, EXIT_PARTIAL, format_table, print, print_json, print_stderr, run,
 };
-use super::names::parse_literal_name;
+use super::names::{format_single_name, parse_literal_name};
 use super::terminal::{escape_line, pluralize};
 use super::user_settings::UserClientSettings;
 
@@ -138,7 +138,8 @@ impl UserPasswordArgs {
         .await?;
         if !self.common.is_json() {
             print_stderr(&format!(
-                "Grant it permissions with ACLs, such as: corelog acl allow {name} --read TOPIC --group GROUP"
+                "Grant it permissions with ACLs, such as: corelog acl allow {} --read TOPIC --group GROUP",
+                format_single_name(&self.name)
             ));
         }
         Ok(())
@@ -341,12 +342,13 @@ impl DeleteUsersArgs {
             return print_json(&values.collect());
         }
         for (name, acl_count) in deleted {
+            let argument = format_single_name(name);
             let name = escape_line(name);
             let verb = if self.dry { "Would delete" } else { "Deleted" };
             print(&format!("{verb} user {name}\n"))?;
             if *acl_count > 0 {
                 print_stderr(&format!(
-                    "A new user of this name would get its {}: 'corelog acl revoke {name} --all' prevents that.",
+                    "A new user of this name would get its {}: 'corelog acl revoke {argument} --all' prevents that.",
                     pluralize(*acl_count, "ACL")
                 ));
             }

@@ -376,6 +376,8 @@ fn a_list_with_commas_is_never_one_name_in_silence() {
         let (code, _, error) = run(line);
         assert!(code == 2 && error.contains("takes one name"), "{error}");
     }
+    let (_, _, error) = run("acl deny app=u,v --read a");
+    assert!(error.contains("'app=u,v' is read as one name"), "{error}");
     for line in ["group delete u,v", "txn describe u,v", "user delete u,v"] {
         let (_, _, error) = run(line);
         assert!(error.contains("'u,v' is read as one name"), "{error}");
