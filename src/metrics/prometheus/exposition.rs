@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::scrape::{ProtectedLabel, Scrape};
 use super::table::{
-    HINT_METRIC, METRICS, Metric, MetricKind, MetricSource, READY_HELP, READY_METRIC, SeriesSink,
+    METRICS, Metric, MetricKind, MetricSource, READY_HELP, READY_METRIC, SeriesSink,
 };
 use crate::{IntervalMetrics, LatencyHistogram, NAMED_ROWS_MAX};
 
@@ -113,10 +113,7 @@ impl Exposition {
                     }
                 }
             }
-            if metric.name == HINT_METRIC
-                || metric.is_group_lag()
-                || matches!(metric.source, MetricSource::Scraper)
-            {
+            if metric.is_per_scraper() {
                 scrape
                     .rewritten_gauges
                     .push((metric, metric_start..text.len()));

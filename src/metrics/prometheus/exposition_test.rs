@@ -223,3 +223,30 @@ fn a_scraper_gets_no_series_that_its_acls_hide() {
     ];
     assert_eq!(added, expected);
 }
+
+#[test]
+fn offline_partitions_of_hidden_topics_keep_the_series_of_their_alert() {
+    let mut metrics = IntervalMetrics::default();
+    for name in ["open", "secret", "private"] {
+        let mut topic = TopicMetrics {
+            name: name.into(),
+            ..TopicMetrics::default()
+        };
+        topic.degraded.offline = 2;
+        metrics.topics.push(topic);
+    }
+    let mut exposition = Exposition::default();
+    exposition.add(Arc::new(metrics));
+    let scrape = exposition.render(true);
+    let text = scrape
+        .filter(&|resource| resource == StatusResource::Topic("open"))
+        .text;
+    let series = text
+        .lines()
+        .filter_map(|line| line.strip_prefix("corelog_topic_degraded_partitions"));
+    let expected = [
+        r#"{node="0",topic="(other)",state="offline"} 4"#,
+        r#"{node="0",topic="open",state="offline"} 2"#,
+    ];
+    assert_eq!(Vec::from_iter(series), expected);
+}

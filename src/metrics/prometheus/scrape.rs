@@ -9,7 +9,9 @@ use std::sync::Arc;
 use super::exposition::render_gauge;
 use super::table::{HINT_METRIC, Metric, MetricSource};
 use crate::status::redact_hint;
-use crate::{IntervalMetrics, StatusResource};
+use crate::{
+    DegradedPartitionCounts, IntervalMetrics, OTHER_ROW_NAME, StatusResource, TopicMetrics,
+};
 
 /// All metrics of a node in Prometheus' text format. The text is rendered once for all scrapers.
 #[derive(Default)]
@@ -100,7 +102,23 @@ impl Scrape {
         may_describe: &dyn Fn(StatusResource<'_>) -> bool,
     ) -> IntervalMetrics {
         let hints = self.interval.hints.iter();
+        // Offline partitions must raise their alert even if their topic is hidden.
+        let degraded = self
+            .interval
+            .topics
+            .iter()
+            .filter(|topic| topic.degraded != DegradedPartitionCounts::default());
+        let topics = degraded.map(|topic| TopicMetrics {
+            name: if may_describe(StatusResource::Topic(&topic.name)) {
+                topic.name.clone()
+            } else {
+                OTHER_ROW_NAME.to_owned()
+            },
+            degraded: topic.degraded,
+            ..TopicMetrics::default()
+        });
         IntervalMetrics {
+            topics: topics.collect(),
             cluster: self.interval.cluster.clone(),
             peers: self.interval.peers.clone(),
             groups: self

@@ -77,9 +77,11 @@ pub(super) const READY_HELP: &str =
 pub(super) const HINT_METRIC: &str = "hint";
 
 impl Metric {
-    /// Returns whether the metric is computed from a group's lag in all its topics.
-    pub(super) fn is_group_lag(&self) -> bool {
-        self.name.starts_with("group_lag_")
+    /// Returns whether the metric is computed anew for each scraper, and not only filtered.
+    pub(super) fn is_per_scraper(&self) -> bool {
+        matches!(self.name, HINT_METRIC | "topic_degraded_partitions")
+            || self.name.starts_with("group_lag_")
+            || matches!(self.source, MetricSource::Scraper)
     }
 }
 
