@@ -4,7 +4,7 @@
 //! |---|---|
 //! | topics or settings, which never have one | separates them |
 //! | the groups or transactional ids of ACLs | separates them |
-//! | the one user or client id of an ACL or a quota | is refused, unless the name starts with `KEY=` |
+//! | the one user or client id of an ACL or a quota | is refused, except after `KEY=` |
 //! | groups, transactional ids or users to act on | is part of the name, and a note says so |
 //!
 //! In ACLs and quotas, `\,` is a comma within a name.
