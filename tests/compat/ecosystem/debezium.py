@@ -43,6 +43,8 @@ def postgresql(port, password):
 def configure_worker(workspace, url):
     """Returns the command that starts the worker."""
     workspace.create_user(SECTION)
+    for name in ["login.properties", "worker.properties"]:
+        assert (workspace.folder / name).stat().st_mode & 0o077 == 0, f"other users can read the password in {name}"
     plugins = workspace.folder / "connectors"
     shutil.copytree(workspace.jars("debezium"), plugins / "debezium")
     own = {

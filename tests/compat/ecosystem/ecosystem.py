@@ -27,7 +27,8 @@ def main():
     parser.add_argument("--only", nargs="+", choices=CHECKS)
     parser.add_argument("--karapace", metavar="PYTHON", type=os.path.abspath, help="the path of a Python that has Karapace")
     options = parser.parse_args()
-    names = options.only or list(CHECKS)
+    requested = set(options.only or CHECKS)
+    names = [name for name in CHECKS if name in requested]
     if "schema_registry" in names and not options.karapace:
         if options.only:
             parser.error("schema_registry needs --karapace")
@@ -43,7 +44,7 @@ def main():
     finally:
         code = cluster.stop()
     assert code == 0, f"a node has ended with {code}"
-    print(f"{outcomes.count(True)} passed, {outcomes.count(False)} failed")
+    print(f"{outcomes.count(True)} passed, {outcomes.count(False)} failed, {len(requested) - len(names)} skipped")
     sys.exit(not all(outcomes))
 
 

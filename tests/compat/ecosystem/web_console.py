@@ -14,17 +14,20 @@ def labelled(elements, label):
 
 
 def web_console(workspace):
-    """The page offers a topic, counts its partitions and records, and shows each record."""
+    """The page offers a topic, counts its partitions and records, and shows each record. It hides Connect's topics."""
     settings = {f"kafka.{key}": value for key, value in workspace.create_java_user("Web console").items()}
     path = write(workspace.folder / "viewer.properties", settings)
     records = [f"visit {number}" for number in range(9)]
     workspace.create_topic("visits")
+    workspace.create_topic("connect-private")
     workspace.produce("visits", records)
     page = AppTest.from_file(importlib.util.find_spec("kafka_viewer.ui").origin, default_timeout=PATIENCE_SECONDS)
     with mock.patch("sys.argv", ["kafka-viewer", "--config", str(path)]):
         page.run()
         assert page.selectbox, [error.value for error in [*page.error, *page.exception]]
-        labelled(page.selectbox, "Topic").select("visits")
+        topics = labelled(page.selectbox, "Topic")
+        assert not any(topic.startswith("connect-") for topic in topics.options), topics.options
+        topics.select("visits")
         labelled(page.text_input, "Consumer group ID").input("console")
         labelled(page.button, "Load Messages").click().run()
     assert not page.error, [error.value for error in page.error]
