@@ -1,6 +1,7 @@
 //! The banner that a node prints once it is ready.
 
 use std::io::{self, Write};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use corelog_tls::Protocol;
@@ -33,17 +34,15 @@ pub(crate) fn print_banner(
     )?;
     writeln!(
         out,
-        "  node        {node} of cluster {cluster}, {cores} cores, {} runtime",
+        "  node        {node} of cluster {cluster}, {cores} {}, {} runtime",
+        if cores == 1 { "core" } else { "cores" },
         settings.runtime()
     )?;
     writeln!(out, "  data        {}", settings.data_dir.display())?;
     print_listeners(&mut out, settings, plan)?;
     if let Some(PeerAddress { name, listen }) = peer_address {
-        let last_port = listen.port().saturating_add(cores - 1);
-        writeln!(
-            out,
-            "  peers       {listen} to {last_port}, one port per core (advertised as {name})"
-        )?;
+        let ports = format_core_ports(*listen, cores);
+        writeln!(out, "  peers       {ports} (advertised as {name})")?;
     }
     if let Some(security) = security_summary(settings) {
         writeln!(out, "  security    {security}")?;
@@ -89,15 +88,24 @@ fn print_listeners(
         )?;
     }
     if let Ok(Some(listen)) = settings.native_listen() {
-        let last_port = listen.port().saturating_add(cores - 1);
+        let ports = format_core_ports(listen, cores);
         let advertised = settings.native_advertised_host(listen);
         writeln!(
             out,
-            "  native      {listen} to {last_port}, one port per core (advertised as {advertised}){}",
+            "  native      {ports} (advertised as {advertised}){}",
             protocol_suffix(settings, ListenerKind::Native, NATIVE_LISTENER_NAME)
         )?;
     }
     Ok(())
+}
+
+/// Formats the ports of a listener that has one per core.
+fn format_core_ports(first: SocketAddr, cores: u16) -> String {
+    if cores == 1 {
+        return first.to_string();
+    }
+    let last_port = first.port().saturating_add(cores - 1);
+    format!("{first} to {last_port}, one port per core")
 }
 
 /// Names the listeners that are on loopback although Kafka's clients come from other hosts. A

@@ -122,6 +122,7 @@ async fn readers_of_each_topic_see_only_what_was_committed() {
         .detach();
     let error = failed.commit().await.unwrap_err();
     assert_eq!(error.kind, Kind::Broker(ErrorCode::MESSAGE_TOO_LARGE));
+    assert!(error.to_string().contains("max.message.bytes"), "{error}");
 
     let open = begin(&mut producer, "second").await.unwrap();
     broker.kill();

@@ -92,7 +92,7 @@ def upgrades(machine, kind):
     has(os.readlink(machine.node_process() / "exe"), "(deleted)")
     machine.sh("systemctl restart corelog")
     same(machine.sh(f"cat {SETTINGS}"), settings)
-    has(machine.sh("journalctl -u corelog -n 20"), "1 cores")
+    has(machine.sh("journalctl -u corelog -n 20"), "1 core,")
     has_its_records(machine)
     machine.kill()
     machine.boot()

@@ -1,12 +1,24 @@
 //! Decodes Produce responses.
 
 use corelog_base::{Offset, TimestampMs};
+use corelog_wire::kafka::ErrorCode;
 use corelog_wire::native::{Api, transactions, v1, v2};
 
 use super::ack::AppendedBatch;
 use crate::error::check_code;
 use crate::reply::Reply;
 use crate::{Error, Kind};
+
+/// Returns the usual cause of a refusal, or an empty text. A Produce response has only the code.
+fn refusal_hint(code: ErrorCode) -> &'static str {
+    match code {
+        ErrorCode::MESSAGE_TOO_LARGE => "it exceeds the topic's max.message.bytes",
+        ErrorCode::INVALID_RECORD => {
+            "one of its records is invalid, such as one without a key in a compacted topic"
+        }
+        _ => "",
+    }
+}
 
 /// Decodes the result of each batch from a Produce response, in request order.
 ///
@@ -19,7 +31,9 @@ pub(super) fn decode_outcomes(
     let version = reply.meta.header().version;
     reply.check_api(Api::Produce, version)?;
     let outcome = |error: i16, base_offset: i64, append_time: i64| {
-        check_code(error, "", || "write a batch".to_owned())?;
+        check_code(error, refusal_hint(ErrorCode(error)), || {
+            "write a batch".to_owned()
+        })?;
         Ok(AppendedBatch {
             base_offset: Offset(base_offset),
             append_time: Some(TimestampMs(append_time)).filter(|time| time.0 >= 0),

@@ -312,9 +312,15 @@ async fn reserve_port(
                     ErrorKind::AddrNotAvailable => "Give this machine that address",
                     _ => "Stop what uses it",
                 };
+                let flag = match setting.strip_suffix(".listen") {
+                    Some(name @ ("kafka" | "native" | "peers" | "http")) => {
+                        format!(" (--listen-{name})")
+                    }
+                    _ => String::new(),
+                };
                 return Err(Error::new(error)
                     .context(format!("cannot listen on {address}"))
-                    .hint(format!(". {remedy}, or choose another {setting}")));
+                    .hint(format!(". {remedy}, or choose another {setting}{flag}")));
             }
             Err(_) => rt.sleep(PORT_RETRY_INTERVAL).await,
         }
@@ -390,7 +396,10 @@ mod tests {
         let address = taken.local_addr().unwrap();
         let refused = reserve_port(rt, "kafka.listen", address, rt.now()).await;
         let refused = refused.err().unwrap().to_string();
-        assert!(refused.contains("choose another kafka.listen"), "{refused}");
+        assert!(
+            refused.contains("choose another kafka.listen (--listen-kafka)"),
+            "{refused}"
+        );
     }
 
     #[tokio::test(flavor = "local")]

@@ -78,8 +78,8 @@ impl SecurityDir {
     pub const OFF: &str = "off";
     /// The hint that a command prints if it finds no security directory. The command can't know a
     /// node's `--data`.
-    pub const NOT_FOUND_HINT: &str = "A node that has joined with a token keeps its keys in the folder 'security' of its \
-        data directory: name that folder in CORELOG_SECURITY__DIR.";
+    pub const NOT_FOUND_HINT: &str = "On a node, name its --security-dir in CORELOG_SECURITY__DIR. Without that flag, a node \
+        that has joined with a token uses the folder 'security' of its data directory.";
 
     /// Refers to the security directory at `path`, which need not exist.
     pub fn new(path: impl Into<PathBuf>) -> Self {
