@@ -24,7 +24,7 @@ pub struct LimitedClient {
 }
 
 impl LimitedClient {
-    /// Merges `parts` into one entry per client. Returns at most [`CLIENTS_MAX`], throttled
+    /// Merges `parts` into one entry per client. Returns at most `CLIENTS_MAX`, throttled
     /// clients first.
     pub fn merge<'a>(parts: impl Iterator<Item = &'a Self>) -> Vec<Self> {
         Self::merge_frequent(parts, 1)
