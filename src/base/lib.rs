@@ -5,6 +5,7 @@
 //! of the workspace.
 
 mod backoff;
+mod bucket_location;
 mod code_size;
 mod crc;
 mod entry;
@@ -25,6 +26,7 @@ mod time;
 mod units;
 
 pub use backoff::JitteredBackoff;
+pub use bucket_location::{BucketAddressing, BucketLocation};
 pub use code_size::{ColdSort, CollectTree};
 pub use crc::{crc32, crc32c, crc32c_append, crc32c_combine};
 pub use entry::{EntryKind, HardState, LogEntry, LogStart, RaftMember};

@@ -22,12 +22,15 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("log", &["metrics", "base", "record", "rt"]),
     ("consensus", &["base"]),
     ("cluster", &["base"]),
+    ("tier", &["base", "record"]),
+    ("s3", &["base", "tls", "tier"]),
     ("peers", &["tls", "tls-stream", "metrics", "base", "rt"]),
-    ("partition", &["base", "record"]),
+    ("partition", &["tier", "base", "record"]),
     ("coordinator", &["base", "record", "wire"]),
     (
         "broker",
         &[
+            "tier",
             "tls",
             "metrics",
             "base",
@@ -79,6 +82,8 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "node",
         &[
+            "tier",
+            "s3",
             "tune",
             "tls",
             "tls-stream",
@@ -114,19 +119,20 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "connect", "tls", "auth", "base", "record", "wire", "client", "native",
         ],
     ),
-    ("mirror", &["base", "record", "wire", "client"]),
+    ("mirror", &["tier", "base", "record", "wire", "client"]),
     ("sim", &["base", "rt"]),
     ("history", &["base"]),
     (
         "simkafka",
         &[
-            "tls", "auth", "metrics", "sim", "base", "rt", "wire", "broker", "front", "client",
-            "log", "node", "admin", "mirror", "record",
+            "tier", "tls", "auth", "metrics", "sim", "base", "rt", "wire", "broker", "front",
+            "client", "log", "node", "admin", "mirror", "record",
         ],
     ),
     (
         "workload",
         &[
+            "tier",
             "tls",
             "tls-stream",
             "auth",
@@ -162,7 +168,8 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "cli",
         &[
-            "tls", "auth", "metrics", "base", "record", "logging", "client", "bench", "mirror",
+            "tier", "s3", "tls", "auth", "metrics", "base", "record", "logging", "client", "bench",
+            "mirror",
         ],
     ),
     // The binary.

@@ -201,6 +201,7 @@ fn deterministic_crates_have_no_io_clock_or_randomness() {
         "log",
         "consensus",
         "cluster",
+        "tier",
         "partition",
         "broker",
     ];

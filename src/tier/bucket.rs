@@ -1,0 +1,83 @@
+//! The interface to a bucket, which the S3 client and the simulator implement.
+
+use std::ops::Range;
+use std::pin::Pin;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use corelog_base::BucketLocation;
+
+use crate::Result;
+
+/// The result of one request to a bucket. It always completes, because each request has a deadline.
+pub type BucketFuture<T> = Pin<Box<dyn Future<Output = Result<T>>>>;
+
+/// The objects below one prefix of a bucket. All keys are relative to that prefix.
+///
+/// No request is retried. A request that has failed or was dropped may still take effect, at any
+/// later time and more than once.
+pub trait Bucket {
+    /// Stores the concatenation of `parts` as one object, completely or not at all.
+    fn put(&self, key: &str, parts: Vec<Bytes>) -> BucketFuture<()>;
+
+    /// Reads a part of an object. The result is shorter than `range` only if the object is.
+    fn get(&self, key: &str, range: ByteRange) -> BucketFuture<ObjectPart>;
+
+    /// Returns one page of keys, in ascending order.
+    fn list(&self, request: ListRequest) -> BucketFuture<ListPage>;
+
+    /// Deletes an object. Succeeds if there is none.
+    fn delete(&self, key: &str) -> BucketFuture<()>;
+}
+
+/// A source of [`Bucket`] handles, with one node's credentials.
+pub trait BucketConnector {
+    /// Returns the handle of a location. This neither blocks nor fails: missing credentials fail
+    /// each request.
+    fn open(&self, location: &BucketLocation) -> Rc<dyn Bucket>;
+}
+
+/// The bytes of an object that one request reads.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum ByteRange {
+    /// These positions. The range must not be empty.
+    Positions(Range<u64>),
+    /// This many bytes at the end.
+    Suffix(u64),
+}
+
+/// The bytes that one request has read.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ObjectPart {
+    pub bytes: Bytes,
+    /// The size of the whole object.
+    pub object_bytes: u64,
+}
+
+/// The request for one page of a listing.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ListRequest {
+    /// The start of all listed keys. It is empty, or ends with a slash.
+    pub directory: String,
+    pub depth: ListDepth,
+    /// The [`ListPage::continuation`] of the previous page, or `None` for the first one.
+    pub continuation: Option<String>,
+}
+
+/// Whether a listing descends into subdirectories.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ListDepth {
+    Recursive,
+    /// Keys with a further slash are summarized in [`ListPage::directories`].
+    Children,
+}
+
+/// One page of a listing. It may be empty although more pages follow.
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+pub struct ListPage {
+    pub keys: Vec<String>,
+    /// The subdirectories, relative to the bucket's prefix. Each ends with a slash.
+    pub directories: Vec<String>,
+    /// The token that requests the next page, or `None` on the last one.
+    pub continuation: Option<String>,
+}
