@@ -287,6 +287,21 @@ fn with_records() -> Secured {
 }
 
 #[test]
+fn a_change_of_users_holds_for_the_next_http_request() {
+    let node = Secured::start();
+    for _ in 0..5 {
+        // The user has no ACL, so 403 shows that the login has succeeded.
+        for (command, expected) in [
+            ("user create viewer --password-file FILE", 403),
+            ("user delete viewer", 401),
+        ] {
+            node.until("admin", command, |(code, ..)| *code == 0);
+            node.check_page("viewer", "/api/topics", expected);
+        }
+    }
+}
+
+#[test]
 fn each_read_of_records_is_checked_but_few_are_audited() {
     let node = with_records();
     let started = Instant::now();

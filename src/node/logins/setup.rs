@@ -18,8 +18,6 @@ use crate::config::NodeSettings;
 use crate::config::protocols::ListenerKind;
 use crate::error::Error;
 
-/// How often core 0 checks whether the HTTP listener needs a new list of users.
-const USERS_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a node waits before it warns that nobody can log in. Another node may create the first
 /// administrator meanwhile.
 const NO_USER_WARNING_DELAY: Duration = Duration::from_secs(30);
@@ -106,14 +104,18 @@ impl LoginConfig {
         http.set_audit(audit.clone());
         rt.spawn(async move {
             let mut last_revision = None;
+            // The task wakes with each new image, so that a change of users holds for HTTP as soon
+            // as it does for the other listeners.
+            let changes = task_broker.route_changes();
             loop {
+                let seen = changes.count();
                 task_broker.image(|image| {
                     let revision = Some((image.users().revision(), image.are_users_known()));
                     if std::mem::replace(&mut last_revision, revision) != revision {
                         http.set_users(image);
                     }
                 });
-                task_broker.runtime().sleep(USERS_POLL_INTERVAL).await;
+                changes.changed_since(seen).await;
             }
         });
     }
