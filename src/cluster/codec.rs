@@ -37,7 +37,7 @@ use crate::v3::{AdmittedV1, MovedV1, MovingV1, NodeRemovedV1, SnapshotV3};
 use crate::v4::{NodeFileV1, SettingsV1, SnapshotV4, TopicPinnedV1};
 use crate::v5::{PolicyChangeV1, PolicyRequestV1, SnapshotV5};
 use crate::v6::{MirrorV1, SnapshotV6};
-use crate::v7::{PairChangeV1, SnapshotV7};
+use crate::v7::{PairChangeV1, SnapshotV7, TierChangeV1};
 use crate::{ClusterId, Error, ErrorKind, PolicyRequest};
 
 /// The version of the container layout, in the first two bytes of an entry.
@@ -69,6 +69,7 @@ mod kind {
     pub(super) const POLICY: u16 = 20;
     pub(super) const MIRROR: u16 = 21;
     pub(super) const PAIR: u16 = 22;
+    pub(super) const TIER: u16 = 23;
 }
 
 /// Encodes records as the payload of one metadata log entry.
@@ -168,6 +169,7 @@ fn archive_record(record: &MetadataRecord) -> (u16, u16, AlignedVec) {
         MetadataRecord::Pair(change) => {
             (kind::PAIR, 1, bytes!(&PairChangeV1::from(change.clone())))
         }
+        MetadataRecord::Tier(change) => (kind::TIER, 1, bytes!(&TierChangeV1::from(change))),
         MetadataRecord::Policy(change) => (kind::POLICY, 1, bytes!(&PolicyChangeV1::from(change))),
     }
 }
@@ -311,6 +313,7 @@ fn decode_record(kind: u16, version: u16, archive: &[u8]) -> Result<MetadataReco
         (kind::FEATURE, 1) => checked_feature_record(value!(FeatureV1))?,
         (kind::SNAPSHOT, _) => decode_snapshot(version, &aligned)?,
         (kind::PAIR, 1) => MetadataRecord::Pair(value!(PairChangeV1).try_into()?),
+        (kind::TIER, 1) => MetadataRecord::Tier(value!(TierChangeV1).into()),
         (kind::MIRROR, 1) => value!(MirrorV1).into_record()?,
         (kind::POLICY, 1) => MetadataRecord::Policy(value!(PolicyChangeV1).try_into()?),
         _ => return Err(unknown_record_error(kind, version)),

@@ -99,6 +99,7 @@ fn samples() -> Vec<MetadataRecord> {
         pinned: Vec::new(),
         mirrors: Vec::new(),
         pairs: Vec::new(),
+        tier: crate::TierMetadata::default(),
         broker_defaults: [("c".into(), "3".into())].into(),
         broker_configs: [(NodeId(1), [("d".into(), "4".into())].into())].into(),
         group_configs: [("billing".into(), [("e".into(), "5".into())].into())].into(),
@@ -186,13 +187,16 @@ fn samples_of_level_6(mut snapshot: MetadataSnapshot) -> [MetadataRecord; 2] {
     ]
 }
 
-fn samples_of_level_7(mut snapshot: MetadataSnapshot) -> [MetadataRecord; 2] {
+fn samples_of_level_7(mut snapshot: MetadataSnapshot) -> [MetadataRecord; 3] {
     let exclusion = corelog_base::MirrorExclusion::PromotedDeleted(TopicId([4; 16]));
     let change = corelog_base::PairChange::Exclude("orders".into(), exclusion);
     snapshot.features = [(LEVEL_FEATURE.into(), 7)].into();
     snapshot.pairs = vec![change.clone()];
+    let token = crate::TierChange::AddOwnerToken(crate::OwnerToken(8));
+    snapshot.tier.apply(&token);
     [
         MetadataRecord::Pair(change),
+        MetadataRecord::Tier(token),
         MetadataRecord::Snapshot(Box::new(snapshot)),
     ]
 }

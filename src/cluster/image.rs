@@ -13,6 +13,7 @@ mod pairs;
 mod policy;
 mod recovery;
 mod snapshot;
+mod tier;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -34,7 +35,7 @@ use crate::record::{
     PartitionRegistration, TopicCreated,
 };
 use crate::topic_names::collision_key;
-use crate::{BrokerSettings, ClusterId, GroupSettings, TopicSettings};
+use crate::{BrokerSettings, ClusterId, GroupSettings, TierMetadata, TopicSettings};
 
 /// The metadata of one topic: its partitions, its configs, and the effective settings that follow
 /// from them.
@@ -156,6 +157,7 @@ pub struct MetadataImage {
     /// The users, ACLs, quotas and security entries.
     policy: SecurityPolicy,
     pairs: Arc<MirrorPairs>,
+    tier: Arc<TierMetadata>,
 }
 
 impl Default for MetadataImage {
@@ -197,6 +199,7 @@ impl MetadataImage {
             partition_count: 0,
             policy: SecurityPolicy::default(),
             pairs: Arc::default(),
+            tier: Arc::default(),
         };
         image.settings = BrokerSettings::resolve(&image.layers());
         image
@@ -438,6 +441,7 @@ impl MetadataImage {
             MetadataRecord::TopicPinned { topic, is_pinned } => self.set_pinned(*topic, *is_pinned),
             MetadataRecord::Mirror(topic, target) => self.set_mirror(*topic, target),
             MetadataRecord::Pair(change) => self.apply_pair_change(change),
+            MetadataRecord::Tier(change) => self.apply_tier_change(change),
             MetadataRecord::NodeConfigFile(file) => self.set_config_file(file),
             MetadataRecord::ClusterSettings(values) => self.set_cluster_settings(values),
             MetadataRecord::ProducerIds { next } => {
@@ -478,6 +482,7 @@ impl MetadataImage {
             mirror: None,
             source_settings: SourceSettings::new(),
         };
+        self.track_tiered_topic(&topic);
         let previous = self
             .topic_ids_by_name
             .insert(created.name.as_str().into(), created.id);
@@ -531,6 +536,7 @@ impl MetadataImage {
         self.topic_ids_by_name.remove(topic.name.as_str());
         self.topic_ids_by_collision_key
             .remove(&collision_key(&topic.name));
+        Arc::make_mut(&mut self.tier).delete_topic(id);
         self.partition_count -= topic.partitions.len() as u64;
         for partition in &topic.partitions {
             self.load.remove(partition);

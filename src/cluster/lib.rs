@@ -34,6 +34,8 @@ mod settings;
 #[cfg(test)]
 mod testing;
 mod throttle;
+mod tier;
+mod tiering_settings;
 mod topic_names;
 mod v1;
 mod v2;
@@ -62,13 +64,13 @@ pub use observed::{DiskUsage, ObservedState, ReplicaSize};
 pub use plan::{
     AdmissionRequest, ConfigChange, ConfigFileReport, ConfigOperation, ConfigResource,
     MetadataReplica, MirrorRequest, NewPartitions, PAIR_PATTERNS_BYTES_MAX, PARTITIONS_MAX,
-    PARTITIONS_PER_TOPIC_MAX, PRODUCER_IDS_PER_BLOCK, Reassignment, SurvivingReplica, TopicSpec,
-    check_mirror_level, check_pair_level, check_policy_level, drains_without_space,
-    find_duplicates, plan_add_partitions, plan_admit, plan_automatic_upgrade, plan_bootstrap,
-    plan_config_file_report, plan_configs, plan_create_topic, plan_delete_topic,
+    PARTITIONS_PER_TOPIC_MAX, PRODUCER_IDS_PER_BLOCK, Reassignment, SurvivingReplica, TierRequest,
+    TopicSpec, check_mirror_level, check_pair_level, check_policy_level, check_tier_level,
+    drains_without_space, find_duplicates, plan_add_partitions, plan_admit, plan_automatic_upgrade,
+    plan_bootstrap, plan_config_file_report, plan_configs, plan_create_topic, plan_delete_topic,
     plan_finalize_upgrade, plan_force_reconfigure, plan_maintenance, plan_mirror,
     plan_move_completion, plan_node_state, plan_policy, plan_producer_ids, plan_reassign,
-    plan_register_node, plan_replication_factor,
+    plan_register_node, plan_replication_factor, plan_tier,
 };
 pub use policy::{
     Acl, AclDecision, AclFilter, AclOperation, Acls, CLUSTER_RESOURCE, CallerIdentity,
@@ -80,13 +82,15 @@ pub use policy::{
 pub use record::{
     AdmittedNode, ConfigScope, ConfigsChanged, FEATURE_LEVEL_MAX, LEVEL_FEATURE,
     LEVEL_OF_ENFORCEMENT, LEVEL_OF_JOIN_TOKENS, LEVEL_OF_LONG_REPORTS, LEVEL_OF_LOOKUPS,
-    LEVEL_OF_MIRROR_FACTS, LEVEL_OF_SAFETY_RULES, ListenerAddress, MetadataRecord,
-    MetadataSnapshot, MoveReason, NodeConfigFile, NodeEndpoint, NodeRegistration, NodeState,
-    PartitionMove, PartitionRegistration, SUPPORTED_FEATURE_LEVELS, TopicCreated,
+    LEVEL_OF_MIRROR_FACTS, LEVEL_OF_SAFETY_RULES, LEVEL_OF_TIERING, ListenerAddress,
+    MetadataRecord, MetadataSnapshot, MoveReason, NodeConfigFile, NodeEndpoint, NodeRegistration,
+    NodeState, PartitionMove, PartitionRegistration, SUPPORTED_FEATURE_LEVELS, TopicCreated,
 };
 pub use settings::{
     BrokerSettings, CleanupPolicy, CompactionSettings, Compression, Durability, GroupLimits,
     TopicSettings, TransactionLimits,
 };
 pub use throttle::ThrottledReplicas;
+pub use tier::{OwnerToken, TierChange, TierMetadata};
+pub use tiering_settings::TieringSettings;
 pub use topic_names::{check_topic_name, is_internal};

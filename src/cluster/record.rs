@@ -9,8 +9,8 @@ use corelog_base::{
     GroupId, MirrorTarget, NodeId, PairChange, PartitionIndex, RaftMember, TopicId,
 };
 
-use crate::ClusterId;
 use crate::policy::{PolicyChange, SecurityPolicy};
+use crate::{ClusterId, TierChange, TierMetadata};
 
 /// A record of the metadata log: one change, or a complete snapshot. It is applied by
 /// [`MetadataImage::apply`](crate::MetadataImage::apply).
@@ -80,6 +80,8 @@ pub enum MetadataRecord {
     /// settings update, only the topic name and the source's settings are used. A separate record
     /// changes the topic's own configs.
     Pair(PairChange),
+    /// Changes the metadata of tiered storage. Needs feature level 7.
+    Tier(TierChange),
 }
 
 /// The name of the feature whose level determines which records and peer messages the cluster may
@@ -128,6 +130,9 @@ pub(crate) const LEVEL_OF_MIRRORS: u16 = 6;
 /// The feature level from which a cluster stores what a switch between clusters needs: the authors
 /// of offsets, the progress of mirrors in both directions, and the topics of each pair of clusters.
 pub const LEVEL_OF_MIRROR_FACTS: u16 = 7;
+
+/// The feature level from which topics can keep their records in a bucket.
+pub const LEVEL_OF_TIERING: u16 = 7;
 
 /// The feature levels at which this version can be part of a cluster with several nodes. A new
 /// cluster is formed at the lowest one.
@@ -406,6 +411,7 @@ pub struct MetadataSnapshot {
     pub mirrors: Vec<(TopicId, MirrorTarget)>,
     /// The changes that rebuild the mirror patterns, exclusions and source settings.
     pub pairs: Vec<PairChange>,
+    pub tier: TierMetadata,
     /// The dynamic configs for all brokers.
     pub broker_defaults: BTreeMap<String, String>,
     /// The dynamic configs of individual brokers.

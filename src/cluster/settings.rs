@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
-use crate::GroupSettings;
 use crate::config::{
     BALANCE_ENABLE, ConfigLayers, Configs, ConnectionLimits, RACK_AWARE_SELECTOR,
     broker_definition, topic_definition,
 };
 use crate::throttle::{self, ThrottledReplicas};
+use crate::{GroupSettings, TieringSettings};
 
 /// The topic config `durability`: how safely a record is stored before it is acknowledged.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -81,6 +81,7 @@ pub struct TopicSettings {
     pub retention_bytes: Option<u64>,
     /// The time for which records are retained. `None` means forever.
     pub retention_age: Option<Duration>,
+    pub tiering: TieringSettings,
     pub cleanup: CleanupPolicy,
     pub compaction: CompactionSettings,
     /// The maximum size of a whole record batch.
@@ -207,6 +208,7 @@ impl TopicSettings {
             segment_age: millis(long("segment.ms")),
             retention_bytes: u64::try_from(long("retention.bytes")).ok(),
             retention_age: optional_millis(long("retention.ms")),
+            tiering: TieringSettings::resolve(configs, layers),
             cleanup: CleanupPolicy {
                 delete: has_policy("delete"),
                 compact: has_policy("compact"),
@@ -312,7 +314,7 @@ fn parse_ppm(text: &str) -> u32 {
 ///
 /// # Panics
 /// If it is not a number. The layers return only validated values.
-fn parse_validated_number(name: &str, text: &str) -> i64 {
+pub(crate) fn parse_validated_number(name: &str, text: &str) -> i64 {
     text.parse()
         .unwrap_or_else(|_| panic!("{name} must be a number, not {text:?}"))
 }

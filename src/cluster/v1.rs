@@ -322,6 +322,7 @@ impl From<SnapshotV1> for MetadataSnapshot {
             pinned: Vec::new(),
             mirrors: Vec::new(),
             pairs: Vec::new(),
+            tier: crate::TierMetadata::default(),
             policy: SecurityPolicy::default(),
             config_files: Vec::new(),
             cluster_settings: None,

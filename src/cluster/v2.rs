@@ -268,6 +268,7 @@ impl TryFrom<SnapshotV2> for MetadataSnapshot {
             pinned: Vec::new(),
             mirrors: Vec::new(),
             pairs: Vec::new(),
+            tier: crate::TierMetadata::default(),
             policy: SecurityPolicy::default(),
             config_files: Vec::new(),
             cluster_settings: None,

@@ -1,15 +1,15 @@
-//! The on-disk records for mirror patterns, exclusions and source settings, from feature level 7
-//! on. The format is frozen: a change needs a new version.
+//! The on-disk records for mirror patterns, exclusions, source settings and tiered storage, from
+//! feature level 7 on. The format is frozen: a change needs a new version.
 
 use corelog_base::{
-    CollectTree, MirrorExclusion, MirrorSettingsUpdate, PairChange, PairPattern, SourceSetting,
-    TopicId, UnmirroredTopic,
+    BucketAddressing, BucketLocation, CollectTree, MirrorExclusion, MirrorSettingsUpdate,
+    PairChange, PairPattern, SourceSetting, TopicId, UnmirroredTopic,
 };
 use rkyv::{Archive, Deserialize, Serialize};
 
 use crate::record::MetadataSnapshot;
 use crate::v6::SnapshotV6;
-use crate::{Error, ErrorKind};
+use crate::{Error, ErrorKind, OwnerToken, TierChange, TierMetadata};
 
 /// The on-disk form of a [`PairChange`].
 #[derive(Archive, Serialize, Deserialize)]
@@ -48,13 +48,41 @@ struct SourceSettingV1 {
     is_overridden: bool,
 }
 
+/// The on-disk form of a [`TierChange`].
+#[derive(Archive, Serialize, Deserialize)]
+pub(crate) enum TierChangeV1 {
+    SetLocation(BucketLocationV1),
+    AddOwnerToken(u64),
+    ForgetDeletedTopic([u8; 16]),
+}
+
+/// The on-disk form of a [`BucketLocation`].
+#[derive(Archive, Serialize, Deserialize)]
+pub(crate) struct BucketLocationV1 {
+    bucket: String,
+    prefix: String,
+    region: String,
+    endpoint: Option<String>,
+    has_virtual_addressing: bool,
+}
+
+/// The on-disk form of the [`TierMetadata`].
+#[derive(Archive, Serialize, Deserialize)]
+struct TierMetadataV1 {
+    location: Option<BucketLocationV1>,
+    owner_tokens: Vec<u64>,
+    tiered_topics: Vec<[u8; 16]>,
+    deleted_topics: Vec<[u8; 16]>,
+}
+
 /// The on-disk form of a [`MetadataSnapshot`] at feature level 7. It adds mirror patterns,
-/// exclusions and source settings.
+/// exclusions, source settings and tiered storage.
 #[derive(Archive, Serialize, Deserialize)]
 pub(crate) struct SnapshotV7 {
     /// The fields of the previous version.
     base: SnapshotV6,
     pairs: Vec<PairChangeV1>,
+    tier: TierMetadataV1,
 }
 
 impl From<PairChange> for PairChangeV1 {
@@ -147,11 +175,86 @@ impl From<SettingsUpdateV1> for MirrorSettingsUpdate {
     }
 }
 
+impl From<&TierChange> for TierChangeV1 {
+    fn from(change: &TierChange) -> Self {
+        match change {
+            TierChange::SetLocation(location) => Self::SetLocation(location.clone().into()),
+            TierChange::AddOwnerToken(token) => Self::AddOwnerToken(token.0),
+            TierChange::ForgetDeletedTopic(topic) => Self::ForgetDeletedTopic(topic.0),
+        }
+    }
+}
+
+impl From<TierChangeV1> for TierChange {
+    fn from(change: TierChangeV1) -> Self {
+        match change {
+            TierChangeV1::SetLocation(location) => Self::SetLocation(location.into()),
+            TierChangeV1::AddOwnerToken(token) => Self::AddOwnerToken(OwnerToken(token)),
+            TierChangeV1::ForgetDeletedTopic(topic) => Self::ForgetDeletedTopic(TopicId(topic)),
+        }
+    }
+}
+
+impl From<BucketLocation> for BucketLocationV1 {
+    fn from(location: BucketLocation) -> Self {
+        Self {
+            bucket: location.bucket,
+            prefix: location.prefix,
+            region: location.region,
+            endpoint: location.endpoint,
+            has_virtual_addressing: location.addressing == BucketAddressing::Virtual,
+        }
+    }
+}
+
+impl From<BucketLocationV1> for BucketLocation {
+    fn from(stored: BucketLocationV1) -> Self {
+        Self {
+            bucket: stored.bucket,
+            prefix: stored.prefix,
+            region: stored.region,
+            endpoint: stored.endpoint,
+            addressing: if stored.has_virtual_addressing {
+                BucketAddressing::Virtual
+            } else {
+                BucketAddressing::Path
+            },
+        }
+    }
+}
+
+impl From<&TierMetadata> for TierMetadataV1 {
+    fn from(tier: &TierMetadata) -> Self {
+        Self {
+            location: tier.location.clone().map(Into::into),
+            owner_tokens: tier.owner_tokens.iter().map(|token| token.0).collect(),
+            tiered_topics: tier.tiered_topics.iter().map(|topic| topic.0).collect(),
+            deleted_topics: tier.deleted_topics.iter().map(|topic| topic.0).collect(),
+        }
+    }
+}
+
+impl From<TierMetadataV1> for TierMetadata {
+    fn from(stored: TierMetadataV1) -> Self {
+        Self {
+            location: stored.location.map(Into::into),
+            owner_tokens: stored.owner_tokens.into_iter().map(OwnerToken).collect(),
+            tiered_topics: stored.tiered_topics.into_iter().map(TopicId).collect_tree(),
+            deleted_topics: stored
+                .deleted_topics
+                .into_iter()
+                .map(TopicId)
+                .collect_tree(),
+        }
+    }
+}
+
 impl From<&MetadataSnapshot> for SnapshotV7 {
     fn from(snapshot: &MetadataSnapshot) -> Self {
         Self {
             base: SnapshotV6::from(snapshot),
             pairs: snapshot.pairs.iter().cloned().map(Into::into).collect(),
+            tier: TierMetadataV1::from(&snapshot.tier),
         }
     }
 }
@@ -163,6 +266,7 @@ impl TryFrom<SnapshotV7> for MetadataSnapshot {
         let pairs = stored.pairs.into_iter().map(PairChange::try_from);
         Ok(Self {
             pairs: pairs.collect::<Result<_, _>>()?,
+            tier: stored.tier.into(),
             ..Self::try_from(stored.base)?
         })
     }

@@ -634,7 +634,7 @@ static DEFINITIONS: &[ConfigDefinition] = &[
         Some("-2"),
         ConfigValidator::Range(-2, LONG_MAX),
         Dynamic,
-        DOC_NO_EFFECT,
+        DOC_TOPIC_DEFAULT,
     ),
     row(
         "log.local.retention.ms",
@@ -642,7 +642,7 @@ static DEFINITIONS: &[ConfigDefinition] = &[
         Some("-2"),
         ConfigValidator::Range(-2, LONG_MAX),
         Dynamic,
-        DOC_NO_EFFECT,
+        DOC_TOPIC_DEFAULT,
     ),
     row(
         "log.message.timestamp.after.max.ms",

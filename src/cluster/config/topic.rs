@@ -40,9 +40,6 @@ pub(super) const DURABILITIES: &[&str] = &["disk", "written", "memory"];
 pub(crate) const BALANCE_ENABLE: &str = "corelog.balance.enable";
 /// The topic config that allows share groups to use the topic for dead letters.
 pub(crate) const DEAD_LETTER_ENABLE: &str = "errors.deadletterqueue.group.enable";
-/// The validator that refuses to enable tiered storage.
-const NOT_TIERED: ConfigValidator =
-    ConfigValidator::Only("false", "this broker has no tiered storage");
 
 /// All topic configs, sorted by name.
 static DEFINITIONS: &[ConfigDefinition] = &[
@@ -172,7 +169,7 @@ static DEFINITIONS: &[ConfigDefinition] = &[
         "-2",
         ConfigValidator::Range(-2, LONG_MAX),
         &[("log.local.retention.bytes", 1)],
-        "Accepted without effect: nothing is tiered, so all of the log is local.",
+        "How much a partition of a tiered topic keeps on disk, in bytes, before its oldest uploaded segments are dropped; -2 is retention.bytes, and -1 is no limit.",
     ),
     row(
         "local.retention.ms",
@@ -180,7 +177,7 @@ static DEFINITIONS: &[ConfigDefinition] = &[
         "-2",
         ConfigValidator::Range(-2, LONG_MAX),
         &[("log.local.retention.ms", 1)],
-        "Accepted without effect: nothing is tiered, so all of the log is local.",
+        "How long a tiered topic keeps uploaded records on disk too; -2 is retention.ms, and -1 is for ever.",
     ),
     row(
         "max.compaction.lag.ms",
@@ -268,7 +265,7 @@ static DEFINITIONS: &[ConfigDefinition] = &[
         "-1",
         ConfigValidator::Range(-1, LONG_MAX),
         &[],
-        "Accepted without effect: this broker has no tiered storage.",
+        "Accepted without effect: records are uploaded once they fill an object.",
     ),
     row(
         "remote.copy.lag.ms",
@@ -276,7 +273,7 @@ static DEFINITIONS: &[ConfigDefinition] = &[
         "0",
         ConfigValidator::Range(-1, LONG_MAX),
         &[],
-        "Accepted without effect: this broker has no tiered storage.",
+        "Accepted without effect: records are uploaded within an hour by default.",
     ),
     row(
         "remote.log.copy.disable",
@@ -284,7 +281,7 @@ static DEFINITIONS: &[ConfigDefinition] = &[
         "false",
         ConfigValidator::Any,
         &[],
-        "Accepted without effect: this broker has no tiered storage.",
+        "Whether a tiered topic stops uploading. Its records in the bucket stay readable until they expire. The local retention must then be -2, or equal the total one.",
     ),
     row(
         "remote.log.delete.on.disable",
@@ -292,15 +289,15 @@ static DEFINITIONS: &[ConfigDefinition] = &[
         "false",
         ConfigValidator::Any,
         &[],
-        "Accepted without effect: this broker has no tiered storage.",
+        "Whether remote.storage.enable may go back to false, which deletes the records that are only in the bucket. Enabling tiered storage resets it, unless the same request sets it.",
     ),
     row(
         "remote.storage.enable",
         Boolean,
         "false",
-        NOT_TIERED,
+        ConfigValidator::Any,
         &[],
-        "This broker has no tiered storage.",
+        "Whether the topic is tiered: its records are uploaded to the bucket that 'corelog tier init' has named. It can't be compacted, and has durability=disk.",
     ),
     row(
         "retention.bytes",

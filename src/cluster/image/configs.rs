@@ -40,6 +40,7 @@ impl MetadataImage {
                 apply_to(&mut topic.configs);
                 protect_internal_topic(&topic.name, &mut topic.configs);
                 topic.settings = TopicSettings::resolve(&topic.configs, &self.layers());
+                self.track_tiered_topic(&topic);
                 self.topics.insert(*id, Arc::new(topic));
                 return MetadataChange::TopicConfigured { topic: *id };
             }

@@ -5,7 +5,10 @@ use corelog_base::{GroupId, RaftMember};
 use super::MetadataImage;
 use crate::ClusterId;
 use crate::config::is_cluster_wide;
-use crate::record::{FEATURE_LEVEL_MAX, LEVEL_FEATURE, MetadataRecord, NodeState};
+use crate::record::{
+    FEATURE_LEVEL_MAX, LEVEL_FEATURE, MetadataRecord, MetadataSnapshot, NodeState,
+};
+use crate::tiering_settings::{REMOTE_DELETE_ON_DISABLE, REMOTE_STORAGE_ENABLE, is_flag_set};
 
 /// The number of producer ids that a recovery skips, because the lost nodes may have allocated ids
 /// that the survivor has no record of. To exceed it, they would have needed a thousand blocks.
@@ -46,6 +49,7 @@ impl MetadataImage {
                 configs.retain(|name, _| !is_cluster_wide(name));
             }
         }
+        protect_objects(&mut snapshot);
         snapshot.admitted.clear();
         snapshot.voters = vec![survivor];
         snapshot.learners = Vec::new();
@@ -68,6 +72,18 @@ impl MetadataImage {
             partition.moving = None;
         }
         MetadataRecord::Snapshot(Box::new(snapshot))
+    }
+}
+
+/// Keeps a recovered cluster from deleting objects in the bucket on the basis of old metadata.
+fn protect_objects(snapshot: &mut MetadataSnapshot) {
+    // The other nodes may still run, so only `corelog tier claim` makes this cluster the owner.
+    snapshot.tier.owner_tokens.clear();
+    for topic in &mut snapshot.topics {
+        // The survivor may have missed the record that enabled tiering.
+        if !is_flag_set(&topic.configs, REMOTE_STORAGE_ENABLE) {
+            topic.configs.remove(REMOTE_DELETE_ON_DISABLE);
+        }
     }
 }
 

@@ -36,6 +36,7 @@ impl MetadataImage {
             pinned: pinned.map(|topic| topic.id).collect(),
             mirrors: self.topics().filter_map(mirror).collect(),
             pairs: self.pair_changes(),
+            tier: self.tier.as_ref().clone(),
             broker_defaults: self.broker_defaults.clone(),
             broker_configs: self.broker_configs.clone(),
             group_configs: self.group_configs.clone(),
@@ -107,6 +108,7 @@ impl MetadataImage {
         image.next_replica = snapshot.next_replica;
         image.next_producer = snapshot.next_producer;
         image.policy = snapshot.policy.clone();
+        image.tier = Arc::new(snapshot.tier.clone());
         *self = image;
     }
 }

@@ -7,6 +7,7 @@ use corelog_base::{CollectTree, NodeId, SettingUnit};
 
 use super::pairs::{check_mirror_compaction, record_chosen_settings};
 use super::pins::plan_unpin;
+use super::tier_configs::prepare_changed_tiering;
 use crate::config::{
     BALANCE_ENABLE, CORDONED_LOG_DIRS, ConfigAccess, ConfigDefinition, ConfigLayers, ConfigType,
     Contradiction, DEAD_LETTER_TOPIC, broker_definition, find_group_definition,
@@ -161,11 +162,12 @@ pub(super) fn plan_config_records(
         };
     }
     if let ConfigResource::Topic(name) = resource
-        && image
-            .topic_named(name)
-            .is_some_and(|topic| topic.mirror().is_some())
+        && let Some(topic) = image.topic_named(name)
     {
-        require_disk_durability(name, &mut desired)?;
+        if topic.mirror().is_some() {
+            require_disk_durability(name, &mut desired)?;
+        }
+        prepare_changed_tiering(image, topic, changes, &mut desired)?;
     }
     let contradictions = find_contradictions(image, &target, &desired);
     let mut side_records = Vec::new();

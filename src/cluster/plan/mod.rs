@@ -28,6 +28,8 @@ mod recovery;
 mod redirect;
 mod replica_counts;
 mod replication;
+mod tier;
+mod tier_configs;
 mod topics;
 
 pub use admission::{AdmissionRequest, MetadataReplica, plan_admit};
@@ -47,6 +49,7 @@ pub use planner::plan_maintenance;
 pub use policy::{check_policy_level, plan_policy};
 pub use recovery::{SurvivingReplica, plan_force_reconfigure};
 pub use replication::plan_replication_factor;
+pub use tier::{TierRequest, check_tier_level, plan_tier};
 pub use topics::{
     PARTITIONS_MAX, PARTITIONS_PER_TOPIC_MAX, TopicSpec, find_duplicates, plan_create_topic,
     plan_delete_topic,

@@ -8,6 +8,7 @@ use super::configs::{check_contradictions, parse_topic_config};
 use super::moves::move_record;
 use super::pairs::exclude_deleted_topic;
 use super::pins::supports_pin_records;
+use super::tier_configs::prepare_new_tiering;
 use crate::ObservedState;
 use crate::config::{BALANCE_ENABLE, ConfigSource, DEAD_LETTER_ENABLE, broker_definition};
 use crate::placement::{PartitionPlacement, PartitionPlacer};
@@ -149,6 +150,7 @@ pub fn plan_create_topic(
             return Err(Error::new(ErrorKind::InvalidRequest, message));
         }
     }
+    prepare_new_tiering(image, name, &mut configs)?;
     check_contradictions(image.layers().topic_contradictions(&configs), &configs)?;
     // Explicit assignments pin the topic, unless the request sets the balancing itself.
     let is_pinned = !spec.assignments.is_empty() && !configs.contains_key(BALANCE_ENABLE);

@@ -80,6 +80,12 @@ pub(super) fn translate_setting(name: &str, value: &str) -> Translation {
             Translation::Redundant
         };
     }
+    // Versions before 0.4.0 started with any value of these configs.
+    if name.starts_with("log.local.retention.")
+        && let Some(Err(message)) = definition.map(|definition| definition.parse(value))
+    {
+        return Translation::Ignored(message);
+    }
     // A prefix rule such as `replica.` must not hide a config that the broker applies.
     let rule = find_rule(name)
         .filter(|rule| rule.name == name || !definition.is_some_and(|d| d.is_applied_from_file()));

@@ -61,7 +61,7 @@ const REASON_NO_CONTROLLER_ROLE: &str = "every node is both a broker and a contr
 const REASON_PUSH_REPLICATION: &str = "leaders send to followers by themselves";
 const HINT_METRICS_ENDPOINT: &str = "metrics are at /metrics";
 const HINT_USE_DURABILITY: &str = "use corelog.durability";
-const REASON_NO_TIERED_STORAGE: &str = "there is no tiered storage";
+const HINT_USE_TIER_INIT: &str = "use corelog tier init, and the settings tier.*";
 const REASON_FIXED_FORMATS: &str = "formats follow corelog's version";
 const HINT_USE_COMPACTION_BYTES: &str = "use log.compaction_bytes";
 const REASON_COMPRESSION_LEVEL: &str = "corelog chooses the compression level itself";
@@ -136,7 +136,7 @@ pub(super) static RULES: &[UnsupportedSettingRule] = &[
     ignored("fetch.purgatory.purge.interval.requests", REASON_AUTOMATIC),
     ignored(
         "follower.fetch.last.tiered.offset.enable",
-        REASON_NO_TIERED_STORAGE,
+        "a new replica receives only local records",
     ),
     ignored("group.consumer.", REASON_AUTOMATIC),
     ignored("group.coordinator.", HINT_USE_CORES),
@@ -172,8 +172,6 @@ pub(super) static RULES: &[UnsupportedSettingRule] = &[
     ignored("log.flush.", HINT_USE_DURABILITY),
     ignored("log.index.", "indexes grow as needed"),
     ignored("log.initial.task.delay.ms", REASON_AUTOMATIC),
-    ignored("log.local.retention.bytes", REASON_NO_TIERED_STORAGE),
-    ignored("log.local.retention.ms", REASON_NO_TIERED_STORAGE),
     ignored(
         "log.message.downconversion.enable",
         "clients since Kafka 0.11 are served",
@@ -187,7 +185,7 @@ pub(super) static RULES: &[UnsupportedSettingRule] = &[
         "false",
         ignored("log.preallocate", "the journal is always written ahead"),
     ),
-    ignored("log.remote.", REASON_NO_TIERED_STORAGE),
+    ignored("log.remote.", HINT_USE_TIER_INIT),
     ignored("log.roll.jitter.hours", REASON_AUTOMATIC),
     ignored("log.roll.jitter.ms", REASON_AUTOMATIC),
     ignored(
@@ -228,13 +226,10 @@ pub(super) static RULES: &[UnsupportedSettingRule] = &[
         "quota.",
         "a quota allows a burst of 10 seconds, as with Kafka's defaults",
     ),
-    ignored("remote.", REASON_NO_TIERED_STORAGE),
+    ignored("remote.", HINT_USE_TIER_INIT),
     unless(
         "false",
-        refused(
-            "remote.log.storage.system.enable",
-            "there is no tiered storage: leave it out, and give the topics a retention that fits the disk",
-        ),
+        ignored("remote.log.storage.system.enable", HINT_USE_TIER_INIT),
     ),
     ignored("replica.", REASON_PUSH_REPLICATION),
     ignored("replication.quota.", REASON_PUSH_REPLICATION),

@@ -44,6 +44,8 @@ fn settings_that_people_bring() {
         other => panic!("{name}: {other:?}"),
     };
     ignored("num.io.threads", "8", "--cores");
+    ignored("remote.log.storage.system.enable", "true", "tier init");
+    ignored("log.local.retention.ms", "-3", "at least -2");
     ignored("zookeeper.connect", "zoo:2181", "no ZooKeeper");
     ignored("transaction.state.log.min.isr", "2", "a quorum of replicas");
     ignored("unclean.leader.election.enable", "true", "never elected");
@@ -65,11 +67,6 @@ fn settings_that_people_bring() {
     );
     refused("port", "9092", "kafka.listen");
     refused("advertised.host.name", "b", "kafka.advertise");
-    refused(
-        "remote.log.storage.system.enable",
-        "true",
-        "no tiered storage",
-    );
     refused("process.roles", "controller", "file of a broker");
     refused("log.dirs", "/a,/b", "one folder");
     let redundant = |name, value| {
@@ -98,6 +95,7 @@ fn settings_that_people_bring() {
         Translation::Mapped("rack", "r1".into())
     );
     for applied in [
+        "log.local.retention.ms",
         "replica.lag.time.max.ms",
         "offsets.topic.replication.factor",
     ] {
