@@ -78,6 +78,8 @@ macro_rules! with_apis {
             AlterMirror = 20_001, 0..=0, flexible 0, AlterMirrorRequest<'a>, AlterMirrorResponse<'a>;
             MirrorOffsets = 20_002, 0..=0, flexible 0, MirrorOffsetsRequest<'a>, MirrorOffsetsResponse<'a>;
             MirrorPair = 20_003, 0..=0, flexible 0, MirrorPairRequest<'a>, MirrorPairResponse<'a>;
+            AlterTier = 20_004, 0..=0, flexible 0, AlterTierRequest<'a>, AlterTierResponse<'a>;
+            DescribeTier = 20_005, 0..=0, flexible 0, DescribeTierRequest<'a>, DescribeTierResponse<'a>;
         }
     };
 }

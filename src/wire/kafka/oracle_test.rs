@@ -107,6 +107,8 @@ macro_rules! known {
     (AlterMirror, $($then:tt)*) => {};
     (MirrorOffsets, $($then:tt)*) => {};
     (MirrorPair, $($then:tt)*) => {};
+    (AlterTier, $($then:tt)*) => {};
+    (DescribeTier, $($then:tt)*) => {};
     ($name:ident, $($then:tt)*) => { $($then)* };
 }
 

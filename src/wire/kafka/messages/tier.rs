@@ -1,0 +1,140 @@
+//! AlterTier and DescribeTier, the requests of `corelog tier`. Only corelog has them.
+
+use corelog_base::{BucketAddressing, BucketLocation};
+
+use crate::kafka::table::message;
+use crate::kafka::{Array, ErrorCode};
+
+message! {
+    request AlterTier => AlterTierResponse<'a>;
+
+    /// Sets the cluster's bucket, or makes the cluster the owner of its prefix.
+    AlterTierRequest<'a> {
+        /// [`AlterTierRequest::INIT`] or [`AlterTierRequest::CLAIM`].
+        operation: i8 [0..],
+        /// The new location. A claim ignores it.
+        location: TierLocationData<'a> [0..],
+    }
+
+    /// The wire form of a [`BucketLocation`]. An empty bucket stands for no location.
+    TierLocationData<'a> {
+        bucket: &'a str [0..],
+        prefix: &'a str [0..],
+        region: &'a str [0..],
+        endpoint: Option<&'a str> [0..] nullable [0..],
+        /// Whether the host name has the bucket. Otherwise the path has it.
+        is_virtual: bool [0..],
+    }
+}
+
+message! {
+    response AlterTier;
+
+    AlterTierResponse<'a> {
+        throttle_time_ms: i32 [0..],
+        /// `INVALID_CONFIG` if a request to the bucket has failed.
+        error_code: ErrorCode [0..],
+        error_message: Option<&'a str> [0..] nullable [0..],
+        /// The number of other clusters' owner tokens that a claim has deleted.
+        deleted_token_count: u32 [0..],
+    }
+}
+
+message! {
+    request DescribeTier => DescribeTierResponse<'a>;
+
+    /// Requests one node's state of tiered storage, with the partitions that it leads.
+    DescribeTierRequest<'a> {
+        /// The names of the topics. Empty for all.
+        topics: Array<'a, &'a str> [0..],
+    }
+}
+
+message! {
+    response DescribeTier;
+
+    DescribeTierResponse<'a> {
+        throttle_time_ms: i32 [0..],
+        error_code: ErrorCode [0..],
+        error_message: Option<&'a str> [0..] nullable [0..],
+        location: TierLocationData<'a> [0..],
+        /// Whether the node has `tier.read_only`.
+        is_read_only: bool [0..],
+        /// The result of the node's checks: `unchecked`, `probation`, `owner` or `disputed`.
+        ownership: &'a str [0..],
+        /// The node's problems with the bucket, and their remedies. Empty if it has none.
+        message: &'a str [0..],
+        /// The directories in the bucket that belong to no topic. Only the controller lists them.
+        unknown_prefixes: Array<'a, &'a str> [0..],
+        /// The tiered topics that the client may describe.
+        topics: Array<'a, DescribeTierTopic<'a>> [0..],
+    }
+
+    /// A topic that has tiered storage enabled, or still has records in the bucket.
+    DescribeTierTopic<'a> {
+        name: &'a str [0..],
+        /// The number of partitions that all nodes together report, if none is offline. It is 0
+        /// while tiered storage is being turned off.
+        partition_count: u32 [0..],
+        /// The partitions that the node leads.
+        partitions: Array<'a, DescribeTierPartition<'a>> [0..],
+    }
+
+    /// The offsets, sizes and state of a tiered partition at its leader.
+    DescribeTierPartition<'a> {
+        partition_index: i32 [0..],
+        leader_epoch: i32 [0..],
+        /// The first offset that clients can read.
+        start_offset: i64 [0..],
+        /// The first offset on the leader's disk.
+        local_start_offset: i64 [0..],
+        /// The offset after the last uploaded record.
+        uploaded_end_offset: i64 [0..],
+        /// The high watermark.
+        end_offset: i64 [0..],
+        local_bytes: i64 [0..],
+        remote_bytes: i64 [0..],
+        /// An estimate of the bytes that wait for their upload.
+        pending_bytes: i64 [0..],
+        /// How long the oldest record has waited for its upload.
+        pending_seconds: i64 [0..],
+        /// `ok`, or the name of the worst problem.
+        state: &'a str [0..],
+        /// The problems and their remedies. Empty if there is none.
+        message: &'a str [0..],
+    }
+}
+
+impl AlterTierRequest<'_> {
+    /// The operation that probes a location, and stores it in the metadata.
+    pub const INIT: i8 = 1;
+    /// The operation that deletes the owner tokens of other clusters.
+    pub const CLAIM: i8 = 2;
+}
+
+impl<'a> TierLocationData<'a> {
+    pub fn from_location(location: &'a BucketLocation) -> Self {
+        Self {
+            bucket: &location.bucket,
+            prefix: &location.prefix,
+            region: &location.region,
+            endpoint: location.endpoint.as_deref(),
+            is_virtual: location.addressing == BucketAddressing::Virtual,
+        }
+    }
+
+    /// Returns the location without validating it, or `None` if the bucket is empty.
+    pub fn to_location(&self) -> Option<BucketLocation> {
+        (!self.bucket.is_empty()).then(|| BucketLocation {
+            bucket: self.bucket.to_owned(),
+            prefix: self.prefix.to_owned(),
+            region: self.region.to_owned(),
+            endpoint: self.endpoint.map(str::to_owned),
+            addressing: if self.is_virtual {
+                BucketAddressing::Virtual
+            } else {
+                BucketAddressing::Path
+            },
+        })
+    }
+}
