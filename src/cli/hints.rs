@@ -27,11 +27,10 @@ impl HealthHints {
         }
     }
 
-    /// Formats one line per hint, except for hints about mirrors.
+    /// Formats one line per hint, except for those that repeat a finding.
     pub(super) fn to_text(&self) -> String {
         let line = |hint: &Hint| format!("hint: {}\n", escape_line(&hint.message));
-        // A hint about a mirror repeats a warning.
-        let shown = self.0.iter().filter(|hint| !hint.is_about_mirror());
+        let shown = self.0.iter().filter(|hint| !hint.repeats_finding());
         shown.map(line).collect()
     }
 

@@ -6,7 +6,7 @@
 use crate::throttling::LimitedClient;
 use crate::{
     BackgroundWorkMetrics, ConsumerGroupMetrics, DiskSpaceMetrics, Hint, LatencyHistogram,
-    MirrorMetrics, SlowProduce,
+    MirrorMetrics, SlowProduce, TierMetrics,
 };
 
 /// The number of topics, of groups and of clients that get a row of their own. The rest of each
@@ -62,6 +62,7 @@ pub struct IntervalMetrics {
     pub limited_clients: Vec<LimitedClient>,
     /// The mirrored partitions that this node leads, summed by topic, worst state first.
     pub mirrors: Vec<MirrorMetrics>,
+    pub tier: TierMetrics,
     /// The node's active hints. [`crate::NodeMonitor`] fills them in.
     pub hints: Vec<Hint>,
 }

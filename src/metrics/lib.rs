@@ -22,6 +22,7 @@ mod ranking;
 mod recent;
 mod status;
 mod throttling;
+mod tier;
 mod window;
 
 pub use arrivals::ArrivalTimes;
@@ -48,3 +49,4 @@ pub use status::{
     TopicOverview,
 };
 pub use throttling::LimitedClient;
+pub use tier::{BucketRequestMetrics, TierHealth, TierMetrics, TierProblem, TieredTopicMetrics};

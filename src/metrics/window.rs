@@ -89,6 +89,8 @@ impl MetricsWindow {
                 THROTTLED_INTERVALS_MIN,
             ),
             mirrors: latest.mirrors.clone(),
+            tiered_topics: latest.tier.topics.clone(),
+            tier_problems: latest.tier.problems.clone(),
         }
     }
 

@@ -68,6 +68,14 @@ impl Hint {
     pub const MIRROR_STOPPED: &str = "mirror_stopped";
     /// The kind of hint about records that the source has beyond the promotion offset.
     pub const MIRROR_STRANDED: &str = "mirror_stranded";
+    /// The kind of hint about a tiered topic whose uploads have stopped or are late.
+    pub const TIER_UPLOADS_BEHIND: &str = "tier_uploads_behind";
+    /// The kind of hint about a missing or corrupt object in the bucket.
+    pub const TIER_OBJECT_LOST: &str = "tier_object_lost";
+    /// The kind of hint about a node whose requests to the bucket fail.
+    pub const TIER_BUCKET_FAILING: &str = "tier_bucket_failing";
+    /// The kind of hint about another cluster's owner tokens in the bucket.
+    pub const TIER_OWNER_CONFLICT: &str = "tier_owner_conflict";
 
     /// Returns the kind of hint for a mirror's state, or `None` if the state is not a problem. The
     /// health check has a warning of the same kind.
@@ -80,10 +88,10 @@ impl Hint {
         }
     }
 
-    /// Returns whether the hint concerns a mirror. The topic identifies such a hint. In other
-    /// hints, the topic is only a cause and may change.
-    pub fn is_about_mirror(&self) -> bool {
-        self.kind.starts_with("mirror_")
+    /// Returns whether the hint repeats a health finding of the same kind. The topic identifies
+    /// such a hint. In other hints, the topic is only a cause and may change.
+    pub fn repeats_finding(&self) -> bool {
+        self.kind.starts_with("mirror_") || self.kind.starts_with("tier_")
     }
 
     pub(crate) fn new(kind: &str, message: String) -> Self {
@@ -98,7 +106,7 @@ impl Hint {
     pub fn is_same_problem(&self, other: &Self) -> bool {
         (&self.kind, self.node, self.core) == (&other.kind, other.node, other.core)
             && (&self.group, &self.client) == (&other.group, &other.client)
-            && (!self.is_about_mirror() || self.topic == other.topic)
+            && (!self.repeats_finding() || self.topic == other.topic)
     }
 }
 

@@ -162,6 +162,25 @@ pub(super) fn detect_mirror_problems(input: RuleInput<'_>, kind: &str) -> Vec<Hi
     hints.collect()
 }
 
+/// Returns a hint for each problem of tiered storage that has this `kind`. The hints about a topic
+/// name no node, so those from all its leaders merge into one.
+pub(super) fn detect_tier_problems(input: RuleInput<'_>, kind: &str) -> Vec<Hint> {
+    let problems = input.metrics.tier_problems.iter();
+    let of_kind = problems.filter(|problem| problem.kind == kind);
+    let hints = of_kind.map(|problem| match &problem.topic {
+        Some(topic) => Hint {
+            topic: Some(topic.clone()),
+            without_topic: Some("this concerns a topic that you may not describe".to_owned()),
+            ..Hint::new(kind, format!("topic {topic}: {}", problem.message))
+        },
+        None => Hint {
+            node: Some(input.node),
+            ..Hint::new(kind, format!("node {}: {}", input.node, problem.message))
+        },
+    });
+    hints.collect()
+}
+
 /// Returns a hint for each core that is overloaded or has a hot partition.
 pub(super) fn detect_hot_cores(input: RuleInput<'_>) -> Vec<Hint> {
     let cores = (0..).zip(&input.metrics.cores);

@@ -59,6 +59,14 @@ const GRAPH_ROWS: &[(&str, &[PanelSpec<'_>])] = &[
         ("Lag of groups", "s", "{{group}}", "topk(10, max by (group) (corelog_group_lag_seconds{}))"),
         ("Lag of groups in records", "short", "{{group}}", "topk(10, sum by (group) (corelog_group_lag_records{}))"),
     ]),
+    ("Tiered storage", &[
+        ("Waiting for upload", "bytes", "{{topic}}", "topk(10, sum by (topic) (corelog_tier_pending_bytes{}))"),
+        ("Longest wait for upload", "s", "{{topic}}", "topk(10, max by (topic) (corelog_tier_pending_seconds{}))"),
+        ("Size in the bucket", "bytes", "{{topic}}", "topk(10, sum by (topic) (corelog_tier_remote_bytes{}))"),
+        ("Requests to the bucket", "reqps", "{{operation}}", "sum by (operation) (rate(corelog_tier_requests_total{}[]))"),
+        ("Errors of the bucket", "reqps", "{{operation}}", "sum by (operation) (rate(corelog_tier_request_errors_total{}[]))"),
+        ("Uploads and downloads", "Bps", "{{operation}}", "sum by (operation) (rate(corelog_tier_transferred_bytes_total{}[]))"),
+    ]),
     ("Clients", &[
         ("Cores kept busy", "short", "{{client_id}} of {{principal}}",
             "topk(10, sum by (principal, client_id) (rate(corelog_client_busy_seconds_total{}[])))"),

@@ -3,7 +3,8 @@
 
 use crate::process_wide::{self, ProcessMetric};
 use crate::{
-    DegradedPartitionCounts, Hint, IntervalMetrics, LatencyHistogram, MirrorMetrics, NAMED_ROWS_MAX,
+    DegradedPartitionCounts, Hint, IntervalMetrics, LatencyHistogram, MirrorMetrics,
+    NAMED_ROWS_MAX, TieredTopicMetrics,
 };
 
 /// The Prometheus type of a metric.
@@ -204,7 +205,7 @@ metrics! {
     Histogram "flush_duration_seconds" [] "Duration of journal flushes, including the write"
         MetricSource::Permanent(|f, sink| sink.add_histogram(&[], &f.flushes));
     Gauge "flush_running_seconds" [] "Age of the oldest flush that is still in progress" single_series!(|f| f.flush_running_seconds);
-    Gauge "background_backlog_bytes" [kind] "Bytes that background disk work has yet to process, by kind: settling, journal_growth, compaction, scrubbing, repair, deletion or cold_read"
+    Gauge "background_backlog_bytes" [kind] "Bytes that background disk work has yet to process, by kind: settling, journal_growth, compaction, scrubbing, repair, deletion, cold_read or upload"
         series_per_row!(background, |w| [w.kind] w.backlog_bytes);
     Counter "background_bytes_total" [kind] "Bytes that background disk work has read, written or deleted"
         series_per_row!(background, |w| [w.kind] w.done_bytes);
@@ -248,6 +249,21 @@ metrics! {
         MetricSource::Current(|f, sink| collect_mirror_values(f, sink, |m| m.lag_seconds));
     Gauge "mirror_skipped_offsets" [topic] "Offsets that the source deleted before the current mirror process could read them"
         MetricSource::Current(|f, sink| collect_mirror_values(f, sink, |m| Some(m.skipped_offsets)));
+
+    Gauge "tier_state" [topic, state] "Always 1. The label state is the worst state among the topic's tiered partitions that this node leads: ok, copy_disabled, read_only, behind, open_transaction, bucket_error, corrupt_records or object_lost"
+        MetricSource::Current(collect_tier_states);
+    Gauge "tier_pending_bytes" [topic] "Estimated bytes that wait for their upload, in the partitions that this node leads"
+        MetricSource::Current(|f, sink| collect_tier_values(f, sink, |t| t.pending_bytes));
+    Gauge "tier_pending_seconds" [topic] "Time for which the oldest record has waited for its upload. Up to an hour is normal"
+        MetricSource::Current(|f, sink| collect_tier_values(f, sink, |t| t.pending_seconds));
+    Gauge "tier_remote_bytes" [topic] "Size in the bucket of the partitions that this node leads"
+        MetricSource::Current(|f, sink| collect_tier_values(f, sink, |t| t.remote_bytes));
+    Counter "tier_requests_total" [operation] "Requests to the bucket, by operation: put, get, list or delete"
+        series_per_row!(tier.requests, |r| [r.operation] r.requests);
+    Counter "tier_request_errors_total" [operation] "Requests to the bucket that have failed"
+        series_per_row!(tier.requests, |r| [r.operation] r.errors);
+    Counter "tier_transferred_bytes_total" [operation] "Bytes of objects that were uploaded (put) or downloaded (get)"
+        series_per_row!(tier.requests, |r| [r.operation] r.bytes);
 
     Counter "client_requests_total" [principal, client_id] "Requests received from the client"
         series_per_row!(clients, |c| [c.principal, c.client_id] c.requests);
@@ -387,6 +403,23 @@ fn collect_mirror_values(
         if let Some(value) = value(mirror) {
             sink.add_value(&[&mirror.topic], value.to_f64());
         }
+    }
+}
+
+fn collect_tier_states(metrics: &IntervalMetrics, sink: &mut dyn SeriesSink) {
+    for tiered in metrics.tier.topics.iter().take(NAMED_ROWS_MAX) {
+        sink.add_value(&[&tiered.topic, tiered.state.name()], 1.0);
+    }
+}
+
+/// Emits the result of `value` for each tiered topic.
+fn collect_tier_values(
+    metrics: &IntervalMetrics,
+    sink: &mut dyn SeriesSink,
+    value: fn(&TieredTopicMetrics) -> u64,
+) {
+    for tiered in metrics.tier.topics.iter().take(NAMED_ROWS_MAX) {
+        sink.add_value(&[&tiered.topic], value(tiered).to_f64());
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use crate::{LimitedClient, SlowProduce};
+use crate::{LimitedClient, SlowProduce, TieredTopicMetrics};
 use serde::{Deserialize, Serialize};
 
 use super::report::HistoryPoint;
@@ -101,6 +101,10 @@ pub struct ClusterOverview {
     pub mirrors: Vec<MirrorMetrics>,
     /// The number of mirrored topics before `mirrors` was truncated.
     pub mirror_count: usize,
+    /// The tiered topics, worst state first. They cover only the leaders that have reported.
+    pub tiered_topics: Vec<TieredTopicMetrics>,
+    /// The number of tiered topics before `tiered_topics` was truncated.
+    pub tiered_topic_count: usize,
 }
 
 /// One node's entry in the cluster's status.
@@ -229,6 +233,9 @@ impl ClusterOverview {
         visible
             .mirrors
             .retain(|listed| may_see_topic(&listed.topic));
+        visible
+            .tiered_topics
+            .retain(|listed| may_see_topic(&listed.topic));
         visible.moves.retain(|listed| may_see_topic(&listed.topic));
         visible.groups = self
             .groups
@@ -255,6 +262,8 @@ impl ClusterOverview {
         visible.group_count = visible.groups.len();
         visible.move_count = visible.moves.len();
         visible.mirror_count = visible.mirrors.len();
+        visible.tiered_topic_count = visible.tiered_topics.len();
+        visible.tiered_topics.truncate(LIST_ITEMS_MAX);
         visible.mirrors.truncate(LIST_ITEMS_MAX);
         visible.topics.truncate(LIST_ITEMS_MAX);
         visible.groups.truncate(LIST_ITEMS_MAX);

@@ -12,6 +12,7 @@ use crate::problems::rules::{add_quota_cause, detect_tiny_batches};
 use crate::problems::{Hint, PROBLEMS};
 use crate::recent::{ClientRates, ConsumerGroupMetrics, RecentMetrics, select_slowest};
 use crate::throttling::LimitedClient;
+use crate::tier::TieredTopicMetrics;
 
 /// The age up to which a report counts as current. An older report only contributes to the history.
 const REPORT_AGE_SECONDS_MAX: u64 = 5;
@@ -61,6 +62,7 @@ impl ClusterOverview {
                     clients: Vec::new(),
                     limited_clients: Vec::new(),
                     mirrors: Vec::new(),
+                    tiered_topics: Vec::new(),
                     ..received.report.figures.clone()
                 });
                 fresh_reports.push(received);
@@ -88,6 +90,8 @@ impl ClusterOverview {
         self.slowest_produces =
             select_slowest(metrics.iter().flat_map(|f| &f.slowest_produces).copied());
         self.add_topics(&metrics);
+        self.tiered_topics =
+            TieredTopicMetrics::merge_by_topic(metrics.iter().flat_map(|node| &node.tiered_topics));
         self.groups = merge_groups(&metrics);
         self.clients = merge_clients(&metrics);
         self.add_hints(

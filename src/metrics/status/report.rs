@@ -87,6 +87,7 @@ impl MetricsReport {
             self.figures.clients.truncate(items_max);
             self.figures.limited_clients.truncate(items_max);
             self.figures.mirrors.truncate(items_max);
+            self.figures.tiered_topics.truncate(items_max);
             self.hints.truncate(items_max);
             self.figures.cores.truncate(items_max.max(KEPT_CORES_MIN));
         }

@@ -13,7 +13,7 @@ use crate::recent::{
     LatencyPercentiles, PartitionSkew, ProducePhaseLatencies, RecentMetrics, SlowProduce,
     TopicLoad,
 };
-use crate::{HistoryPoint, MetricsReport};
+use crate::{HistoryPoint, MetricsReport, TierHealth, TieredTopicMetrics};
 
 #[test]
 fn reports_are_as_recorded() {
@@ -24,6 +24,12 @@ fn reports_are_as_recorded() {
         FrameSample::new(
             "report/level-6",
             report_of_level_6(),
+            encode,
+            MetricsReport::decode,
+        ),
+        FrameSample::new(
+            "report/level-7",
+            report_of_level_7(),
             encode,
             MetricsReport::decode,
         ),
@@ -39,6 +45,29 @@ fn each_state_of_a_mirror_has_a_sample() {
         mirrors.iter().map(|mirror| mirror.state),
         [Idle, Running, Waiting, Silent, Stopped, Stranded, Unknown]
     );
+}
+
+#[test]
+fn each_state_of_a_tiered_topic_has_a_sample_and_one_name() {
+    use TierHealth::*;
+    let topics = report_of_level_7().figures.tiered_topics;
+    assert_each_variant!(
+        topics.iter().map(|topic| topic.state),
+        [
+            Ok,
+            CopyDisabled,
+            ReadOnly,
+            Behind,
+            OpenTransaction,
+            BucketError,
+            CorruptRecords,
+            ObjectLost,
+            Unknown
+        ]
+    );
+    for topic in topics {
+        assert_eq!(TierHealth::from_name(topic.state.name()), topic.state);
+    }
 }
 
 /// Returns whether today's JSON only adds keys to the released JSON. Earlier releases ignore
@@ -209,5 +238,33 @@ fn report_of_level_6() -> MetricsReport {
     };
     let states = [Idle, Running, Waiting, Silent, Stopped, Stranded, Unknown];
     metrics.mirrors = states.map(mirror).to_vec();
+    report
+}
+
+/// Returns a report that sets the fields of tiered storage.
+fn report_of_level_7() -> MetricsReport {
+    use TierHealth::*;
+    let tiered = |state| TieredTopicMetrics {
+        topic: "topic".into(),
+        partitions: 62,
+        state,
+        local_bytes: 63,
+        remote_bytes: 64,
+        pending_bytes: 65,
+        pending_seconds: 66,
+    };
+    let states = [
+        Ok,
+        CopyDisabled,
+        ReadOnly,
+        Behind,
+        OpenTransaction,
+        BucketError,
+        CorruptRecords,
+        ObjectLost,
+        Unknown,
+    ];
+    let mut report = MetricsReport::default();
+    report.figures.tiered_topics = states.map(tiered).to_vec();
     report
 }
