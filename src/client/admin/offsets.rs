@@ -18,8 +18,6 @@ const CONSUMER_REPLICA_ID: i32 = -1;
 /// The replica id to which Kafka shows a log beyond its high watermark.
 const DEBUGGING_REPLICA_ID: i32 = -2;
 
-/// The first version of ListOffsets that can find the record with the largest timestamp.
-const MAX_TIMESTAMP_VERSION_MIN: i16 = 7;
 /// How long a ListOffsets request allows the broker to search.
 const LIST_OFFSETS_TIMEOUT_MS: i32 = 5_000;
 
@@ -35,6 +33,10 @@ pub enum OffsetSpec {
     MaxTimestamp,
     /// The first record at or after a time.
     Time(TimestampMs),
+    /// The first offset on the leader's disk (KIP-405).
+    EarliestLocal,
+    /// The last offset in tiered storage (KIP-1005).
+    LatestTiered,
 }
 
 impl OffsetSpec {
@@ -44,7 +46,19 @@ impl OffsetSpec {
             Self::Latest => -1,
             Self::Earliest => -2,
             Self::MaxTimestamp => -3,
+            Self::EarliestLocal => -4,
+            Self::LatestTiered => -5,
             Self::Time(timestamp) => timestamp.0.max(0),
+        }
+    }
+
+    /// Returns the first version of ListOffsets that has this lookup.
+    fn version_min(self) -> i16 {
+        match self {
+            Self::Earliest | Self::Latest | Self::Time(_) => 0,
+            Self::MaxTimestamp => 7,
+            Self::EarliestLocal => 8,
+            Self::LatestTiered => 9,
         }
     }
 }
@@ -99,14 +113,8 @@ impl LeaderCall for ListOffsetsCall {
         connection: &Connection,
         items: &[(TopicPartition, OffsetSpec)],
     ) -> Result<Vec<PartitionResult<ListedOffset>>, Error> {
-        let needs_max_timestamp = items
-            .iter()
-            .any(|(_, spec)| *spec == OffsetSpec::MaxTimestamp);
-        let versions = if needs_max_timestamp {
-            MAX_TIMESTAMP_VERSION_MIN..=i16::MAX
-        } else {
-            ANY_VERSION
-        };
+        let version_min = items.iter().map(|(_, spec)| spec.version_min()).max();
+        let versions = version_min.unwrap_or(0)..=i16::MAX;
         let topics = group_by_topic(items);
         let request = ListOffsetsRequest {
             replica_id: self.replica_id,
