@@ -4,11 +4,43 @@
 //! socket. The broker and `corelog tier restore` both build on it.
 
 mod bucket;
+mod builder;
+#[cfg(test)]
+mod builder_test;
+mod codec;
+mod envelope;
 mod error;
+mod footer;
+mod footer_codec;
+#[cfg(test)]
+mod formats_test;
+mod index;
+mod key;
+mod location;
+#[cfg(test)]
+mod location_test;
+mod memory_bucket;
 mod options;
+mod row;
+mod state;
+#[cfg(test)]
+mod state_test;
+mod walk;
 
 pub use bucket::{
     Bucket, BucketConnector, BucketFuture, ByteRange, ListDepth, ListPage, ListRequest, ObjectPart,
 };
+pub use builder::{DataObject, DataObjectBuilder, DataObjectFacts};
 pub use error::{Error, ErrorKind, Result};
+pub use footer::{AbortedSpan, DataBlock, DataFooter, EpochStart, TopicSummary, read_footer};
+pub use index::{IndexObject, read_index};
+pub use key::{
+    OWNER_DIRECTORY, ObjectKind, ObjectName, PartitionPrefix, owner_key, parse_object_key,
+    parse_owner_key, parse_topic_directory, topic_directory,
+};
+pub use location::parse_location;
+pub use memory_bucket::MemoryBucket;
 pub use options::TierOptions;
+pub use row::{ObjectRow, ROWS_PER_INDEX, row_at};
+pub use state::{RowRefusal, STATE_ROWS_MAX, TierState};
+pub use walk::{DataRowWalk, WalkStep};

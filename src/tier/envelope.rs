@@ -1,0 +1,102 @@
+//! The frame around the footers of both kinds of objects: the version and the object's key before
+//! the content, and the length and the CRC after it.
+
+use bytes::{BufMut, Bytes};
+use corelog_base::{PartitionIndex, TopicId, crc32c};
+
+use crate::codec::{FieldReader, put_count};
+use crate::{
+    Bucket, ByteRange, Error, ErrorKind, ObjectName, ObjectPart, ObjectRow, PartitionPrefix, Result,
+};
+
+const VERSION: u8 = 1;
+/// The size of the length and the CRC with which an object ends.
+const TRAILER_BYTES: usize = 8;
+/// The size of the first read of a footer. It is enough for about 2,000 aborted transactions.
+const FIRST_READ_BYTES: u64 = 64 << 10;
+
+/// Encodes a footer whose content `put_content` writes.
+pub(crate) fn encode_footer(
+    prefix: PartitionPrefix,
+    row: &ObjectRow,
+    put_content: impl FnOnce(&mut Vec<u8>),
+) -> Bytes {
+    let mut out = vec![VERSION];
+    out.put_slice(&prefix.topic_id.0);
+    out.put_i32_le(prefix.partition.0);
+    row.encode_into(&mut out);
+    put_content(&mut out);
+    let footer_bytes = out.len() + TRAILER_BYTES;
+    put_count(&mut out, footer_bytes);
+    out.put_u32_le(crc32c(&out));
+    out.into()
+}
+
+/// Checks the footer with which `tail` ends, and decodes its content with `read_content`. That also
+/// receives the object's own row.
+pub(crate) fn parse_footer<T>(
+    prefix: PartitionPrefix,
+    name: ObjectName,
+    tail: &[u8],
+    read_content: impl FnOnce(ObjectRow, &mut FieldReader<'_>) -> Option<T>,
+) -> Result<T> {
+    let corrupt = |cause| corrupt_object(prefix, name, cause);
+    let mut input =
+        verified_fields(tail).ok_or_else(|| corrupt("its footer fails its checksum"))?;
+    if input.u8() != Some(VERSION) {
+        // The object is intact, so no caller may take it for lost.
+        let key = prefix.key(name);
+        let message = format!("object {key} has the format of a later release: upgrade corelog");
+        return Err(Error::new(ErrorKind::Misconfigured, message));
+    }
+    let row = read_own_row(&mut input, prefix)
+        .filter(|row| row.name == name && !row.is_cut())
+        .ok_or_else(|| corrupt("it was stored under another key"))?;
+    read_content(row, &mut input)
+        .filter(|_| input.is_at_end())
+        .ok_or_else(|| corrupt("its footer is malformed"))
+}
+
+/// Downloads the end of an object, with all of its footer.
+pub(crate) async fn download_tail(bucket: &dyn Bucket, key: &str) -> Result<ObjectPart> {
+    let tail = bucket.get(key, ByteRange::Suffix(FIRST_READ_BYTES)).await?;
+    match footer_bytes(&tail.bytes) {
+        Some(bytes) if FIRST_READ_BYTES < bytes && bytes <= tail.object_bytes => {
+            bucket.get(key, ByteRange::Suffix(bytes)).await
+        }
+        _ => Ok(tail),
+    }
+}
+
+/// Returns the size that the footer at the end of `tail` declares.
+pub(crate) fn footer_bytes(tail: &[u8]) -> Option<u64> {
+    FieldReader(tail.last_chunk::<TRAILER_BYTES>()?)
+        .u32()
+        .map(u64::from)
+}
+
+pub(crate) fn corrupt_object(prefix: PartitionPrefix, name: ObjectName, cause: &str) -> Error {
+    let key = prefix.key(name);
+    Error::new(
+        ErrorKind::Corrupt,
+        format!("object {key} is corrupt: {cause}"),
+    )
+}
+
+/// Returns the footer without its trailer, if its CRC is right.
+fn verified_fields(tail: &[u8]) -> Option<FieldReader<'_>> {
+    let length = usize::try_from(footer_bytes(tail)?).ok()?;
+    let footer = tail.get(tail.len().checked_sub(length)?..)?;
+    let (covered, crc) = footer.split_last_chunk()?;
+    let (fields, _) = footer.split_last_chunk::<TRAILER_BYTES>()?;
+    (crc32c(covered) == u32::from_le_bytes(*crc)).then_some(FieldReader(fields))
+}
+
+/// Reads the object's partition, which must be `expected`, and returns its row.
+fn read_own_row(input: &mut FieldReader<'_>, expected: PartitionPrefix) -> Option<ObjectRow> {
+    let prefix = PartitionPrefix {
+        topic_id: TopicId(input.array()?),
+        partition: PartitionIndex(input.i32()?),
+    };
+    ObjectRow::read(input).filter(|_| prefix == expected)
+}

@@ -1,0 +1,141 @@
+//! Parses and checks the location of a bucket, as an operator enters it.
+
+use core::net::{Ipv4Addr, Ipv6Addr};
+
+use corelog_base::{BucketAddressing, BucketLocation};
+
+use crate::{Error, ErrorKind, Result};
+
+/// The region that other servers than Amazon's accept unless they are configured otherwise.
+const DEFAULT_REGION: &str = "us-east-1";
+/// The longest prefix. S3 allows 1,024 bytes for a whole key.
+const PREFIX_BYTES_MAX: usize = 512;
+/// The longest host name that DNS allows.
+const HOST_BYTES_MAX: usize = 253;
+/// The longest name of a bucket or a region, each of which may be a label of a host name.
+const LABEL_BYTES_MAX: usize = 63;
+
+/// Parses `s3://BUCKET/PREFIX` and the options that name its server.
+///
+/// Amazon S3 needs a region, and defaults to virtual addressing. With an endpoint, the defaults are
+/// `us-east-1` and path addressing.
+///
+/// # Errors
+/// `Misconfigured`. The message never repeats the input, which may contain a secret by mistake.
+pub fn parse_location(
+    url: &str,
+    region: Option<&str>,
+    endpoint: Option<&str>,
+    addressing: Option<BucketAddressing>,
+) -> Result<BucketLocation> {
+    let (bucket, prefix) = split_bucket_url(url)?;
+    let region = region.or(endpoint.map(|_| DEFAULT_REGION)).ok_or_else(|| {
+        invalid_location("Amazon S3 needs the bucket's region, such as `--region eu-west-1`; another server needs `--endpoint`")
+    })?;
+    if region.len() > LABEL_BYTES_MAX || !is_word(region, "-_") {
+        return Err(invalid_location(
+            "a region has letters, digits and hyphens, such as eu-west-1",
+        ));
+    }
+    // Amazon's wildcard certificate doesn't cover a bucket with a dot in its name.
+    let addressing = addressing.unwrap_or(if endpoint.is_some() || bucket.contains('.') {
+        BucketAddressing::Path
+    } else {
+        BucketAddressing::Virtual
+    });
+    Ok(BucketLocation {
+        bucket: bucket.to_owned(),
+        prefix: prefix.to_owned(),
+        region: region.to_owned(),
+        endpoint: endpoint
+            .map(|url| parse_endpoint(url, addressing))
+            .transpose()?,
+        addressing,
+    })
+}
+
+/// Returns the bucket and the prefix of `s3://BUCKET/PREFIX`.
+fn split_bucket_url(url: &str) -> Result<(&str, &str)> {
+    let path = url.strip_prefix("s3://").ok_or_else(|| {
+        invalid_location(
+            "a location has the form s3://BUCKET/PREFIX; a server's URL belongs in `--endpoint`",
+        )
+    })?;
+    refuse_credentials(path)?;
+    let path = path.trim_end_matches('/');
+    let (bucket, prefix) = path.split_once('/').unwrap_or((path, ""));
+    if !(3..=LABEL_BYTES_MAX).contains(&bucket.len()) || !is_word(bucket, "-._") {
+        return Err(invalid_location(
+            "a bucket's name has 3 to 63 letters, digits, dots and hyphens",
+        ));
+    }
+    if bucket.ends_with("--x-s3") {
+        return Err(invalid_location(
+            "a directory bucket doesn't list its keys in order: use a general purpose bucket",
+        ));
+    }
+    let is_segment = |segment| is_word(segment, "-._=") && segment != "." && segment != "..";
+    if prefix.len() > PREFIX_BYTES_MAX || !(prefix.is_empty() || prefix.split('/').all(is_segment))
+    {
+        return Err(invalid_location(
+            "a prefix has at most 512 characters: names of letters, digits and `-._=`, with one slash between them",
+        ));
+    }
+    Ok((bucket, prefix))
+}
+
+/// Checks a server's URL, and returns it without a trailing slash.
+fn parse_endpoint(url: &str, addressing: BucketAddressing) -> Result<String> {
+    refuse_credentials(url)?;
+    let malformed = || {
+        invalid_location(
+            "an endpoint has the form https://HOST or https://HOST:PORT, or http:// for no TLS, without the bucket or a path",
+        )
+    };
+    let url = url.trim_end_matches('/');
+    let authority = url
+        .strip_prefix("https://")
+        .or(url.strip_prefix("http://"))
+        .ok_or_else(malformed)?;
+    let is_port = |text: &str| is_word(text, "") && text.parse::<u16>().is_ok_and(|port| port > 0);
+    let host = match authority.rsplit_once(':') {
+        Some((host, port)) if is_port(port) => host,
+        _ => authority,
+    };
+    let bracketed = host
+        .strip_prefix('[')
+        .and_then(|rest| rest.strip_suffix(']'));
+    let is_address = host.parse::<Ipv4Addr>().is_ok()
+        || bracketed.is_some_and(|text| text.parse::<Ipv6Addr>().is_ok());
+    if host.len() > HOST_BYTES_MAX || !(is_address || is_word(host, "-._")) {
+        return Err(malformed());
+    }
+    if is_address && addressing == BucketAddressing::Virtual {
+        return Err(invalid_location(
+            "virtual addressing needs a host name in the endpoint: use `--addressing path` with an IP address",
+        ));
+    }
+    Ok(url.to_owned())
+}
+
+/// Refuses a URL with a user or a query, because a location is stored and printed.
+fn refuse_credentials(url: &str) -> Result<()> {
+    if url.contains(['@', '?']) {
+        return Err(invalid_location(
+            "a location or an endpoint must not contain credentials or a query: nodes take credentials from `tier.credentials`, and a restore from `--credentials`",
+        ));
+    }
+    Ok(())
+}
+
+/// Returns whether `text` is not empty, and has only ASCII letters, digits and `punctuation`.
+fn is_word(text: &str, punctuation: &str) -> bool {
+    !text.is_empty()
+        && text
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || punctuation.contains(c))
+}
+
+fn invalid_location(message: &str) -> Error {
+    Error::new(ErrorKind::Misconfigured, message)
+}

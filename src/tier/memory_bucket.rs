@@ -1,0 +1,90 @@
+//! A bucket in memory, for unit tests.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::future::ready;
+
+use bytes::Bytes;
+
+use crate::{
+    Bucket, BucketFuture, ByteRange, Error, ErrorKind, ListDepth, ListPage, ListRequest,
+    ObjectPart, Result,
+};
+
+/// The entries of one page of a listing. They are few, so that small tests need several pages.
+const PAGE_ENTRIES_MAX: usize = 10;
+
+/// A bucket that executes each request at once, and has no faults.
+#[derive(Default)]
+pub struct MemoryBucket {
+    /// The objects by their keys. A test may inspect and change them.
+    pub objects: RefCell<BTreeMap<String, Bytes>>,
+    /// The number of requests so far.
+    pub request_count: Cell<u64>,
+}
+
+impl MemoryBucket {
+    fn respond<T: 'static>(&self, result: Result<T>) -> BucketFuture<T> {
+        self.request_count.set(self.request_count.get() + 1);
+        Box::pin(ready(result))
+    }
+}
+
+impl Bucket for MemoryBucket {
+    fn put(&self, key: &str, parts: Vec<Bytes>) -> BucketFuture<()> {
+        self.objects
+            .borrow_mut()
+            .insert(key.to_owned(), parts.concat().into());
+        self.respond(Ok(()))
+    }
+
+    fn get(&self, key: &str, range: ByteRange) -> BucketFuture<ObjectPart> {
+        let Some(object) = self.objects.borrow().get(key).cloned() else {
+            return self.respond(Err(Error::new(
+                ErrorKind::Missing,
+                format!("object {key} is missing"),
+            )));
+        };
+        let object_bytes = object.len() as u64;
+        let to_index = |position: u64| position.min(object_bytes) as usize;
+        let bytes = match range {
+            ByteRange::Positions(range) => object.slice(to_index(range.start)..to_index(range.end)),
+            ByteRange::Suffix(bytes) => object.slice(object.len() - to_index(bytes)..),
+        };
+        self.respond(Ok(ObjectPart {
+            bytes,
+            object_bytes,
+        }))
+    }
+
+    fn list(&self, request: ListRequest) -> BucketFuture<ListPage> {
+        let mut page = ListPage::default();
+        let mut last_entry = request.continuation.unwrap_or_default();
+        for key in self.objects.borrow().keys() {
+            let Some(rest) = key.strip_prefix(&request.directory) else {
+                continue;
+            };
+            if page.keys.len() + page.directories.len() == PAGE_ENTRIES_MAX {
+                page.continuation = Some(last_entry);
+                break;
+            }
+            let (entry, entries) = match rest.split_once('/') {
+                Some((child, _)) if request.depth == ListDepth::Children => (
+                    format!("{}{child}/", request.directory),
+                    &mut page.directories,
+                ),
+                _ => (key.clone(), &mut page.keys),
+            };
+            if entry > last_entry {
+                entries.push(entry.clone());
+                last_entry = entry;
+            }
+        }
+        self.respond(Ok(page))
+    }
+
+    fn delete(&self, key: &str) -> BucketFuture<()> {
+        self.objects.borrow_mut().remove(key);
+        self.respond(Ok(()))
+    }
+}

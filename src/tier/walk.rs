@@ -1,0 +1,105 @@
+//! The descent from a state's rows, through index objects, to the rows of data objects.
+
+use std::ops::Range;
+
+use corelog_base::Offset;
+
+use crate::envelope::corrupt_object;
+use crate::{Bucket, Error, ErrorKind, ObjectRow, PartitionPrefix, Result, read_index};
+
+/// A walk over the data objects of a range of offsets, oldest first. Its steps account for every
+/// offset of the range. It reads each index object once, and holds at most 16 rows per level.
+pub struct DataRowWalk {
+    prefix: PartitionPrefix,
+    /// The offsets that no step has covered yet.
+    remaining: Range<Offset>,
+    /// The rows still to visit, newest first.
+    pending: Vec<ObjectRow>,
+}
+
+/// The place of the next offsets of a walk.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum WalkStep {
+    /// A data object, which the walk hasn't read. The row may reach beyond the walk's range.
+    Data(ObjectRow),
+    /// Offsets that have no row, or whose index object is missing or corrupt.
+    Lost {
+        offsets: Range<Offset>,
+        error: Error,
+    },
+}
+
+impl DataRowWalk {
+    /// Begins a walk over ascending rows. `offsets` should not begin below the topic start.
+    pub fn new(prefix: PartitionPrefix, rows: &[ObjectRow], offsets: Range<Offset>) -> Self {
+        Self {
+            prefix,
+            remaining: offsets,
+            pending: rows.iter().rev().copied().collect(),
+        }
+    }
+
+    /// Returns the next step, or `None` at the end of the range. It is cancel-safe.
+    ///
+    /// # Errors
+    /// If the bucket is unavailable or misconfigured. The call can then be repeated.
+    pub async fn next(&mut self, bucket: &dyn Bucket) -> Result<Option<WalkStep>> {
+        while !self.remaining.is_empty() {
+            let Some(&row) = self.pending.last() else {
+                return Ok(Some(self.pass_gap(self.remaining.end)));
+            };
+            if row.end <= self.remaining.start {
+                self.pending.pop();
+            } else if row.start > self.remaining.start {
+                return Ok(Some(self.pass_gap(row.start)));
+            } else if !row.is_index() {
+                self.advance_to(row.end);
+                return Ok(Some(WalkStep::Data(row)));
+            } else if let Err(error) = self.descend(bucket, row).await {
+                if !error.is_object_lost() {
+                    return Err(error);
+                }
+                let offsets = self.advance_to(row.end);
+                return Ok(Some(WalkStep::Lost { offsets, error }));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Replaces the next pending row, which is `parent`, with the rows of its index object.
+    async fn descend(&mut self, bucket: &dyn Bucket, parent: ObjectRow) -> Result<()> {
+        let index = read_index(bucket, self.prefix, parent.name).await?;
+        // Falling levels end the descent, even if an object names itself.
+        if index.row.level != parent.level {
+            return Err(corrupt_object(
+                self.prefix,
+                parent.name,
+                "it does not match its row",
+            ));
+        }
+        self.pending.pop();
+        self.pending.extend(index.rows_within(&parent).iter().rev());
+        Ok(())
+    }
+
+    /// Reports that the offsets up to `end` have no row.
+    fn pass_gap(&mut self, end: Offset) -> WalkStep {
+        let offsets = self.advance_to(end);
+        let message = format!(
+            "no object is recorded for offsets {} to {}",
+            offsets.start,
+            offsets.end.plus(-1)
+        );
+        WalkStep::Lost {
+            offsets,
+            error: Error::new(ErrorKind::Missing, message),
+        }
+    }
+
+    /// Removes the offsets below `end` from the remaining ones, and returns them.
+    fn advance_to(&mut self, end: Offset) -> Range<Offset> {
+        let passed = self.remaining.start..end.min(self.remaining.end);
+        self.remaining.start = passed.end;
+        passed
+    }
+}
