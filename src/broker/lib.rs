@@ -55,7 +55,8 @@ pub use api::{
     TransactionVerification, TrimPart,
 };
 pub use core::{
-    BrokerSetup, BrokerTransport, FramePriority, MeshEndpoint, NoPeers, OpenedBroker, build_mesh,
+    BrokerSetup, BrokerTransport, BucketCounters, BucketRequestCounters, FramePriority,
+    MeshEndpoint, NoPeers, OpenedBroker, TierSetup, build_mesh,
 };
 pub use error::{Error, MirrorRefusal, Result};
 pub use handle::{Broker, BrokerStats, LEADER_WAIT_MAX, SubmittedMirror, SubmittedProduce};

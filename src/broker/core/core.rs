@@ -17,6 +17,7 @@ use corelog_rt::{Credit, Credits, Gate, Notify, Runtime, Shared};
 use super::peer_response::{response_traffic, to_peer_response};
 use super::pending::PendingRequests;
 use super::status_exchange::PublishedStatus;
+use super::tier::CoreTier;
 use super::transport::BrokerTransport;
 use crate::metadata::ProducerIdBlock;
 use crate::remote::{Frame, PeerResponse};
@@ -64,6 +65,8 @@ pub(crate) struct Core {
     pub(super) disk_turns: FairSemaphore<GroupId>,
     /// Limits the concurrent disk reads for other replicas, in total and per node.
     pub(super) replication_turns: FairSemaphore<NodeId>,
+    /// The bucket, and the state of the tasks that use it.
+    pub(crate) tier: CoreTier,
     /// Tracks the work in flight that a shutdown waits for. Closed once the node is stopping.
     pub(crate) gate: Gate,
     /// Executes the effects of a step. This is a pointer to avoid a cycle between modules: effects

@@ -7,7 +7,7 @@ use corelog_cluster::LEVEL_OF_SAFETY_RULES;
 use corelog_rt::timeout;
 
 use super::core::Core;
-use super::{announce, clock_file, controller, disk_report, permit, witness};
+use super::{announce, clock_file, controller, disk_report, permit, tier, witness};
 use crate::health::cluster::feature_level_warning;
 use crate::health::outages::OutageLogger;
 use crate::repair::kept_logs;
@@ -99,6 +99,7 @@ async fn upkeep_loop(core: Rc<Core>) {
         core.run(timers::observe_cluster);
         announce::announce_isr_changes(&core);
         transfer_to_preferred_leaders(&core);
+        tier::start_once_configured(&core);
     }
 }
 

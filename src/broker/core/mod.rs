@@ -44,6 +44,7 @@ mod stale_coordinator_test;
 mod start;
 #[cfg(test)]
 pub(crate) mod testing;
+pub(crate) mod tier;
 mod transport;
 pub(crate) mod witness;
 
@@ -54,4 +55,5 @@ pub(crate) use scatter::{
     SCATTER_WAIT_MAX, remote_leader, route, scatter, store_outcomes, write_markers,
 };
 pub use start::{BrokerSetup, MeshEndpoint, OpenedBroker, build_mesh};
+pub use tier::{BucketCounters, BucketRequestCounters, TierSetup};
 pub use transport::{BrokerTransport, FramePriority, NoPeers};

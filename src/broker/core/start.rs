@@ -17,6 +17,7 @@ use corelog_rt::{Credits, Gate, Notify, Runtime, Shared};
 use super::core::{CHANNEL_CREDITS, Core};
 use super::jobs::{DISK_TURNS, REPLICATION_TURNS};
 use super::pending::PendingRequests;
+use super::tier::{CoreTier, TierSetup};
 use super::transport::BrokerTransport;
 use super::{clock_file, effects, inbox, loops};
 use crate::metadata::{
@@ -83,6 +84,7 @@ pub struct BrokerSetup {
     /// Whether the machine may have lost power since all local replicas were last complete. If so,
     /// replicas of topics that acknowledge before a flush may lack acknowledged records.
     pub lost_power: bool,
+    pub tier: TierSetup,
 }
 
 /// The broker of one core after its log is opened, and before it serves.
@@ -117,6 +119,7 @@ impl OpenedBroker {
             cores: setup.cores,
             dir,
             disk_reserve_bytes,
+            tier_options: setup.tier.options,
         };
         let image = MetadataImage::new(Arc::clone(&setup.local));
         let lost = DirectoryLoss {
@@ -152,6 +155,7 @@ impl OpenedBroker {
             proposals_ready: Notify::new(),
             disk_turns: FairSemaphore::new(DISK_TURNS),
             replication_turns: FairSemaphore::new(REPLICATION_TURNS),
+            tier: CoreTier::new(setup.tier),
             gate: Gate::new(),
             execute_effects: effects::execute,
             spare_effects: Default::default(),

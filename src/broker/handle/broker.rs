@@ -201,6 +201,7 @@ impl Broker {
     /// [`Broker::transfer_leaderships`], and keep the connections to other nodes open: some
     /// requests need them.
     pub async fn drain(&self) {
+        self.0.tier.shut_down();
         // Stop waiting on an exhausted disk. Work that waits for space only ends when the log
         // closes.
         let mut closed = pin!(self.0.gate.close());

@@ -8,6 +8,7 @@ use corelog_base::{
 };
 use corelog_log::{BatchRead, DiskFill, Error, Log, RetentionTimes};
 use corelog_rt::Runtime;
+use corelog_tier::TierOptions;
 
 use crate::replica::{ReadRange, ReplicaEnv, SteadyClock};
 
@@ -24,6 +25,7 @@ pub(crate) struct CoreEnv {
     pub(crate) dir: PathBuf,
     /// The disk space that new records must leave free in the data directory's file system.
     pub(crate) disk_reserve_bytes: u64,
+    pub(crate) tier_options: TierOptions,
 }
 
 impl CoreEnv {

@@ -35,6 +35,7 @@ mod restore_test;
 mod rules_test;
 #[cfg(test)]
 mod testing;
+mod tier_progress;
 mod uncommitted;
 mod write_times;
 
@@ -60,6 +61,7 @@ pub(crate) use restore::{
     AckedDurability, RestoredPartition, checkpoint_after_lost_batches, lead_read_only,
     limit_forgotten_producers, mark_tail_lost,
 };
+pub(crate) use tier_progress::{LostObject, TierProgress, UploadObstacle};
 pub(crate) use transactional_offsets::check_transactional_offsets;
 pub(crate) use transfer::{begin_transfer, end_transfer, is_drained};
 pub(crate) use uncommitted::COMMIT_WAIT_MAX;

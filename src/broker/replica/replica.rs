@@ -8,6 +8,7 @@ use super::append::PendingBatches;
 use super::maintenance::MaintenanceState;
 use super::mirror::MirrorSession;
 use super::restore::RestoredPartition;
+use super::tier_progress::TierProgress;
 use crate::api::{Leadership, PartitionKey, ReplicaTraffic};
 use crate::step::open_requests::RequestItemId;
 use crate::{Error, Result};
@@ -85,6 +86,8 @@ pub(crate) struct Replica {
     /// The state that a mirror process has reported to this leader.
     pub(super) mirror_session: Option<Box<MirrorSession>>,
     pub(crate) maintenance: MaintenanceState,
+    /// The status of the uploads, once this replica has led a tiered partition.
+    pub(super) tier_progress: Option<Box<TierProgress>>,
     /// The counters of batches, records and bytes, for metrics.
     pub(crate) traffic: ReplicaTraffic,
     /// The offset after the last committed batch with records, ignoring transaction markers. `None`
@@ -135,6 +138,7 @@ impl Replica {
             coordinator_instance: None,
             mirror_session: None,
             maintenance,
+            tier_progress: None,
             traffic: ReplicaTraffic::default(),
             records_end: None,
         }

@@ -462,6 +462,7 @@ fn broker_setup(
         // lost directory.
         is_replaced: plan.is_replacement && !recovery.has_started_before,
         lost_power: recovery.lost_power,
+        tier: corelog_broker::TierSetup::default(),
     }
 }
 

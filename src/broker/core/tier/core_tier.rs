@@ -1,0 +1,105 @@
+//! One core's state for tiered storage, outside of its shard.
+
+use std::cell::Cell;
+use std::rc::Rc;
+
+use corelog_base::BucketLocation;
+use corelog_rt::Shared;
+use corelog_tier::{Bucket, BucketConnector, Error, TierOptions};
+
+use super::metered_bucket::{BucketCounters, MeteredBucket};
+use super::setup::TierSetup;
+use super::shutdown::ShutdownSignal;
+use crate::core::core::Core;
+
+/// The state that a core's tasks for tiered storage share.
+pub(crate) struct CoreTier {
+    pub(crate) options: TierOptions,
+    connector: Rc<dyn BucketConnector>,
+    /// The location that the metadata had at the last request, and its handle.
+    opened: Shared<Option<(BucketLocation, Rc<dyn Bucket>)>>,
+    counters: Shared<BucketCounters>,
+    last_error: Shared<Option<Error>>,
+    shutdown: ShutdownSignal,
+    /// Whether the background loops were spawned.
+    pub(super) has_started: Cell<bool>,
+}
+
+impl CoreTier {
+    pub(crate) fn new(setup: TierSetup) -> Self {
+        Self {
+            options: setup.options,
+            connector: setup.connector,
+            opened: Shared::new(None),
+            counters: Shared::new(BucketCounters::default()),
+            last_error: Shared::new(None),
+            shutdown: ShutdownSignal::new(),
+            has_started: Cell::new(false),
+        }
+    }
+
+    /// Returns a handle for any location. It behaves like that of [`Core::bucket`], but leaves
+    /// [`Self::last_error`] alone.
+    pub(crate) fn open_bucket(&self, location: &BucketLocation) -> Rc<dyn Bucket> {
+        self.open_metered(location, Shared::new(None))
+    }
+
+    fn open_metered(
+        &self,
+        location: &BucketLocation,
+        last_error: Shared<Option<Error>>,
+    ) -> Rc<dyn Bucket> {
+        Rc::new(MeteredBucket {
+            last_error,
+            inner: self.connector.open(location),
+            counters: self.counters.clone(),
+            is_read_only: self.options.is_read_only,
+            shutdown: self.shutdown.clone(),
+        })
+    }
+
+    pub(crate) fn counters(&self) -> BucketCounters {
+        self.counters.with(|counters| *counters)
+    }
+
+    /// Returns the error of the last request, unless the bucket has served it or reported a missing
+    /// object.
+    pub(crate) fn last_error(&self) -> Option<Error> {
+        self.last_error.with(|error| error.clone())
+    }
+
+    /// Cancels the tasks of tiered storage, and fails all current and future requests.
+    pub(crate) fn shut_down(&self) {
+        self.shutdown.raise();
+    }
+}
+
+impl Core {
+    /// Returns the bucket that the metadata names, if any. Call it again for each retry, because
+    /// the location may change, and never during a step.
+    ///
+    /// The handle counts its requests, and refuses writes if the node is read-only. Once the core
+    /// stops, its requests fail at once as `Unavailable`.
+    pub(crate) fn bucket(&self) -> Option<Rc<dyn Bucket>> {
+        self.view(|view| {
+            let location = view.image.tier_location()?;
+            self.tier.opened.with(|opened| {
+                opened.take_if(|(current, _)| current != location);
+                let last_error = self.tier.last_error.clone();
+                let open = || {
+                    (
+                        location.clone(),
+                        self.tier.open_metered(location, last_error),
+                    )
+                };
+                Some(Rc::clone(&opened.get_or_insert_with(open).1))
+            })
+        })
+    }
+
+    /// Spawns a task that is dropped when the core begins to stop, so that it delays no shutdown.
+    pub(crate) fn spawn_tier_task(&self, task: impl Future<Output = ()> + 'static) {
+        let task = self.tier.shutdown.clone().unless_raised(Box::pin(task));
+        self.rt.spawn(async move { task.await.unwrap_or_default() });
+    }
+}

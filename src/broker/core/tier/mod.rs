@@ -1,0 +1,17 @@
+//! The tasks of tiered storage on one core: everything that waits for the bucket.
+//!
+//! `background.rs` starts the loops, once the metadata names a bucket. Until then, nothing here
+//! runs. The decisions about one partition are made in `replica`, and the formats are in the crate
+//! `corelog-tier`. A shutdown never waits for the bucket: it ends all tasks and requests.
+
+mod background;
+mod core_tier;
+pub(crate) mod lost_objects;
+mod metered_bucket;
+mod setup;
+mod shutdown;
+
+pub(super) use background::start_once_configured;
+pub(crate) use core_tier::CoreTier;
+pub use metered_bucket::{BucketCounters, BucketRequestCounters};
+pub use setup::TierSetup;
