@@ -54,6 +54,7 @@ pub use options::{
     ScrubOptions,
 };
 pub use read::plans::{BatchRead, EntryRead, EntryReadPlan, ReadPlan};
+pub use read::upload_reader::UploadReader;
 pub use recovery::retired_journals::remove_retired_journals;
 pub use recovery::scan::{RecoveryScan, ScanShare, scan, scan_with_progress};
 pub use repair::blocks::SegmentHole;

@@ -11,4 +11,5 @@ mod repair;
 mod retention;
 mod snapshots;
 mod status;
+mod uploads;
 mod write;

@@ -12,3 +12,4 @@ pub(crate) mod plans;
 mod read_ahead;
 pub(crate) mod segment_reader;
 pub(crate) mod time_lookup;
+pub(crate) mod upload_reader;

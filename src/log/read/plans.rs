@@ -67,7 +67,11 @@ impl ReadPlan {
     }
 
     /// Reads the batches, paced by `job` if there is one. Fails if the log start has passed them.
-    async fn run_with_job(self, log: &Log, job: Option<&DiskJob>) -> Result<Vec<Bytes>, Error> {
+    pub(super) async fn run_with_job(
+        self,
+        log: &Log,
+        job: Option<&DiskJob>,
+    ) -> Result<Vec<Bytes>, Error> {
         let reader = GroupReader::new(log, self.group);
         let read = reader
             .retry_if_replaced(async || self.read_segments(log, FillerPolicy::Last, job).await);

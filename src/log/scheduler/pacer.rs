@@ -150,7 +150,7 @@ impl Pacer {
             WorkKind::JournalGrowth => demand.is_disk_full || demand.is_journal_blocked,
             // A deletion holds its group, which the settler may need.
             WorkKind::Deletion => !self.is_paced(WorkKind::Settling),
-            WorkKind::Compaction => demand.is_disk_full,
+            WorkKind::Compaction | WorkKind::Upload => demand.is_disk_full,
             WorkKind::Scrubbing | WorkKind::Repair | WorkKind::ColdRead => false,
         };
         demand.has_producers && !demand.is_stopping && !is_awaited
@@ -286,8 +286,10 @@ impl Pacer {
             WorkKind::JournalGrowth => 2 * journaled,
             WorkKind::Compaction => (self.backlog_bytes(kind) / COMPACTION_BACKLOG_SECONDS)
                 .min(COMPACTION_INFLOW_FACTOR * inflow),
-            // Readers and retention must be faster than the producers to catch up.
-            WorkKind::Repair | WorkKind::ColdRead | WorkKind::Deletion => inflow + inflow / 2,
+            // Readers, uploads and retention must be faster than the producers to catch up.
+            WorkKind::Repair | WorkKind::ColdRead | WorkKind::Deletion | WorkKind::Upload => {
+                inflow + inflow / 2
+            }
             WorkKind::Scrubbing => return None,
         };
         let disk_rate = self.budget.speed.write_rate();

@@ -141,6 +141,6 @@ fn work_is_not_paced_while_somebody_waits_for_it() {
     check(|d| d.has_memory_pressure = true, &[Settling, Deletion]);
     check(|d| d.unsettled_bytes = 144 * MIB, &[Settling, Deletion]);
     check(|d| d.is_journal_blocked = true, &[JournalGrowth]);
-    let frees_space = [Settling, JournalGrowth, Compaction, Deletion];
+    let frees_space = [Settling, JournalGrowth, Compaction, Deletion, Upload];
     check(|d| d.is_disk_full = true, &frees_space);
 }

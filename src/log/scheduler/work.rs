@@ -27,11 +27,13 @@ pub enum WorkKind {
     Deletion,
     /// Reads records that have left memory, for consumers.
     ColdRead,
+    /// Reads records for their upload to tiered storage.
+    Upload,
 }
 
 impl WorkKind {
     /// All kinds, in the order of their declaration.
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 8] = [
         Self::Settling,
         Self::JournalGrowth,
         Self::Compaction,
@@ -39,6 +41,7 @@ impl WorkKind {
         Self::Repair,
         Self::Deletion,
         Self::ColdRead,
+        Self::Upload,
     ];
 
     /// The value of the label `kind` in metrics.
@@ -51,6 +54,7 @@ impl WorkKind {
             Self::Repair => "repair",
             Self::Deletion => "deletion",
             Self::ColdRead => "cold_read",
+            Self::Upload => "upload",
         }
     }
 }

@@ -1,0 +1,74 @@
+//! The size and the age of the records that wait for their upload to tiered storage.
+
+use std::ops::Range;
+
+use corelog_base::{GroupId, Offset, TimestampMs};
+
+use crate::Log;
+use crate::state::group::GroupState;
+
+impl Log {
+    /// Estimates the size of the committed batches with these offsets, without reading the disk.
+    pub fn estimate_bytes(&self, group: GroupId, offsets: Range<Offset>) -> u64 {
+        self.with(|core| {
+            core.groups.get(&group).map_or(0, |state| {
+                bytes_from(state, offsets.start).saturating_sub(bytes_from(state, offsets.end))
+            })
+        })
+    }
+
+    /// Returns when the first segment above `offset` was begun, if there is one and its map was
+    /// read. The record at `offset` is at least that old.
+    pub fn next_segment_time(&self, group: GroupId, offset: Offset) -> Option<TimestampMs> {
+        self.with(|core| {
+            let segments = &core.groups.get(&group)?.segments;
+            let next = segments.find(segments.next_base_offset(offset)?)?;
+            Some(next.summary?.created_at)
+        })
+    }
+}
+
+/// Estimates the size of the committed batches from `offset` on.
+fn bytes_from(state: &GroupState, offset: Offset) -> u64 {
+    let mut end = state.settled.next_offset;
+    let last_committed = state.tail.get(state.tail_index(state.committed));
+    let committed_end = last_committed.map_or(end, |last| last.entry.next_offset);
+    let mut bytes = share_from(offset, end..committed_end, state.settleable_bytes);
+    for segment in state.segments.list().iter().rev() {
+        if end <= offset {
+            break;
+        }
+        let mut offsets = segment.base_offset..end;
+        let mut positions = 0..segment.bytes;
+        // The newest segment's index is in memory, and narrows the estimate to one chunk.
+        let map = state.segments.newest_map();
+        if let Some(map) = map.filter(|map| map.base_offset == segment.base_offset) {
+            let mark_count = map.marks.partition_point(|mark| mark.offset <= offset);
+            let (below, above) = map.marks.split_at(mark_count);
+            if let Some(mark) = below.last() {
+                (offsets.start, positions.start) = (mark.offset, mark.position);
+            }
+            if let Some(mark) = above.first() {
+                (offsets.end, positions.end) = (mark.offset, mark.position);
+            }
+        }
+        bytes += segment.bytes.saturating_sub(positions.end);
+        bytes += share_from(
+            offset,
+            offsets,
+            positions.end.saturating_sub(positions.start),
+        );
+        end = segment.base_offset;
+    }
+    bytes
+}
+
+/// Returns the part of `bytes` from `offset` on, if they are spread evenly over `offsets`.
+fn share_from(offset: Offset, offsets: Range<Offset>, bytes: u64) -> u64 {
+    let from = offset.max(offsets.start);
+    if from >= offsets.end {
+        return 0;
+    }
+    let count_from = |start: Offset| u128::from(offsets.end.0.abs_diff(start.0));
+    u64::try_from(u128::from(bytes) * count_from(from) / count_from(offsets.start)).unwrap_or(bytes)
+}
