@@ -42,6 +42,7 @@ enum TopLevelCommand<L: LocalCommand> {
     Txn(txn::TxnArgs),
     Cluster(cluster::ClusterArgs),
     Mirror(super::mirror::MirrorArgs),
+    Tier(super::tier::TierArgs),
     Top(super::top::TopArgs),
     #[command(alias = "users")]
     User(user::UserArgs),
@@ -71,6 +72,7 @@ pub fn run<L: LocalCommand>() -> ExitCode {
         TopLevelCommand::Txn(txn) => txn.run(),
         TopLevelCommand::Cluster(cluster) => cluster.run(),
         TopLevelCommand::Mirror(mirror) => mirror.run(),
+        TopLevelCommand::Tier(tier) => tier.run(),
         TopLevelCommand::Top(top) => top.run(),
         TopLevelCommand::User(user) => user.run(),
         TopLevelCommand::Acl(acl) => acl.run(),

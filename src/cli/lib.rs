@@ -63,6 +63,8 @@ mod stdout_writer;
 mod stop_signals;
 mod template;
 mod terminal;
+mod tier;
+mod tier_status;
 mod timestamps;
 mod top;
 mod top_text;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use corelog_base::{Offset, PartitionIndex};
 use corelog_client::{
-    Client, ConfigEntry, ConfigResource, Error, Isolation, OffsetSpec, TopicMetadata,
+    Client, ConfigEntry, ConfigResource, Error, ErrorKind, Isolation, OffsetSpec, TopicMetadata,
     TopicPartition,
 };
 use serde_json::json;
@@ -22,6 +22,15 @@ struct TopicDetails {
     log_starts: PartitionOffsets,
     high_watermarks: PartitionOffsets,
     configs: Vec<ConfigEntry>,
+    /// `None` unless the topic has tiered storage.
+    tiered: Option<TieredOffsets>,
+}
+
+/// The offsets at which the partitions of a tiered topic begin on disk, and end in the bucket.
+struct TieredOffsets {
+    local_starts: PartitionOffsets,
+    /// The offset after the last uploaded record, for the partitions that have one.
+    uploaded_ends: PartitionOffsets,
 }
 
 /// Prints the details of each topic. If one fails, the others are still printed.
@@ -53,12 +62,41 @@ async fn fetch_details(client: &Client, name: &str) -> Result<TopicDetails, Erro
     let topics = fetch_topics(client, &[name.to_owned()]).await?;
     let topic = topics.into_values().next().unwrap_or_default();
     let resource = ConfigResource::Topic(name.to_owned());
+    let configs = client.describe_configs(&resource).await?;
     Ok(TopicDetails {
         log_starts: fetch_offsets(client, name, &topic, OffsetSpec::Earliest).await?,
         high_watermarks: fetch_offsets(client, name, &topic, OffsetSpec::Latest).await?,
-        configs: client.describe_configs(&resource).await?,
+        tiered: fetch_tiered_offsets(client, name, &topic, &configs).await?,
+        configs,
         topic,
     })
+}
+
+/// Returns `None` if the topic is not tiered, or the broker is too old to report these offsets.
+async fn fetch_tiered_offsets(
+    client: &Client,
+    name: &str,
+    topic: &TopicMetadata,
+    configs: &[ConfigEntry],
+) -> Result<Option<TieredOffsets>, Error> {
+    let enables_tiering = |config: &ConfigEntry| {
+        config.name == "remote.storage.enable" && config.value.as_deref() == Some("true")
+    };
+    if !configs.iter().any(enables_tiering) {
+        return Ok(None);
+    }
+    let mut uploaded_ends = match fetch_offsets(client, name, topic, OffsetSpec::LatestTiered).await
+    {
+        Err(error) if error.kind == ErrorKind::Unsupported => return Ok(None),
+        last_uploaded => last_uploaded?,
+    };
+    for offset in uploaded_ends.values_mut() {
+        offset.0 = offset.0.saturating_add(1);
+    }
+    Ok(Some(TieredOffsets {
+        local_starts: fetch_offsets(client, name, topic, OffsetSpec::EarliestLocal).await?,
+        uploaded_ends,
+    }))
 }
 
 /// Looks up the offset that `spec` selects in each partition that has a leader.
@@ -80,14 +118,14 @@ async fn fetch_offsets(
     Ok(by_partition)
 }
 
-/// Formats the sections SUMMARY, PARTITIONS and CONFIGS.
+/// Formats the sections SUMMARY, PARTITIONS, TIERED STORAGE and CONFIGS.
 fn format_topic(name: &str, details: &TopicDetails) -> String {
     let rows = details.configs.iter().map(|config| {
         let value = config.value.clone().unwrap_or_default();
         vec![config.name.clone(), value, config.source.name().to_owned()]
     });
     format!(
-        "SUMMARY\nname        {name}\nid          {}\npartitions  {}\n{}\nPARTITIONS\n{}\nCONFIGS\n{}",
+        "SUMMARY\nname        {name}\nid          {}\npartitions  {}\n{}\nPARTITIONS\n{}\n{}CONFIGS\n{}",
         details.topic.id,
         details.topic.partitions.len(),
         durability_note(details).map_or(String::new(), |note| format!("durability  {note}\n")),
@@ -96,8 +134,28 @@ fn format_topic(name: &str, details: &TopicDetails) -> String {
             &details.log_starts,
             &details.high_watermarks
         ),
+        details
+            .tiered
+            .as_ref()
+            .map(tiered_section)
+            .unwrap_or_default(),
         format_table(&["KEY", "VALUE", "SOURCE"], &rows.collect::<Vec<_>>()),
     )
+}
+
+/// Formats the section TIERED STORAGE, with one row per partition that has a leader.
+fn tiered_section(tiered: &TieredOffsets) -> String {
+    let rows = tiered.local_starts.iter().map(|(index, local_start)| {
+        let uploaded_end = tiered.uploaded_ends.get(index);
+        vec![
+            index.0.to_string(),
+            local_start.0.to_string(),
+            uploaded_end.map_or("-".to_owned(), |end| end.0.to_string()),
+        ]
+    });
+    let header = ["PARTITION", "LOCAL-START-OFFSET", "UPLOADED-END-OFFSET"];
+    let table = format_table(&header, &Vec::from_iter(rows));
+    format!("TIERED STORAGE\n{table}\n")
 }
 
 /// Formats one row per partition, with its leader, replicas, ISR and offsets.
@@ -146,13 +204,14 @@ fn topic_to_json(name: &str, details: &TopicDetails) -> serde_json::Value {
         log_starts: starts,
         high_watermarks: ends,
         configs,
+        tiered,
     } = details;
     let ids = |nodes: &[corelog_base::NodeId]| nodes.iter().map(|n| n.0).collect::<Vec<_>>();
     let partitions: Vec<_> = topic
         .partitions
         .iter()
         .map(|(index, partition)| {
-            json!({
+            let mut object = json!({
                 "partition": index.0,
                 "leader": partition.leader.map(|n| n.0),
                 "epoch": partition.leader_epoch.0,
@@ -160,7 +219,12 @@ fn topic_to_json(name: &str, details: &TopicDetails) -> serde_json::Value {
                 "in_sync": ids(&partition.in_sync),
                 "log_start_offset": starts.get(index).map(|o| o.0),
                 "high_watermark": ends.get(index).map(|o| o.0),
-            })
+            });
+            if let Some(tiered) = tiered {
+                object["local_start_offset"] = json!(tiered.local_starts.get(index).map(|o| o.0));
+                object["uploaded_end_offset"] = json!(tiered.uploaded_ends.get(index).map(|o| o.0));
+            }
+            object
         })
         .collect();
     let configs: Vec<_> = configs
