@@ -42,6 +42,7 @@ impl ProducerStates {
             role: Some(self.role).filter(|role| role.generation > 0),
             facts: Some(self.facts).filter(|facts| *facts != MirrorFacts::default()),
             hidden_below: self.hidden_below,
+            tier: self.tier.as_deref().cloned(),
         };
         let sections = sections.encode();
         out.put_u8(if sections.is_empty() {
@@ -134,6 +135,7 @@ impl ProducerStates {
         producers.role = sections.role.unwrap_or_default();
         producers.facts = sections.facts.unwrap_or_default();
         producers.hidden_below = sections.hidden_below;
+        producers.tier = sections.tier.map(Box::new);
         Ok(producers)
     }
 }

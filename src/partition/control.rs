@@ -3,6 +3,7 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 use corelog_base::{MirrorRole, Offset, TimestampMs};
+use corelog_tier::TierState;
 
 use crate::checkpoint::CheckpointReader;
 use crate::{CaughtUpTime, MirrorFacts, RestoreError, RoleState};
@@ -13,15 +14,17 @@ type SectionHeader = (u8, u32);
 const ROLE_SECTION: SectionHeader = (1, 29);
 const FACTS_SECTION: SectionHeader = (2, 56);
 const HIDDEN_BELOW_SECTION: SectionHeader = (3, 8);
+/// The tag of the tier state, whose length varies.
+const TIER_TAG: u8 = 4;
 
 /// The encoding of a missing offset or time.
 const UNKNOWN: i64 = -1;
 /// The encoding of [`CaughtUpTime::Never`].
 const NEVER_CAUGHT_UP: i64 = -2;
 
-/// The changes to a partition's mirroring state that one control entry carries. All sections except
-/// the role need feature level 7.
-#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+/// The changes to a partition's mirroring and tiering that one control entry carries. All sections
+/// except the role need feature level 7.
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct ControlSections {
     /// The partition's new role. An entry with this section is a *role entry*.
     pub role: Option<RoleState>,
@@ -30,6 +33,8 @@ pub struct ControlSections {
     /// The log start that DeleteRecords has set for clients. The records below it are kept for
     /// reverse mirroring.
     pub hidden_below: Option<Offset>,
+    /// The whole tier state, which replaces the stored one.
+    pub tier: Option<TierState>,
 }
 
 impl ControlSections {
@@ -48,6 +53,11 @@ impl ControlSections {
             put_section_header(&mut out, HIDDEN_BELOW_SECTION);
             out.put_i64_le(offset.0);
         }
+        if let Some(state) = &self.tier {
+            let fields = state.encode();
+            put_section_header(&mut out, (TIER_TAG, fields.len() as u32));
+            out.put_slice(&fields);
+        }
         out.freeze()
     }
 
@@ -63,6 +73,10 @@ impl ControlSections {
                 ROLE_SECTION => sections.role = Some(read_role(&mut input)?),
                 FACTS_SECTION => sections.facts = Some(read_facts(&mut input)?),
                 HIDDEN_BELOW_SECTION => sections.hidden_below = input.optional_offset()?,
+                (TIER_TAG, bytes) => {
+                    let fields = input.0.split_off(..bytes as usize);
+                    sections.tier = Some(fields.and_then(TierState::parse).ok_or(RestoreError)?);
+                }
                 _ => return Err(RestoreError),
             }
             if input.0.is_empty() {
@@ -153,13 +167,17 @@ mod tests {
                 released_below: Some(Offset(7)),
             }),
             hidden_below: Some(Offset(8)),
+            tier: Some(TierState::new(Offset(9))),
         };
         let mut bytes = vec![2, 56, 0, 0, 0];
         bytes.extend([1, -2, 3, -1, 5, 6, 7].map(i64::to_le_bytes).concat());
         bytes.extend([3, 8, 0, 0, 0, 8, 0, 0, 0, 0, 0, 0, 0]);
+        bytes.extend([4, 28, 0, 0, 0]);
+        bytes.extend([9, 9, 9].map(i64::to_le_bytes).concat());
+        bytes.extend([0; 4]);
         assert_eq!(sections.encode(), bytes);
         assert_eq!(ControlSections::parse(&bytes), Ok(sections));
-        for bad in [&bytes[..0], &bytes[..62], &bytes[1..]] {
+        for bad in [&bytes[..0], &bytes[..62], &bytes[..100], &bytes[1..]] {
             assert_eq!(ControlSections::parse(bad), Err(RestoreError));
         }
     }

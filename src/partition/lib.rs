@@ -18,6 +18,7 @@ mod producers;
 #[cfg(test)]
 mod producers_test;
 mod role;
+mod tier;
 #[cfg(test)]
 mod transactions_test;
 mod waiters;

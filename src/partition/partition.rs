@@ -4,11 +4,12 @@ use corelog_base::{
     LeaderEpoch, MirrorRole, MirrorTarget, Offset, ProducerEpoch, ProducerId, TimestampMs,
 };
 use corelog_record::{BatchHeader, EndMarker};
+use corelog_tier::TierState;
 
 use crate::{
     AbortedTransaction, ControlSections, LeaderEpochCache, MarkerEpochRule, MirrorFacts,
     ProducerBatch, ProducerStates, ProducerTransactionStatus, ProducerVerdict, RoleState,
-    TransactionEnd, TransactionVerification,
+    TransactionEnd, TransactionVerification, tier,
 };
 
 /// The writer of a batch, which determines the checks that the leader applies.
@@ -77,10 +78,11 @@ pub struct AcceptedBatch {
 
 /// The offsets, leader epochs and producers of one partition at one replica.
 ///
-/// Every change preserves `log_start <= last_stable <= high_watermark <= next_offset`.
+/// Every change preserves
+/// `topic_start <= local_start <= last_stable <= high_watermark <= next_offset`.
 #[derive(Clone, Debug, Default)]
 pub struct Partition {
-    log_start: Offset,
+    local_start: Offset,
     /// The end (exclusive) of the records that consumers may read: the next offset at Raft's commit
     /// index.
     high_watermark: Offset,
@@ -103,17 +105,17 @@ struct PartitionLeadership {
 }
 
 impl Partition {
-    /// Creates a follower whose committed log is `log_start..committed_end`.
+    /// Creates a follower whose committed log is `local_start..committed_end`.
     pub fn restore(
-        log_start: Offset,
+        local_start: Offset,
         committed_end: Offset,
         epochs: LeaderEpochCache,
         mut producers: ProducerStates,
     ) -> Self {
-        assert!(log_start <= committed_end);
-        producers.trim(log_start);
+        assert!(local_start <= committed_end);
+        producers.trim(local_start);
         Self {
-            log_start,
+            local_start,
             high_watermark: committed_end,
             next_offset: committed_end,
             epochs,
@@ -122,19 +124,30 @@ impl Partition {
         }
     }
 
-    /// Returns the first offset that is stored.
-    pub fn log_start(&self) -> Offset {
-        self.log_start
+    /// Returns the first offset in this replica's log.
+    pub fn local_start(&self) -> Offset {
+        self.local_start
     }
 
-    /// Returns the log start that clients see. Records below it are kept only for reverse
+    /// Returns the first offset that is stored, in the bucket or in the log.
+    pub fn topic_start(&self) -> Offset {
+        self.tier_state().map_or(self.local_start, |state| {
+            state.topic_start().min(self.local_start)
+        })
+    }
+
+    /// Returns the committed tier state, if tiering was ever enabled.
+    pub fn tier_state(&self) -> Option<&TierState> {
+        self.producers.tier.as_deref()
+    }
+
+    /// Returns the log start offset that clients see. Records below it are kept only for reverse
     /// mirroring.
     pub fn visible_start(&self) -> Offset {
+        let start = self.topic_start();
         self.producers
             .hidden_below
-            .map_or(self.log_start, |offset| {
-                offset.min(self.high_watermark).max(self.log_start)
-            })
+            .map_or(start, |offset| offset.min(self.high_watermark).max(start))
     }
 
     pub fn high_watermark(&self) -> Offset {
@@ -144,10 +157,10 @@ impl Partition {
     /// Returns the last stable offset, at which `read_committed` consumers stop (exclusive).
     ///
     /// It is the first offset of the oldest open transaction, or the high watermark if none is
-    /// open. It is never below the log start.
+    /// open. It is never below the local start.
     pub fn last_stable(&self) -> Offset {
         let unstable = self.producers.first_unstable();
-        let unstable = unstable.map_or(self.high_watermark, |first| first.max(self.log_start));
+        let unstable = unstable.map_or(self.high_watermark, |first| first.max(self.local_start));
         unstable.min(self.high_watermark)
     }
 
@@ -156,7 +169,7 @@ impl Partition {
     pub fn aborted_transactions(&self, from: Offset, end: Offset) -> Vec<AbortedTransaction> {
         self.producers
             .aborted()
-            .overlapping(from.max(self.log_start), end)
+            .overlapping(from.max(self.local_start), end)
     }
 
     /// Returns the status of a producer's transaction at this leader, including uncommitted
@@ -210,6 +223,9 @@ impl Partition {
         assert!(log_end >= self.high_watermark);
         self.producers.discard_proposed();
         self.producers.limit_torn_offset(log_end);
+        // The checkpoint of a corrupt log may reach beyond its end.
+        let state = self.producers.tier.take();
+        self.producers.tier = state.and_then(|state| tier::truncated(state, log_end));
         self.next_offset = log_end;
         self.leadership = Some(PartitionLeadership {
             epoch,
@@ -265,6 +281,7 @@ impl Partition {
     }
 
     /// Applies a committed control entry. Called in log order with the batches, at every replica.
+    /// The caller must then raise the local start to the topic start of the tier state.
     pub fn commit_control(&mut self, sections: &ControlSections) {
         if let Some(role) = sections.role {
             self.producers.commit_role(role);
@@ -276,6 +293,20 @@ impl Partition {
             self.producers.facts = facts;
         }
         self.producers.hidden_below = self.producers.hidden_below.max(sections.hidden_below);
+        if let Some(entry) = &sections.tier {
+            let current = self.producers.tier.take();
+            self.producers.tier = Some(tier::after_entry(current, entry, self.local_start));
+        }
+    }
+
+    /// Raises the local start to the restored topic start, in a log that ends at `log_end`.
+    /// Recovery calls this before the first commit. The records below then count as committed.
+    pub fn restore_topic_start(&mut self, log_end: Offset) {
+        if let Some(state) = self.tier_state() {
+            let start = state.topic_start().min(log_end);
+            self.advance_high_watermark(start.max(self.high_watermark));
+            self.advance_local_start(start);
+        }
     }
 
     /// Checks whether a batch may be appended, and at which offset. It changes nothing.
@@ -393,7 +424,7 @@ impl Partition {
     /// # Panics
     /// If the batch does not start at the high watermark.
     pub fn commit(&mut self, header: &BatchHeader, marker: Option<EndMarker>, now: TimestampMs) {
-        if self.is_below_log_start(header) {
+        if self.is_below_local_start(header) {
             return self.apply_to_producer(header, marker, now);
         }
         self.assert_contiguous(header);
@@ -410,7 +441,7 @@ impl Partition {
     /// Advances the high watermark and the leader epochs past a committed batch that the restored
     /// producer state already includes.
     pub fn commit_checkpointed(&mut self, header: &BatchHeader) {
-        if self.is_below_log_start(header) {
+        if self.is_below_local_start(header) {
             return;
         }
         self.assert_contiguous(header);
@@ -438,23 +469,23 @@ impl Partition {
         }
     }
 
-    /// Returns whether a replayed batch lies entirely below the log start.
+    /// Returns whether a replayed batch lies entirely below the local start.
     ///
     /// The log may keep such batches for other replicas. After a restart they are committed again,
     /// and update only their producers.
-    fn is_below_log_start(&self, header: &BatchHeader) -> bool {
-        self.high_watermark == self.log_start && header.next_offset() <= self.log_start
+    fn is_below_local_start(&self, header: &BatchHeader) -> bool {
+        self.high_watermark == self.local_start && header.next_offset() <= self.local_start
     }
 
     /// Asserts that a committed batch starts at the high watermark.
     fn assert_contiguous(&self, header: &BatchHeader) {
         let base = header.base_offset;
         let end = self.high_watermark;
-        // After a restart, everything below the log start counts as committed. The log start may
+        // After a restart, everything below the local start counts as committed. The start may
         // lie inside the first replayed batch, which then begins below the high watermark.
-        let spans_log_start = end == self.log_start && base < end && header.next_offset() > end;
+        let spans_local_start = end == self.local_start && base < end && header.next_offset() > end;
         assert!(
-            base == end || spans_log_start,
+            base == end || spans_local_start,
             "a batch at {base} after {end}"
         );
     }
@@ -466,16 +497,16 @@ impl Partition {
         self.next_offset = self.next_offset.max(offset);
     }
 
-    /// Applies a committed log start, and returns whether the log start moved. An offset that is
-    /// not ahead of it, or is above the high watermark, is ignored.
+    /// Applies a committed local start, and returns whether it moved. An offset that is not ahead
+    /// of the current one, or is above the high watermark, is ignored.
     ///
     /// A crash may undo the move, so the aborted transactions below it are kept until
     /// [`ProducerStates::trim`].
-    pub fn advance_log_start(&mut self, start: Offset) -> bool {
-        if start <= self.log_start || start > self.high_watermark {
+    pub fn advance_local_start(&mut self, start: Offset) -> bool {
+        if start <= self.local_start || start > self.high_watermark {
             return false;
         }
-        self.log_start = start;
+        self.local_start = start;
         self.epochs.trim(start);
         true
     }

@@ -9,12 +9,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use corelog_base::{Offset, ProducerEpoch, ProducerId, TimestampMs};
+use corelog_tier::TierState;
 
 use crate::forgotten::ForgottenProducerIds;
 use crate::producer::{LostHistory, ProducerBatch, ProducerEntry};
 use crate::{
     AbortedIndex, AbortedTransaction, MarkerEpochRule, MirrorFacts, ProducerTransactionStatus,
-    ProducerVerdict, RoleState, TransactionEnd, TransactionVerification,
+    ProducerVerdict, RoleState, TransactionEnd, TransactionVerification, tier,
 };
 
 /// The maximum number of producers per partition. Beyond it, the producer that has been idle
@@ -55,8 +56,8 @@ pub(crate) struct CommittedProducer {
     pub(crate) last_append_time: TimestampMs,
 }
 
-/// The producers and transactions of one partition, and the mirroring state that is checkpointed
-/// with them.
+/// The producers and transactions of one partition, and the state of mirroring and tiering that is
+/// checkpointed with them.
 #[derive(Clone, Debug, Default)]
 pub struct ProducerStates {
     pub(crate) committed: BTreeMap<ProducerId, CommittedProducer>,
@@ -79,6 +80,8 @@ pub struct ProducerStates {
     /// The log start that DeleteRecords has set for clients. See
     /// [`crate::ControlSections::hidden_below`].
     pub(crate) hidden_below: Option<Offset>,
+    /// The objects in the bucket, once tiering was enabled. Turning it off only empties the state.
+    pub(crate) tier: Option<Box<TierState>>,
 }
 
 impl CommittedProducer {
@@ -267,6 +270,7 @@ impl ProducerStates {
             self.aborted = previous.aborted;
             self.facts = previous.facts;
             self.hidden_below = previous.hidden_below;
+            self.tier = previous.tier;
             // A restart may already have detected a loss after this entry.
             if previous.torn_offset >= role.offset {
                 self.forgotten = previous.forgotten;
@@ -420,7 +424,9 @@ impl ProducerStates {
     ///
     /// An aborted transaction that began before `end` is reopened, because its marker is missing. A
     /// committed one stays ended, because readers need no marker for its records.
-    pub fn truncate(&mut self, end: Offset) -> Vec<AbortedTransaction> {
+    ///
+    /// The tier state keeps the rows below `local_start`, whose local records are gone.
+    pub fn truncate(&mut self, end: Offset, local_start: Offset) -> Vec<AbortedTransaction> {
         let mut committed = std::mem::take(&mut self.committed);
         for entry in committed.values_mut() {
             entry.state.truncate(end);
@@ -439,6 +445,10 @@ impl ProducerStates {
             role: self.role.truncated(end),
             facts: self.facts.truncated(end),
             hidden_below: self.hidden_below.map(|offset| offset.min(end)),
+            tier: self
+                .tier
+                .take()
+                .and_then(|state| tier::truncated(state, end.max(local_start))),
             ..Self::from_committed(committed, aborted, forgotten)
         };
         lost_aborts
@@ -452,7 +462,8 @@ impl ProducerStates {
     pub fn checkpoint_at(&self, start: Offset, end: Offset) -> bytes::Bytes {
         let producers = Self::restore(&self.checkpoint(), TimestampMs(0));
         let mut producers = producers.expect("a checkpoint can be restored");
-        producers.truncate(end);
+        // The receiver's log never starts above its end.
+        producers.truncate(end, start.min(end));
         if start >= end {
             producers.aborted_mut().clear_spill_files();
         }

@@ -337,7 +337,7 @@ fn a_log_start_forgets_the_aborted_and_passes_the_open() {
     write_marker(&mut partition, 7, 0, false, MarkerEpochRule::AtLeast);
     write(&mut partition, data(8, 0, 0, true), FIRST);
     write(&mut partition, data(-1, -1, -1, false), OPEN);
-    assert!(partition.advance_log_start(Offset(3)));
+    assert!(partition.advance_local_start(Offset(3)));
     assert!(
         partition
             .aborted_transactions(Offset(0), Offset(9))

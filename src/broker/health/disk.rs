@@ -102,7 +102,7 @@ fn repair_finding(
 /// Returns a finding if the partition's only voter has corrupt records above the log start. The
 /// rest of the partition remains available.
 fn check_only_replica(view: &View<'_>, group: GroupId, replica: &Replica) -> Option<Finding> {
-    let log_start = replica.partition().log_start();
+    let log_start = replica.partition().local_start();
     let Range { start, end } = replica.maintenance.corrupt_above(log_start)?;
     let configuration = view.consensus.configuration(group);
     if configuration.is_some_and(|configuration| configuration.voters.len() > 1) {
@@ -112,6 +112,17 @@ fn check_only_replica(view: &View<'_>, group: GroupId, replica: &Replica) -> Opt
     let message = format!(
         "the only replica has corrupt records from offset {start} to {end}, which can't be read"
     );
+    // A trim would also give up all older records in the bucket.
+    if replica
+        .partition()
+        .tier_state()
+        .is_some_and(|state| end <= state.uploaded_end())
+    {
+        return Some(Finding::new(format!(
+            "{message}. The bucket has them, and serves them once local retention has passed them: \
+             lower the topic's local.retention.ms"
+        )));
+    }
     // A topic that is only compacted can't be trimmed.
     Some(if replica.assignment.settings.cleanup.delete {
         Finding::new(format!(

@@ -73,7 +73,7 @@ fn add_stuck_reassignments(view: &View<'_>, findings: &mut Findings) {
             });
         let corrupt = replica
             .maintenance
-            .corrupt_above(replica.partition().log_start());
+            .corrupt_above(replica.partition().local_start());
         let is_corrupt = view.conditions.get(group) == ReplicaCondition::ReadOnly
             || is_only_voter && corrupt.is_some();
         if is_corrupt && moving.target.iter().any(|member| member.node != view.node) {

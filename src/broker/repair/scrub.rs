@@ -81,7 +81,7 @@ fn inspect(
         has_log && !condition.has_lost_state() && view.consensus.refused_leader(group).is_none();
     let has_scrub_failed = matches!(scrub, Some(ScrubStatus::Done { is_intact, .. }) if !is_intact);
     let stays_corrupt = view.replicas.get(&group).is_some_and(|replica| {
-        let start = replica.partition().log_start();
+        let start = replica.partition().local_start();
         replica.maintenance.corrupt_above(start).is_some()
     });
     let is_corrupt = has_scrub_failed || stays_corrupt || cx.state.is_repairing(group);

@@ -15,6 +15,7 @@ use super::deletion::decode_compaction_bound;
 use super::mirror_hold::must_hide_records;
 use super::replica::{PendingTrim, Replica, check_is_leader};
 use super::restore::{TAIL_LOST_SENTINEL, is_tail_lost_entry};
+use super::tier_state::propose_topic_start;
 use super::{mirror_role, uncommitted};
 use crate::api::Isolation;
 use crate::step::open_requests::RequestItemId;
@@ -104,7 +105,7 @@ impl Replica {
                     };
                     propose_control(self, &sections, cx);
                 } else {
-                    propose_log_start(self, start, cx);
+                    propose_topic_start(self, start, cx);
                 }
             }
             outcome => cx.emit(ReplicaEvent::Trimmed(item, outcome)),
@@ -120,10 +121,10 @@ pub(crate) fn allow_settling(replica: &Replica, through: LogIndex, cx: &mut Repl
     }
 }
 
-/// Proposes the current log start offset again, because a rebuilt replica may have an earlier one.
+/// Proposes the current local start again, because a rebuilt replica may have an earlier one.
 pub(crate) fn repropose_log_start(replica: &Replica, cx: &mut ReplicaContext<'_>) {
     if replica.accepts_appends() {
-        propose_log_start(replica, replica.partition.log_start(), cx);
+        propose_log_start(replica, replica.partition.local_start(), cx);
     }
 }
 
@@ -135,7 +136,7 @@ pub(crate) fn adopt_leader_log_start(
     cx: &mut ReplicaContext<'_>,
 ) {
     if replica.check_health().is_ok() {
-        advance_log_start(replica, start.min(replica.partition.high_watermark()), cx);
+        advance_local_start(replica, start.min(replica.partition.high_watermark()), cx);
     }
 }
 
@@ -225,7 +226,7 @@ fn apply_entry(
             let offset = Offset(i64::from_le_bytes(bytes));
             match decode_compaction_bound(offset) {
                 Some(bound) => replica.maintenance.compaction_bound = bound,
-                None => advance_log_start(replica, offset, cx),
+                None => advance_local_start(replica, offset, cx),
             }
         }
         EntryKind::Metadata => {
@@ -235,8 +236,8 @@ fn apply_entry(
     Ok(())
 }
 
-/// Applies a committed control entry, which may carry a mirror role, mirror facts, or the offset
-/// below which records are hidden.
+/// Applies a committed control entry, which may carry a mirror role, mirror facts, the offset below
+/// which records are hidden, or the tier state.
 fn apply_control_entry(
     replica: &mut Replica,
     entry: &LogEntry,
@@ -249,6 +250,10 @@ fn apply_control_entry(
     }
     if let Some(session) = &mut replica.mirror_session {
         session.handle_control_commit(&sections);
+    }
+    if let Some(state) = &sections.tier {
+        replica.maintenance.start_proposals.record_state_commit();
+        advance_local_start(replica, state.topic_start(), cx);
     }
     complete_trims(replica, cx);
     Ok(())
@@ -310,10 +315,10 @@ pub(crate) fn acknowledge_replicated(replica: &mut Replica, cx: &mut ReplicaCont
     }
 }
 
-/// Applies a committed log start offset. The log may then delete whole segments below it, and
+/// Applies a committed local start. The log may then delete whole segments below it, and
 /// consensus drops the entries that the log no longer has.
-fn advance_log_start(replica: &mut Replica, start: Offset, cx: &mut ReplicaContext<'_>) {
-    if replica.partition.advance_log_start(start) {
+fn advance_local_start(replica: &mut Replica, start: Offset, cx: &mut ReplicaContext<'_>) {
+    if replica.partition.advance_local_start(start) {
         truncate_log_prefix(replica, cx);
     }
     complete_trims(replica, cx);
@@ -334,7 +339,7 @@ fn complete_trims(replica: &mut Replica, cx: &mut ReplicaContext<'_>) {
 /// replica still needs are left to a later round of maintenance.
 pub(super) fn truncate_log_prefix(replica: &mut Replica, cx: &mut ReplicaContext<'_>) {
     let group = replica.assignment.group;
-    let start_offset = replica.partition.log_start();
+    let start_offset = replica.partition.local_start();
     let start_at = |index_max| cx.env.start_at(group, start_offset, index_max);
     let Some(desired) = start_at(LogIndex(u64::MAX)) else {
         return;
@@ -378,7 +383,7 @@ pub(super) fn propose_tail_lost(replica: &Replica, cx: &mut ReplicaContext<'_>) 
     propose_log_start(replica, TAIL_LOST_SENTINEL, cx);
 }
 
-/// Proposes a `LogStart` entry. A positive `start` is the new log start offset, and must be
+/// Proposes a `LogStart` entry. A positive `start` is the new local start, and must be
 /// committed. Zero is [`TAIL_LOST_SENTINEL`], and a negative value is a
 /// [`decode_compaction_bound`].
 pub(super) fn propose_log_start(replica: &Replica, start: Offset, cx: &mut ReplicaContext<'_>) {

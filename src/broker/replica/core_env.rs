@@ -6,7 +6,9 @@ use std::path::PathBuf;
 use corelog_base::{
     CoreId, GroupId, GroupTableKey, LogIndex, LogStart, Monotonic, NodeId, Offset, TimestampMs,
 };
-use corelog_log::{BatchRead, DiskFill, Error, Log, RetentionTimes};
+use corelog_log::{
+    BatchRead, DiskFill, Error, LocalRetention, Log, RetentionTimes, TieredRetention,
+};
 use corelog_rt::Runtime;
 use corelog_tier::TierOptions;
 
@@ -96,6 +98,29 @@ impl ReplicaEnv for CoreEnv {
 
     fn retention_start(&self, group: GroupId, ages: &RetentionTimes) -> Option<LogStart> {
         self.log.check_retention(group, ages)
+    }
+
+    fn tiered_retention(
+        &self,
+        group: GroupId,
+        times: &RetentionTimes,
+        limits: LocalRetention,
+        uploaded_end: Offset,
+    ) -> TieredRetention {
+        self.log
+            .check_tiered_retention(group, times, limits, uploaded_end)
+    }
+
+    fn roll_for(&self, group: GroupId, limits: LocalRetention, now: TimestampMs) {
+        self.log.roll_for_local_retention(group, limits, now);
+    }
+
+    fn written_before(&self, group: GroupId, end: Offset) -> Option<TimestampMs> {
+        self.log.written_before(group, end)
+    }
+
+    fn tier_options(&self) -> TierOptions {
+        self.tier_options
     }
 
     fn compact(&self, group: GroupId, now: TimestampMs, end: Offset) -> Option<LogStart> {

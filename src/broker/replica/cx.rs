@@ -7,7 +7,10 @@ use corelog_base::{
 use corelog_cluster::MetadataImage;
 use corelog_consensus::{Consensus, ConsensusInput};
 use corelog_coordinator::CoordinatorMarker;
-use corelog_log::{BatchRead, DiskFill, Error as LogError, RetentionTimes};
+use corelog_log::{
+    BatchRead, DiskFill, Error as LogError, LocalRetention, RetentionTimes, TieredRetention,
+};
+use corelog_tier::TierOptions;
 
 use super::{Appender, LogStartBounds};
 use crate::api::{Isolation, ProducedBatch, ShardCounters};
@@ -41,6 +44,19 @@ pub(crate) trait ReplicaEnv {
     /// Returns the log start that the retention settings call for, if it differs from the current
     /// one.
     fn retention_start(&self, group: GroupId, ages: &RetentionTimes) -> Option<LogStart>;
+    /// Returns which segments of a tiered partition exceed its limits.
+    fn tiered_retention(
+        &self,
+        group: GroupId,
+        times: &RetentionTimes,
+        limits: LocalRetention,
+        uploaded_end: Offset,
+    ) -> TieredRetention;
+    /// Rolls the newest segment if it has reached one of `limits`.
+    fn roll_for(&self, group: GroupId, limits: LocalRetention, now: TimestampMs);
+    /// Returns a time by which all records below `end` were written, if the segments show one.
+    fn written_before(&self, group: GroupId, end: Offset) -> Option<TimestampMs>;
+    fn tier_options(&self) -> TierOptions;
     /// Compacts the records below `end` in the background, if a pass is due. If this returns a log
     /// start, the caller must set that start first and call again later.
     fn compact(&self, group: GroupId, now: TimestampMs, end: Offset) -> Option<LogStart>;

@@ -13,7 +13,7 @@
 //!
 //! The leader writes both bounds to the log. Retention is a new log start, which all replicas obey.
 //! Each replica compacts its own segments, so a follower needs a permit too, and stays below its
-//! leader's bound.
+//! leader's bound. `tier_retention.rs` adds the rules for tiered partitions.
 
 use std::time::Duration;
 
@@ -28,6 +28,11 @@ use super::mirror_hold::{
     limit_retention, limit_to_reverse_end, purge_start, record_forced_release, update_hold,
 };
 use super::replica::Replica;
+use super::tier_retention::{
+    TierDeletion, execute_tier_deletion, has_uploaded_records, is_topic_start_due,
+    plan_tier_deletion, record_topic_start_move, retention_start_with_rows,
+};
+use super::tier_state::propose_topic_start;
 use super::write_times::RetentionCheckTime;
 
 /// The permission to delete data. It proves that the node has applied all metadata that was
@@ -50,6 +55,7 @@ pub(crate) struct DeletionPlan {
     purge_end: Option<Offset>,
     /// The offset below which records may be compacted.
     compaction_end: Option<Offset>,
+    tier: Option<TierDeletion>,
 }
 
 /// Applies retention and compaction by the current settings, but no further than `plan` (step 3).
@@ -69,10 +75,14 @@ pub(crate) fn execute_deletion(
         // `None` is the smallest value, so nothing is purged unless both decisions agree.
         let purge = plan.purge_end.min(purge_start(replica, now, cx));
         if let Some(start) = retention.max(purge)
-            && start > replica.partition.log_start()
+            && start > replica.partition.topic_start()
         {
             record_forced_release(replica, start, cx);
-            propose_log_start(replica, start, cx);
+            record_topic_start_move(replica, cx);
+            propose_topic_start(replica, start, cx);
+        }
+        if let Some(deletion) = plan.tier {
+            execute_tier_deletion(replica, deletion, now, cx);
         }
     }
     if let Some(bound) = plan.compaction_end.filter(|_| may_compact(replica)) {
@@ -89,6 +99,7 @@ pub(super) fn plan_deletion(
 ) -> Option<DeletionPlan> {
     let mut retention = None;
     let mut purge = None;
+    let mut tier = None;
     if replica.accepts_appends() {
         let end = replica.partition.high_watermark();
         let ages = replica
@@ -99,17 +110,21 @@ pub(super) fn plan_deletion(
         update_hold(replica, wanted, time.wall, cx);
         retention = wanted
             .map(|wanted| (limit_retention(replica, wanted, time.wall, cx), ages))
-            .filter(|(start, _)| *start > replica.partition.log_start());
+            .filter(|(start, _)| *start > replica.partition.topic_start())
+            .filter(|(start, _)| is_topic_start_due(replica, *start, cx));
         purge = purge_start(replica, time.wall, cx);
+        tier = plan_tier_deletion(replica, ages, cx);
     }
     let backoff = cx.image.broker_settings().compaction_backoff;
     let is_compaction_due = may_compact(replica)
         && time.now.since(replica.maintenance.compaction_requested_at) >= backoff;
     let compaction = is_compaction_due.then(|| replica.partition.last_stable());
-    (retention.is_some() || purge.is_some() || is_compaction_due).then_some(DeletionPlan {
+    let is_due = retention.is_some() || purge.is_some() || tier.is_some() || is_compaction_due;
+    is_due.then_some(DeletionPlan {
         retention,
         purge_end: purge,
         compaction_end: compaction,
+        tier,
     })
 }
 
@@ -121,30 +136,33 @@ pub(super) fn decode_compaction_bound(value: Offset) -> Option<Offset> {
 
 /// Returns whether the replica is a ready leader outside a leader transfer. A transfer waits until
 /// no proposal is in flight.
-fn may_propose(replica: &Replica) -> bool {
+pub(super) fn may_propose(replica: &Replica) -> bool {
     replica.accepts_appends() && !replica.is_transferring
 }
 
 /// Returns whether the topic is compacted, and the replica is a ready leader or a healthy follower.
+///
+/// A formerly tiered partition waits until its uploaded records are gone. Otherwise compaction
+/// could remove a tombstone whose key still has a value in the bucket.
 fn may_compact(replica: &Replica) -> bool {
     let is_healthy_follower =
         replica.partition.leading_epoch().is_none() && replica.check_health().is_ok();
     replica.assignment.settings.cleanup.compact
+        && !has_uploaded_records(replica)
         && (is_healthy_follower || replica.accepts_appends())
 }
 
 /// Returns the log start offset that retention calls for, or `None` if the start doesn't move.
 fn retention_start(
-    replica: &Replica,
+    replica: &mut Replica,
     ages: &RetentionTimes,
     cx: &ReplicaContext<'_>,
 ) -> Option<Offset> {
+    let segments_start = cx.env.retention_start(replica.assignment.group, ages);
+    let segments_start = segments_start.map(|start| start.offset);
+    let start = retention_start_with_rows(replica, segments_start, ages, cx)?;
     let partition = &replica.partition;
-    let start = cx
-        .env
-        .retention_start(replica.assignment.group, ages)?
-        .offset;
-    (start > partition.log_start() && start <= partition.high_watermark()).then_some(start)
+    (start > partition.topic_start() && start <= partition.high_watermark()).then_some(start)
 }
 
 /// Requests the compaction of the records below `planned_end`. If the pass needs it, this first

@@ -51,7 +51,7 @@ fn retention_goes_no_further_than_before_the_quorum_read_or_after_it() {
         write(&mut harness, 3..6);
         harness.env.retention.set(after.map(Offset));
         delete(&mut harness, plan);
-        assert_eq!(harness.replica.partition().log_start(), Offset(start));
+        assert_eq!(harness.replica.partition().topic_start(), Offset(start));
     }
 }
 
@@ -86,6 +86,6 @@ fn a_follower_compacts_up_to_the_bound_in_its_log_once_all_leaders_name_one() {
         let as_follower = make_plan(&mut harness);
         delete(&mut harness, as_follower);
         assert_eq!(harness.env.compacted.take(), Some(Offset(bound)));
-        assert_eq!(harness.replica.partition().log_start(), Offset(0));
+        assert_eq!(harness.replica.partition().topic_start(), Offset(0));
     }
 }

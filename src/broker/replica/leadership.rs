@@ -35,6 +35,7 @@ impl Replica {
             }
         } else {
             self.partition.become_follower();
+            self.maintenance.clear_leader_state();
             // Another leader either detects the lost tail itself, or has lost nothing.
             self.maintenance.has_unrecorded_tail_loss &= leadership.leader.is_none();
         }
@@ -60,6 +61,7 @@ impl Replica {
     pub(crate) fn handle_leader_ready(&mut self, cx: &mut ReplicaContext<'_>) {
         self.partition.mark_ready();
         self.mirror_session = None;
+        self.maintenance.clear_leader_state();
         if std::mem::take(&mut self.maintenance.has_unrecorded_tail_loss) {
             propose_tail_lost(self, cx);
         }

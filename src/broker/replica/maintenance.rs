@@ -17,6 +17,8 @@ use super::deletion::{self, DeletionPlan};
 use super::log_start_delay::{CompactionDelay, LogStartDelay};
 use super::mirror_role::advance_mirror_role;
 use super::replica::Replica;
+use super::tier_retention::{TierRetention, roll_by_local_limits};
+use super::tier_state::{StartProposals, begin_tier_state};
 use super::write_times::{RetentionCheckTime, WriteTimes};
 use crate::Error;
 use crate::step::job::{Job, SpillAbortedJob};
@@ -51,6 +53,9 @@ pub(crate) struct MaintenanceState {
     pub(super) compaction_delay: CompactionDelay,
     /// Whether all replicas have lost the log's tail, and no entry records that yet.
     pub(super) has_unrecorded_tail_loss: bool,
+    pub(super) start_proposals: StartProposals,
+    /// The progress of retention, while this replica leads a tiered partition.
+    pub(super) tier_retention: Option<Box<TierRetention>>,
 }
 
 impl MaintenanceState {
@@ -59,6 +64,13 @@ impl MaintenanceState {
             lost_aborts,
             ..Self::default()
         }
+    }
+
+    /// Discards what is valid for only one leadership. Its proposals may never commit, and another
+    /// leader may change the rows.
+    pub(super) fn clear_leader_state(&mut self) {
+        self.start_proposals = StartProposals::default();
+        self.tier_retention = None;
     }
 
     /// Returns the range that spans all known corrupt offsets at or above `log_start`.
@@ -120,7 +132,9 @@ impl Replica {
         if self.accepts_appends() {
             rewrite_lost_aborts(self, cx);
             advance_mirror_role(self, cx);
+            begin_tier_state(self, cx);
         }
+        roll_by_local_limits(self, round.time, cx);
         deletion::plan_deletion(self, round.time, cx)
     }
 

@@ -123,7 +123,7 @@ impl Replica {
                 Err(Error::Mirror(MirrorRefusal::OffsetMismatch { end }))
             }
             _ => Ok(MirrorLogRange {
-                log_start: self.partition.log_start(),
+                log_start: self.partition.topic_start(),
                 end: self.partition.high_watermark(),
             }),
         }

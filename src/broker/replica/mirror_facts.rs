@@ -274,7 +274,9 @@ fn reported_caught_up_age(
 ) -> Option<Duration> {
     let (end, age) = match progress {
         // A log without records can miss no tombstone. So a first copy counts from its beginning.
-        Some(_) if partition.log_start() == partition.next_offset() => return Some(Duration::ZERO),
+        Some(_) if partition.topic_start() == partition.next_offset() => {
+            return Some(Duration::ZERO);
+        }
         Some(progress) => progress.caught_up_to?,
         // Version 0.3.0 reports only its lag.
         None => {

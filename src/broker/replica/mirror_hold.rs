@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use corelog_base::{HoldState, MirrorHold, MirrorRole, Offset, TimestampMs};
 use corelog_partition::CaughtUpTime;
+use corelog_tier::{ObjectRow, TierState};
 
 use super::cx::ReplicaContext;
 use super::mirror_facts::{
@@ -38,7 +39,7 @@ pub(super) fn limit_retention(
     now: TimestampMs,
     cx: &ReplicaContext<'_>,
 ) -> Offset {
-    let held_start = hold_start(replica, cx).filter(|_| !has_hold_ended(replica, now, cx));
+    let held_start = hold_start(replica, cx).filter(|_| !has_hold_ended(replica, wanted, now, cx));
     let inherited = inherited_start(replica, wanted, now, cx);
     held_start
         .into_iter()
@@ -54,7 +55,8 @@ pub(super) fn limit_to_reverse_end(
     now: TimestampMs,
     cx: &ReplicaContext<'_>,
 ) -> Offset {
-    let held_start = reverse_mirror_end(replica, cx).filter(|_| !has_hold_ended(replica, now, cx));
+    let held_start =
+        reverse_mirror_end(replica, cx).filter(|_| !has_hold_ended(replica, wanted, now, cx));
     held_start.map_or(wanted, |start| start.min(wanted))
 }
 
@@ -73,7 +75,7 @@ pub(super) fn purge_start(
     now: TimestampMs,
     cx: &ReplicaContext<'_>,
 ) -> Option<Offset> {
-    let start = replica.partition.log_start();
+    let start = replica.partition.topic_start();
     let hidden_below = replica.partition.visible_start();
     if hidden_below == start {
         return None;
@@ -88,7 +90,9 @@ pub(super) fn purge_start(
     });
     // Reverse mirroring can't pass corrupt records, and DeleteRecords is how an operator gives them
     // up.
-    let corrupt = replica.maintenance.corrupt_above(start);
+    let corrupt = replica
+        .maintenance
+        .corrupt_above(replica.partition.local_start());
     if is_overtaken || corrupt.is_some_and(|range| range.start < hidden_below) {
         return Some(hidden_below);
     }
@@ -98,7 +102,8 @@ pub(super) fn purge_start(
 /// Records for health reports if a ready leader removes held records below `end` because disk space
 /// is low.
 pub(super) fn record_forced_release(replica: &mut Replica, end: Offset, cx: &ReplicaContext<'_>) {
-    if hold_start(replica, cx).is_some_and(|start| start < end) && is_disk_too_full_to_hold(cx) {
+    if hold_start(replica, cx).is_some_and(|start| start < end) && must_free_disk(replica, end, cx)
+    {
         let facts = &mut facts_tracker_mut(replica, cx.env.now()).latest;
         facts.released_below = facts.released_below.max(Some(end));
     }
@@ -172,7 +177,7 @@ fn hold_state(
     let facts = latest_facts(replica);
     let stall = stall_time(replica, now);
     let is_needed = retention_start.max(Some(replica.partition.visible_start()))
-        > Some(held_start.max(replica.partition.log_start()))
+        > Some(held_start.max(replica.partition.topic_start()))
         || facts.stalled_since.is_some();
     if facts.released_below.is_some() {
         HoldState::EndedByDisk
@@ -227,18 +232,35 @@ fn inherited_start(
     let facts = latest_facts(replica);
     let start = facts.source_start?;
     let applies = age(facts.promoted_at?, now) < hold_time(cx)
-        && replica.partition.log_start() <= start
+        && replica.partition.topic_start() <= start
         && Some(wanted) < replica.partition.role().promotion_offset
-        && cx.env.bytes_below(replica.assignment.group, wanted)
-            <= replica.assignment.settings.segment_bytes
-        && !is_disk_too_full_to_hold(cx);
+        && stored_bytes_below(replica, wanted, cx) <= replica.assignment.settings.segment_bytes
+        && !must_free_disk(replica, wanted, cx);
     applies.then_some(start)
 }
 
-/// Returns whether the mirror hold has ended, because mirroring has stalled for too long or disk
-/// space is low.
-fn has_hold_ended(replica: &Replica, now: TimestampMs, cx: &ReplicaContext<'_>) -> bool {
-    stall_time(replica, now) >= hold_time(cx) || is_disk_too_full_to_hold(cx)
+/// Returns a lower bound on the size of the records below `end`, on disk or in the bucket.
+fn stored_bytes_below(replica: &Replica, end: Offset, cx: &ReplicaContext<'_>) -> u64 {
+    let rows = replica
+        .partition
+        .tier_state()
+        .into_iter()
+        .flat_map(TierState::rows);
+    let start = replica.partition.topic_start();
+    let rows_below = rows.filter(|row| start <= row.start && row.end <= end);
+    let local_bytes = cx.env.bytes_below(replica.assignment.group, end);
+    local_bytes.max(rows_below.map(ObjectRow::retained_bytes).sum())
+}
+
+/// Returns whether the hold on the records below `end` has ended, because mirroring has stalled for
+/// too long or disk space is low.
+fn has_hold_ended(
+    replica: &Replica,
+    end: Offset,
+    now: TimestampMs,
+    cx: &ReplicaContext<'_>,
+) -> bool {
+    stall_time(replica, now) >= hold_time(cx) || must_free_disk(replica, end, cx)
 }
 
 /// Returns how long mirroring has been stalled, or zero if no stall is recorded.
@@ -253,8 +275,12 @@ fn hold_time(cx: &ReplicaContext<'_>) -> Duration {
     cx.image.broker_settings().mirror_hold
 }
 
-fn is_disk_too_full_to_hold(cx: &ReplicaContext<'_>) -> bool {
-    cx.env.free_disk_percent() < HOLD_FREE_DISK_PERCENT_MIN
+/// Returns whether the disk is too full to hold the records below `end`. Records that are only in
+/// the bucket take none of it.
+fn must_free_disk(replica: &Replica, end: Offset, cx: &ReplicaContext<'_>) -> bool {
+    let partition = &replica.partition;
+    let is_only_in_bucket = partition.tier_state().is_some() && end <= partition.local_start();
+    !is_only_in_bucket && cx.env.free_disk_percent() < HOLD_FREE_DISK_PERCENT_MIN
 }
 
 #[cfg(test)]

@@ -10,6 +10,8 @@ use corelog_partition::{AppendOrigin, Partition, ProducerStates};
 use super::super::deletion::{DeletionPermit, execute_deletion, plan_deletion};
 use super::super::mirror_facts::FACTS_STORE_INTERVAL;
 use super::super::testing::{NODE, NOW, ReplicaHarness, batch};
+use super::super::tier_state::{propose_local_start, propose_tier_state};
+use super::super::tier_test::state_with;
 use super::super::write_times::RetentionCheckTime;
 use super::super::{
     PartitionReadOptions, ReplicaEnv, ReplicaEvent, ReplicaReader, advance_mirror_role,
@@ -147,7 +149,7 @@ fn log_start_after(harness: &mut ReplicaHarness, time: Duration) -> i64 {
         }
     });
     harness.commit();
-    harness.replica.partition.log_start().0
+    harness.replica.partition.topic_start().0
 }
 
 fn log_start_now(harness: &mut ReplicaHarness) -> i64 {
@@ -158,7 +160,7 @@ fn log_start_now(harness: &mut ReplicaHarness) -> i64 {
 fn restart(harness: &mut ReplicaHarness, end: i64) {
     harness.elect(NodeId(2));
     let partition = &mut harness.replica.partition;
-    let start = partition.log_start();
+    let start = partition.topic_start();
     let state = partition.producers().checkpoint_at(start, Offset(end));
     let producers = ProducerStates::restore(&state, NOW).unwrap();
     *partition = Partition::restore(start, Offset(end), Default::default(), producers);
@@ -399,4 +401,41 @@ fn a_former_primary_deletes_nothing_before_its_source_is_reported() {
     assert_eq!(log_start_after(&mut fixture, HOUR), 0);
     report_source(&mut fixture, source_log(12, 20));
     assert_eq!(log_start_after(&mut fixture, HOUR), 12);
+}
+
+#[test]
+fn reverse_mirroring_holds_uploaded_records_even_on_a_full_disk() {
+    let deletions: [fn(&mut ReplicaHarness); 3] = [
+        |harness| delete_records(harness, 18),
+        |harness| harness.replica.assignment.settings.retention_bytes = Some(0),
+        |harness| {
+            harness
+                .replica
+                .assignment
+                .settings
+                .tiering
+                .deletes_on_disable = true
+        },
+    ];
+    for delete in deletions {
+        let mut harness = mirror(corelog_cluster::LEVEL_OF_TIERING);
+        harness.step(|replica, cx| propose_tier_state(replica, state_with(0..5), cx));
+        set_target(&mut harness, MirrorRole::Writable, 2, true);
+        assert_eq!(
+            harness.replica.partition.tier_state(),
+            Some(&state_with(0..5))
+        );
+        for sequence in 0..10 {
+            harness.append(batch(0, 6, sequence));
+        }
+        harness.commit();
+        harness.step(|replica, cx| propose_tier_state(replica, state_with(0..18), cx));
+        harness.step(|replica, cx| propose_local_start(replica, Offset(18), cx));
+        harness.commit();
+        harness.env.used_disk_percent.set(95);
+        delete(&mut harness);
+        assert_eq!(log_start_now(&mut harness), 10);
+        report_reverse_end(&mut harness, MirroringState::Running, 20);
+        assert_eq!(log_start_after(&mut harness, HOUR), 18);
+    }
 }

@@ -32,7 +32,7 @@ pub(crate) fn advance_mirror_role(replica: &mut Replica, cx: &mut ReplicaContext
         let sections = ControlSections {
             role: Some(next_role),
             facts: can_store_facts(replica, cx).then_some(facts),
-            hidden_below: None,
+            ..ControlSections::default()
         };
         propose_control(replica, &sections, cx);
     } else if replica.partition.role().role == MirrorRole::Promoting {

@@ -19,6 +19,12 @@ mod mirror;
 mod mirror_facts;
 mod mirror_hold;
 mod read;
+mod retention_reads;
+mod row_expiry;
+mod tier_retention;
+mod tier_state;
+#[cfg(test)]
+mod tier_test;
 mod transactional_offsets;
 mod transfer;
 // This module defines the type. The others implement its operations.
@@ -61,7 +67,13 @@ pub(crate) use restore::{
     AckedDurability, RestoredPartition, checkpoint_after_lost_batches, lead_read_only,
     limit_forgotten_producers, mark_tail_lost,
 };
+pub(crate) use retention_reads::{
+    RetentionReadOutcome, RetentionReadRequest, begin_retention_reads, finish_retention_reads,
+    needs_retention_reads,
+};
 pub(crate) use tier_progress::{LostObject, TierProgress, UploadObstacle};
+pub(crate) use tier_retention::{local_retention_demand, row_retention_time};
+pub(crate) use tier_state::{may_propose_tier_state, propose_tier_state};
 pub(crate) use transactional_offsets::check_transactional_offsets;
 pub(crate) use transfer::{begin_transfer, end_transfer, is_drained};
 pub(crate) use uncommitted::COMMIT_WAIT_MAX;

@@ -69,7 +69,7 @@ impl ReplicaReader<'_> {
             // A standby that follows deletions trims its log as soon as it has passed the records.
             FetchSource::ReverseMirror => item
                 .offset
-                .clamp(partition.log_start(), partition.visible_start()),
+                .clamp(partition.local_start(), partition.visible_start()),
             FetchSource::Leader | FetchSource::AnyReplica => partition.visible_start(),
         };
         let end = partition.high_watermark();
@@ -197,7 +197,7 @@ impl ReplicaReader<'_> {
         let partition = &self.replica.partition;
         let start = partition.visible_start();
         let end = partition.high_watermark();
-        if from.is_some_and(|from| from < partition.log_start()) {
+        if from.is_some_and(|from| from < partition.local_start()) {
             Error::OffsetOutOfRange { start, end }
         } else {
             Error::Storage(error.to_string())
@@ -226,7 +226,7 @@ impl ReplicaReader<'_> {
             return Ok(FetchWithAborted::Complete(fetched));
         };
         let partition = &self.replica.partition;
-        let start = partition.log_start();
+        let start = partition.local_start();
         let high_watermark = partition.high_watermark();
         if item.offset < start {
             return Err(Error::OffsetOutOfRange {

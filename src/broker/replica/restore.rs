@@ -147,8 +147,9 @@ impl RestoredPartition {
             AckedDurability::OnOtherReplicas => false,
             AckedDurability::MaybeLost => true,
         };
+        let start = committed_log_start(log);
         if restored.checkpoint_index > consistent.index && log.corruption.is_empty() {
-            restored.lost_aborts = producers.truncate(consistent.next_offset);
+            restored.lost_aborts = producers.truncate(consistent.next_offset, start);
             // The journal's entries may open such a transaction again, without its marker.
             let end = end_of_settled_term(log);
             restored.lost_aborts.retain(|lost| lost.first_offset < end);
@@ -159,8 +160,6 @@ impl RestoredPartition {
         if !is_complete || is_tail_lost {
             producers.assume_torn();
         }
-        let start = committed_log_start(log);
-        restored.is_log_start_pending = start > log.start.offset;
         let end = log.settled.next_offset.max(start);
         restored.partition = Partition::restore(start, end, settled_epochs(log), producers);
         // Add committed entries to the producer state now. The log may settle them before consensus
@@ -176,6 +175,10 @@ impl RestoredPartition {
         }
         replay_producer_state(&mut restored.partition, log, is_new, now);
         restored.checkpoint_index = checkpoint_index.max(committed);
+        restored
+            .partition
+            .restore_topic_start(log.last().next_offset);
+        restored.is_log_start_pending = restored.partition.local_start() > log.start.offset;
         if let Some(corruption) = log.corruption.first() {
             let base_offset = corruption.base_offset;
             let end_offset = corruption.next_offset;
@@ -253,6 +256,7 @@ pub(super) fn read_only_partition(
     let mut partition = Partition::restore(start, end, epochs, producers);
     let is_new = |index| index >= log.start.index && index > checkpoint_index;
     replay_producer_state(&mut partition, log, is_new, now);
+    partition.restore_topic_start(end);
     partition
 }
 

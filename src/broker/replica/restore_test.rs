@@ -14,6 +14,7 @@ use corelog_record::{BatchBuilder, BatchHeader, BatchProducer, Codec, EndMarker}
 use super::restore::{
     AckedDurability, RestoredPartition, checkpoint_after_lost_batches, read_only_partition,
 };
+use super::tier_test::state_with;
 use crate::metadata::{BootState, DeletedTopics, DirectoryLoss};
 
 const NOW: TimestampMs = TimestampMs(1_700_000_000_000);
@@ -418,7 +419,7 @@ fn records_stay_deleted_if_the_log_start_was_not_applied() {
         ..recovered_log(&history, 3, 3, 3)
     };
     let restored = RestoredPartition::from_log(&log, AckedDurability::Local, NOW);
-    assert_eq!(restored.partition.log_start(), Offset(2));
+    assert_eq!(restored.partition.local_start(), Offset(2));
     assert!(
         restored.is_log_start_pending,
         "the log start is applied again"
@@ -543,5 +544,71 @@ fn a_start_does_not_revive_the_producers_before_a_promotion() {
         let partition = RestoredPartition::from_log(&log, AckedDurability::Local, NOW).partition;
         assert_eq!(*partition.role(), role);
         assert!(partition.producers().is_empty());
+    }
+}
+
+/// Returns a control entry's sections with a tier state that has one row for these offsets.
+fn tier_sections(offsets: std::ops::Range<i64>) -> ControlSections {
+    ControlSections {
+        tier: Some(state_with(offsets)),
+        ..ControlSections::default()
+    }
+}
+
+/// Returns the topic start, the local start and the uploaded end.
+fn tier_offsets(partition: &Partition) -> [i64; 3] {
+    let state = partition.tier_state().unwrap();
+    [
+        state.topic_start().0,
+        partition.local_start().0,
+        state.uploaded_end().0,
+    ]
+}
+
+#[test]
+fn a_start_raises_the_local_start_to_a_committed_topic_start() {
+    let mut history = entries(&[Plain(1, 0), Plain(1, 1), Plain(1, 2)]);
+    history.push(LogEntry {
+        index: LogIndex(4),
+        kind: EntryKind::Control,
+        base_offset: Offset(3),
+        data: tier_sections(2..3).encode(),
+        ..history[2].clone()
+    });
+    let mut log = recovered_log(&history, 0, 4, 0);
+    let uncommitted = RestoredPartition::from_log(&log, AckedDurability::Local, NOW);
+    assert_eq!(uncommitted.partition.tier_state(), None);
+    log.hard_state.commit = LogIndex(4);
+    let restored = RestoredPartition::from_log(&log, AckedDurability::Local, NOW);
+    assert!(restored.is_log_start_pending);
+    let partition = replay(restored, &history[..3]);
+    assert_eq!(tier_offsets(&partition), [2, 2, 3]);
+    assert_eq!(partition.high_watermark(), Offset(3));
+}
+
+#[test]
+fn a_checkpoint_ahead_of_the_log_is_cut_but_not_below_the_local_start() {
+    let history = entries(&Vec::from_iter((0..9).map(|sequence| Plain(1, sequence))));
+    for (uploaded, local_start, expected) in [
+        (0..8, 0, [0, 0, 2]),
+        (1..8, 4, [1, 4, 4]),
+        (7..8, 0, [2, 2, 2]),
+    ] {
+        let mut ahead = Partition::default();
+        ahead.commit_control(&tier_sections(uploaded));
+        let mut log = recovered_log(&history, 2, 5, 9);
+        log.checkpoint.as_mut().unwrap().data = ahead.producers().checkpoint();
+        log.start.offset = Offset(local_start);
+        // After an election, only the two settled entries certainly match the checkpoint.
+        log.hard_state.term = Term(2);
+        let mut partition =
+            RestoredPartition::from_log(&log, AckedDurability::Local, NOW).partition;
+        assert_eq!(tier_offsets(&partition), expected);
+        partition.commit_control(&tier_sections(0..1));
+        let replayed_end = if expected[1] > 1 { expected[2] } else { 1 };
+        assert_eq!(
+            tier_offsets(&partition),
+            [expected[0], expected[1], replayed_end]
+        );
     }
 }

@@ -525,7 +525,7 @@ fn aborted_transactions_are_known_until_a_crash_keeps_the_log_start() {
     harness.commit();
     harness.step(|replica, cx| replica.delete_records(RequestItemId::new(2, 0), None, cx));
     harness.commit();
-    assert_eq!(harness.replica.partition().log_start(), Offset(2));
+    assert_eq!(harness.replica.partition().local_start(), Offset(2));
     let round = MaintenanceRound {
         time: RetentionCheckTime {
             now: Monotonic::default(),

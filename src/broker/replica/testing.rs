@@ -10,9 +10,13 @@ use corelog_base::{
 };
 use corelog_cluster::{MetadataImage, MetadataRecord};
 use corelog_consensus::{Consensus, ConsensusInput, RaftRole};
-use corelog_log::{BatchRead, DiskFill, Error as LogError, ErrorKind, RetentionTimes};
+use corelog_log::{
+    BatchRead, DiskFill, Error as LogError, ErrorKind, LocalRetention, RetentionTimes,
+    TieredRetention,
+};
 use corelog_partition::{AppendOrigin, TransactionVerification};
 use corelog_record::{BatchBuilder, BatchHeader, BatchProducer, Codec};
+use corelog_tier::TierOptions;
 
 use super::{
     Appender, BatchAppend, ReadRange, Replica, ReplicaAssignment, ReplicaContext, ReplicaEnv,
@@ -41,6 +45,8 @@ pub(super) struct MockEnv {
     pub(super) reads: RefCell<Vec<Offset>>,
     /// The log start offset that retention calls for.
     pub(super) retention: Cell<Option<Offset>>,
+    pub(super) tiered_retention: TieredRetention,
+    pub(super) tier_options: TierOptions,
     /// The end offset of the last requested compaction, which completes at once.
     pub(super) compacted: Cell<Option<Offset>>,
 }
@@ -92,6 +98,26 @@ impl ReplicaEnv for MockEnv {
             offset,
             ..LogStart::default()
         })
+    }
+
+    fn tiered_retention(
+        &self,
+        _group: GroupId,
+        _times: &RetentionTimes,
+        _limits: LocalRetention,
+        _uploaded_end: Offset,
+    ) -> TieredRetention {
+        self.tiered_retention
+    }
+
+    fn roll_for(&self, _group: GroupId, _limits: LocalRetention, _now: TimestampMs) {}
+
+    fn written_before(&self, _group: GroupId, _end: Offset) -> Option<TimestampMs> {
+        None
+    }
+
+    fn tier_options(&self) -> TierOptions {
+        self.tier_options
     }
 
     fn compact(&self, _group: GroupId, _now: TimestampMs, end: Offset) -> Option<LogStart> {

@@ -18,7 +18,7 @@ pub(super) fn annotate_message(shard: &Shard, message: &mut PeerMessage) {
         message.set_disk_full();
     }
     let group = message.group();
-    message.set_log_start(|| Some(shard.replicas.get(&group)?.partition().log_start()));
+    message.set_log_start(|| Some(shard.replicas.get(&group)?.partition().local_start()));
 }
 
 /// Deletes the records below the log start in a leader's heartbeat, if the local disk is full.

@@ -332,7 +332,7 @@ impl Shard {
             .host(group, partition, machine, deleted_topics);
         replica.set_coordinator(Some(instance));
         let partition = replica.partition();
-        let from = partition.log_start();
+        let from = partition.local_start();
         let until = partition.next_offset();
         if from == until && !self.coordinators.rescues.may_have_file(group) {
             // The log is empty. Finish loading now, so that the first clients need not retry.

@@ -6,8 +6,8 @@ use crate::compact::compactor::Compactor;
 use crate::read::group_reader::GroupReader;
 use crate::segment::meta::SegmentMeta;
 use crate::settle::retention::RetentionPolicy;
-use crate::settle::rollover::roll_if_due;
-use crate::{Log, RetentionTimes};
+use crate::settle::rollover::{roll_if_due, roll_within_limits};
+use crate::{LocalRetention, Log, RetentionTimes, TieredRetention};
 
 impl Log {
     /// Advances the log start, after its `LogStart` entry has committed.
@@ -84,6 +84,43 @@ impl Log {
             GroupReader::new(self, group).load_ends_in_background();
         }
         new_start
+    }
+
+    /// Returns which segments of a tiered partition exceed its limits. It relies on
+    /// [`Log::check_retention`] to load their ends.
+    pub fn check_tiered_retention(
+        &self,
+        group: GroupId,
+        times: &RetentionTimes,
+        limits: LocalRetention,
+        uploaded_end: Offset,
+    ) -> TieredRetention {
+        self.with(|core| {
+            let policy = core.groups.get(&group).map(RetentionPolicy::new);
+            policy
+                .map(|policy| policy.check_tiered(times, limits, uploaded_end))
+                .unwrap_or_default()
+        })
+    }
+
+    /// Rolls the newest segment if it has reached one of `limits`, so that it can be deleted later.
+    pub fn roll_for_local_retention(
+        &self,
+        group: GroupId,
+        limits: LocalRetention,
+        now: TimestampMs,
+    ) {
+        roll_within_limits(self, group, limits, now);
+    }
+
+    /// Returns a time by which all records below `end` were written: the creation of the next
+    /// segment. `None` if there is no such segment, or its map has not been read.
+    pub fn written_before(&self, group: GroupId, end: Offset) -> Option<TimestampMs> {
+        self.with(|core| {
+            let segments = core.groups.get(&group)?.segments.list();
+            let next = segments.partition_point(|segment| segment.base_offset < end);
+            Some(segments.get(next)?.summary?.created_at)
+        })
     }
 
     /// Queues a background pass of compaction, if the group is due for one.

@@ -1,5 +1,7 @@
 //! Retention: computes how far the log start may advance. `trim.rs` deletes the segments below it.
 
+use std::time::Duration;
+
 use corelog_base::{GroupId, LogStart, Offset, TimestampMs};
 
 use super::rollover::time_before;
@@ -19,6 +21,26 @@ pub struct RetentionTimes {
     pub idle_since: TimestampMs,
 }
 
+/// The limits on the local records of a tiered partition. `None` is unlimited.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub struct LocalRetention {
+    /// The time for which records stay after they were written, whatever their timestamps.
+    pub age: Option<Duration>,
+    pub bytes: Option<u64>,
+}
+
+/// The segments' part in the retention of a tiered partition.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub struct TieredRetention {
+    /// The end of the segments that exceed the [`LocalRetention`].
+    pub local_end: Option<Offset>,
+    /// The end of the segments that are followed by at least `retention.bytes`.
+    pub oversize_end: Option<Offset>,
+    /// The size of the records that are certainly not uploaded. A segment that begins below the
+    /// uploaded end counts nothing.
+    pub bytes_after_uploaded: u64,
+}
+
 /// Applies a group's limits on size and age to its segments.
 pub(crate) struct RetentionPolicy<'a> {
     state: &'a GroupState,
@@ -35,7 +57,7 @@ impl<'a> RetentionPolicy<'a> {
         group: GroupId,
         times: &RetentionTimes,
     ) -> Option<LogStart> {
-        let by_size = self.deletable_by_size();
+        let by_size = self.deletable_by_size(self.state.config.retention_bytes);
         let by_age = self.deletable_by_age(group, times);
         let position = match (by_size, by_age) {
             (Some(size_end), Some(age_end)) if size_end.index < age_end.index => age_end,
@@ -48,10 +70,46 @@ impl<'a> RetentionPolicy<'a> {
         })
     }
 
-    /// Returns the end of the last segment that can be deleted while `retention.bytes` remain. The
+    /// Applies the local limits and `retention.bytes` to the segments of a tiered partition.
+    pub(crate) fn check_tiered(
+        &self,
+        times: &RetentionTimes,
+        limits: LocalRetention,
+        uploaded_end: Offset,
+    ) -> TieredRetention {
+        let by_size = |bytes| self.deletable_by_size(bytes).map(|end| end.next_offset);
+        let by_age = limits
+            .age
+            .and_then(|age| self.written_longer_ago(age, times));
+        let segments = self.state.segments.list().iter();
+        let parts = segments.map(|segment| (segment.base_offset, segment.bytes));
+        let unsettled = (self.state.settled.next_offset, self.state.settleable_bytes);
+        let later_parts = parts
+            .chain([unsettled])
+            .filter(|(base, _)| *base >= uploaded_end);
+        TieredRetention {
+            local_end: by_size(limits.bytes).max(by_age),
+            oversize_end: by_size(self.state.config.retention_bytes),
+            bytes_after_uploaded: later_parts.map(|(_, bytes)| bytes).sum(),
+        }
+    }
+
+    /// Returns the end of the leading segments that were last written more than `age` ago.
+    fn written_longer_ago(&self, age: Duration, times: &RetentionTimes) -> Option<Offset> {
+        let cutoff = time_before(times.now, age);
+        let segments = self.state.segments.list().iter().enumerate();
+        let ends = segments.map_while(|(segment_index, segment)| {
+            let end = segment.summary?.last.next_offset;
+            let is_old = self.last_write_bound(segment_index, times) < cutoff;
+            (is_old && end <= times.recent_from).then_some(end)
+        });
+        ends.last()
+    }
+
+    /// Returns the end of the last segment that can be deleted while `retention_bytes` remain. The
     /// newest segment is never deleted for size.
-    fn deletable_by_size(&self) -> Option<LogPosition> {
-        let retention_bytes = self.state.config.retention_bytes?;
+    fn deletable_by_size(&self, retention_bytes: Option<u64>) -> Option<LogPosition> {
+        let retention_bytes = retention_bytes?;
         let mut remaining_bytes = self.state.segments.total_bytes() + self.state.settleable_bytes;
         let mut deletable_end = None;
         for segment in self.state.segments.older() {

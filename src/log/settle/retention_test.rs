@@ -230,3 +230,36 @@ fn a_segment_without_records_stays_as_long_as_one_with_records_would() {
         assert_eq!(start.map_or(0, |start| start.offset.0), expected);
     }
 }
+
+#[test]
+fn local_limits_ignore_timestamps_and_uploaded_bytes_count_nothing() {
+    let log = ModelLog {
+        segments: vec![
+            (NOW - 900, vec![NOW; 2]),
+            (NOW - 500, vec![0; 2]),
+            (NOW - 100, vec![0; 2]),
+        ],
+        tail: Vec::new(),
+    };
+    let check = |age_ms: Option<u64>, bytes, recent_from, uploaded_end| {
+        let now = TimestampMs(NOW);
+        let times = RetentionTimes {
+            now,
+            recent_from: Offset(recent_from),
+            idle_since: now,
+        };
+        let age = age_ms.map(Duration::from_millis);
+        let limits = LocalRetention { age, bytes };
+        let found = RetentionPolicy::new(&log.to_group()).check_tiered(
+            &times,
+            limits,
+            Offset(uploaded_end),
+        );
+        (found.local_end.map(|end| end.0), found.bytes_after_uploaded)
+    };
+    assert_eq!(check(Some(600), None, 6, 0), (None, 480));
+    assert_eq!(check(Some(400), None, 6, 1), (Some(2), 320));
+    assert_eq!(check(Some(0), None, 6, 2), (Some(4), 320));
+    assert_eq!(check(Some(0), None, 3, 5), (Some(2), 0));
+    assert_eq!(check(None, Some(161), 0, 6), (Some(2), 0));
+}

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use corelog_base::{GroupId, TimestampMs};
 
-use crate::Log;
 use crate::scheduler::WorkKind;
 use crate::segment::framing::{SegmentFraming, is_bare, max_timestamp};
 use crate::state::group::GroupState;
+use crate::{LocalRetention, Log};
 
 /// The smallest size at which a segment is rolled because of `retention.bytes`. Each roll costs
 /// about ten flushes.
@@ -21,12 +21,22 @@ const QUEUED_GROUPS_MAX: usize = 128;
 
 /// Requests the settler to seal the newest segment and begin the next one, if that is due.
 pub(crate) fn roll_if_due(log: &Log, group: GroupId, now: TimestampMs) {
+    roll_within_limits(log, group, LocalRetention::default(), now);
+}
+
+/// Rolls as [`roll_if_due`] does, and also if the newest segment has reached one of `limits`.
+pub(crate) fn roll_within_limits(
+    log: &Log,
+    group: GroupId,
+    limits: LocalRetention,
+    now: TimestampMs,
+) {
     let is_queued = log.with(|core| {
         // A held group is rolled too: under a steady load, a paced job may hold it nearly always.
         let is_busy = core.settle_queue_len() >= QUEUED_GROUPS_MAX
             && !log.scheduler.is_paced(WorkKind::Settling);
         let state = core.groups.get_mut(&group).filter(|_| !is_busy);
-        let Some(state) = state.filter(|state| is_due_to_roll(state, group, now)) else {
+        let Some(state) = state.filter(|state| is_due_to_roll(state, group, limits, now)) else {
             return false;
         };
         state.segments.request_roll();
@@ -38,11 +48,16 @@ pub(crate) fn roll_if_due(log: &Log, group: GroupId, now: TimestampMs) {
     }
 }
 
-/// Whether the newest segment has reached its maximum age, or the size of `retention.bytes`.
+/// Whether the newest segment has reached its maximum age, `retention.bytes`, or a local limit.
 ///
 /// Unsettled entries count as part of the segment. A sealed segment can be due too, because it
 /// stays the newest until another one begins.
-fn is_due_to_roll(state: &GroupState, group: GroupId, now: TimestampMs) -> bool {
+fn is_due_to_roll(
+    state: &GroupState,
+    group: GroupId,
+    limits: LocalRetention,
+    now: TimestampMs,
+) -> bool {
     let is_eligible = SegmentFraming::for_group(group) == SegmentFraming::Kafka
         && state.corruption.is_empty()
         && !state.is_removed();
@@ -51,15 +66,22 @@ fn is_due_to_roll(state: &GroupState, group: GroupId, now: TimestampMs) -> bool 
     }
     let active = state.segments.active_map();
     let bytes = active.map_or(0, |map| map.settled_bytes) + state.settleable_bytes;
-    let retention_bytes = state.config.retention_bytes;
+    let retention_bytes = limits
+        .bytes
+        .into_iter()
+        .chain(state.config.retention_bytes)
+        .min();
     if retention_bytes
         .is_some_and(|retention_bytes| bytes >= retention_bytes.max(RETENTION_ROLL_BYTES_MIN))
     {
         return true;
     }
     let lag_max = state.config.compaction.and_then(|config| config.lag_max);
-    let age_max = state.config.segment_age_max;
-    let cutoff = time_before(now, lag_max.map_or(age_max, |lag_max| lag_max.min(age_max)));
+    let ages_max = lag_max.into_iter().chain(limits.age);
+    let cutoff = time_before(
+        now,
+        ages_max.fold(state.config.segment_age_max, Duration::min),
+    );
     match state.segments.newest_map() {
         Some(map) if map.settled_bytes > 0 => map.created_at <= cutoff,
         // Late records with old timestamps must not roll a segment at every check.

@@ -168,7 +168,7 @@ fn resume_offset(shard: &mut Shard, job: &LoadCoordinatorJob) -> Option<Offset> 
         .get_instance_mut(job.group, job.instance);
     hosted.filter(|hosted| hosted.is_loading())?;
     let replica = shard.view().replicas.get(&job.group)?;
-    Some(job.from.max(replica.partition().log_start()))
+    Some(job.from.max(replica.partition().local_start()))
 }
 
 /// Passes one batch to the coordinator, if it is still loading.

@@ -145,7 +145,7 @@ async fn collect_intact_records(
             .get(&group)
             .map(|replica| replica.partition());
         partition.map_or((Offset(0), Offset(0)), |p| {
-            (p.log_start(), p.high_watermark())
+            (p.local_start(), p.high_watermark())
         })
     };
     let (mut from, end) = core.shard.with(log_bounds);

@@ -16,4 +16,5 @@ pub(crate) fn start_once_configured(core: &Rc<Core>) {
 
 fn spawn_loops(core: &Rc<Core>) {
     tracing::debug!(core = core.rt.core().0, "tiered storage starts");
+    core.spawn_tier_task(super::retention::retention_read_loop(Rc::clone(core)));
 }

@@ -8,6 +8,7 @@ mod background;
 mod core_tier;
 pub(crate) mod lost_objects;
 mod metered_bucket;
+mod retention;
 mod setup;
 mod shutdown;
 

@@ -1,0 +1,123 @@
+//! Reads the objects that retention needs: footers before their local records are dropped, and the
+//! index objects above the oldest rows. `replica/retention_reads.rs` requests and uses them.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use corelog_base::{GroupId, Offset};
+use corelog_rt::Credits;
+use corelog_tier::{
+    Bucket, DataRowWalk, ObjectRow, PartitionPrefix, WalkStep, read_footer, read_index,
+};
+
+use super::lost_objects::report_lost_object;
+use crate::core::core::Core;
+use crate::replica::{
+    RetentionReadOutcome, RetentionReadRequest, begin_retention_reads, finish_retention_reads,
+    needs_retention_reads,
+};
+
+/// How often the replicas are checked for requests. Maintenance makes them once per second.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The most partitions of a core that read at once.
+const PARTITIONS_MAX: u64 = 8;
+/// How long one partition verifies footers, before it drops those records and others get a turn.
+const TURN_MAX: Duration = Duration::from_secs(5);
+
+/// Serves the requests of this core's leaders in turn, for ever.
+pub(super) async fn retention_read_loop(core: Rc<Core>) {
+    let turns = Credits::new(PARTITIONS_MAX);
+    loop {
+        core.rt.sleep(POLL_INTERVAL).await;
+        let now = core.rt.now();
+        let groups: Vec<GroupId> = core.view(|view| {
+            let replicas = view.replicas.iter();
+            let waiting = replicas.filter(|(_, replica)| needs_retention_reads(replica, now));
+            waiting.map(|(group, _)| *group).collect()
+        });
+        for group in groups {
+            let turn = turns.take(1).await;
+            let task_core = Rc::clone(&core);
+            core.spawn_tier_task(async move {
+                read_for_partition(&task_core, group).await;
+                drop(turn);
+            });
+        }
+    }
+}
+
+/// Carries out one leader's request, if it still has one.
+async fn read_for_partition(core: &Rc<Core>, group: GroupId) {
+    let Some(bucket) = core.bucket() else {
+        return;
+    };
+    let request = core.run(|shard, effects| {
+        shard.with_replica(group, effects, |replica, cx| {
+            begin_retention_reads(replica, cx.env.now())
+        })
+    });
+    let Some(RetentionReadRequest {
+        epoch,
+        prefix,
+        footers,
+        index,
+    }) = request.flatten()
+    else {
+        return;
+    };
+    let mut outcome = RetentionReadOutcome::default();
+    if let Some(row) = index {
+        let read = read_index(&*bucket, prefix, row.name).await;
+        outcome.index = Some(read.inspect_err(|error| report_if_lost(core, group, &row, error)));
+    }
+    if let Some(walk) = footers {
+        let verifying = verify_footers(
+            core,
+            group,
+            &*bucket,
+            prefix,
+            walk,
+            &mut outcome.verified_end,
+        );
+        outcome.footer_error = verifying.await.err();
+    }
+    core.run(|shard, effects| {
+        shard.with_replica(group, effects, |replica, cx| {
+            finish_retention_reads(replica, epoch, outcome, cx)
+        })
+    });
+}
+
+/// Reads the footers of a walk for one turn, and advances `verified_end` past each intact one.
+async fn verify_footers(
+    core: &Rc<Core>,
+    group: GroupId,
+    bucket: &dyn Bucket,
+    prefix: PartitionPrefix,
+    mut walk: DataRowWalk,
+    verified_end: &mut Option<Offset>,
+) -> corelog_tier::Result<()> {
+    let deadline = core.rt.now() + TURN_MAX;
+    while core.rt.now() < deadline {
+        let row = match walk.next(bucket).await? {
+            Some(WalkStep::Data(row)) => row,
+            Some(WalkStep::Lost { error, .. }) => return Err(error),
+            None => break,
+        };
+        let footer = read_footer(bucket, prefix, row.name).await;
+        footer.inspect_err(|error| report_if_lost(core, group, &row, error))?;
+        *verified_end = Some(row.end);
+    }
+    Ok(())
+}
+
+/// Reports a missing or corrupt object, as far as it had the only copy of retained records.
+fn report_if_lost(core: &Rc<Core>, group: GroupId, row: &ObjectRow, error: &corelog_tier::Error) {
+    let offsets = core.view(|view| {
+        let partition = view.replicas.get(&group)?.partition();
+        Some(row.start.max(partition.topic_start())..row.end.min(partition.local_start()))
+    });
+    if let Some(offsets) = offsets.filter(|offsets| error.is_object_lost() && !offsets.is_empty()) {
+        report_lost_object(core, group, offsets, error);
+    }
+}

@@ -1,0 +1,253 @@
+//! The decisions by which the leader of a tiered partition gives up records. `deletion.rs` takes
+//! each of them twice: before and after it gets a permit.
+//!
+//! | moves | by | but not beyond |
+//! |---|---|---|
+//! | the topic start | `retention.ms`, `retention.bytes` | the mirror hold |
+//! | the local start | `local.retention.*` | verified objects, the last record |
+//! | the topic start | `remote.log.delete.on.disable` | the local start, reverse mirroring |
+
+use corelog_base::{Monotonic, Offset, TimestampMs};
+use corelog_log::{LocalRetention, RetentionTimes, TieredRetention};
+
+use super::cx::{ReplicaContext, ReplicaEnv};
+use super::mirror_facts::time_before;
+use super::mirror_hold::{limit_to_reverse_end, record_forced_release};
+use super::replica::Replica;
+use super::retention_reads::RetentionReads;
+use super::row_expiry::{RowLimits, expire_rows};
+use super::tier_state::{
+    latest_local_start, latest_state, propose_local_start, propose_tier_state, propose_topic_start,
+};
+use super::write_times::RetentionCheckTime;
+
+/// The state that the leader of a tiered partition keeps between rounds of retention.
+#[derive(Default)]
+pub(super) struct TierRetention {
+    /// The end of the records that exceed the local limits, whether or not they are uploaded.
+    demand: Option<Offset>,
+    /// The time at which retention last proposed a topic start.
+    topic_start_moved_at: Option<Monotonic>,
+    pub(super) reads: RetentionReads,
+}
+
+/// A deletion that only tiered partitions have.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum TierDeletion {
+    /// Drops the local records below this offset, which was computed from these times.
+    LocalRecords(Offset, RetentionTimes),
+    /// Gives up the uploaded records below this offset, because tiering was turned off.
+    UploadedRecords(Offset),
+}
+
+/// Returns the end of the records that local retention would drop, if some of them still need an
+/// upload.
+pub(crate) fn local_retention_demand(replica: &Replica) -> Option<Offset> {
+    let demand = replica.maintenance.tier_retention.as_ref()?.demand?;
+    (demand > replica.partition.tier_state()?.uploaded_end()).then_some(demand)
+}
+
+/// Returns the time from which `retention.ms` counts for a row that ends at `end`. Records without
+/// timestamps count from the latest time at which they can have been written.
+pub(crate) fn row_retention_time(
+    replica: &Replica,
+    end: Offset,
+    timestamp_max: TimestampMs,
+    env: &dyn ReplicaEnv,
+) -> TimestampMs {
+    if timestamp_max != TimestampMs::NONE {
+        return timestamp_max;
+    }
+    let written_before = env.written_before(replica.assignment.group, end);
+    written_before.unwrap_or_else(|| env.wall())
+}
+
+/// Returns whether the partition's tier state stands for any records.
+pub(super) fn has_uploaded_records(replica: &Replica) -> bool {
+    let partition = &replica.partition;
+    partition.tier_state().is_some_and(|state| {
+        state.topic_start() < state.uploaded_end().max(partition.local_start())
+    })
+}
+
+/// Rolls the newest segment by the local limits. Followers must too, because they delete only whole
+/// segments.
+pub(super) fn roll_by_local_limits(
+    replica: &Replica,
+    time: RetentionCheckTime,
+    cx: &ReplicaContext<'_>,
+) {
+    let tiering = replica.assignment.settings.tiering;
+    if tiering.allows_uploads() && replica.check_health().is_ok() {
+        let limits = LocalRetention {
+            // Younger records are not dropped anyway, and each roll leads to an object.
+            age: tiering
+                .local_retention_age
+                .map(|age| age.max(time.interval)),
+            bytes: tiering.local_retention_bytes,
+        };
+        cx.env.roll_for(replica.assignment.group, limits, time.wall);
+    }
+}
+
+/// Returns the topic start that retention calls for in the sequence of rows and segments.
+/// `segments_start` is the one that the segments alone call for.
+pub(super) fn retention_start_with_rows(
+    replica: &mut Replica,
+    segments_start: Option<Offset>,
+    times: &RetentionTimes,
+    cx: &ReplicaContext<'_>,
+) -> Option<Offset> {
+    let Some(state) = replica.partition.tier_state() else {
+        return segments_start;
+    };
+    let segments = check_segments(replica, times, cx)?;
+    let settings = &replica.assignment.settings;
+    let age = settings.retention_age.filter(|_| settings.cleanup.delete);
+    let bytes = settings.retention_bytes.filter(|_| settings.cleanup.delete);
+    let limits = RowLimits {
+        cutoff: age.map(|age| time_before(times.now, age)),
+        recent_from: times.recent_from,
+        bytes_kept: bytes.map(|bytes| bytes.saturating_sub(segments.bytes_after_uploaded)),
+    };
+    let reads = &mut replica
+        .maintenance
+        .tier_retention
+        .get_or_insert_default()
+        .reads;
+    let rows = expire_rows(state, reads.indexes(), limits);
+    reads.request_index(rows.unread_index);
+    // Timestamps need not ascend, so an expired segment must wait for all rows before it.
+    let local_start = replica.partition.local_start();
+    let has_earlier_rows = rows.kept_from.is_some_and(|kept| kept < local_start);
+    let segments_start = segments_start.filter(|_| !has_earlier_rows);
+    segments_start
+        .max(segments.oversize_end)
+        .max(Some(rows.end))
+}
+
+/// Returns whether retention may move the topic start to `start` now. Moves that free no disk space
+/// are batched, because each costs a large entry and a listing.
+pub(super) fn is_topic_start_due(
+    replica: &Replica,
+    start: Offset,
+    cx: &ReplicaContext<'_>,
+) -> bool {
+    let retention = replica.maintenance.tier_retention.as_ref();
+    let moved_at = retention.and_then(|retention| retention.topic_start_moved_at);
+    start > replica.partition.local_start()
+        || moved_at
+            .is_none_or(|at| cx.env.now().since(at) >= cx.env.tier_options().commit_interval())
+}
+
+/// Records for [`is_topic_start_due`] that retention has proposed a topic start.
+pub(super) fn record_topic_start_move(replica: &mut Replica, cx: &ReplicaContext<'_>) {
+    if let Some(retention) = &mut replica.maintenance.tier_retention {
+        retention.topic_start_moved_at = Some(cx.env.now());
+    }
+}
+
+/// Returns what a ready leader would delete now, given a permit.
+pub(super) fn plan_tier_deletion(
+    replica: &mut Replica,
+    times: RetentionTimes,
+    cx: &ReplicaContext<'_>,
+) -> Option<TierDeletion> {
+    match local_retention_start(replica, &times, cx) {
+        Some(start) => Some(TierDeletion::LocalRecords(start, times)),
+        None => turned_off_start(replica, times.now, cx).map(TierDeletion::UploadedRecords),
+    }
+}
+
+/// Decides again by the current settings and the permit's time `now`, and deletes no more than
+/// `plan`.
+pub(super) fn execute_tier_deletion(
+    replica: &mut Replica,
+    plan: TierDeletion,
+    now: TimestampMs,
+    cx: &mut ReplicaContext<'_>,
+) {
+    match plan {
+        TierDeletion::LocalRecords(bound, times) => {
+            let start = local_retention_start(replica, &RetentionTimes { now, ..times }, cx);
+            if let Some(start) = start.filter(|_| bound > latest_local_start(replica)) {
+                propose_local_start(replica, start.min(bound), cx);
+            }
+        }
+        TierDeletion::UploadedRecords(bound) => {
+            if let Some(start) = turned_off_start(replica, now, cx) {
+                give_up_uploaded(replica, start.min(bound), cx);
+            }
+        }
+    }
+}
+
+/// Returns the new local start that the local limits and the verified objects allow. Also requests
+/// the uploads and the verification that a further move needs.
+fn local_retention_start(
+    replica: &mut Replica,
+    times: &RetentionTimes,
+    cx: &ReplicaContext<'_>,
+) -> Option<Offset> {
+    let committed_end = replica.partition.tier_state()?.uploaded_end();
+    let uploaded_end = committed_end.min(latest_state(replica)?.uploaded_end());
+    let applies =
+        replica.assignment.settings.tiering.allows_uploads() && !cx.env.tier_options().is_read_only;
+    let demand = check_segments(replica, times, cx)?
+        .local_end
+        .filter(|_| applies);
+    // A mirror process compares the last batch, and must not get the empty response of a download.
+    let last_record = replica.partition.high_watermark().plus(-1);
+    let start = latest_local_start(replica);
+    let end = demand.map_or(start, |end| end.min(uploaded_end).min(last_record));
+    let retention = replica.maintenance.tier_retention.get_or_insert_default();
+    retention.demand = demand;
+    retention.reads.verified_end(start..end, cx.env.now())
+}
+
+/// Applies the limits to the segments. Returns `None` unless the partition has a tier state.
+fn check_segments(
+    replica: &Replica,
+    times: &RetentionTimes,
+    cx: &ReplicaContext<'_>,
+) -> Option<TieredRetention> {
+    let uploaded_end = replica.partition.tier_state()?.uploaded_end();
+    let tiering = replica.assignment.settings.tiering;
+    let limits = LocalRetention {
+        age: tiering.local_retention_age,
+        bytes: tiering.local_retention_bytes,
+    };
+    let group = replica.assignment.group;
+    Some(cx.env.tiered_retention(group, times, limits, uploaded_end))
+}
+
+/// Returns the topic start of a partition whose uploaded records must go, because tiering was
+/// turned off. `None` if there is nothing to do now.
+fn turned_off_start(
+    replica: &Replica,
+    now: TimestampMs,
+    cx: &ReplicaContext<'_>,
+) -> Option<Offset> {
+    if !replica.assignment.settings.tiering.requests_deletion() {
+        return None;
+    }
+    let state = latest_state(replica)?;
+    let local_start = latest_local_start(replica);
+    let start = limit_to_reverse_end(replica, local_start, now, cx).max(state.topic_start());
+    let drops_rows = start == local_start && state.uploaded_end() > start;
+    (drops_rows || start > state.topic_start()).then_some(start)
+}
+
+/// Proposes the topic start `start`. If all later records are local, this drops their rows too.
+fn give_up_uploaded(replica: &mut Replica, start: Offset, cx: &mut ReplicaContext<'_>) {
+    record_forced_release(replica, start, cx);
+    match latest_state(replica).cloned() {
+        Some(mut state) if start == latest_local_start(replica) => {
+            state.drop_all_rows(start);
+            propose_tier_state(replica, state, cx);
+            let retention = replica.maintenance.tier_retention.get_or_insert_default();
+            retention.reads.discard_verification();
+        }
+        _ => propose_topic_start(replica, start, cx),
+    }
+}

@@ -1,0 +1,146 @@
+//! A leader's proposals of its partition's tier state, and of the two starts.
+//!
+//! Each proposal builds on the leader's previous one, whether or not that has committed. Raft
+//! commits them in order, or ends the leadership. So DeleteRecords and retention never wait for an
+//! upload's entry, and can't starve it. Only the uploader builds on the committed state, and so
+//! waits while the rows are changing.
+
+use corelog_base::Offset;
+use corelog_partition::ControlSections;
+use corelog_tier::TierState;
+
+use super::commit::{propose_control, propose_log_start};
+use super::cx::ReplicaContext;
+use super::deletion::may_propose;
+use super::replica::Replica;
+
+/// The entries about the two starts and the rows that a replica has proposed in its current
+/// leadership.
+#[derive(Default)]
+pub(super) struct StartProposals {
+    /// The highest local start in a `LogStart` entry.
+    local_start: Offset,
+    uncommitted: Option<Box<UncommittedStates>>,
+}
+
+/// The tier states that are proposed and not committed yet.
+struct UncommittedStates {
+    latest: TierState,
+    count: u32,
+    /// How many of them must still commit until the last change of rows has.
+    commits_until_rows: u32,
+}
+
+impl StartProposals {
+    /// Records that the oldest proposed state has committed.
+    pub(super) fn record_state_commit(&mut self) {
+        self.uncommitted.take_if(|states| states.count == 1);
+        if let Some(states) = &mut self.uncommitted {
+            states.count -= 1;
+            states.commits_until_rows = states.commits_until_rows.saturating_sub(1);
+        }
+    }
+}
+
+/// Returns whether this replica leads a tiered partition, and may propose a state that builds on
+/// the committed one.
+pub(crate) fn may_propose_tier_state(replica: &Replica) -> bool {
+    let uncommitted = replica.maintenance.start_proposals.uncommitted.as_ref();
+    may_propose(replica)
+        && replica.partition.tier_state().is_some()
+        && uncommitted.is_none_or(|states| states.commits_until_rows == 0)
+}
+
+/// Proposes a state with changed rows. Its topic start is raised to one that is already proposed.
+///
+/// If `state` builds on the committed state, [`may_propose_tier_state`] must hold in this step. It
+/// holds again once the entry has committed.
+pub(crate) fn propose_tier_state(
+    replica: &mut Replica,
+    mut state: TierState,
+    cx: &mut ReplicaContext<'_>,
+) {
+    if let Some(latest) = latest_state(replica) {
+        state.advance_topic_start(latest.topic_start());
+    }
+    let states = propose_entry(replica, state, cx);
+    states.commits_until_rows = states.count;
+}
+
+/// Proposes the first state of a partition whose topic has tiering enabled. That deletes nothing,
+/// so it needs no permit.
+pub(super) fn begin_tier_state(replica: &mut Replica, cx: &mut ReplicaContext<'_>) {
+    if replica.assignment.settings.tiering.is_enabled
+        && may_propose(replica)
+        && latest_state(replica).is_none()
+    {
+        propose_tier_state(replica, TierState::new(latest_local_start(replica)), cx);
+    }
+}
+
+/// Proposes to delete the records below `start`, wherever they are. The log's own state chooses the
+/// kind of entry, because the settings may be stale.
+pub(super) fn propose_topic_start(
+    replica: &mut Replica,
+    start: Offset,
+    cx: &mut ReplicaContext<'_>,
+) {
+    let Some(latest) = latest_state(replica) else {
+        return propose_local_start(replica, start, cx);
+    };
+    if start > latest.topic_start() {
+        let mut state = latest.clone();
+        state.advance_topic_start(start);
+        propose_entry(replica, state, cx);
+    }
+}
+
+/// Proposes to delete the local records below `start`.
+///
+/// # Panics
+/// If the partition has a tier state, and some of these records are not uploaded.
+pub(super) fn propose_local_start(
+    replica: &mut Replica,
+    start: Offset,
+    cx: &mut ReplicaContext<'_>,
+) {
+    assert!(latest_state(replica).is_none_or(|state| start <= state.uploaded_end()));
+    let proposals = &mut replica.maintenance.start_proposals;
+    proposals.local_start = proposals.local_start.max(start);
+    propose_log_start(replica, start, cx);
+}
+
+/// Returns the state that a ready leader will have once its proposals have committed.
+pub(super) fn latest_state(replica: &Replica) -> Option<&TierState> {
+    let uncommitted = replica.maintenance.start_proposals.uncommitted.as_ref();
+    let proposed = uncommitted.map(|states| &states.latest);
+    proposed.or(replica.partition.tier_state())
+}
+
+/// Returns the local start that a ready leader will have once its proposals have committed.
+pub(super) fn latest_local_start(replica: &Replica) -> Offset {
+    let proposed = replica.maintenance.start_proposals.local_start;
+    let start = replica.partition.local_start().max(proposed);
+    latest_state(replica).map_or(start, |state| start.max(state.topic_start()))
+}
+
+/// Proposes the control entry with `state`, and adds it to the uncommitted ones.
+fn propose_entry<'a>(
+    replica: &'a mut Replica,
+    state: TierState,
+    cx: &mut ReplicaContext<'_>,
+) -> &'a mut UncommittedStates {
+    assert!(state.uploaded_end() <= replica.partition.high_watermark());
+    let sections = ControlSections {
+        tier: Some(state.clone()),
+        ..ControlSections::default()
+    };
+    propose_control(replica, &sections, cx);
+    let uncommitted = &mut replica.maintenance.start_proposals.uncommitted;
+    let earlier = uncommitted.take();
+    uncommitted.insert(Box::new(UncommittedStates {
+        latest: state,
+        count: 1 + earlier.as_ref().map_or(0, |states| states.count),
+        commits_until_rows: earlier.map_or(0, |states| states.commits_until_rows),
+    }))
+}
