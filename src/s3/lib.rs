@@ -1,4 +1,28 @@
 //! The S3 client of tiered storage.
+//!
+//! [`S3Connector`] implements the bucket interface of `corelog-tier`. `object_store` signs
+//! requests, parses listings and renews temporary credentials. This crate adds the connections,
+//! the deadlines, the choice of credentials and the messages for operators.
+//!
+//! All work runs on two threads, which start with the first request. The client never retries a
+//! request, follows a redirect, or uses a source of credentials that was not chosen.
+
+mod client;
+mod connector;
+mod credentials;
+mod diagnosis;
+mod dialer;
+mod failure;
+mod key_file;
+#[cfg(test)]
+mod mock_server;
+mod redaction;
+mod settings;
+mod transport;
+mod upload_body;
 
 // A dependency only to pin its version.
 use idna_adapter as _;
+
+pub use connector::{S3Connector, ThreadLauncher};
+pub use settings::{CredentialSource, S3Settings};

@@ -1,0 +1,305 @@
+//! The four operations on a bucket, as calls of `object_store`.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use corelog_base::{BucketAddressing, BucketLocation};
+use corelog_tier::{
+    ByteRange, Error, ErrorKind, ListDepth, ListPage, ListRequest, ObjectPart, Result,
+};
+use object_store::aws::{AmazonS3, AwsCredential};
+use object_store::list::{PaginatedListOptions, PaginatedListStore};
+use object_store::path::Path;
+use object_store::{GetOptions, GetRange, ObjectStore, ObjectStoreExt};
+
+use crate::credentials::{AwsVariables, Credentials, amazon_url};
+use crate::diagnosis::{FailedRequest, S3Action};
+use crate::dialer::{AddressPolicy, Dialer};
+use crate::failure::HttpFailure;
+use crate::settings::S3Settings;
+use crate::transport::HttpTransport;
+
+/// The connections and credentials that all requests of a process share.
+pub(crate) struct S3Client {
+    transport: HttpTransport,
+    credentials: Credentials,
+}
+
+impl S3Client {
+    pub(crate) fn new(settings: &S3Settings, variables: AwsVariables) -> Self {
+        // A client of the cluster chooses the endpoint, so no source of credentials relaxes this.
+        let dialer = Dialer::new(AddressPolicy::RefuseMetadata, settings.ca_file.clone());
+        Self {
+            transport: HttpTransport::new(dialer),
+            credentials: Credentials::new(settings, variables),
+        }
+    }
+
+    /// Prepares one operation on `location`, with the current keys.
+    pub(crate) async fn session(
+        self: Arc<Self>,
+        location: Arc<BucketLocation>,
+    ) -> Result<SignedSession> {
+        let keys = self.credentials.keys(&location.region).await?;
+        let endpoint = endpoint_url(&location);
+        let mut builder = self
+            .transport
+            .store_builder()
+            .with_bucket_name(&location.bucket)
+            .with_region(&location.region)
+            .with_endpoint(&endpoint)
+            .with_virtual_hosted_style_request(location.addressing == BucketAddressing::Virtual)
+            // TLS already protects the body, and SHA-256 costs more than all other work per byte.
+            .with_unsigned_payload(endpoint.starts_with("https://"))
+            .with_access_key_id(&keys.key_id)
+            .with_secret_access_key(&keys.secret_key);
+        if let Some(token) = &keys.token {
+            builder = builder.with_token(token);
+        }
+        let store = builder
+            .build()
+            .map_err(|error| invalid_location(&location, &error))?;
+        Ok(SignedSession {
+            client: self,
+            location,
+            endpoint,
+            keys,
+            store,
+        })
+    }
+}
+
+/// The access to a location for one operation. Its keys are fixed, so an error is redacted with
+/// the keys that the server has seen.
+pub(crate) struct SignedSession {
+    client: Arc<S3Client>,
+    location: Arc<BucketLocation>,
+    endpoint: String,
+    keys: Arc<AwsCredential>,
+    store: AmazonS3,
+}
+
+impl SignedSession {
+    pub(crate) async fn put(&self, key: &str, parts: Vec<Bytes>) -> Result<()> {
+        let path = self.path(key)?;
+        let Err(error) = self.store.put(&path, parts.into_iter().collect()).await else {
+            return Ok(());
+        };
+        // A server that refuses a large upload may reset the connection before its response is
+        // read, and some deny access to a bucket that doesn't exist. A listing shows the reason.
+        let is_unexplained = match HttpFailure::find(&error) {
+            Some(HttpFailure::Interrupted(_)) => true,
+            Some(HttpFailure::Status(response)) => response.code == "AccessDenied",
+            _ => false,
+        };
+        if is_unexplained
+            && let Err(reason) = self.is_listed(&path).await
+            && reason.kind == ErrorKind::Misconfigured
+        {
+            return Err(reason);
+        }
+        Err(self.handle_error(S3Action::Put, &error))
+    }
+
+    pub(crate) async fn get(&self, key: &str, range: ByteRange) -> Result<ObjectPart> {
+        let path = self.path(key)?;
+        let (start, range) = match range {
+            ByteRange::Positions(positions) => (positions.start, GetRange::Bounded(positions)),
+            ByteRange::Suffix(bytes) => (0, GetRange::Suffix(bytes)),
+        };
+        let error = match self.read_range(&path, range).await {
+            Ok(part) => return Ok(part),
+            Err(error) => error,
+        };
+        match HttpFailure::find(&error) {
+            Some(failure) if failure.is_no_such_key() => {
+                Err(self.confirm_missing(key, &path).await)
+            }
+            Some(HttpFailure::RangeNotServed) => match self.store.head(&path).await {
+                Ok(object) if object.e_tag.is_some() && object.size <= start => Ok(ObjectPart {
+                    bytes: Bytes::new(),
+                    object_bytes: object.size,
+                }),
+                Ok(_) => Err(self.handle_error(S3Action::Get, &error)),
+                Err(error) => Err(self.handle_error(S3Action::Get, &error)),
+            },
+            _ => Err(self.handle_error(S3Action::Get, &error)),
+        }
+    }
+
+    pub(crate) async fn list(&self, request: ListRequest) -> Result<ListPage> {
+        let directory = self.full_key(&request.directory);
+        let options = PaginatedListOptions {
+            delimiter: (request.depth == ListDepth::Children).then_some("/".into()),
+            page_token: request.continuation,
+            ..PaginatedListOptions::default()
+        };
+        let page = self.store.list_paginated(Some(&directory), options).await;
+        let page = page.map_err(|error| self.handle_error(S3Action::List, &error))?;
+        // This also drops the empty object with which a web console marks the directory itself.
+        let relative = |path: &Path| {
+            let name = path.as_ref().strip_prefix(&directory)?;
+            Some(format!("{}{name}", request.directory))
+        };
+        let objects = page.result.objects.iter();
+        let directories = page.result.common_prefixes.iter().filter_map(relative);
+        Ok(ListPage {
+            keys: objects
+                .filter_map(|object| relative(&object.location))
+                .collect(),
+            directories: directories.map(|name| name + "/").collect(),
+            continuation: page.page_token.filter(|token| !token.is_empty()),
+        })
+    }
+
+    pub(crate) async fn delete(&self, key: &str) -> Result<()> {
+        match self.store.delete(&self.path(key)?).await {
+            Err(error) if !HttpFailure::find(&error).is_some_and(HttpFailure::is_no_such_key) => {
+                Err(self.handle_error(S3Action::Delete, &error))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    async fn read_range(&self, path: &Path, range: GetRange) -> object_store::Result<ObjectPart> {
+        let options = GetOptions {
+            range: Some(range),
+            ..GetOptions::default()
+        };
+        let response = self.store.get_opts(path, options).await?;
+        let object_bytes = response.meta.size;
+        let expected_bytes = response.range.end - response.range.start;
+        let bytes = response.bytes().await?;
+        // Without a Content-Length, a broken connection looks like the end of the body.
+        if bytes.len() as u64 != expected_bytes {
+            let source = Box::new(HttpFailure::Interrupted(
+                "the response is incomplete".into(),
+            ));
+            return Err(object_store::Error::Generic {
+                store: "S3",
+                source,
+            });
+        }
+        Ok(ObjectPart {
+            bytes,
+            object_bytes,
+        })
+    }
+
+    /// Returns the error for a read that was answered with `NoSuchKey`. Callers treat a missing
+    /// object as lost records, so a listing must confirm that the bucket exists and lacks the key.
+    async fn confirm_missing(&self, key: &str, path: &Path) -> Error {
+        let location = &self.location;
+        match self.is_listed(path).await {
+            Ok(false) => Error::new(
+                ErrorKind::Missing,
+                format!("the object {location}/{key} is missing"),
+            ),
+            Ok(true) => Error::new(
+                ErrorKind::Unavailable,
+                format!(
+                    "{} lists the object {location}/{key}, but does not return it",
+                    self.endpoint
+                ),
+            ),
+            Err(error) => error,
+        }
+    }
+
+    async fn is_listed(&self, path: &Path) -> Result<bool> {
+        let options = PaginatedListOptions {
+            max_keys: Some(1),
+            ..PaginatedListOptions::default()
+        };
+        let page = self
+            .store
+            .list_paginated(Some(path.as_ref()), options)
+            .await;
+        let page = page.map_err(|error| self.handle_error(S3Action::List, &error))?;
+        Ok(page
+            .result
+            .objects
+            .iter()
+            .any(|object| object.location == *path))
+    }
+
+    /// Returns `key` with the location's prefix.
+    fn full_key(&self, key: &str) -> String {
+        match self.location.prefix.as_str() {
+            "" => key.to_owned(),
+            prefix => format!("{prefix}/{key}"),
+        }
+    }
+
+    fn path(&self, key: &str) -> Result<Path> {
+        Path::parse(self.full_key(key)).map_err(|error| invalid_location(&self.location, &error))
+    }
+
+    /// Explains an error. If the server has refused the keys, the next request loads them again.
+    fn handle_error(&self, action: S3Action, error: &object_store::Error) -> Error {
+        let credentials = &self.client.credentials;
+        if HttpFailure::find(error).is_some_and(HttpFailure::may_need_new_keys) {
+            credentials.invalidate();
+        }
+        let request = FailedRequest {
+            action,
+            location: &self.location,
+            endpoint: &self.endpoint,
+            source: &credentials.source_name(),
+            keys: &self.keys,
+        };
+        request.explain(error)
+    }
+}
+
+fn invalid_location(location: &BucketLocation, error: &dyn std::error::Error) -> Error {
+    Error::new(
+        ErrorKind::Misconfigured,
+        format!("cannot use {location}: {error}"),
+    )
+}
+
+/// Returns the URL of the server. With virtual addressing, its host name starts with the bucket.
+fn endpoint_url(location: &BucketLocation) -> String {
+    let amazon = || amazon_url("s3", &location.region);
+    let url = location.endpoint.clone().unwrap_or_else(amazon);
+    match location.addressing {
+        BucketAddressing::Path => url,
+        BucketAddressing::Virtual => url.replacen("://", &format!("://{}.", location.bucket), 1),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn virtual_addressing_puts_the_bucket_into_the_host_name() {
+        use BucketAddressing::{Path, Virtual};
+        for (endpoint, region, addressing, expected) in [
+            (Some("http://a.test:9"), "r", Path, "http://a.test:9"),
+            (Some("https://a.test"), "r", Virtual, "https://b.a.test"),
+            (
+                None,
+                "eu-west-1",
+                Virtual,
+                "https://b.s3.eu-west-1.amazonaws.com",
+            ),
+            (
+                None,
+                "cn-north-1",
+                Path,
+                "https://s3.cn-north-1.amazonaws.com.cn",
+            ),
+        ] {
+            let location = BucketLocation {
+                bucket: "b".into(),
+                prefix: "p".into(),
+                region: region.into(),
+                endpoint: endpoint.map(Into::into),
+                addressing,
+            };
+            assert_eq!(endpoint_url(&location), expected);
+        }
+    }
+}

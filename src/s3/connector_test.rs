@@ -1,0 +1,378 @@
+use corelog_base::BucketAddressing;
+use corelog_tier::ErrorKind::{Misconfigured, Missing, Unavailable};
+use corelog_tier::ListDepth;
+use corelog_tls::testing::TestAuthority;
+use tempfile::TempDir;
+use tokio::io::AsyncReadExt;
+use tokio::net::{TcpListener, TcpSocket};
+
+use super::*;
+use crate::mock_server::{MockServer, assert_contains};
+use crate::settings::CredentialSource;
+
+const KEY_ID: &str = "KEYIDOFTHETEST001234";
+const SECRET: &str = "wJalrXUtnFEMI/K7MDENG";
+const TOKEN: &str = "FwoGZXIvYXdzE+Bya";
+const ETAG: &str = "etag: \"1\"";
+
+/// Opens `s3://b/p`. The directory has the file `keys`, and is the place of `ca.pem`.
+fn open(endpoint: &str) -> (Rc<dyn Bucket>, TempDir) {
+    let dir = TempDir::new().unwrap();
+    let keys = dir.path().join("keys");
+    std::fs::write(
+        &keys,
+        format!("access_key={KEY_ID}\nsecret_key={SECRET}\nsession_token={TOKEN}"),
+    )
+    .unwrap();
+    let connector = S3Connector::new(S3Settings {
+        credentials: Some(CredentialSource::File(keys)),
+        ca_file: Some(dir.path().join("ca.pem")),
+    });
+    let bucket = connector.open(&BucketLocation {
+        bucket: "b".into(),
+        prefix: "p".into(),
+        region: "north".into(),
+        endpoint: Some(endpoint.into()),
+        addressing: BucketAddressing::Path,
+    });
+    assert!(connector.threads.started.get().is_none());
+    (bucket, dir)
+}
+
+async fn start() -> (MockServer, Rc<dyn Bucket>, TempDir) {
+    let server = MockServer::start(None).await;
+    let (bucket, dir) = open(&server.url);
+    (server, bucket, dir)
+}
+
+fn listing(keys: &[&str], rest: &str) -> String {
+    let end = "</Key><Size>1</Size><LastModified>2020-01-01T00:00:00Z</LastModified></Contents>";
+    let contents: String = keys
+        .iter()
+        .flat_map(|key| ["<Contents><Key>", key, end])
+        .collect();
+    format!("<ListBucketResult>{contents}{rest}</ListBucketResult>")
+}
+
+fn children() -> ListRequest {
+    ListRequest {
+        directory: "d/".into(),
+        depth: ListDepth::Children,
+        continuation: Some("one".into()),
+    }
+}
+
+#[track_caller]
+fn assert_fails<T: std::fmt::Debug>(result: Result<T>, kind: ErrorKind, expected: &str) {
+    let error = result.unwrap_err();
+    assert_eq!(error.kind, kind, "{error}");
+    assert_contains(&error.message, &[expected]);
+    assert!(
+        ![KEY_ID, SECRET, TOKEN]
+            .iter()
+            .any(|secret| error.message.contains(secret)),
+        "{error}"
+    );
+}
+
+#[tokio::test]
+async fn each_operation_is_one_signed_request_below_the_prefix() {
+    let (server, bucket, _dir) = start().await;
+    server.respond(200, &[ETAG], "");
+    bucket
+        .put("d/k", vec!["a".into(), "bc".into()])
+        .await
+        .unwrap();
+    server.respond(206, &["content-range: bytes 1-2/3"], "bc");
+    let part = bucket.get("d/k", ByteRange::Positions(1..9)).await.unwrap();
+    assert_eq!((&part.bytes[..], part.object_bytes), (&b"bc"[..], 3));
+    let rest = "<CommonPrefixes><Prefix>p/d/e/</Prefix></CommonPrefixes><NextContinuationToken>two</NextContinuationToken>";
+    server.respond(200, &[], &listing(&["p/d/", "p/d/k", "p2/d/k"], rest));
+    let expected = ListPage {
+        keys: vec!["d/k".into()],
+        directories: vec!["d/e/".into()],
+        continuation: Some("two".into()),
+    };
+    assert_eq!(bucket.list(children()).await, Ok(expected));
+    server.refuse(404, "NoSuchKey", "");
+    bucket.delete("d/k").await.unwrap();
+
+    let [put, get, list, delete] = &server.take_requests().try_into().unwrap();
+    // ba7816bf… is the SHA-256 of "abc".
+    assert_contains(
+        put,
+        &[
+            "PUT /b/p/d/k ",
+            "sha256: ba7816bf",
+            "/north/s3/",
+            KEY_ID,
+            TOKEN,
+            "\r\n\r\nabc",
+        ],
+    );
+    assert_contains(get, &["GET /b/p/d/k ", "range: bytes=1-8"]);
+    assert_contains(
+        list,
+        &["continuation-token=one", "delimiter=%2F", "prefix=p%2Fd%2F"],
+    );
+    assert_contains(delete, &["DELETE /b/p/d/k "]);
+}
+
+#[tokio::test]
+async fn a_refusal_names_its_cause_and_no_secret() {
+    let (server, bucket, _dir) = start().await;
+    for (status, code, kind, expected) in [
+        (
+            403,
+            "InvalidAccessKeyId",
+            Misconfigured,
+            "the access key …1234 from file:",
+        ),
+        (
+            403,
+            "SignatureDoesNotMatch",
+            Misconfigured,
+            "the secret key is wrong",
+        ),
+        (400, "ExpiredToken", Misconfigured, "session token"),
+        (403, "RequestTimeTooSkewed", Misconfigured, "clock"),
+        (
+            404,
+            "NoSuchBucket",
+            Misconfigured,
+            "the bucket b does not exist",
+        ),
+        (
+            400,
+            "AuthorizationHeaderMalformed",
+            Misconfigured,
+            "the region north",
+        ),
+        (404, "", Misconfigured, "check --endpoint"),
+        (400, TOKEN, Misconfigured, "refuses s3:"),
+        (
+            503,
+            "SlowDown",
+            Unavailable,
+            "HTTP 503 SlowDown: got [hidden]",
+        ),
+    ] {
+        for _ in 0..4 {
+            server.refuse(
+                status,
+                code,
+                &format!("got {KEY_ID} '{SECRET}' token:{TOKEN}"),
+            );
+        }
+        assert_fails(bucket.put("k", vec![]).await, kind, expected);
+        assert_fails(bucket.get("k", ByteRange::Suffix(1)).await, kind, expected);
+        assert_fails(bucket.list(children()).await, kind, expected);
+        assert_fails(bucket.delete("k").await, kind, expected);
+        assert_eq!(server.take_requests().len(), 4, "nothing is retried");
+    }
+}
+
+#[tokio::test]
+async fn a_cause_is_found_if_no_error_code_names_it() {
+    let (server, bucket, _dir) = start().await;
+    server.respond(301, &["x-amz-bucket-region: south"], "");
+    assert_fails(
+        bucket.delete("k").await,
+        Misconfigured,
+        "region south, not in north",
+    );
+    server.respond(307, &[&format!("location: {}/other", server.url)], "");
+    assert_fails(bucket.delete("k").await, Misconfigured, "redirects");
+    server.respond(206, &[&format!("content-range: {TOKEN}")], "a");
+    assert_fails(
+        bucket.get("k", ByteRange::Suffix(1)).await,
+        Misconfigured,
+        "[hidden]",
+    );
+    server.refuse(403, "AccessDenied", "");
+    server.respond(200, &[], &listing(&[], ""));
+    assert_fails(
+        bucket.put("k", vec![]).await,
+        Misconfigured,
+        "lacks the permission s3:PutObject",
+    );
+    server.refuse(403, "AccessDenied", "");
+    server.refuse(404, "NoSuchBucket", "");
+    assert_fails(
+        bucket.put("k", vec![]).await,
+        Misconfigured,
+        "does not exist",
+    );
+    server.respond_raw("");
+    server.refuse(403, "SignatureDoesNotMatch", "");
+    assert_fails(
+        bucket.put("k", vec![]).await,
+        Misconfigured,
+        "the secret key is wrong",
+    );
+}
+
+#[tokio::test]
+async fn an_object_is_missing_only_if_a_listing_confirms_it() {
+    let (server, bucket, _dir) = start().await;
+    for (status, body, kind, expected) in [
+        (
+            200,
+            &*listing(&["p/k.index"], ""),
+            Missing,
+            "s3://b/p/k is missing",
+        ),
+        (
+            200,
+            &listing(&["p/k"], ""),
+            Unavailable,
+            "does not return it",
+        ),
+        (
+            404,
+            "<Error><Code>NoSuchBucket</Code></Error>",
+            Misconfigured,
+            "does not exist",
+        ),
+        (
+            404,
+            "<Error><Code>NoSuchKey</Code></Error>",
+            Misconfigured,
+            "--endpoint",
+        ),
+    ] {
+        server.refuse(404, "NoSuchKey", "");
+        server.respond(status, &[], body);
+        assert_fails(bucket.get("k", ByteRange::Suffix(1)).await, kind, expected);
+    }
+}
+
+#[tokio::test]
+async fn a_web_page_is_no_success() {
+    let (server, bucket, _dir) = start().await;
+    for _ in 0..4 {
+        server.respond(200, &[], "<html><body>Welcome</body></html>");
+    }
+    assert_fails(bucket.put("k", vec![]).await, Misconfigured, "S3 server");
+    assert_fails(bucket.list(children()).await, Misconfigured, "S3 server");
+    assert_fails(
+        bucket.get("k", ByteRange::Positions(99..100)).await,
+        Misconfigured,
+        "S3 server",
+    );
+    server.respond(200, &[], &listing(&[], "<IsTruncated>true</IsTruncated>"));
+    assert_fails(
+        bucket.list(children()).await,
+        Misconfigured,
+        "ListObjectsV2",
+    );
+    server.respond_raw("SSH-2.0\r\n");
+    assert_fails(
+        bucket.delete("k").await,
+        Misconfigured,
+        "does not speak HTTP",
+    );
+}
+
+#[tokio::test]
+async fn a_part_is_short_only_if_its_object_is() {
+    let (server, bucket, _dir) = start().await;
+    server.refuse(416, "InvalidRange", "");
+    server.respond(200, &[ETAG], "abc");
+    let part = bucket.get("k", ByteRange::Positions(3..9)).await.unwrap();
+    assert_eq!((part.bytes.len(), part.object_bytes), (0, 3));
+    for length in ["", "content-length: 3\r\n"] {
+        server.respond_raw(&format!(
+            "HTTP/1.1 206 X\r\n{length}content-range: bytes 0-2/3\r\n\r\nab"
+        ));
+        assert!(
+            !bucket
+                .get("k", ByteRange::Suffix(3))
+                .await
+                .unwrap_err()
+                .is_object_lost()
+        );
+    }
+    server.respond(206, &["content-range: bytes 0-2/3"], "ab");
+    assert_fails(
+        bucket.get("k", ByteRange::Suffix(3)).await,
+        Unavailable,
+        "incomplete",
+    );
+    server.respond(206, &["content-range: bytes 0-2/3"], "abcd");
+    assert_fails(
+        bucket.get("k", ByteRange::Suffix(3)).await,
+        Misconfigured,
+        "too large",
+    );
+}
+
+#[tokio::test]
+async fn the_key_file_is_read_again_after_a_refusal() {
+    let (server, bucket, dir) = start().await;
+    for (status, key_id) in [(204, KEY_ID), (403, KEY_ID), (204, "Credential=new/")] {
+        server.respond(status, &[], "");
+        assert_eq!(bucket.delete("k").await.is_ok(), status == 204);
+        assert_contains(&server.take_requests()[0], &[key_id]);
+        std::fs::write(dir.path().join("keys"), "access_key=new\nsecret_key=other").unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_wrong_authority_is_named_and_replaced_without_a_restart() {
+    let authority = TestAuthority::new("right");
+    let server = MockServer::start(Some(&authority)).await;
+    let (bucket, dir) = open(&server.url);
+    let ca_file = dir.path().join("ca.pem");
+    assert_fails(bucket.delete("k").await, Misconfigured, "ca.pem");
+    std::fs::write(&ca_file, TestAuthority::new("wrong").pem()).unwrap();
+    assert_fails(
+        bucket.delete("k").await,
+        Misconfigured,
+        "add its authority to tier.ca_file",
+    );
+    std::fs::write(&ca_file, authority.pem()).unwrap();
+    server.respond(200, &[ETAG], "");
+    let body = "x".repeat(1 << 20);
+    bucket.put("k", vec![body.clone().into()]).await.unwrap();
+    assert_contains(&server.take_requests()[0], &["UNSIGNED-PAYLOAD", &body]);
+}
+
+#[tokio::test]
+async fn an_unreachable_endpoint_is_named() {
+    let not_listening = TcpSocket::new_v4().unwrap();
+    not_listening.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let url = format!("http://{}", not_listening.local_addr().unwrap());
+    let (bucket, _dir) = open(&url);
+    assert_fails(
+        bucket.delete("k").await,
+        Unavailable,
+        &format!("the endpoint {url} is unreachable"),
+    );
+}
+
+#[tokio::test]
+async fn a_dropped_upload_frees_its_memory_although_the_server_hangs() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (bucket, _dir) = open(&format!("http://{}", listener.local_addr().unwrap()));
+    let part = Bytes::from(vec![0; 1 << 20]);
+    let first_byte = async {
+        let (mut socket, _) = listener.accept().await.unwrap();
+        socket.read_u8().await.unwrap();
+        socket
+    };
+    let _socket = tokio::select! {
+        result = bucket.put("k", vec![part.clone(); 32]) => panic!("{result:?}"),
+        socket = first_byte => socket,
+    };
+    let freed = async {
+        while !part.is_unique() {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    assert!(
+        tokio::time::timeout(Duration::from_secs(25), freed)
+            .await
+            .is_ok()
+    );
+}

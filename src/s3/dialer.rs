@@ -1,0 +1,285 @@
+//! Opens the connections of the HTTP pool: name resolution, the address check, TCP and TLS.
+
+use std::io::{self, IoSlice};
+use std::net::{IpAddr, SocketAddr};
+use std::path::{Path, PathBuf};
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use corelog_tls::rustls::ClientConfig;
+use corelog_tls::{Connector, StoreOptions, TlsClientOptions};
+use hyper::Uri;
+use hyper::rt::{Read, ReadBufCursor, Write};
+use hyper_util::client::legacy::connect::{Connected, Connection};
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpStream, lookup_host};
+use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
+
+use crate::failure::HttpFailure;
+
+/// The time after which the next address of a host is tried. It covers two lost SYN packets.
+const CONNECT_TIME_MAX: Duration = Duration::from_secs(4);
+const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(15);
+
+/// Whether connections may go to the addresses at which clouds hand out a machine's credentials.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum AddressPolicy {
+    RefuseMetadata,
+    AllowMetadata,
+}
+
+impl AddressPolicy {
+    /// Returns whether a connection to `address` is allowed. Metadata services have link-local
+    /// addresses, or those of `fd00:ec2::/32`.
+    fn allows(self, address: IpAddr) -> bool {
+        let is_metadata = match address.to_canonical() {
+            IpAddr::V4(v4) => v4.is_link_local(),
+            IpAddr::V6(v6) => {
+                v6.is_unicast_link_local() || v6.segments().starts_with(&[0xfd00, 0xec2])
+            }
+        };
+        self == Self::AllowMetadata || !is_metadata
+    }
+}
+
+/// The source of new connections for the pool.
+#[derive(Clone, Debug)]
+pub(crate) struct Dialer {
+    policy: AddressPolicy,
+    ca_file: Option<PathBuf>,
+    /// Loaded on first use and after a refused handshake, so a new authority needs no restart.
+    tls_config: Arc<Mutex<Option<Arc<ClientConfig>>>>,
+}
+
+impl Dialer {
+    pub(crate) fn new(policy: AddressPolicy, ca_file: Option<PathBuf>) -> Self {
+        Self {
+            policy,
+            ca_file,
+            tls_config: Arc::default(),
+        }
+    }
+
+    async fn dial(self, url: Uri) -> Result<PooledStream, HttpFailure> {
+        let has_tls = url.scheme_str() != Some("http");
+        let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
+        let port = url.port_u16().unwrap_or(if has_tls { 443 } else { 80 });
+        #[cfg(test)]
+        assert_eq!(
+            host, "127.0.0.1",
+            "a test must stay on loopback, even if it fails"
+        );
+        let resolved = lookup_host((host, port)).await;
+        let addresses: Vec<SocketAddr> =
+            resolved.map_err(|error| unreachable_by(&error))?.collect();
+        // The checked addresses are the ones that are used, so a name can't change in between.
+        if !addresses
+            .iter()
+            .all(|address| self.policy.allows(address.ip()))
+        {
+            return Err(HttpFailure::MetadataAddress);
+        }
+        let socket = connect_to_any(&addresses)
+            .await
+            .map_err(|error| unreachable_by(&error))?;
+        let stream = if has_tls {
+            self.handshake(host, socket).await?
+        } else {
+            Box::new(socket)
+        };
+        Ok(PooledStream(TokioIo::new(stream)))
+    }
+
+    async fn handshake(
+        &self,
+        host: &str,
+        socket: TcpStream,
+    ) -> Result<Box<dyn ByteStream>, HttpFailure> {
+        let name =
+            corelog_tls::server_name(host).map_err(|error| HttpFailure::Tls(error.to_string()))?;
+        let cache = || {
+            self.tls_config
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+        };
+        let config = match &mut *cache() {
+            Some(config) => Arc::clone(config),
+            empty => Arc::clone(
+                empty.insert(load_tls_config(self.ca_file.as_deref()).map_err(HttpFailure::Tls)?),
+            ),
+        };
+        match timeout(
+            HANDSHAKE_TIME_MAX,
+            TlsConnector::from(config).connect(name, socket),
+        )
+        .await
+        {
+            Ok(Ok(stream)) => Ok(Box::new(stream)),
+            Ok(Err(error)) if corelog_tls::is_tls_error(&error) => {
+                *cache() = None;
+                Err(HttpFailure::Tls(with_tier_settings(
+                    &corelog_tls::explain_error(&error),
+                )))
+            }
+            Ok(Err(error)) => Err(unreachable_by(&error)),
+            Err(_) => Err(HttpFailure::Stalled(HANDSHAKE_TIME_MAX)),
+        }
+    }
+}
+
+impl tower_service::Service<Uri> for Dialer {
+    type Response = PooledStream;
+    type Error = HttpFailure;
+    type Future = Pin<Box<dyn Future<Output = Result<PooledStream, HttpFailure>> + Send>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), HttpFailure>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, url: Uri) -> Self::Future {
+        Box::pin(self.clone().dial(url))
+    }
+}
+
+/// Builds the TLS configuration that trusts the authorities in `ca_file`, or else the host's.
+pub(crate) fn load_tls_config(ca_file: Option<&Path>) -> Result<Arc<ClientConfig>, String> {
+    let stores = StoreOptions {
+        truststore: ca_file.map(Path::to_owned),
+        ..StoreOptions::default()
+    };
+    let trust = stores
+        .load_trust_store()
+        .map_err(|error| format!("cannot load the CA file: {error}"))?;
+    let connector = Connector::new(&TlsClientOptions {
+        trust,
+        ..TlsClientOptions::default()
+    });
+    Ok(connector
+        .map_err(|error| with_tier_settings(&error.to_string()))?
+        .config())
+}
+
+/// Replaces the settings of a Kafka client in a remedy by those that apply to a bucket.
+fn with_tier_settings(message: &str) -> String {
+    message
+        .replace(
+            "ssl.truststore.location",
+            "tier.ca_file (--ca-file for a restore)",
+        )
+        .replace(
+            "security.protocol",
+            "whether the URL should start with http://",
+        )
+}
+
+fn unreachable_by(error: &io::Error) -> HttpFailure {
+    HttpFailure::Unreachable(error.to_string())
+}
+
+/// Connects to the first address that accepts.
+async fn connect_to_any(addresses: &[SocketAddr]) -> io::Result<TcpStream> {
+    let mut last_error = io::Error::other("its host name has no address");
+    for address in addresses {
+        match timeout(CONNECT_TIME_MAX, TcpStream::connect(address)).await {
+            Ok(Ok(socket)) => return socket.set_nodelay(true).map(|()| socket),
+            Ok(Err(error)) => last_error = error,
+            Err(elapsed) => last_error = elapsed.into(),
+        }
+    }
+    Err(last_error)
+}
+
+/// A socket with or without TLS.
+trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for T {}
+
+/// An open connection, with the traits that the pool needs.
+pub(crate) struct PooledStream(TokioIo<Box<dyn ByteStream>>);
+
+impl Connection for PooledStream {
+    fn connected(&self) -> Connected {
+        Connected::new()
+    }
+}
+
+impl Read for PooledStream {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: ReadBufCursor<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_read(cx, buffer)
+    }
+}
+
+impl Write for PooledStream {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.0).poll_write(cx, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        parts: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.0).poll_write_vectored(cx, parts)
+    }
+
+    // Without this, hyper would copy each body into a buffer of its own.
+    fn is_write_vectored(&self) -> bool {
+        self.0.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_shutdown(cx)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    // This test must stay without a socket.
+    #[test]
+    fn metadata_addresses_are_refused_in_every_form() {
+        let metadata = [
+            "169.254.169.254",
+            "169.254.170.2",
+            "::ffff:169.254.0.1",
+            "fe80::1",
+            "febf::1",
+            "fd00:ec2::254",
+            "fd00:ec2:ffff::23",
+        ];
+        let ordinary = [
+            "127.0.0.1",
+            "10.0.0.1",
+            "169.255.0.1",
+            "::1",
+            "fd00:ec3::254",
+            "2001:db8::1",
+        ];
+        for text in metadata.iter().chain(&ordinary) {
+            let address = text.parse().unwrap();
+            assert_eq!(
+                AddressPolicy::RefuseMetadata.allows(address),
+                ordinary.contains(text),
+                "{text}"
+            );
+            assert!(AddressPolicy::AllowMetadata.allows(address), "{text}");
+        }
+    }
+}

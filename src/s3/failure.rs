@@ -1,0 +1,137 @@
+//! The ways in which an HTTP request fails. They pass through `object_store` inside its errors.
+
+use std::error::Error;
+use std::fmt;
+use std::time::Duration;
+
+use corelog_tier::ErrorKind;
+use hyper::{HeaderMap, StatusCode};
+
+/// The reason why a request has no usable response. It displays as the end of a sentence about the
+/// server, without any text of the request or the response.
+#[derive(Clone, Debug)]
+pub(crate) enum HttpFailure {
+    /// The host name doesn't resolve, or no address accepts a connection.
+    Unreachable(String),
+    /// The address belongs to a cloud's metadata service.
+    MetadataAddress,
+    Tls(String),
+    /// The connection broke during the request.
+    Interrupted(String),
+    /// Nothing was transferred for this long.
+    Stalled(Duration),
+    /// The response is not one of the expected protocol.
+    Malformed(&'static str),
+    /// The range is outside the object, or the server ignores ranges.
+    RangeNotServed,
+    Status(Box<ErrorResponse>),
+}
+
+/// A response whose status is not a success. Its texts come from the server, and may echo secrets.
+#[derive(Clone, Debug)]
+pub(crate) struct ErrorResponse {
+    pub(crate) status: StatusCode,
+    /// S3's error code. Empty if the body is no error document of S3.
+    pub(crate) code: String,
+    pub(crate) message: String,
+    /// The bucket's region, if the server names it.
+    pub(crate) region: Option<String>,
+    /// The time on the server's clock.
+    pub(crate) date: Option<String>,
+}
+
+impl HttpFailure {
+    /// Returns the failure among the causes of `error`.
+    pub(crate) fn find<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a Self> {
+        causes(error).find_map(|cause| cause.downcast_ref())
+    }
+
+    pub(crate) fn kind(&self) -> ErrorKind {
+        match self {
+            Self::Unreachable(_) | Self::Interrupted(_) | Self::Stalled(_) => {
+                ErrorKind::Unavailable
+            }
+            Self::Status(response) if response.is_transient() => ErrorKind::Unavailable,
+            _ => ErrorKind::Misconfigured,
+        }
+    }
+
+    pub(crate) fn is_no_such_key(&self) -> bool {
+        matches!(self, Self::Status(response) if response.status == 404 && response.code == "NoSuchKey")
+    }
+
+    /// Returns whether other keys might succeed. Amazon answers an expired token with 400.
+    pub(crate) fn may_need_new_keys(&self) -> bool {
+        matches!(self, Self::Status(response) if matches!(response.status.as_u16(), 400 | 401 | 403))
+    }
+}
+
+impl fmt::Display for HttpFailure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Unreachable(reason) => write!(f, "is unreachable: {reason}"),
+            Self::MetadataAddress => f.write_str(
+                "is refused, because its address is link-local or that of a metadata service",
+            ),
+            Self::Tls(reason) => write!(f, "cannot be used with TLS: {reason}"),
+            Self::Interrupted(reason) => write!(f, "has closed the connection: {reason}"),
+            Self::Stalled(time) => write!(f, "has not responded for {time:?}"),
+            Self::Malformed(reason) => f.write_str(reason),
+            Self::RangeNotServed => {
+                f.write_str("does not return ranges of objects: check that it is an S3 server")
+            }
+            Self::Status(response) => write!(f, "answers {}", response.status),
+        }
+    }
+}
+
+impl Error for HttpFailure {}
+
+impl ErrorResponse {
+    pub(crate) fn parse(status: StatusCode, headers: &HeaderMap, body: &[u8]) -> Self {
+        let body = String::from_utf8_lossy(body);
+        let header = |name: &str| Some(headers.get(name)?.to_str().ok()?.to_owned());
+        Self {
+            status,
+            code: xml_text(&body, "Code").unwrap_or_default(),
+            message: xml_text(&body, "Message").unwrap_or_default(),
+            region: header("x-amz-bucket-region").or_else(|| xml_text(&body, "Region")),
+            date: header("date"),
+        }
+    }
+
+    /// Returns whether the same request may succeed later.
+    pub(crate) fn is_transient(&self) -> bool {
+        matches!(self.status.as_u16(), 408 | 409 | 429 | 500 | 502..)
+            || matches!(
+                self.code.as_str(),
+                "RequestTimeout" | "IncompleteBody" | "Throttling" | "XAmzContentSHA256Mismatch"
+            )
+    }
+}
+
+/// Iterates over `error` and its causes.
+pub(crate) fn causes<'a>(
+    error: &'a (dyn Error + 'static),
+) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
+    std::iter::successors(Some(error), |&error| error.source())
+}
+
+/// Returns the text of the first element `name`, unless it is absent or empty.
+pub(crate) fn xml_text(document: &str, name: &str) -> Option<String> {
+    const ENTITIES: [(&str, &str); 7] = [
+        ("&apos;", "'"),
+        ("&#39;", "'"),
+        ("&quot;", "\""),
+        ("&#34;", "\""),
+        ("&lt;", "<"),
+        ("&gt;", ">"),
+        ("&amp;", "&"),
+    ];
+    let (_, rest) = document.split_once(&format!("<{name}>"))?;
+    let mut text = rest.split_once('<')?.0.trim().to_owned();
+    for (entity, character) in ENTITIES {
+        text = text.replace(entity, character);
+    }
+    (!text.is_empty()).then_some(text)
+}
