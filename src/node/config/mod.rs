@@ -22,6 +22,7 @@ mod sasl_keys;
 mod security_dir;
 pub(crate) mod settings;
 mod sources;
+mod tier;
 pub(crate) mod tls;
 mod values;
 

@@ -25,6 +25,7 @@ use crate::config::protocols::ProtocolSettings;
 use crate::config::sasl::{self, SaslSettings};
 use crate::config::sasl_keys::{SaslTranslation, classify_sasl_setting};
 use crate::config::security_dir::SecuritySettings;
+use crate::config::tier::{self, TierSettings};
 use crate::config::tls::{TlsSettings, parse_tls_key};
 use crate::config::values::{
     parse_bool, parse_bytes, parse_core_choice, parse_host, parse_number, parse_path,
@@ -95,6 +96,7 @@ pub struct NodeSettings {
     pub metrics_listen: Option<SocketAddr>,
     /// The options of the storage layer.
     pub log: corelog_log::LogOptions,
+    pub tier: TierSettings,
     pub(crate) authorization: AuthorizationSettings,
     pub log_level: corelog_logging::Level,
     pub log_format: corelog_logging::Format,
@@ -177,6 +179,7 @@ impl Default for NodeSettings {
             http_wait: Duration::from_secs(60),
             metrics_listen: None,
             log: corelog_log::LogOptions::default(),
+            tier: TierSettings::default(),
             authorization: AuthorizationSettings::default(),
             log_level: corelog_logging::Level::default(),
             log_format: corelog_logging::Format::default(),
@@ -243,8 +246,9 @@ impl NodeSettings {
         if trimmed.is_empty() {
             return Err(format!("{name} has no value: give it one, or leave it out"));
         }
-        // Keep the value out of the error message. A rejected URL may contain a password.
-        if is_secret(name) || name == sasl::JWKS_URL {
+        // Keep the value out of the error message. A rejected URL may contain a password, and a
+        // rejected source of credentials may be a key.
+        if is_secret(name) || [sasl::JWKS_URL, tier::CREDENTIALS_KEY].contains(&name) {
             return (key.set)(self, value).map_err(|reason| format!("{name} {reason}"));
         }
         (key.set)(self, trimmed).map_err(|reason| format!("{name} = {trimmed:?} {reason}"))
@@ -287,6 +291,7 @@ impl NodeSettings {
             errors.push("peers.listen needs a fixed port to advertise to other nodes".into());
         }
         errors.extend(self.check_authorization().err());
+        errors.extend(self.tier.check().err());
         errors.extend(self.exposure_errors(check_resolves));
         if let Err(error) = parse_broker_configs(self) {
             errors.push(error.to_string());
@@ -380,6 +385,7 @@ impl NodeSettings {
         warnings.extend(self.two_replica_warnings());
         warnings.extend_from_slice(&self.override_warnings);
         warnings.extend(self.authentication_warnings());
+        warnings.extend(self.tier.warning());
         warnings
     }
 

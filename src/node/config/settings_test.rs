@@ -36,6 +36,16 @@ const ACCESS_VALUES: [(&str, &str); 15] = [
     ("audit.file_bytes", "128MiB"),
 ];
 
+/// Sample values for the settings of tiered storage.
+const TIER_VALUES: [(&str, &str); 6] = [
+    ("tier.credentials", "file:/x"),
+    ("tier.ca_file", "/x"),
+    ("tier.read_only", "true"),
+    ("tier.memory_bytes", "64MiB"),
+    ("tier.object_bytes_max", "1MiB"),
+    ("tier.upload_delay_ms_max", "10min"),
+];
+
 fn tls_values() -> Vec<(&'static str, &'static str)> {
     let names = SETTING_KEYS.iter().map(|key| key.name);
     let values = names.filter_map(|name| {
@@ -97,7 +107,7 @@ fn every_key_flips_something() {
         ("log.level", "debug"),
         ("log.format", "json"),
     ];
-    let values = [&values[..], &tls_values(), &ACCESS_VALUES[..]].concat();
+    let values = [&values[..], &tls_values(), &ACCESS_VALUES, &TIER_VALUES].concat();
     assert_eq!(values.len(), SETTING_KEYS.len(), "one value for each key");
     for (name, value) in values {
         flip(name, value);

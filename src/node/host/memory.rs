@@ -77,10 +77,12 @@ impl ProcessLimits {
         let connection_bytes = connection_bytes(settings);
         let needed = budgets + cores * CONNECTIONS_PER_CORE_MIN * connection_bytes;
         if self.memory_bytes < needed {
+            let has_tier = settings.tier.core_budget_bytes() > 0;
+            let tier = if has_tier { "tier.memory_bytes, " } else { "" };
             return Err(Error::new(format!(
                 "this process may take {} MiB of memory (of the host, or of its cgroup), and its \
                  budgets for {cores} cores need {} MiB: allow it more, take fewer --cores, or lower \
-                 kafka.memory_bytes with socket.request.max.bytes, log.unsettled_bytes, \
+                 kafka.memory_bytes with socket.request.max.bytes, {tier}log.unsettled_bytes, \
                  log.tail_cache_bytes, log.block_cache_bytes and log.compaction_bytes",
                 self.memory_bytes >> 20,
                 needed >> 20,
@@ -126,6 +128,7 @@ fn core_budget_bytes(settings: &NodeSettings) -> u64 {
         + log.tail_cache_bytes_max
         + log.block_cache_bytes_max
         + log.compaction_bytes_max
+        + settings.tier.core_budget_bytes()
 }
 
 /// Returns the minimum of the host's memory and the limits of the process's cgroups. A value that
@@ -251,6 +254,24 @@ mod tests {
         );
         assert_eq!(connections(2448, 64, &[63]), Ok(16));
         assert_eq!(connections(1024, 64, &[]), Ok(10));
+    }
+
+    #[test]
+    fn tiered_storage_counts_only_with_credentials() {
+        let limits = ProcessLimits {
+            memory_bytes: 1536 << 20,
+            descriptors: 1 << 20,
+        };
+        let mut settings = NodeSettings::default();
+        assert!(limits.connections_max(&settings, 2, &[]).is_ok());
+        settings.set("tier.credentials", "environment").unwrap();
+        let refused = limits.connections_max(&settings, 2, &[]).unwrap_err();
+        assert!(
+            refused.to_string().contains("tier.memory_bytes"),
+            "{refused}"
+        );
+        settings.set("tier.memory_bytes", "64MiB").unwrap();
+        assert!(limits.connections_max(&settings, 2, &[]).is_ok());
     }
 
     #[test]

@@ -498,4 +498,52 @@ pub const SETTING_KEYS: &[SettingKey] = &[
         "appends stop below this much free space (256 MiB)",
         disk_reserve_bytes >= 0
     ),
+    key(
+        tier::CREDENTIALS_KEY,
+        "the source of the keys for the bucket: file:PATH, environment, web-identity, container or instance (none)",
+        |s, v| {
+            s.tier.client.credentials = Some(tier::parse_credentials(v)?);
+            Ok(())
+        },
+    ),
+    key(
+        "tier.ca_file",
+        "the certificate authorities of the bucket's server (those of the host)",
+        |s, v| {
+            s.tier.client.ca_file = Some(parse_path(v)?);
+            Ok(())
+        },
+    ),
+    key(
+        "tier.read_only",
+        "neither write to the bucket nor drop local records early, for a broker that runs on a backup (false)",
+        |s, v| {
+            s.tier.options.is_read_only = parse_bool(v)?;
+            Ok(())
+        },
+    ),
+    key(
+        "tier.memory_bytes",
+        "memory per core for tiered storage: half for uploads, half for downloads (256 MiB)",
+        |s, v| {
+            s.tier.options.memory_bytes = parse_bytes(v, 2 << 10)?;
+            Ok(())
+        },
+    ),
+    key(
+        "tier.object_bytes_max",
+        "records are uploaded in objects of this size (32 MiB)",
+        |s, v| {
+            s.tier.options.object_bytes_max = parse_bytes(v, 1 << 10)?;
+            Ok(())
+        },
+    ),
+    key(
+        "tier.upload_delay_ms_max",
+        "a smaller object is uploaded after this time; the other intervals of tiered storage scale with it (1h)",
+        |s, v| {
+            s.tier.options.upload_delay_max = tier::parse_upload_delay(v)?;
+            Ok(())
+        },
+    ),
 ];
