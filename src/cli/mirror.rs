@@ -13,6 +13,7 @@ use corelog_mirror::{ClusterPair, Error, ErrorKind, RunOptions, TopicSelection};
 
 use super::common::{CommandError, CommonArgs, EXIT_UNREACHABLE, run};
 use super::credentials::ClusterRoute;
+use super::datetime::format_time;
 use super::mirror_membership::{ExcludeArgs, IncludeArgs, exclude, include};
 use super::mirror_recovery::{
     EndReverseArgs, ReattachArgs, UnfenceArgs, end_reverse, reattach, unfence,
@@ -159,7 +160,22 @@ impl From<Error> for CommandError {
                 ..Self::from_client_error(cause)
             },
             ErrorKind::Invalid => Self::usage(message),
-            ErrorKind::Refused | ErrorKind::TimedOut => Self::refused(message),
+            ErrorKind::Bucket(corelog_tier::ErrorKind::Unavailable) => Self {
+                code: EXIT_UNREACHABLE,
+                ..Self::refused(message)
+            },
+            ErrorKind::AmbiguousTopic(topics) => {
+                let lines = topics.iter().map(|(id, time)| {
+                    format!("  --topic-id {id}  has records from {}", format_time(*time))
+                });
+                Self {
+                    hint: Some(Vec::from_iter(lines).join("\n")),
+                    ..Self::refused(message)
+                }
+            }
+            ErrorKind::Refused | ErrorKind::TimedOut | ErrorKind::Bucket(_) => {
+                Self::refused(message)
+            }
         }
     }
 }

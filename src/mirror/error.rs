@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use corelog_base::{TimestampMs, TopicId};
+
 /// The category of a mirror error.
 #[derive(Clone, Debug)]
 pub enum ErrorKind {
@@ -13,6 +15,11 @@ pub enum ErrorKind {
     Invalid,
     /// A condition didn't hold, or a broker didn't respond, in time.
     TimedOut,
+    /// A restore's request to the bucket failed.
+    Bucket(corelog_tier::ErrorKind),
+    /// Several topics in the bucket have the name to restore. These are their ids, each with the
+    /// time of an early object, oldest first.
+    AmbiguousTopic(Vec<(TopicId, TimestampMs)>),
 }
 
 /// A failure of the mirror process or of a mirror command.
@@ -41,6 +48,12 @@ impl Error {
     /// Returns whether this is a client error that a retry may resolve.
     pub fn is_retriable(&self) -> bool {
         matches!(&self.kind, ErrorKind::Client(error) if error.is_retriable())
+    }
+}
+
+impl From<corelog_tier::Error> for Error {
+    fn from(error: corelog_tier::Error) -> Self {
+        Self::new(ErrorKind::Bucket(error.kind), error.message)
     }
 }
 

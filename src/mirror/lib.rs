@@ -1,4 +1,5 @@
-//! Mirrors topics of another cluster at identical offsets, promotes them, and fails them back.
+//! Mirrors topics of another cluster at identical offsets, promotes them, and fails them back. It
+//! also [restores](restore) topics from tiered storage.
 //!
 //! This crate is a client of both clusters, on tokio, and never runs in a broker. It has no storage
 //! of its own: its position is the destination's log end offset, and commands keep their state in a
@@ -20,6 +21,7 @@ pub mod groups;
 mod note;
 pub mod pair;
 mod permissions;
+pub mod restore;
 pub mod reverse;
 pub mod rules;
 mod run;
