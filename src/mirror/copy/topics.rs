@@ -16,7 +16,6 @@ use super::job::SettingsSummary;
 use super::link::SessionError;
 use super::settings::SettingsRound;
 use super::view::{ClusterView, MirrorDirection};
-use crate::pair::settings::read_settings;
 use crate::pair::unpaired::{TopicListing, TopicListings, UnpairedReason};
 use crate::rules::settings::{self as rules, SettingValues, SettingsAlignment};
 use crate::{Error, ErrorKind, Severity, TopicNote, pair};
@@ -153,12 +152,12 @@ impl TopicSync {
         let engine = Arc::clone(&self.engine);
         let mut new_mirrors = Vec::new();
         let mut all_settings = Vec::new();
-        let source_settings = read_settings(&engine.sender.side.client, names).await;
+        let source_settings = pair::read_initial_settings(&engine.sender.side.client, names).await;
         for &name in names {
             match source_settings.as_ref().map(|by_topic| by_topic.get(name)) {
                 Ok(Some(Ok(settings))) => {
-                    new_mirrors.push(self.mirror_definition(sender, name, &settings.values));
-                    all_settings.push(&settings.values);
+                    new_mirrors.push(self.mirror_definition(sender, name, settings));
+                    all_settings.push(settings);
                 }
                 Ok(Some(Err(error))) | Err(error) => {
                     self.record_failure(&engine.sender.side, name, error)
@@ -166,12 +165,7 @@ impl TopicSync {
                 Ok(None) => {}
             }
         }
-        let outcomes = engine
-            .receiver
-            .side
-            .client
-            .create_mirrors(&new_mirrors)
-            .await;
+        let outcomes = pair::create_mirrors(&engine.receiver.side.client, &new_mirrors).await;
         let outcomes = outcomes.unwrap_or_else(|error| vec![Err(error); new_mirrors.len()]);
         let mut updates = Vec::new();
         for (((topic, target), settings), outcome) in

@@ -11,6 +11,7 @@ use super::gaps::CompactionPolicy;
 pub(crate) type SettingValues = BTreeMap<String, String>;
 
 const CLEANUP_POLICY: &str = "cleanup.policy";
+const REMOTE_STORAGE_ENABLE: &str = "remote.storage.enable";
 const DIRTY_RATIO: &str = "min.cleanable.dirty.ratio";
 const TIMESTAMP_AFTER: &str = "message.timestamp.after.max.ms";
 const TIMESTAMP_BEFORE: &str = "message.timestamp.before.max.ms";
@@ -43,6 +44,14 @@ pub(crate) const MIRRORED_SETTINGS: &[&str] = &[
     TIMESTAMP_AFTER,
     TIMESTAMP_BEFORE,
     TIMESTAMP_DIFFERENCE,
+];
+
+/// The settings that a new mirror takes from a tiered source, whose retention may exceed any disk.
+/// It never follows them, because each cluster has its own disks and bucket.
+pub(crate) const TIERING_SETTINGS: &[&str] = &[
+    REMOTE_STORAGE_ENABLE,
+    "local.retention.ms",
+    "local.retention.bytes",
 ];
 
 /// The values that version 0.3.0 may have left on a mirror: the empty policy after the source
@@ -176,6 +185,17 @@ pub(crate) fn normalize_settings(mut source: SettingValues) -> SettingValues {
         };
     }
     source
+}
+
+/// Returns the settings with which the mirror of a topic with the `source` settings is created.
+pub(crate) fn initial_settings(source: SettingValues) -> SettingValues {
+    let is_tiered = source
+        .get(REMOTE_STORAGE_ENABLE)
+        .is_some_and(|value| value.eq_ignore_ascii_case("true"));
+    let mut settings = source.clone();
+    settings.retain(|key, _| is_tiered && TIERING_SETTINGS.contains(&key.as_str()));
+    settings.extend(normalize_settings(source));
+    settings
 }
 
 /// Extracts the settings that determine how the topic's tombstones are removed.

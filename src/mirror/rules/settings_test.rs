@@ -115,3 +115,19 @@ fn the_way_back_only_lets_kafka_keep_and_take_more() {
         );
     }
 }
+
+#[test]
+fn a_mirror_begins_with_the_tiering_of_a_tiered_source_and_never_follows_it() {
+    let source = |is_enabled| {
+        let values = [
+            ("remote.storage.enable", is_enabled),
+            ("local.retention.ms", "5"),
+            ("remote.log.delete.on.disable", "true"),
+        ];
+        SettingValues::from(values.map(|(key, value)| (key.to_owned(), value.to_owned())))
+    };
+    let keys = Vec::from_iter(initial_settings(source("true")).into_keys());
+    assert_eq!(keys, ["local.retention.ms", "remote.storage.enable"]);
+    assert!(initial_settings(source("false")).is_empty());
+    assert!(normalize_settings(source("true")).is_empty());
+}

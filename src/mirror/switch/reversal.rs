@@ -9,8 +9,8 @@ use super::fence::SourceFence;
 use super::plan::OutputLine;
 use crate::cluster::ClusterClient;
 use crate::comparison::describe_divergence;
+use crate::pair::{create_mirrors, read_initial_settings};
 use crate::permissions::LoginPermissions;
-use crate::rules::{MIRRORED_SETTINGS, normalize_settings};
 use crate::topic_record::{TopicRecord, filter_records};
 use crate::wait::{Poller, join_bounded};
 use crate::{ClusterPair, Error, ErrorKind, SwitchStep, TopicNote, reverse};
@@ -165,7 +165,7 @@ impl<'a> ReverseSetup<'a> {
         let new_mirrors = self.mirror_definitions(&promoted).await?;
         // An interrupted command may have created some already. So an error matters only if a
         // mirror is still missing afterwards.
-        let created = self.source.client.create_mirrors(&new_mirrors).await;
+        let created = create_mirrors(self.source.client, &new_mirrors).await;
         let source_records = self.source.read_records_by_name(&promoted).await?;
         let mirror_of = |record: &TopicRecord| {
             source_records
@@ -198,12 +198,8 @@ impl<'a> ReverseSetup<'a> {
     ) -> Result<Vec<(NewTopic, MirrorTarget)>, Error> {
         let failed = |error| self.destination.request_error("read the settings", error);
         let names = Vec::from_iter(records.iter().map(TopicRecord::name));
-        let by_topic = self
-            .destination
-            .client
-            .topics_settings(&names, MIRRORED_SETTINGS)
-            .await;
-        let mut by_topic = BTreeMap::from_iter(by_topic.map_err(failed)?);
+        let by_topic = read_initial_settings(self.destination.client, &names).await;
+        let mut by_topic = by_topic.map_err(failed)?;
         let mirror_of = |record: &TopicRecord| {
             let Some(settings) = by_topic.remove(record.name()) else {
                 return Err(record.refusal("the destination reports no settings for it"));
@@ -214,9 +210,7 @@ impl<'a> ReverseSetup<'a> {
                 name: record.topic.name.clone(),
                 partitions: i32::try_from(record.topic.partition_count).ok(),
                 replicas: None,
-                configs: normalize_settings(settings.map_err(failed)?)
-                    .into_iter()
-                    .collect(),
+                configs: settings.map_err(failed)?.into_iter().collect(),
             };
             Ok((topic, source_record.topic.target))
         };
