@@ -45,6 +45,7 @@ mod util;
 mod view;
 
 pub use api::admin::{AdminReply, AdminRequest, CreatedTopic};
+pub use api::tier_command::TierCommandError;
 pub use api::{
     AbortedTransaction, Acks, EndMarker, EpochLookupPart, EpochLookupResult, FetchPart,
     FetchRequest, FetchSource, FetchedPartition, Isolation, Leadership, ListOffsetPart,

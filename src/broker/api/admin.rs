@@ -9,7 +9,7 @@ use corelog_base::{NodeId, PartitionIndex, RaftMember, TopicId};
 use corelog_cluster::{
     AdmissionRequest, CallerIdentity, ClusterId, ConfigChange, ConfigFileReport, ConfigResource,
     MetadataReplica, MirrorRequest, NewPartitions, NodeRegistration, NodeState, PolicyRequest,
-    Reassignment, SurvivingReplica, TopicSpec,
+    Reassignment, SurvivingReplica, TierRequest, TopicSpec,
 };
 
 use crate::Result;
@@ -81,6 +81,8 @@ pub enum AdminRequest {
     Policy(PolicyRequest),
     /// Creates mirrored topics, changes their roles, or changes a pair of mirrored clusters.
     Mirror(Vec<MirrorRequest>),
+    /// Changes the metadata of tiered storage, after a node has examined the bucket.
+    Tier(Box<TierRequest>),
     /// Wraps a request together with the client that made it, so that the controller can authorize
     /// each part (as in KIP-590).
     Envelope(Box<CallerIdentity>, Box<AdminRequest>),

@@ -16,6 +16,7 @@ mod repair;
 mod routing;
 mod sample;
 mod status;
+mod tier_commands;
 mod transactions;
 
 pub use broker::{Broker, BrokerStats};

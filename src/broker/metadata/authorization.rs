@@ -48,6 +48,7 @@ impl AdminRequest {
             Self::SetReplicationFactor(topics) => on_cluster(Alter, topics.len()),
             Self::SetNodeState { .. }
             | Self::ForceReconfigure(_)
+            | Self::Tier(_)
             | Self::FinalizeFeatureLevel { .. } => on_cluster(Alter, 1),
             // Only nodes send these requests.
             Self::RegisterNode { .. }

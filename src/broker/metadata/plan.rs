@@ -8,7 +8,7 @@ use corelog_cluster::{
     plan_admit, plan_automatic_upgrade, plan_bootstrap, plan_config_file_report, plan_configs,
     plan_create_topic, plan_delete_topic, plan_finalize_upgrade, plan_force_reconfigure,
     plan_mirror, plan_move_completion, plan_node_state, plan_policy, plan_producer_ids,
-    plan_reassign, plan_register_node, plan_replication_factor,
+    plan_reassign, plan_register_node, plan_replication_factor, plan_tier,
 };
 
 use crate::api::admin::{AdminReply, AdminRequest, CreatedTopic};
@@ -148,6 +148,7 @@ impl<'a> RequestPlanner<'a> {
                     plan_force_reconfigure(image, observed, survivor)
                 }),
             AdminRequest::Mirror(parts) => self.change_mirrors(observed, &parts),
+            AdminRequest::Tier(request) => self.plan_each(&[*request], plan_tier),
             AdminRequest::AdmitNode(admission) => self.admit(&admission),
             AdminRequest::FinalizeFeatureLevel { level, .. } => self
                 .plan_each(&[level], |image, level| {

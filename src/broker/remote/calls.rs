@@ -17,7 +17,7 @@ use super::codecs::{
     AdmittedV2, DiskCodec, EnvelopeCodec, FileReportV1, ForwardedV1, HealthCodec, InspectV1,
     InspectedV1, IsrCodec, LeadersCodec, LookupCodec, MirrorCodec, PolicyCodec, RaftCodec,
     RecordsV1, RequestV1, RequestV2, RequestV3, ResponseV1, ResponseV3, Rkyv, StatusCodec,
-    WitnessCodec,
+    TierCodec, WitnessCodec,
 };
 use super::define_calls::define_calls;
 use super::frame::{ForwardedRequest, Frame, PeerRequest, PeerResponse};
@@ -174,6 +174,12 @@ define_calls! {
         AlterMirrorTopics {
             kind: 23, level: 6, codec: MirrorCodec,
             request: PeerRequest::Admin(AdminRequest::Mirror(_)),
+            response: PeerResponse::Admin { .. },
+        }
+        /// Changes the metadata of tiered storage.
+        AlterTier {
+            kind: 24, level: 7, codec: TierCodec,
+            request: PeerRequest::Admin(AdminRequest::Tier(_)),
             response: PeerResponse::Admin { .. },
         }
         /// Checks what a replica holds.

@@ -213,6 +213,7 @@ fn each_admin_request_has_a_sample() {
             FinalizeFeatureLevel { .. },
             Policy(_),
             Mirror(_),
+            Tier(_),
             Envelope(..),
         ]
     );

@@ -21,6 +21,7 @@ use crate::status::findings::{FindingSummary, Findings, ReportedFinding, merge_s
 use crate::status::leaders::LeaderAnnouncement;
 use crate::status::leaders::LeaderCache;
 use crate::status::report::{DiskReport, HealthReport};
+use crate::status::tier_owner::OwnerStatus;
 
 impl Shard {
     pub(crate) fn leaders_mut(&mut self) -> &mut LeaderCache {
@@ -149,6 +150,10 @@ impl Shard {
     /// Returns this core's runtime, log, clock and node settings.
     pub(crate) fn site(&self) -> &CoreEnv {
         &self.site
+    }
+
+    pub(crate) fn tier_owner_mut(&mut self) -> &mut OwnerStatus {
+        &mut self.tier_owner
     }
 
     pub(crate) fn name_lease_mut(&mut self) -> &mut TopicNameLease {

@@ -15,6 +15,7 @@ use crate::replica::{
     Appender, BatchAppend, PartitionReadOptions, ReplicaEvent, ReplicaReader,
     check_transactional_offsets,
 };
+use crate::status::tier_owner::OwnerCheck;
 use crate::step::effects::Effects;
 use crate::step::job::{
     FetchJob, Job, ListOffsetsJob, OffsetLookup, PartitionRead, ServeSegmentJob,
@@ -86,6 +87,7 @@ pub(crate) fn handle_request(
         ShardRequest::PartitionSizes => ShardReply::PartitionSizes(partition_sizes(shard)),
         ShardRequest::Health => return effects.jobs.push(Job::ReportHealth(reply_to)),
         ShardRequest::Quorum => ShardReply::Quorum(shard.describe_quorum()),
+        ShardRequest::TierOwnership(check) => tier_ownership(shard, check.as_deref()),
         ShardRequest::RemainingReplica(group) => ShardReply::RemainingReplica(
             force::remaining_replica(&shard.view(), &shard.site.log, group),
         ),
@@ -96,6 +98,14 @@ pub(crate) fn handle_request(
         }
     };
     effects.reply(reply_to, reply);
+}
+
+/// Records a check of the owner tokens, if any, and returns the node's ownership after it.
+fn tier_ownership(shard: &mut Shard, check: Option<&OwnerCheck>) -> ShardReply {
+    if let Some(check) = check {
+        shard.tier_owner.record_check(check);
+    }
+    ShardReply::TierOwnership(shard.tier_owner.ownership())
 }
 
 /// Passes a wait for the metadata log's `index` to the controller, which sends the reply.

@@ -31,6 +31,7 @@ use crate::sample::ShardMeter;
 use crate::status::cluster::ClusterStatus;
 use crate::status::findings::Findings;
 use crate::status::leaders::LeaderCache;
+use crate::status::tier_owner::OwnerStatus;
 use crate::step::effects::Effects;
 use crate::step::job::{Job, LoadCoordinatorJob};
 use crate::step::message::{METADATA_CORE, ReplyTo, ShardReply};
@@ -63,6 +64,7 @@ pub(crate) struct Shard {
     pub(super) leaders: LeaderCache,
     /// The unreachable nodes and the out-of-sync replicas of the cluster.
     pub(super) status: ClusterStatus,
+    pub(super) tier_owner: OwnerStatus,
     pub(super) replication: ReplicationState,
     pub(super) repairs: RepairState,
     /// The schedule of periodic upkeep, and the permit to delete.
@@ -93,6 +95,7 @@ macro_rules! view {
             conditions: &$shard.conditions,
             leaders: &$shard.leaders,
             status: &$shard.status,
+            tier_owner: &$shard.tier_owner,
             has_controller: $shard.controller.is_some(),
         }
     };
@@ -125,6 +128,7 @@ impl Shard {
             waiting: WaitingRequests::default(),
             leaders: LeaderCache::default(),
             status: ClusterStatus::default(),
+            tier_owner: OwnerStatus::default(),
             replication: ReplicationState::default(),
             repairs: RepairState::default(),
             findings: Findings::default(),

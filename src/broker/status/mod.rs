@@ -8,4 +8,5 @@ pub(crate) mod findings;
 pub(crate) mod leaders;
 pub(crate) mod report;
 pub(crate) mod route_changes;
+pub(crate) mod tier_owner;
 pub(crate) mod witness;

@@ -32,6 +32,7 @@ use crate::remote::{ForwardedRequest, PeerResponse, SegmentRequest, SegmentRespo
 use crate::status::cluster::IsrUpdates;
 use crate::status::cluster::NodeReachability;
 use crate::status::report::HealthReport;
+use crate::status::tier_owner::{OwnerCheck, Ownership};
 use crate::status::witness::{MergedWitnessReports, WitnessReport};
 use crate::{Outcomes, Result};
 
@@ -166,6 +167,9 @@ pub(crate) enum ShardRequest {
     Health,
     /// Queries the state of the controller quorum. Only the metadata core handles it.
     Quorum,
+    /// Records a check of the owner tokens, if any, and queries the node's ownership. Only the
+    /// metadata core handles it. Without a reply, the requester deletes no object.
+    TierOwnership(Option<Box<OwnerCheck>>),
     /// Requests a change of the metadata from the controller.
     Admin(AdminRequest),
     /// Waits until every core of this node has applied the metadata through this index, or until
@@ -245,6 +249,7 @@ pub(crate) enum ShardReply {
     /// The health report of one core.
     Health(Box<HealthReport>),
     Quorum(Result<QuorumStatus>),
+    TierOwnership(Ownership),
     Admin(Result<AdminReply>),
     /// Whether this node applied the requested metadata entry before the deadline.
     MetadataAwaited(bool),

@@ -11,6 +11,7 @@ use crate::replica::condition::ReplicaConditions;
 use crate::replica::{ReplicaEnv, Replicas};
 use crate::status::cluster::{ClusterHealth, ClusterStatus, OutOfSyncReplica};
 use crate::status::leaders::LeaderCache;
+use crate::status::tier_owner::OwnerStatus;
 use crate::{Error, Result};
 
 /// A read-only view of a shard's state, valid for one step. It doesn't depend on a runtime.
@@ -34,6 +35,8 @@ pub(crate) struct View<'a> {
     pub(crate) leaders: &'a LeaderCache,
     /// The cluster's out-of-sync replicas and unreachable nodes.
     pub(crate) status: &'a ClusterStatus,
+    /// The node's ownership of the prefix in the bucket. Only the metadata core maintains it.
+    pub(crate) tier_owner: &'a OwnerStatus,
     /// Whether this core has the node's replica of the metadata.
     pub(crate) has_controller: bool,
 }

@@ -2,7 +2,9 @@
 
 use std::rc::Rc;
 
+use super::{deleted_topics, owner};
 use crate::core::core::Core;
+use crate::step::message::METADATA_CORE;
 
 /// Spawns this core's loops at the first call that finds the metadata complete and with a bucket.
 /// The core's upkeep calls this every second.
@@ -15,6 +17,11 @@ pub(crate) fn start_once_configured(core: &Rc<Core>) {
 }
 
 fn spawn_loops(core: &Rc<Core>) {
+    if core.rt.core() == METADATA_CORE {
+        core.spawn_tier_task(owner::renew_token_loop(Rc::clone(core)));
+        core.spawn_tier_task(owner::check_tokens_loop(Rc::clone(core)));
+        core.spawn_tier_task(deleted_topics::deleted_topics_loop(Rc::clone(core)));
+    }
     tracing::debug!(core = core.rt.core().0, "tiered storage starts");
     core.spawn_tier_task(super::retention::retention_read_loop(Rc::clone(core)));
 }

@@ -5,9 +5,14 @@
 //! `corelog-tier`. A shutdown never waits for the bucket: it ends all tasks and requests.
 
 mod background;
+mod cluster_prefix;
 mod core_tier;
+mod deleted_topics;
+pub(crate) mod init;
 pub(crate) mod lost_objects;
 mod metered_bucket;
+pub(crate) mod owner;
+mod requests;
 mod retention;
 mod setup;
 mod shutdown;

@@ -1,9 +1,10 @@
 //! Samples of the frames that nodes send from feature level 7 on.
 
 use corelog_base::{
-    MirrorExclusion, MirrorSettingsUpdate, PairChange, PairPattern, SourceSetting, UnmirroredTopic,
+    BucketAddressing, BucketLocation, MirrorExclusion, MirrorSettingsUpdate, PairChange,
+    PairPattern, SourceSetting, UnmirroredTopic,
 };
-use corelog_cluster::MirrorRequest;
+use corelog_cluster::{MirrorRequest, OwnerToken, TierChange, TierRequest};
 
 use super::parts::{NamedSamples, TOPIC, admin_request_frame};
 use crate::api::admin::AdminRequest;
@@ -12,10 +13,37 @@ use crate::remote::Frame;
 /// Returns the sample frames that feature level 7 added.
 pub(in crate::remote) fn frames() -> NamedSamples<Frame> {
     let changes = pair_changes().map(MirrorRequest::Pair).to_vec();
-    vec![(
-        "admin/mirror/pair",
-        admin_request_frame(AdminRequest::Mirror(changes)),
-    )]
+    let location = BucketLocation {
+        bucket: "bucket".into(),
+        prefix: "prefix".into(),
+        region: "region".into(),
+        endpoint: Some("endpoint".into()),
+        addressing: BucketAddressing::Virtual,
+    };
+    let tier = |expected_location, change| {
+        admin_request_frame(AdminRequest::Tier(Box::new(TierRequest {
+            expected_location,
+            change,
+        })))
+    };
+    vec![
+        (
+            "admin/mirror/pair",
+            admin_request_frame(AdminRequest::Mirror(changes)),
+        ),
+        (
+            "admin/tier/location",
+            tier(None, TierChange::SetLocation(location.clone())),
+        ),
+        (
+            "admin/tier/token",
+            tier(Some(location), TierChange::AddOwnerToken(OwnerToken(5))),
+        ),
+        (
+            "admin/tier/forget",
+            tier(None, TierChange::ForgetDeletedTopic(TOPIC)),
+        ),
+    ]
 }
 
 fn pair_changes() -> [PairChange; 5] {

@@ -1,0 +1,159 @@
+//! The controller's task that deletes the objects of deleted topics, and reports the directories
+//! that the metadata doesn't name.
+//!
+//! An upload may reach the bucket long after its topic's deletion. So the metadata keeps the id
+//! until the directory has stayed empty for a day.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use corelog_base::{Monotonic, TopicId};
+use corelog_cluster::TierChange;
+use corelog_tier::{
+    ListDepth, OWNER_DIRECTORY, parse_object_key, parse_topic_directory, topic_directory,
+};
+use futures_lite::future::yield_now;
+
+use super::cluster_prefix::{ClusterPrefix, PrefixResult};
+use super::owner::{controller_epoch, may_delete_objects, update_status, wait_for_next_round};
+use super::requests::delete_keys;
+use crate::core::core::Core;
+use crate::status::tier_owner::OwnerTask;
+
+/// The most unknown directories that are examined and reported.
+const UNKNOWN_PREFIXES_MAX: usize = 32;
+
+/// The time since which this controller has found each deleted topic's directory empty.
+type EmptySince = BTreeMap<TopicId, Monotonic>;
+
+/// The directories of the cluster's prefix that belong to no existing topic.
+#[derive(Default)]
+struct UnusedDirectories {
+    deleted: BTreeSet<TopicId>,
+    unknown: Vec<String>,
+}
+
+/// Runs one round per interval of the owner, while this node is the controller.
+pub(super) async fn deleted_topics_loop(core: Rc<Core>) {
+    let mut empty_since = EmptySince::new();
+    loop {
+        let epoch = controller_epoch(&core);
+        let outcome = if epoch.is_some() {
+            run_round(&core, &mut empty_since).await
+        } else {
+            empty_since.clear();
+            update_status(&core, |status| status.set_unknown_prefixes(Vec::new()));
+            Ok(())
+        };
+        let error = outcome
+            .err()
+            .map(|error| format!("delete the objects of deleted topics: {error}"));
+        update_status(&core, |status| {
+            status.set_error(OwnerTask::EmptyDeletedTopics, error)
+        });
+        wait_for_next_round(&core, epoch).await;
+    }
+}
+
+/// Reports unknown directories, empties those of deleted topics, and drops the ids that are due.
+async fn run_round(core: &Rc<Core>, empty_since: &mut EmptySince) -> PrefixResult<()> {
+    let prefix = ClusterPrefix::current(core)?;
+    // Only a listing that begins after a topic's deletion shows that its directory is empty.
+    let deleted = core.view(|view| Vec::from_iter(view.image.deleted_tiered_topics()));
+    empty_since.retain(|topic, _| deleted.binary_search(topic).is_ok());
+    let directories = list_unused_directories(&prefix).await?;
+    let unknown = confirm_unknown(&prefix, directories.unknown).await?;
+    update_status(core, |status| status.set_unknown_prefixes(unknown));
+    for topic in deleted {
+        if controller_epoch(core).is_none() {
+            break;
+        }
+        let since = empty_since.remove(&topic).unwrap_or(core.rt.now());
+        let is_due = core.rt.now().since(since) >= core.tier.options.audit_interval();
+        if (is_due || directories.deleted.contains(&topic))
+            && empty_directory(&prefix, topic).await?
+        {
+            continue;
+        }
+        empty_since.insert(topic, since);
+        if is_due {
+            prefix.commit(TierChange::ForgetDeletedTopic(topic)).await?;
+        }
+        yield_now().await;
+    }
+    Ok(())
+}
+
+/// Lists the top level of the prefix, which takes one request per thousand topics.
+async fn list_unused_directories(prefix: &ClusterPrefix<'_>) -> PrefixResult<UnusedDirectories> {
+    let mut unused = UnusedDirectories::default();
+    let mut listing = prefix.list("", ListDepth::Children);
+    let is_deleted = |topic: &TopicId| {
+        prefix
+            .core
+            .view(|view| view.image.is_deleted_tiered_topic(*topic))
+    };
+    while let Some(page) = listing.next_page().await? {
+        for directory in page.directories {
+            unused
+                .deleted
+                .extend(parse_topic_directory(&directory).filter(is_deleted));
+            if unused.unknown.len() < UNKNOWN_PREFIXES_MAX && !is_known(prefix.core, &directory) {
+                unused.unknown.push(directory);
+            }
+            yield_now().await;
+        }
+    }
+    Ok(unused)
+}
+
+/// Returns the `candidates` that have an object, and that the confirmed metadata doesn't name. Some
+/// stores go on listing a directory after the deletion of its last object.
+async fn confirm_unknown(
+    prefix: &ClusterPrefix<'_>,
+    candidates: Vec<String>,
+) -> PrefixResult<Vec<String>> {
+    let mut unknown = Vec::new();
+    for directory in candidates {
+        let listing = prefix.list(&directory, ListDepth::Recursive);
+        if listing.find_key(|key| !key.ends_with('/')).await?.is_some() {
+            unknown.push(directory);
+        }
+    }
+    if !unknown.is_empty() {
+        prefix.confirm_metadata().await?;
+        unknown.retain(|directory| !is_known(prefix.core, directory));
+    }
+    Ok(unknown)
+}
+
+/// Returns whether a directory has the owner tokens, or belongs to a topic that the metadata names.
+fn is_known(core: &Core, directory: &str) -> bool {
+    let is_named = |topic| {
+        core.view(|view| {
+            view.image.topic(topic).is_some() || view.image.is_deleted_tiered_topic(topic)
+        })
+    };
+    directory == OWNER_DIRECTORY || parse_topic_directory(directory).is_some_and(is_named)
+}
+
+/// Deletes a topic's objects as long as this node may, and returns whether there were any. Keys
+/// that no broker writes stay.
+async fn empty_directory(prefix: &ClusterPrefix<'_>, topic: TopicId) -> PrefixResult<bool> {
+    let mut listing = prefix.list(&topic_directory(topic), ListDepth::Recursive);
+    let mut had_objects = false;
+    while let Some(mut page) = listing.next_page().await? {
+        page.keys.retain(|key| {
+            parse_object_key(key).is_some_and(|(partition, _)| partition.topic_id == topic)
+        });
+        if page.keys.is_empty() {
+            continue;
+        }
+        had_objects = true;
+        if !may_delete_objects(prefix.core).await {
+            break;
+        }
+        delete_keys(prefix.core, &*prefix.bucket, &page.keys).await?;
+    }
+    Ok(had_objects)
+}

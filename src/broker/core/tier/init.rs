@@ -1,0 +1,138 @@
+//! The broker's side of `corelog tier init`.
+//!
+//! The location is committed last. An interrupted command leaves at most the probe and a token that
+//! the metadata already has, and a repeat takes neither for a sign of another cluster.
+
+use std::rc::Rc;
+
+use bytes::Bytes;
+use corelog_base::BucketLocation;
+use corelog_cluster::{OwnerToken, TierChange, check_tier_level};
+use corelog_tier::{
+    ByteRange, ListDepth, ListRequest, OWNER_DIRECTORY, owner_key, parse_owner_key,
+};
+
+use super::cluster_prefix::{ClusterPrefix, PrefixResult};
+use super::requests::with_retries;
+use crate::core::core::Core;
+use crate::core::permit::wait_for_permit;
+use crate::{Error, TierCommandError};
+
+/// The key of the object that tests the bucket and the node's permissions.
+const PROBE_KEY: &str = "corelog-probe";
+const PROBE_CONTENT: &[u8] = b"written by corelog tier init";
+
+/// Makes `location` the cluster's: see [`crate::Broker::init_tier`].
+pub(crate) async fn init_location(core: &Rc<Core>, location: BucketLocation) -> PrefixResult<()> {
+    wait_for_permit(core).await?;
+    core.view(|view| check_tier_level(view.image))
+        .map_err(Error::Cluster)?;
+    let prefix = ClusterPrefix::candidate(core, location);
+    prefix.require_writable()?;
+    // This request has no retries, so that a wrong endpoint is reported quickly.
+    let first_request = ListRequest {
+        directory: OWNER_DIRECTORY.into(),
+        depth: ListDepth::Children,
+        continuation: None,
+    };
+    prefix.bucket.list(first_request).await?;
+    match &prefix.recorded_location {
+        Some(recorded) if *recorded == prefix.location => return probe(&prefix).await,
+        Some(recorded) => {
+            require_own_token(&prefix, recorded).await?;
+            probe(&prefix).await?;
+        }
+        None => {
+            require_unused(&prefix).await?;
+            probe(&prefix).await?;
+            reserve(&prefix).await?;
+        }
+    }
+    prefix
+        .commit(TierChange::SetLocation(prefix.location.clone()))
+        .await?;
+    tracing::info!("tiered storage uses {}", prefix.location);
+    Ok(())
+}
+
+/// Stores an object, reads it in both ways in which readers do, and deletes it.
+async fn probe(prefix: &ClusterPrefix<'_>) -> PrefixResult<()> {
+    let ClusterPrefix { core, bucket, .. } = prefix;
+    with_retries(core, || {
+        bucket.put(PROBE_KEY, vec![Bytes::from_static(PROBE_CONTENT)])
+    })
+    .await?;
+    for (range, expected) in [
+        (ByteRange::Positions(8..10), "by"),
+        (ByteRange::Suffix(4), "init"),
+    ] {
+        if with_retries(core, || bucket.get(PROBE_KEY, range.clone()))
+            .await?
+            .bytes
+            != expected
+        {
+            return Err(TierCommandError::Refused(format!(
+                "{} returns wrong bytes for a part of an object: use a store that supports ranges",
+                prefix.location
+            )));
+        }
+    }
+    Ok(with_retries(core, || bucket.delete(PROBE_KEY)).await?)
+}
+
+/// Refuses a prefix with any object that is not from an earlier attempt of this cluster.
+async fn require_unused(prefix: &ClusterPrefix<'_>) -> PrefixResult<()> {
+    let is_foreign = |key: &str| match parse_owner_key(key) {
+        Some(token) => !prefix.own_tokens().contains(&OwnerToken(token)),
+        // Consoles create a folder as an empty object.
+        None => !["", OWNER_DIRECTORY, PROBE_KEY].contains(&key),
+    };
+    match prefix
+        .list("", ListDepth::Recursive)
+        .find_key(is_foreign)
+        .await?
+    {
+        None => Ok(()),
+        Some(key) => Err(TierCommandError::Refused(format!(
+            "{} is in use, because it has the object {key:?}: name an empty prefix. \
+             `corelog tier restore` brings back the topics of an earlier cluster",
+            prefix.location
+        ))),
+    }
+}
+
+/// Stores this cluster's token in an unused prefix. Of two clusters that do so at the same time, at
+/// least one finds the other's token, and withdraws its own.
+async fn reserve(prefix: &ClusterPrefix<'_>) -> PrefixResult<()> {
+    let token = prefix.newest_token().await?;
+    prefix.store_token(token).await?;
+    let outcome = require_unused(prefix).await;
+    if let Err(TierCommandError::Refused(_)) = outcome {
+        // The objects are this cluster's own if a concurrent command has set the location.
+        prefix.confirm_metadata().await?;
+        prefix.delete_tokens(&[token]).await?;
+    }
+    outcome
+}
+
+/// Refuses a further location unless it has one of this cluster's tokens, as it does if it is a
+/// copy of the `recorded` one or another address of it.
+async fn require_own_token(
+    prefix: &ClusterPrefix<'_>,
+    recorded: &BucketLocation,
+) -> PrefixResult<()> {
+    let stored = prefix.stored_tokens().await?;
+    if prefix
+        .own_tokens()
+        .iter()
+        .any(|token| stored.contains(token))
+    {
+        return Ok(());
+    }
+    let key = owner_key(prefix.newest_token().await?.0);
+    Err(TierCommandError::Refused(format!(
+        "this cluster already uses {recorded}, and {} has none of its owner tokens: to move there, \
+         first transfer all objects, and last the empty object {key}",
+        prefix.location
+    )))
+}

@@ -1,0 +1,136 @@
+//! The owner of the prefix: the controller renews the cluster's token, and each node checks for
+//! foreign ones. Only the deletion of objects depends on the result, so a dispute fills no disk.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use corelog_base::{GroupId, LeaderEpoch};
+
+use super::cluster_prefix::{ClusterPrefix, PrefixResult};
+use crate::core::core::Core;
+use crate::status::tier_owner::{OwnerCheck, OwnerStatus, OwnerTask, Ownership};
+use crate::step::message::{METADATA_CORE, ShardReply, ShardRequest};
+
+/// How often a task looks whether this node has become the controller, or has ceased to be.
+const CONTROLLER_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// How long the metadata core may take to report the ownership, which it has in memory.
+const STATUS_WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// Returns whether objects that were listed before this call may be deleted: the node's probation
+/// is over, and a new check of the tokens passes. Any core may call it.
+pub(crate) async fn may_delete_objects(core: &Rc<Core>) -> bool {
+    is_probation_over(core).await && exchange_ownership(core, Some(check_tokens(core).await)).await
+}
+
+/// Returns whether [`may_delete_objects`] can succeed, without a request to the bucket.
+pub(crate) async fn is_probation_over(core: &Rc<Core>) -> bool {
+    !core.tier.options.is_read_only && exchange_ownership(core, None).await
+}
+
+/// Deletes the foreign tokens: see [`crate::Broker::claim_tier`].
+pub(crate) async fn claim_prefix(core: &Rc<Core>) -> PrefixResult<u32> {
+    let prefix = ClusterPrefix::current(core)?;
+    prefix.require_writable()?;
+    let mut foreign = prefix.stored_tokens().await?;
+    let own = prefix.own_tokens();
+    foreign.retain(|token| !own.contains(token));
+    prefix.store_token(prefix.newest_token().await?).await?;
+    let foreign_tokens = u32::try_from(foreign.len()).expect("the listing is bounded");
+    if foreign_tokens > 0 {
+        // No check may have seen these tokens yet, and the probation must begin after them.
+        exchange_ownership(core, Some(OwnerCheck::Disputed { foreign_tokens })).await;
+        prefix.delete_tokens(&foreign).await?;
+        tracing::info!(foreign_tokens, "claimed {}", prefix.location);
+    }
+    exchange_ownership(core, Some(check_tokens(core).await)).await;
+    Ok(foreign_tokens)
+}
+
+/// Checks the tokens once per interval. Runs on the metadata core.
+pub(super) async fn check_tokens_loop(core: Rc<Core>) {
+    let options = core.tier.options;
+    loop {
+        let check = check_tokens(&core).await;
+        update_status(&core, |status| {
+            status.record_periodic_check(check, &options)
+        });
+        core.rt.sleep(options.owner_interval()).await;
+    }
+}
+
+/// Renews the token when this node becomes the controller, and then once per interval. Runs on the
+/// metadata core.
+pub(super) async fn renew_token_loop(core: Rc<Core>) {
+    loop {
+        let epoch = controller_epoch(&core);
+        let outcome = match epoch {
+            Some(_) if !core.tier.options.is_read_only => renew_token(&core).await,
+            _ => Ok(()),
+        };
+        let error = outcome
+            .err()
+            .map(|error| format!("renew the owner token: {error}"));
+        update_status(&core, |status| {
+            status.set_error(OwnerTask::RenewToken, error)
+        });
+        wait_for_next_round(&core, epoch).await;
+    }
+}
+
+/// Returns the epoch in which this core runs the active controller, if it does.
+pub(super) fn controller_epoch(core: &Core) -> Option<LeaderEpoch> {
+    core.view(|view| {
+        view.leads_metadata()
+            .then(|| view.leadership(GroupId::METADATA).epoch)
+    })
+}
+
+/// Waits for one interval, or until [`controller_epoch`] is no longer `epoch`.
+pub(super) async fn wait_for_next_round(core: &Core, epoch: Option<LeaderEpoch>) {
+    let deadline = core.rt.now() + core.tier.options.owner_interval();
+    while core.rt.now() < deadline && controller_epoch(core) == epoch {
+        core.rt
+            .sleep(deadline.since(core.rt.now()).min(CONTROLLER_POLL_INTERVAL))
+            .await;
+    }
+}
+
+/// Changes the node's status, from a task of the metadata core.
+pub(super) fn update_status(core: &Core, change: impl FnOnce(&mut OwnerStatus)) {
+    core.shard.with(|shard| change(shard.tier_owner_mut()));
+}
+
+/// Stores the newest token, deletes the older ones, and then commits and stores a new one.
+///
+/// The first steps keep the metadata from forgetting a token that is still in the bucket, however
+/// long that is away. Foreign tokens change nothing: their cluster must keep seeing this one.
+async fn renew_token(core: &Rc<Core>) -> PrefixResult<()> {
+    let prefix = ClusterPrefix::current(core)?;
+    let mut stored = prefix.stored_tokens().await?;
+    if let Some((newest, older)) = prefix.own_tokens().split_last() {
+        prefix.store_token(*newest).await?;
+        stored.retain(|token| older.contains(token));
+        prefix.delete_tokens(&stored).await?;
+    }
+    prefix.store_token(prefix.commit_new_token().await?).await
+}
+
+/// Compares the bucket's tokens with those in the confirmed metadata.
+async fn check_tokens(core: &Rc<Core>) -> OwnerCheck {
+    let compare = async {
+        let prefix = ClusterPrefix::current(core)?;
+        let stored = prefix.stored_tokens().await?;
+        let own = prefix.own_tokens();
+        PrefixResult::Ok(OwnerCheck::compare(prefix.location, &stored, &own))
+    };
+    compare
+        .await
+        .unwrap_or_else(|error| OwnerCheck::Failed(format!("check the owner tokens: {error}")))
+}
+
+/// Passes a check, if any, to the metadata core. Returns whether the node is the owner after it.
+async fn exchange_ownership(core: &Rc<Core>, check: Option<OwnerCheck>) -> bool {
+    let request = ShardRequest::TierOwnership(check.map(Box::new));
+    let reply = core.call(METADATA_CORE, request, STATUS_WAIT_MAX).await;
+    matches!(reply, Ok(ShardReply::TierOwnership(Ownership::Owner)))
+}
