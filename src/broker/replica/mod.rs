@@ -43,6 +43,7 @@ mod rules_test;
 mod testing;
 mod tier_progress;
 mod uncommitted;
+pub(crate) mod uploads;
 mod write_times;
 
 pub(crate) use append::{

@@ -9,6 +9,7 @@ use super::maintenance::MaintenanceState;
 use super::mirror::MirrorSession;
 use super::restore::RestoredPartition;
 use super::tier_progress::TierProgress;
+use super::uploads::LeaderUploads;
 use crate::api::{Leadership, PartitionKey, ReplicaTraffic};
 use crate::step::open_requests::RequestItemId;
 use crate::{Error, Result};
@@ -88,6 +89,8 @@ pub(crate) struct Replica {
     pub(crate) maintenance: MaintenanceState,
     /// The status of the uploads, once this replica has led a tiered partition.
     pub(super) tier_progress: Option<Box<TierProgress>>,
+    /// The uploads and deletions of a tiered partition's leader.
+    pub(super) uploads: Option<Box<LeaderUploads>>,
     /// The counters of batches, records and bytes, for metrics.
     pub(crate) traffic: ReplicaTraffic,
     /// The offset after the last committed batch with records, ignoring transaction markers. `None`
@@ -139,6 +142,7 @@ impl Replica {
             mirror_session: None,
             maintenance,
             tier_progress: None,
+            uploads: None,
             traffic: ReplicaTraffic::default(),
             records_end: None,
         }

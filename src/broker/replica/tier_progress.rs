@@ -46,6 +46,19 @@ pub(crate) struct LostObject {
     pub(crate) error: corelog_tier::Error,
 }
 
+impl TierProgress {
+    /// Replaces the obstacle. Its time stays while the cause does, such as with another error of
+    /// the bucket.
+    pub(super) fn set_obstacle(&mut self, obstacle: Option<UploadObstacle>, now: Monotonic) {
+        let since = match (self.obstacle.take(), &obstacle) {
+            (Some((UploadObstacle::Bucket(_), since)), Some(UploadObstacle::Bucket(_))) => since,
+            (Some((old, since)), Some(new)) if old == *new => since,
+            _ => now,
+        };
+        self.obstacle = obstacle.map(|obstacle| (obstacle, since));
+    }
+}
+
 impl Replica {
     /// Returns the status of the uploads, if this replica leads a tiered partition.
     pub(crate) fn tier_progress(&self) -> Option<&TierProgress> {

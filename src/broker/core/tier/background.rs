@@ -17,6 +17,11 @@ pub(crate) fn start_once_configured(core: &Rc<Core>) {
 }
 
 fn spawn_loops(core: &Rc<Core>) {
+    core.spawn_tier_task(super::leader_polls::poll_all_leaders(Rc::clone(core)));
+    core.spawn_tier_task(super::leader_polls::poll_busy_leaders(Rc::clone(core)));
+    core.spawn_tier_task(super::uploads::run(Rc::clone(core)));
+    core.spawn_tier_task(super::sweeps::run(Rc::clone(core)));
+    core.spawn_tier_task(super::audits::run(Rc::clone(core)));
     if core.rt.core() == METADATA_CORE {
         core.spawn_tier_task(owner::renew_token_loop(Rc::clone(core)));
         core.spawn_tier_task(owner::check_tokens_loop(Rc::clone(core)));

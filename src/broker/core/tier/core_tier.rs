@@ -7,6 +7,7 @@ use corelog_base::BucketLocation;
 use corelog_rt::Shared;
 use corelog_tier::{Bucket, BucketConnector, Error, TierOptions};
 
+use super::leader_polls::ChoreQueues;
 use super::metered_bucket::{BucketCounters, MeteredBucket};
 use super::setup::TierSetup;
 use super::shutdown::ShutdownSignal;
@@ -21,6 +22,7 @@ pub(crate) struct CoreTier {
     counters: Shared<BucketCounters>,
     last_error: Shared<Option<Error>>,
     shutdown: ShutdownSignal,
+    pub(super) chores: ChoreQueues,
     /// Whether the background loops were spawned.
     pub(super) has_started: Cell<bool>,
 }
@@ -34,6 +36,7 @@ impl CoreTier {
             counters: Shared::new(BucketCounters::default()),
             last_error: Shared::new(None),
             shutdown: ShutdownSignal::new(),
+            chores: ChoreQueues::new(),
             has_started: Cell::new(false),
         }
     }

@@ -4,11 +4,13 @@
 //! runs. The decisions about one partition are made in `replica`, and the formats are in the crate
 //! `corelog-tier`. A shutdown never waits for the bucket: it ends all tasks and requests.
 
+mod audits;
 mod background;
 mod cluster_prefix;
 mod core_tier;
 mod deleted_topics;
 pub(crate) mod init;
+mod leader_polls;
 pub(crate) mod lost_objects;
 mod metered_bucket;
 pub(crate) mod owner;
@@ -16,6 +18,9 @@ mod requests;
 mod retention;
 mod setup;
 mod shutdown;
+mod sweeps;
+mod upload_reads;
+mod uploads;
 
 pub(super) use background::start_once_configured;
 pub(crate) use core_tier::CoreTier;

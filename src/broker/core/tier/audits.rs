@@ -1,0 +1,114 @@
+//! Reads each partition's oldest footer daily, to notice a lifecycle rule that deletes objects.
+//!
+//! Records that are still local are left out, because their objects are checked before they are
+//! dropped, and uploaded again if need be.
+
+use std::ops::Range;
+use std::rc::Rc;
+
+use corelog_base::{GroupId, Offset};
+use corelog_tier::{DataRowWalk, ErrorKind, Result, WalkStep, read_footer};
+
+use super::leader_polls::{next_leader, with_leader};
+use super::lost_objects::report_lost_object;
+use crate::core::core::Core;
+use crate::replica::LostObject;
+use crate::replica::uploads::Chore;
+
+/// The most objects that are read in search of the end of a loss.
+const LOST_RUN_OBJECTS_MAX: usize = 1024;
+
+/// Audits one partition after the other.
+pub(super) async fn run(core: Rc<Core>) {
+    loop {
+        let group = next_leader(&core, Chore::Audit).await;
+        if let Err(error) = audit_partition(&core, group).await {
+            tracing::debug!("check the oldest object: {error}");
+            core.rt.sleep(core.tier.options.commit_interval()).await;
+        } else {
+            with_leader(&core, group, |leader| leader.finish_audit());
+        }
+    }
+}
+
+/// Withdraws the reports of missing objects that are back, and reports the loss of the oldest ones.
+async fn audit_partition(core: &Rc<Core>, group: GroupId) -> Result<()> {
+    let reported = with_leader(core, group, |leader| leader.lost_objects_mut().clone());
+    for lost in reported.into_iter().flatten() {
+        // An intact footer doesn't show that corrupt batches were repaired.
+        let is_missing = lost.error.kind == ErrorKind::Missing;
+        if is_missing
+            && find_loss(core, group, lost.offsets.clone(), Search::Anywhere)
+                .await?
+                .is_none()
+        {
+            with_leader(core, group, |leader| {
+                leader.lost_objects_mut().retain(|other| *other != lost)
+            });
+        }
+    }
+    let all_offsets = Offset(0)..Offset(i64::MAX);
+    if let Some(lost) = find_loss(core, group, all_offsets, Search::AtStart).await? {
+        report_lost_object(core, group, lost.offsets, &lost.error);
+    }
+    Ok(())
+}
+
+/// The place in a range of offsets at which lost objects are sought.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Search {
+    /// Finds all lost objects before the first intact one.
+    AtStart,
+    /// Finds the first lost object.
+    Anywhere,
+}
+
+/// Reads the footers of those `offsets` that only the bucket has. Returns the loss that it finds.
+async fn find_loss(
+    core: &Rc<Core>,
+    group: GroupId,
+    offsets: Range<Offset>,
+    search: Search,
+) -> Result<Option<LostObject>> {
+    let remote_part = |offsets: Range<Offset>| {
+        let remote = with_leader(core, group, |leader| leader.remote_offsets())?;
+        let part = offsets.start.max(remote.start)..offsets.end.min(remote.end);
+        (!part.is_empty()).then_some(part)
+    };
+    let walk = remote_part(offsets).and_then(|offsets| {
+        with_leader(core, group, |leader| {
+            let prefix = leader.prefix();
+            (
+                prefix,
+                DataRowWalk::new(prefix, leader.state().rows(), offsets),
+            )
+        })
+    });
+    let Some(((prefix, mut walk), bucket)) = walk.zip(core.bucket()) else {
+        return Ok(None);
+    };
+    let mut loss: Option<LostObject> = None;
+    for _ in 0..LOST_RUN_OBJECTS_MAX {
+        let (offsets, error) = match walk.next(&*bucket).await? {
+            None => break,
+            Some(WalkStep::Lost { offsets, error }) => (offsets, error),
+            Some(WalkStep::Data(row)) => match read_footer(&*bucket, prefix, row.name).await {
+                Ok(_) if search == Search::AtStart => break,
+                Ok(_) => continue,
+                Err(error) if error.is_object_lost() => (row.start..row.end, error),
+                Err(error) => return Err(error),
+            },
+        };
+        // The topic start may have passed the object during the request.
+        if let Some(offsets) = remote_part(offsets) {
+            let end = offsets.end;
+            loss.get_or_insert(LostObject { offsets, error })
+                .offsets
+                .end = end;
+            if search == Search::Anywhere {
+                break;
+            }
+        }
+    }
+    Ok(loss)
+}

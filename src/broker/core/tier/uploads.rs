@@ -1,0 +1,101 @@
+//! Stores the data objects and the index objects of a core's leaders.
+//!
+//! An upload holds a *slot* from its first read until the bucket has the object, which bounds the
+//! memory. A leader queues again once its batches are read, so it can fill all slots alone.
+
+use std::rc::Rc;
+
+use bytes::Bytes;
+use corelog_base::GroupId;
+use corelog_rt::Credits;
+use corelog_tier::ObjectName;
+use futures_lite::future::or;
+
+use super::leader_polls::{mark_busy, next_leader, poll_interval, poll_leader, with_leader};
+use super::upload_reads::read_object;
+use crate::core::core::Core;
+use crate::replica::uploads::Chore;
+
+/// The most uploads that a core has under way.
+const UPLOADS_MAX: u64 = 4;
+/// The factor by which the first pause after a failed request is shorter than the poll interval,
+/// and the last one longer.
+const RETRY_PAUSE_FACTOR: u32 = 8;
+
+/// Gives each free slot to the leader that has waited longest.
+pub(super) async fn run(core: Rc<Core>) {
+    let options = core.tier.options;
+    let objects_in_memory = options.memory_bytes / 2 / options.object_bytes_max.max(1);
+    let slots = Credits::new(objects_in_memory.clamp(1, UPLOADS_MAX));
+    loop {
+        let slot = slots.take(1).await;
+        let group = next_leader(&core, Chore::Upload).await;
+        let task_core = Rc::clone(&core);
+        core.spawn_tier_task(async move {
+            upload_data_object(&task_core, group).await;
+            while upload_index_object(&task_core, group).await.is_some() {}
+            mark_busy(&task_core, group);
+            poll_leader(&task_core, group);
+            drop(slot);
+        });
+    }
+}
+
+/// Reads and stores a leader's next data object. Returns `None` if none is due, or if it was
+/// abandoned.
+async fn upload_data_object(core: &Rc<Core>, group: GroupId) -> Option<()> {
+    let claim = with_leader(core, group, |leader| leader.begin_read())??;
+    let read = read_object(core, group, claim.offsets.clone()).await;
+    let object = with_leader(core, group, |leader| match read {
+        Ok((builder, aborted)) => leader.finish_read(&claim, builder, aborted),
+        Err(failure) => {
+            leader.fail_read(&claim, failure);
+            None
+        }
+    })??;
+    mark_busy(core, group);
+    poll_leader(core, group);
+    store_while_awaited(core, group, object.row.name, object.parts).await?;
+    with_leader(core, group, |leader| leader.finish_upload(object.row.name))
+}
+
+/// Stores a leader's next index object. Returns `None` if none is due, or if it was abandoned.
+async fn upload_index_object(core: &Rc<Core>, group: GroupId) -> Option<()> {
+    let index = with_leader(core, group, |leader| leader.begin_merge())??;
+    store_while_awaited(core, group, index.row.name, vec![index.encode()]).await?;
+    with_leader(core, group, |leader| leader.finish_merge(&index))
+}
+
+/// Stores an object. Returns `None` once the leader has abandoned it, even if a request hangs.
+async fn store_while_awaited(
+    core: &Rc<Core>,
+    group: GroupId,
+    name: ObjectName,
+    parts: Vec<Bytes>,
+) -> Option<()> {
+    let key = with_leader(core, group, |leader| leader.prefix().key(name))?;
+    let interval = poll_interval(core);
+    let is_awaited = || with_leader(core, group, |leader| leader.awaits(name)) == Some(true);
+    let abandoned = async {
+        while is_awaited() {
+            core.rt.sleep(interval).await;
+        }
+        None
+    };
+    let stored = async {
+        let mut pause = interval / RETRY_PAUSE_FACTOR;
+        while is_awaited() {
+            if let Some(bucket) = core.bucket() {
+                let Err(error) = bucket.put(&key, parts.clone()).await else {
+                    return Some(());
+                };
+                tracing::debug!(key, "store an object: {error}");
+                with_leader(core, group, |leader| leader.record_put_error(error));
+            }
+            core.rt.sleep(pause).await;
+            pause = (2 * pause).min(RETRY_PAUSE_FACTOR * interval);
+        }
+        None
+    };
+    or(stored, abandoned).await
+}

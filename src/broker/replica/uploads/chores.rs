@@ -1,0 +1,92 @@
+//! When a leader deletes and checks its objects, and which ones it may delete.
+
+use corelog_base::{LeaderEpoch, Monotonic, Offset};
+use corelog_tier::{ObjectName, TierOptions, TierState};
+
+/// A kind of work for which the leaders of a core take turns.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Chore {
+    /// Stores the next data object, and the index objects that are due.
+    Upload,
+    /// Deletes the objects below the topic start.
+    Sweep,
+    /// Reads the oldest footer.
+    Audit,
+}
+
+impl Chore {
+    pub(crate) const ALL: [Self; 3] = [Self::Upload, Self::Sweep, Self::Audit];
+}
+
+/// The bounds within which a leader may delete its partition's objects, orphans included.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct DeletableObjects {
+    /// The state's origin. Objects up to it belong to a state that was lost.
+    pub(super) origin: Offset,
+    /// The committed topic start.
+    pub(crate) topic_start: Offset,
+    /// The leader's epoch. A higher one may belong to a history that a recovery has passed over.
+    pub(super) epoch: LeaderEpoch,
+}
+
+impl DeletableObjects {
+    pub(crate) fn contains(&self, name: ObjectName) -> bool {
+        self.origin < name.next && name.next <= self.topic_start && name.epoch <= self.epoch
+    }
+}
+
+/// The times of one leader's sweeps and audits.
+pub(super) struct ChoreSchedule {
+    /// The time of the next daily sweep and audit.
+    daily_at: Monotonic,
+    /// The topic start up to which objects were deleted, since the last daily round.
+    swept_start: Offset,
+    /// The earliest time of the next sweep.
+    sweep_at: Monotonic,
+    /// The time of the next audit, if one is planned before the next daily round.
+    audit_at: Option<Monotonic>,
+}
+
+impl ChoreSchedule {
+    /// Creates a new leader's schedule. `daily_at` should be random within a day: that spreads the
+    /// requests, and gives one round per day on average however short the terms are.
+    pub(super) fn new(daily_at: Monotonic) -> Self {
+        Self {
+            daily_at,
+            swept_start: Offset(0),
+            sweep_at: Monotonic::default(),
+            audit_at: None,
+        }
+    }
+
+    /// Makes both chores due, if the time of the daily round has come.
+    pub(super) fn advance(&mut self, now: Monotonic, options: &TierOptions) {
+        if now >= self.daily_at {
+            *self = Self::new(now + options.audit_interval());
+            self.plan_audit(now);
+        }
+    }
+
+    pub(super) fn is_sweep_due(&self, state: &TierState, now: Monotonic) -> bool {
+        state.topic_start() > self.swept_start.max(state.origin()) && now >= self.sweep_at
+    }
+
+    /// Records a complete sweep up to `start`, and the earliest time of the next.
+    pub(super) fn finish_sweep(&mut self, start: Offset, next_at: Monotonic) {
+        self.swept_start = start;
+        self.sweep_at = next_at;
+    }
+
+    /// Plans an audit, unless one is planned.
+    pub(super) fn plan_audit(&mut self, time: Monotonic) {
+        self.audit_at.get_or_insert(time);
+    }
+
+    pub(super) fn is_audit_due(&self, now: Monotonic) -> bool {
+        self.audit_at.is_some_and(|time| now >= time)
+    }
+
+    pub(super) fn finish_audit(&mut self) {
+        self.audit_at = None;
+    }
+}

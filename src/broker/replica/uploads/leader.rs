@@ -1,0 +1,475 @@
+//! The steps of a tiered partition's leader: it cuts objects, and proposes those that are stored.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use corelog_base::{LeaderEpoch, Monotonic, Offset};
+use corelog_log::Log;
+use corelog_rt::Runtime;
+use corelog_tier::{
+    AbortedSpan, DataObject, DataObjectBuilder, DataObjectFacts, IndexObject, ObjectName,
+    PartitionPrefix, TierOptions, TierState, TopicSummary,
+};
+
+use super::arrivals::ArrivalTimes;
+use super::chores::{Chore, ChoreSchedule, DeletableObjects};
+use super::pipeline::UploadPipeline;
+use crate::replica::{
+    LostObject, Replica, ReplicaContext, UploadObstacle, local_retention_demand,
+    may_propose_tier_state, propose_tier_state, row_retention_time,
+};
+
+/// The divisor of the upload delay that gives the most by which a leader cuts earlier. Partitions
+/// that begin together thus drift apart.
+const DELAY_JITTER_DIVISOR: u32 = 8;
+
+/// The state of one term's work with the bucket.
+pub(crate) struct LeaderUploads {
+    epoch: LeaderEpoch,
+    began_at: Monotonic,
+    /// The end of the records that are due at once, because their age is unknown. So no election
+    /// and no restart postpones an upload.
+    inherited_end: Offset,
+    /// The age at which other records are due.
+    delay: Duration,
+    arrivals: ArrivalTimes,
+    /// The uploads that aren't committed. An idle partition has none.
+    pipeline: Option<Box<UploadPipeline>>,
+    /// The id of the claim for which the log is being read. Only the end of that read shows where
+    /// the next object begins.
+    reading: Option<u64>,
+    /// The offset at which the last read failed, the time of the retry, and the cause.
+    read_failure: Option<(Offset, Monotonic, ReadFailure)>,
+    put_error: Option<corelog_tier::Error>,
+    /// The earliest time of the next proposal.
+    propose_at: Monotonic,
+    schedule: ChoreSchedule,
+}
+
+/// The right to read the batches of a partition's next data object.
+pub(crate) struct ReadClaim {
+    /// A random number, which goes into the object's name.
+    id: u64,
+    /// The offsets that the object may have. They are below the last stable offset.
+    pub(crate) offsets: Range<Offset>,
+}
+
+/// The reason why a read has yielded no object.
+pub(crate) enum ReadFailure {
+    /// The records were deleted or compacted.
+    Outdated,
+    /// The records or their aborted transactions are corrupt, or the disk has failed.
+    Unreadable(String),
+}
+
+/// A ready leader with a tier state, during one step.
+pub(crate) struct UploadingLeader<'a, 'b> {
+    replica: &'a mut Replica,
+    cx: &'a mut ReplicaContext<'b>,
+    uploads: &'a mut LeaderUploads,
+    rt: &'a Runtime,
+    log: &'a Log,
+    options: &'a TierOptions,
+    now: Monotonic,
+}
+
+impl LeaderUploads {
+    fn new(epoch: LeaderEpoch, end: Offset, rt: &Runtime, options: &TierOptions) -> Self {
+        let random_part = |whole: Duration| whole.mul_f64(rt.random() as f64 / u64::MAX as f64);
+        let delay_max = options.upload_delay_max;
+        let now = rt.now();
+        Self {
+            epoch,
+            began_at: now,
+            inherited_end: end,
+            delay: delay_max - random_part(delay_max / DELAY_JITTER_DIVISOR),
+            arrivals: ArrivalTimes::default(),
+            pipeline: None,
+            reading: None,
+            read_failure: None,
+            put_error: None,
+            propose_at: now,
+            schedule: ChoreSchedule::new(now + random_part(options.audit_interval())),
+        }
+    }
+}
+
+impl Replica {
+    /// Runs `step` if this replica is a ready leader with a tier state. Otherwise it drops what an
+    /// earlier term has left.
+    pub(crate) fn step_uploads<O>(
+        &mut self,
+        cx: &mut ReplicaContext<'_>,
+        rt: &Runtime,
+        log: &Log,
+        options: &TierOptions,
+        step: impl FnOnce(&mut UploadingLeader<'_, '_>) -> O,
+    ) -> Option<O> {
+        let partition = &self.partition;
+        let is_tiered_leader = partition.tier_state().is_some() && partition.is_ready();
+        let epoch = partition.leading_epoch().filter(|_| is_tiered_leader);
+        if self
+            .uploads
+            .take_if(|old| Some(old.epoch) != epoch)
+            .is_some()
+        {
+            self.tier_progress = None;
+        }
+        let epoch = epoch?;
+        let begin = || {
+            Box::new(LeaderUploads::new(
+                epoch,
+                partition.high_watermark(),
+                rt,
+                options,
+            ))
+        };
+        let mut uploads = self.uploads.take().unwrap_or_else(begin);
+        let mut leader = UploadingLeader {
+            replica: self,
+            cx,
+            uploads: &mut uploads,
+            rt,
+            log,
+            options,
+            now: rt.now(),
+        };
+        leader.follow_partition();
+        let output = step(&mut leader);
+        self.uploads = Some(uploads);
+        Some(output)
+    }
+}
+
+impl UploadingLeader<'_, '_> {
+    /// Proposes the stored objects if it is time, and refreshes the status. Returns the chores that
+    /// are due.
+    pub(crate) fn poll(&mut self) -> [Option<Chore>; Chore::ALL.len()] {
+        self.propose_if_due();
+        self.refresh_progress();
+        self.uploads.schedule.advance(self.now, self.options);
+        Chore::ALL.map(|chore| self.is_due(chore).then_some(chore))
+    }
+
+    pub(crate) fn is_due(&self, chore: Chore) -> bool {
+        let schedule = &self.uploads.schedule;
+        match chore {
+            Chore::Upload => self.is_object_due() || self.is_merge_due(),
+            Chore::Sweep => {
+                !self.options.is_read_only && schedule.is_sweep_due(self.state(), self.now)
+            }
+            Chore::Audit => schedule.is_audit_due(self.now),
+        }
+    }
+
+    pub(crate) fn prefix(&self) -> PartitionPrefix {
+        let key = self.replica.assignment.key;
+        PartitionPrefix {
+            topic_id: key.topic,
+            partition: key.partition,
+        }
+    }
+
+    /// Returns the committed tier state.
+    pub(crate) fn state(&self) -> &TierState {
+        committed_state(self.replica)
+    }
+
+    /// Claims the read of the next data object, if that is due. The caller must pass the claim to
+    /// [`Self::finish_read`] or [`Self::fail_read`].
+    pub(crate) fn begin_read(&mut self) -> Option<ReadClaim> {
+        self.is_object_due().then(|| ReadClaim {
+            id: *self.uploads.reading.insert(self.rt.random()),
+            offsets: self.objects_end()..self.replica.partition.last_stable(),
+        })
+    }
+
+    /// Ends a read, and returns the object to store, unless it no longer continues the others.
+    pub(crate) fn finish_read(
+        &mut self,
+        claim: &ReadClaim,
+        builder: DataObjectBuilder,
+        aborted: Vec<AbortedSpan>,
+    ) -> Option<DataObject> {
+        self.uploads.reading.take_if(|id| *id == claim.id)?;
+        self.uploads.read_failure = None;
+        // This also refuses a read that the local start has overtaken, whose aborted transactions
+        // may be incomplete.
+        let is_next = claim.offsets.start == self.objects_end();
+        if !(is_next && self.may_upload() && self.pipeline_mut().has_capacity()) {
+            return None;
+        }
+        let topic = self.cx.image.topic(self.replica.assignment.key.topic)?;
+        let timestamp_max = builder.timestamp_max();
+        let facts = DataObjectFacts {
+            prefix: self.prefix(),
+            epoch: self.uploads.epoch,
+            random: claim.id,
+            retention_time: row_retention_time(
+                self.replica,
+                builder.end(),
+                timestamp_max,
+                self.cx.env,
+            ),
+            aborted,
+            topic: TopicSummary {
+                name: topic.name.clone(),
+                partition_count: topic.partition_count(),
+                settings: Vec::from_iter(topic.configs().clone()),
+            },
+            state: self.pipeline_mut().planned_state(),
+        };
+        let object = builder.finish(facts);
+        self.pipeline_mut().push(object.row);
+        Some(object)
+    }
+
+    /// Ends a read without an object. The same offset is read again only after a pause.
+    pub(crate) fn fail_read(&mut self, claim: &ReadClaim, failure: ReadFailure) {
+        if self.uploads.reading.take_if(|id| *id == claim.id).is_some() {
+            let retry_at = self.now + self.options.commit_interval();
+            self.uploads.read_failure = Some((claim.offsets.start, retry_at, failure));
+        }
+    }
+
+    /// Returns the index object to store, if one is due.
+    pub(crate) fn begin_merge(&mut self) -> Option<IndexObject> {
+        if !self.is_merge_due() {
+            return None;
+        }
+        let prefix = self.prefix();
+        let epoch = self.uploads.epoch;
+        let random = self.rt.random();
+        let pipeline = self.pipeline_mut();
+        let index = IndexObject::new(prefix, pipeline.rows_to_merge()?, epoch, random);
+        pipeline.begin_merge(&index);
+        Some(index)
+    }
+
+    /// Returns whether an object is still to be stored.
+    pub(crate) fn awaits(&self, name: ObjectName) -> bool {
+        self.pipeline()
+            .is_some_and(|pipeline| pipeline.awaits(name))
+    }
+
+    /// Records why an object could not be stored, for the status.
+    pub(crate) fn record_put_error(&mut self, error: corelog_tier::Error) {
+        self.uploads.put_error = Some(error);
+    }
+
+    /// Records that the bucket has a data object.
+    pub(crate) fn finish_upload(&mut self, name: ObjectName) {
+        self.uploads.put_error = None;
+        self.pipeline_mut().mark_stored(name);
+    }
+
+    /// Records that the bucket has an index object.
+    pub(crate) fn finish_merge(&mut self, index: &IndexObject) {
+        self.uploads.put_error = None;
+        self.pipeline_mut().finish_merge(index);
+    }
+
+    pub(crate) fn deletable_objects(&self) -> DeletableObjects {
+        DeletableObjects {
+            origin: self.state().origin(),
+            topic_start: self.state().topic_start(),
+            epoch: self.uploads.epoch,
+        }
+    }
+
+    /// Records that all of these objects were deleted.
+    pub(crate) fn finish_sweep(&mut self, deleted: DeletableObjects) {
+        if deleted.epoch == self.uploads.epoch {
+            let next_at = self.now + self.options.commit_interval();
+            self.uploads
+                .schedule
+                .finish_sweep(deleted.topic_start, next_at);
+        }
+    }
+
+    /// Returns the offsets that only the bucket has.
+    pub(crate) fn remote_offsets(&self) -> Range<Offset> {
+        self.state().topic_start()..self.replica.partition.local_start()
+    }
+
+    /// Returns the objects that the status reports as lost.
+    pub(crate) fn lost_objects_mut(&mut self) -> &mut Vec<LostObject> {
+        &mut self
+            .replica
+            .tier_progress
+            .get_or_insert_default()
+            .lost_objects
+    }
+
+    pub(crate) fn finish_audit(&mut self) {
+        self.uploads.schedule.finish_audit();
+    }
+
+    /// Adapts to the records, the tier state and the settings that have committed since the last
+    /// step.
+    fn follow_partition(&mut self) {
+        let may_upload = self.may_upload();
+        if let Some(pipeline) = &mut self.uploads.pipeline {
+            pipeline.rebase(
+                committed_state(self.replica),
+                may_propose_tier_state(self.replica),
+            );
+            if !may_upload || pipeline.is_drained() {
+                self.uploads.pipeline = None;
+            }
+        }
+        if !self.pipeline().is_some_and(UploadPipeline::is_storing) {
+            self.uploads.put_error = None;
+        }
+        let objects_end = self.objects_end();
+        let waiting = self.waiting_offsets();
+        let uploads = &mut *self.uploads;
+        uploads
+            .read_failure
+            .take_if(|(offset, ..)| *offset != objects_end);
+        uploads.arrivals.forget_below(waiting.start);
+        if !waiting.is_empty() {
+            uploads.arrivals.observe(waiting.end, objects_end, self.now);
+        }
+    }
+
+    fn may_upload(&self) -> bool {
+        self.replica.assignment.settings.tiering.allows_uploads()
+            && !self.options.is_read_only
+            && self.replica.accepts_appends()
+    }
+
+    fn pipeline(&self) -> Option<&UploadPipeline> {
+        self.uploads.pipeline.as_deref()
+    }
+
+    fn pipeline_mut(&mut self) -> &mut UploadPipeline {
+        let begin = || Box::new(UploadPipeline::new(committed_state(self.replica)));
+        self.uploads.pipeline.get_or_insert_with(begin)
+    }
+
+    /// Returns the offset at which the next data object begins.
+    fn objects_end(&self) -> Offset {
+        let end = self
+            .pipeline()
+            .map_or(self.state().uploaded_end(), UploadPipeline::end);
+        end.max(self.replica.partition.local_start())
+    }
+
+    /// Returns the offsets that should be uploaded, and that the committed state doesn't name.
+    fn waiting_offsets(&self) -> Range<Offset> {
+        let partition = &self.replica.partition;
+        let end = partition.high_watermark();
+        if !self.replica.assignment.settings.tiering.is_enabled {
+            return end..end;
+        }
+        self.state().uploaded_end().max(partition.local_start())..end
+    }
+
+    fn is_object_due(&self) -> bool {
+        let failure = self.uploads.read_failure.as_ref();
+        self.uploads.reading.is_none()
+            && self.may_upload()
+            && failure.is_none_or(|(_, retry_at, _)| self.now >= *retry_at)
+            && self.pipeline().is_none_or(UploadPipeline::has_capacity)
+            && self.are_records_due(self.replica.partition.last_stable())
+    }
+
+    /// Returns whether the records between the last object and `end` should become an object.
+    fn are_records_due(&self, end: Offset) -> bool {
+        let start = self.objects_end();
+        let group = self.replica.assignment.group;
+        start < end
+            && (start < self.uploads.inherited_end
+                || local_retention_demand(self.replica).is_some_and(|wanted| start < wanted)
+                || self.uploads.arrivals.age_of(start, self.now) >= self.uploads.delay
+                || self.log.estimate_bytes(group, start..end) >= self.options.object_bytes_max)
+    }
+
+    fn is_merge_due(&self) -> bool {
+        let rows = match self.pipeline() {
+            Some(pipeline) => pipeline.rows_to_merge(),
+            None => self.state().rows_to_merge(),
+        };
+        rows.is_some() && self.may_upload()
+    }
+
+    fn propose_if_due(&mut self) {
+        if let Some(pipeline) = &mut self.uploads.pipeline
+            && self.now >= self.uploads.propose_at
+            && may_propose_tier_state(self.replica)
+            && let Some(state) = pipeline.take_proposal(self.replica.partition.local_start())
+        {
+            // The interval grows with the term, so a short term keeps half of its uploads.
+            let term_length = self.now.since(self.uploads.began_at);
+            self.uploads.propose_at = self.now + term_length.min(self.options.commit_interval());
+            propose_tier_state(self.replica, state, self.cx);
+        }
+    }
+
+    fn refresh_progress(&mut self) {
+        let (waiting_bytes, waiting_for) = self.measure_backlog();
+        let obstacle = self.find_obstacle();
+        let named = self.state().topic_start()..self.waiting_offsets().start;
+        let progress = self.replica.tier_progress.get_or_insert_default();
+        progress.waiting_bytes = waiting_bytes;
+        progress.waiting_for = waiting_for;
+        progress.set_obstacle(obstacle, self.now);
+        let lost = &mut progress.lost_objects;
+        if !lost.is_empty() {
+            lost.retain(|lost| lost.offsets.end > named.start && lost.offsets.start < named.end);
+            // An operator may put the objects back, or trim the topic up to further lost ones.
+            let audit_at = self.now + self.options.owner_interval();
+            self.uploads.schedule.plan_audit(audit_at);
+        }
+    }
+
+    /// Returns the size of the waiting records, and the age of the oldest.
+    fn measure_backlog(&self) -> (u64, Duration) {
+        let waiting = self.waiting_offsets();
+        if waiting.is_empty() {
+            return (0, Duration::ZERO);
+        }
+        let group = self.replica.assignment.group;
+        let mut age = self.uploads.arrivals.age_of(waiting.start, self.now);
+        if waiting.start < self.uploads.inherited_end
+            && let Some(written) = self.log.written_before(group, waiting.start.plus(1))
+            && let Ok(age_ms) = u64::try_from(self.cx.env.wall().0.saturating_sub(written.0))
+        {
+            age = age.max(Duration::from_millis(age_ms));
+        }
+        (self.log.estimate_bytes(group, waiting), age)
+    }
+
+    fn find_obstacle(&self) -> Option<UploadObstacle> {
+        let tiering = self.replica.assignment.settings.tiering;
+        let partition = &self.replica.partition;
+        let offset = self.objects_end();
+        let corrupt = |reason| Some(UploadObstacle::CorruptRecords { offset, reason });
+        if !tiering.allows_uploads() {
+            return tiering.is_enabled.then_some(UploadObstacle::CopyDisabled);
+        }
+        if self.options.is_read_only {
+            return Some(UploadObstacle::ReadOnly);
+        }
+        if let Err(error) = self.replica.check_health() {
+            return corrupt(error.to_string());
+        }
+        if let Some(error) = &self.uploads.put_error {
+            return Some(UploadObstacle::Bucket(error.clone()));
+        }
+        if let Some((.., ReadFailure::Unreadable(reason))) = &self.uploads.read_failure {
+            return corrupt(reason.clone());
+        }
+        let is_blocked = partition.last_stable() <= offset
+            && self.uploads.arrivals.age_of(offset, self.now) >= self.options.commit_interval()
+            && self.are_records_due(partition.high_watermark());
+        let first_open = is_blocked.then(|| partition.producers().first_unstable());
+        first_open.flatten().map(UploadObstacle::OpenTransaction)
+    }
+}
+
+fn committed_state(replica: &Replica) -> &TierState {
+    let state = replica.partition.tier_state();
+    state.expect("an uploading leader has a tier state")
+}

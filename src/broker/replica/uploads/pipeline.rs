@@ -1,0 +1,162 @@
+//! The objects of one leader that the committed tier state doesn't name yet.
+//!
+//! ```text
+//! committed | proposed | stored | being stored, in any order | local only
+//! ```
+
+use std::collections::VecDeque;
+
+use corelog_base::Offset;
+use corelog_tier::{IndexObject, ObjectName, ObjectRow, ROWS_PER_INDEX, STATE_ROWS_MAX, TierState};
+
+/// The most objects from the oldest unstored one on. An election makes orphans of them all.
+const PENDING_OBJECTS_MAX: usize = ROWS_PER_INDEX;
+
+/// The states that lie ahead of a partition's committed tier state.
+pub(super) struct UploadPipeline {
+    /// The committed state on which the others build.
+    base: TierState,
+    /// The state in this pipeline's entry, until that has committed.
+    proposed: Option<TierState>,
+    /// The newest state whose objects are all stored.
+    stored: TierState,
+    /// The data objects that follow `stored`, by ascending offset. The first one is not stored.
+    pending: VecDeque<PendingObject>,
+    /// The index object that is being stored.
+    merging: Option<ObjectName>,
+}
+
+struct PendingObject {
+    row: ObjectRow,
+    is_stored: bool,
+}
+
+impl UploadPipeline {
+    pub(super) fn new(committed: &TierState) -> Self {
+        Self {
+            base: committed.clone(),
+            proposed: None,
+            stored: committed.clone(),
+            pending: VecDeque::new(),
+            merging: None,
+        }
+    }
+
+    /// Adapts to the committed state. A higher topic start keeps the uploads above it. Any other
+    /// foreign change, such as a cut, abandons them all.
+    ///
+    /// `is_settled` means that no entry with a state is in flight.
+    pub(super) fn rebase(&mut self, committed: &TierState, is_settled: bool) {
+        let start = committed.topic_start();
+        if start > self.base.topic_start() {
+            let states = [&mut self.base, &mut self.stored].into_iter();
+            for state in states.chain(&mut self.proposed) {
+                state.advance_topic_start(start);
+            }
+            self.pending.retain(|object| object.row.end > start);
+            self.merging.take_if(|name| name.next <= start);
+            self.collect_stored();
+        }
+        if let Some(proposed) = self.proposed.take_if(|proposed| proposed == committed) {
+            self.base = proposed;
+        }
+        // A proposal that left no trace may have committed, and been cut off for a lost object.
+        if self.base != *committed || is_settled && self.proposed.is_some() {
+            *self = Self::new(committed);
+        }
+    }
+
+    /// Returns whether the committed state has all that this pipeline has begun.
+    pub(super) fn is_drained(&self) -> bool {
+        !self.is_storing() && self.proposed.is_none() && self.stored == self.base
+    }
+
+    /// Returns whether an object is being stored.
+    pub(super) fn is_storing(&self) -> bool {
+        !self.pending.is_empty() || self.merging.is_some()
+    }
+
+    /// Returns whether this object is still to be stored.
+    pub(super) fn awaits(&self, name: ObjectName) -> bool {
+        self.merging == Some(name) || self.pending.iter().any(|object| object.row.name == name)
+    }
+
+    /// Returns the first offset that is in no object.
+    pub(super) fn end(&self) -> Offset {
+        let last = self.pending.back();
+        last.map_or(self.stored.uploaded_end(), |object| object.row.end)
+    }
+
+    /// Returns whether one more data object may begin.
+    pub(super) fn has_capacity(&self) -> bool {
+        self.pending.len() < PENDING_OBJECTS_MAX
+            && self.stored.rows().len() + self.pending.len() < STATE_ROWS_MAX
+    }
+
+    /// Returns the state that results once all data objects are stored.
+    pub(super) fn planned_state(&self) -> TierState {
+        let mut state = self.stored.clone();
+        for object in &self.pending {
+            state.push_row(object.row).expect("pending rows fit");
+        }
+        state
+    }
+
+    /// Adds a data object that is about to be stored.
+    pub(super) fn push(&mut self, row: ObjectRow) {
+        assert!(self.has_capacity() && row.start >= self.end());
+        let is_stored = false;
+        self.pending.push_back(PendingObject { row, is_stored });
+    }
+
+    /// Records that the bucket has a data object. Ignores one that was abandoned.
+    pub(super) fn mark_stored(&mut self, name: ObjectName) {
+        for object in &mut self.pending {
+            object.is_stored |= object.row.name == name;
+        }
+        self.collect_stored();
+    }
+
+    /// Returns the stored rows that an index object should replace, unless one is under way.
+    pub(super) fn rows_to_merge(&self) -> Option<&[ObjectRow]> {
+        self.stored
+            .rows_to_merge()
+            .filter(|_| self.merging.is_none())
+    }
+
+    /// Records that the index object of [`Self::rows_to_merge`] is about to be stored.
+    pub(super) fn begin_merge(&mut self, index: &IndexObject) {
+        self.merging = Some(index.row.name);
+    }
+
+    /// Records that the bucket has an index object. Ignores one that was abandoned.
+    pub(super) fn finish_merge(&mut self, index: &IndexObject) {
+        if self
+            .merging
+            .take_if(|name| *name == index.row.name)
+            .is_some()
+        {
+            // A refused index object is an orphan, and its rows are merged again.
+            let _ = self.stored.replace_rows(index);
+        }
+    }
+
+    /// Returns the state to propose, if there is a new one, and counts it as proposed.
+    ///
+    /// A state waits for its merges. Otherwise leaders with short terms would add rows for ever.
+    pub(super) fn take_proposal(&mut self, local_start: Offset) -> Option<TierState> {
+        let is_ready = self.proposed.is_none()
+            && self.stored != self.base
+            && self.stored.rows_to_merge().is_none()
+            && self.stored.uploaded_end() >= local_start;
+        is_ready.then(|| self.proposed.insert(self.stored.clone()).clone())
+    }
+
+    /// Moves the leading stored objects into the stored state.
+    fn collect_stored(&mut self) {
+        while let Some(object) = self.pending.front().filter(|object| object.is_stored) {
+            self.stored.push_row(object.row).expect("pending rows fit");
+            self.pending.pop_front();
+        }
+    }
+}
