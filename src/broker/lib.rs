@@ -70,3 +70,5 @@ pub use status::findings::{
     Finding, FindingKind, FindingScope, FindingSubject, FindingSummary, ReportedFinding, Severity,
 };
 pub use status::route_changes::RouteChanges;
+pub use status::tier::{TierFinding, TierStatus, TieredPartition};
+pub use status::tier_owner::Ownership;

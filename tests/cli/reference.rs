@@ -277,7 +277,7 @@ fn kafka_apis() {
 
 The APIs and versions that a broker lists in its answer to ApiVersions. It serves no other API. Produce is listed from
 version 0, because older librdkafka chooses its codecs by that; versions 0 to 2 are refused. The keys from 20000 on are
-corelog's own, for `corelog mirror`.
+corelog's own, for `corelog mirror` and `corelog tier`.
 
 {}
 ## Features
@@ -311,7 +311,9 @@ fn acl_note(key: ApiKey) -> &'static str {
         ApiKey::MirrorPair => {
             "To store a pattern, also ClusterAction. For settings, that and AlterConfigs on the topic. Other changes need Alter on the cluster."
         }
-        ApiKey::DescribeTransactions => "Topics without Describe are left out.",
+        ApiKey::DescribeTransactions | ApiKey::DescribeTier => {
+            "Topics without Describe are left out."
+        }
         ApiKey::ConsumerGroupDescribe
         | ApiKey::ShareGroupDescribe
         | ApiKey::StreamsGroupDescribe => {

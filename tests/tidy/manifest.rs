@@ -64,6 +64,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "admin",
         &[
+            "tier",
             "tls",
             "tls-stream",
             "auth",

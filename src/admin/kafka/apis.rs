@@ -109,6 +109,10 @@ static ADMIN_APIS: &[ApiSpec] = api_rows! {
         RequiredAcls::on_cluster(ClusterAction).and_group(Read).and_topic(Read) => refusals::mirror_offsets;
     MirrorPair 0..=0, MemoryEstimate::Handler, handler!(handlers::mirror_pair::handle),
         RequiredAcls::on_cluster(Describe).and_topic(DescribeConfigs) => refusals::mirror_pair;
+    AlterTier 0..=0, MemoryEstimate::Frames(4), handler!(handlers::alter_tier::handle),
+        RequiredAcls::on_cluster(Alter) => refusals::alter_tier;
+    DescribeTier 0..=0, MemoryEstimate::Handler, caught_up!(handlers::describe_tier::handle),
+        RequiredAcls::on_cluster(Describe).and_topic(Describe) => refusals::describe_tier;
 };
 
 /// Waits until this node has applied every metadata change that any node has acknowledged. Without

@@ -5,7 +5,7 @@ use corelog_front::{ApiId, api_name};
 use super::KAFKA_APIS;
 
 /// The key, minimum version and maximum version of each API that ApiVersions must list.
-const ADVERTISED_VERSIONS: [(i16, i16, i16); 69] = [
+const ADVERTISED_VERSIONS: [(i16, i16, i16); 71] = [
     (0, 0, 13),
     (1, 4, 18),
     (2, 1, 11),
@@ -75,6 +75,8 @@ const ADVERTISED_VERSIONS: [(i16, i16, i16); 69] = [
     (20_001, 0, 0),
     (20_002, 0, 0),
     (20_003, 0, 0),
+    (20_004, 0, 0),
+    (20_005, 0, 0),
 ];
 
 #[test]

@@ -37,6 +37,8 @@ top_level_denials! {
     alter_mirror: AlterMirrorRequest => AlterMirrorResponse error_message;
     mirror_offsets: MirrorOffsetsRequest => MirrorOffsetsResponse;
     mirror_pair: MirrorPairRequest => MirrorPairResponse error_message;
+    alter_tier: AlterTierRequest => AlterTierResponse error_message;
+    describe_tier: DescribeTierRequest => DescribeTierResponse error_message;
     describe_acls: DescribeAclsRequest => DescribeAclsResponse error_message;
     describe_log_dirs: DescribeLogDirsRequest => DescribeLogDirsResponse;
     list_reassignments: ListPartitionReassignmentsRequest

@@ -13,9 +13,10 @@ use corelog_rt::local::Receiver;
 use corelog_rt::timeout;
 
 use super::core::Core;
+use super::tier::status::collect_status;
 use super::{controller, peers};
 use crate::health::{
-    HealthVerdict, NodeReports, StopVerdict, check_may_stop, cluster, local_groups,
+    HealthVerdict, NodeReports, StopVerdict, check_may_stop, cluster, local_groups, tier,
 };
 use crate::remote::{Call, PeerRequest, PeerResponse};
 use crate::status::findings::{
@@ -235,10 +236,14 @@ pub(super) async fn report_core_health(core: &Core, reply_to: ReplyTo) {
         peer_node: node,
         peer_core: core_id,
     });
-    let report = HealthReport {
+    let tier_status = collect_status(core).await;
+    let mut report = HealthReport {
         broken_links: broken.collect(),
         ..core.shard.with(|shard| shard.health_report())
     };
+    report
+        .findings
+        .extend(core.view(|view| tier::summarize(view, tier_status)));
     core.deliver_reply(reply_to, ShardReply::Health(Box::new(report)));
 }
 

@@ -17,6 +17,7 @@ mod routing;
 mod sample;
 mod status;
 mod tier_commands;
+mod tier_status;
 mod transactions;
 
 pub use broker::{Broker, BrokerStats};

@@ -15,6 +15,7 @@ mod replicas;
 mod settings;
 mod sources;
 mod stop;
+pub(crate) mod tier;
 mod verdict;
 
 pub(crate) use sources::core_findings;

@@ -86,6 +86,7 @@ pub(crate) fn handle_request(
         }
         ShardRequest::PartitionSizes => ShardReply::PartitionSizes(partition_sizes(shard)),
         ShardRequest::Health => return effects.jobs.push(Job::ReportHealth(reply_to)),
+        ShardRequest::TierStatus => return effects.jobs.push(Job::ReportTierStatus(reply_to)),
         ShardRequest::Quorum => ShardReply::Quorum(shard.describe_quorum()),
         ShardRequest::TierOwnership(check) => tier_ownership(shard, check.as_deref()),
         ShardRequest::RemainingReplica(group) => ShardReply::RemainingReplica(

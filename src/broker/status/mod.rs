@@ -8,5 +8,6 @@ pub(crate) mod findings;
 pub(crate) mod leaders;
 pub(crate) mod report;
 pub(crate) mod route_changes;
+pub(crate) mod tier;
 pub(crate) mod tier_owner;
 pub(crate) mod witness;

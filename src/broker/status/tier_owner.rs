@@ -13,7 +13,7 @@ use corelog_tier::TierOptions;
 
 /// The conclusion from a node's recent checks of the owner tokens.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) enum Ownership {
+pub enum Ownership {
     /// There was no check yet, or the last one has failed.
     #[default]
     Unchecked,

@@ -61,6 +61,8 @@ pub(crate) enum Job {
     ConfirmLog(ConfirmLogJob),
     /// Probes the core's links to other nodes, and replies with its health report.
     ReportHealth(ReplyTo),
+    /// Collects the core's status of tiered storage, and replies with it.
+    ReportTierStatus(ReplyTo),
 }
 
 /// Checks that this replica has on disk all records of a log that ends at `end`. The requester

@@ -32,6 +32,7 @@ use crate::remote::{ForwardedRequest, PeerResponse, SegmentRequest, SegmentRespo
 use crate::status::cluster::IsrUpdates;
 use crate::status::cluster::NodeReachability;
 use crate::status::report::HealthReport;
+use crate::status::tier::TierStatus;
 use crate::status::tier_owner::{OwnerCheck, Ownership};
 use crate::status::witness::{MergedWitnessReports, WitnessReport};
 use crate::{Outcomes, Result};
@@ -165,6 +166,8 @@ pub(crate) enum ShardRequest {
     PartitionSizes,
     /// Requests the core's health report.
     Health,
+    /// Requests the core's status of tiered storage.
+    TierStatus,
     /// Queries the state of the controller quorum. Only the metadata core handles it.
     Quorum,
     /// Records a check of the owner tokens, if any, and queries the node's ownership. Only the
@@ -248,6 +251,7 @@ pub(crate) enum ShardReply {
     PartitionSizes(Vec<PartitionSize>),
     /// The health report of one core.
     Health(Box<HealthReport>),
+    TierStatus(Result<Box<TierStatus>>),
     Quorum(Result<QuorumStatus>),
     TierOwnership(Ownership),
     Admin(Result<AdminReply>),

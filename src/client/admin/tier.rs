@@ -234,6 +234,22 @@ mod tests {
     use corelog_wire::kafka::DescribeTierTopic;
 
     use super::*;
+    use crate::testing::{leaderless_broker, never_times_out};
+
+    #[tokio::test]
+    async fn a_broker_without_the_apis_is_explained() {
+        let addresses = [leaderless_broker().await];
+        let client = Client::connect(&addresses, never_times_out())
+            .await
+            .unwrap();
+        let errors = [
+            client.claim_tier().await.unwrap_err(),
+            client.describe_tier(&[]).await.unwrap_err(),
+        ];
+        for error in errors {
+            assert!(error.context.contains("corelog 0.4 or later"), "{error}");
+        }
+    }
 
     #[test]
     fn the_latest_leader_counts_and_an_offline_partition_is_not_ok() {

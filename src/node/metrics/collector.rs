@@ -14,6 +14,7 @@ use corelog_metrics::{
 use super::clients::ClientAggregator;
 use super::groups::{GroupLagTracker, SampleTime};
 use super::sampling::{IntervalSample, MetricsSample};
+use super::tier::TierAggregator;
 use super::topics::{TopicAggregator, partition_breakdown};
 use super::{cluster, requests};
 
@@ -35,6 +36,7 @@ pub(crate) struct MetricsCollector {
     topics: TopicAggregator,
     groups: GroupLagTracker,
     clients: ClientAggregator,
+    tier: TierAggregator,
     /// The per-partition details of the last interval.
     breakdown: PartitionBreakdown,
 }
@@ -51,6 +53,7 @@ impl MetricsCollector {
             topics: TopicAggregator::new(),
             groups: GroupLagTracker::new(count),
             clients: ClientAggregator::new(),
+            tier: TierAggregator::default(),
             breakdown: PartitionBreakdown::default(),
         }
     }
@@ -149,6 +152,7 @@ impl MetricsCollector {
             mirrors: MirrorMetrics::merge_by_topic(
                 self.cores.iter().flat_map(|core| &core.mirrors),
             ),
+            tier: self.tier.aggregate(&self.cores, &self.cluster.image),
             ..self.disk_metrics()
         };
         self.breakdown = PartitionBreakdown {
@@ -227,6 +231,8 @@ fn reset_counters(interval: &mut IntervalSample) {
     interval.sampled_at = used.sampled_at;
     interval.log = used.log;
     interval.mirrors = used.mirrors;
+    interval.tier = used.tier;
+    interval.bucket_totals = used.bucket_totals;
     interval.broker = CoreSample {
         replicas: used.broker.replicas,
         follower_lags: used.broker.follower_lags,

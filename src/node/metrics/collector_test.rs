@@ -10,7 +10,7 @@ use corelog_broker::sample::{ClusterSample, GroupPartitionProgress, GroupsSample
 use corelog_broker::{PartitionKey, ReplicaTraffic};
 use corelog_cluster::{
     MetadataImage, MetadataRecord, MoveReason, NodeRegistration, PartitionMove,
-    PartitionRegistration, TopicCreated,
+    PartitionRegistration, TierChange, TopicCreated,
 };
 use corelog_front::{ClientCost, ClientName};
 use corelog_metrics::{
@@ -313,4 +313,22 @@ fn a_move_is_counted_by_its_reason() {
             ("balance", 0)
         ]
     );
+}
+
+#[test]
+fn each_request_to_the_bucket_counts_once_also_while_a_core_is_stuck() {
+    let mut image = image(0);
+    let location = corelog_tier::parse_location("s3://archive", Some("region"), None, None);
+    let record = MetadataRecord::Tier(TierChange::SetLocation(location.unwrap()));
+    let _ = Arc::make_mut(&mut image).apply(&record);
+    let mut collector = MetricsCollector::new(NODE, 2);
+    let mut counts = Vec::<u64>::new();
+    for (second, core, total) in [(1, 0, 3), (1, 1, 10), (2, 0, 5), (3, 0, 6), (3, 1, 30)] {
+        let mut sample = interval(&image, []);
+        sample.bucket_totals.put.requests = total;
+        if let Some(metrics) = add_sample(&mut collector, second, core, sample) {
+            counts.push(metrics.tier.requests.iter().map(|row| row.requests).sum());
+        }
+    }
+    assert_eq!(counts, [13, 2, 21]);
 }

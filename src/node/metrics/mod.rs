@@ -13,6 +13,7 @@ mod groups;
 mod mirrors;
 mod requests;
 mod sampling;
+mod tier;
 mod topics;
 
 pub(crate) use collector::MetricsCollector;

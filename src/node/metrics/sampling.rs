@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use corelog_base::{CoreId, Monotonic};
-use corelog_broker::Broker;
 use corelog_broker::sample::{CoreSample, GroupsSample};
+use corelog_broker::{Broker, BucketCounters, TierStatus};
 use corelog_front::{RequestMeter, RequestsSample};
 use corelog_metrics::MirrorMetrics;
 
@@ -44,6 +44,9 @@ pub(crate) struct IntervalSample {
     pub(super) requests: RequestsSample,
     /// One row per mirrored partition that the core leads.
     pub(super) mirrors: Vec<MirrorMetrics>,
+    pub(super) tier: TierStatus,
+    /// The core's requests to the bucket since its start.
+    pub(super) bucket_totals: BucketCounters,
 }
 
 /// Spawns the tasks that sample this core and its groups. They drop a sample if the channel is
@@ -77,6 +80,8 @@ async fn sample_core(broker: Broker, meter: RequestMeter, samples: SampleSender)
             requests: meter.sample(rt).await,
             broker: broker.sample().await,
             mirrors: Vec::new(),
+            tier: broker.core_tier_status().await,
+            bucket_totals: broker.bucket_counters(),
         };
         interval.mirrors = mirrors.sample(&broker, &interval.broker.replicas).await;
         let _ = samples.try_send((broker.core(), MetricsSample::Interval(Box::new(interval))));

@@ -107,6 +107,6 @@ fn topic_names(call: &KafkaCall, sizes: &[PartitionSize]) -> BTreeMap<TopicId, S
     })
 }
 
-fn saturating_i64(bytes: u64) -> i64 {
+pub(super) fn saturating_i64(bytes: u64) -> i64 {
     i64::try_from(bytes).unwrap_or(i64::MAX)
 }

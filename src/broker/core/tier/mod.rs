@@ -18,6 +18,7 @@ mod requests;
 mod retention;
 mod setup;
 mod shutdown;
+pub(crate) mod status;
 mod sweeps;
 mod upload_reads;
 mod uploads;

@@ -266,4 +266,6 @@ cases! {
     0.. => [cluster(ClusterAction), group(Read, "offsets"), topic(Read, t.name)], { MirrorOffsetsRequest group_id: "offsets",
         commits: one! { MirrorOffsetsCommit topic_id: t.id } }
     0.. => [cluster(Describe), topic(DescribeConfigs, t.name)], { MirrorPairRequest topics: vec![t.name].into() }
+    0.. => [cluster(Alter)], { AlterTierRequest operation: wire::AlterTierRequest::CLAIM }
+    0.. => [cluster(Describe), topic(Describe, t.name)], { DescribeTierRequest topics: vec![t.name].into() }
 }

@@ -1,0 +1,242 @@
+//! Findings about tiered storage: late uploads, lost objects, a failing bucket, and its owner.
+//!
+//! Only lost records make the cluster unhealthy. The rest are warnings, because the records are
+//! safe on the disks, and a rolling restart may be the remedy.
+
+use std::time::Duration;
+
+use corelog_base::{GroupId, Offset};
+use corelog_log::Log;
+use corelog_metrics::humanize::{format_bytes, format_quantity, format_seconds};
+use corelog_metrics::{Hint, TierHealth};
+use corelog_tier::{TierOptions, TierState};
+
+use crate::replica::{LostObject, Replica, TierProgress, UploadObstacle};
+use crate::status::findings::{
+    FindingKind, FindingSubject, FindingSummary, Findings, merge_summaries,
+};
+use crate::status::tier::{TierFinding, TierStatus, TieredPartition};
+use crate::status::tier_owner::{OwnerStatus, Ownership};
+use crate::step::message::METADATA_CORE;
+use crate::view::View;
+
+/// The problem that records are neither on the disk nor in the bucket.
+const OBJECT_LOST: FindingKind = FindingKind::problem(Hint::TIER_OBJECT_LOST);
+/// The warning that a partition's uploads have stopped or are late.
+const UPLOADS_BEHIND: FindingKind = FindingKind::warning(Hint::TIER_UPLOADS_BEHIND);
+/// The warning that a node's requests to the bucket fail.
+const BUCKET_FAILING: FindingKind = FindingKind::warning(Hint::TIER_BUCKET_FAILING);
+/// The warning that the bucket has owner tokens of another cluster.
+const OWNER_CONFLICT: FindingKind = FindingKind::warning(Hint::TIER_OWNER_CONFLICT);
+/// The warning that the bucket has directories that belong to no topic.
+const UNKNOWN_PREFIX: FindingKind = FindingKind::warning("tier_unknown_prefix");
+
+/// The shortest delay of a due upload that causes a warning.
+const LATENESS_MIN: Duration = Duration::from_secs(10);
+
+/// Returns the status of a partition, if this core leads it and it is tiered or still has objects.
+pub(crate) fn partition_status(
+    view: &View<'_>,
+    log: &Log,
+    options: &TierOptions,
+    group: GroupId,
+) -> Option<TieredPartition> {
+    let replica = view.replicas.get(&group)?;
+    let partition = replica.partition();
+    let leader_epoch = partition.leading_epoch()?;
+    let key = replica.assignment.key;
+    let topic = view.image.topic(key.topic)?;
+    let settings = topic.settings().tiering;
+    let state = partition.tier_state();
+    if !settings.is_enabled && state.is_none_or(|state| state.rows().is_empty()) {
+        return None;
+    }
+    let no_progress = TierProgress::default();
+    let progress = replica.tier_progress().unwrap_or(&no_progress);
+    let mut status = TieredPartition {
+        key,
+        group,
+        leader_epoch,
+        start: partition.visible_start(),
+        local_start: partition.local_start(),
+        uploaded_end: state.map_or(partition.local_start(), TierState::uploaded_end),
+        high_watermark: partition.high_watermark(),
+        local_bytes: log.group_stats(group).unwrap_or_default().bytes,
+        remote_bytes: state.map_or(0, TierState::retained_bytes),
+        pending_bytes: progress.waiting_bytes,
+        pending_seconds: progress.waiting_for.as_secs(),
+        health: TierHealth::CopyDisabled,
+        findings: Vec::new(),
+    };
+    if settings.allows_uploads() {
+        status.health = upload_health(view, options, progress);
+        status
+            .findings
+            .extend(upload_finding(&topic.name, &status, progress, replica));
+    }
+    if let Some(finding) = lost_object_finding(&topic.name, &status, &progress.lost_objects) {
+        status.health = TierHealth::ObjectLost;
+        status.findings.insert(0, finding);
+    }
+    Some(status)
+}
+
+/// Returns a core's status without its partitions. `bucket_error` is from a recent request.
+pub(crate) fn core_status(
+    view: &View<'_>,
+    options: &TierOptions,
+    bucket_error: Option<String>,
+) -> TierStatus {
+    let owner = (view.core == METADATA_CORE).then_some(view.tier_owner);
+    TierStatus {
+        is_read_only: options.is_read_only,
+        ownership: owner.map(OwnerStatus::ownership),
+        unknown_prefixes: view.tier_owner.unknown_prefixes().to_vec(),
+        findings: node_findings(owner, bucket_error),
+        partitions: Vec::new(),
+    }
+}
+
+/// Returns the findings that concern no single partition.
+fn node_findings(owner: Option<&OwnerStatus>, bucket_error: Option<String>) -> Vec<TierFinding> {
+    let error = bucket_error.or_else(|| owner?.last_error().map(str::to_owned));
+    let mut findings = Vec::from_iter(error.map(|error| TierFinding {
+        kind: BUCKET_FAILING,
+        message: format!("requests to the bucket fail: {error}"),
+        command: None,
+    }));
+    let Some(owner) = owner else {
+        return findings;
+    };
+    if matches!(owner.ownership(), Ownership::Disputed { .. }) {
+        findings.push(TierFinding {
+            kind: OWNER_CONFLICT,
+            message: "another cluster has used this prefix of the bucket, so no object is deleted. If this cluster is a \
+                      clone, set tier.read_only. Claim the prefix only if the other cluster is gone for good"
+                .to_owned(),
+            command: Some("corelog tier claim".to_owned()),
+        });
+    }
+    if let Some(first) = owner.unknown_prefixes().first() {
+        findings.push(TierFinding {
+            kind: UNKNOWN_PREFIX,
+            message: format!(
+                "the bucket has {} of no known topic, such as {first}. corelog never deletes these: restore their \
+                 records, or delete them with the store's tools",
+                format_quantity(owner.unknown_prefixes().len() as u64, "folder")
+            ),
+            command: None,
+        });
+    }
+    findings
+}
+
+/// Converts the findings in a core's status to lines of its health report.
+pub(crate) fn summarize(view: &View<'_>, status: TierStatus) -> Vec<FindingSummary> {
+    let mut findings = Findings::default();
+    for finding in status.findings {
+        let subject = if finding.kind == BUCKET_FAILING {
+            FindingSubject::Node
+        } else {
+            FindingSubject::Cluster
+        };
+        findings.set(finding.kind, subject, finding.into());
+    }
+    for partition in status.partitions {
+        for finding in partition.findings {
+            findings.set(
+                finding.kind,
+                FindingSubject::Group(partition.group),
+                finding.into(),
+            );
+        }
+    }
+    let reported = findings.report(view.node, view.image);
+    merge_summaries(reported.into_iter().map(FindingSummary::from))
+}
+
+/// Returns the state of the uploads of a partition whose settings allow them.
+fn upload_health(view: &View<'_>, options: &TierOptions, progress: &TierProgress) -> TierHealth {
+    // By default this is 15 minutes, the longest timeout of a transaction.
+    let lateness_max = (options.upload_delay_max / 4).max(LATENESS_MIN);
+    let is_late = progress.waiting_for > options.upload_delay_max + lateness_max;
+    match &progress.obstacle {
+        Some((UploadObstacle::Bucket(_), _)) => TierHealth::BucketError,
+        Some((UploadObstacle::CorruptRecords { .. }, _)) => TierHealth::CorruptRecords,
+        Some((UploadObstacle::ReadOnly, _)) => TierHealth::ReadOnly,
+        Some((UploadObstacle::OpenTransaction(_), since))
+            if view.now().since(*since) > lateness_max =>
+        {
+            TierHealth::OpenTransaction
+        }
+        _ if is_late => TierHealth::Behind,
+        _ => TierHealth::Ok,
+    }
+}
+
+/// Returns the warning about a partition's uploads, unless they are in order.
+fn upload_finding(
+    topic: &str,
+    status: &TieredPartition,
+    progress: &TierProgress,
+    replica: &Replica,
+) -> Option<TierFinding> {
+    let index = status.key.partition.0;
+    let (cause, command) = match (status.health, progress.obstacle.as_ref().map(|(obstacle, _)| obstacle)) {
+        (TierHealth::Ok, _) => return None,
+        (_, Some(UploadObstacle::Bucket(error))) => (error.to_string(), None),
+        (_, Some(UploadObstacle::ReadOnly)) => ("the leader's node has tier.read_only".to_owned(), None),
+        (_, Some(UploadObstacle::CorruptRecords { offset, reason })) => (
+            format!(
+                "offset {offset} can't be read from the disk ({reason}). If no other replica repairs it, only a trim \
+                 beyond the corrupt records helps, which also deletes all older ones from the bucket"
+            ),
+            unrepairable_end(replica).map(|end| format!("corelog topic trim {topic} -p {index} -o {end}")),
+        ),
+        (TierHealth::OpenTransaction, Some(UploadObstacle::OpenTransaction(start))) => (
+            format!("the transaction at offset {start} is still open. Abort it if 'corelog txn list --hanging' shows it"),
+            Some(format!("corelog txn abort --topic {topic} --partition {index} --start {start}")),
+        ),
+        _ => ("no upload has failed. If the lag doesn't shrink, check the speed of the bucket and the network".to_owned(), None),
+    };
+    Some(TierFinding {
+        kind: UPLOADS_BEHIND,
+        message: format!(
+            "uploads are behind by {} and {}: {cause}",
+            format_bytes(status.pending_bytes),
+            format_seconds(status.pending_seconds)
+        ),
+        command,
+    })
+}
+
+/// Returns the offset after the corrupt records of a partition's only replica.
+fn unrepairable_end(replica: &Replica) -> Option<Offset> {
+    let partition = replica.partition();
+    let corrupt = replica.maintenance.corrupt_above(partition.local_start())?;
+    let end = corrupt.end.min(partition.high_watermark());
+    replica.assignment.is_sole_replica().then_some(end)
+}
+
+/// Returns the problem about the oldest lost object that has offsets between the two starts. The
+/// leader uploads local records again by itself.
+fn lost_object_finding(
+    topic: &str,
+    status: &TieredPartition,
+    lost: &[LostObject],
+) -> Option<TierFinding> {
+    lost.iter().find_map(|object| {
+        let start = object.offsets.start.max(status.start);
+        let end = object.offsets.end.min(status.local_start);
+        (start < end).then(|| TierFinding {
+            kind: OBJECT_LOST,
+            message: format!(
+                "offsets {start} to {} can't be read from the bucket: {}. Check its lifecycle rules. Put the object \
+                 back, or give up these and all older records",
+                end.0 - 1,
+                object.error
+            ),
+            command: Some(format!("corelog topic trim {topic} -p {} -o {end}", status.key.partition.0)),
+        })
+    })
+}
