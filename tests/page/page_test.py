@@ -233,6 +233,19 @@ def check_throttled_clients(browser):
     assert shown == [[], [MARKUP, "User:a", "consumer_byte_rate"]], shown
 
 
+def check_tiered_topics(browser):
+    sizes = {"local_bytes": 100, "remote_bytes": 200, "pending_bytes": 30, "pending_seconds": 40}
+    tiered = {"topic": "orders", "state": "bucket_error", **sizes}
+    shown = browser.run(f"""import('{PAGE}page/cluster.js').then(async ({{ clusterView }}) => {{
+        const [view, status] = [clusterView(), await (await fetch('{PAGE}api/status')).json()];
+        return [[], [{json.dumps(tiered)}]].map((topics) => {{
+            view.update({{ ...status, tiered_topics: topics, tiered_topic_count: topics.length }});
+            return [...view.node.querySelectorAll('#tiered td')].map((cell) => cell.textContent);
+        }});
+    }})""")
+    assert shown == [[], ["orders", "bucket error", "100 B", "200 B", "30 B", "40 s"]], shown
+
+
 def check_outages(browser, nodes):
     click(browser, "Cluster")
     nodes[2].kill()
@@ -267,6 +280,7 @@ def main():
         check_lists(browser)
         check_order_of_notes(browser)
         check_throttled_clients(browser)
+        check_tiered_topics(browser)
         check_outages(browser, nodes)
     print(f"the status page works; screenshots are in {DIR}")
 

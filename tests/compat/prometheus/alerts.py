@@ -1,6 +1,6 @@
 """Each alert is quiet, then fires when its trouble is provoked, and names the culprit.
 
-Five alerts, and one cause each of two more, can't be provoked within seconds. `promtool test rules` has those, in rules_test.yml.
+Nine alerts, and one cause each of two more, can't be provoked within seconds. `promtool test rules` has those, in rules_test.yml.
 """
 
 import argparse
@@ -136,7 +136,8 @@ def the_dashboard_shows_data(trial):
     for panel in json.loads(run(trial.binary, "generate", "grafana"))["panels"]:
         for target in panel.get("targets", []):
             query = target["expr"].replace("$job", "orders").replace("$__rate_interval", "1m")
-            assert trial.prometheus.values(query) or panel["title"] in may_be_empty, query
+            # This cluster has no bucket either.
+            assert trial.prometheus.values(query) or panel["title"] in may_be_empty or "corelog_tier_" in query, query
 
 
 def lag_counts_partitions_that_the_coordinator_has_no_replica_of(trial):

@@ -124,3 +124,51 @@ tests:
             exp_annotations:
               summary: "Topic audit is not being mirrored: no process reports, or the other cluster does not answer it."
               runbook_url: docs/troubleshoot.md#a-mirror-is-silent
+
+  # The leaders of one tiered topic give one alert, with the sum of their lags and the cause.
+  - interval: 15s
+    input_series:
+      - { series: 'corelog_hint{job="j",node="1",kind="tier_uploads_behind",topic="orders"}', values: _x20 1x20 }
+      - { series: 'corelog_hint{job="j",node="2",kind="tier_uploads_behind",topic="orders"}', values: _x20 1x20 }
+      - { series: 'corelog_tier_pending_bytes{job="j",node="1",topic="orders"}', values: _x20 1048576x20 }
+      - { series: 'corelog_tier_pending_bytes{job="j",node="2",topic="orders"}', values: _x20 2097152x20 }
+      - { series: 'corelog_tier_state{job="j",node="1",topic="orders",state="bucket_error"}', values: _x20 1x20 }
+      - { series: 'corelog_tier_state{job="j",node="2",topic="orders",state="bucket_error"}', values: _x20 1x20 }
+      - { series: 'corelog_tier_state{job="j",node="3",topic="orders",state="ok"}', values: _x20 1x20 }
+      - { series: 'corelog_hint{job="j",node="1",kind="tier_object_lost",topic="audit"}', values: _x20 1x20 }
+      - { series: 'corelog_hint{job="j",node="2",kind="tier_bucket_failing"}', values: _x20 1x20 }
+      - { series: 'corelog_hint{job="j",node="1",kind="tier_owner_conflict"}', values: _x20 1x20 }
+      - { series: 'corelog_hint{job="j",node="2",kind="tier_owner_conflict"}', values: _x20 1x20 }
+    alert_rule_test:
+      - { eval_time: 6m, alertname: CorelogTierUploadsBehind }
+      - eval_time: 8m
+        alertname: CorelogTierUploadsBehind
+        exp_alerts:
+          - exp_labels: { job: j, topic: orders, severity: warning }
+            exp_annotations:
+              summary: "The uploads of topic orders are behind by 3MiB (bucket_error). `corelog tier status` shows the remedy."
+              runbook_url: docs/tiered-storage.md#troubleshoot
+      - { eval_time: 4m, alertname: CorelogTierObjectLost }
+      - eval_time: 8m
+        alertname: CorelogTierObjectLost
+        exp_alerts:
+          - exp_labels: { job: j, topic: audit, severity: critical }
+            exp_annotations:
+              summary: "Old records of topic audit cannot be read: an object in the bucket is missing or corrupt."
+              runbook_url: docs/tiered-storage.md#troubleshoot
+      - { eval_time: 6m, alertname: CorelogTierBucketFailing }
+      - eval_time: 8m
+        alertname: CorelogTierBucketFailing
+        exp_alerts:
+          - exp_labels: { job: j, node: "2", severity: warning }
+            exp_annotations:
+              summary: "Requests of node 2 to the bucket fail. `corelog tier status` shows the error."
+              runbook_url: docs/tiered-storage.md#troubleshoot
+      - { eval_time: 4m, alertname: CorelogTierOwnerConflict }
+      - eval_time: 8m
+        alertname: CorelogTierOwnerConflict
+        exp_alerts:
+          - exp_labels: { job: j, severity: warning }
+            exp_annotations:
+              summary: "Another cluster has used this cluster's prefix in the bucket, so expired objects are not deleted."
+              runbook_url: docs/tiered-storage.md#the-owner-of-a-prefix

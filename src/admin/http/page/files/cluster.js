@@ -34,7 +34,8 @@ export function clusterView() {
     };
     redraw(upper, notes(status), cards(status), phases(status), nodes(status));
     lists.forEach((list) => list.update(status));
-    redraw(lower, mirrors(status, listed), clients(status, listed), throttledClients(status, listed), moves(status, listed));
+    redraw(lower, mirrors(status, listed), tieredTopics(status, listed), clients(status, listed),
+      throttledClients(status, listed), moves(status, listed));
   };
   return { node, update };
 }
@@ -184,4 +185,18 @@ function mirrors(status, listed) {
   const columns = [["topic", (mirror) => topicLink(mirror.topic), "words"], ...MIRROR_COLUMNS];
   return status.mirror_count > 0 &&
     section("mirrors", "Mirrors", "of topics in another cluster", listed("mirrors", columns, status.mirrors, status.mirror_count));
+}
+
+export const TIER_COLUMNS = [
+  ["state", ({ state }) => warnIf(!["ok", "copy_disabled"].includes(state), state.replaceAll("_", " "))],
+  ["on the leaders' disks", (tiered) => bytes(tiered.local_bytes)],
+  ["in the bucket", (tiered) => bytes(tiered.remote_bytes)],
+  ["waiting for upload", (tiered) => bytes(tiered.pending_bytes)],
+  ["longest wait", (tiered) => seconds(tiered.pending_seconds)],
+];
+
+function tieredTopics(status, listed) {
+  const columns = [["topic", (tiered) => topicLink(tiered.topic), "words"], ...TIER_COLUMNS];
+  return status.tiered_topic_count > 0 && section("tiered", "Tiered storage", "of the partitions whose leaders answer",
+    listed("tiered", columns, status.tiered_topics, status.tiered_topic_count));
 }

@@ -14,6 +14,10 @@ const LEADS = {
   mirror_silent: "Silent mirror.",
   mirror_stopped: "Stopped mirror.",
   mirror_stranded: "Stranded records.",
+  tier_object_lost: "Lost object.",
+  tier_uploads_behind: "Late uploads.",
+  tier_bucket_failing: "Bucket errors.",
+  tier_owner_conflict: "Disputed bucket.",
 };
 
 /** Whether a hint of this kind is about this subject. */
@@ -23,7 +27,7 @@ export function blames(status, kind, key, value) {
 
 export function hintNotes(status, isWanted) {
   return status.hints.filter(isWanted).map((hint) => {
-    const isGrave = hint.kind === "quorum_lost" || hint.kind === "node_down";
+    const isGrave = ["quorum_lost", "node_down", "tier_object_lost"].includes(hint.kind);
     const age = hint.since_ms !== null && el("span.faint", `(for ${seconds((status.now_ms - hint.since_ms) / 1000)})`);
     const sentence = hint.message[0].toUpperCase() + hint.message.slice(1);
     const lead = hint.kind === "hot_core" && hint.partition !== null ? "Hot partition." : LEADS[hint.kind];
@@ -35,6 +39,8 @@ export function hintNotes(status, isWanted) {
 export function notes(status) {
   // The hint says the same.
   const isTold = (finding) => (finding.kind === "controller_quorum_lost" && blames(status, "quorum_lost", "node", null)) ||
+    (finding.kind === "tier_bucket_failing" && blames(status, finding.kind, "node", finding.node)) ||
+    (finding.kind === "tier_owner_conflict" && blames(status, finding.kind, "topic", null)) ||
     (finding.partition && blames(status, finding.kind, "topic", finding.partition[0]));
   const findings = status.findings.filter((finding) => !isTold(finding)).map((finding) => {
     const more = finding.partition_count > 1 ? ` and ${count(finding.partition_count - 1)} more` : "";

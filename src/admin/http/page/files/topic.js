@@ -1,6 +1,6 @@
 // The view of one topic: its figures, groups, settings, partitions and records.
 
-import { MIRROR_COLUMNS } from "./cluster.js";
+import { MIRROR_COLUMNS, TIER_COLUMNS } from "./cluster.js";
 import { figure } from "./lists.js";
 import { gapNotes, pager, place, source } from "./live.js";
 import { hintNotes } from "./notes.js";
@@ -25,8 +25,10 @@ export function topicView(topic) {
     records.node, section("partitions", "Partitions", "click one for its newest records", partitions.failure, rows), settings);
   const update = (status) => {
     const mirror = status.mirrors?.find((one) => one.topic === topic);
+    const tiered = status.tiered_topics?.find((one) => one.topic === topic);
     redraw(hints, hintNotes(status, (hint) => hint.topic === topic),
-      mirror && section("mirror", "Mirror", null, table(MIRROR_COLUMNS, [mirror])));
+      mirror && section("mirror", "Mirror", null, table(MIRROR_COLUMNS, [mirror])),
+      tiered && section("tiered", "Tiered storage", null, table(TIER_COLUMNS, [tiered])));
     about.refresh();
     partitions.refresh();
   };
