@@ -25,7 +25,8 @@ pub enum Error {
     EpochUnknown,
     /// The offset is below the log start or above the log end.
     OffsetOutOfRange { start: Offset, end: Offset },
-    /// The leader has not yet committed an entry of its own term. Retriable.
+    /// The leader has not yet committed an entry of its own term, or the records are in the bucket
+    /// and not available here at present. Retriable.
     OffsetNotAvailable,
     /// Too few replicas are in sync or able to store records, so nothing was appended. Retriable.
     NotEnoughReplicas,
@@ -110,7 +111,7 @@ impl fmt::Display for Error {
             Error::OffsetOutOfRange { start, end } => {
                 write!(f, "the offset is not within {start} to {end}")
             }
-            Error::OffsetNotAvailable => f.write_str("the new leader is not ready yet"),
+            Error::OffsetNotAvailable => f.write_str("the new leader is not ready yet, or the bucket has not delivered the records"),
             Error::NotEnoughReplicas => f.write_str(
                 "too few replicas are in sync: fewer than a quorum or than min.insync.replicas \
                  store this partition's records; `corelog cluster health` names the others",

@@ -20,6 +20,7 @@
 //! | `view` | read-only access to a shard; routes for clients |
 //! | `metadata`, `coordinators` | controller, startup; group, transaction, share coordinators |
 //! | `replica` | one partition's replica: append, commit, read, retention |
+//! | `tier_cache` | the batches downloaded from the bucket; read-ahead and eviction |
 //! | `step` | a step's inputs and outputs: messages between cores, effects, jobs |
 //! | `remote` | the calls between nodes, and their frames |
 //! | `status` | leaders, ISR, reachable nodes and findings, as one core tracks them |
@@ -41,6 +42,7 @@ pub mod sample;
 mod shard;
 mod status;
 mod step;
+mod tier_cache;
 mod util;
 mod view;
 
@@ -52,7 +54,7 @@ pub use api::{
     MarkerEpochRule, MarkerPart, MirrorHolder, MirrorLogRange, MirrorPart, OffsetLookupResult,
     OffsetQuery, Outcomes, PartitionKey, PartitionRoute, PartitionSize, ProducePart,
     ProduceRequest, ProducedBatch, ProducerInfo, ProducerTransactionStatus, QuorumStatus,
-    RemainingReplica, ReplicaTraffic, ShardCounters, TransactionStatusPart,
+    RecordLocation, RemainingReplica, ReplicaTraffic, ShardCounters, TransactionStatusPart,
     TransactionVerification, TrimPart,
 };
 pub use core::{

@@ -132,7 +132,7 @@ async fn find_unstable_outcome(
     None
 }
 
-/// Fetches from a partition that this node leads, without waiting for new records.
+/// Fetches from a partition that this node leads. Waits for a download, but not for new records.
 async fn fetch_at(
     broker: &Broker,
     key: PartitionKey,
@@ -140,7 +140,7 @@ async fn fetch_at(
     isolation: Isolation,
     bytes_max: u64,
 ) -> Option<FetchedPartition> {
-    let request = FetchRequest {
+    let mut request = FetchRequest {
         source: FetchSource::Leader,
         isolation,
         wait_max: Duration::ZERO,
@@ -153,5 +153,11 @@ async fn fetch_at(
             bytes_max,
         }],
     };
+    let fetched = broker.fetch(request.clone()).await.pop()?.ok()?;
+    if !fetched.is_downloading() {
+        return Some(fetched);
+    }
+    request.wait_max = LOOKUP_TIME_MAX;
+    request.bytes_min = 1;
     broker.fetch(request).await.pop()?.ok()
 }

@@ -13,7 +13,7 @@ pub use types::{
     MarkerEpochRule, MarkerPart, MirrorHolder, MirrorLogRange, MirrorPart, OffsetLookupResult,
     OffsetQuery, Outcomes, PartitionKey, PartitionRoute, PartitionSize, ProducePart,
     ProduceRequest, ProducedBatch, ProducerInfo, ProducerTransactionStatus, QuorumStatus,
-    RemainingReplica, ReplicaTraffic, ShardCounters, TransactionStatusPart,
+    RecordLocation, RemainingReplica, ReplicaTraffic, ShardCounters, TransactionStatusPart,
     TransactionVerification, TrimPart,
 };
 pub(crate) use types::{ClockReport, InspectionResult, ReplicaInspection};

@@ -166,13 +166,32 @@ pub struct FetchedPartition {
     /// Whether more records are readable right now. Either they didn't fit into this response, or a
     /// disk read ended before them.
     pub has_more: bool,
+    pub location: RecordLocation,
     /// The leader's epoch, if that leader has not established its high watermark yet. A fetch waits
     /// for the high watermark as it does for records, and fails with `NotLeader` if the wait
     /// expires.
     pub(crate) unready_epoch: Option<LeaderEpoch>,
 }
 
+/// The place of the record that a fetch has requested.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum RecordLocation {
+    /// The replicas have the record, or it is not written yet.
+    #[default]
+    Local,
+    /// The offset is below the local start, so only the leader serves it.
+    Bucket,
+    /// Like `Bucket`, and the download has not finished. The result has no batches, although the
+    /// partition has some. A waiting fetch is woken when they arrive.
+    Downloading,
+}
+
 impl FetchedPartition {
+    /// Returns whether batches are missing only because their download has not finished.
+    pub fn is_downloading(&self) -> bool {
+        self.location == RecordLocation::Downloading
+    }
+
     /// Sets the batches that a read returned, and records whether more exist below `read_end`.
     ///
     /// `at_least_one_batch` means that the read would have returned a first batch of any size. An
@@ -228,10 +247,12 @@ pub enum OffsetQuery {
     AtTime(TimestampMs),
     /// The record with the largest timestamp.
     MaxTimestamp,
-    /// The earliest offset on local disk. It equals `Earliest`, because there is no tiered storage.
+    /// The earliest offset on local disk.
     EarliestLocal,
-    /// The latest offset in tiered storage. This query never has a match.
+    /// The last offset in the bucket, if there is one.
     LatestTiered,
+    /// The first offset that is not uploaded yet, if the topic is tiered.
+    EarliestPendingUpload,
 }
 
 /// The offset lookup for one partition of a ListOffsets request.

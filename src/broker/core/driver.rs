@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use corelog_base::{GroupId, HardState, NodeId, TopicId};
 use corelog_consensus::StateLoss;
-use corelog_log::Log;
+use corelog_log::{Log, LogEnd};
 use corelog_rt::{Gate, Runtime};
 
 use super::core::Core;
+use super::tier::log_confirmation;
 use super::{inspect, peers};
 use crate::api::{InspectionResult, ReplicaInspection};
 use crate::remote::{PeerRequest, PeerResponse, SegmentRequest};
@@ -75,6 +76,10 @@ impl repair::RepairDriver for Rc<Core> {
         inspection: ReplicaInspection,
     ) -> Option<InspectionResult> {
         inspect::inspect_replica(self, node, group, inspection).await
+    }
+
+    async fn has_uploaded(&self, group: GroupId, end: LogEnd) -> bool {
+        log_confirmation::has_uploaded(self, group, end).await
     }
 
     fn detach_for_snapshot(&self, job: &InstallSnapshotJob) -> Option<(HardState, StateLoss)> {

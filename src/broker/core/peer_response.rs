@@ -65,9 +65,12 @@ pub(super) fn response_traffic(response: &PeerResponse) -> FramePriority {
 ///
 /// # Errors
 /// `NotLeader` if the leader has no high watermark yet. `TooLarge` above [`ORIGINAL_BYTES_MAX`].
+/// `OffsetNotAvailable` during a download from the bucket.
 fn concat_batches(fetched: FetchedPartition) -> Result<Bytes> {
     let fetched = fetched.require_high_watermark()?;
-    if fetched.bytes() <= ORIGINAL_BYTES_MAX as u64 {
+    if fetched.is_downloading() {
+        Err(Error::OffsetNotAvailable)
+    } else if fetched.bytes() <= ORIGINAL_BYTES_MAX as u64 {
         Ok(fetched.batches.concat().into())
     } else {
         Err(Error::TooLarge)
@@ -85,6 +88,15 @@ mod tests {
         let traffic = |bytes| response_traffic(&PeerResponse::Status(vec![0; bytes].into()));
         assert_eq!(traffic(256 << 10), FramePriority::Urgent);
         assert_eq!(traffic((256 << 10) + 1), FramePriority::Bulk);
+    }
+
+    #[test]
+    fn a_download_does_not_report_that_an_original_is_gone() {
+        let read = FetchedPartition {
+            location: crate::RecordLocation::Downloading,
+            ..FetchedPartition::default()
+        };
+        assert_eq!(concat_batches(read), Err(Error::OffsetNotAvailable));
     }
 
     #[test]

@@ -3,6 +3,7 @@
 
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use corelog_base::{NodeId, Offset};
@@ -12,6 +13,11 @@ use crate::api::{OffsetQuery, PartitionKey};
 use crate::core::{call_leader, status_exchange};
 use crate::remote::{ForwardedRequest, PeerResponse};
 use crate::{Broker, Error, Result};
+
+/// How long a read for the status page waits for a download from the bucket.
+const DOWNLOAD_WAIT_MAX: Duration = Duration::from_millis(2500);
+/// The pause between two attempts of such a read.
+const DOWNLOAD_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl Broker {
     /// Returns this core's current image of the metadata, which another thread may keep and read.
@@ -64,15 +70,22 @@ impl Broker {
     }
 
     /// Reads committed batches from `offset` on, from whichever node leads the partition. Returns
-    /// at most 256 KiB, or one batch that is larger.
+    /// at most 256 KiB, or one batch that is larger. Waits briefly for records from the bucket.
     ///
     /// # Errors
     /// Those of a fetch; `TooLarge` for a batch above 32 MiB; `TimedOut` if the other node doesn't
     /// answer.
     pub async fn read_at_leader(&self, key: PartitionKey, offset: Offset) -> Result<Bytes> {
-        match call_leader(&self.0, key, |group| ForwardedRequest::Read(group, offset)).await? {
-            PeerResponse::Records(read) => read,
-            _ => Err(Error::TimedOut),
+        let rt = &self.0.rt;
+        let deadline = rt.now() + DOWNLOAD_WAIT_MAX;
+        loop {
+            match call_leader(&self.0, key, |group| ForwardedRequest::Read(group, offset)).await? {
+                PeerResponse::Records(Err(Error::OffsetNotAvailable)) if rt.now() < deadline => {
+                    rt.sleep(DOWNLOAD_POLL_INTERVAL).await
+                }
+                PeerResponse::Records(read) => return read,
+                _ => return Err(Error::TimedOut),
+            }
         }
     }
 }

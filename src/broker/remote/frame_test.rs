@@ -150,7 +150,8 @@ fn each_request_has_a_sample() {
             OffsetQuery::MaxTimestamp,
             OffsetQuery::EarliestLocal,
             OffsetQuery::LatestTiered,
-        ]
+        ],
+        never_sent: OffsetQuery::EarliestPendingUpload
     );
     let markers = pick!(peer_requests(), PeerRequest::Markers(markers) => markers).concat();
     let rules = markers.iter().map(|marker| marker.epoch_rule);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use corelog_base::{GroupId, HardState, NodeId, TopicId};
 use corelog_consensus::StateLoss;
-use corelog_log::{Log, RestoredGroup};
+use corelog_log::{Log, LogEnd, RestoredGroup};
 use corelog_rt::Gate;
 
 use super::state::RepairState;
@@ -73,6 +73,9 @@ pub(crate) trait RepairDriver: replication::ReplicationDriver {
         group: GroupId,
         inspection: ReplicaInspection,
     ) -> Option<InspectionResult>;
+
+    /// Whether the bucket has the last record of a log that ends at `end`, in the same term.
+    async fn has_uploaded(&self, group: GroupId, end: LogEnd) -> bool;
 
     /// Takes a group out of consensus, so that a snapshot can replace its log. Returns the hard
     /// state and the state loss that the new log must record, or `None` if the snapshot is

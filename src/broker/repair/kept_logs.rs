@@ -2,7 +2,7 @@
 //! deleted at once.
 //!
 //! Such a log is deleted once a quorum of the partition's replicas confirms it. A replica confirms
-//! if it has committed the same records and has found no corruption, or if its log starts after
+//! if it has committed the same records and has found no corruption, or if the topic starts after
 //! them. Until then the log stays, and the health report names it.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -11,6 +11,7 @@
 //! | `force` | force-reconfigures a partition to one replica |
 //! | `leaderless` | chooses that replica |
 //! | `kept_logs` | deletes the logs of former replicas, once a quorum confirms their records |
+//! | `tiered_logs` | confirms such a log if its records are only in the bucket |
 //! | `recovery` | force-reconfigures a stopped node's groups when the controller quorum is lost |
 //!
 //! A step reads the shard through a [`View`](crate::view::View). It changes only [`RepairState`],
@@ -28,6 +29,7 @@ pub(crate) mod scrub;
 pub(crate) mod segments;
 pub(crate) mod snapshot;
 mod state;
+mod tiered_logs;
 
 pub(crate) use cx::{RepairContext, RepairDriver, RepairEvent};
 pub(crate) use state::RepairState;

@@ -8,6 +8,7 @@ use corelog_base::{GroupId, Offset};
 use super::blocks;
 use super::cx::{RepairContext, RepairDriver};
 use super::state::ScrubStatus;
+use super::tiered_logs::{ends_in_bucket, is_confirmed_by_leader, may_fill_gap};
 use crate::api::{InspectionResult, ReplicaInspection};
 use crate::replica::condition::ReplicaCondition;
 use crate::step::job::{ConfirmLogJob, Job};
@@ -44,11 +45,15 @@ pub(crate) fn handle_inspection(
 /// file may have disappeared since it was last read.
 pub(crate) async fn confirm_on_disk(core: &impl RepairDriver, job: ConfirmLogJob) {
     let has_files = core.log().has_all_files(job.group).await;
+    let needs_leader = core.repair(|cx| ends_in_bucket(&cx.view, job.group, job.end));
+    let is_uploaded = needs_leader && is_confirmed_by_leader(core, job.group, job.end).await;
     // Inspect again, because the replica may have changed during the check.
     core.repair(|cx| {
+        let is_tier_intact = (is_uploaded || !ends_in_bucket(&cx.view, job.group, job.end))
+            && !may_fill_gap(&cx.view, job.group, job.end);
         let report = inspect(cx, job.group, ReplicaInspection::HoldsLog(job.end)).map(|report| {
             InspectionResult {
-                holds_log: report.holds_log && has_files,
+                holds_log: report.holds_log && has_files && is_tier_intact,
                 ..report
             }
         });

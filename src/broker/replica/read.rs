@@ -11,7 +11,7 @@ use super::transfer::awaits_new_leader;
 use crate::api::items::{EpochLookupItem, FetchItem, ListOffsetItem, TransactionStatusItem};
 use crate::api::{
     EpochLookupResult, FetchSource, FetchedPartition, Isolation, OffsetLookupResult, OffsetQuery,
-    ProducerInfo, ProducerTransactionStatus,
+    ProducerInfo, ProducerTransactionStatus, RecordLocation,
 };
 use crate::step::job::{OffsetLookup, PartitionRead};
 use crate::{Error, Result};
@@ -51,7 +51,8 @@ pub(crate) struct PartitionReadOptions {
 
 impl ReplicaReader<'_> {
     /// Fetches batches from this partition. Returns them if they are in memory, or else a plan for
-    /// the disk.
+    /// the disk. Below the local start it returns [`RecordLocation::Downloading`], and the shard
+    /// adds the batches from its cache.
     ///
     /// # Errors
     /// If this replica may not serve the fetch, the leader epoch doesn't match, the offset is out
@@ -69,7 +70,7 @@ impl ReplicaReader<'_> {
             // A standby that follows deletions trims its log as soon as it has passed the records.
             FetchSource::ReverseMirror => item
                 .offset
-                .clamp(partition.local_start(), partition.visible_start()),
+                .clamp(partition.topic_start(), partition.visible_start()),
             FetchSource::Leader | FetchSource::AnyReplica => partition.visible_start(),
         };
         let end = partition.high_watermark();
@@ -98,6 +99,16 @@ impl ReplicaReader<'_> {
             item.offset > partition.next_offset() && !partition.role().uses_source_ids();
         if item.offset < start || is_beyond_end {
             return Err(Error::OffsetOutOfRange { start, end });
+        }
+        if item.offset < partition.local_start() {
+            if is_follower_read {
+                return Err(Error::OffsetNotAvailable);
+            }
+            let location = RecordLocation::Downloading;
+            return Ok(PartitionRead::Done(Ok(FetchedPartition {
+                location,
+                ..fetched
+            })));
         }
         let read_end = match options.isolation {
             Isolation::Uncommitted => end,
@@ -191,17 +202,33 @@ impl ReplicaReader<'_> {
         }
     }
 
-    /// Converts a log's read error into the client's error: `OffsetOutOfRange` if the log start has
-    /// passed `from` meanwhile, or else `Storage`.
-    pub(crate) fn map_read_error(&self, from: Option<Offset>, error: &corelog_log::Error) -> Error {
+    /// Whether `offset` lies between the topic start and the local start.
+    pub(crate) fn is_only_in_bucket(&self, offset: Offset) -> bool {
         let partition = &self.replica.partition;
-        let start = partition.visible_start();
-        let end = partition.high_watermark();
-        if from.is_some_and(|from| from < partition.local_start()) {
-            Error::OffsetOutOfRange { start, end }
+        (partition.topic_start()..partition.local_start()).contains(&offset)
+    }
+
+    /// Returns the error for a disk read from `offset`, if the local start has passed it meanwhile.
+    /// Only deleted records are out of range, because consumers jump on that error.
+    fn overtaken_error(&self, offset: Offset) -> Option<Error> {
+        let partition = &self.replica.partition;
+        if offset >= partition.local_start() {
+            None
+        } else if self.is_only_in_bucket(offset) {
+            Some(Error::OffsetNotAvailable)
         } else {
-            Error::Storage(error.to_string())
+            Some(Error::OffsetOutOfRange {
+                start: partition.visible_start(),
+                end: partition.high_watermark(),
+            })
         }
+    }
+
+    /// Converts a log's read error into the client's error. That is `Storage`, unless the local
+    /// start has passed `from` meanwhile.
+    pub(crate) fn map_read_error(&self, from: Option<Offset>, error: &corelog_log::Error) -> Error {
+        from.and_then(|from| self.overtaken_error(from))
+            .unwrap_or_else(|| Error::Storage(error.to_string()))
     }
 
     /// Adds to a `read_committed` fetch result the aborted transactions that overlap its batches.
@@ -210,8 +237,8 @@ impl ReplicaReader<'_> {
     /// since they were read.
     ///
     /// # Errors
-    /// If the log start passed the offset or the replica was rebuilt while the disk was read. The
-    /// list of aborted transactions may be incomplete then.
+    /// If the local start passed the offset or the replica was rebuilt while the disk was read.
+    /// The list of aborted transactions may be incomplete then.
     pub(crate) fn attach_aborted(
         &self,
         item: &FetchItem,
@@ -226,13 +253,8 @@ impl ReplicaReader<'_> {
             return Ok(FetchWithAborted::Complete(fetched));
         };
         let partition = &self.replica.partition;
-        let start = partition.local_start();
-        let high_watermark = partition.high_watermark();
-        if item.offset < start {
-            return Err(Error::OffsetOutOfRange {
-                start,
-                end: high_watermark,
-            });
+        if let Some(error) = self.overtaken_error(item.offset) {
+            return Err(error);
         }
         if end > partition.last_stable() {
             // The replica was rebuilt while the disk was read, and has not applied these
@@ -282,16 +304,28 @@ impl ReplicaReader<'_> {
                 epoch: epoch.unwrap_or(LeaderEpoch::UNKNOWN),
             }))
         };
+        // Only a footer has the epoch of a tiered offset, and these queries need no bucket.
+        let with_local_epoch = |offset: Offset| {
+            let epoch = partition
+                .epochs()
+                .epoch_at(offset)
+                .or(partition.leading_epoch());
+            resolved(offset, epoch.filter(|_| offset >= partition.local_start()))
+        };
+        let tier_state = partition
+            .tier_state()
+            .filter(|_| self.replica.assignment.settings.tiering.is_enabled);
+        let no_match = OffsetLookup::Done(Ok(OffsetLookupResult::NONE));
         Ok(match item.query {
             OffsetQuery::Latest => resolved(end, partition.leading_epoch()),
-            OffsetQuery::Earliest | OffsetQuery::EarliestLocal => {
-                let epoch = partition
-                    .epochs()
-                    .epoch_at(start)
-                    .or(partition.leading_epoch());
-                resolved(start, epoch)
-            }
-            OffsetQuery::LatestTiered => OffsetLookup::Done(Ok(OffsetLookupResult::NONE)),
+            OffsetQuery::Earliest => with_local_epoch(start),
+            OffsetQuery::EarliestLocal => with_local_epoch(partition.local_start().max(start)),
+            OffsetQuery::LatestTiered => tier_state
+                .and_then(|state| state.rows().last())
+                .map_or(no_match, |row| with_local_epoch(row.end.plus(-1))),
+            OffsetQuery::EarliestPendingUpload => tier_state.map_or(no_match, |state| {
+                with_local_epoch(state.uploaded_end().max(start))
+            }),
             OffsetQuery::AtTime(time) => OffsetLookup::AtTime {
                 group,
                 time,

@@ -7,7 +7,7 @@
 //!
 //! | the event comes from | file |
 //! |---|---|
-//! | a client, through the handle | `requests` |
+//! | a client, through the handle | `requests`, `tiered_reads` |
 //! | consensus | `outputs` |
 //! | the log | `log_events`, `checkpoints` |
 //! | the metadata | `lifecycle`, `removal` |
@@ -34,6 +34,7 @@ mod samples;
 // The shard itself: the other files are its steps.
 #[allow(clippy::module_inception)]
 mod shard;
+mod tiered_reads;
 pub(crate) mod timers;
 mod waiting;
 

@@ -8,6 +8,7 @@ use corelog_partition::AppendOrigin;
 
 use super::repairs::run_repair_step;
 use super::shard::Shard;
+use super::tiered_reads::read_tiered;
 use crate::api::items::{FetchItem, ListOffsetItem, MarkerItem, TrimItem};
 use crate::api::{Acks, PartitionSize, ProducedBatch};
 use crate::repair::{force, scrub};
@@ -414,7 +415,13 @@ pub(crate) fn read_partition(
             epoch: shard.leadership(item.group).epoch,
         }));
     }
-    part.unwrap_or_else(|error| PartitionRead::Done(Err(error)))
+    let failed = |error| PartitionRead::Done(Err(error));
+    match part {
+        Ok(PartitionRead::Done(Ok(fetched))) if fetched.is_downloading() => {
+            read_tiered(shard, item, share, fetched).unwrap_or_else(failed)
+        }
+        part => part.unwrap_or_else(failed),
+    }
 }
 
 /// Handles ListOffsets. Replies at once if all offsets are known in memory, and otherwise queues a

@@ -35,6 +35,7 @@ use crate::status::tier_owner::OwnerStatus;
 use crate::step::effects::Effects;
 use crate::step::job::{Job, LoadCoordinatorJob};
 use crate::step::message::{METADATA_CORE, ReplyTo, ShardReply};
+use crate::tier_cache::TierCache;
 use crate::view::View;
 use crate::{Error, Result};
 
@@ -60,6 +61,8 @@ pub(crate) struct Shard {
     pub(super) coordinators: Coordinators,
     pub(super) raft: RaftGroups,
     pub(super) waiting: WaitingRequests,
+    /// The downloads from the bucket. `None` in a cluster without one.
+    pub(super) tier_cache: Option<Box<TierCache>>,
     /// The last known leader of each group in the cluster.
     pub(super) leaders: LeaderCache,
     /// The unreachable nodes and the out-of-sync replicas of the cluster.
@@ -126,6 +129,7 @@ impl Shard {
             conditions: ReplicaConditions::default(),
             coordinators: Coordinators::default(),
             waiting: WaitingRequests::default(),
+            tier_cache: None,
             leaders: LeaderCache::default(),
             status: ClusterStatus::default(),
             tier_owner: OwnerStatus::default(),

@@ -28,6 +28,9 @@ const SMALL_REQUEST_BYTES_MAX: u64 = 16 << 10;
 const LARGE_REQUEST_WAIT_MAX: Duration = Duration::from_millis(100);
 /// The longest wait of any fetch, so that a client's mistake holds no resources for hours.
 const FETCH_WAIT_MAX: Duration = Duration::from_secs(300);
+/// How long a fetch that doesn't wait for new records waits for old ones from the bucket. This is
+/// the default of Kafka's `remote.fetch.max.wait.ms`.
+const DOWNLOAD_WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// The broker to read from, and the memory pool for the records of responses.
 pub(crate) struct ReadResources<'a> {
@@ -44,6 +47,15 @@ fn fetched_bytes(outcomes: &Outcomes<FetchedPartition>) -> u64 {
 /// Whether any partition has more records than the read's size limit allowed.
 fn is_any_truncated(outcomes: &Outcomes<FetchedPartition>) -> bool {
     outcomes.iter().flatten().any(|fetched| fetched.has_more)
+}
+
+/// Whether a read has no records at all, although a partition has some in the bucket.
+pub(crate) fn is_empty_during_download(outcomes: &Outcomes<FetchedPartition>) -> bool {
+    outcomes
+        .iter()
+        .flatten()
+        .any(FetchedPartition::is_downloading)
+        && fetched_bytes(outcomes) == 0
 }
 
 /// A client's read from a set of partitions, which may wait for records. Both protocols use it.
@@ -107,6 +119,35 @@ impl FetchOperation {
             }
         })
         .await
+    }
+
+    /// Whether the client wants only the records that exist, and doesn't wait for new ones.
+    pub(crate) fn is_immediate(&self) -> bool {
+        self.wait_max.is_zero() || self.bytes_min == 0
+    }
+
+    /// Repeats an immediate fetch that [was empty during a download](is_empty_during_download). It
+    /// waits briefly, and then fails the partitions that are still downloading.
+    ///
+    /// Such a client takes an empty response for the absence of records. A mirror would skip its
+    /// comparison of the last batches.
+    pub(crate) async fn wait_for_downloads(
+        &mut self,
+        authorizer: &Authorizer<'_>,
+        resources: &ReadResources<'_>,
+        wait_limit: Duration,
+    ) -> (Outcomes<FetchedPartition>, Option<Credit>) {
+        self.wait_max = DOWNLOAD_WAIT_MAX;
+        self.bytes_min = 1;
+        let (mut outcomes, credit) = self.run_authorized(authorizer, resources, wait_limit).await;
+        if is_empty_during_download(&outcomes) {
+            for outcome in &mut outcomes {
+                if outcome.as_ref().is_ok_and(FetchedPartition::is_downloading) {
+                    *outcome = Err(Error::OffsetNotAvailable);
+                }
+            }
+        }
+        (outcomes, credit)
     }
 
     /// Runs the fetch, and records in the session whether the client has caught up.

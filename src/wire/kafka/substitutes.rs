@@ -56,6 +56,8 @@ const SUBSTITUTES: &[(ApiKey, E, i16, E)] = &[
 
     (Produce, E::KAFKA_STORAGE_ERROR, 4, E::NOT_LEADER_OR_FOLLOWER),
     (Fetch, E::KAFKA_STORAGE_ERROR, 6, E::NOT_LEADER_OR_FOLLOWER),
+    // Consumers expect this code since KIP-392. An outage of the bucket must not end older ones.
+    (Fetch, E::OFFSET_NOT_AVAILABLE, 11, E::NOT_LEADER_OR_FOLLOWER),
     (ListOffsets, E::OFFSET_NOT_AVAILABLE, 5, E::LEADER_NOT_AVAILABLE),
     (DeleteTopics, E::TOPIC_DELETION_DISABLED, 3, E::INVALID_REQUEST),
     // A topic may be deleted after its name was resolved to an id.

@@ -1,13 +1,16 @@
 //! Serves the client reads that need the disk: fetches, and offset lookups by timestamp.
 
+use std::ops::Range;
 use std::rc::Rc;
 
-use corelog_base::{GroupId, Offset};
+use corelog_base::{GroupId, Offset, TimestampMs};
+use corelog_rt::join_all;
 
 use super::aborted_spill;
 use crate::api::items::FetchItem;
 use crate::api::{FetchedPartition, Isolation, OffsetLookupResult};
 use crate::core::core::Core;
+use crate::core::tier::time_search::TimeSearch;
 use crate::replica::PartitionReadOptions;
 use crate::shard::{Shard, requests};
 use crate::step::job::{FetchJob, ListOffsetsJob, OffsetLookup, PartitionRead};
@@ -22,10 +25,10 @@ use crate::{Error, Result};
 pub(crate) const DISK_TURNS: u64 = 32;
 
 /// Reads the partitions of a fetch that need the disk, and sends the reply.
-pub(super) async fn run_fetch(core: &Rc<Core>, job: FetchJob) {
+pub(super) async fn run_fetch(core: &Rc<Core>, mut job: FetchJob) {
     let mut outcomes = Vec::new();
-    for (item, part) in job.items.iter().zip(job.parts) {
-        outcomes.push(read_partition(core, job.reply_to, item, job.isolation, part).await);
+    for (item, part) in job.items.iter().zip(std::mem::take(&mut job.parts)) {
+        outcomes.push(complete_read(core, &job, item, part).await);
     }
     // Some partitions were skipped to leave space for the disk reads. Those reads may have returned
     // nothing, after compaction or an error. Then read the skipped partitions now, or they would
@@ -44,14 +47,7 @@ pub(super) async fn run_fetch(core: &Rc<Core>, job: FetchJob) {
                 min_one_batch: true,
             };
             let read = |shard: &mut Shard| requests::read_partition(shard, item, options);
-            *outcome = read_partition(
-                core,
-                job.reply_to,
-                item,
-                job.isolation,
-                core.shard.with(read),
-            )
-            .await;
+            *outcome = complete_read(core, &job, item, core.shard.with(read)).await;
             is_empty = !has_batches(outcome);
         }
     }
@@ -65,8 +61,49 @@ pub(super) async fn run_fetch(core: &Rc<Core>, job: FetchJob) {
     );
 }
 
-/// Completes the fetch of one partition: reads its batches from disk if needed, and adds their
-/// aborted transactions.
+/// Completes the fetch of one partition. Repeats it from the bucket if the local start has
+/// overtaken a disk read, whose segment or aborted transactions may be gone.
+async fn complete_read(
+    core: &Rc<Core>,
+    job: &FetchJob,
+    item: &FetchItem,
+    mut part: PartitionRead,
+) -> Result<FetchedPartition> {
+    loop {
+        let plan = match part {
+            PartitionRead::Done(outcome) => return outcome,
+            PartitionRead::NeedsDisk { plan, .. } | PartitionRead::NeedsAborted { plan, .. } => {
+                plan
+            }
+        };
+        // The plan begins at the local start if the bucket has no batch from the requested offset.
+        let local_item = FetchItem {
+            offset: plan.from,
+            ..*item
+        };
+        let outcome = read_partition(core, job.reply_to, &local_item, job.isolation, part).await;
+        let options = PartitionReadOptions {
+            source: job.source,
+            isolation: job.isolation,
+            bytes_max: u64::from(plan.bytes_max),
+            min_one_batch: plan.at_least_one,
+        };
+        let repeated = core.shard.with(|shard| {
+            let is_overtaken = shard.reader(item.group).ok()?.is_only_in_bucket(plan.from);
+            is_overtaken.then(|| requests::read_partition(shard, item, options))
+        });
+        match repeated {
+            Some(repeated) => part = repeated,
+            None => return outcome,
+        }
+        if let PartitionRead::Done(Ok(fetched)) = &mut part {
+            // Without a watch, the end of the download would wake nobody. So end the wait now.
+            fetched.has_more |= fetched.is_downloading() && !job.has_watch;
+        }
+    }
+}
+
+/// Reads one partition's batches from disk if needed, and adds their aborted transactions.
 async fn read_partition(
     core: &Rc<Core>,
     reply_to: ReplyTo,
@@ -112,31 +149,49 @@ async fn read_partition(
     }
 }
 
-/// Runs the lookups of a ListOffsets request one by one, and sends the reply.
+/// Runs the lookups of a ListOffsets request, and sends the reply. It searches the local logs one
+/// by one, and then the bucket for all partitions at once.
 pub(super) async fn run_offset_lookups(core: &Rc<Core>, job: ListOffsetsJob) {
     let mut outcomes = Vec::new();
+    let mut searches = Vec::new();
     for lookup in job.lookups {
-        outcomes.push(look_up_offset(core, job.reply_to, lookup).await);
+        let (group, time, offsets) = match lookup {
+            OffsetLookup::Done(outcome) => {
+                outcomes.push(outcome);
+                searches.push(None);
+                continue;
+            }
+            OffsetLookup::AtTime {
+                group,
+                time,
+                offsets,
+            } => (group, Some(time), offsets),
+            OffsetLookup::MaxTimestamp { group, offsets } => (group, None, offsets),
+        };
+        outcomes.push(look_up_offset(core, job.reply_to, group, time, offsets.clone()).await);
+        searches.push(TimeSearch::new(core, group, time, offsets).map(Box::new));
     }
+    join_all(
+        outcomes
+            .iter_mut()
+            .zip(searches)
+            .filter_map(|(outcome, search)| {
+                let (search, local) = search.zip(outcome.clone().ok())?;
+                Some(async move { *outcome = search.run(local).await })
+            }),
+    )
+    .await;
     core.deliver_reply(job.reply_to, ShardReply::ListOffsets(outcomes));
 }
 
 /// Searches the log for the first offset at or after a time, or for that of the largest timestamp.
-/// Returns at once if `lookup` already has its result.
 async fn look_up_offset(
     core: &Core,
     reply_to: ReplyTo,
-    lookup: OffsetLookup,
+    group: GroupId,
+    time: Option<TimestampMs>,
+    offsets: Range<Offset>,
 ) -> Result<OffsetLookupResult> {
-    let (group, time, offsets) = match lookup {
-        OffsetLookup::Done(outcome) => return outcome,
-        OffsetLookup::AtTime {
-            group,
-            time,
-            offsets,
-        } => (group, Some(time), offsets),
-        OffsetLookup::MaxTimestamp { group, offsets } => (group, None, offsets),
-    };
     let _turn = wait_for_disk_turn(core, reply_to, group).await?;
     let result = match time {
         Some(time) => core.log.offset_at_time_within(group, time, offsets).await,

@@ -27,6 +27,7 @@ fn spawn_loops(core: &Rc<Core>) {
         core.spawn_tier_task(owner::check_tokens_loop(Rc::clone(core)));
         core.spawn_tier_task(deleted_topics::deleted_topics_loop(Rc::clone(core)));
     }
+    core.spawn_tier_task(super::downloads::run(Rc::clone(core)));
     tracing::debug!(core = core.rt.core().0, "tiered storage starts");
     core.spawn_tier_task(super::retention::retention_read_loop(Rc::clone(core)));
 }

@@ -4,9 +4,10 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use corelog_base::BucketLocation;
-use corelog_rt::Shared;
+use corelog_rt::{Credits, Shared};
 use corelog_tier::{Bucket, BucketConnector, Error, TierOptions};
 
+use super::footer_cache::FooterCache;
 use super::leader_polls::ChoreQueues;
 use super::metered_bucket::{BucketCounters, MeteredBucket};
 use super::setup::TierSetup;
@@ -17,6 +18,9 @@ use crate::core::core::Core;
 pub(crate) struct CoreTier {
     pub(crate) options: TierOptions,
     connector: Rc<dyn BucketConnector>,
+    pub(super) footers: FooterCache,
+    /// The memory for the blocks that searches by time download.
+    pub(super) search_memory: Credits,
     /// The location that the metadata had at the last request, and its handle.
     opened: Shared<Option<(BucketLocation, Rc<dyn Bucket>)>>,
     counters: Shared<BucketCounters>,
@@ -32,6 +36,9 @@ impl CoreTier {
         Self {
             options: setup.options,
             connector: setup.connector,
+            // Each gets a sixteenth of the half that is for downloads.
+            footers: FooterCache::new(setup.options.memory_bytes / 32),
+            search_memory: Credits::new(setup.options.memory_bytes / 32),
             opened: Shared::new(None),
             counters: Shared::new(BucketCounters::default()),
             last_error: Shared::new(None),

@@ -17,6 +17,7 @@ const EARLIEST_TIMESTAMP: i64 = -2;
 const MAX_TIMESTAMP: i64 = -3;
 const EARLIEST_LOCAL_TIMESTAMP: i64 = -4;
 const LATEST_TIERED_TIMESTAMP: i64 = -5;
+const EARLIEST_PENDING_UPLOAD_TIMESTAMP: i64 = -6;
 
 /// The wire form of an operation that is forwarded to a partition's leader.
 #[derive(Archive, Serialize, Deserialize)]
@@ -64,6 +65,7 @@ impl From<&PeerRequest> for ForwardedV1 {
                     OffsetQuery::MaxTimestamp => MAX_TIMESTAMP,
                     OffsetQuery::EarliestLocal => EARLIEST_LOCAL_TIMESTAMP,
                     OffsetQuery::LatestTiered => LATEST_TIERED_TIMESTAMP,
+                    OffsetQuery::EarliestPendingUpload => EARLIEST_PENDING_UPLOAD_TIMESTAMP,
                 },
             },
         }
@@ -90,6 +92,7 @@ impl TryFrom<ForwardedV1> for PeerRequest {
                     MAX_TIMESTAMP => OffsetQuery::MaxTimestamp,
                     EARLIEST_LOCAL_TIMESTAMP => OffsetQuery::EarliestLocal,
                     LATEST_TIERED_TIMESTAMP => OffsetQuery::LatestTiered,
+                    EARLIEST_PENDING_UPLOAD_TIMESTAMP => OffsetQuery::EarliestPendingUpload,
                     _ => return Err(FrameError),
                 };
                 ForwardedRequest::Offset(GroupId(group), query)

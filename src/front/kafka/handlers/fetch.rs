@@ -24,10 +24,12 @@ use super::super::fetch_sessions::{
     FetchSessionPlan, FetchSessionRequest, PartitionFetchParams, ReportedOffsets,
     SessionPartitionKey, SessionTopic,
 };
-use super::nearest_replica::{ReplicaRedirect, find_redirect};
+use super::nearest_replica::{ReplicaRedirect, find_redirects, keep_tiered_reads_at_leader};
 use super::produce_response::{leader_hint, leader_hint_from_error};
 use crate::connection::{Reply, Started, Task};
-use crate::operation::{AccessDenied, FetchOperation, FetchWaitLimit, ReadResources};
+use crate::operation::{
+    AccessDenied, FetchOperation, FetchWaitLimit, ReadResources, is_empty_during_download,
+};
 
 /// The first version that identifies topics by id.
 const TOPIC_IDS_VERSION_MIN: i16 = 13;
@@ -72,21 +74,12 @@ async fn handle(call: &KafkaCall, request_credit: Credit) -> Result<Reply, Malfo
             }));
         }
     };
-    let mut read = FetchOperation {
-        source: read_source(&request, call.version),
-        isolation: isolation_from_wire(request.isolation_level),
-        parts: authorize_partitions(call, &request, &mut plan),
-        wait_max: Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)),
-        bytes_min: u64::try_from(request.min_bytes).unwrap_or(0),
-        bytes_max: u64::try_from(request.max_bytes).unwrap_or(0),
-    };
-    read.bytes_max = read.bytes_max.min(call.session.account().fetch_bytes_max());
-    let redirects = read.parts.iter().map(|part| {
-        let key = part.as_ref().ok()?.key;
-        find_redirect(&context.broker, request.rack_id, key)
-    });
-    let redirects: Vec<Option<ReplicaRedirect>> = redirects.collect();
-    if redirects.iter().any(Option::is_some) {
+    let mut read = to_operation(call, &request, &mut plan);
+    let mut redirects = find_redirects(&context.broker, request.rack_id, &read.parts);
+    let is_immediate = read.is_immediate();
+    let requested_wait = read.wait_max;
+    let was_redirected = redirects.iter().any(Option::is_some);
+    if was_redirected {
         // Respond at once, so that the consumer can switch to the other replica.
         read.wait_max = Duration::ZERO;
     }
@@ -96,8 +89,24 @@ async fn handle(call: &KafkaCall, request_credit: Credit) -> Result<Reply, Malfo
         record_memory: &call.session.pools().records,
     };
     let deadline = now + read.wait_max.min(wait_limit.wait_max);
-    let (mut outcomes, credit) =
+    let (mut outcomes, mut credit) =
         read_until_interrupted(call, &mut read, &resources, wait_limit.wait_max).await;
+    if !request.rack_id.is_empty() {
+        keep_tiered_reads_at_leader(&context.broker, &read.parts, &outcomes, &mut redirects);
+    }
+    if (is_immediate || was_redirected)
+        && is_empty_during_download(&outcomes)
+        && redirects.iter().all(Option::is_none)
+    {
+        drop(credit);
+        read.wait_max = requested_wait;
+        let limit = wait_limit.wait_max;
+        (outcomes, credit) = if is_immediate {
+            Box::pin(read.wait_for_downloads(&call.authorizer(), &resources, limit)).await
+        } else {
+            Box::pin(read_until_interrupted(call, &mut read, &resources, limit)).await
+        };
+    }
     let time_left = || deadline.since(rt.now());
     read.retry_leaderless(&context.broker, &mut outcomes, time_left)
         .await;
@@ -111,6 +120,25 @@ async fn handle(call: &KafkaCall, request_credit: Credit) -> Result<Reply, Malfo
         Some(credit) => reply.holding(credit),
         None => reply,
     })
+}
+
+/// Builds the read of the plan's partitions, within the limits of the request and of its quota.
+fn to_operation(
+    call: &KafkaCall,
+    request: &kafka::FetchRequest<'_>,
+    plan: &mut FetchSessionPlan,
+) -> FetchOperation {
+    let quota_bytes = call.session.account().fetch_bytes_max();
+    FetchOperation {
+        source: read_source(request, call.version),
+        isolation: isolation_from_wire(request.isolation_level),
+        parts: authorize_partitions(call, request, plan),
+        wait_max: Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)),
+        bytes_min: u64::try_from(request.min_bytes).unwrap_or(0),
+        bytes_max: u64::try_from(request.max_bytes)
+            .unwrap_or(0)
+            .min(quota_bytes),
+    }
 }
 
 /// Runs the read. Stops waiting for records once an urgent request is queued behind this one.

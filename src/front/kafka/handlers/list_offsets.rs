@@ -80,9 +80,8 @@ fn query_from_timestamp(timestamp: i64, version: i16) -> Result<OffsetQuery, Err
         (-2, _) => Ok(OffsetQuery::Earliest),
         (-3, 7..) => Ok(OffsetQuery::MaxTimestamp),
         (-4, 8..) => Ok(OffsetQuery::EarliestLocal),
-        // There is no tiered storage, so the earliest offset pending upload (-6) doesn't exist
-        // either.
-        (-5, 9..) | (-6, 11..) => Ok(OffsetQuery::LatestTiered),
+        (-5, 9..) => Ok(OffsetQuery::LatestTiered),
+        (-6, 11..) => Ok(OffsetQuery::EarliestPendingUpload),
         _ => Err(ErrorCode::UNSUPPORTED_VERSION),
     }
 }
@@ -117,6 +116,10 @@ mod tests {
         assert_eq!(query_from_timestamp(-3, 7), Ok(OffsetQuery::MaxTimestamp));
         assert_eq!(query_from_timestamp(-4, 8), Ok(OffsetQuery::EarliestLocal));
         assert_eq!(query_from_timestamp(-5, 9), Ok(OffsetQuery::LatestTiered));
+        assert_eq!(
+            query_from_timestamp(-6, 11),
+            Ok(OffsetQuery::EarliestPendingUpload)
+        );
         for (timestamp, version) in [(-3, 6), (-4, 7), (-5, 8), (-6, 10), (-7, 11)] {
             assert_eq!(
                 query_from_timestamp(timestamp, version),

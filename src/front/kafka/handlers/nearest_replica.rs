@@ -1,27 +1,37 @@
 //! Fetching from the nearest replica (KIP-392).
 //!
 //! The leader redirects a consumer that names its rack to an in-sync replica in that rack. A
-//! follower that is out of sync redirects the consumer back.
+//! follower that is out of sync redirects the consumer back. Only the leader reads the bucket.
 
 use corelog_base::{NodeId, RaftMember};
-use corelog_broker::{Broker, PartitionKey, PartitionRoute};
+use corelog_broker::{
+    Broker, Error, FetchPart, FetchedPartition, PartitionKey, PartitionRoute, RecordLocation,
+};
 
 /// The node from which a consumer should read a partition instead of this one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum ReplicaRedirect {
     /// The leader redirects the consumer to this replica in the consumer's rack.
     ToSameRack(NodeId),
-    /// A follower that receives no new records redirects the consumer to this node.
+    /// A follower that lacks new or tiered records redirects the consumer to this node.
     FromStaleFollower(NodeId),
+}
+
+/// Returns [`find_redirect`] for each part of a fetch.
+pub(super) fn find_redirects(
+    broker: &Broker,
+    rack: &str,
+    parts: &[Result<FetchPart, Error>],
+) -> Vec<Option<ReplicaRedirect>> {
+    parts
+        .iter()
+        .map(|part| find_redirect(broker, rack, part.as_ref().ok()?.key))
+        .collect()
 }
 
 /// Returns the replica that a consumer should read from instead, if any. `rack` is the consumer's
 /// rack, and empty if it names none.
-pub(super) fn find_redirect(
-    broker: &Broker,
-    rack: &str,
-    key: PartitionKey,
-) -> Option<ReplicaRedirect> {
+fn find_redirect(broker: &Broker, rack: &str, key: PartitionKey) -> Option<ReplicaRedirect> {
     if rack.is_empty() {
         return None;
     }
@@ -40,6 +50,31 @@ pub(super) fn find_redirect(
         };
         choose_redirect(local, &route, &partition.replicas, is_near)
     })
+}
+
+/// Corrects the redirects of a fetch by its outcomes. The leader keeps a consumer that is below the
+/// local start, and a follower sends such a consumer to the leader.
+pub(super) fn keep_tiered_reads_at_leader(
+    broker: &Broker,
+    parts: &[Result<FetchPart, Error>],
+    outcomes: &[Result<FetchedPartition, Error>],
+    redirects: &mut [Option<ReplicaRedirect>],
+) {
+    for ((part, outcome), redirect) in parts.iter().zip(outcomes).zip(redirects) {
+        match (part, outcome) {
+            (_, Ok(fetched)) if fetched.location != RecordLocation::Local => *redirect = None,
+            (Ok(part), Err(Error::OffsetNotAvailable))
+                if redirect.is_none()
+                    && broker.image(|image| image.was_ever_tiered(part.key.topic)) =>
+            {
+                let leader = broker.route(part.key).leadership.leader;
+                *redirect = leader
+                    .filter(|leader| *leader != broker.node())
+                    .map(ReplicaRedirect::FromStaleFollower);
+            }
+            _ => {}
+        }
+    }
 }
 
 /// The id and connectivity of the node that has received the fetch.

@@ -13,7 +13,9 @@ use corelog_wire::native::{META_BYTES_MAX, v1, v2};
 
 use super::super::call::{MalformedFrame, NativeCall};
 use crate::connection::Reply;
-use crate::operation::{FetchOperation, FetchWaitLimit, broker_error_code};
+use crate::operation::{
+    FetchOperation, FetchWaitLimit, broker_error_code, is_empty_during_download,
+};
 
 /// The memory to reserve for a decoded request, as a multiple of its frame's size.
 const DECODED_SIZE_FACTOR: u64 = 4;
@@ -90,9 +92,16 @@ async fn read_partitions(
     let memory = call.context.read_memory(&call.session);
     let account = call.session.account();
     read.bytes_max = read.bytes_max.min(account.fetch_bytes_max());
-    let (outcomes, credit) = read
+    let is_immediate = read.is_immediate();
+    let (mut outcomes, mut credit) = read
         .run_authorized(&call.authorizer(), &memory, wait_limit.wait_max)
         .await;
+    if is_immediate && is_empty_during_download(&outcomes) {
+        drop(credit);
+        (outcomes, credit) =
+            Box::pin(read.wait_for_downloads(&call.authorizer(), &memory, wait_limit.wait_max))
+                .await;
+    }
     if account.is_limited() {
         let bytes: u64 = outcomes.iter().flatten().map(FetchedPartition::bytes).sum();
         account.charge(

@@ -1,0 +1,129 @@
+//! Runs the downloads that the cache requests, and wakes the fetches that wait for them.
+
+use std::ops::Range;
+use std::rc::Rc;
+use std::time::Duration;
+
+use corelog_base::Offset;
+use corelog_tier::{DataBlock, DataFooter, ObjectRow};
+use futures_lite::future::or;
+
+use super::object_reader::ObjectReader;
+use crate::core::core::Core;
+use crate::tier_cache::{Download, DownloadPlan, DownloadedRange, TierCache};
+use crate::{Error, Result};
+
+/// How often a cache that has entries looks for those whose time is over.
+const TICK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Starts a task for each download that a fetch requests. A download outlives its fetch.
+pub(super) async fn run(core: Rc<Core>) {
+    let has_unstarted = with_cache(&core, |cache| cache.unstarted_signal());
+    let mut tick_due = core.rt.now();
+    loop {
+        for download in with_cache(&core, TierCache::take_unstarted) {
+            core.spawn_tier_task(run_download(Rc::clone(&core), download));
+        }
+        let now = core.rt.now();
+        if now >= tick_due {
+            tick_due = now + TICK_INTERVAL;
+            core.run(|shard, effects| {
+                for group in shard.tier_cache().tick(now) {
+                    shard.wake_fetches(group, effects);
+                }
+            });
+        }
+        let requested = has_unstarted.notified();
+        if with_cache(&core, |cache| cache.is_empty()) {
+            requested.await;
+        } else {
+            or(requested, core.rt.sleep(tick_due.since(now))).await;
+        }
+    }
+}
+
+fn with_cache<O>(core: &Core, visit: impl FnOnce(&mut TierCache) -> O) -> O {
+    core.shard.with(|shard| visit(shard.tier_cache()))
+}
+
+/// Finds the object of a download, waits for memory, and puts the verified batches into the cache.
+async fn run_download(core: Rc<Core>, download: Download) {
+    let finish = |end, outcome| {
+        core.run(|shard, effects| {
+            if shard
+                .tier_cache()
+                .finish(download, end, outcome, core.rt.now())
+            {
+                shard.wake_fetches(download.source.group, effects);
+            }
+        });
+    };
+    let Some(reader) = ObjectReader::new(&core, download.source.group).map(Rc::new) else {
+        return finish(download.local_start, Err(Error::OffsetNotAvailable));
+    };
+    let (row, footer) = match reader.locate(download.offset).await {
+        Ok(located) => located,
+        Err(error) => return finish(download.local_start, Err(error)),
+    };
+    let plan = with_cache(&core, |cache| {
+        cache.plan(download, row.start..row.end, &footer.blocks, core.rt.now())
+    });
+    let Some(DownloadPlan {
+        offsets,
+        blocks,
+        is_sequential,
+        turn,
+    }) = plan
+    else {
+        return;
+    };
+    if turn.await.is_none() {
+        return;
+    }
+    if is_sequential && row.end < download.local_start {
+        // With the next footer in the cache, read-ahead doesn't pause at the end of this object.
+        let reader = Rc::clone(&reader);
+        core.spawn_tier_task(async move { drop(reader.locate(row.end).await) });
+    }
+    let (end, outcome) = download_blocks(&core, &reader, &row, &footer, &blocks, offsets).await;
+    finish(end, outcome);
+}
+
+/// Downloads and verifies adjacent blocks. Returns the outcome, and the end of the offsets to which
+/// it applies: a corrupt block fails only its own readers.
+async fn download_blocks(
+    core: &Core,
+    reader: &ObjectReader,
+    row: &ObjectRow,
+    footer: &DataFooter,
+    blocks: &[DataBlock],
+    offsets: Range<Offset>,
+) -> (Offset, Result<DownloadedRange>) {
+    let mut range = DownloadedRange::new(&footer.aborted, &offsets);
+    let Some((first, last)) = blocks.first().zip(blocks.last()) else {
+        return (offsets.end, Ok(range));
+    };
+    let bytes = match reader
+        .download(row, first.position..last.positions().end)
+        .await
+    {
+        Ok(bytes) => bytes,
+        Err(error) => return (offsets.end, Err(error)),
+    };
+    for block in blocks {
+        if block != first {
+            core.rt.yield_now().await;
+        }
+        match footer.verify_block(block, first.position, &bytes) {
+            Ok(place) => range.push_block(bytes.slice(place), offsets.end),
+            Err(_) if block != first => return (block.start, Ok(range)),
+            Err(error) => {
+                return (
+                    block.end,
+                    Err(reader.report(block.start..block.end, &error)),
+                );
+            }
+        }
+    }
+    (offsets.end, Ok(range))
+}

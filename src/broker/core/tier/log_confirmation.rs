@@ -1,0 +1,23 @@
+//! Compares the end of a kept log with the records in the bucket.
+
+use std::rc::Rc;
+
+use corelog_base::{GroupId, Term};
+use corelog_log::LogEnd;
+
+use super::object_reader::ObjectReader;
+use crate::core::core::Core;
+
+/// Returns whether the bucket has the last record of a log that ends at `end`, in the same term.
+pub(in crate::core) async fn has_uploaded(core: &Rc<Core>, group: GroupId, end: LogEnd) -> bool {
+    let last = end.offset.plus(-1);
+    let Some(reader) = ObjectReader::new(core, group).filter(|_| end.term != Term(0)) else {
+        return false;
+    };
+    let epoch = reader
+        .locate(last)
+        .await
+        .ok()
+        .and_then(|(_, footer)| footer.epoch_at(last));
+    epoch.is_some_and(|epoch| u64::try_from(epoch.0) == Ok(end.term.0))
+}

@@ -1,0 +1,142 @@
+//! Finds and downloads the records of one partition in the bucket, on behalf of clients.
+
+use std::ops::Range;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use corelog_base::{GroupId, Offset};
+use corelog_tier::{ByteRange, DataFooter, ErrorKind, ObjectRow, PartitionPrefix, row_at};
+
+use super::footer_cache::{Footer, load_footer};
+use super::lost_objects::report_lost_object;
+use super::read_retries::read_with_retries;
+use crate::core::core::Core;
+use crate::{Error, Result};
+
+/// Reads the objects that a partition's committed state named when the reader was created.
+///
+/// Its errors are those for clients: `OffsetNotAvailable` during an outage, and `Storage` for a
+/// missing or corrupt object. Neither makes a consumer reset its offset.
+pub(super) struct ObjectReader {
+    core: Rc<Core>,
+    group: GroupId,
+    prefix: PartitionPrefix,
+    pub(super) rows: Vec<ObjectRow>,
+    /// The offsets that only the bucket has: from the topic start to the local start.
+    pub(super) offsets: Range<Offset>,
+}
+
+/// The content of the object that a row names.
+pub(super) enum RowContent {
+    Data(Rc<DataFooter>),
+    Rows(Vec<ObjectRow>),
+}
+
+impl ObjectReader {
+    /// Returns `None` unless this core has a replica of `group` with a tier state.
+    pub(super) fn new(core: &Rc<Core>, group: GroupId) -> Option<Self> {
+        core.view(|view| {
+            let replica = view.replicas.get(&group)?;
+            let partition = replica.partition();
+            let key = replica.assignment.key;
+            Some(Self {
+                rows: partition.tier_state()?.rows().to_vec(),
+                core: Rc::clone(core),
+                group,
+                prefix: PartitionPrefix {
+                    topic_id: key.topic,
+                    partition: key.partition,
+                },
+                offsets: partition.topic_start()..partition.local_start(),
+            })
+        })
+    }
+
+    /// Descends to the data object that has `offset`, and returns its row and its footer.
+    pub(super) async fn locate(&self, offset: Offset) -> Result<(ObjectRow, Rc<DataFooter>)> {
+        let row = self.find_data_row(offset).await?;
+        match self.open(&row).await? {
+            RowContent::Data(footer) => Ok((row, footer)),
+            RowContent::Rows(_) => unreachable!("the descent ends at a data object"),
+        }
+    }
+
+    /// Descends through index objects to the row of level 0 that has `offset`.
+    pub(super) async fn find_data_row(&self, offset: Offset) -> Result<ObjectRow> {
+        let mut row = self.select_row(&self.rows, self.offsets.clone(), offset)?;
+        while row.is_index()
+            && let RowContent::Rows(rows) = self.open(&row).await?
+        {
+            row = self.select_row(&rows, row.start..row.end, offset)?;
+        }
+        Ok(row)
+    }
+
+    /// Returns the footer of a row's data object, or the rows of its index object.
+    pub(super) async fn open(&self, row: &ObjectRow) -> Result<RowContent> {
+        let error = match load_footer(&self.core, self.prefix, row.name).await {
+            Ok(Footer::Data(footer)) => return Ok(RowContent::Data(footer)),
+            // Falling levels end each descent, even if an object names itself.
+            Ok(Footer::Index(index)) if index.row.level == row.level => {
+                return Ok(RowContent::Rows(index.rows_within(row)));
+            }
+            Ok(Footer::Index(index)) => {
+                let message = format!("the object {} does not match its row", index.key());
+                corelog_tier::Error::new(ErrorKind::Corrupt, message)
+            }
+            Err(error) => error,
+        };
+        Err(self.report(row.start..row.end, &error))
+    }
+
+    /// Downloads bytes of a row's data object. The caller must verify them.
+    pub(super) async fn download(&self, row: &ObjectRow, positions: Range<u64>) -> Result<Bytes> {
+        let key = self.prefix.key(row.name);
+        let range = ByteRange::Positions(positions);
+        match read_with_retries(&self.core, async |bucket| {
+            bucket.get(&key, range.clone()).await
+        })
+        .await
+        {
+            Ok(part) => Ok(part.bytes),
+            Err(error) => Err(self.report(row.start..row.end, &error)),
+        }
+    }
+
+    /// Converts the failure to read `offsets` into the client's error, and records a lost object
+    /// for health. An object that the topic start has passed meanwhile was deleted on purpose.
+    pub(super) fn report(&self, offsets: Range<Offset>, error: &corelog_tier::Error) -> Error {
+        let is_needed = self.core.view(|view| {
+            let replica = view.replicas.get(&self.group);
+            replica.is_some_and(|replica| replica.partition().topic_start() < offsets.end)
+        });
+        if !is_needed || !error.is_object_lost() {
+            return Error::OffsetNotAvailable;
+        }
+        report_lost_object(&self.core, self.group, offsets, error);
+        Error::Storage(error.to_string())
+    }
+
+    /// Returns the one of `rows` that has `offset`. They should cover `expected` without a gap.
+    fn select_row(
+        &self,
+        rows: &[ObjectRow],
+        expected: Range<Offset>,
+        offset: Offset,
+    ) -> Result<ObjectRow> {
+        if offset < self.offsets.start {
+            // The records were deleted after the request. Its repetition is out of range.
+            return Err(Error::OffsetNotAvailable);
+        }
+        row_at(rows, offset).copied().ok_or_else(|| {
+            let (before, after) = rows.split_at(rows.partition_point(|row| row.end <= offset));
+            let start = before.last().map_or(expected.start, |row| row.end);
+            let end = after.first().map_or(expected.end, |row| row.start);
+            let message = format!("no object is recorded for offsets {start} to {}", end.0 - 1);
+            self.report(
+                start..end,
+                &corelog_tier::Error::new(ErrorKind::Missing, message),
+            )
+        })
+    }
+}

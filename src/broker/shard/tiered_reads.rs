@@ -1,0 +1,94 @@
+//! Serves fetches below the local start from the cache of downloads.
+
+use corelog_base::GroupId;
+
+use super::shard::Shard;
+use crate::Result;
+use crate::api::items::FetchItem;
+use crate::api::{FetchedPartition, Isolation, RecordLocation};
+use crate::replica::PartitionReadOptions;
+use crate::step::effects::Effects;
+use crate::step::job::PartitionRead;
+use crate::tier_cache::{CacheRead, CacheSource, ReadLimit, TierCache};
+
+impl Shard {
+    /// Returns the cache of downloads, and creates it at the first call.
+    pub(crate) fn tier_cache(&mut self) -> &mut TierCache {
+        self.tier_cache
+            .get_or_insert_with(|| Box::new(TierCache::new(&self.site.tier_options)))
+    }
+
+    /// Makes all fetches that wait for a partition read again.
+    pub(crate) fn wake_fetches(&mut self, group: GroupId, effects: &mut Effects) {
+        for isolation in [Isolation::Uncommitted, Isolation::Committed] {
+            self.waiting.fetches.notify_readable(
+                group,
+                isolation,
+                u64::MAX,
+                &mut self.replicas,
+                effects,
+            );
+        }
+    }
+}
+
+/// Adds the cached batches to a leader's result for an offset that only the bucket has. On a miss,
+/// the download starts and the result stays [`RecordLocation::Downloading`].
+#[inline(never)]
+pub(super) fn read_tiered(
+    shard: &mut Shard,
+    item: &FetchItem,
+    options: PartitionReadOptions,
+    mut fetched: FetchedPartition,
+) -> Result<PartitionRead> {
+    let group = item.group;
+    let local_start = shard.reader(group)?.replica.partition().local_start();
+    let source = CacheSource {
+        group,
+        epoch: shard.leadership(group).epoch,
+    };
+    let limit = ReadLimit {
+        bytes_max: item.bytes_max.min(options.bytes_max),
+        min_one_batch: options.min_one_batch,
+    };
+    let now = shard.site.rt.now();
+    match shard
+        .tier_cache()
+        .read(source, item.offset..local_start, limit, now)?
+    {
+        CacheRead::Downloading => {}
+        CacheRead::Hit {
+            batches,
+            next,
+            range,
+        } => {
+            let read_end = match options.isolation {
+                Isolation::Uncommitted => fetched.high_watermark,
+                Isolation::Committed => fetched.last_stable,
+            };
+            if options.isolation == Isolation::Committed && !batches.is_empty() {
+                fetched.aborted = range.aborted_within(&(item.offset..next));
+            }
+            fetched.batches = batches;
+            fetched.has_more = next < read_end;
+            fetched.location = RecordLocation::Bucket;
+        }
+        CacheRead::ContinuesLocally => {
+            let item = FetchItem {
+                offset: local_start,
+                ..*item
+            };
+            let mut read = shard.reader(group)?.fetch(&item, options)?;
+            if let PartitionRead::Done(Ok(local))
+            | PartitionRead::NeedsDisk { fetched: local, .. }
+            | PartitionRead::NeedsAborted { fetched: local, .. } = &mut read
+            {
+                // Both still describe the requested offset.
+                local.location = RecordLocation::Bucket;
+                local.log_start = fetched.log_start;
+            }
+            return Ok(read);
+        }
+    }
+    Ok(PartitionRead::Done(Ok(fetched)))
+}

@@ -1,0 +1,454 @@
+//! Decides which ranges of data objects are downloaded, in which order, and how long they stay.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use corelog_base::{GroupId, LeaderEpoch, Monotonic, Offset};
+use corelog_rt::local::Receiver;
+use corelog_rt::{Credit, Credits, Notify, oneshot};
+use corelog_tier::{DataBlock, TierOptions};
+
+use super::entry::{CacheEntry, DownloadPurpose, EntryState};
+use super::{DownloadedRange, ReadLimit};
+use crate::Result;
+
+/// The most ranges that are downloaded beyond the one in which a reader is.
+const READ_AHEAD_RANGES_MAX: usize = 4;
+/// The most ranges in memory or in transit, however small they are.
+const RANGES_MAX: u64 = 256;
+/// The most entries, including those that wait for memory. A further miss starts no download, and
+/// its client fetches again.
+const ENTRIES_MAX: usize = 4096;
+
+/// One core's downloaded ranges, and the downloads that fetches have requested.
+pub(crate) struct TierCache {
+    /// The entries by their first offset. Those of one source never overlap.
+    entries: BTreeMap<EntryKey, CacheEntry>,
+    /// The downloads for which no task has been started yet.
+    unstarted: Vec<Download>,
+    /// The downloads that wait for memory, in the order of their turns.
+    queue: VecDeque<Download>,
+    memory: Credits,
+    read_ahead_memory: Credits,
+    /// The size of a sequential download. Only a single block may be larger.
+    range_bytes_max: u64,
+    next_download_id: u64,
+    /// Wakes the task that starts downloads.
+    has_unstarted: Notify,
+}
+
+/// A partition during one leadership. A later leader may have other records at the same offsets,
+/// after a recovery.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) struct CacheSource {
+    pub(crate) group: GroupId,
+    pub(crate) epoch: LeaderEpoch,
+}
+
+/// A request to download the range that has `offset`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Download {
+    pub(crate) source: CacheSource,
+    pub(crate) offset: Offset,
+    /// The partition's local start at the request. Nothing from there on is downloaded.
+    pub(crate) local_start: Offset,
+    id: u64,
+}
+
+/// The part of a data object that one download reads.
+pub(crate) struct DownloadPlan {
+    pub(crate) offsets: Range<Offset>,
+    /// Adjacent blocks. There are none if the offsets had only fillers.
+    pub(crate) blocks: Vec<DataBlock>,
+    /// Whether a reader is expected to continue after these offsets.
+    pub(crate) is_sequential: bool,
+    /// Receives a value once the download has its memory, or none if its readers have left.
+    pub(crate) turn: Receiver<()>,
+}
+
+/// The result of reading the cache.
+pub(crate) enum CacheRead {
+    /// The next batches, which end at `next`. There are none if the first exceeds the limit.
+    Hit {
+        batches: Vec<Bytes>,
+        next: Offset,
+        range: Rc<DownloadedRange>,
+    },
+    /// The next batch has not arrived yet.
+    Downloading,
+    /// No batch is left below the local start.
+    ContinuesLocally,
+}
+
+type EntryKey = (CacheSource, Offset);
+
+impl TierCache {
+    /// Creates an empty cache. It takes seven eighths of the memory for downloads, and leaves the
+    /// rest to footers and searches by time.
+    pub(crate) fn new(options: &TierOptions) -> Self {
+        let bytes = options.memory_bytes / 16 * 7;
+        Self {
+            entries: BTreeMap::new(),
+            unstarted: Vec::new(),
+            queue: VecDeque::new(),
+            memory: Credits::new(bytes),
+            read_ahead_memory: Credits::new(bytes / 2),
+            // Half of a small cache too holds one reader's read-ahead.
+            range_bytes_max: (options.object_bytes_max / 4).min(bytes / 8),
+            next_download_id: 0,
+            has_unstarted: Notify::new(),
+        }
+    }
+
+    /// Reads batches from the start of `offsets`, which end at the local start. Requests the
+    /// downloads that this reader needs now and next.
+    ///
+    /// # Errors
+    /// The error of a download that has just failed.
+    pub(crate) fn read(
+        &mut self,
+        source: CacheSource,
+        offsets: Range<Offset>,
+        limit: ReadLimit,
+        now: Monotonic,
+    ) -> Result<CacheRead> {
+        let mut purpose = self.leave_previous_range(source, offsets.start, now);
+        let mut offset = offsets.start;
+        // This repeats only for a range that has no further batch.
+        while offset < offsets.end {
+            let Some(entry) = self.unexpired_entry(source, offset, now) else {
+                self.request(source, offset..offsets.end, purpose);
+                return Ok(CacheRead::Downloading);
+            };
+            entry.record_request(offset, now);
+            let read = match &mut entry.state {
+                EntryState::Failed { error, .. } => return Err(error.clone()),
+                EntryState::Ready(ready) if !ready.range.has_batch_from(offset) => {
+                    ready.record_read(offset..entry.end, entry.purpose, now);
+                    offset = entry.end;
+                    purpose = entry.purpose;
+                    continue;
+                }
+                EntryState::Ready(ready) => {
+                    let (batches, next) = ready.range.read(offset, limit);
+                    if next > offset {
+                        ready.record_read(offset..next, entry.purpose, now);
+                    }
+                    CacheRead::Hit {
+                        batches,
+                        next,
+                        range: Rc::clone(&ready.range),
+                    }
+                }
+                _ => CacheRead::Downloading,
+            };
+            if entry.purpose == DownloadPurpose::Sequential {
+                self.read_ahead(source, offset..offsets.end);
+            }
+            return Ok(read);
+        }
+        Ok(CacheRead::ContinuesLocally)
+    }
+
+    /// Returns the flag that is set when [`Self::take_unstarted`] has a download.
+    pub(crate) fn unstarted_signal(&self) -> Notify {
+        self.has_unstarted.clone()
+    }
+
+    /// Returns the new downloads. The caller must pass each to [`Self::plan`] or [`Self::finish`].
+    pub(crate) fn take_unstarted(&mut self) -> Vec<Download> {
+        std::mem::take(&mut self.unstarted)
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    /// Chooses a download's range among the `blocks` of its object, whose row has `row_offsets`.
+    /// Returns `None` if another download covers it, or if it is read-ahead and finds no memory.
+    pub(crate) fn plan(
+        &mut self,
+        download: Download,
+        row_offsets: Range<Offset>,
+        blocks: &[DataBlock],
+        now: Monotonic,
+    ) -> Option<DownloadPlan> {
+        let source = download.source;
+        self.entry_of(download)?;
+        let mut entry = self.entries.remove(&(source, download.offset))?;
+        let bytes_max = match entry.purpose {
+            DownloadPurpose::Seek => 0,
+            _ => self.range_bytes_max,
+        };
+        let bounds = self.uncovered_around(download, row_offsets);
+        let (offsets, blocks) = select_blocks(blocks, download.offset, bounds, bytes_max);
+        // Other readers that are still looking for these offsets share this download.
+        while let Some((&key, other)) = self
+            .entries
+            .range((source, offsets.start)..(source, offsets.end))
+            .next()
+        {
+            if other.has_reader() && !entry.has_reader() {
+                entry.purpose = DownloadPurpose::Sequential;
+            }
+            self.entries.remove(&key);
+        }
+        // A batch that is larger than the cache takes all of it.
+        let bytes: u64 = blocks.iter().map(|block| u64::from(block.bytes)).sum();
+        let bytes = bytes.clamp(self.memory.total() / RANGES_MAX, self.memory.total());
+        let (start, turn) = oneshot();
+        let mut reader_offset = download.offset;
+        if let DownloadPurpose::ReadAhead {
+            reader_offset: offset,
+        } = entry.purpose
+        {
+            reader_offset = offset;
+            let share = self.read_ahead_memory.try_take(bytes);
+            entry.read_ahead_memory = Some(share.filter(|_| self.queue.is_empty())?);
+            entry.memory = Some(self.reserve(bytes, now)?);
+            entry.state = EntryState::Downloading;
+            _ = start.send(());
+        } else {
+            entry.state = EntryState::Queued {
+                bytes,
+                start,
+                requested_at: now,
+            };
+            self.queue.push_back(download);
+        }
+        let is_sequential = entry.purpose != DownloadPurpose::Seek;
+        entry.end = offsets.end;
+        self.entries.insert((source, offsets.start), entry);
+        self.start_queued(now);
+        if is_sequential {
+            self.read_ahead(source, reader_offset..download.local_start);
+        }
+        Some(DownloadPlan {
+            offsets,
+            blocks: blocks.to_vec(),
+            is_sequential,
+            turn,
+        })
+    }
+
+    /// Stores the outcome of a download, for its offsets below `end`. Returns whether a fetch may
+    /// be waiting for it.
+    pub(crate) fn finish(
+        &mut self,
+        download: Download,
+        end: Offset,
+        outcome: Result<DownloadedRange>,
+        now: Monotonic,
+    ) -> bool {
+        let Some(entry) = self.entry_of(download) else {
+            return false;
+        };
+        entry.end = entry.end.min(end);
+        entry.complete(outcome, now);
+        let has_reader = entry.has_reader();
+        self.start_queued(now);
+        has_reader
+    }
+
+    /// Removes expired entries, and starts the downloads whose turn has come. Returns the groups
+    /// that still wait for memory. Their fetches must read again, or they count as gone.
+    pub(crate) fn tick(&mut self, now: Monotonic) -> Vec<GroupId> {
+        self.entries.retain(|_, entry| !entry.is_expired(now));
+        let mut queue = std::mem::take(&mut self.queue);
+        queue.retain(|download| self.entry_of(*download).is_some());
+        self.queue = queue;
+        self.start_queued(now);
+        self.queue
+            .iter()
+            .map(|download| download.source.group)
+            .collect()
+    }
+
+    /// Returns the entry that has `offset`, and its key.
+    fn entry_at(
+        &mut self,
+        source: CacheSource,
+        offset: Offset,
+    ) -> Option<(EntryKey, &mut CacheEntry)> {
+        let (key, entry) = self.entries.range_mut(..=(source, offset)).next_back()?;
+        (key.0 == source && offset < entry.end).then_some((*key, entry))
+    }
+
+    /// Returns the entry that a download fills, unless it was removed.
+    fn entry_of(&mut self, download: Download) -> Option<&mut CacheEntry> {
+        let (_, entry) = self.entry_at(download.source, download.offset)?;
+        (entry.download_id == download.id).then_some(entry)
+    }
+
+    /// Returns the entry that has `offset`, or removes it if it has expired.
+    fn unexpired_entry(
+        &mut self,
+        source: CacheSource,
+        offset: Offset,
+        now: Monotonic,
+    ) -> Option<&mut CacheEntry> {
+        let (key, entry) = self.entry_at(source, offset)?;
+        if entry.is_expired(now) {
+            self.entries.remove(&key);
+        }
+        self.entries.get_mut(&key)
+    }
+
+    /// Releases the range that ends at `offset`, if there is one. Returns the purpose of a download
+    /// for a reader at that offset.
+    fn leave_previous_range(
+        &mut self,
+        source: CacheSource,
+        offset: Offset,
+        now: Monotonic,
+    ) -> DownloadPurpose {
+        if let Some((_, previous)) = self.entry_at(source, Offset(offset.0 - 1))
+            && previous.end == offset
+            && let EntryState::Ready(ready) = &mut previous.state
+        {
+            if ready.release(now) {
+                self.start_queued(now);
+            }
+            return DownloadPurpose::Sequential;
+        }
+        DownloadPurpose::Seek
+    }
+
+    /// Adds an entry and a download for the start of `offsets`, which end at the local start.
+    fn request(&mut self, source: CacheSource, offsets: Range<Offset>, purpose: DownloadPurpose) {
+        if self.entries.len() >= ENTRIES_MAX {
+            return;
+        }
+        let id = self.next_download_id;
+        self.next_download_id += 1;
+        let entry = CacheEntry {
+            download_id: id,
+            end: offsets.start.plus(1),
+            purpose,
+            state: EntryState::Locating,
+            memory: None,
+            read_ahead_memory: None,
+        };
+        self.entries.insert((source, offsets.start), entry);
+        self.unstarted.push(Download {
+            source,
+            offset: offsets.start,
+            local_start: offsets.end,
+            id,
+        });
+        self.has_unstarted.notify();
+    }
+
+    /// Requests the first missing range ahead of a reader at the start of `offsets`. Planning that
+    /// range calls this again, because only the footer shows where the next one begins.
+    fn read_ahead(&mut self, source: CacheSource, offsets: Range<Offset>) {
+        if !self.queue.is_empty() || self.read_ahead_memory.free() < self.range_bytes_max {
+            return;
+        }
+        let reader_offset = offsets.start;
+        let mut offset = reader_offset;
+        for _ in 0..=READ_AHEAD_RANGES_MAX {
+            match self.entry_at(source, offset) {
+                Some((
+                    _,
+                    CacheEntry {
+                        state: EntryState::Downloading | EntryState::Ready(_),
+                        end,
+                        ..
+                    },
+                )) => offset = *end,
+                None if reader_offset < offset && offset < offsets.end => {
+                    let purpose = DownloadPurpose::ReadAhead { reader_offset };
+                    return self.request(source, offset..offsets.end, purpose);
+                }
+                _ => return,
+            }
+        }
+    }
+
+    /// Returns the offsets of a row around that of `download` that are not local, and that no other
+    /// download has planned.
+    fn uncovered_around(&self, download: Download, row_offsets: Range<Offset>) -> Range<Offset> {
+        let Download { source, offset, .. } = download;
+        let Range { start, end } = row_offsets;
+        let end = end.min(download.local_start);
+        let is_planned =
+            |(_, entry): &(&EntryKey, &CacheEntry)| !matches!(entry.state, EntryState::Locating);
+        let before = self
+            .entries
+            .range((source, Offset(0))..(source, offset))
+            .rfind(is_planned);
+        let after = self
+            .entries
+            .range((source, offset)..(source, end))
+            .find(is_planned);
+        before.map_or(start, |(_, entry)| entry.end.max(start))..after.map_or(end, |(key, _)| key.1)
+    }
+
+    /// Gives memory to the queued downloads, in their order, as far as it is available.
+    fn start_queued(&mut self, now: Monotonic) {
+        while let Some(&download) = self.queue.front() {
+            if let Some(&mut CacheEntry {
+                state: EntryState::Queued { bytes, .. },
+                ..
+            }) = self.entry_of(download)
+            {
+                let Some(memory) = self.reserve(bytes, now) else {
+                    return;
+                };
+                let entry = self
+                    .entry_of(download)
+                    .expect("only ready entries are evicted");
+                entry.memory = Some(memory);
+                if let EntryState::Queued { start, .. } =
+                    std::mem::replace(&mut entry.state, EntryState::Downloading)
+                {
+                    _ = start.send(());
+                }
+            }
+            self.queue.pop_front();
+        }
+    }
+
+    /// Takes memory, and evicts for it the ranges whose protection has ended first.
+    fn reserve(&mut self, bytes: u64, now: Monotonic) -> Option<Credit> {
+        while self.memory.free() < bytes {
+            let evictable = self
+                .entries
+                .iter()
+                .filter_map(|(key, entry)| match &entry.state {
+                    EntryState::Ready(ready) if ready.safe_until <= now => {
+                        Some((ready.safe_until, *key))
+                    }
+                    _ => None,
+                });
+            let (_, key) = evictable.min()?;
+            self.entries.remove(&key);
+        }
+        self.memory.try_take(bytes)
+    }
+}
+
+/// Returns the blocks from the one with `offset` on that fit into `bytes_max`, but at least one,
+/// and the offsets within `bounds` that they cover. Those always include `offset`.
+fn select_blocks(
+    blocks: &[DataBlock],
+    offset: Offset,
+    bounds: Range<Offset>,
+    bytes_max: u64,
+) -> (Range<Offset>, &[DataBlock]) {
+    let blocks = &blocks[..blocks.partition_point(|block| block.start < bounds.end)];
+    let blocks = &blocks[blocks.partition_point(|block| block.end <= offset)..];
+    let Some(first) = blocks.first() else {
+        return (offset..bounds.end, blocks);
+    };
+    let fits = |block: &DataBlock| block.positions().end - first.position <= bytes_max;
+    let count = blocks.partition_point(fits).max(1);
+    let end = blocks[count - 1].end.min(bounds.end);
+    (
+        first.start.clamp(bounds.start, offset)..end,
+        &blocks[..count],
+    )
+}
