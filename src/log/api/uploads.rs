@@ -1,8 +1,8 @@
-//! The size and the age of the records that wait for their upload to tiered storage.
+//! The size of the records that wait for their upload to tiered storage.
 
 use std::ops::Range;
 
-use corelog_base::{GroupId, Offset, TimestampMs};
+use corelog_base::{GroupId, Offset};
 
 use crate::Log;
 use crate::state::group::GroupState;
@@ -14,16 +14,6 @@ impl Log {
             core.groups.get(&group).map_or(0, |state| {
                 bytes_from(state, offsets.start).saturating_sub(bytes_from(state, offsets.end))
             })
-        })
-    }
-
-    /// Returns when the first segment above `offset` was begun, if there is one and its map was
-    /// read. The record at `offset` is at least that old.
-    pub fn next_segment_time(&self, group: GroupId, offset: Offset) -> Option<TimestampMs> {
-        self.with(|core| {
-            let segments = &core.groups.get(&group)?.segments;
-            let next = segments.find(segments.next_base_offset(offset)?)?;
-            Some(next.summary?.created_at)
         })
     }
 }

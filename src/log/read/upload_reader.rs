@@ -3,18 +3,19 @@
 //! An upload reads each byte once, and holds it until the bucket has it. So this reader uses large
 //! reads that bypass the block cache, and returns buffers that pin hardly more than their length.
 
+use std::cell::Cell;
 use std::ops::Range;
 
 use bytes::Bytes;
-use corelog_base::GroupId;
+use corelog_base::{GroupId, Monotonic};
 
 use super::group_reader::GroupReader;
 use crate::codec::{round_up, to_u32, to_u64, to_usize};
-use crate::scheduler::{DiskJob, Urgency, WorkKind};
+use crate::scheduler::{DiskJob, TIME_SLICE, Urgency, WorkKind};
 use crate::segment::map::{CHUNK_BYTES, SegmentMap};
 use crate::{BatchRead, Error, Log, ReadPlan};
 
-/// The most bytes that are copied or verified before other tasks may run.
+/// The most bytes that are copied or verified between two looks at the clock.
 const STEP_BYTES: usize = 256 << 10;
 /// The largest read from a segment's file. A disk at its limit needs reads as large as its writes.
 const WINDOW_BYTES_MAX: u32 = 8 << 20;
@@ -28,13 +29,30 @@ const _: () = assert!((STEP_BYTES as u64).is_multiple_of(CHUNK_BYTES));
 pub struct UploadReader {
     log: Log,
     job: DiskJob,
+    /// The time at which this reader last let other tasks run.
+    yielded_at: Cell<Monotonic>,
 }
 
 impl UploadReader {
     pub fn new(log: &Log, group: GroupId) -> Self {
         let job = (log.scheduler).begin_job(WorkKind::Upload, Some(group), Urgency::Background);
         let log = log.clone();
-        Self { log, job }
+        let yielded_at = Cell::new(log.rt.now());
+        Self {
+            log,
+            job,
+            yielded_at,
+        }
+    }
+
+    /// Lets other tasks run if the time slice is used up. Call it after processing each buffer.
+    /// More frequent yields would leave uploads behind the producers of a busy core.
+    pub async fn yield_if_due(&self) {
+        let rt = &self.log.rt;
+        if rt.now().since(self.yielded_at.get()) >= TIME_SLICE {
+            rt.yield_now().await;
+            self.yielded_at.set(rt.now());
+        }
     }
 
     /// Reads batches as [`ReadPlan::run`] does, from memory or from disk, but may return any
@@ -91,7 +109,7 @@ impl UploadReader {
             }
             valid_bytes += chunk.len();
             if valid_bytes.is_multiple_of(STEP_BYTES) {
-                self.log.rt.yield_now().await;
+                self.yield_if_due().await;
             }
         }
         let skipped_bytes = to_usize(positions.start - start).min(valid_bytes);
@@ -129,7 +147,7 @@ impl UploadReader {
             }
             if length > 0 && length + bytes > STEP_BYTES {
                 buffers.push(rest.split_to(std::mem::take(&mut length)));
-                self.log.rt.yield_now().await;
+                self.yield_if_due().await;
             }
             length += bytes;
             free_bytes -= batch.bytes;
@@ -144,10 +162,10 @@ impl UploadReader {
         for piece in parts.iter().flat_map(|part| part.chunks(STEP_BYTES)) {
             joined.extend_from_slice(piece);
             if piece.len() == STEP_BYTES {
-                self.log.rt.yield_now().await;
+                self.yield_if_due().await;
             }
         }
-        self.log.rt.yield_now().await;
+        self.yield_if_due().await;
         joined.into()
     }
 }

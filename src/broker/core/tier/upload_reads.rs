@@ -67,7 +67,7 @@ async fn read_batches(
             free_bytes = free_bytes.saturating_sub(buffer.len() as u64);
             let pushed = builder.push(buffer);
             pushed.map_err(|error| ReadFailure::Unreadable(error.message))?;
-            core.rt.yield_now().await;
+            reader.yield_if_due().await;
         }
     }
     Ok(builder)
