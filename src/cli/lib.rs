@@ -64,6 +64,7 @@ mod stop_signals;
 mod template;
 mod terminal;
 mod tier;
+mod tier_restore;
 mod tier_status;
 mod timestamps;
 mod top;
@@ -85,3 +86,4 @@ pub use common::{
 pub use corelog_bench::{HostLatency, measure_host_latencies};
 pub use owner::FileOwner;
 pub use terminal::{format_table, pluralize};
+pub use tier_restore::format_restore_advice;

@@ -197,7 +197,7 @@ fn mirror_client_options() -> ClientOptions {
 }
 
 /// Parses a positive number of bytes per second, such as `50MB` or `50MB/s`.
-fn parse_byte_rate(text: &str) -> Result<u64, String> {
+pub(crate) fn parse_byte_rate(text: &str) -> Result<u64, String> {
     let text = text.trim();
     match parse_size(text.strip_suffix("/s").unwrap_or(text))? {
         0 => Err("give more than 0, or leave it out for no limit".to_owned()),

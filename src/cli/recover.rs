@@ -9,7 +9,8 @@ use corelog_client::{
 };
 use serde_json::json;
 
-use super::common::{CommandError, CommonArgs, EXIT_PARTIAL, print, print_json};
+use super::common::{CommandError, CommonArgs, EXIT_PARTIAL, print, print_json, print_stderr};
+use super::tier_restore::format_restore_advice;
 
 /// The kind of the health problem that reports a lost controller quorum.
 pub(super) const QUORUM_LOST: &str = "controller_quorum_lost";
@@ -99,6 +100,7 @@ impl RecoverArgs {
             }
             failed.extend(self.recover_partition(client, report).await.err());
         }
+        print_restore_advice(client, &to_recover).await;
         if !failed.is_empty() {
             return Err(CommandError {
                 code: EXIT_PARTIAL,
@@ -143,6 +145,27 @@ impl RecoverArgs {
                 None => return Ok(()),
             }
         }
+    }
+}
+
+/// Prints how to restore the tiered topics among the recovered partitions. Only the bucket shows
+/// whether their lost replicas had uploaded more. It uses standard error, to keep JSON intact.
+async fn print_restore_advice(client: &Client, recovered: &[&OfflinePartitionReport]) {
+    let mut topics = BTreeSet::from_iter(
+        recovered
+            .iter()
+            .map(|report| report.partition.topic.as_str()),
+    );
+    // Older nodes refuse the request, and have no tiered topics.
+    if !topics.is_empty()
+        && let Ok(tier) = client
+            .describe_tier(&Vec::from_iter(topics.iter().copied()))
+            .await
+    {
+        topics.retain(|topic| tier.topics.contains_key(*topic));
+        format_restore_advice(tier.location.as_ref(), &topics)
+            .lines()
+            .for_each(print_stderr);
     }
 }
 

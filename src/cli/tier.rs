@@ -8,6 +8,7 @@ use serde_json::json;
 
 use super::common::{self, CommandError, CommonArgs, print, print_json};
 use super::terminal::pluralize;
+use super::tier_restore::RestoreArgs;
 use super::tier_status::{TierStatusArgs, location_to_json};
 
 /// Keep the old records of topics in an S3 bucket (tiered storage).
@@ -27,6 +28,9 @@ enum TierCommand {
     /// Make this cluster the owner of its prefix, such as after a restore from a backup. Only the
     /// owner deletes objects.
     Claim(ClaimTierArgs),
+    /// Create a topic from its records in a bucket, at their old offsets. This only reads the
+    /// bucket. If it is interrupted, repeat it.
+    Restore(Box<RestoreArgs>),
 }
 
 /// The arguments that name a prefix in a bucket, and its server.
@@ -81,6 +85,7 @@ impl TierArgs {
             TierCommand::Init(init) => common::run(init.run()),
             TierCommand::Status(status) => common::run(status.run()),
             TierCommand::Claim(claim) => common::run(claim.run()),
+            TierCommand::Restore(restore) => common::run(restore.run()),
         }
     }
 }

@@ -163,7 +163,7 @@ struct DeleteTopicsArgs {
 /// A topic setting, given as `KEY=VALUE`. A duration or a size may have a unit, even if the cluster
 /// only accepts a number.
 #[derive(Clone)]
-struct TopicSettingArg {
+pub(crate) struct TopicSettingArg {
     key: String,
     /// The value to send to the cluster, with any unit converted.
     value: String,
@@ -172,7 +172,7 @@ struct TopicSettingArg {
 }
 
 /// Parses `KEY=VALUE`, and converts a duration or size with a unit into the setting's plain number.
-fn parse_setting(text: &str) -> Result<TopicSettingArg, String> {
+pub(crate) fn parse_setting(text: &str) -> Result<TopicSettingArg, String> {
     let (key, value) = text.split_once('=').ok_or("give it as KEY=VALUE")?;
     let key = key.trim();
     let unit = SettingUnit::from_setting_name(key);
@@ -191,12 +191,14 @@ fn parse_setting(text: &str) -> Result<TopicSettingArg, String> {
 
 /// Prints how each duration and size was converted. It uses standard error, because programs read
 /// the output.
-fn print_conversion_notes(settings: &[TopicSettingArg]) {
+pub(crate) fn print_conversion_notes(settings: &[TopicSettingArg]) {
     let lines = settings.iter().filter_map(|s| s.conversion_note.as_deref());
     lines.for_each(print_stderr);
 }
 
-fn key_value_pairs(settings: &[TopicSettingArg]) -> impl Iterator<Item = (String, String)> {
+pub(crate) fn key_value_pairs(
+    settings: &[TopicSettingArg],
+) -> impl Iterator<Item = (String, String)> {
     settings.iter().map(|s| (s.key.clone(), s.value.clone()))
 }
 

@@ -5,7 +5,9 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-use corelog_cli::{CommandError, OutputFormat, pluralize, print, print_json, run_command};
+use corelog_cli::{
+    CommandError, OutputFormat, format_restore_advice, pluralize, print, print_json, run_command,
+};
 use corelog_log::{SalvagedLog, VerifyFinding};
 use corelog_node::{RecoveryReport, log_tools};
 use serde_json::json;
@@ -253,6 +255,12 @@ fn recovery_text(report: &RecoveryReport) -> String {
         }
         text += "\n";
     }
+    let tiered = report
+        .partitions
+        .iter()
+        .filter(|partition| partition.is_tiered);
+    let tiered_topics = tiered.map(|partition| partition.topic.as_str()).collect();
+    text += &format_restore_advice(report.tier_location.as_ref(), &tiered_topics);
     text + &match &report.new_cluster {
         Some(cluster) => format!(
             "node {node} has these records alone now, as cluster {cluster}. Start it as always, and let new machines \
@@ -284,6 +292,7 @@ fn recovery_json(report: &RecoveryReport) -> serde_json::Value {
             "partition": partition.partition.0,
             "offsets": partition.offsets.as_ref().map(|range| [range.start.0, range.end.0]),
             "damaged": partition.is_corrupt,
+            "tiered": partition.is_tiered,
             "others": partition.other_nodes.iter().map(|node| node.0).collect::<Vec<_>>(),
         })
     });

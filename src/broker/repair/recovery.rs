@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use corelog_base::{
-    CollectTree, EntryKind, GroupId, HardState, LogEntry, LogIndex, NodeId, Offset, PartitionIndex,
-    ProducerId, RaftMember, Term, TimestampMs, TopicId,
+    BucketLocation, CollectTree, EntryKind, GroupId, HardState, LogEntry, LogIndex, NodeId, Offset,
+    PartitionIndex, ProducerId, RaftMember, Term, TimestampMs, TopicId,
 };
 use corelog_cluster::{ClusterId, MetadataImage, MetadataRecord, PartitionRegistration, core_of};
 use corelog_consensus::Configuration;
@@ -42,6 +42,8 @@ pub struct RecoverablePartition {
     pub is_corrupt: bool,
     /// The other nodes that have a replica of the partition.
     pub other_nodes: Vec<NodeId>,
+    /// Whether the bucket may have records of the partition.
+    pub is_tiered: bool,
 }
 
 /// The metadata and the logs of a stopped node, from which it can be recovered as a single-node
@@ -132,9 +134,15 @@ impl RecoverableNode {
                 is_corrupt: local_log
                     .map_or_else(may_be_lost, |restored| !restored.corruption.is_empty()),
                 other_nodes: nodes().filter(|node| *node != self.node).collect(),
+                is_tiered: self.image.was_ever_tiered(topic.id),
             }
         });
         recoverable.collect()
+    }
+
+    /// Returns the location of the cluster's tiered storage, if it has one.
+    pub fn tier_location(&self) -> Option<&BucketLocation> {
+        self.image.tier_location()
     }
 
     /// Rewrites the logs, so that the node next starts as the only member of a cluster with the id

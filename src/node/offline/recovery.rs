@@ -11,7 +11,7 @@
 
 use std::path::Path;
 
-use corelog_base::NodeId;
+use corelog_base::{BucketLocation, NodeId};
 use corelog_broker::{RecoverableNode, RecoverablePartition};
 use corelog_cluster::{ClusterId, FEATURE_LEVEL_MAX, core_of};
 use corelog_log::{LogOptions, scan};
@@ -43,6 +43,8 @@ pub struct RecoveryReport {
     pub new_cluster: Option<String>,
     /// The node's remaining data, per partition.
     pub partitions: Vec<RecoverablePartition>,
+    /// The location of the cluster's tiered storage, if it has one.
+    pub tier_location: Option<BucketLocation>,
 }
 
 /// Lists what a stopped node has of its cluster's partitions. If `lost` names all other members,
@@ -73,7 +75,7 @@ async fn list_or_recover(
     let local = member
         .local_entry()
         .ok_or("this node is no longer a member")?;
-    let local = local.clone();
+    let mut local = local.clone();
     let others = member
         .members()
         .filter(|peer| peer.replica != local.replica);
@@ -93,6 +95,7 @@ async fn list_or_recover(
         None => scan_logs(rt, dir, identity.node).await?,
     };
     let partitions = logs.partitions();
+    let tier_location = logs.tier_location().cloned();
     let mut new_cluster = None;
     if lost.is_some() {
         check_free_space(rt, dir, logs.unsettled_bytes, &placement).await?;
@@ -104,15 +107,10 @@ async fn list_or_recover(
         member.save(rt, dir).await?;
         force_single_member(rt, dir, logs, cluster, local.replica, placement).await?;
         // The copy of a running node gets no peer name, because the original uses it.
-        let local = if is_copy {
-            ClusterMember {
-                name: String::new(),
-                address: None,
-                ..local
-            }
-        } else {
-            local
-        };
+        if is_copy {
+            local.name.clear();
+            local.address = None;
+        }
         let member = LocalMember {
             name: member.name.filter(|_| !is_copy),
             voters: vec![local],
@@ -134,6 +132,7 @@ async fn list_or_recover(
         other_members: others.map(|peer| (peer.replica.node, peer.name)).collect(),
         new_cluster,
         partitions,
+        tier_location,
     })
 }
 
