@@ -62,7 +62,9 @@ pub use core::{
     MeshEndpoint, NoPeers, OpenedBroker, TierSetup, build_mesh,
 };
 pub use error::{Error, MirrorRefusal, Result};
-pub use handle::{Broker, BrokerStats, LEADER_WAIT_MAX, SubmittedMirror, SubmittedProduce};
+pub use handle::{
+    Broker, BrokerStats, LEADER_WAIT_MAX, ReplicaOffsets, SubmittedMirror, SubmittedProduce,
+};
 pub use health::{HealthVerdict, StopObstacle, StopVerdict};
 pub use repair::leaderless::LeaderlessPartition;
 pub use repair::recovery::{RecoverableNode, RecoverablePartition};

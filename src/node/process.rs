@@ -7,6 +7,7 @@ use std::mem::ManuallyDrop;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Command;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -18,6 +19,7 @@ use corelog_rt::{
     BoxFuture, CoreHeartbeats, CorePlan, CoreThreads, PortReservation, Runtime, RuntimeKind,
     RuntimeOptions, Shared,
 };
+use corelog_s3::S3Connector;
 use tokio::runtime::{Builder, LocalOptions};
 use tokio::sync::Mutex;
 
@@ -36,6 +38,7 @@ use crate::disk_space::retry_while_disk_full;
 use crate::error::{Context, Error};
 use crate::exit_reason::ExitReason;
 use crate::host::address_watch::AddressWatch;
+use crate::host::bucket_client::bucket_connector;
 use crate::host::checks::{
     assign_cpus, check_host, reserve_ports, segment_files_max, try_reserve_default_peer_ports,
     wait_for_http_port,
@@ -117,6 +120,7 @@ pub(crate) struct HostProcess {
     /// The ports that this process keeps reserved for its listeners.
     reserved_ports: Cell<Vec<PortReservation>>,
     address_watch: AddressWatch,
+    buckets: S3Connector,
     signals: Mutex<Signals>,
     systemd: SystemdNotifier,
     /// The readiness and metrics that the HTTP listener serves.
@@ -148,6 +152,7 @@ impl HostProcess {
             cores: Shared::new(None),
             reserved_ports: Cell::default(),
             address_watch: AddressWatch::new(),
+            buckets: bucket_connector(settings),
             signals: Mutex::new(signals),
             systemd: SystemdNotifier::start(Arc::clone(&http_state)),
             http_state,
@@ -288,7 +293,8 @@ impl Machine for HostProcess {
             .map(CoreId)
             .zip(&self.cpus)
             .map(|(core, &cpu)| CorePlan { core, cpu });
-        let main = move |rt| main(rt, Box::new(|_, _| {}));
+        let buckets = self.buckets.clone();
+        let main = move |rt| main(rt, Box::new(|_, _| {}), Rc::new(buckets.clone()));
         let started = corelog_rt::start(
             self.runtime,
             plans.collect(),

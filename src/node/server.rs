@@ -576,6 +576,7 @@ fn plan_from_settings(
         },
         local_config: local,
         log_options: log,
+        tier_options: settings.tier.options,
         listener_options,
         tls: settings.tls_listeners()?,
         logins: LoginConfig::default(),

@@ -6,6 +6,7 @@
 //! Tokio has no stable API to seed its random numbers. A seed therefore replays only if each
 //! `select!` is `biased`, and at most one task waits for changes of a `watch` channel.
 
+use std::error::Error;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,6 +16,7 @@ use corelog_rt::Runtime;
 use futures_lite::future::or;
 use tokio::sync::Notify;
 
+use crate::Task;
 use crate::sockets::{Dialer, SocketBridge};
 
 /// The longest simulated time between two turns of tokio. Tokio does not expose its next deadline,
@@ -57,6 +59,24 @@ impl ClientProcess {
             },
             dialer,
         )
+    }
+
+    /// Runs `main` in a new process, and converts its error to a message.
+    pub(crate) fn run_command<T: 'static>(
+        rt: &Runtime,
+        main: impl AsyncFnOnce(Dialer) -> Result<T, Box<dyn Error>> + 'static,
+    ) -> Task<Result<T, String>> {
+        let (process, dialer) = Self::new(rt);
+        let mut main = Box::pin(main(dialer));
+        Box::pin(async move {
+            // Rebind the process as a local, so that it is dropped before `main`. Its sockets then
+            // close in a deterministic order.
+            let mut process = process;
+            process
+                .run(main.as_mut())
+                .await
+                .map_err(|error| error.to_string())
+        })
     }
 
     /// Runs `main` to completion. The process is suspended between calls.

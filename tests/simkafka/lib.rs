@@ -7,6 +7,7 @@
 //! return a boxed [`Task`], which is compiled here.
 
 mod admin;
+mod bucket;
 mod calls;
 mod client_process;
 mod cluster_view;
@@ -17,8 +18,10 @@ mod mirror;
 mod node;
 mod sockets;
 mod terminal;
+mod tier_restore;
 
 pub use admin::{AdminChange, SimAdminClient};
+pub use bucket::{BucketFaults, BucketOperation, BucketRequest, RequestHold, SimBucket};
 pub use cluster_view::{ClusterView, GroupOffsets, PartitionView, TopicView};
 pub use commands::run_with_client;
 pub use connection::{Connection, ResponseFuture, Task, TimedResponse};
@@ -35,3 +38,4 @@ pub use messages::{
 pub use mirror::{MirrorCommands, SwitchOutput, SwitchSubcommand};
 pub use node::{DATA_DIR, ProcessStage, SimNode, run_on_core};
 pub use terminal::{OperatorCommand, Terminal};
+pub use tier_restore::{RestoreOutput, restore_topic};

@@ -138,17 +138,8 @@ impl MirrorCommands {
         rt: &Runtime,
         main: impl AsyncFnOnce(Self, Dialer) -> CommandResult<T> + 'static,
     ) -> Task<Result<T, String>> {
-        let (process, dialer) = ClientProcess::new(rt);
-        let mut main = Box::pin(main(self.clone(), dialer));
-        Box::pin(async move {
-            // Rebind the process as a local, so that it is dropped before `main`. Its sockets then
-            // close in a deterministic order.
-            let mut process = process;
-            process
-                .run(main.as_mut())
-                .await
-                .map_err(|error| error.to_string())
-        })
+        let commands = self.clone();
+        ClientProcess::run_command(rt, async move |dialer| main(commands, dialer).await)
     }
 
     async fn connect_destination(&self, dialer: &Dialer) -> CommandResult<Client> {

@@ -10,7 +10,7 @@ use std::rc::Rc;
 use clap::Parser;
 use corelog_admin::http::HttpState;
 use corelog_base::{CoreId, Monotonic};
-use corelog_broker::Broker;
+use corelog_broker::{Broker, PartitionKey, ReplicaOffsets, TierSetup};
 use corelog_front::ClientListener;
 use corelog_front::audit::{AuditLog, AuditReceiver};
 use corelog_log::{JournalId, RecoveryScan};
@@ -20,9 +20,10 @@ use corelog_node::{
 };
 use corelog_rt::{BoxFuture, HOUSEKEEPING, Notify, Runtime, Shared, oneshot};
 use corelog_sim::Host;
+use corelog_tier::{BucketConnector, TierOptions};
 use serde_json::Value;
 
-use crate::Task;
+use crate::{SimBucket, Task};
 
 /// The data directory of every simulated node.
 pub const DATA_DIR: &str = "/data";
@@ -68,6 +69,8 @@ struct SimNodeState {
     audit: Option<AuditLog>,
     /// The JSON Web Key Set that processes use to verify OAuth tokens.
     key_set: Option<String>,
+    /// The bucket that processes reach, and their options for it.
+    tier: Option<(Rc<dyn BucketConnector>, TierOptions)>,
 }
 
 /// A callback that receives the final stage and the brokers of a process that has ended.
@@ -140,7 +143,10 @@ impl SimNode {
     }
 
     /// Starts a process like [`SimNode::serve`], but with settings that the caller has chosen.
-    pub fn spawn(&self, settings: NodeSettings) {
+    pub fn spawn(&self, mut settings: NodeSettings) {
+        if let Some((_, options)) = self.state.with(|state| state.tier.clone()) {
+            settings.tier.options = options;
+        }
         let http_state = Rc::new(HttpState::new());
         let sigterm = Notify::new();
         let process = SimProcess {
@@ -259,6 +265,13 @@ impl SimNode {
         self.state.with(|state| state.key_set = Some(json));
     }
 
+    /// Lets later processes reach `bucket`. `options` replaces their settings `tier.*`.
+    pub fn provide_bucket(&self, bucket: &SimBucket, options: TierOptions) {
+        let connector = bucket.connector(&self.host);
+        self.state
+            .with(|state| state.tier = Some((connector, options)));
+    }
+
     pub fn stage(&self) -> ProcessStage {
         self.state.with(|state| state.stage.clone())
     }
@@ -297,6 +310,13 @@ impl SimNode {
             .state
             .with(|state| state.running.as_ref()?.brokers.iter().cloned().collect());
         Option::unwrap_or_default(brokers)
+    }
+
+    /// Returns the offsets of the node's replica of a partition, if it runs one.
+    pub fn replica_offsets(&self, key: PartitionKey) -> Option<ReplicaOffsets> {
+        self.brokers()
+            .iter()
+            .find_map(|broker| broker.replica_offsets(key))
     }
 
     /// Parses a JSON file of the data directory. Returns `None` if it is missing or invalid.
@@ -405,7 +425,12 @@ impl Machine for SimProcess {
             };
             let host = self.node.host.clone();
             let core = rt.core();
-            let running = main(rt, Box::new(register));
+            let tier = self.node.state.with(|state| state.tier.clone());
+            let connector = tier.map_or_else(
+                || TierSetup::default().connector,
+                |(connector, _)| connector,
+            );
+            let running = main(rt, Box::new(register), connector);
             async move {
                 running.await;
                 host.stop_core(core);

@@ -5,6 +5,7 @@
 //! supervisor then stops the process with that error.
 
 use std::ops::Add;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -15,6 +16,7 @@ use corelog_broker::{Broker, BrokerSetup, MeshEndpoint, NoPeers, OpenedBroker};
 use corelog_front::{ClientListener, ListenerBudget, ListenerCounters, kafka, native};
 use corelog_log::{JournalId, RecoveryScan, ScanShare};
 use corelog_rt::{Runtime, Shared, join_all};
+use corelog_tier::BucketConnector;
 
 use crate::config::protocols::{ListenerKind, NATIVE_LISTENER_NAME};
 use crate::cores::plan::NodePlan;
@@ -226,12 +228,14 @@ pub(crate) async fn run_core(
     plan: Arc<NodePlan>,
     channels: SupervisorChannels,
     on_start: CoreStartHook,
+    buckets: Rc<dyn BucketConnector>,
 ) {
     let mut stage = CoreStage::Idle;
     while let Ok(command) = channels.commands.recv_async().await {
         let is_stop = matches!(command, CoreCommand::Stop);
         let (next, report) =
-            match execute_command(&rt, &plan, stage, command, &channels, &on_start).await {
+            match execute_command(&rt, &plan, stage, command, &channels, &on_start, &buckets).await
+            {
                 Ok(transition) => transition,
                 Err(error) => (CoreStage::Idle, CoreReport::Failed(error)),
             };
@@ -252,6 +256,7 @@ async fn execute_command(
     command: CoreCommand,
     channels: &SupervisorChannels,
     on_start: &CoreStartHook,
+    buckets: &Rc<dyn BucketConnector>,
 ) -> Result<(CoreStage, CoreReport), Error> {
     match (command, stage) {
         (CoreCommand::Scan { journals }, stage) => {
@@ -277,7 +282,8 @@ async fn execute_command(
             _,
         ) => {
             let transport = open_transport(rt, plan).await?;
-            let setup = broker_setup(rt, plan, *share, recovery, mesh, transport.as_ref());
+            let peers = transport.as_ref();
+            let setup = broker_setup(rt, plan, *share, recovery, mesh, peers, buckets);
             let opened = Broker::open(rt.clone(), setup).await;
             let opened = opened.context("open the log")?;
             Ok((
@@ -441,6 +447,7 @@ fn broker_setup(
     recovery: RecoveryState,
     mesh: MeshEndpoint,
     transport: Option<&PeerTransport>,
+    buckets: &Rc<dyn BucketConnector>,
 ) -> BrokerSetup {
     BrokerSetup {
         node: plan.node.id,
@@ -462,7 +469,10 @@ fn broker_setup(
         // lost directory.
         is_replaced: plan.is_replacement && !recovery.has_started_before,
         lost_power: recovery.lost_power,
-        tier: corelog_broker::TierSetup::default(),
+        tier: corelog_broker::TierSetup {
+            connector: Rc::clone(buckets),
+            options: plan.tier_options,
+        },
     }
 }
 

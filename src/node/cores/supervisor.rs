@@ -68,13 +68,14 @@ impl<'a> Supervisor<'a> {
         }
 
         let shared_plan = Arc::clone(&plan);
-        let started = machine.start_cores(Box::new(move |rt, on_start| {
+        let started = machine.start_cores(Box::new(move |rt, on_start, buckets| {
             let channels = core_channels[usize::from(rt.core().0)].clone();
             Box::pin(crate::cores::stages::run_core(
                 rt,
                 Arc::clone(&shared_plan),
                 channels,
                 on_start,
+                buckets,
             ))
         }));
         started.context("start the cores")?;

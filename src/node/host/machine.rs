@@ -2,6 +2,7 @@
 
 use std::io;
 use std::path::Path;
+use std::rc::Rc;
 
 use corelog_broker::Broker;
 use corelog_front::ClientListener;
@@ -9,6 +10,7 @@ use corelog_front::audit::AuditLog;
 use corelog_log::{JournalId, RecoveryScan};
 use corelog_rt::backend::Boxed;
 use corelog_rt::{BoxFuture, Runtime};
+use corelog_tier::BucketConnector;
 
 /// The services that a node needs from its process and its host, which may be real or simulated.
 pub trait Machine {
@@ -53,8 +55,9 @@ pub trait Machine {
     fn restart(&self) -> BoxFuture<'_, io::Error>;
 }
 
-/// The main function of a core.
-pub type CoreMain = Box<dyn Fn(Runtime, CoreStartHook) -> Boxed<()> + Send + Sync>;
+/// The main function of a core. The machine gives it the core's access to buckets.
+pub type CoreMain =
+    Box<dyn Fn(Runtime, CoreStartHook, Rc<dyn BucketConnector>) -> Boxed<()> + Send + Sync>;
 
 /// A callback through which the simulator's checkers get access to a core's broker. It is called
 /// when the replicas have started, and again with the listeners when these are open. The native

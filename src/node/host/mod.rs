@@ -2,6 +2,7 @@
 //! Nothing here depends on the state of a cluster.
 
 pub(crate) mod address_watch;
+pub(crate) mod bucket_client;
 pub(crate) mod checks;
 pub(crate) mod default_ports;
 mod default_route;
