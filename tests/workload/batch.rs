@@ -1,9 +1,12 @@
-//! Record batches that a workload writes.
+//! Record batches that a workload writes and reads.
 
 use bytes::{Bytes, BytesMut};
 use corelog_base::{LeaderEpoch, Offset, Random, Term, TimestampMs};
+use corelog_broker::FetchedPartition;
 use corelog_history::Value;
-use corelog_record::{BatchBuilder, BatchProducer, Codec};
+use corelog_record::{
+    AbortedFilter, BatchBuilder, BatchProducer, Codec, iter_batches, read_records,
+};
 
 /// The distribution of record sizes in a random batch.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -75,4 +78,40 @@ pub(crate) fn value_batch(
             .expect("a record fits");
     }
     builder.finish()
+}
+
+/// Returns the offset and the parsed value of each record that a consumer would deliver from a
+/// fetch.
+pub(crate) fn map_delivered<T>(
+    fetched: &FetchedPartition,
+    parse: impl Fn(Option<&[u8]>) -> T,
+) -> Vec<(Offset, T)> {
+    let transactions = fetched
+        .aborted
+        .iter()
+        .map(|aborted_range| (aborted_range.first_offset, aborted_range.producer));
+    let mut aborted = AbortedFilter::new(transactions.collect());
+    let bytes = fetched.batches.concat();
+    let mut visible = Vec::new();
+    for batch in iter_batches(&bytes) {
+        let (header, batch) = batch.expect("complete batches");
+        let records = read_records(batch, 64 << 20).expect("a valid batch");
+        let records: Vec<_> = records
+            .iter()
+            .map(|record| record.expect("a valid record"))
+            .collect();
+        let is_control = header.attributes.is_control();
+        let control_key = records
+            .first()
+            .and_then(|record| record.key)
+            .filter(|_| is_control);
+        if !aborted.should_skip(&header, control_key) && !is_control {
+            visible.extend(
+                records
+                    .iter()
+                    .map(|record| (record.offset, parse(record.value))),
+            );
+        }
+    }
+    visible
 }

@@ -31,6 +31,7 @@ mod steady_load;
 mod switch;
 mod tail_latency;
 mod testbed;
+pub mod tiered;
 mod topic_churn;
 mod topics;
 mod unguarded;
@@ -54,7 +55,7 @@ pub use switch::{SwitchCounts, SwitchReport, switches};
 pub use tail_latency::measure_tail_latency;
 pub use testbed::FaultCounts;
 pub use unguarded::{
-    FeederMode, MirrorCounts, UnguardedOutcome, UnguardedReport, mirrored, unguarded,
-    unguarded_plan,
+    FeederMode, MirrorCounts, TierCounts, UnguardedOutcome, UnguardedReport, has_bucket, mirrored,
+    unguarded, unguarded_plan,
 };
 pub use yielding::{TransferReport, TransferScenario, measure_yielding};

@@ -213,7 +213,7 @@ impl ClusterNode {
     /// Makes the node a member, whose later starts pass these nodes to `--join`.
     pub(super) fn set_join_nodes<'a>(&self, nodes: impl IntoIterator<Item = &'a ClusterNode>) {
         let membership_flags =
-            settings::membership_flags(self, nodes.into_iter().map(Deref::deref));
+            settings::membership_flags(self.id, self, nodes.into_iter().map(Deref::deref));
         self.lifecycle
             .with(|lifecycle| lifecycle.membership_flags = Some(membership_flags));
     }

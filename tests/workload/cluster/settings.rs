@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use corelog_base::Random;
+use corelog_base::{NodeId, Random};
 use corelog_log::{JournalOptions, LogOptions, ScrubOptions};
 use corelog_simkafka::SimNode;
 
@@ -91,10 +91,10 @@ pub(super) fn broker_flags<'a>(settings: impl Iterator<Item = &'a (&'a str, &'a 
 /// Returns the flags for a node's id, its peer address and the nodes that it joins. A node that
 /// would join only itself gets no `--join`.
 pub(super) fn membership_flags<'a>(
+    id: NodeId,
     node: &SimNode,
     join: impl IntoIterator<Item = &'a SimNode>,
 ) -> String {
-    let id = node.host.index();
     let address = node.host.address();
     let name = node.name();
     let identity = format!("--node-id {id} --listen-peers {address}:9292 --advertise-peers {name}");

@@ -34,6 +34,8 @@ const MEASURED_WORKLOADS: [&str; 9] = [
     "hang", "cut", "restart", "kill", "stop", "split", "repair", "chase", "yielding",
 ];
 
+/// The value of `--with` that selects the seeds with tiered topics.
+const WITH_BUCKET: &str = "Bucket";
 /// The number of seeds among which one must have the steps that `--with` names.
 const SEARCHED_SEEDS_MAX: usize = 20_000;
 /// The time between two progress lines.
@@ -131,7 +133,9 @@ fn parse_arguments() -> Option<Arguments> {
     }
     let name = parsed.workload.as_str();
     let is_known = CHECKED_WORKLOADS.contains(&name) || MEASURED_WORKLOADS.contains(&name);
-    (is_known && (parsed.required_steps.is_empty() || name == "unguarded")).then_some(parsed)
+    let can_select =
+        |words: &String| name == "unguarded" || name == "mirror" && words == WITH_BUCKET;
+    (is_known && parsed.required_steps.iter().all(can_select)).then_some(parsed)
 }
 
 /// Runs one seed of a workload in [`MEASURED_WORKLOADS`], and returns its measurements as text.
@@ -233,6 +237,9 @@ fn main() -> ExitCode {
         eprintln!(
             "`unguarded` also takes --with WORDS, to run only seeds that draw such a step: --with Clock --with Restore"
         );
+        eprintln!(
+            "`unguarded` and `mirror` take --with Bucket, to run only seeds with tiered topics"
+        );
         return ExitCode::from(2);
     };
     let name = arguments.workload.as_str();
@@ -241,7 +248,10 @@ fn main() -> ExitCode {
         arguments
             .required_steps
             .iter()
-            .all(|words| cluster::unguarded_plan(*seed).contains(words))
+            .all(|words| match words.as_str() {
+                WITH_BUCKET => cluster::has_bucket(*seed),
+                _ => cluster::unguarded_plan(*seed).contains(words),
+            })
     };
     if !(arguments.first_seed..)
         .take(SEARCHED_SEEDS_MAX)

@@ -1,18 +1,24 @@
-//! Compares the ledger with the disks.
+//! Compares the ledger with the disks and the bucket.
 //!
 //! A disk *holds* a record if the record's mark is in a file of its topic or in a live entry of a
 //! journal. corelog must never remove the last such copy. When the nemesis or the operator does,
-//! the ledger weakens the record's claim.
+//! the ledger weakens the record's claim. An object in the bucket counts as a copy.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use corelog_base::NodeId;
+use corelog_base::{NodeId, Offset, TopicId};
 use corelog_sim::FileRemoval;
+use corelog_simkafka::BucketRequest;
+use corelog_tier::parse_object_key;
 
-use super::ledger::{NodeSet, RecordClaim, TrackedPartition};
-use super::marks::{RecordId, RecordIds, find_in_file, find_in_journals, topic_dir, topic_files};
+use super::ledger::{ClaimLedger, NodeSet, RecordClaim, TrackedPartition};
+use super::marks::{
+    RecordId, RecordIds, find_in_bucket, find_in_file, find_in_journals, find_in_object, topic_dir,
+    topic_files,
+};
 use super::scenario::UnguardedScenario;
+use super::tiering::TieringWorkload;
 use super::topics::WorkloadTopic;
 use crate::cluster::node::ClusterNode;
 
@@ -97,10 +103,35 @@ impl DiskRecords {
             _ => RecordClaim::Nothing,
         }
     }
+
+    /// Returns the offset of the first `owed` record that this disk's replica must serve, and that
+    /// claim. The replica names the objects of all earlier records that it has dropped.
+    fn first_served(
+        &self,
+        owed: &[RecordId],
+        node: NodeId,
+        ledger: &ClaimLedger,
+    ) -> Option<(Offset, RecordClaim)> {
+        let served = owed.iter().filter_map(|id| {
+            let record = &ledger.records[*id as usize];
+            let partition = &ledger.partitions[record.topic as usize];
+            let claim = self.supported_claim(*id, node, partition).min(record.claim);
+            (claim >= RecordClaim::ServedUntilMoved).then_some((record.offset?, claim))
+        });
+        served.min()
+    }
 }
 
 /// The records on each node's disk.
 type RecordsByNode = BTreeMap<NodeId, DiskRecords>;
+
+/// Returns the records of a topic that are in the bucket, if the run has one.
+fn bucket_records(scenario: &UnguardedScenario, topic: TopicId) -> impl Iterator<Item = RecordId> {
+    scenario
+        .tiering
+        .iter()
+        .flat_map(move |tiering| find_in_bucket(&tiering.bucket, topic))
+}
 
 /// Scans the disks of all nodes, and returns their records.
 ///
@@ -116,7 +147,12 @@ fn scan_and_check_disks(scenario: &UnguardedScenario) -> RecordsByNode {
         let mut missing = scenario
             .ledger
             .with(|ledger| ledger.owed_records(topic, RecordClaim::OnDisk));
-        missing.retain(|id| !disks.values().any(|disk| disk.contains(*id)));
+        let uploaded = RecordIds::from_iter(bucket_records(
+            scenario,
+            scenario.partition_key(topic).topic,
+        ));
+        missing
+            .retain(|id| !uploaded.contains(id) && !disks.values().any(|disk| disk.contains(*id)));
         let describe = || {
             scenario
                 .ledger
@@ -139,7 +175,8 @@ pub(super) fn check_nothing_destroyed(scenario: &UnguardedScenario) {
     scan_and_check_disks(scenario);
 }
 
-/// Lowers the claim of each record of `topics` to the strongest that one of `disks` supports.
+/// Lowers the claim of each record of `topics` to the strongest that one of `disks` or the bucket
+/// supports.
 fn weaken_claims(scenario: &UnguardedScenario, topics: &[WorkloadTopic], disks: &RecordsByNode) {
     scenario.reset_healthy_since();
     scenario.ledger.with(|ledger| {
@@ -147,11 +184,25 @@ fn weaken_claims(scenario: &UnguardedScenario, topics: &[WorkloadTopic], disks: 
         ledger.release_claims(|record| topics.contains(&record.topic) && record.offset.is_none());
         for topic in topics {
             let partition = ledger.partition_mut(*topic).clone();
-            for id in ledger.owed_records(*topic, RecordClaim::OnDisk) {
+            let owed = ledger.owed_records(*topic, RecordClaim::OnDisk);
+            let uploaded = RecordIds::from_iter(bucket_records(scenario, partition.key.topic));
+            let local_starts =
+                Vec::from_iter(disks.iter().filter_map(|(node, disk)| {
+                    Some((disk, disk.first_served(&owed, *node, ledger)?))
+                }));
+            for id in owed {
                 let support = |(node, disk): (&NodeId, &DiskRecords)| {
                     disk.supported_claim(id, *node, &partition)
                 };
-                let claim = disks.iter().map(support).max();
+                let mut claim = disks.iter().map(support).max();
+                if uploaded.contains(&id) {
+                    let offset = ledger.records[id as usize].offset;
+                    let dropped = local_starts
+                        .iter()
+                        .filter(|(disk, (start, _))| offset < Some(*start) && !disk.contains(id));
+                    let through_replica = dropped.map(|(_, (_, claim))| *claim).max();
+                    claim = claim.max(through_replica).max(Some(RecordClaim::OnDisk));
+                }
                 ledger.weaken_claim(id, claim.unwrap_or(RecordClaim::Nothing));
             }
         }
@@ -243,6 +294,12 @@ pub(super) fn check_removal(scenario: &UnguardedScenario, node_id: NodeId, remov
             .with(|ledger| missing.retain(|id| ledger.effective_claim(*id) >= RecordClaim::OnDisk));
     };
     retain_owed(&mut missing);
+    let mut uploaded = bucket_records(scenario, key.topic);
+    while !missing.is_empty()
+        && let Some(id) = uploaded.next()
+    {
+        missing.remove(&id);
+    }
     // Search the same disk and the same segment first, because most records are found there.
     let mut nodes = scenario.nodes.to_vec();
     nodes.sort_by_key(|node| node.id != node_id);
@@ -282,6 +339,40 @@ pub(super) fn check_removal(scenario: &UnguardedScenario, node_id: NodeId, remov
     );
 }
 
+/// Checks and counts an object that corelog has just deleted. Fails the seed if it has a record
+/// that must be served, even if another copy exists: the topic start must not pass such a record.
+///
+/// # Panics
+/// If the object had the last copy of a record that is owed.
+pub(super) fn check_object_deletion(
+    scenario: &UnguardedScenario,
+    tiering: &TieringWorkload,
+    request: &BucketRequest,
+    content: &[u8],
+) {
+    let BucketRequest { key, host, .. } = request;
+    if parse_object_key(key).is_none() {
+        return;
+    }
+    tiering.counts.with(|counts| counts.deletions += 1);
+    scenario.update_ledger();
+    let claim = |id: &RecordId| scenario.ledger.with(|ledger| ledger.effective_claim(*id));
+    let mut owed = Vec::from_iter(find_in_object(&tiering.bucket, key, content));
+    owed.retain(|id| claim(id) >= RecordClaim::OnDisk);
+    if owed.is_empty() {
+        return;
+    }
+    let records = scenario
+        .ledger
+        .with(|ledger| ledger.describe_records(&owed));
+    let deletion = format!("node {host} deletes {key} with {records}");
+    if owed.iter().any(|id| claim(id) > RecordClaim::OnDisk) {
+        scenario.record_violation(format!("needed: {deletion}"));
+    }
+    scenario.log_step(deletion);
+    check_nothing_destroyed(scenario);
+}
+
 /// Checks that a node with a new disk has its records when it reports ready, because an
 /// orchestrator then replaces the next disk. Only records with ids below `sent_before_start` count.
 ///
@@ -304,6 +395,10 @@ pub(super) fn check_ready(
         for topic in WorkloadTopic::ALL {
             let mut missing = ledger.owed_records(topic, RecordClaim::Served);
             missing.retain(|id| *id < sent_before_start && !records.contains(*id));
+            if let Some(replica) = node.replica_offsets(ledger.partition_mut(topic).key) {
+                let in_bucket = Some(replica.topic_start)..Some(replica.local_start);
+                missing.retain(|id| !in_bucket.contains(&ledger.records[*id as usize].offset));
+            }
             let partition = ledger.partition_mut(topic);
             let assignment = &partition.assignment;
             let node_id = node.id;

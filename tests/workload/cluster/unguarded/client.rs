@@ -1,6 +1,7 @@
 //! Writes marked records, and reads them back from a single replica.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -11,15 +12,14 @@ use corelog_broker::{
     ProduceRequest, TransactionVerification,
 };
 use corelog_cluster::{ConfigChange, ConfigOperation, ConfigResource};
-use corelog_record::{
-    AbortedFilter, BatchBuilder, BatchHeader, BatchProducer, Codec, iter_batches, read_records,
-};
+use corelog_record::{BatchBuilder, BatchHeader, BatchProducer, Codec};
 
 use super::ledger::TrackedRecord;
 use super::marks::{self, RecordId};
 use super::scenario::{REQUEST_TIMEOUT, UnguardedScenario};
 use super::topics::WorkloadTopic;
 use super::{groups, transactions};
+use crate::batch::map_delivered;
 use crate::cluster::node::{BrokerHandle, ClusterNode};
 
 /// The most padding of a large record. Batches of such records take the bulk path, which bypasses
@@ -32,6 +32,8 @@ const ABORT_COUNT: i64 = 21_000;
 /// The number of transactions that are written and aborted together.
 const ABORTS_PER_ROUND: i64 = 1_000;
 const FETCH_BYTES_MAX: u64 = 1 << 20;
+/// How long a fetch waits for a download from the bucket.
+const DOWNLOAD_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// Builds a request with `acks=all` for one batch.
 fn produce_request(key: PartitionKey, batch: BytesMut) -> ProduceRequest {
@@ -261,10 +263,28 @@ pub(super) async fn read_replica(
     topic: WorkloadTopic,
     isolation: Isolation,
 ) -> Result<BTreeMap<Offset, RecordId>, String> {
+    read_offsets(
+        scenario,
+        node,
+        topic,
+        isolation,
+        Offset(0)..Offset(i64::MAX),
+    )
+    .await
+}
+
+/// Like [`read_replica`], but reads only the batches around these offsets.
+pub(super) async fn read_offsets(
+    scenario: &UnguardedScenario,
+    node: &ClusterNode,
+    topic: WorkloadTopic,
+    isolation: Isolation,
+    offsets: Range<Offset>,
+) -> Result<BTreeMap<Offset, RecordId>, String> {
     let mut ids_by_offset = BTreeMap::new();
-    let mut next = Offset(0);
-    loop {
-        let fetched = match fetch(scenario, node, topic, isolation, next).await {
+    let mut next = offsets.start;
+    while next < offsets.end {
+        let fetched = match fetch_across_tiers(scenario, node, topic, isolation, next).await {
             None => {
                 return Err(format!(
                     "is {:?}: {:?}",
@@ -280,9 +300,10 @@ pub(super) async fn read_replica(
             Some(Ok(fetched)) => fetched,
         };
         let Some(end) = fetched.next_offset().filter(|end| *end > next) else {
-            return Ok(ids_by_offset);
+            break;
         };
-        for (offset, id) in visible_records(&fetched) {
+        // A record without a mark belongs to an aborted transaction.
+        for (offset, id) in map_delivered(&fetched, |value| marks::find_in_bytes(value?).next()) {
             let node_id = node.id;
             let topic = topic.name();
             let may_see = id.is_some() || isolation == Isolation::Uncommitted;
@@ -294,6 +315,33 @@ pub(super) async fn read_replica(
         }
         next = end;
     }
+    Ok(ids_by_offset)
+}
+
+/// Like [`fetch`], but also for an offset that is only in the bucket. The node's leader serves such
+/// an offset, and the fetch waits for the download.
+pub(super) async fn fetch_across_tiers(
+    scenario: &UnguardedScenario,
+    node: &ClusterNode,
+    topic: WorkloadTopic,
+    isolation: Isolation,
+    offset: Offset,
+) -> Option<Result<FetchedPartition, Error>> {
+    let fetched = fetch(scenario, node, topic, isolation, offset).await?;
+    let key = scenario.partition_key(topic);
+    let is_in_bucket = node
+        .replica_offsets(key)
+        .is_some_and(|replica| (replica.topic_start..replica.local_start).contains(&offset));
+    if !is_in_bucket || fetched.as_ref().is_ok_and(|fetched| fetched.bytes() > 0) {
+        return Some(fetched);
+    }
+    let leader = scenario.node(node.broker(0)?.leadership(key).leader?);
+    let request = FetchRequest {
+        wait_max: DOWNLOAD_WAIT_MAX,
+        bytes_min: 1,
+        ..fetch_request(key, isolation, offset)
+    };
+    send_fetch(scenario, leader, request).await
 }
 
 /// Sends one fetch to a node's replica, whether or not it leads. Returns `None` without a response.
@@ -304,55 +352,35 @@ pub(super) async fn fetch(
     isolation: Isolation,
     offset: Offset,
 ) -> Option<Result<FetchedPartition, Error>> {
-    let request = FetchRequest {
+    let request = fetch_request(scenario.partition_key(topic), isolation, offset);
+    send_fetch(scenario, node, request).await
+}
+
+/// Builds a fetch that any replica may serve, and that doesn't wait.
+fn fetch_request(key: PartitionKey, isolation: Isolation, offset: Offset) -> FetchRequest {
+    FetchRequest {
         source: FetchSource::AnyReplica,
         isolation,
         wait_max: Duration::ZERO,
         bytes_min: 0,
         bytes_max: FETCH_BYTES_MAX,
         parts: vec![FetchPart {
-            key: scenario.partition_key(topic),
+            key,
             offset,
             leader_epoch: None,
             bytes_max: FETCH_BYTES_MAX,
         }],
-    };
+    }
+}
+
+/// Sends a fetch for one partition. Returns `None` without a response.
+async fn send_fetch(
+    scenario: &UnguardedScenario,
+    node: &ClusterNode,
+    request: FetchRequest,
+) -> Option<Result<FetchedPartition, Error>> {
     let fetch = |broker: BrokerHandle| async move { broker.fetch(request).await.pop() };
     node.call(&scenario.rt, REQUEST_TIMEOUT, fetch)
         .await
         .flatten()
-}
-
-/// Returns the offset and id of each record that a consumer would deliver from a fetch. A record
-/// without an id belongs to an aborted transaction.
-fn visible_records(fetched: &FetchedPartition) -> Vec<(Offset, Option<RecordId>)> {
-    let transactions = fetched
-        .aborted
-        .iter()
-        .map(|aborted_range| (aborted_range.first_offset, aborted_range.producer));
-    let mut aborted = AbortedFilter::new(transactions.collect());
-    let bytes = fetched.batches.concat();
-    let mut visible = Vec::new();
-    for batch in iter_batches(&bytes) {
-        let (header, batch) = batch.expect("complete batches");
-        let records = read_records(batch, 64 << 20).expect("a valid batch");
-        let records: Vec<_> = records
-            .iter()
-            .map(|record| record.expect("a valid record"))
-            .collect();
-        let is_control = header.attributes.is_control();
-        let control_key = records
-            .first()
-            .and_then(|record| record.key)
-            .filter(|_| is_control);
-        if !aborted.should_skip(&header, control_key) && !is_control {
-            let id = |value: Option<&[u8]>| marks::find_in_bytes(value?).next();
-            visible.extend(
-                records
-                    .iter()
-                    .map(|record| (record.offset, id(record.value))),
-            );
-        }
-    }
-    visible
 }

@@ -23,8 +23,8 @@ pub(super) enum RecordClaim {
     Nothing,
     /// The record was sent, and has no acknowledgement that counts.
     Unacknowledged,
-    /// The record must stay on some disk. Only corrupt replicas, old directories or logs that were
-    /// set aside hold it.
+    /// The record must stay on some disk, or in the bucket. Only corrupt replicas, old directories,
+    /// logs that were set aside, or objects that no intact replica names hold it.
     OnDisk,
     /// The record must be served until the partition's move ends. Only replicas that the move
     /// removes hold it.
@@ -41,6 +41,8 @@ pub(super) struct TrackedRecord {
     /// The topic whose deletion removes the record. It differs from `topic` only for a committed
     /// offset.
     pub subject_topic: WorkloadTopic,
+    /// Whether a local producer has sent the record in a transaction.
+    pub is_transactional: bool,
     /// Whether the record is in a transaction whose commit was acknowledged.
     pub is_committed: bool,
     pub sent_at: Monotonic,
@@ -58,6 +60,7 @@ impl TrackedRecord {
         Self {
             topic,
             subject_topic: topic,
+            is_transactional: false,
             is_committed: false,
             sent_at,
             is_superseded: false,
@@ -192,6 +195,10 @@ pub(super) struct TrackedPartition {
     /// The nodes whose newest segment was deleted while they ran, each with the number of that
     /// process. The process may keep writing to the unlinked file, which can't be read.
     pub unlinked_writers: BTreeMap<NodeId, u64>,
+    /// Whether the nemesis has deleted or corrupted one of the partition's objects.
+    pub has_lost_object: bool,
+    /// Whether offsets may have been assigned twice, after a lost quorum or a restored single node.
+    pub may_have_two_histories: bool,
 }
 
 /// All records that clients have sent, and the faults and commands that decide what corelog still
@@ -245,6 +252,8 @@ impl ClaimLedger {
             trimmed_before: Offset(0),
             declared_lost: NodeSet::new(),
             unlinked_writers: BTreeMap::new(),
+            has_lost_object: false,
+            may_have_two_histories: false,
         });
         self.is_renewed_deleted = false;
     }
@@ -368,6 +377,10 @@ impl ClaimLedger {
             quorum.may_need_operator |= !quorum.has_majority_for_each_record(&lost);
             quorum.may_refuse_writes |= !quorum.has_majority(&lost);
         }
+        let may_be_forked = self.metadata.may_need_operator || !self.forked_nodes.is_empty();
+        for partition in &mut self.partitions {
+            partition.may_have_two_histories |= may_be_forked || partition.quorum.may_need_operator;
+        }
         self.may_transactions_hang |= self.metadata.may_need_operator
             || self
                 .partition_mut(WorkloadTopic::Kept)
@@ -403,6 +416,14 @@ impl ClaimLedger {
             .copied()
             .filter(|id| !may_hang && self.records[*id as usize].is_committed)
             .collect()
+    }
+
+    /// Returns the records among `ids` that a `read_committed` consumer must not skip.
+    pub(super) fn filter_visible(&self, ids: &[RecordId]) -> Vec<RecordId> {
+        let plain = ids
+            .iter()
+            .filter(|id| !self.records[**id as usize].is_transactional);
+        plain.copied().chain(self.filter_committed(ids)).collect()
     }
 
     /// Notes that a node loses power, and with it perhaps unflushed records of
@@ -520,6 +541,20 @@ impl ClaimLedger {
             [] => Ok(()),
             missing => Err(format!("lacks {}", self.describe_records(missing))),
         }
+    }
+
+    /// Checks that each acknowledged record of a read is at its acknowledged offset.
+    ///
+    /// # Errors
+    /// If one is elsewhere. The text describes it.
+    pub(super) fn check_offsets(&self, read: &BTreeMap<Offset, RecordId>) -> Result<(), String> {
+        read.iter()
+            .try_for_each(|(offset, id)| match self.records[*id as usize].offset {
+                Some(expected) if expected != *offset => {
+                    Err(format!("has the record of offset {expected} at {offset}"))
+                }
+                _ => Ok(()),
+            })
     }
 
     /// Describes records of one topic for a message, as in "3 records of kept at offsets 7 to 12".

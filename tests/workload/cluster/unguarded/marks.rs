@@ -1,4 +1,4 @@
-//! Finds records in the bytes of a disk.
+//! Finds records in the bytes of a disk or a bucket.
 //!
 //! The value of each record begins with a *mark* that has the record's id. The mark is written
 //! twice, so one copy stays complete where the value crosses a page boundary, or where a segment
@@ -9,7 +9,8 @@ use std::path::{Path, PathBuf};
 
 use corelog_base::{CoreId, TopicId};
 use corelog_sim::{FileSnapshot, Host, Sim, SimOptions};
-use corelog_simkafka::SimNode;
+use corelog_simkafka::{SimBucket, SimNode};
+use corelog_tier::{IndexObject, ObjectKind, parse_object_key, topic_directory};
 
 use crate::placement::DATA_DIR;
 
@@ -61,6 +62,29 @@ pub(super) fn find_in_file(file: &FileSnapshot) -> RecordIds {
         marks.extend(find_in_bytes(&page[..]));
     }
     marks
+}
+
+/// Returns the records in a data object, or in the data objects below an index object.
+pub(super) fn find_in_object(bucket: &SimBucket, key: &str, content: &[u8]) -> RecordIds {
+    let Some((prefix, name)) =
+        parse_object_key(key).filter(|(_, name)| name.kind == ObjectKind::Index)
+    else {
+        return find_in_bytes(content).collect();
+    };
+    let rows = IndexObject::parse(prefix, name, content)
+        .into_iter()
+        .flat_map(|index| index.rows_within(&index.row));
+    let keys = rows.map(|row| prefix.key(row.name));
+    keys.filter_map(|key| Some(find_in_object(bucket, &key, &bucket.object(&key)?)))
+        .flatten()
+        .collect()
+}
+
+/// Returns the records in all objects of a topic, including orphans. The newest objects come first.
+pub(super) fn find_in_bucket(bucket: &SimBucket, topic: TopicId) -> impl Iterator<Item = RecordId> {
+    let keys = bucket.keys(&topic_directory(topic)).into_iter().rev();
+    keys.filter_map(|key| bucket.object(&key))
+        .flat_map(|content| Vec::from_iter(find_in_bytes(&content)))
 }
 
 /// Returns the path of a topic's directory on a node's disk.

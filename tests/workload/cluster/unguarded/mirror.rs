@@ -90,7 +90,10 @@ impl MirrorWorkload {
     /// Creates the workload, with a random choice of its topic and holder ids.
     pub(super) fn random(scenario: &UnguardedScenario, feeder_mode: FeederMode) -> Self {
         Self {
-            topic: scenario.one_of([WorkloadTopic::Altered, WorkloadTopic::Compacted]),
+            topic: match scenario.tiering {
+                Some(_) => WorkloadTopic::Altered,
+                None => scenario.one_of([WorkloadTopic::Altered, WorkloadTopic::Compacted]),
+            },
             feeder_mode,
             holder_ids: [1, 1 + scenario.below(2)],
             state: Shared::new(MirrorWorkloadState::default()),
@@ -232,7 +235,7 @@ impl MirrorWorkload {
         node: &ClusterNode,
         read: &BTreeMap<Offset, RecordId>,
     ) {
-        let log_start = match client::fetch(
+        let log_start = match client::fetch_across_tiers(
             scenario,
             node,
             self.topic,

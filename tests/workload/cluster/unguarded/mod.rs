@@ -14,7 +14,8 @@
 //!
 //! A record is *owed* if it was acknowledged, and no fault, setting or command excuses its loss.
 //! Committed offsets are owed like records ([`groups`]). In the workload [`mirror`], one topic is a
-//! mirror.
+//! mirror. A third of the seeds have tiered topics ([`tiering`]). Their bucket counts as one more
+//! disk.
 //!
 //! The [`ledger`] never restricts the nemesis. It only tracks what the nemesis has done.
 
@@ -36,9 +37,13 @@ mod run;
 mod scenario;
 mod split_brain;
 mod steps;
+mod tier_consumer;
+mod tier_restore;
+mod tiering;
 mod topics;
 mod transactions;
 mod verdict;
 
 pub use mirror::{FeederMode, MirrorCounts};
 pub use run::{UnguardedOutcome, UnguardedReport, mirrored, unguarded, unguarded_plan};
+pub use tiering::{TierCounts, has_bucket};

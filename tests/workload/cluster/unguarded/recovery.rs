@@ -7,7 +7,7 @@ use corelog_simkafka::{Finding, OperatorCommand, RecoveryProspect, RecoveryRepor
 use super::ledger::NodeSet;
 use super::scenario::UnguardedScenario;
 use super::topics::WorkloadTopic;
-use super::{audit, retention};
+use super::{audit, retention, tiering};
 use crate::cluster::nemesis::{Fault, heal_fault, inject_fault};
 use crate::cluster::node::ClusterNode;
 use crate::cluster::operator;
@@ -158,6 +158,7 @@ impl HealthAdvice {
                     let before = Offset(before.parse().expect("an offset"));
                     retention::trim_before(scenario, WorkloadTopic::from_name(topic), before).await;
                 }
+                ["tier", "claim"] => tiering::claim_prefix(scenario).await,
                 _ => panic!("health names a command that the operator doesn't know: {command}"),
             }
         }

@@ -14,8 +14,14 @@ use crate::cluster::operator;
 /// A `retention.bytes` so large that it deletes nothing. Each change of settings uses a unique
 /// value above it as a tag, which identifies the change in the metadata.
 const TAG_RETENTION_BYTES_MIN: u64 = 1 << 40;
+const TIERING_ON: [(&str, &str); 1] = [("remote.storage.enable", "true")];
+const TIERING_OFF: [(&str, &str); 2] = [
+    ("remote.storage.enable", "false"),
+    ("remote.log.delete.on.disable", "true"),
+];
 
-/// Sets the retention and the cleanup policy of [`WorkloadTopic::Altered`].
+/// Sets the retention and the cleanup policy of [`WorkloadTopic::Altered`], and `tiering_configs`
+/// if the run has a bucket.
 ///
 /// # Errors
 /// If the command fails. The change may still commit, so the error is its tag in `retention.bytes`.
@@ -23,13 +29,21 @@ async fn alter_cleanup(
     scenario: &UnguardedScenario,
     retention_ms: &str,
     policy: &str,
+    tiering_configs: &[(&'static str, &str)],
 ) -> Result<(), String> {
     let tag = (TAG_RETENTION_BYTES_MIN + scenario.rt.now().0).to_string();
-    let values = vec![
+    let mut values = vec![
         ("retention.ms", retention_ms.into()),
         ("cleanup.policy", policy.into()),
         ("retention.bytes", tag.clone()),
     ];
+    if scenario.is_tiered(WorkloadTopic::Altered) {
+        values.extend(
+            tiering_configs
+                .iter()
+                .map(|&(name, value)| (name, value.into())),
+        );
+    }
     let is_done = operator::run_command(
         scenario,
         OperatorCommand::AlterTopic(WorkloadTopic::Altered.name(), values),
@@ -38,20 +52,22 @@ async fn alter_cleanup(
     is_done.then_some(()).ok_or(tag)
 }
 
-/// Lets retention or compaction remove records of [`WorkloadTopic::Altered`].
+/// Lets retention or compaction remove records of [`WorkloadTopic::Altered`]. For compaction,
+/// tiering is turned off, which deletes the records that are only in the bucket.
 pub(super) async fn enable_cleanup(scenario: &UnguardedScenario) {
     let compacts = scenario.chance(400);
     scenario.ledger.with(|ledger| {
         if compacts {
             ledger.partition_mut(WorkloadTopic::Altered).compaction = DeletionWindow::Open;
-        } else {
+        }
+        if !compacts || scenario.is_tiered(WorkloadTopic::Altered) {
             ledger.partition_mut(WorkloadTopic::Altered).retention = DeletionWindow::Open;
         }
     });
     let altered = if compacts {
-        alter_cleanup(scenario, "-1", "compact").await
+        alter_cleanup(scenario, "-1", "compact", &TIERING_OFF).await
     } else {
-        alter_cleanup(scenario, "300", "delete").await
+        alter_cleanup(scenario, "300", "delete", &[]).await
     };
     scenario
         .notes
@@ -65,7 +81,10 @@ pub(super) async fn disable_cleanup(scenario: &UnguardedScenario) -> bool {
     let has_fork = scenario
         .ledger
         .with(|ledger| !ledger.forked_nodes.is_empty());
-    let is_done = alter_cleanup(scenario, "-1", "delete").await.is_ok() && !has_fork;
+    let is_done = alter_cleanup(scenario, "-1", "delete", &TIERING_ON)
+        .await
+        .is_ok()
+        && !has_fork;
     if is_done {
         scenario.ledger.with(|ledger| {
             let altered = ledger.partition_mut(WorkloadTopic::Altered);

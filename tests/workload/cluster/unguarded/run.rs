@@ -1,5 +1,6 @@
 //! Runs one seed, from the forming of the cluster to the verdict.
 
+use std::rc::Rc;
 use std::time::Duration;
 
 use corelog_cluster::{FEATURE_LEVEL_MAX, LEVEL_OF_SAFETY_RULES};
@@ -10,8 +11,9 @@ use super::ledger::{ClaimLedger, RecordClaim};
 use super::mirror::{FeederMode, MirrorCounts, MirrorWorkload};
 use super::scenario::{REQUEST_TIMEOUT, ScenarioNotes, UnguardedScenario};
 use super::steps::{StepKind, StepRunner};
+use super::tiering::{LARGE_OBJECT_BYTES, TierCounts, TieringWorkload, has_bucket};
 use super::topics::{NodeConfigFile, WorkloadTopic};
-use super::{audit, client, groups, retention, verdict};
+use super::{audit, client, groups, retention, tier_consumer, tier_restore, verdict};
 use crate::cluster::node::ClusterNode;
 use crate::cluster::testbed::{FaultCounts, Testbed};
 use crate::cluster::{logging, operator};
@@ -45,6 +47,8 @@ pub struct UnguardedReport {
     pub acknowledged: u64,
     /// The number of acknowledged records whose loss nothing had excused by the end.
     pub owed: u64,
+    /// The activity of tiered storage, if the seed has a bucket.
+    pub tier: Option<TierCounts>,
 }
 
 /// Runs one seed of the workload in which faults and commands are unrestricted.
@@ -80,7 +84,19 @@ fn run_and_report(
     scenario: &UnguardedScenario,
     initial_count: usize,
 ) -> UnguardedReport {
+    if let Some(tiering) = scenario.tiering.clone() {
+        let scenario = scenario.clone();
+        let bucket = tiering.bucket.clone();
+        bucket.set_deletion_watcher(Some(Rc::new(move |request, content| {
+            audit::check_object_deletion(&scenario, &tiering, request, content);
+        })));
+    }
     let outcome = scenario.run(run_workload(scenario.clone(), initial_count));
+    let tier = scenario.tiering.as_ref().map(|tiering| {
+        // The watcher refers to the bucket, and would keep the whole run in memory.
+        tiering.bucket.set_deletion_watcher(None);
+        tiering.counts.with(|counts| *counts)
+    });
     let FaultCounts {
         kills,
         power_losses,
@@ -100,6 +116,7 @@ fn run_and_report(
             power_losses,
             acknowledged: acknowledged.count() as u64,
             owed: owed.iter().sum(),
+            tier,
         }
     })
 }
@@ -137,13 +154,15 @@ fn set_up(sim: &Sim, seed: u64) -> (UnguardedScenario, usize) {
     };
     let machines = (0..machine_count).map(new_machine).collect();
 
-    let scenario = UnguardedScenario {
+    let mut scenario = UnguardedScenario {
         seed,
         bed: Testbed::new(sim, machines),
         ledger: Shared::new(ClaimLedger::default()),
         notes: Shared::new(ScenarioNotes::default()),
         mirror: None,
+        tiering: None,
     };
+    scenario.tiering = has_bucket(seed).then(|| TieringWorkload::random(&scenario));
     for machine in scenario.nodes.iter() {
         let scenario = scenario.clone();
         let node = machine.id;
@@ -173,7 +192,12 @@ async fn run_workload(scenario: UnguardedScenario, initial_count: usize) -> Ungu
     )
     .await;
     scenario.rt.spawn(scenario.clone().monitor());
-    if kinds.contains(&StepKind::LoseFile) && scenario.chance(120) {
+    // So many transactions would fill thousands of small objects.
+    let has_small_objects = scenario
+        .tiering
+        .iter()
+        .any(|tiering| tiering.options.object_bytes_max < LARGE_OBJECT_BYTES);
+    if kinds.contains(&StepKind::LoseFile) && scenario.chance(120) && !has_small_objects {
         scenario.log_step("abort many transactions in Kept");
         client::abort_many_transactions(&scenario, WorkloadTopic::Kept).await;
     }
@@ -191,22 +215,7 @@ async fn run_workload(scenario: UnguardedScenario, initial_count: usize) -> Ungu
         scenario.sleep_ms(scenario.below(8000)).await;
     }
     let is_ending = Shared::new(false);
-    for topic in WorkloadTopic::ALL {
-        if let Some(mirror) = scenario.mirror_of(topic) {
-            mirror.spawn_actors(&scenario, &is_ending);
-            continue;
-        }
-        // Requests to coordinators go through sockets, which are slower to simulate.
-        let pause_ms_max = if topic.is_internal() { 2000 } else { 400 };
-        let scenario = scenario.clone();
-        let is_ending = is_ending.clone();
-        scenario.rt.clone().spawn(async move {
-            while !is_ending.with(|is_ending| *is_ending) {
-                client::try_write(&scenario, topic).await;
-                scenario.sleep_ms(scenario.below(pause_ms_max)).await;
-            }
-        });
-    }
+    spawn_clients(&scenario, &is_ending);
     scenario.sleep_ms(500 + scenario.below(3000)).await;
     steps.take_initial_steps().await;
     if scenario.chance(500) {
@@ -228,7 +237,41 @@ async fn run_workload(scenario: UnguardedScenario, initial_count: usize) -> Ungu
     // Timers end the last faults, and retention and compaction get their rounds.
     scenario.sleep_ms(2000 + scenario.below(4000)).await;
     is_ending.with(|is_ending| *is_ending = true);
-    verdict::run_final_checks(&scenario).await
+    let outcome = verdict::run_final_checks(&scenario).await;
+    if let Some(tiering) = &scenario.tiering {
+        tiering.count_requests();
+        if outcome <= UnguardedOutcome::Recovered {
+            tier_restore::check_restore(&scenario, tiering).await;
+        }
+    }
+    outcome
+}
+
+/// Spawns the clients, which run until `is_ending` is set.
+fn spawn_clients(scenario: &UnguardedScenario, is_ending: &Shared<bool>) {
+    for topic in WorkloadTopic::ALL {
+        if let Some(mirror) = scenario.mirror_of(topic) {
+            mirror.spawn_actors(scenario, is_ending);
+            continue;
+        }
+        // Requests to coordinators go through sockets, which are slower to simulate.
+        let pause_ms_max = if topic.is_internal() { 2000 } else { 400 };
+        let scenario = scenario.clone();
+        let is_ending = is_ending.clone();
+        scenario.rt.clone().spawn(async move {
+            while !is_ending.with(|is_ending| *is_ending) {
+                client::try_write(&scenario, topic).await;
+                scenario.sleep_ms(scenario.below(pause_ms_max)).await;
+            }
+        });
+    }
+    if let Some(tiering) = scenario.tiering.clone() {
+        scenario.rt.spawn(tier_consumer::run(
+            scenario.clone(),
+            tiering,
+            is_ending.clone(),
+        ));
+    }
 }
 
 /// Forms a cluster of the first `initial_count` nodes, and creates the topics. If `is_upgraded`,
@@ -257,6 +300,9 @@ async fn form_cluster(scenario: &UnguardedScenario, initial_count: usize, is_upg
         FEATURE_LEVEL_MAX
     })
     .await;
+    if let Some(tiering) = &scenario.tiering {
+        tiering.init(scenario).await;
+    }
     for topic in WorkloadTopic::ALL {
         if topic.is_internal() {
             create_internal_topic(scenario, topic).await

@@ -15,6 +15,7 @@ use corelog_simkafka::{DATA_DIR, Partition};
 use super::backup::UndetectedRestore;
 use super::ledger::{ClaimLedger, DeletionWindow, NodeSet, ReplicaNodes};
 use super::mirror::MirrorWorkload;
+use super::tiering::{self, TieringWorkload};
 use super::topics::{NodeConfigFile, WorkloadTopic};
 use crate::cluster::nemesis::{self, DAY_MS, Fault};
 use crate::cluster::node::{BrokerHandle, ClusterNode};
@@ -97,6 +98,8 @@ pub(super) struct UnguardedScenario {
     pub notes: Shared<ScenarioNotes>,
     /// The mirrored topic and its actors, in the workload `mirror`.
     pub mirror: Option<MirrorWorkload>,
+    /// The bucket and the tiered topics, if the seed has any.
+    pub tiering: Option<TieringWorkload>,
 }
 
 impl Deref for UnguardedScenario {
@@ -198,7 +201,10 @@ impl UnguardedScenario {
         node_count: usize,
     ) -> Result<(), String> {
         let terminal = operator::any_terminal(self);
-        let spec = topic.random_spec(self, node_count);
+        let mut spec = topic.random_spec(self, node_count);
+        if self.is_tiered(topic) {
+            tiering::configure_new_topic(self, topic, &mut spec);
+        }
         let id = match self.mirror_of(topic) {
             Some(_) => {
                 terminal
@@ -216,10 +222,20 @@ impl UnguardedScenario {
         self.mirror.as_ref().filter(|mirror| mirror.topic == topic)
     }
 
-    /// Returns a random topic. If the run has a mirrored topic, it is chosen most of the time.
+    /// Returns whether a topic may have records in the bucket.
+    pub(super) fn is_tiered(&self, topic: WorkloadTopic) -> bool {
+        self.tiering
+            .as_ref()
+            .is_some_and(|tiering| tiering.topics.contains(&topic))
+    }
+
+    /// Returns a random topic. A mirrored or tiered topic is chosen most of the time.
     pub(super) fn random_topic(&self) -> WorkloadTopic {
-        let mirror = self.mirror.as_ref().filter(|_| self.chance(800));
-        mirror.map_or_else(|| self.one_of(WorkloadTopic::ALL), |mirror| mirror.topic)
+        match (&self.mirror, &self.tiering) {
+            (Some(mirror), _) if self.chance(800) => mirror.topic,
+            (_, Some(tiering)) if self.chance(800) => tiering.random_topic(self),
+            _ => self.one_of(WorkloadTopic::ALL),
+        }
     }
 
     /// Adds a topic that was just created to the ledger.

@@ -15,6 +15,7 @@ use super::procedures::{
     restart, restart_all, set_replicas, skew_clock, stop_if_allowed,
 };
 use super::scenario::{FAULT_MS_MAX, REQUEST_TIMEOUT, UnguardedScenario};
+use super::tiering::TierStep;
 use super::topics::{NodeConfigFile, WorkloadTopic};
 use super::{audit, client, groups, recovery, retention, split_brain};
 use crate::cluster::nemesis::{self, Fault, inject_fault};
@@ -70,6 +71,8 @@ pub(super) enum StepKind {
     Recover,
     /// Rebuilds the cluster from one node with `log recover`.
     RecoverAlone,
+    /// Acts on the bucket or a tiered topic.
+    Tier(TierStep),
 }
 
 /// Each kind of step, with the number of seeds per thousand that enable it.
@@ -107,6 +110,15 @@ const KINDS_PER_MILLE: &[(StepKind, u64)] = &[
     (StepKind::RecoverAlone, 50),
 ];
 
+/// The further kinds of steps of the seeds with a bucket, as in [`KINDS_PER_MILLE`].
+const TIER_KINDS_PER_MILLE: &[(StepKind, u64)] = &[
+    (StepKind::Tier(TierStep::Bucket), 1000),
+    (StepKind::Tier(TierStep::LoseObject), 100),
+    (StepKind::Tier(TierStep::Reconfigure), 300),
+    (StepKind::Tier(TierStep::Claim), 100),
+    (StepKind::Trim, 500),
+];
+
 /// How long a careful step waits in a healthy cluster: just longer than the ledger needs to rely on
 /// its health.
 const HEALTHY_WAIT_MS: u64 = 2600;
@@ -142,6 +154,14 @@ impl StepRunner {
             // Roles need the latest feature level. A move after a trim starts with a snapshot.
             kinds.retain(|kind| *kind != StepKind::Finalize);
             kinds.extend([StepKind::Trim, StepKind::Move]);
+        }
+        if scenario.tiering.is_some() {
+            // Tiering needs the latest feature level.
+            kinds.retain(|kind| *kind != StepKind::Finalize);
+            let drawn = TIER_KINDS_PER_MILLE
+                .iter()
+                .filter(|(_, per_mille)| scenario.chance(*per_mille));
+            kinds.extend(drawn.map(|(kind, _)| *kind));
         }
         Self {
             scenario: scenario.clone(),
@@ -188,6 +208,11 @@ impl StepRunner {
     /// Starts some of the seed's temporary faults, so that they overlap the next step. Otherwise
     /// the two would seldom coincide.
     fn start_overlapping_faults(&self) {
+        if let Some(tiering) = &self.scenario.tiering
+            && self.scenario.chance(150)
+        {
+            tiering.disturb_bucket(&self.scenario);
+        }
         for kind in &self.kinds {
             if let StepKind::Passing(fault) = kind
                 && self.scenario.chance(350)
@@ -316,6 +341,7 @@ impl StepRunner {
             StepKind::MayStop => stop_if_allowed(scenario, node).await,
             StepKind::Recover => lose_nodes_and_recover(scenario, node).await,
             StepKind::RecoverAlone => self.recover_alone().await,
+            StepKind::Tier(step) => step.take(scenario).await,
         }
     }
 

@@ -35,7 +35,10 @@ pub(super) async fn run_transaction(scenario: &UnguardedScenario) -> bool {
             .body
             .ok()?;
         is_initialized = true;
-        let record = TrackedRecord::new(WorkloadTopic::Kept, scenario.rt.now());
+        let record = TrackedRecord {
+            is_transactional: true,
+            ..TrackedRecord::new(WorkloadTopic::Kept, scenario.rt.now())
+        };
         let id = scenario
             .chance(700)
             .then(|| scenario.ledger.with(|ledger| ledger.add_record(record)));

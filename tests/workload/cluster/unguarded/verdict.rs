@@ -35,6 +35,9 @@ type UnservedTopic = (WorkloadTopic, String);
 pub(super) async fn run_final_checks(scenario: &UnguardedScenario) -> UnguardedOutcome {
     check_deletion_frees_space(scenario).await;
     nemesis::heal_all_faults(scenario);
+    if let Some(tiering) = &scenario.tiering {
+        tiering.bucket.heal();
+    }
     check_without_dead_node(scenario).await;
     correct_clocks(scenario).await;
     let outcome = recover_cluster(scenario).await;
@@ -140,10 +143,13 @@ fn has_corrupt_replica(scenario: &UnguardedScenario, topic: WorkloadTopic) -> bo
 }
 
 /// Returns whether a topic may stay unavailable until the operator acts, because it or the metadata
-/// has lost its quorum.
+/// has lost its quorum, or because it has lost an object.
 fn may_need_operator(scenario: &UnguardedScenario, topic: WorkloadTopic) -> bool {
     scenario.ledger.with(|ledger| {
-        ledger.metadata.may_need_operator || ledger.partition_mut(topic).quorum.may_need_operator
+        let partition = ledger.partition_mut(topic);
+        partition.quorum.may_need_operator
+            || partition.has_lost_object
+            || ledger.metadata.may_need_operator
     })
 }
 

@@ -11,6 +11,8 @@ mod room;
 mod seeds;
 mod switch;
 mod tail;
+mod tier_bucket;
+mod tier_lifecycle;
 mod unguarded;
 
 /// The workload `degraded` weighs the memory of nodes.

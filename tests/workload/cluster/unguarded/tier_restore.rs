@@ -1,0 +1,176 @@
+//! The end of a run with a bucket: all nodes die, and `tier restore` copies a topic into a new
+//! cluster.
+//!
+//! Properties: once a partition is served, its uploads catch up. The restored topic has each owed
+//! record below the uploaded end at its offset, no aborted record, and no open transaction.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use corelog_broker::Isolation;
+use corelog_mirror::restore::RestoreOptions;
+use corelog_sim::Simulated;
+use corelog_simkafka::{PartitionView, SimAdminClient, SimBucket, restore_topic};
+use corelog_tier::{IndexObject, PartitionPrefix, TierState};
+
+use super::ledger::RecordClaim;
+use super::scenario::{REQUEST_TIMEOUT, UnguardedScenario};
+use super::tiering::{self, TieringWorkload};
+use super::topics::{NodeConfigFile, WorkloadTopic};
+use super::{client, marks};
+use crate::cluster::node::ClusterNode;
+
+/// The time in which a healthy cluster uploads the records that wait.
+const UPLOAD_WAIT_MAX: Duration = Duration::from_secs(60);
+
+/// Waits for the uploads of a random topic of a cluster that serves, and restores that topic.
+///
+/// # Panics
+/// If a property does not hold.
+pub(super) async fn check_restore(scenario: &UnguardedScenario, tiering: &TieringWorkload) {
+    let mut topics = tiering.topics.clone();
+    topics.retain(|topic| {
+        scenario.ledger.with(|ledger| {
+            !ledger.may_be_deleted(*topic) && !ledger.partition_mut(*topic).has_lost_object
+        })
+    });
+    let Some(topic) = scenario.pick(&topics) else {
+        return;
+    };
+    let Some(state) = wait_for_uploads(scenario, topic).await else {
+        return;
+    };
+    let partition = scenario
+        .ledger
+        .with(|ledger| ledger.partition_mut(topic).clone());
+    let prefix = PartitionPrefix {
+        topic_id: partition.key.topic,
+        partition: partition.key.partition,
+    };
+    let mut replicas = scenario
+        .nodes
+        .iter()
+        .filter_map(|node| node.replica_offsets(partition.key));
+    let is_fully_uploaded = replicas.all(|replica| replica.high_watermark <= state.uploaded_end());
+    let owed = scenario.ledger.with(|ledger| {
+        let mut owed = ledger.filter_visible(&ledger.owed_records(topic, RecordClaim::Served));
+        owed.retain(|id| ledger.records[*id as usize].offset < Some(state.uploaded_end()));
+        // A restore aborts the transactions whose markers were not uploaded.
+        owed.retain(|id| is_fully_uploaded || !ledger.records[*id as usize].is_transactional);
+        owed
+    });
+    if owed.is_empty() {
+        return;
+    }
+    for node in scenario.nodes.iter() {
+        node.cancel_pending_restart();
+        node.kill();
+    }
+    // Among several histories, the operator chooses the one that the cluster served last.
+    let from = partition
+        .may_have_two_histories
+        .then(|| newest_data_key(&tiering.bucket, prefix, &state));
+    scenario.log_step(format!(
+        "restore {topic:?} up to {}, from {from:?}",
+        state.uploaded_end()
+    ));
+    let restored = restore_into_new_cluster(scenario, tiering, topic, from).await;
+    assert_eq!(
+        restored.last_stable, restored.end,
+        "restored: a transaction is open"
+    );
+    let mut read = BTreeMap::new();
+    for record in &restored.records {
+        let id = marks::find_in_bytes(record.value.as_deref().unwrap_or_default()).next();
+        let id = id.unwrap_or_else(|| panic!("restored: offset {} was aborted", record.offset));
+        read.insert(record.offset, id);
+    }
+    let checked = scenario.ledger.with(|ledger| {
+        ledger
+            .check_offsets(&read)
+            .and(ledger.check_read(&owed, &read))
+    });
+    if let Err(anomaly) = checked {
+        scenario.record_violation(format!("restored: the topic {anomaly}"));
+    }
+    tiering
+        .counts
+        .with(|counts| counts.restored_records = owed.len() as u64);
+}
+
+/// Enables a topic's uploads, and waits until they reach its last stable offset. Returns the
+/// leader's state, or `None` if a request fails.
+async fn wait_for_uploads(scenario: &UnguardedScenario, topic: WorkloadTopic) -> Option<TierState> {
+    tiering::enable_uploads(scenario, topic)
+        .await
+        .then_some(())?;
+    let key = scenario.partition_key(topic);
+    let leader = scenario.leader(topic)?;
+    let end = leader.replica_offsets(key)?.high_watermark;
+    let fetched = client::fetch(scenario, &leader, topic, Isolation::Committed, end).await;
+    let last_stable = fetched?.ok()?.last_stable;
+    let state = || scenario.leader(topic)?.replica_offsets(key)?.tier_state;
+    let is_uploaded = || state().is_some_and(|state| state.uploaded_end() >= last_stable);
+    assert!(
+        scenario.wait_until(UPLOAD_WAIT_MAX, is_uploaded).await,
+        "behind: {} is not uploaded up to offset {last_stable}: {:?}",
+        topic.name(),
+        state()
+    );
+    state()
+}
+
+/// Returns the key of the last data object that a state names.
+fn newest_data_key(bucket: &SimBucket, prefix: PartitionPrefix, state: &TierState) -> String {
+    let mut row = *state.rows().last().expect("owed records are uploaded");
+    while row.is_index() {
+        let content = bucket
+            .object(&prefix.key(row.name))
+            .expect("a row's object exists");
+        let index = IndexObject::parse(prefix, row.name, &content).expect("a valid index object");
+        row = index
+            .rows_within(&row)
+            .pop()
+            .expect("an index object has rows");
+    }
+    prefix.key(row.name)
+}
+
+/// Starts a cluster of one node, restores a topic into it, and reads that topic.
+async fn restore_into_new_cluster(
+    scenario: &UnguardedScenario,
+    tiering: &TieringWorkload,
+    topic: WorkloadTopic,
+    from: Option<String>,
+) -> PartitionView {
+    let rt = &scenario.rt;
+    let node = ClusterNode::unguarded(rt.sim().add_host(), NodeConfigFile::KeepsAll.flags());
+    node.set_join_nodes([&node]);
+    node.restart(rt);
+    let is_serving = scenario.wait_until(10 * REQUEST_TIMEOUT, || node.is_serving());
+    assert!(is_serving.await, "the new cluster does not form");
+    let options = RestoreOptions {
+        topic: topic.name().into(),
+        // Only this name may belong to several topics.
+        topic_id: (topic == WorkloadTopic::Renewed).then(|| scenario.partition_key(topic).topic),
+        settings: vec![("remote.storage.enable".into(), "false".into())],
+        from: from.into_iter().collect(),
+        ..RestoreOptions::default()
+    };
+    let output = restore_topic(rt, &tiering.bucket, node.address(), options).await;
+    let output = output.unwrap_or_else(|error| panic!("restored: the command fails: {error}"));
+    scenario.log_step(format!(
+        "{:?}, {:?}",
+        output.partitions, output.plan.warnings
+    ));
+    let mut admin = SimAdminClient::new(rt, vec![node.address()]);
+    let mut cluster = admin
+        .read_cluster(&[])
+        .await
+        .expect("the new cluster is readable");
+    let mut restored = cluster
+        .topics
+        .remove(topic.name())
+        .expect("the topic is restored");
+    restored.partitions.remove(0)
+}
