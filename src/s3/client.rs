@@ -168,18 +168,15 @@ impl SignedSession {
         };
         let response = self.store.get_opts(path, options).await?;
         let object_bytes = response.meta.size;
-        let expected_bytes = response.range.end - response.range.start;
-        let bytes = response.bytes().await?;
-        // Without a Content-Length, a broken connection looks like the end of the body.
-        if bytes.len() as u64 != expected_bytes {
-            let source = Box::new(HttpFailure::Interrupted(
+        // The body is in memory, so only its length can be wrong. Without a Content-Length, a
+        // broken connection looks like its end.
+        let incomplete = |_| object_store::Error::Generic {
+            store: "S3",
+            source: Box::new(HttpFailure::Interrupted(
                 "the response is incomplete".into(),
-            ));
-            return Err(object_store::Error::Generic {
-                store: "S3",
-                source,
-            });
-        }
+            )),
+        };
+        let bytes = response.bytes().await.map_err(incomplete)?;
         Ok(ObjectPart {
             bytes,
             object_bytes,

@@ -1,16 +1,18 @@
 //! Opens the connections of the HTTP pool: name resolution, the address check, TCP and TLS.
 
 use std::io::{self, IoSlice};
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Shutdown, SocketAddr};
+use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use corelog_tls::rustls::ClientConfig;
 use corelog_tls::{Connector, StoreOptions, TlsClientOptions};
 use hyper::Uri;
+use hyper::http::Extensions;
 use hyper::rt::{Read, ReadBufCursor, Write};
 use hyper_util::client::legacy::connect::{Connected, Connection};
 use hyper_util::rt::TokioIo;
@@ -86,12 +88,19 @@ impl Dialer {
         let socket = connect_to_any(&addresses)
             .await
             .map_err(|error| unreachable_by(&error))?;
+        let duplicate = socket
+            .as_fd()
+            .try_clone_to_owned()
+            .map_err(|error| unreachable_by(&error))?;
         let stream = if has_tls {
             self.handshake(host, socket).await?
         } else {
             Box::new(socket)
         };
-        Ok(PooledStream(TokioIo::new(stream)))
+        Ok(PooledStream {
+            stream: TokioIo::new(stream),
+            socket: Arc::new(duplicate.into()),
+        })
     }
 
     async fn handshake(
@@ -199,11 +208,27 @@ trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for T {}
 
 /// An open connection, with the traits that the pool needs.
-pub(crate) struct PooledStream(TokioIo<Box<dyn ByteStream>>);
+pub(crate) struct PooledStream {
+    stream: TokioIo<Box<dyn ByteStream>>,
+    /// A second descriptor of the socket, for [`abort_connection`].
+    socket: Arc<std::net::TcpStream>,
+}
+
+/// Shuts down the socket of a connection, which ends its task.
+pub(crate) fn abort_connection(connection: &Connected) {
+    let mut extras = Extensions::new();
+    connection.get_extras(&mut extras);
+    if let Some(socket) = extras
+        .get::<Weak<std::net::TcpStream>>()
+        .and_then(Weak::upgrade)
+    {
+        socket.shutdown(Shutdown::Both).ok();
+    }
+}
 
 impl Connection for PooledStream {
     fn connected(&self) -> Connected {
-        Connected::new()
+        Connected::new().extra(Arc::downgrade(&self.socket))
     }
 }
 
@@ -213,7 +238,7 @@ impl Read for PooledStream {
         cx: &mut Context<'_>,
         buffer: ReadBufCursor<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_read(cx, buffer)
+        Pin::new(&mut self.stream).poll_read(cx, buffer)
     }
 }
 
@@ -223,7 +248,7 @@ impl Write for PooledStream {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.0).poll_write(cx, bytes)
+        Pin::new(&mut self.stream).poll_write(cx, bytes)
     }
 
     fn poll_write_vectored(
@@ -231,20 +256,20 @@ impl Write for PooledStream {
         cx: &mut Context<'_>,
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.0).poll_write_vectored(cx, parts)
+        Pin::new(&mut self.stream).poll_write_vectored(cx, parts)
     }
 
     // Without this, hyper would copy each body into a buffer of its own.
     fn is_write_vectored(&self) -> bool {
-        self.0.is_write_vectored()
+        self.stream.is_write_vectored()
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_flush(cx)
+        Pin::new(&mut self.stream).poll_flush(cx)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_shutdown(cx)
+        Pin::new(&mut self.stream).poll_shutdown(cx)
     }
 }
 

@@ -11,6 +11,7 @@ use hyper::body::{Body, Incoming};
 use hyper::header::{CONTENT_LENGTH, HeaderValue, RANGE, USER_AGENT};
 use hyper::{Method, StatusCode};
 use hyper_util::client::legacy::Client;
+use hyper_util::client::legacy::connect::{CaptureConnection, capture_connection};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use object_store::aws::AmazonS3Builder;
 use object_store::client::{
@@ -20,7 +21,7 @@ use object_store::{ClientOptions, RetryConfig};
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
-use crate::dialer::Dialer;
+use crate::dialer::{Dialer, abort_connection};
 use crate::failure::{ErrorResponse, HttpFailure, causes, xml_text};
 use crate::upload_body::UploadBody;
 
@@ -78,12 +79,17 @@ impl HttpTransport {
             let length = request.body().content_length().into();
             request.headers_mut().insert(CONTENT_LENGTH, length);
         }
-        let request = request.map(|parts| UploadBody::new(parts, Arc::clone(progress)));
+        let mut request = request.map(|parts| UploadBody::new(parts, Arc::clone(progress)));
+        let mut guard = AbortOnDrop(Some(capture_connection(&mut request)));
         let response = self
             .0
             .request(request)
             .await
             .map_err(|error| classify(&error))?;
+        // The body holds the other reference until it is sent. A server may answer before that.
+        if Arc::strong_count(progress) == 1 {
+            guard.0 = None;
+        }
         let (head, body) = response.into_parts();
         if range_bytes.is_some()
             && [StatusCode::OK, StatusCode::RANGE_NOT_SATISFIABLE].contains(&head.status)
@@ -120,6 +126,20 @@ impl HttpService for HttpTransport {
         result
             .flatten()
             .map_err(|failure| HttpError::new(HttpErrorKind::Unknown, failure))
+    }
+}
+
+/// A guard that closes the connection of an unfinished request. Otherwise hyper would keep the
+/// connection and the whole upload for as long as a hanging server doesn't read.
+struct AbortOnDrop(Option<CaptureConnection>);
+
+impl Drop for AbortOnDrop {
+    fn drop(&mut self) {
+        if let Some(captured) = &self.0
+            && let Some(connection) = &*captured.connection_metadata()
+        {
+            abort_connection(connection);
+        }
     }
 }
 
