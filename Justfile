@@ -59,6 +59,10 @@ differential *ARGUMENTS: _release
 mirror *ARGUMENTS: _release
     BINARY={{release}} tests/compat/mirror/run {{ARGUMENTS}}
 
+# Tiered storage against SeaweedFS, with real clients, kills and a restore. Needs micromamba
+tier *ARGUMENTS: _release
+    BINARY={{release}} tests/compat/tier/run {{ARGUMENTS}}
+
 # A real Prometheus scrapes three nodes, and the generated alerts fire. Needs root
 prometheus: _release
     BINARY={{release}} tests/compat/prometheus/run

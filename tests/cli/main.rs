@@ -57,6 +57,7 @@ mod status;
 mod status_acls;
 mod tenants;
 mod throttled;
+mod tier_client;
 mod tier_commands;
 mod tls;
 mod tune;

@@ -1,0 +1,88 @@
+//! A node's S3 client: its threads and its settings.
+
+use super::*;
+
+/// Returns the nice value and the allowed CPUs of each of the broker's threads with this name.
+fn threads_named(broker: &Broker, name: &str) -> Vec<(i32, String)> {
+    let tasks = fs::read_dir(format!("/proc/{}/task", broker.process.id())).unwrap();
+    let threads = tasks.flatten().filter_map(|task| {
+        let read = |file| fs::read_to_string(task.path().join(file)).ok();
+        let stat = read("stat")?;
+        // The nice value is field 19 of proc_pid_stat(5), and the name is field 2.
+        let nice = stat
+            .split_once(&format!("({name}) "))?
+            .1
+            .split(' ')
+            .nth(16)?;
+        let status = read("status")?;
+        let cpus = status
+            .lines()
+            .find_map(|line| line.strip_prefix("Cpus_allowed_list:"))?;
+        Some((nice.parse().ok()?, cpus.trim().to_owned()))
+    });
+    threads.collect()
+}
+
+#[test]
+fn threads_start_with_the_first_request_and_keep_away_from_the_core() {
+    let dir = scratch_dir();
+    let keys = dir.path().join("keys");
+    fs::write(
+        &keys,
+        "AWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=secret\n",
+    )
+    .unwrap();
+    let cpus = corelog_rt::allowed_cpus();
+    let broker = Broker::start_with(&[
+        "-s",
+        &format!("tier.credentials=file:{}", keys.display()),
+        "-s",
+        &format!("cores={},", cpus[0]),
+    ]);
+    assert_eq!(broker.run(&["topic", "create", "t"], "").0, 0);
+    assert_eq!(broker.run(&["produce", "t"], "a\n").0, 0);
+    assert_eq!(threads_named(&broker, "s3"), []);
+
+    let endpoint = format!("http://{}", free_address());
+    let (_, _, error) = broker.run(
+        &["tier", "init", "s3://bucket/p", "--endpoint", &endpoint],
+        "",
+    );
+    assert!(
+        error.contains(&format!("{endpoint} is unreachable")),
+        "{error}"
+    );
+    // A thread gets its name only once it runs, so the second one may not show yet.
+    let threads = threads_named(&broker, "s3");
+    assert!((1..=2).contains(&threads.len()), "{threads:?}");
+    for thread in threads {
+        assert!(
+            cpus.len() == 1 || thread.1 != cpus[0].to_string(),
+            "{thread:?}"
+        );
+        assert_eq!(threads_named(&broker, "crypto"), [thread]);
+    }
+}
+
+#[test]
+fn a_wrong_setting_is_named_and_a_pasted_key_is_not_repeated() {
+    for (setting, expected_code, expected) in [
+        ("tier.credentials=id:hunter2", 2, "must be file:PATH"),
+        (
+            "tier.credentials=file:/nonexistent",
+            0,
+            "file:/nonexistent: cannot read",
+        ),
+        ("tier.memory_bytes=32MiB", 2, "twice tier.object_bytes_max"),
+        ("tier.object_bytes_max=2GiB", 2, "at most 1 GiB"),
+        ("tier.upload_delay_ms_max=60", 2, "from 1s to 24h"),
+    ] {
+        let (code, output, error) = run("", &["config", "check", "-s", setting], "");
+        let text = output + &error;
+        assert_eq!(code, expected_code, "{setting}: {text}");
+        assert!(
+            text.contains(expected) && !text.contains("hunter2"),
+            "{text}"
+        );
+    }
+}
