@@ -13,6 +13,8 @@ mod switch;
 mod tail;
 mod tier_bucket;
 mod tier_lifecycle;
+mod tier_recovery;
+mod tier_restore;
 mod unguarded;
 
 /// The workload `degraded` weighs the memory of nodes.

@@ -1,0 +1,153 @@
+//! After `cluster recover`, new records get offsets for which the bucket already has others. No old
+//! record may replace a new one, and no read may skip offsets that the survivor lacks.
+
+use std::ops::Range;
+
+use corelog_base::Offset;
+use corelog_broker::{Error, Isolation, OffsetQuery};
+use corelog_mirror::restore::RestoreOptions;
+use corelog_workload::cluster::Fault;
+use corelog_workload::cluster::tiered::{TieredCluster, TieredOptions, TieredTopic, run_tiered};
+
+use crate::tier_restore::{following_advice, restore_as};
+
+const SURVIVOR: usize = 0;
+/// The nodes of the other replicas. The controller quorum survives without them.
+const LOST: [usize; 2] = [3, 4];
+
+async fn create_topic(cluster: &TieredCluster) -> TieredTopic {
+    let topic = cluster
+        .create_topic_on("orders", &[LOST[0], LOST[1], SURVIVOR], &[])
+        .await;
+    topic.wait_until_uploaded(topic.produce(10).await).await;
+    topic
+}
+
+/// Kills the other replicas, ends the survivor's fault, and recovers the partition. Returns the end
+/// of the survivor's log.
+async fn recover(cluster: &TieredCluster, topic: &TieredTopic, fault: Fault) -> Offset {
+    LOST.iter()
+        .for_each(|index| cluster.node(*index).lose_power());
+    // The records that are still on their way must not arrive.
+    cluster.node(SURVIVOR).kill();
+    cluster.heal(SURVIVOR, fault);
+    cluster.start(SURVIVOR);
+    let force_election = async || {
+        cluster.sleep_ms(500).await;
+        for offline in cluster.terminal().offline_partitions().await? {
+            cluster.terminal().force_election(offline).await?;
+        }
+        topic.leader().ok_or("there is no leader".to_owned())
+    };
+    cluster.retry(force_election).await;
+    let end = topic.list_offset(OffsetQuery::Latest).await;
+    topic.forget_from(end);
+    end
+}
+
+/// Writes new records at the reused offsets, and checks that the bucket serves them. Then restores
+/// both histories. `gap` has the offsets that the survivor has dropped without knowing their rows.
+async fn check_both_histories(
+    cluster: &TieredCluster,
+    topic: &TieredTopic,
+    fault: Fault,
+    gap: Range<Offset>,
+) {
+    let old_end = topic.state().unwrap().uploaded_end();
+    let mut old_records = topic.committed_records();
+    old_records.split_off(&old_end);
+    let reused = recover(cluster, topic, fault).await;
+    assert!(
+        reused.plus(20) < old_end,
+        "the survivor has not lagged: {reused} of {old_end}"
+    );
+    topic.alter(&[("local.retention.ms", "500")]).await;
+    let new_end = topic.produce(10).await;
+    topic.produce_until_dropped(new_end).await;
+    topic.verify_from(gap.end).await;
+    let mut new_records = topic.read(Offset(0)..gap.start).await;
+    new_records.extend(topic.read(gap.end..new_end).await);
+
+    let skips_gaps = !gap.is_empty();
+    let output = cluster
+        .restore(RestoreOptions {
+            skips_gaps,
+            ..restore_as("new")
+        })
+        .await
+        .unwrap();
+    assert_eq!(
+        output.partitions[0].gaps,
+        skips_gaps.then_some(gap).as_slice()
+    );
+    assert_eq!(
+        cluster.topic("new").await.read(Offset(0)..new_end).await,
+        new_records
+    );
+    cluster
+        .restore(following_advice("old", &output.plan.warnings[0]))
+        .await
+        .unwrap();
+    assert_eq!(
+        cluster.topic("old").await.read(Offset(0)..old_end).await,
+        old_records
+    );
+}
+
+#[test]
+fn a_follower_that_is_being_rebuilt_survives() {
+    run_tiered(1, TieredOptions::new(5), async |cluster| {
+        let topic = create_topic(cluster).await;
+        cluster.node(SURVIVOR).kill();
+        let dropped = topic.produce(20).await;
+        topic.produce_until_dropped(dropped).await;
+        topic.alter(&[("local.retention.ms", "-2")]).await;
+        topic.wait_until_uploaded(topic.produce(80).await).await;
+
+        let fault = Fault::SlowNetwork(16, 17);
+        cluster.inject(SURVIVOR, fault);
+        cluster.start(SURVIVOR);
+        let has_snapshot = || {
+            topic
+                .replica(SURVIVOR)
+                .is_some_and(|replica| replica.local_start >= dropped)
+        };
+        cluster
+            .wait_until("the survivor has a snapshot", has_snapshot)
+            .await;
+        check_both_histories(cluster, &topic, fault, Offset(0)..Offset(0)).await;
+    });
+}
+
+#[test]
+fn a_follower_with_a_full_disk_survives() {
+    run_tiered(1, TieredOptions::new(5), async |cluster| {
+        let topic = create_topic(cluster).await;
+        let fault = Fault::FullDisk(0, 1);
+        // The survivor gets these records, but not the entry that names their objects.
+        let hold = cluster.bucket.hold(|request| request.is_for_partition());
+        topic.produce(20).await;
+        cluster.inject(SURVIVOR, fault);
+        cluster.sleep_ms(3000).await;
+        let end = topic.produce(60).await;
+        drop(hold);
+        topic.produce_until_dropped(end).await;
+        cluster.sleep_ms(3000).await;
+        let survivor = topic.replica(SURVIVOR).unwrap();
+        let gap = survivor.tier_state.unwrap().uploaded_end()..survivor.local_start;
+        assert!(!gap.is_empty(), "the survivor has freed no space: {gap:?}");
+        check_both_histories(cluster, &topic, fault, gap.clone()).await;
+
+        for offset in [gap.start, gap.end.plus(-1)] {
+            let error = topic.fetch(offset, Isolation::Committed).await.err();
+            assert!(matches!(error, Some(Error::Storage(_))), "{error:?}");
+        }
+        let reports_gap = async || {
+            let health = cluster.terminal().health().await?;
+            let mut findings = health.problems.iter().chain(&health.warnings);
+            let finding = findings.find(|finding| finding.kind == "tier_object_lost");
+            finding.map(drop).ok_or(format!("{health:?}"))
+        };
+        cluster.retry(reports_gap).await;
+    });
+}

@@ -1,0 +1,436 @@
+//! `tier restore` copies exactly one history of a topic from the bucket, at its old offsets.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use corelog_base::{
+    LeaderEpoch, Offset, PartitionIndex, ProducerEpoch, ProducerId, TimestampMs, TopicId,
+};
+use corelog_broker::OffsetQuery;
+use corelog_mirror::restore::RestoreOptions;
+use corelog_record::{BatchBuilder, BatchProducer, Codec, EndMarker, filler_batch, stamp};
+use corelog_rt::timeout;
+use corelog_simkafka::{BucketOperation, SimBucket};
+use corelog_tier::{DataObjectBuilder, DataObjectFacts, PartitionPrefix, TierState, TopicSummary};
+use corelog_workload::cluster::tiered::{TieredCluster, TieredOptions, run_tiered};
+
+/// A former leader of the topic "orders", whose objects a test spells out.
+#[derive(Clone)]
+struct ScriptedUploader {
+    bucket: SimBucket,
+    prefix: PartitionPrefix,
+    partition_count: u32,
+    epoch: i32,
+    state: TierState,
+}
+
+impl ScriptedUploader {
+    fn new(cluster: &TieredCluster) -> Self {
+        Self {
+            bucket: cluster.bucket.clone(),
+            prefix: PartitionPrefix {
+                topic_id: TopicId([1; 16]),
+                partition: PartitionIndex(0),
+            },
+            partition_count: 1,
+            epoch: 1,
+            state: TierState::new(Offset(0)),
+        }
+    }
+
+    /// Stores the next object, and returns its key. Each character is one offset and one block: a
+    /// digit is a record, `-` a filler, a small letter a record in that producer's transaction,
+    /// and its capital the commit marker.
+    fn upload(&mut self, offsets: &str) -> String {
+        let mut builder = DataObjectBuilder::new(self.state.uploaded_end(), 1000);
+        for symbol in offsets.bytes() {
+            let id = ProducerId(symbol.to_ascii_lowercase().into());
+            let mut batch = match symbol {
+                b'-' => filler_batch(builder.end(), 1),
+                b'A'..=b'Z' => EndMarker {
+                    committed: true,
+                    coordinator_epoch: 0,
+                }
+                .to_batch(id, ProducerEpoch(0), TimestampMs(1)),
+                _ => {
+                    let mut batch = BatchBuilder::new(Codec::None);
+                    if symbol.is_ascii_lowercase() {
+                        batch.transactional().producer(BatchProducer {
+                            id,
+                            epoch: ProducerEpoch(0),
+                            base_sequence: builder.end().0 as i32,
+                        });
+                    }
+                    batch
+                        .push(
+                            TimestampMs(1),
+                            None,
+                            Some(&u64::from(symbol).to_le_bytes()),
+                            &[],
+                        )
+                        .unwrap();
+                    batch.finish()
+                }
+            };
+            stamp(&mut batch, builder.end(), LeaderEpoch(self.epoch));
+            assert!(builder.push(batch.freeze()).unwrap().is_empty());
+        }
+        let settings = [
+            ("retention.ms", "1"),
+            ("retention.bytes", "1"),
+            ("segment.ms", "300"),
+        ];
+        let object = builder.finish(DataObjectFacts {
+            prefix: self.prefix,
+            epoch: LeaderEpoch(self.epoch),
+            random: 0,
+            retention_time: TimestampMs(1),
+            aborted: Vec::new(),
+            topic: TopicSummary {
+                name: "orders".into(),
+                partition_count: self.partition_count,
+                settings: settings
+                    .map(|(name, value)| (name.into(), value.into()))
+                    .into(),
+            },
+            state: self.state.clone(),
+        });
+        self.state.push_row(object.row).unwrap();
+        let key = self.prefix.key(object.row.name);
+        self.bucket.store(&key, object.parts.concat().into());
+        key
+    }
+}
+
+/// Returns the options that restore "orders" under this name.
+pub(crate) fn restore_as(name: &str) -> RestoreOptions {
+    RestoreOptions {
+        topic: "orders".into(),
+        new_name: Some(name.into()),
+        ..RestoreOptions::default()
+    }
+}
+
+fn skipping_gaps(name: &str) -> RestoreOptions {
+    RestoreOptions {
+        skips_gaps: true,
+        ..restore_as(name)
+    }
+}
+
+/// Returns the options with the `--from` that a message suggests.
+pub(crate) fn following_advice(name: &str, message: &str) -> RestoreOptions {
+    let key = message
+        .split(' ')
+        .skip_while(|word| *word != "--from")
+        .nth(1);
+    RestoreOptions {
+        from: vec![key.expect(message).into()],
+        ..restore_as(name)
+    }
+}
+
+/// Returns what a `read_committed` consumer reads from a scripted partition, with one character per
+/// offset: a space below the log start, and a dot if it delivers nothing.
+async fn consume(cluster: &TieredCluster, name: &'static str, partition: i32) -> String {
+    let mut topic = cluster.topic(name).await;
+    topic.key.partition = PartitionIndex(partition);
+    let start = topic.list_offset(OffsetQuery::Earliest).await;
+    let end = topic.list_offset(OffsetQuery::Latest).await;
+    let records = topic.read(start..end).await;
+    let symbols = (0..end.0).map(|offset| match records.get(&Offset(offset)) {
+        Some(value) => char::from(*value as u8),
+        None if offset < start.0 => ' ',
+        None => '.',
+    });
+    symbols.collect()
+}
+
+async fn expect_refusal(
+    cluster: &TieredCluster,
+    options: RestoreOptions,
+    expected: &str,
+) -> String {
+    let message = cluster.restore(options).await.unwrap_err();
+    assert!(message.contains(expected), "{message}");
+    message
+}
+
+/// Runs a restore until it waits for the batches of one object, and kills it.
+async fn kill_restore_at(cluster: &TieredCluster, options: RestoreOptions, key: &str) {
+    let key = key.to_owned();
+    let hold = cluster
+        .bucket
+        .hold(move |request| request.key == key && request.operation == BucketOperation::GetRange);
+    let outcome = timeout(
+        &cluster.rt,
+        Duration::from_secs(3),
+        cluster.restore(options),
+    )
+    .await;
+    assert!(outcome.is_err() && !hold.held().is_empty(), "{outcome:?}");
+}
+
+fn offsets(range: Range<i64>) -> Range<Offset> {
+    Offset(range.start)..Offset(range.end)
+}
+
+#[test]
+fn an_empty_cluster_gets_the_uploaded_records_after_all_disks_are_lost() {
+    run_tiered(1, TieredOptions::new(3), async |cluster| {
+        let topic = cluster.create_topic("orders", &[]).await;
+        let start = topic.produce(10).await;
+        let aborted = topic.begin_transaction(10).await;
+        let committed = topic.begin_transaction(10).await;
+        topic.abort_transaction(aborted).await;
+        topic.commit_transaction(committed).await;
+        topic.wait_until_uploaded(topic.produce(120).await).await;
+        topic.trim(start).await;
+        cluster.node(topic.wait_for_leader().await).kill();
+        let end = topic.produce(10).await;
+        topic.begin_transaction(10).await;
+        topic.wait_until_uploaded(end).await;
+        assert!(topic.state().unwrap().rows()[0].is_index());
+        (0..3).for_each(|index| cluster.node(index).kill());
+
+        let empty = cluster.add_empty_cluster().await;
+        let keys = cluster.bucket.keys("");
+        let mut options = restore_as("orders");
+        expect_refusal(&empty, options.clone(), "tier init").await;
+        options.settings = vec![("remote.storage.enable".into(), "false".into())];
+        cluster.bucket.faults(|faults| {
+            faults.refused_per_mille = 200;
+            faults.has_short_pages = true;
+        });
+        let output = empty.restore(options).await.unwrap();
+        assert_eq!(output.partitions[0].offsets, start..end);
+        assert_eq!(output.plan.warnings, [""; 0]);
+        let restored = empty.topic("orders").await;
+        assert_eq!(
+            restored.read(start..end).await,
+            topic.committed_records().split_off(&start)
+        );
+        assert_eq!(restored.produce(1).await, end.plus(1));
+        assert_eq!(cluster.bucket.keys(""), keys);
+    });
+}
+
+#[test]
+fn partitions_keep_their_starts_and_fillers_and_open_transactions_are_aborted() {
+    run_tiered(1, TieredOptions::new(1), async |cluster| {
+        let cases = [
+            (0, "1a2b A3b", "1a2..3.."),
+            (2, "1234 56", "  3456"),
+            (0, "--1 --- -2-3-", "..1....2.3."),
+            (0, "a- -A", "a..."),
+            (1, "--- 1", " ..1"),
+            (0, "", ""),
+        ];
+        for (partition, (start, objects, _)) in (0..).zip(cases) {
+            let mut uploader = ScriptedUploader::new(cluster);
+            uploader.prefix.partition = PartitionIndex(partition);
+            // The topic has grown since the last upload of partition 0.
+            uploader.partition_count = if partition == 0 { 1 } else { 6 };
+            for object in objects.split_whitespace() {
+                uploader.upload(object);
+                uploader.state.advance_topic_start(Offset(start));
+            }
+        }
+        let output = cluster.restore(restore_as("orders")).await.unwrap();
+        assert!(output.plan.warnings[0].contains("5 of 6 partitions"));
+        // The old retention would delete all records in this time.
+        cluster.sleep_ms(3000).await;
+        for (partition, (.., expected)) in (0..).zip(cases) {
+            assert_eq!(consume(cluster, "orders", partition).await, expected);
+        }
+    });
+}
+
+#[test]
+fn a_repeat_continues_after_a_kill_and_adds_nothing_to_a_writable_topic() {
+    run_tiered(1, TieredOptions::new(1), async |cluster| {
+        let mut uploader = ScriptedUploader::new(cluster);
+        let keys = ["12", "3a", "4--", "A5", "67"].map(|object| uploader.upload(object));
+        for key in &keys[2..] {
+            kill_restore_at(cluster, restore_as("orders"), key).await;
+        }
+        assert_eq!(consume(cluster, "orders", 0).await, "123a4...5");
+        let topic = cluster.topic("orders").await;
+        assert!(topic.try_produce(0).await.is_err());
+
+        // The records that have expired in the bucket meanwhile stay.
+        cluster.bucket.lose(&keys[0]);
+        let downloads = cluster.bucket.count(BucketOperation::GetRange);
+        cluster.restore(restore_as("orders")).await.unwrap();
+        assert_eq!(
+            cluster.bucket.count(BucketOperation::GetRange),
+            downloads + 2
+        );
+        uploader.upload("8");
+        let repeated = cluster.restore(restore_as("orders")).await.unwrap();
+        assert_eq!(repeated.partitions[0].offsets, offsets(0..11));
+        assert_eq!(consume(cluster, "orders", 0).await, "123a4...567");
+    });
+}
+
+#[test]
+fn a_slow_restore_keeps_its_rate_and_health_quiet_and_survives_its_leader() {
+    run_tiered(1, TieredOptions::new(3), async |cluster| {
+        let mut uploader = ScriptedUploader::new(cluster);
+        for _ in 0..5 {
+            uploader.upload("0123456789");
+        }
+        // This is one batch per second.
+        let rate = Some(uploader.state.retained_bytes() / 50);
+        let mut restore = cluster.restore(RestoreOptions {
+            rate,
+            replicas: Some(3),
+            ..restore_as("orders")
+        });
+        assert!(
+            timeout(&cluster.rt, Duration::from_secs(40), &mut restore)
+                .await
+                .is_err()
+        );
+        let health = cluster.terminal().health().await.unwrap();
+        assert!(
+            health
+                .warnings
+                .iter()
+                .all(|finding| !finding.kind.contains("mirror")),
+            "{health:?}"
+        );
+        let topic = cluster.topic("orders").await;
+        assert!(offsets(38..42).contains(&topic.offsets().await.high_watermark));
+        cluster.node(topic.wait_for_leader().await).kill();
+        restore.await.unwrap();
+        assert_eq!(consume(cluster, "orders", 0).await, "0123456789".repeat(5));
+    });
+}
+
+#[test]
+fn missing_objects_are_left_out_at_the_ends_and_stop_a_restore_in_between() {
+    run_tiered(1, TieredOptions::new(1), async |cluster| {
+        let mut uploader = ScriptedUploader::new(cluster);
+        let keys = ["11", "2a", "A3", "aA4", "55"].map(|object| uploader.upload(object));
+        cluster.bucket.lose(&keys[0]);
+        cluster.bucket.lose(&keys[4]);
+        let output = cluster.restore(restore_as("ends")).await.unwrap();
+        assert!(output.plan.warnings[0].contains("offsets 0 to 1 have expired"));
+        assert_eq!(consume(cluster, "ends", 0).await, "  2a.3a.4");
+
+        cluster.bucket.lose(&keys[2]);
+        let refusal = expect_refusal(cluster, restore_as("around"), "offsets 4 to 5").await;
+        let output = cluster.restore(skipping_gaps("around")).await.unwrap();
+        assert_eq!(output.partitions[0].gaps, [offsets(4..6)]);
+        // The later marker must not commit the transaction whose own marker is lost.
+        assert_eq!(consume(cluster, "around", 0).await, "  2...a.4");
+        cluster
+            .restore(following_advice("before", &refusal))
+            .await
+            .unwrap();
+        assert_eq!(consume(cluster, "before", 0).await, "  2..");
+    });
+}
+
+#[test]
+fn a_corrupt_block_is_a_gap_that_grows_until_its_abort_markers_fit() {
+    run_tiered(1, TieredOptions::new(1), async |cluster| {
+        let mut uploader = ScriptedUploader::new(cluster);
+        let keys = ["01ab", "234", "5"].map(|object| uploader.upload(object));
+        keys.iter().for_each(|key| cluster.bucket.corrupt(key, 70));
+        expect_refusal(cluster, restore_as("orders"), "offsets 4 to 4").await;
+        let restored = cluster
+            .restore(skipping_gaps("orders"))
+            .await
+            .unwrap()
+            .partitions
+            .remove(0);
+        assert_eq!(restored.gaps, [offsets(4..6)]);
+        assert_eq!(restored.warnings.len(), 3);
+        assert_eq!(consume(cluster, "orders", 0).await, " 1....4");
+    });
+}
+
+#[test]
+fn the_highest_epoch_wins_and_histories_never_mix() {
+    run_tiered(1, TieredOptions::new(1), async |cluster| {
+        let mut uploader = ScriptedUploader::new(cluster);
+        let old_keys = ["111", "222", "333"].map(|object| uploader.upload(object));
+        uploader.epoch = 2;
+        uploader.state.cut(Offset(4));
+        uploader.upload("777");
+        let warnings = cluster
+            .restore(restore_as("new"))
+            .await
+            .unwrap()
+            .plan
+            .warnings;
+        assert_eq!(consume(cluster, "new", 0).await, "1112777");
+        assert!(
+            warnings[0].contains("reaches further, to offset 8"),
+            "{warnings:?}"
+        );
+
+        let old = following_advice("old", &warnings[0]);
+        kill_restore_at(cluster, old.clone(), &old_keys[2]).await;
+        expect_refusal(
+            cluster,
+            restore_as("old"),
+            "offset 5 was restored from another history",
+        )
+        .await;
+        cluster.restore(old).await.unwrap();
+        assert_eq!(consume(cluster, "old", 0).await, "111222333");
+
+        uploader.upload("888");
+        let warnings = cluster
+            .restore(restore_as("later"))
+            .await
+            .unwrap()
+            .plan
+            .warnings;
+        assert!(warnings[0].contains("has other records") && warnings[0].ends_with(&old_keys[2]));
+        expect_refusal(
+            cluster,
+            following_advice("x", "--from 12"),
+            "TOPIC_ID/PARTITION",
+        )
+        .await;
+        cluster.bucket.lose(&old_keys[2]);
+        expect_refusal(cluster, following_advice("x", &warnings[0]), "is missing").await;
+    });
+}
+
+#[test]
+fn the_operator_chooses_among_topics_of_one_name_and_no_other_topic_is_touched() {
+    run_tiered(1, TieredOptions::new(1), async |cluster| {
+        expect_refusal(cluster, restore_as("orders"), "no topic at all").await;
+        for (id, object) in [(1, "11"), (2, "222")] {
+            let mut uploader = ScriptedUploader::new(cluster);
+            uploader.prefix.topic_id = TopicId([id; 16]);
+            uploader.upload(object);
+        }
+        let with_id = |name, id| RestoreOptions {
+            topic_id: Some(TopicId([id; 16])),
+            ..restore_as(name)
+        };
+        let misspelt = RestoreOptions {
+            topic: "order".into(),
+            ..RestoreOptions::default()
+        };
+        expect_refusal(cluster, misspelt, "Did you mean 'orders'").await;
+        expect_refusal(cluster, restore_as("orders"), "2 topics had the name").await;
+        expect_refusal(cluster, with_id("orders", 3), "no objects").await;
+        cluster.restore(with_id("orders", 2)).await.unwrap();
+        cluster
+            .restore(restore_as("orders"))
+            .await
+            .expect("a repeat takes the same id");
+        expect_refusal(cluster, with_id("orders", 1), "exists already").await;
+        assert_eq!(consume(cluster, "orders", 0).await, "222");
+
+        cluster.create_topic("other", &[]).await;
+        expect_refusal(cluster, with_id("other", 1), "exists already").await;
+    });
+}
