@@ -19,6 +19,7 @@ mod alignment;
 mod members;
 mod reads;
 mod settling;
+mod uploads;
 
 const GROUP: GroupId = GroupId(7);
 const JOURNAL: JournalId = JournalId(1);

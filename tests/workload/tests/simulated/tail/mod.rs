@@ -9,7 +9,7 @@ mod node;
 use std::time::Duration;
 
 use corelog_base::{LogStart, Offset, PartitionIndex};
-use corelog_log::{BatchRead, CompactionConfig, GroupConfig, WorkKind};
+use corelog_log::{BatchRead, CompactionConfig, GroupConfig, ReadPlan, UploadReader, WorkKind};
 use corelog_record::iter_batches;
 use corelog_sim::{DiskProfile, Simulated};
 use node::{BATCH_BYTES, MB, Node, PARTITIONS, TOPIC, group, run};
@@ -143,6 +143,30 @@ async fn read_old(node: Node) {
     }
 }
 
+/// Reads the partition [`OLD`] as uploads to a fast bucket do, again and again.
+async fn upload_old(node: Node) {
+    let log = node.log(OLD);
+    let reader = UploadReader::new(log, group(OLD));
+    let mut plan = ReadPlan {
+        group: group(OLD),
+        from: Offset(0),
+        end: log.settled_end(group(OLD)),
+        bytes_max: 32 << 20,
+        at_least_one: true,
+    };
+    loop {
+        for part in reader.read(plan).await.unwrap() {
+            for (header, _) in iter_batches(&part).map(Result::unwrap) {
+                assert_eq!(header.base_offset, plan.from);
+                plan.from = header.next_offset();
+            }
+        }
+        if plan.from == plan.end {
+            plan.from = Offset(0);
+        }
+    }
+}
+
 /// Checks that work which takes all that it gets leaves the producers' p99 below its double.
 fn check_beside(kind: WorkKind, start: fn(&Node)) {
     for disk in DISKS {
@@ -179,6 +203,31 @@ fn a_reader_of_old_records_gets_much_of_the_disk_and_is_hardly_felt() {
     check_beside(WorkKind::ColdRead, |node| {
         node.rt.spawn(read_old(node.clone()))
     });
+}
+
+#[test]
+fn uploads_get_much_of_the_disk_and_are_hardly_felt() {
+    check_beside(WorkKind::Upload, |node| {
+        node.rt.spawn(upload_old(node.clone()))
+    });
+}
+
+/// Each byte is written twice and read once, so a third of the disk's rate is the limit.
+#[test]
+fn uploads_keep_up_with_the_inflow_on_a_busy_disk() {
+    for disk in DISKS {
+        run(disk, 1, async |node| {
+            fill_old(&node, 80 * MB).await;
+            node.produce(400 * MB, LOAD).await;
+            node.logs[0].start_scrubber();
+            node.rt.spawn(read_old(node.clone()));
+            node.rt.spawn(upload_old(node.clone()));
+            node.produce(400 * MB, 2.0 * LOAD).await;
+            let read_bytes = node.take_done_bytes(WorkKind::Upload);
+            println!("uploads have read {} MB", read_bytes / MB);
+            assert!(read_bytes > 400 * MB);
+        });
+    }
 }
 
 #[test]
