@@ -15,6 +15,8 @@ mod tier_bucket;
 mod tier_lifecycle;
 mod tier_recovery;
 mod tier_restore;
+mod tier_sweeps;
+mod tier_uploads;
 mod unguarded;
 
 /// The workload `degraded` weighs the memory of nodes.

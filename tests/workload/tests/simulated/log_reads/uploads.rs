@@ -9,7 +9,11 @@ use super::reads::check;
 use super::*;
 
 /// Opens a log, and writes about 6 MB to it.
-async fn filled_log(host: &Host, random: &mut Random, segment_bytes_max: u64) -> (Log, Vec<LogEntry>) {
+async fn filled_log(
+    host: &Host,
+    random: &mut Random,
+    segment_bytes_max: u64,
+) -> (Log, Vec<LogEntry>) {
     let rt = host.runtime(CoreId(0));
     let config = GroupConfig {
         segment_bytes_max,
@@ -31,7 +35,10 @@ fn any_range_is_read_exactly_and_pins_hardly_more_than_its_size() {
         let (log, all) = filled_log(&host, &mut random, segment_bytes).await;
         let log_end = all.last().unwrap().next_offset;
         let total_bytes: usize = all.iter().map(|entry| entry.data.len()).sum();
-        assert_eq!(log.estimate_bytes(GROUP, Offset(0)..log_end), total_bytes as u64);
+        assert_eq!(
+            log.estimate_bytes(GROUP, Offset(0)..log_end),
+            total_bytes as u64
+        );
         let reader = UploadReader::new(&log, GROUP);
         for _ in 0..100 {
             let from = Offset(random.below(log_end.0 as u64) as i64);
@@ -44,7 +51,12 @@ fn any_range_is_read_exactly_and_pins_hardly_more_than_its_size() {
             };
             let parts = reader.read(plan).await.unwrap();
             let found = parts.concat();
-            check(&all, (from, plan.end), (plan.bytes_max, plan.at_least_one), &found);
+            check(
+                &all,
+                (from, plan.end),
+                (plan.bytes_max, plan.at_least_one),
+                &found,
+            );
             let held = held_bytes();
             drop(parts);
             // Less would mean that the buffers are shared with a cache, and would pin its blocks.
@@ -73,6 +85,9 @@ fn a_read_ends_before_corruption_and_the_next_one_fails() {
         let found = reader.read(plan).await.unwrap().concat();
         assert!((corrupt_position - 200_000..=corrupt_position).contains(&found.len()));
         plan.from = check(&all, (plan.from, plan.end), (plan.bytes_max, true), &found);
-        assert_eq!(reader.read(plan).await.unwrap_err().kind, ErrorKind::Corrupt);
+        assert_eq!(
+            reader.read(plan).await.unwrap_err().kind,
+            ErrorKind::Corrupt
+        );
     });
 }
