@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 
 use super::download::{BatchChunk, ObjectChunks, bytes_before, download_objects};
 use super::history::PartitionHistory;
-use super::progress::{NO_HOLDER, RunningRestore};
+use super::progress::{RESTORE_HOLDER, RunningRestore};
 use crate::rules::{self, CompactionPolicy, MirrorPosition, StopReason};
 use crate::wait::{POLL_INTERVAL, join_bounded};
 use crate::{Error, ErrorKind};
@@ -292,7 +292,7 @@ impl<'a> RestoreSession<'a> {
             log_start: plan.log_start,
             ..self.restore.empty_append(self.partition.partition)
         };
-        let results = self.connection.mirror_append(NO_HOLDER, &[part]).await;
+        let results = self.connection.mirror_append(RESTORE_HOLDER, &[part]).await;
         only_result(&self.partition, results.map_err(request_error)?.into_iter())?;
         self.position.end = plan.end;
         self.position.log_start = plan.log_start.unwrap_or(self.position.log_start);

@@ -14,9 +14,9 @@ use super::source::SourceBucket;
 use crate::topic_record::partitions_of;
 use crate::wait::join_bounded;
 
-/// The holder id that claims no partition. The leader's check of offsets suffices to keep two
+/// The holder id that all restores share. The leader's check of offsets suffices to keep two
 /// restores from appending a batch twice, and a repeat need not wait for a claim to end.
-pub(super) const NO_HOLDER: u64 = 0;
+pub(super) const RESTORE_HOLDER: u64 = 1;
 /// The pause between two reports. Health warns of a mirror whose report is older than 15 s.
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 /// The most partitions in one request with reports.
@@ -154,7 +154,7 @@ impl<'a> RunningRestore<'a> {
         let requests = by_leader.iter().map(async |(address, reports)| {
             if let Ok(connection) = self.client.open_connection(address).await {
                 for parts in reports.chunks(REPORTS_PER_REQUEST_MAX) {
-                    let _ = connection.mirror_append(NO_HOLDER, parts).await;
+                    let _ = connection.mirror_append(RESTORE_HOLDER, parts).await;
                 }
             }
             Ok(())
