@@ -21,13 +21,17 @@ use super::tier_state::{
 };
 use super::write_times::RetentionCheckTime;
 
+/// The most moves of the topic start per `retention.ms` while nothing is uploaded. A log without
+/// new records can't roll, so all these entries stay in one segment's map, and in memory.
+const IDLE_MOVES_MAX: u32 = 256;
+
 /// The state that the leader of a tiered partition keeps between rounds of retention.
 #[derive(Default)]
 pub(super) struct TierRetention {
     /// The end of the records that exceed the local limits, whether or not they are uploaded.
     demand: Option<Offset>,
-    /// The time at which retention last proposed a topic start.
-    topic_start_moved_at: Option<Monotonic>,
+    /// The time at which retention last proposed a topic start, and the uploaded end then.
+    last_topic_start_move: Option<(Monotonic, Offset)>,
     pub(super) reads: RetentionReads,
 }
 
@@ -134,16 +138,34 @@ pub(super) fn is_topic_start_due(
     cx: &ReplicaContext<'_>,
 ) -> bool {
     let retention = replica.maintenance.tier_retention.as_ref();
-    let moved_at = retention.and_then(|retention| retention.topic_start_moved_at);
-    start > replica.partition.local_start()
-        || moved_at
-            .is_none_or(|at| cx.env.now().since(at) >= cx.env.tier_options().commit_interval())
+    let last_move = retention.and_then(|retention| retention.last_topic_start_move);
+    let Some(((moved_at, uploaded_end), state)) = last_move.zip(replica.partition.tier_state())
+    else {
+        return true;
+    };
+    let settings = &replica.assignment.settings;
+    let only_ages = state.uploaded_end() == uploaded_end
+        && settings
+            .retention_bytes
+            .is_none_or(|bytes| state.retained_bytes() <= bytes);
+    let age = settings
+        .retention_age
+        .filter(|_| only_ages)
+        .unwrap_or_default();
+    let interval = cx
+        .env
+        .tier_options()
+        .commit_interval()
+        .max(age / IDLE_MOVES_MAX);
+    start > replica.partition.local_start() || cx.env.now().since(moved_at) >= interval
 }
 
 /// Records for [`is_topic_start_due`] that retention has proposed a topic start.
 pub(super) fn record_topic_start_move(replica: &mut Replica, cx: &ReplicaContext<'_>) {
-    if let Some(retention) = &mut replica.maintenance.tier_retention {
-        retention.topic_start_moved_at = Some(cx.env.now());
+    if let Some(retention) = &mut replica.maintenance.tier_retention
+        && let Some(state) = replica.partition.tier_state()
+    {
+        retention.last_topic_start_move = Some((cx.env.now(), state.uploaded_end()));
     }
 }
 

@@ -302,3 +302,26 @@ fn an_index_row_expires_in_parts_only_once_it_is_read() {
         }
     }
 }
+
+#[test]
+fn an_idle_partition_moves_its_topic_start_seldom() {
+    let mut harness = tiered_leader();
+    verify(&mut harness, 10, None);
+    round(&mut harness);
+    harness.step(|replica, cx| super::tier_retention::record_topic_start_move(replica, cx));
+    let check = |harness: &mut ReplicaHarness, seconds, start, expected| {
+        harness.env.elapsed.set(Duration::from_secs(seconds));
+        harness.step(|replica, cx| {
+            let is_due = super::tier_retention::is_topic_start_due(replica, Offset(start), cx);
+            assert_eq!(is_due, expected, "{start} after {seconds} s");
+        });
+    };
+    check(&mut harness, 0, 11, true);
+    // A 256th of the default week is 2,362 s.
+    check(&mut harness, 2300, 10, false);
+    check(&mut harness, 2400, 10, true);
+    upload(&mut harness, 10..15);
+    harness.commit();
+    check(&mut harness, 29, 10, false);
+    check(&mut harness, 30, 10, true);
+}
