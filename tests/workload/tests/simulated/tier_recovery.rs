@@ -28,8 +28,6 @@ async fn create_topic(cluster: &TieredCluster) -> TieredTopic {
 async fn recover(cluster: &TieredCluster, topic: &TieredTopic, fault: Fault) -> Offset {
     LOST.iter()
         .for_each(|index| cluster.node(*index).lose_power());
-    // The records that are still on their way must not arrive.
-    cluster.node(SURVIVOR).kill();
     cluster.heal(SURVIVOR, fault);
     cluster.start(SURVIVOR);
     let force_election = async || {
@@ -61,7 +59,9 @@ async fn check_both_histories(
         reused.plus(20) < old_end,
         "the survivor has not lagged: {reused} of {old_end}"
     );
-    topic.alter(&[("local.retention.ms", "500")]).await;
+    topic
+        .alter(&[("local.retention.ms", "500"), ("segment.ms", "300")])
+        .await;
     let new_end = topic.produce(10).await;
     topic.produce_until_dropped(new_end).await;
     topic.verify_from(gap.end).await;
@@ -96,15 +96,22 @@ async fn check_both_histories(
 
 #[test]
 fn a_follower_that_is_being_rebuilt_survives() {
-    run_tiered(1, TieredOptions::new(5), async |cluster| {
+    // A snapshot ends with the settled records, but its state also names later ones.
+    let mut options = TieredOptions::new(5);
+    options.log.settle_bytes = 1 << 20;
+    run_tiered(1, options, async |cluster| {
         let topic = create_topic(cluster).await;
         cluster.node(SURVIVOR).kill();
         let dropped = topic.produce(20).await;
         topic.produce_until_dropped(dropped).await;
-        topic.alter(&[("local.retention.ms", "-2")]).await;
-        topic.wait_until_uploaded(topic.produce(80).await).await;
+        topic
+            .alter(&[("local.retention.ms", "-2"), ("segment.ms", "600000")])
+            .await;
+        topic
+            .wait_until_uploaded(topic.produce(60).await.plus(-7))
+            .await;
 
-        let fault = Fault::SlowNetwork(16, 17);
+        let fault = Fault::SlowNetwork(64, 65);
         cluster.inject(SURVIVOR, fault);
         cluster.start(SURVIVOR);
         let has_snapshot = || {
@@ -115,6 +122,8 @@ fn a_follower_that_is_being_rebuilt_survives() {
         cluster
             .wait_until("the survivor has a snapshot", has_snapshot)
             .await;
+        // The records that are still on their way must not arrive.
+        cluster.node(SURVIVOR).kill();
         check_both_histories(cluster, &topic, fault, Offset(0)..Offset(0)).await;
     });
 }
@@ -126,12 +135,20 @@ fn a_follower_with_a_full_disk_survives() {
         let fault = Fault::FullDisk(0, 1);
         // The survivor gets these records, but not the entry that names their objects.
         let hold = cluster.bucket.hold(|request| request.is_for_partition());
-        topic.produce(20).await;
+        let dropped = topic.produce(20).await;
+        // The leader keeps the records that the survivor will lack, so it sends no snapshot.
+        topic
+            .alter(&[
+                ("local.retention.ms", "-2"),
+                ("local.retention.bytes", "34000"),
+            ])
+            .await;
+        cluster.sleep_ms(1000).await;
         cluster.inject(SURVIVOR, fault);
         cluster.sleep_ms(3000).await;
-        let end = topic.produce(60).await;
+        topic.produce(60).await;
         drop(hold);
-        topic.produce_until_dropped(end).await;
+        topic.produce_until_dropped(dropped).await;
         cluster.sleep_ms(3000).await;
         let survivor = topic.replica(SURVIVOR).unwrap();
         let gap = survivor.tier_state.unwrap().uploaded_end()..survivor.local_start;
