@@ -175,10 +175,7 @@ pub(crate) fn load_tls_config(ca_file: Option<&Path>) -> Result<Arc<ClientConfig
 /// Replaces the settings of a Kafka client in a remedy by those that apply to a bucket.
 fn with_tier_settings(message: &str) -> String {
     message
-        .replace(
-            "ssl.truststore.location",
-            "tier.ca_file (--ca-file for a restore)",
-        )
+        .replace("ssl.truststore.location", "tier.ca_file")
         .replace(
             "security.protocol",
             "whether the URL should start with http://",

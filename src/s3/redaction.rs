@@ -27,10 +27,11 @@ pub(crate) fn redact(text: &str, secrets: &[&str]) -> String {
     line.trim_end().to_owned()
 }
 
-/// Returns the last four characters of a long access key and a space, or nothing for a short one.
-/// The whole key is never shown, because it may have been swapped with the secret key.
+/// Returns the last four characters of an access key and a space. Returns nothing unless the key
+/// has Amazon's form, because it may have been swapped with the secret key.
 pub(crate) fn abbreviate_key_id(key_id: &str) -> String {
-    let end = (key_id.len() >= 16).then(|| key_id.get(key_id.len() - 4..));
+    let has_usual_form = key_id.len() == 20 && !key_id.contains(char::is_lowercase);
+    let end = has_usual_form.then(|| key_id.get(key_id.len() - 4..));
     end.flatten()
         .map_or(String::new(), |end| format!("…{end} "))
 }
@@ -57,6 +58,12 @@ fn may_reveal(word: &str, secrets: &[&str]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn no_part_of_a_swapped_secret_key_is_shown() {
+        assert_eq!(abbreviate_key_id("KEYIDOFTHETEST001234"), "…1234 ");
+        assert_eq!(abbreviate_key_id("wJalrXUtnFEMIK7MDENG"), "");
+    }
 
     #[test]
     fn a_secret_is_hidden_even_if_it_is_cut_or_escaped() {
