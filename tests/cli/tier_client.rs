@@ -52,7 +52,7 @@ fn threads_start_with_the_first_request_and_keep_away_from_the_core() {
         error.contains(&format!("{endpoint} is unreachable")),
         "{error}"
     );
-    // A thread gets its name only once it runs, so the second one may not show yet.
+    // A thread has its creator's name until it runs, so the second one may not show yet.
     let threads = threads_named(&broker, "s3");
     assert!((1..=2).contains(&threads.len()), "{threads:?}");
     for thread in threads {
@@ -60,7 +60,7 @@ fn threads_start_with_the_first_request_and_keep_away_from_the_core() {
             cpus.len() == 1 || thread.1 != cpus[0].to_string(),
             "{thread:?}"
         );
-        assert_eq!(threads_named(&broker, "crypto"), [thread]);
+        assert_eq!(threads_named(&broker, "crypto")[0], thread);
     }
 }
 

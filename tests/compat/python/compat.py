@@ -4,6 +4,7 @@ The formats are those of the Java program beside it.
 """
 
 import base64
+import os
 import sys
 import time
 
@@ -92,7 +93,7 @@ def read(bootstrap, topic, partition, start, count):
     else:
         place.offset = int(start)
     consumer.assign([place])
-    deadline = time.monotonic() + 60
+    deadline = time.monotonic() + int(os.environ.get("COMPAT_READ_SECONDS", "60"))
     while count > 0 and time.monotonic() < deadline:
         message = consumer.poll(0.5)
         if message is None:

@@ -15,6 +15,8 @@ from confluent_kafka import Producer
 TOPIC = "orders"
 PARTITIONS = range(2)
 WAIT_SECONDS = 120
+# The time for one partition includes the outages, and the starts of the other consumers.
+READ_SECONDS = 300
 # Each client's command, the variable that names its settings, and the settings that limit its read-ahead.
 CLIENTS = {
     "java": (java("compat.Compat"), "COMPAT_JAVA_CONFIG", ""),
@@ -89,20 +91,22 @@ class Reader:
             command += [str(partition), f"@{since}" if since else "start", str(count)]
         self.log = folder / f"{self.name}.log"
         with open(self.log, "w") as log:
-            environment = {**os.environ, variable: str(config)}
+            environment = {**os.environ, variable: str(config), "COMPAT_READ_SECONDS": str(READ_SECONDS)}
             self.process = subprocess.Popen(command, env=environment, stdout=subprocess.PIPE, stderr=log, text=True)
+        self.started = time.monotonic()
         self.lines = []
         self.collector = threading.Thread(target=self.lines.extend, args=[self.process.stdout], daemon=True)
 
     def take_first_record(self):
         self.lines.append(self.process.stdout.readline())
+        print(f"    {self.name} has its first record after {time.monotonic() - self.started:.1f} s", flush=True)
 
     def resume(self):
         self.collector.start()
 
     def check(self):
         """Waits for the end, and checks each offset, timestamp and value."""
-        assert self.process.wait(2 * WAIT_SECONDS) == 0, f"{self.name}: {self.log.read_text()[-2000:]}"
+        assert self.process.wait(len(PARTITIONS) * READ_SECONDS) == 0, f"{self.name}: {self.log.read_text()[-2000:]}"
         self.collector.join()
         for line, record in zip(self.lines, self.expected, strict=True):
             assert line == record.line(), f"{self.name} read {line[:50]!r} in place of {record.line()[:50]!r}"

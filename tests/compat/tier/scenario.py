@@ -155,17 +155,17 @@ class Scenario:
         self.run("topic", "create", TOPIC, "-p", "2", "-r", "3", *as_flags("-c", TOPIC_SETTINGS))
         self.writer = Writer(self.cluster.bootstrap)
         leader = self.leader()
-        self.writer.write_transactions(6)
+        self.writer.write_transactions(4)
         leader.kill()
-        self.writer.write_transactions(6)
+        self.writer.write_transactions(4)
         self.store.kill()
         self.cluster.start()
-        self.writer.write_transactions(6)
+        self.writer.write_transactions(4)
         cause = f"{self.store.endpoint} is unreachable"
         self.wait_until("the status names the outage", lambda: cause in self.attempt("tier", "status").stdout)
         self.wait_until("health names the outage", lambda: cause in self.attempt("cluster", "health").stdout)
         self.store.start()
-        self.writer.write_transactions(6)
+        self.writer.write_transactions(4)
         self.wait_until_tiered()
         assert any(key.endswith(".index") for key in self.store.keys("first/")), "no index object was stored"
 

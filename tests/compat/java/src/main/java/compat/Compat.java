@@ -114,7 +114,8 @@ public final class Compat {
       } else {
         consumer.seek(tp, Long.parseLong(from));
       }
-      long deadline = System.currentTimeMillis() + 60_000;
+      long seconds = Long.parseLong(System.getenv().getOrDefault("COMPAT_READ_SECONDS", "60"));
+      long deadline = System.currentTimeMillis() + seconds * 1000;
       while (wanted > 0 && System.currentTimeMillis() < deadline) {
         for (ConsumerRecord<byte[], byte[]> r : consumer.poll(Duration.ofMillis(500))) {
           if (wanted-- <= 0) {
