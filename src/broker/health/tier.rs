@@ -165,7 +165,7 @@ fn upload_health(view: &View<'_>, options: &TierOptions, progress: &TierProgress
         Some((UploadObstacle::CorruptRecords { .. }, _)) => TierHealth::CorruptRecords,
         Some((UploadObstacle::ReadOnly, _)) => TierHealth::ReadOnly,
         Some((UploadObstacle::OpenTransaction(_), since))
-            if view.now().since(*since) > lateness_max =>
+            if is_late || view.now().since(*since) > lateness_max =>
         {
             TierHealth::OpenTransaction
         }

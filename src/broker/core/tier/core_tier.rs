@@ -3,13 +3,14 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use corelog_base::BucketLocation;
-use corelog_rt::{Credits, Shared};
+use corelog_base::{BucketLocation, Monotonic};
+use corelog_rt::{Credits, Runtime, Shared};
 use corelog_tier::{Bucket, BucketConnector, Error, TierOptions};
 
 use super::footer_cache::FooterCache;
 use super::leader_polls::ChoreQueues;
 use super::metered_bucket::{BucketCounters, MeteredBucket};
+use super::recent_failures::RecentFailures;
 use super::setup::TierSetup;
 use super::shutdown::ShutdownSignal;
 use crate::core::core::Core;
@@ -24,7 +25,7 @@ pub(crate) struct CoreTier {
     /// The location that the metadata had at the last request, and its handle.
     opened: Shared<Option<(BucketLocation, Rc<dyn Bucket>)>>,
     counters: Shared<BucketCounters>,
-    last_error: Shared<Option<Error>>,
+    failures: Shared<RecentFailures>,
     shutdown: ShutdownSignal,
     pub(super) chores: ChoreQueues,
     /// Whether the background loops were spawned.
@@ -41,7 +42,7 @@ impl CoreTier {
             search_memory: Credits::new(setup.options.memory_bytes / 32),
             opened: Shared::new(None),
             counters: Shared::new(BucketCounters::default()),
-            last_error: Shared::new(None),
+            failures: Shared::new(RecentFailures::default()),
             shutdown: ShutdownSignal::new(),
             chores: ChoreQueues::new(),
             has_started: Cell::new(false),
@@ -49,18 +50,18 @@ impl CoreTier {
     }
 
     /// Returns a handle for any location. It behaves like that of [`Core::bucket`], but leaves
-    /// [`Self::last_error`] alone.
+    /// [`Self::recent_error`] alone.
     pub(crate) fn open_bucket(&self, location: &BucketLocation) -> Rc<dyn Bucket> {
-        self.open_metered(location, Shared::new(None))
+        self.open_metered(location, None)
     }
 
     fn open_metered(
         &self,
         location: &BucketLocation,
-        last_error: Shared<Option<Error>>,
+        failures: Option<(Shared<RecentFailures>, Runtime)>,
     ) -> Rc<dyn Bucket> {
         Rc::new(MeteredBucket {
-            last_error,
+            failures,
             inner: self.connector.open(location),
             counters: self.counters.clone(),
             is_read_only: self.options.is_read_only,
@@ -72,10 +73,12 @@ impl CoreTier {
         self.counters.with(|counters| *counters)
     }
 
-    /// Returns the error of the last request, unless the bucket has served it or reported a missing
-    /// object.
-    pub(crate) fn last_error(&self) -> Option<Error> {
-        self.last_error.with(|error| error.clone())
+    /// Returns why requests to the cluster's bucket have failed in the last minute, by default.
+    /// That is too short for a single failure to fire an alert.
+    pub(super) fn recent_error(&self, now: Monotonic) -> Option<Error> {
+        let age_max = 2 * self.options.commit_interval();
+        self.failures
+            .with(|failures| failures.find(now, age_max).cloned())
     }
 
     /// Cancels the tasks of tiered storage, and fails all current and future requests.
@@ -95,11 +98,11 @@ impl Core {
             let location = view.image.tier_location()?;
             self.tier.opened.with(|opened| {
                 opened.take_if(|(current, _)| current != location);
-                let last_error = self.tier.last_error.clone();
                 let open = || {
+                    let failures = (self.tier.failures.clone(), self.rt.clone());
                     (
                         location.clone(),
-                        self.tier.open_metered(location, last_error),
+                        self.tier.open_metered(location, Some(failures)),
                     )
                 };
                 Some(Rc::clone(&opened.get_or_insert_with(open).1))

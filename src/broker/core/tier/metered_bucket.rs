@@ -4,11 +4,12 @@ use std::future::ready;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use corelog_rt::Shared;
+use corelog_rt::{Runtime, Shared};
 use corelog_tier::{
     Bucket, BucketFuture, ByteRange, Error, ErrorKind, ListPage, ListRequest, ObjectPart,
 };
 
+use super::recent_failures::{BucketRequestKind, RecentFailures};
 use super::shutdown::ShutdownSignal;
 
 /// One core's requests to the bucket since its start, by kind.
@@ -36,16 +37,28 @@ pub struct BucketRequestCounters {
 pub(super) struct MeteredBucket {
     pub(super) inner: Rc<dyn Bucket>,
     pub(super) counters: Shared<BucketCounters>,
-    pub(super) last_error: Shared<Option<Error>>,
+    /// The record of failures, and its clock. `None` if the location is only probed.
+    pub(super) failures: Option<(Shared<RecentFailures>, Runtime)>,
     pub(super) is_read_only: bool,
     pub(super) shutdown: ShutdownSignal,
 }
 
+impl BucketCounters {
+    fn of_kind(&mut self, kind: BucketRequestKind) -> &mut BucketRequestCounters {
+        match kind {
+            BucketRequestKind::Put => &mut self.put,
+            BucketRequestKind::Get => &mut self.get,
+            BucketRequestKind::List => &mut self.list,
+            BucketRequestKind::Delete => &mut self.delete,
+        }
+    }
+}
+
 impl MeteredBucket {
-    /// Starts a request, and adds it to the counters that `select` chooses.
+    /// Starts a request, and adds it to the counters of its kind.
     fn send<T: 'static>(
         &self,
-        select: fn(&mut BucketCounters) -> &mut BucketRequestCounters,
+        kind: BucketRequestKind,
         start: impl FnOnce() -> BucketFuture<T>,
         count_bytes: impl FnOnce(&T) -> u64 + 'static,
     ) -> BucketFuture<T> {
@@ -54,20 +67,18 @@ impl MeteredBucket {
             return Box::pin(ready(Err(stopping())));
         }
         let counters = self.counters.clone();
-        let last_error = self.last_error.clone();
-        counters.with(|counters| select(counters).requests += 1);
+        let failures = self.failures.clone();
+        counters.with(|counters| counters.of_kind(kind).requests += 1);
         let request = self.shutdown.clone().unless_raised(start());
         Box::pin(async move {
             let result = request.await.ok_or_else(stopping)?;
             counters.with(|counters| match &result {
-                Ok(response) => select(counters).bytes += count_bytes(response),
-                Err(_) => select(counters).errors += 1,
+                Ok(response) => counters.of_kind(kind).bytes += count_bytes(response),
+                Err(_) => counters.of_kind(kind).errors += 1,
             });
-            let failure = result
-                .as_ref()
-                .err()
-                .filter(|error| !error.is_object_lost());
-            last_error.with(|last| *last = failure.cloned());
+            if let Some((failures, rt)) = failures {
+                failures.with(|failures| failures.record(kind, result.as_ref().err(), rt.now()));
+            }
             result
         })
     }
@@ -80,23 +91,25 @@ impl Bucket for MeteredBucket {
         }
         let bytes: u64 = parts.iter().map(|part| part.len() as u64).sum();
         let start = || self.inner.put(key, parts);
-        self.send(|all| &mut all.put, start, move |()| bytes)
+        self.send(BucketRequestKind::Put, start, move |()| bytes)
     }
 
     fn get(&self, key: &str, range: ByteRange) -> BucketFuture<ObjectPart> {
         let start = || self.inner.get(key, range);
-        self.send(|all| &mut all.get, start, |part| part.bytes.len() as u64)
+        self.send(BucketRequestKind::Get, start, |part| {
+            part.bytes.len() as u64
+        })
     }
 
     fn list(&self, request: ListRequest) -> BucketFuture<ListPage> {
-        self.send(|all| &mut all.list, || self.inner.list(request), |_| 0)
+        self.send(BucketRequestKind::List, || self.inner.list(request), |_| 0)
     }
 
     fn delete(&self, key: &str) -> BucketFuture<()> {
         if self.is_read_only {
             return refuse_write();
         }
-        self.send(|all| &mut all.delete, || self.inner.delete(key), |()| 0)
+        self.send(BucketRequestKind::Delete, || self.inner.delete(key), |()| 0)
     }
 }
 

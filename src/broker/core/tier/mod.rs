@@ -19,6 +19,7 @@ mod metered_bucket;
 mod object_reader;
 pub(crate) mod owner;
 mod read_retries;
+mod recent_failures;
 mod requests;
 mod retention;
 mod setup;

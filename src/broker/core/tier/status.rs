@@ -19,7 +19,10 @@ pub(crate) async fn collect_status(core: &Core) -> TierStatus {
         return TierStatus::default();
     }
     let options = &core.tier.options;
-    let bucket_error = core.tier.last_error().map(|error| error.message);
+    let bucket_error = core
+        .tier
+        .recent_error(core.rt.now())
+        .map(|error| error.message);
     let mut status = core.view(|view| core_status(view, options, bucket_error));
     let mut slices = YieldCounter::default();
     for group in core.view(|view| Vec::from_iter(view.replicas.keys().copied())) {
