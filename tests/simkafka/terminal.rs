@@ -143,7 +143,7 @@ impl Terminal {
     }
 
     /// Runs `body` with a new client, and interrupts it after twice the request timeout.
-    fn execute<T: 'static>(
+    pub fn execute<T: 'static>(
         &self,
         body: impl AsyncFnOnce(Client) -> Result<T, Error> + 'static,
     ) -> CommandFuture<T> {

@@ -12,6 +12,7 @@ mod seeds;
 mod switch;
 mod tail;
 mod tier_bucket;
+mod tier_findings;
 mod tier_lifecycle;
 mod tier_recovery;
 mod tier_replicas;
