@@ -11,7 +11,9 @@ use corelog_base::{LeaderEpoch, NodeId, Offset, ProducerId};
 use corelog_wire::kafka::{self as wire, Array, ErrorCode, LeaderIdAndEpoch, NodeEndpoint};
 
 use crate::messages::{Acks, FetchParams, FetchPart, FetchedPartitionData, Leader, LeaderMetadata};
-use crate::{Connection, Partition, PartitionRefusal, ProduceParams, ResponseFuture};
+use crate::{
+    Connection, Partition, PartitionRefusal, ProduceParams, RackFetchOutcome, ResponseFuture,
+};
 
 /// The last version of Produce for clients that add partitions to their transactions explicitly.
 const PRODUCE_CLASSIC_VERSION: i16 = 11;
@@ -128,32 +130,37 @@ impl Connection {
         &self,
         fetch: &FetchParams,
     ) -> ResponseFuture<Vec<Result<FetchedPartitionData, PartitionRefusal>>> {
-        let topic = |part: &FetchPart| {
-            let partition = wire::FetchPartition {
-                partition: part.partition.index,
-                fetch_offset: part.offset.0,
-                partition_max_bytes: part.bytes_max as i32,
-                ..Default::default()
-            };
-            wire::FetchTopic {
-                topic: part.partition.name,
-                topic_id: part.partition.topic,
-                partitions: vec![partition].into(),
-            }
-        };
-        let request = wire::FetchRequest {
-            max_wait_ms: milliseconds(fetch.wait_max),
-            min_bytes: fetch.bytes_min as i32,
-            max_bytes: fetch.bytes_max as i32,
-            isolation_level: i8::from(fetch.is_read_committed),
-            topics: fetch.parts.iter().map(topic).collect(),
-            ..Default::default()
-        };
+        let request = fetch_request(fetch);
         let parts = fetch.parts.clone();
         self.call(FETCH_VERSION, &request, move |body| {
             let response = wire::FetchResponse::decode(FETCH_VERSION, body).expect(WELL_FORMED);
             let outcome = |part: &FetchPart| extract_partition(&response, body, part.partition);
             parts.iter().map(outcome).collect()
+        })
+    }
+
+    /// Fetches one partition as a consumer in `rack` does (KIP-392).
+    pub fn fetch_in_rack(
+        &self,
+        fetch: &FetchParams,
+        rack: &str,
+    ) -> ResponseFuture<RackFetchOutcome> {
+        let request = wire::FetchRequest {
+            rack_id: rack,
+            ..fetch_request(fetch)
+        };
+        self.call(FETCH_VERSION, &request, |body| {
+            let response = wire::FetchResponse::decode(FETCH_VERSION, body).expect(WELL_FORMED);
+            let topic = response.responses.first();
+            let data = topic
+                .and_then(|t| t.partitions.first())
+                .expect(HAS_ALL_ITEMS);
+            RackFetchOutcome {
+                code: data.error_code,
+                preferred_replica: Some(NodeId(data.preferred_read_replica))
+                    .filter(|node| node.0 >= 0),
+                has_records: data.records.range().is_some_and(|range| !range.is_empty()),
+            }
         })
     }
 
@@ -414,4 +421,29 @@ fn parse_address(host: &str, port: i32) -> SocketAddr {
 
 fn milliseconds(time: Duration) -> i32 {
     time.as_millis() as i32
+}
+
+/// Builds a Fetch request without a session.
+fn fetch_request<'a>(fetch: &FetchParams) -> wire::FetchRequest<'a> {
+    let topic = |part: &FetchPart| {
+        let partition = wire::FetchPartition {
+            partition: part.partition.index,
+            fetch_offset: part.offset.0,
+            partition_max_bytes: part.bytes_max as i32,
+            ..Default::default()
+        };
+        wire::FetchTopic {
+            topic: part.partition.name,
+            topic_id: part.partition.topic,
+            partitions: vec![partition].into(),
+        }
+    };
+    wire::FetchRequest {
+        max_wait_ms: milliseconds(fetch.wait_max),
+        min_bytes: fetch.bytes_min as i32,
+        max_bytes: fetch.bytes_max as i32,
+        isolation_level: i8::from(fetch.is_read_committed),
+        topics: fetch.parts.iter().map(topic).collect(),
+        ..Default::default()
+    }
 }

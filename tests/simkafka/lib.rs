@@ -32,8 +32,8 @@ pub use corelog_node::{ExitReason, RecoveryReport};
 pub use corelog_wire::kafka::ErrorCode;
 pub use messages::{
     Acknowledgement, Acks, FetchParams, FetchPart, FetchedPartitionData, Leader, LeaderMetadata,
-    Partition, PartitionRefusal, ProduceParams, ProducerSession, ShareFetchParams, ShareMember,
-    TransactionConfig,
+    Partition, PartitionRefusal, ProduceParams, ProducerSession, RackFetchOutcome,
+    ShareFetchParams, ShareMember, TransactionConfig,
 };
 pub use mirror::{MirrorCommands, SwitchOutput, SwitchSubcommand};
 pub use node::{DATA_DIR, ProcessStage, SimNode, run_on_core};

@@ -107,6 +107,15 @@ pub struct FetchedPartitionData {
     pub aborted: Vec<(ProducerId, Offset)>,
 }
 
+/// The response to a consumer that has named its rack, for one partition.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct RackFetchOutcome {
+    pub code: ErrorCode,
+    /// The node from which the consumer should fetch instead.
+    pub preferred_replica: Option<NodeId>,
+    pub has_records: bool,
+}
+
 /// A member of a share group, identified by its group id and member id.
 pub struct ShareMember {
     pub group: &'static str,

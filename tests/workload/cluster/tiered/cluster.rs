@@ -49,6 +49,8 @@ pub struct TieredOptions {
     pub log: LogOptions,
     /// Further flags of `corelog serve`.
     pub flags: String,
+    /// Whether each node is in its own rack, `rack-INDEX`.
+    pub has_racks: bool,
     /// Whether `tier init` runs before the scenario.
     pub inits_tier: bool,
 }
@@ -71,6 +73,7 @@ impl TieredOptions {
                 ..settings::eager_log_options(&mut Random::new(0))
             },
             flags: String::new(),
+            has_racks: false,
             inits_tier: true,
         }
     }
@@ -82,8 +85,12 @@ impl TieredOptions {
             ("offsets.topic.num.partitions", "1"),
             ("transaction.state.log.num.partitions", "1"),
         ];
-        let flags = format!("{} {}", settings::broker_flags(common.iter()), self.flags);
-        let mut node = ClusterNode::unguarded(sim.add_host(), flags);
+        let mut flags = format!("{} {}", settings::broker_flags(common.iter()), self.flags);
+        let host = sim.add_host();
+        if self.has_racks {
+            flags += &format!(" --rack rack-{}", host.index());
+        }
+        let mut node = ClusterNode::unguarded(host, flags);
         node.log_options = Some(self.log.clone());
         node.setup.with(|setup| setup.cores = self.cores);
         node
