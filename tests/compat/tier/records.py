@@ -1,7 +1,6 @@
 """Writes records whose offsets and outcomes are known, and compares what real consumers read with them."""
 
 import base64
-import itertools
 import os
 import subprocess
 import sys
@@ -48,14 +47,14 @@ class Writer:
         self.plain = Producer({**settings, "enable.idempotence": True, "compression.type": "lz4"})
         self.transactional = Producer({**settings, "transactional.id": "writer", "transaction.timeout.ms": 600_000})
         self.transactional.init_transactions(WAIT_SECONDS)
-        self.timestamps = itertools.count(int(time.time() - 3600) * 1000)
         self.records = []
 
     def send(self, producer, is_aborted=False):
         """Writes 100 kB to each partition, and waits for the acknowledgements."""
         reports = []
         for partition in [*PARTITIONS] * 100:
-            place = {"partition": partition, "timestamp": next(self.timestamps)}
+            # A search by time also finds markers, which have the broker's time. So these times are real too.
+            place = {"partition": partition, "timestamp": time.time_ns() // 1_000_000}
             producer.produce(TOPIC, os.urandom(1000), **place, on_delivery=lambda *report: reports.append(report))
         assert producer.flush(WAIT_SECONDS) == 0, "records were not acknowledged"
         for error, sent in reports:

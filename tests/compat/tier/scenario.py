@@ -188,8 +188,8 @@ class Scenario:
 
     def consumers_start_by_time_without_a_node(self):
         local_start = min(row["local_start_offset"] for row in self.wait_until_tiered())
-        # This record is in the middle of a batch and of an aborted transaction.
-        record = [record for record in sorted(self.writer.records) if record.is_aborted][450]
+        # This record is in the middle of an aborted transaction.
+        record = [record for record in sorted(self.writer.records) if record.is_aborted][550]
         assert record.offset < local_start
         self.leader().kill()
         self.writer.write_transactions(2)
