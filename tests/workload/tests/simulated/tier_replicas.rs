@@ -98,7 +98,7 @@ fn an_only_replica_that_loses_its_checkpoint_deletes_no_earlier_object() {
 }
 
 #[test]
-fn an_only_replica_that_loses_its_maps_deletes_no_object() {
+fn an_only_replica_that_loses_its_maps_finds_its_state_in_the_journal() {
     let mut options = TieredOptions::new(1);
     options.tier.upload_delay_max = Duration::from_secs(1);
     run_tiered(2, options, async |cluster| {
@@ -106,7 +106,9 @@ fn an_only_replica_that_loses_its_maps_deletes_no_object() {
         let end = topic.produce(30).await;
         topic.produce_until_dropped(end).await;
         cluster.stop(0).await;
-        for (path, _) in partition_files(cluster.node(0), &topic, "map") {
+        let maps = partition_files(cluster.node(0), &topic, "map");
+        assert!(!maps.is_empty());
+        for (path, _) in maps {
             cluster
                 .node(0)
                 .host
@@ -118,11 +120,9 @@ fn an_only_replica_that_loses_its_maps_deletes_no_object() {
             .rt
             .sleep(2 * cluster.options.tier.audit_interval())
             .await;
-        let offsets = topic.offsets().await;
-        assert!(
-            offsets.local_start >= end && offsets.tier_state.is_none(),
-            "{offsets:?}"
-        );
+        let mut uploaded = topic.committed_records();
+        uploaded.retain(|offset, _| *offset < end);
+        assert_eq!(topic.read(Offset(0)..end).await, uploaded);
         assert_eq!(cluster.bucket.count(BucketOperation::Delete), 0);
     });
 }
@@ -184,7 +184,8 @@ fn a_new_replica_copies_only_the_local_bytes() {
             "bytes: {bucket_bytes} uploaded, {local_bytes} local, {} copied, {written_bytes} written",
             stored(2)
         );
-        assert!(stored(2) <= local_bytes);
+        // An open segment's last partial block is in its map, and not in its file.
+        assert!(stored(2) < local_bytes + 4096);
         // The disk's writes include the journal and its preparation, the maps and the metadata.
         assert!(written_bytes < bucket_bytes / 10);
         assert_eq!(cluster.bucket.count(BucketOperation::GetRange), 0);
