@@ -12,7 +12,6 @@ use corelog_cluster::TierChange;
 use corelog_tier::{
     ListDepth, OWNER_DIRECTORY, parse_object_key, parse_topic_directory, topic_directory,
 };
-use futures_lite::future::yield_now;
 
 use super::cluster_prefix::{ClusterPrefix, PrefixResult};
 use super::owner::{controller_epoch, may_delete_objects, update_status, wait_for_next_round};
@@ -79,7 +78,7 @@ async fn run_round(core: &Rc<Core>, empty_since: &mut EmptySince) -> PrefixResul
         if is_due {
             prefix.commit(TierChange::ForgetDeletedTopic(topic)).await?;
         }
-        yield_now().await;
+        core.rt.yield_now().await;
     }
     Ok(())
 }
@@ -101,7 +100,7 @@ async fn list_unused_directories(prefix: &ClusterPrefix<'_>) -> PrefixResult<Unu
             if unused.unknown.len() < UNKNOWN_PREFIXES_MAX && !is_known(prefix.core, &directory) {
                 unused.unknown.push(directory);
             }
-            yield_now().await;
+            prefix.core.rt.yield_now().await;
         }
     }
     Ok(unused)

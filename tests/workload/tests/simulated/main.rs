@@ -17,6 +17,7 @@ mod tier_findings;
 mod tier_kept_logs;
 mod tier_lifecycle;
 mod tier_offsets;
+mod tier_owner;
 mod tier_reads;
 mod tier_recovery;
 mod tier_replicas;
