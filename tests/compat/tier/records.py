@@ -92,13 +92,11 @@ class Reader:
         with open(self.log, "w") as log:
             environment = {**os.environ, variable: str(config), "COMPAT_READ_SECONDS": str(READ_SECONDS)}
             self.process = subprocess.Popen(command, env=environment, stdout=subprocess.PIPE, stderr=log, text=True)
-        self.started = time.monotonic()
         self.lines = []
         self.collector = threading.Thread(target=self.lines.extend, args=[self.process.stdout], daemon=True)
 
     def take_first_record(self):
         self.lines.append(self.process.stdout.readline())
-        print(f"    {self.name} has its first record after {time.monotonic() - self.started:.1f} s", flush=True)
 
     def resume(self):
         self.collector.start()

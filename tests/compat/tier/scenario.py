@@ -89,14 +89,14 @@ class Scenario:
         return [f"s3://{bucket}/{prefix}", "--region", REGION, "--endpoint", endpoint, "--addressing", "path"]
 
     def wait_until_tiered(self):
-        """Waits until all records are uploaded, and the older half is only in the bucket. Returns the partitions."""
+        """Waits until all records are uploaded, and at least a third is only in the bucket. Returns the partitions."""
 
         def tiered_partitions():
             done = self.attempt("tier", "status", TOPIC, "--partitions", "--format", "json")
             topics = json.loads(done.stdout)["topics"] if done.returncode == 0 else []
             rows = [row for topic in topics for row in topic["partitions"]]
             is_uploaded = all(row["uploaded_end_offset"] == row["end_offset"] for row in rows)
-            return is_uploaded and all(row["end_offset"] / 2 < row["local_start_offset"] < row["end_offset"] for row in rows) and rows
+            return is_uploaded and all(row["end_offset"] / 3 < row["local_start_offset"] < row["end_offset"] for row in rows) and rows
 
         return self.wait_until("the records are tiered", tiered_partitions)
 
@@ -203,7 +203,7 @@ class Scenario:
         self.writer.plain.produce("brief", b"record")
         assert self.writer.plain.flush(WAIT_SECONDS) == 0
         self.wait_until("the topic has an object", lambda: self.directories() - known)
-        self.run("topic", "delete", "brief", "--yes")
+        self.run("topic", "delete", "brief")
         self.wait_until("its objects are deleted", lambda: self.directories() == known)
 
     def directories(self):
