@@ -11,5 +11,4 @@ mod repair;
 mod retention;
 mod snapshots;
 mod status;
-mod uploads;
 mod write;

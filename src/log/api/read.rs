@@ -6,6 +6,7 @@ use corelog_base::{GroupId, LogIndex, LogStart, Offset, TimestampMs};
 use corelog_rt::BoxFuture;
 
 use crate::read::group_reader::GroupReader;
+use crate::read::size_estimate::estimate_bytes_from;
 use crate::read::time_lookup::TimeLookup;
 use crate::{BatchRead, EntryRead, Error, Log};
 
@@ -27,6 +28,16 @@ impl Log {
         at_least_one_batch: bool,
     ) -> Result<BatchRead, Error> {
         GroupReader::new(self, group).read_batches(from, end, bytes_max, at_least_one_batch)
+    }
+
+    /// Estimates the size of the committed batches with these offsets, without reading the disk.
+    pub fn estimate_bytes(&self, group: GroupId, offsets: Range<Offset>) -> u64 {
+        self.with(|core| {
+            core.groups.get(&group).map_or(0, |state| {
+                estimate_bytes_from(state, offsets.start)
+                    .saturating_sub(estimate_bytes_from(state, offsets.end))
+            })
+        })
     }
 
     /// Reads the Raft entries `from..to`, up to `bytes_max` bytes but at least one entry.

@@ -1,25 +1,13 @@
-//! The size of the records that wait for their upload to tiered storage.
+//! Estimates the size of a range of offsets, from the metadata in memory.
 
 use std::ops::Range;
 
-use corelog_base::{GroupId, Offset};
+use corelog_base::Offset;
 
-use crate::Log;
 use crate::state::group::GroupState;
 
-impl Log {
-    /// Estimates the size of the committed batches with these offsets, without reading the disk.
-    pub fn estimate_bytes(&self, group: GroupId, offsets: Range<Offset>) -> u64 {
-        self.with(|core| {
-            core.groups.get(&group).map_or(0, |state| {
-                bytes_from(state, offsets.start).saturating_sub(bytes_from(state, offsets.end))
-            })
-        })
-    }
-}
-
 /// Estimates the size of the committed batches from `offset` on.
-fn bytes_from(state: &GroupState, offset: Offset) -> u64 {
+pub(crate) fn estimate_bytes_from(state: &GroupState, offset: Offset) -> u64 {
     let mut end = state.settled.next_offset;
     let last_committed = state.tail.get(state.tail_index(state.committed));
     let committed_end = last_committed.map_or(end, |last| last.entry.next_offset);
