@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use super::{deleted_topics, owner};
+use super::{audits, deleted_topics, downloads, leader_polls, owner, retention, sweeps, uploads};
 use crate::core::core::Core;
 use crate::step::message::METADATA_CORE;
 
@@ -17,17 +17,16 @@ pub(crate) fn start_once_configured(core: &Rc<Core>) {
 }
 
 fn spawn_loops(core: &Rc<Core>) {
-    core.spawn_tier_task(super::leader_polls::poll_all_leaders(Rc::clone(core)));
-    core.spawn_tier_task(super::leader_polls::poll_busy_leaders(Rc::clone(core)));
-    core.spawn_tier_task(super::uploads::run(Rc::clone(core)));
-    core.spawn_tier_task(super::sweeps::run(Rc::clone(core)));
-    core.spawn_tier_task(super::audits::run(Rc::clone(core)));
+    core.spawn_tier_task(leader_polls::poll_all_leaders(Rc::clone(core)));
+    core.spawn_tier_task(leader_polls::poll_busy_leaders(Rc::clone(core)));
+    core.spawn_tier_task(uploads::run(Rc::clone(core)));
+    core.spawn_tier_task(sweeps::run(Rc::clone(core)));
+    core.spawn_tier_task(audits::run(Rc::clone(core)));
     if core.rt.core() == METADATA_CORE {
         core.spawn_tier_task(owner::renew_token_loop(Rc::clone(core)));
         core.spawn_tier_task(owner::check_tokens_loop(Rc::clone(core)));
         core.spawn_tier_task(deleted_topics::deleted_topics_loop(Rc::clone(core)));
     }
-    core.spawn_tier_task(super::downloads::run(Rc::clone(core)));
-    tracing::debug!(core = core.rt.core().0, "tiered storage starts");
-    core.spawn_tier_task(super::retention::retention_read_loop(Rc::clone(core)));
+    core.spawn_tier_task(downloads::run(Rc::clone(core)));
+    core.spawn_tier_task(retention::retention_read_loop(Rc::clone(core)));
 }

@@ -26,7 +26,7 @@ pub(crate) struct DeletableObjects {
     /// The committed topic start.
     pub(crate) topic_start: Offset,
     /// The leader's epoch. A higher one may belong to a history that a recovery has passed over.
-    pub(super) epoch: LeaderEpoch,
+    pub(crate) epoch: LeaderEpoch,
 }
 
 impl DeletableObjects {
