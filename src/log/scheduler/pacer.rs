@@ -239,7 +239,13 @@ impl Pacer {
     /// Counts a piece that may exceed the target rate. It shortens the lag, and delays no later
     /// piece.
     pub(super) fn count_piece(&mut self, kind: WorkKind, bytes: u64, now: Monotonic) {
-        let next_due = self.due_after(kind, bytes, now).min(now);
+        // Uploads have large buffers. If the time of a piece counted as lag, the next piece would
+        // be larger and take longer still, although uploads exceed their target.
+        let lead_max = match (kind, self.target_rate(kind)) {
+            (WorkKind::Upload, Some(rate)) => transfer_time(bytes, rate).min(LAG_MAX),
+            _ => Duration::ZERO,
+        };
+        let next_due = self.due_after(kind, bytes, now).min(now + lead_max);
         let progress = &mut self.progress_by_kind[kind as usize];
         progress.due = progress.due.max(next_due);
     }
