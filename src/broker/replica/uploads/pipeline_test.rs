@@ -7,6 +7,8 @@ use corelog_tier::{IndexObject, ObjectKind, ObjectName, ObjectRow, PartitionPref
 
 use super::pipeline::UploadPipeline;
 
+const ELECTIONS: u64 = 5000;
+const STEPS_PER_TERM: u64 = 30;
 const PREFIX: PartitionPrefix = PartitionPrefix {
     topic_id: TopicId([7; 16]),
     partition: PartitionIndex(0),
@@ -75,12 +77,14 @@ fn a_proposed_state_is_small_and_its_stored_objects_cover_all_offsets() {
     let mut index_requests = Vec::new();
     let mut bucket = BTreeSet::new();
     let mut level_max = 0;
-    for step in 0..50_000 {
+    for step in 0..ELECTIONS * STEPS_PER_TERM {
+        if step.is_multiple_of(STEPS_PER_TERM) {
+            pipeline = UploadPipeline::new(&committed);
+        }
         let distance = random.below(40).cast_signed();
         match random.below(100) {
-            0 => pipeline = UploadPipeline::new(&committed),
             1 => committed.cut(committed.uploaded_end().plus(-distance)),
-            2..6 => committed.advance_topic_start(committed.topic_start().plus(distance)),
+            2..4 => committed.advance_topic_start(committed.topic_start().plus(distance)),
             6..35 if pipeline.has_capacity() => {
                 data_requests.push(push_object(&mut pipeline, step))
             }
