@@ -79,23 +79,32 @@ fn a_fetch_without_a_wait_is_never_empty_because_of_a_download() {
         assert_eq!(fetch(10, 30_000).await, Ok(Some(Offset(10))));
         assert!(cluster.rt.now().since(started) < Duration::from_millis(1450));
 
-        // Mirrors compare batches and fail back by these two calls.
-        let partition = TopicPartition::new(topic.name, topic.key.partition);
-        let address = cluster.node(0).address();
-        let found = run_with_client(cluster.rt.clone(), address, async move |client| {
-            let raw = client
-                .fetch_raw(&partition, Offset(20), Isolation::Committed, 1)
-                .await;
-            let mut headers = client
-                .fetch_first_headers(vec![(partition, Offset(30))])
-                .await;
-            let header = headers.pop_first().unwrap().1.unwrap();
-            Ok([
-                base_offset(&raw.unwrap().batches),
-                header.map(|header| header.base_offset),
-            ])
-        });
-        assert_eq!(found.await, Ok([Some(Offset(20)), Some(Offset(30))]));
+        // Mirrors compare batches and fail back by these two calls. The simulator's client leaves
+        // retries to its caller.
+        let attempt = async || {
+            let partition = TopicPartition::new(topic.name, topic.key.partition);
+            let address = cluster.node(0).address();
+            run_with_client(cluster.rt.clone(), address, async move |client| {
+                let describe = |error: corelog_client::Error| {
+                    assert!(error.is_retriable(), "{error}");
+                    error.to_string()
+                };
+                let raw = client
+                    .fetch_raw(&partition, Offset(20), Isolation::Committed, 1)
+                    .await;
+                assert_eq!(
+                    base_offset(&raw.map_err(describe)?.batches),
+                    Some(Offset(20))
+                );
+                let mut headers = client
+                    .fetch_first_headers(vec![(partition, Offset(30))])
+                    .await;
+                let header = headers.pop_first().unwrap().1.map_err(describe)?;
+                Ok(header.map(|header| header.base_offset))
+            })
+            .await
+        };
+        assert_eq!(cluster.retry(attempt).await, Some(Offset(30)));
     });
 }
 
