@@ -49,8 +49,13 @@ impl PartitionHistory {
         };
         for name in candidates.iter().rev() {
             if let Some(last) = bucket.intact_footer(prefix, *name).await? {
+                // The objects that end here only wait for their deletion.
+                let trimmed = last.state.origin()..last.state.topic_start();
                 let mut history = Self::from_last_object(bucket, last, &names).await?;
-                history.report_alternatives(bucket, &names).await?;
+                let untrimmed = names
+                    .iter()
+                    .filter(|name| !trimmed.contains(&name.next.plus(-1)));
+                history.report_alternatives(bucket, untrimmed).await?;
                 return Ok(Some(history));
             }
         }
@@ -120,7 +125,7 @@ impl PartitionHistory {
     async fn report_alternatives(
         &mut self,
         bucket: &SourceBucket,
-        names: &[ObjectName],
+        names: impl Iterator<Item = &ObjectName>,
     ) -> Result<(), Error> {
         // Take each epoch's last foreign object within the rows, and in each range without rows.
         let mut candidates = BTreeMap::new();
