@@ -96,10 +96,8 @@ async fn check_both_histories(
 
 #[test]
 fn a_follower_that_is_being_rebuilt_survives() {
-    // A snapshot ends with the settled records, but its state also names later ones.
-    let mut options = TieredOptions::new(5);
-    options.log.settle_bytes = 1 << 20;
-    run_tiered(1, options, async |cluster| {
+    // A snapshot ends with the sealed segments, and the leader has uploaded later records too.
+    run_tiered(1, TieredOptions::new(5), async |cluster| {
         let topic = create_topic(cluster).await;
         cluster.node(SURVIVOR).kill();
         let dropped = topic.produce(20).await;
@@ -107,9 +105,7 @@ fn a_follower_that_is_being_rebuilt_survives() {
         topic
             .alter(&[("local.retention.ms", "-2"), ("segment.ms", "600000")])
             .await;
-        topic
-            .wait_until_uploaded(topic.produce(60).await.plus(-7))
-            .await;
+        topic.wait_until_uploaded(topic.produce(60).await).await;
 
         let fault = Fault::SlowNetwork(64, 65);
         cluster.inject(SURVIVOR, fault);
