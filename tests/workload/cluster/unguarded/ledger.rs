@@ -41,7 +41,7 @@ pub(super) struct TrackedRecord {
     /// The topic whose deletion removes the record. It differs from `topic` only for a committed
     /// offset.
     pub subject_topic: WorkloadTopic,
-    /// Whether a local producer has sent the record in a transaction.
+    /// Whether the record is in a transaction, which may be aborted.
     pub is_transactional: bool,
     /// Whether the record is in a transaction whose commit was acknowledged.
     pub is_committed: bool,

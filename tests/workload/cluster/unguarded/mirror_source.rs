@@ -208,6 +208,7 @@ impl SourceModel {
         for offset in self.log_end.0..=self.log_end.0 + scenario.below(2) as i64 {
             let record = TrackedRecord {
                 is_superseded,
+                is_transactional: producer != idempotent,
                 ..TrackedRecord::new(self.topic, scenario.rt.now())
             };
             // An aborted record has no mark.

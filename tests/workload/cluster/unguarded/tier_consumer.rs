@@ -1,4 +1,4 @@
-//! A consumer that rewinds into the bucket while the faults last.
+//! A consumer that rewinds into the bucket while the faults last, and sometimes trims there.
 //!
 //! Property: it receives each record at its acknowledged offset, and no aborted one. Unless the
 //! partition may have two histories, it skips no owed record.
@@ -7,14 +7,16 @@ use corelog_base::Offset;
 use corelog_broker::Isolation;
 use corelog_rt::Shared;
 
-use super::client;
 use super::ledger::RecordClaim;
 use super::scenario::UnguardedScenario;
 use super::tiering::TieringWorkload;
+use super::{client, retention};
 
 /// The number of offsets that the consumer reads after each rewind.
 const OFFSETS_PER_READ: i64 = 40;
 const PAUSE_MS_MAX: u64 = 1500;
+/// The share of reads that a trim follows, so that objects are deleted during the faults.
+const TRIMS_PER_MILLE: u64 = 200;
 
 /// Rewinds and reads after random pauses, until `is_ending` is set.
 pub(super) async fn run(
@@ -25,6 +27,9 @@ pub(super) async fn run(
     while !is_ending.with(|is_ending| *is_ending) {
         tiering.count_local_drops(&scenario);
         rewind_and_read(&scenario, &tiering).await;
+        if scenario.chance(TRIMS_PER_MILLE) {
+            trim_in_bucket(&scenario, &tiering).await;
+        }
         scenario.sleep_ms(scenario.below(PAUSE_MS_MAX)).await;
     }
 }
@@ -72,5 +77,18 @@ async fn rewind_and_read(scenario: &UnguardedScenario, tiering: &TieringWorkload
             leader.id
         ));
     }
+    Some(())
+}
+
+/// Trims a random topic to an offset between its two starts. Returns `None` if there is none.
+async fn trim_in_bucket(scenario: &UnguardedScenario, tiering: &TieringWorkload) -> Option<()> {
+    let topic = tiering.random_topic(scenario);
+    let replica = scenario
+        .leader(topic)?
+        .replica_offsets(scenario.partition_key(topic))?;
+    let before = scenario.pick(&Vec::from_iter(
+        replica.topic_start.0..replica.local_start.0,
+    ))?;
+    retention::trim_before(scenario, topic, Offset(before)).await;
     Some(())
 }

@@ -14,6 +14,7 @@ use corelog_simkafka::{PartitionView, SimAdminClient, SimBucket, restore_topic};
 use corelog_tier::{IndexObject, PartitionPrefix, TierState};
 
 use super::ledger::RecordClaim;
+use super::marks::RecordId;
 use super::scenario::{REQUEST_TIMEOUT, UnguardedScenario};
 use super::tiering::{self, TieringWorkload};
 use super::topics::{NodeConfigFile, WorkloadTopic};
@@ -47,18 +48,7 @@ pub(super) async fn check_restore(scenario: &UnguardedScenario, tiering: &Tierin
         topic_id: partition.key.topic,
         partition: partition.key.partition,
     };
-    let mut replicas = scenario
-        .nodes
-        .iter()
-        .filter_map(|node| node.replica_offsets(partition.key));
-    let is_fully_uploaded = replicas.all(|replica| replica.high_watermark <= state.uploaded_end());
-    let owed = scenario.ledger.with(|ledger| {
-        let mut owed = ledger.filter_visible(&ledger.owed_records(topic, RecordClaim::Served));
-        owed.retain(|id| ledger.records[*id as usize].offset < Some(state.uploaded_end()));
-        // A restore aborts the transactions whose markers were not uploaded.
-        owed.retain(|id| is_fully_uploaded || !ledger.records[*id as usize].is_transactional);
-        owed
-    });
+    let owed = restorable_records(scenario, topic, &state).await;
     if owed.is_empty() {
         return;
     }
@@ -118,6 +108,35 @@ async fn wait_for_uploads(scenario: &UnguardedScenario, topic: WorkloadTopic) ->
         state()
     );
     state()
+}
+
+/// Returns the owed records that a `read_committed` consumer must receive after a restore.
+async fn restorable_records(
+    scenario: &UnguardedScenario,
+    topic: WorkloadTopic,
+    state: &TierState,
+) -> Vec<RecordId> {
+    // Only the cluster has the outcome of each transaction. A restore has the same outcomes if all
+    // markers are uploaded, and otherwise aborts some more.
+    let mut committed = BTreeMap::new();
+    if let Some(leader) = scenario.leader(topic)
+        && let Ok(read) = client::read_replica(scenario, &leader, topic, Isolation::Committed).await
+        && let Some(replica) = leader.replica_offsets(scenario.partition_key(topic))
+        && replica.high_watermark <= state.uploaded_end()
+    {
+        committed = read;
+    }
+    scenario.ledger.with(|ledger| {
+        let mut owed = ledger.owed_records(topic, RecordClaim::Served);
+        owed.retain(|id| {
+            let record = &ledger.records[*id as usize];
+            record.offset.is_some_and(|offset| {
+                offset < state.uploaded_end()
+                    && (!record.is_transactional || committed.contains_key(&offset))
+            })
+        });
+        owed
+    })
 }
 
 /// Returns the key of the last data object that a state names.
