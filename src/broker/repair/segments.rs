@@ -227,6 +227,10 @@ async fn fetch_segment(
 ) -> Result<(), InstallError> {
     let map = request_bytes(core, job, SegmentRequest::Map(file)).await?;
     let mut copy = core.log().copy_segment(job.group, &map).await?;
+    // If the next segment's map is lost, a start continues from this one with the journal.
+    if file.last == job.last_included() {
+        copy.set_checkpoint(job.snapshot.state.clone());
+    }
     let mut bytes = Bytes::new();
     loop {
         if core.log().disk_fill() > DiskFill::Free {

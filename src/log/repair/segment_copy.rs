@@ -24,7 +24,7 @@ use crate::segment::meta::{SegmentMeta, SegmentSummary};
 use crate::settle::job::SettleJob;
 use crate::state::core::Core;
 use crate::state::group::GroupState;
-use crate::{DiskFill, Error, ErrorKind, Log, LogPosition};
+use crate::{Checkpoint, DiskFill, Error, ErrorKind, Log, LogPosition};
 
 /// The block size to which a map is padded when it is sent to another replica.
 const SENT_MAP_BLOCK_BYTES: u32 = 4096;
@@ -361,6 +361,12 @@ impl SegmentCopy {
     /// Returns the position in the segment at which the next bytes belong.
     pub fn position(&self) -> u64 {
         self.written_bytes
+    }
+
+    /// Adds the owner's state as of the segment's last entry to its map.
+    pub fn set_checkpoint(&mut self, data: Bytes) {
+        let index = self.map.settled.index;
+        self.map.checkpoint = Some(Checkpoint { index, data });
     }
 
     /// Verifies and writes the bytes that [`Log::read_segment_to_copy`] returned for the current

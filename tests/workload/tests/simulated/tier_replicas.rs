@@ -128,6 +128,43 @@ fn an_only_replica_that_loses_its_maps_finds_its_state_in_the_journal() {
 }
 
 #[test]
+fn a_new_replica_that_loses_its_newest_map_keeps_the_rows() {
+    run_tiered(4, TieredOptions::new(3), async |cluster| {
+        let topic = cluster.create_topic_on("orders", &[0], &[]).await;
+        topic.produce_until_dropped(topic.produce(30).await).await;
+        topic
+            .alter(&[("local.retention.ms", "-2"), ("segment.ms", "600000")])
+            .await;
+        topic.wait_until_uploaded(topic.produce(200).await).await;
+        // The last entry with the state ends up in a sealed segment, which no replica replays.
+        topic.alter(&[("segment.ms", "300")]).await;
+        cluster.sleep_ms(5000).await;
+        cluster
+            .run(OperatorCommand::Reassign(
+                "orders",
+                0,
+                Some(vec![NodeId(1)]),
+            ))
+            .await;
+        cluster
+            .wait_until("the new replica leads", || topic.leader() == Some(1))
+            .await;
+        cluster.sleep_ms(5000).await;
+        let state = topic.state();
+
+        let node = cluster.node(1);
+        node.kill();
+        let maps = partition_files(node, &topic, "map");
+        assert!(maps.len() > 1, "no segment was copied");
+        let (newest, _) = maps.iter().max().unwrap();
+        node.host.disk(|disk| disk.delete(newest)).unwrap();
+        cluster.start(1);
+        assert_eq!(topic.offsets().await.tier_state, state);
+        topic.verify_from(Offset(0)).await;
+    });
+}
+
+#[test]
 fn a_new_replica_copies_only_the_local_bytes() {
     const RECORD_BYTES: usize = 64 << 10;
     let mut options = TieredOptions::new(3);
