@@ -6,7 +6,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use corelog_base::{LeaderEpoch, Monotonic, Offset};
+use corelog_base::{BucketLocation, LeaderEpoch, Monotonic, Offset};
 use corelog_tier::{DataRowWalk, IndexObject, ObjectRow, PartitionPrefix};
 
 use super::cx::ReplicaContext;
@@ -23,6 +23,8 @@ const VERIFICATION_AGE_MAX: Duration = Duration::from_secs(60);
 pub(super) struct RetentionReads {
     is_running: bool,
     footers: FooterCheck,
+    /// The location for which `footers` is valid.
+    location: Option<BucketLocation>,
     footers_retry_at: Monotonic,
     wanted_index: Option<ObjectRow>,
     index_retry_at: Monotonic,
@@ -74,13 +76,19 @@ impl RetentionReads {
         self.wanted_index = row;
     }
 
-    /// Returns how far the objects of `offsets` were recently verified. If none was, this requests
-    /// their verification. `offsets` must begin at the local start.
+    /// Returns how far the objects of `offsets` were recently verified at `location`. If none was,
+    /// this requests their verification. `offsets` must begin at the local start.
     pub(super) fn verified_end(
         &mut self,
         offsets: Range<Offset>,
+        location: Option<&BucketLocation>,
         now: Monotonic,
     ) -> Option<Offset> {
+        // A copy of the prefix may lack the newest objects.
+        if self.location.as_ref() != location {
+            self.location = location.cloned();
+            self.discard_verification();
+        }
         self.footers = match self.footers {
             FooterCheck::Running => FooterCheck::Running,
             _ if offsets.is_empty() => FooterCheck::Unneeded,

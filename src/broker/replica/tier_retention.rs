@@ -224,7 +224,9 @@ fn local_retention_start(
     let end = demand.map_or(start, |end| end.min(uploaded_end).min(last_record));
     let retention = replica.maintenance.tier_retention.get_or_insert_default();
     retention.demand = demand;
-    retention.reads.verified_end(start..end, cx.env.now())
+    retention
+        .reads
+        .verified_end(start..end, cx.image.tier_location(), cx.env.now())
 }
 
 /// Applies the limits to the segments. Returns `None` unless the partition has a tier state.

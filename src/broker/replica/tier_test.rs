@@ -3,7 +3,11 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use corelog_base::{LeaderEpoch, NodeId, Offset, PartitionIndex, TimestampMs, TopicId};
+use corelog_base::{
+    BucketAddressing, BucketLocation, LeaderEpoch, NodeId, Offset, PartitionIndex, TimestampMs,
+    TopicId,
+};
+use corelog_cluster::{MetadataRecord, TierChange};
 use corelog_tier::{
     ErrorKind, IndexObject, ObjectKind, ObjectName, ObjectRow, PartitionPrefix, TierState,
 };
@@ -129,6 +133,17 @@ fn verify(harness: &mut ReplicaHarness, end: i64, error: Option<ErrorKind>) {
     harness.step(|replica, cx| finish_retention_reads(replica, request.epoch, outcome, cx));
 }
 
+fn change_location(harness: &mut ReplicaHarness) {
+    let change = TierChange::SetLocation(BucketLocation {
+        bucket: "other".into(),
+        prefix: String::new(),
+        region: "eu-west-1".into(),
+        endpoint: None,
+        addressing: BucketAddressing::Path,
+    });
+    let _ = harness.image.apply(&MetadataRecord::Tier(change));
+}
+
 #[test]
 fn the_first_state_includes_the_trims_around_it() {
     let mut harness = enabled_leader();
@@ -199,7 +214,8 @@ fn only_a_lost_object_cuts_the_state() {
 
 #[test]
 fn a_planned_local_drop_is_decided_again() {
-    let changes: [fn(&mut ReplicaHarness); 6] = [
+    let changes: [fn(&mut ReplicaHarness); 7] = [
+        change_location,
         |harness| harness.replica.assignment.settings.tiering.is_enabled = false,
         |harness| harness.replica.assignment.settings.tiering.is_copy_disabled = true,
         |harness| harness.env.tiered_retention.local_end = None,
