@@ -8,7 +8,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use corelog_base::GroupId;
 use corelog_rt::Credits;
-use corelog_tier::ObjectName;
+use corelog_tier::{Bucket, ObjectKind, ObjectName, PartitionPrefix, read_index};
 use futures_lite::future::or;
 
 use super::leader_polls::{mark_busy, next_leader, poll_interval, poll_leader, with_leader};
@@ -73,7 +73,7 @@ async fn store_while_awaited(
     name: ObjectName,
     parts: Vec<Bytes>,
 ) -> Option<()> {
-    let key = with_leader(core, group, |leader| leader.prefix().key(name))?;
+    let prefix = with_leader(core, group, |leader| leader.prefix())?;
     let interval = poll_interval(core);
     let is_awaited = || with_leader(core, group, |leader| leader.awaits(name)) == Some(true);
     let abandoned = async {
@@ -86,10 +86,10 @@ async fn store_while_awaited(
         let mut pause = interval / RETRY_PAUSE_FACTOR;
         while is_awaited() {
             if let Some(bucket) = core.bucket() {
-                let Err(error) = bucket.put(&key, parts.clone()).await else {
+                let Err(error) = store_once(&*bucket, prefix, name, parts.clone()).await else {
                     return Some(());
                 };
-                tracing::debug!(key, "store an object: {error}");
+                tracing::debug!(key = prefix.key(name), "store an object: {error}");
                 with_leader(core, group, |leader| leader.record_put_error(error));
             }
             core.rt.sleep(pause).await;
@@ -98,4 +98,19 @@ async fn store_while_awaited(
         None
     };
     or(stored, abandoned).await
+}
+
+/// Makes one attempt to store an object. An index object is read back, because it replaces rows
+/// whose local records may be gone. Retention verifies a data object before it drops any.
+async fn store_once(
+    bucket: &dyn Bucket,
+    prefix: PartitionPrefix,
+    name: ObjectName,
+    parts: Vec<Bytes>,
+) -> corelog_tier::Result<()> {
+    bucket.put(&prefix.key(name), parts).await?;
+    if name.kind == ObjectKind::Index {
+        read_index(bucket, prefix, name).await?;
+    }
+    Ok(())
 }

@@ -98,6 +98,25 @@ fn a_partition_with_a_backlog_takes_turns_with_others() {
 }
 
 #[test]
+fn an_index_object_replaces_rows_only_once_it_was_read_back() {
+    run_tiered(1, TieredOptions::new(1), async |cluster| {
+        let topic = cluster.create_topic("orders", &[]).await;
+        topic.produce_until_dropped(topic.produce(10).await).await;
+        let hold = cluster.bucket.hold(|request| {
+            request.operation == BucketOperation::GetSuffix && request.key.ends_with(".index")
+        });
+        let end = topic.produce(120).await;
+        cluster
+            .wait_until("an index object is read", || !hold.held().is_empty())
+            .await;
+        cluster.bucket.corrupt(&hold.held()[0].key, 0);
+        drop(hold);
+        topic.produce_until_dropped(end).await;
+        topic.verify_from(Offset(0)).await;
+    });
+}
+
+#[test]
 fn uploads_stop_at_an_open_transaction() {
     run_tiered(4, TieredOptions::new(1), async |cluster| {
         let topic = cluster.create_topic("orders", &[]).await;
