@@ -149,7 +149,7 @@ async fn empty_directory(prefix: &ClusterPrefix<'_>, topic: TopicId) -> PrefixRe
             continue;
         }
         had_objects = true;
-        if !may_delete_objects(prefix.core).await {
+        if !may_delete_objects(prefix.core, &prefix.bucket).await {
             break;
         }
         delete_keys(prefix.core, &*prefix.bucket, &page.keys).await?;

@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use corelog_base::{GroupId, LeaderEpoch};
+use corelog_tier::Bucket;
 
 use super::cluster_prefix::{ClusterPrefix, PrefixResult};
 use crate::core::core::Core;
@@ -16,10 +17,13 @@ const CONTROLLER_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the metadata core may take to report the ownership, which it has in memory.
 const STATUS_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// Returns whether objects that were listed before this call may be deleted: the node's probation
-/// is over, and a new check of the tokens passes. Any core may call it.
-pub(crate) async fn may_delete_objects(core: &Rc<Core>) -> bool {
-    is_probation_over(core).await && exchange_ownership(core, Some(check_tokens(core).await)).await
+/// Returns whether objects that were listed in `bucket` before this call may be deleted: the node's
+/// probation is over, and a new check of the tokens passes. Any core may call it.
+pub(crate) async fn may_delete_objects(core: &Rc<Core>, bucket: &Rc<dyn Bucket>) -> bool {
+    is_probation_over(core).await
+        && exchange_ownership(core, Some(check_tokens(core).await)).await
+        // The ownership is that of the current location, which must be the listed one.
+        && core.bucket().is_some_and(|current| Rc::ptr_eq(&current, bucket))
 }
 
 /// Returns whether [`may_delete_objects`] can succeed, without a request to the bucket.

@@ -53,12 +53,8 @@ async fn sweep_partition(core: &Rc<Core>, group: GroupId) -> Option<DeletableObj
             continue;
         }
         // A topic that is no longer tiered may commit its start before a flush.
-        let is_permitted = core.log.flush().await && may_delete_objects(core).await;
-        // The ownership was checked at the current location, which must be the listed one.
-        if !is_permitted
-            || !Rc::ptr_eq(&bucket, &core.bucket()?)
-            || current_bounds()?.epoch != bounds.epoch
-        {
+        let is_permitted = core.log.flush().await && may_delete_objects(core, &bucket).await;
+        if !is_permitted || current_bounds()?.epoch != bounds.epoch {
             return None;
         }
         let deleted = delete_keys(core, &*bucket, &obsolete).await;

@@ -9,7 +9,7 @@ use corelog_broker::{Broker, TierCommandError};
 use corelog_cluster::MetadataImage;
 use corelog_rt::Shared;
 use corelog_simkafka::{BucketOperation, MirrorCommands, OperatorCommand, SimBucket};
-use corelog_tier::{OWNER_DIRECTORY, TierOptions, owner_key};
+use corelog_tier::{OWNER_DIRECTORY, TierOptions, owner_key, topic_directory};
 use corelog_workload::cluster::tiered::{TieredCluster, TieredOptions, run_tiered};
 
 fn without_init(node_count: usize) -> TieredOptions {
@@ -105,6 +105,37 @@ fn a_clone_that_claims_and_deletes_the_topic_deletes_no_object_while_the_origina
             .await;
         assert!(original.rt.now().since(claimed_at) >= original.options.tier.owner_probation());
         topic.verify_from(middle).await;
+    });
+}
+
+#[test]
+fn a_clone_that_moves_to_its_own_prefix_deletes_nothing_in_that_of_its_original() {
+    run_tiered(10, TieredOptions::new(1), async |original| {
+        let bucket = &original.bucket;
+        let topic = original.create_topic("orders", &[]).await;
+        topic.produce_until_dropped(topic.produce(20).await).await;
+        let clone = original.add_cloned_cluster(original.options.tier).await;
+        let directory = topic_directory(topic.key.topic);
+        let copied_key = format!("copy/{}", topic.object_keys()[0]);
+        let hold = bucket.hold(move |request| request.key == directory);
+        clone.run(OperatorCommand::DeleteTopic("orders")).await;
+        clone
+            .wait_until("the clone lists the topic", || !hold.held().is_empty())
+            .await;
+
+        let token = *image(&clone, 0).owner_tokens().last().unwrap();
+        bucket.store(&copied_key, Bytes::new());
+        bucket.store(&format!("copy/{}", owner_key(token.0)), Bytes::new());
+        assert_eq!(init(&clone, 0, "copy").await, Some(Ok(())));
+        sleep_probations(&clone, 2).await;
+        drop(hold);
+        clone
+            .wait_until("the clone deletes its copy", || {
+                bucket.object(&copied_key).is_none()
+            })
+            .await;
+        assert_eq!(bucket.count(BucketOperation::Delete), 1);
+        topic.verify_from(Offset(0)).await;
     });
 }
 
