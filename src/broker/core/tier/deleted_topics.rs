@@ -63,16 +63,23 @@ async fn run_round(core: &Rc<Core>, empty_since: &mut EmptySince) -> PrefixResul
     let directories = list_unused_directories(&prefix).await?;
     let unknown = confirm_unknown(&prefix, directories.unknown).await?;
     update_status(core, |status| status.set_unknown_prefixes(unknown));
+    let mut outcome = Ok(());
     for topic in deleted {
         if controller_epoch(core).is_none() {
             break;
         }
         let since = empty_since.remove(&topic).unwrap_or(core.rt.now());
         let is_due = core.rt.now().since(since) >= core.tier.options.audit_interval();
-        if (is_due || directories.deleted.contains(&topic))
-            && empty_directory(&prefix, topic).await?
-        {
-            continue;
+        if is_due || directories.deleted.contains(&topic) {
+            match empty_directory(&prefix, topic).await {
+                Ok(false) => {}
+                Ok(true) => continue,
+                // An object that the store refuses to delete must not keep those of other topics.
+                Err(error) => {
+                    outcome = Err(error);
+                    continue;
+                }
+            }
         }
         empty_since.insert(topic, since);
         if is_due {
@@ -80,7 +87,7 @@ async fn run_round(core: &Rc<Core>, empty_since: &mut EmptySince) -> PrefixResul
         }
         core.rt.yield_now().await;
     }
-    Ok(())
+    outcome
 }
 
 /// Lists the top level of the prefix, which takes one request per thousand topics.

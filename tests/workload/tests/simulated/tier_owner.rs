@@ -226,6 +226,33 @@ fn a_put_that_follows_its_topics_deletion_is_deleted_by_the_next_controller() {
 }
 
 #[test]
+fn a_deleted_topic_whose_objects_cannot_be_deleted_keeps_no_others() {
+    run_tiered(11, TieredOptions::new(1), async |cluster| {
+        let mut topics = [
+            cluster.create_topic("orders", &[]).await,
+            cluster.create_topic("returns", &[]).await,
+        ];
+        topics.sort_by_key(|topic| topic.key.topic);
+        let [stuck, other] = &topics;
+        let directory = topic_directory(stuck.key.topic);
+        let _hold = cluster.bucket.hold(move |request| {
+            request.operation == BucketOperation::Delete && request.key.starts_with(&directory)
+        });
+        for topic in &topics {
+            topic.wait_until_uploaded(topic.produce(10).await).await;
+            cluster.run(OperatorCommand::DeleteTopic(topic.name)).await;
+        }
+        cluster
+            .wait_until("the other topic's objects are deleted", || {
+                other.object_keys().is_empty()
+            })
+            .await;
+        assert!(image(cluster, 0).is_deleted_tiered_topic(stuck.key.topic));
+        assert!(!stuck.object_keys().is_empty());
+    });
+}
+
+#[test]
 fn a_long_outage_of_the_bucket_leaves_no_token_that_the_cluster_has_forgotten() {
     run_tiered(4, TieredOptions::new(1), async |cluster| {
         let first = image(cluster, 0).owner_tokens()[0];
