@@ -122,7 +122,7 @@ fn node_findings(owner: Option<&OwnerStatus>, bucket_error: Option<String>) -> V
             kind: UNKNOWN_PREFIX,
             message: format!(
                 "the bucket has {} of no known topic, such as {first}. corelog never deletes these: restore their \
-                 records, or delete them with the store's tools",
+                 records, or delete them with the store's tools if no other cluster uses this prefix",
                 format_quantity(owner.unknown_prefixes().len() as u64, "folder")
             ),
             command: None,

@@ -1,5 +1,5 @@
-//! The controller's task that deletes the objects of deleted topics, and reports the directories
-//! that the metadata doesn't name.
+//! The controller's task that deletes the objects of deleted topics, and reports the directories of
+//! topics that the metadata doesn't name.
 //!
 //! An upload may reach the bucket long after its topic's deletion. So the metadata keeps the id
 //! until the directory has stayed empty for a day.
@@ -9,9 +9,7 @@ use std::rc::Rc;
 
 use corelog_base::{Monotonic, TopicId};
 use corelog_cluster::TierChange;
-use corelog_tier::{
-    ListDepth, OWNER_DIRECTORY, parse_object_key, parse_topic_directory, topic_directory,
-};
+use corelog_tier::{ListDepth, parse_object_key, parse_topic_directory, topic_directory};
 
 use super::cluster_prefix::{ClusterPrefix, PrefixResult};
 use super::owner::{controller_epoch, may_delete_objects, update_status, wait_for_next_round};
@@ -104,7 +102,9 @@ async fn list_unused_directories(prefix: &ClusterPrefix<'_>) -> PrefixResult<Unu
             unused
                 .deleted
                 .extend(parse_topic_directory(&directory).filter(is_deleted));
-            if unused.unknown.len() < UNKNOWN_PREFIXES_MAX && !is_known(prefix.core, &directory) {
+            if unused.unknown.len() < UNKNOWN_PREFIXES_MAX
+                && is_of_unknown_topic(prefix.core, &directory)
+            {
                 unused.unknown.push(directory);
             }
             prefix.core.rt.yield_now().await;
@@ -128,19 +128,20 @@ async fn confirm_unknown(
     }
     if !unknown.is_empty() {
         prefix.confirm_metadata().await?;
-        unknown.retain(|directory| !is_known(prefix.core, directory));
+        unknown.retain(|directory| is_of_unknown_topic(prefix.core, directory));
     }
     Ok(unknown)
 }
 
-/// Returns whether a directory has the owner tokens, or belongs to a topic that the metadata names.
-fn is_known(core: &Core, directory: &str) -> bool {
-    let is_named = |topic| {
+/// Returns whether a directory belongs to a topic that the metadata doesn't name. One whose name is
+/// no topic id is not this cluster's concern: it may be the prefix of another cluster.
+fn is_of_unknown_topic(core: &Core, directory: &str) -> bool {
+    let is_unknown = |topic| {
         core.view(|view| {
-            view.image.topic(topic).is_some() || view.image.is_deleted_tiered_topic(topic)
+            view.image.topic(topic).is_none() && !view.image.is_deleted_tiered_topic(topic)
         })
     };
-    directory == OWNER_DIRECTORY || parse_topic_directory(directory).is_some_and(is_named)
+    parse_topic_directory(directory).is_some_and(is_unknown)
 }
 
 /// Deletes a topic's objects as long as this node may, and returns whether there were any. Keys

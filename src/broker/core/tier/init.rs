@@ -132,7 +132,8 @@ async fn require_own_token(
     let key = owner_key(prefix.newest_token().await?.0);
     Err(TierCommandError::Refused(format!(
         "this cluster already uses {recorded}, and {} has none of its owner tokens: to move there, \
-         first transfer all objects, and last the empty object {key}",
+         first transfer all objects, and last the empty object {key}. After the move, transfer the \
+         objects that were uploaded meanwhile",
         prefix.location
     )))
 }

@@ -1,8 +1,10 @@
 //! What an operator sees of tiered storage: the findings of health, their remedies, and the status.
 
-use corelog_base::{NodeId, Offset, PartitionIndex};
+use bytes::Bytes;
+use corelog_base::{NodeId, Offset, PartitionIndex, TopicId};
 use corelog_client::{Client, Error, Finding, TierDescription, TieredPartitionInfo};
 use corelog_simkafka::SimBucket;
+use corelog_tier::{owner_key, topic_directory};
 use corelog_workload::cluster::tiered::{TieredCluster, TieredOptions, run_tiered};
 
 /// Repeats calls of the command line's client until they succeed.
@@ -166,6 +168,38 @@ fn a_clone_is_a_conflict_until_it_is_gone_and_the_prefix_is_claimed() {
         clone.node(0).kill();
         cluster.sleep_ms(1000).await;
         assert!(request(cluster, async |client| client.claim_tier().await).await > 0);
+        wait_for_no_finding(cluster).await;
+    });
+}
+
+#[test]
+fn an_unknown_topics_folder_is_reported_and_stays_and_a_nested_prefix_is_ignored() {
+    run_tiered(8, TieredOptions::new(1), async |cluster| {
+        let bucket = &cluster.bucket;
+        let topic = cluster.create_topic("orders", &[]).await;
+        topic.wait_until_uploaded(topic.produce(10).await).await;
+        let own_key = topic.object_keys().remove(0);
+        let folder = topic_directory(TopicId([7; 16]));
+        let keys = [
+            own_key.replace(&topic_directory(topic.key.topic), &folder),
+            format!("nested/{own_key}"),
+            format!("nested/{}", owner_key(1)),
+        ];
+        for key in &keys {
+            bucket.store(key, Bytes::new());
+        }
+        wait_for_finding(cluster, "tier_unknown_prefix", &folder).await;
+        let tier = cluster.options.tier;
+        cluster
+            .rt
+            .sleep(tier.audit_interval() + tier.upload_delay_max)
+            .await;
+        let status = describe(cluster).await;
+        assert_eq!(status.nodes[&NodeId(0)].ownership, "owner");
+        assert_eq!(Vec::from_iter(status.unknown_prefixes), [folder]);
+        assert!(keys.iter().all(|key| bucket.object(key).is_some()));
+        assert!(is_healthy(cluster).await);
+        bucket.lose(&keys[0]);
         wait_for_no_finding(cluster).await;
     });
 }
