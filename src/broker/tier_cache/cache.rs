@@ -32,7 +32,7 @@ pub(crate) struct TierCache {
     queue: VecDeque<Download>,
     memory: Credits,
     read_ahead_memory: Credits,
-    /// The size of a sequential download. Only a single block may be larger.
+    /// The full size of a sequential download. Only a single block may be larger.
     range_bytes_max: u64,
     next_download_id: u64,
     /// Wakes the task that starts downloads.
@@ -178,9 +178,10 @@ impl TierCache {
         let source = download.source;
         self.entry_of(download)?;
         let mut entry = self.entries.remove(&(source, download.offset))?;
+        let spare_bytes = self.spare_bytes_per_reader(now);
         let bytes_max = match entry.purpose {
             DownloadPurpose::Seek => 0,
-            _ => self.range_bytes_max,
+            _ => self.range_bytes_max.min(spare_bytes),
         };
         let bounds = self.uncovered_around(download, row_offsets);
         let (offsets, blocks) = select_blocks(blocks, download.offset, bounds, bytes_max);
@@ -205,8 +206,10 @@ impl TierCache {
         } = entry.purpose
         {
             reader_offset = offset;
-            let share = self.read_ahead_memory.try_take(bytes);
-            entry.read_ahead_memory = Some(share.filter(|_| self.queue.is_empty())?);
+            if bytes > spare_bytes || !self.queue.is_empty() {
+                return None;
+            }
+            entry.read_ahead_memory = Some(self.read_ahead_memory.try_take(bytes)?);
             entry.memory = Some(self.reserve(bytes, now)?);
             entry.state = EntryState::Downloading;
             _ = start.send(());
@@ -366,6 +369,23 @@ impl TierCache {
                 _ => return,
             }
         }
+    }
+
+    /// Returns the memory that the download being planned may take for records that no fetch has
+    /// requested yet. Readers whose downloads are planned next get equal parts.
+    ///
+    /// A quarter of the cache is left to single blocks. Otherwise the ranges of a few slow or
+    /// departed readers would fill it, and all other readers would wait for their turns.
+    fn spare_bytes_per_reader(&self, now: Monotonic) -> u64 {
+        let mut spare_bytes = self.memory.total() / 4 * 3;
+        let mut reader_count = 1;
+        for entry in self.entries.values() {
+            spare_bytes = spare_bytes.saturating_sub(entry.claimed_bytes(now));
+            if matches!(entry.state, EntryState::Locating) && entry.has_reader() {
+                reader_count += 1;
+            }
+        }
+        spare_bytes / reader_count
     }
 
     /// Returns the offsets of a row around that of `download` that are not local, and that no other

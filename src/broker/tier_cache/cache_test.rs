@@ -131,6 +131,33 @@ fn a_seek_gets_one_block_and_a_reader_that_continues_gets_four_ranges_ahead() {
 }
 
 #[test]
+fn readers_that_leave_their_ranges_unread_delay_no_other() {
+    // A full range has eight blocks, and the cache holds 14 such ranges, as by default.
+    for (reader_count, readers_per_fetch) in [(20, 1), (20, 20), (100, 100)] {
+        let mut fixture = Fixture::new(0..200, BLOCK_BYTES / 4);
+        for groups in Vec::from_iter(1..=reader_count).chunks(readers_per_fetch) {
+            for &group in groups {
+                assert_eq!(fixture.read(group, 0), None);
+            }
+            fixture.download_after(0);
+            for &group in groups {
+                assert_eq!(fixture.read(group, 0), Some(vec![0]));
+                assert_eq!(fixture.read(group, 1), None);
+            }
+            fixture.download_after(0);
+        }
+        for offset in 0..20 {
+            fixture.read(999, offset);
+            fixture.download_after(0);
+            assert!(
+                fixture.read(999, offset).is_some(),
+                "{reader_count} readers"
+            );
+        }
+    }
+}
+
+#[test]
 fn a_read_passes_offsets_without_batches() {
     let mut fixture = Fixture::new([3, 50].into_iter(), BLOCK_BYTES);
     assert_eq!(fixture.read(1, 4), None);

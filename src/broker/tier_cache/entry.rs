@@ -87,6 +87,15 @@ impl CacheEntry {
         !matches!(self.purpose, DownloadPurpose::ReadAhead { .. })
     }
 
+    /// Returns the memory that this entry waits for, or holds and protects from eviction.
+    pub(super) fn claimed_bytes(&self, now: Monotonic) -> u64 {
+        match &self.state {
+            EntryState::Queued { bytes, .. } => *bytes,
+            EntryState::Ready(ready) if ready.safe_until <= now => 0,
+            _ => self.memory.as_ref().map_or(0, Credit::amount),
+        }
+    }
+
     /// Records that a fetch has requested `offset`.
     pub(super) fn record_request(&mut self, offset: Offset, now: Monotonic) {
         let mut is_sequential = !self.has_reader();
