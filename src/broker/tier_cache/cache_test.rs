@@ -188,7 +188,7 @@ fn batches_larger_than_the_cache_take_turns_and_an_unread_one_stays_for_30_s() {
 }
 
 #[test]
-fn a_read_takes_the_batches_that_fit_without_copying_them() {
+fn a_read_takes_the_batches_that_fit_and_does_not_keep_the_download_alive() {
     let block = Bytes::from(Vec::from_iter((0..22).map(batch)).concat());
     let mut range = DownloadedRange::new(&[], &(Offset(0)..Offset(20)));
     range.push_block(block.clone(), Offset(20));
@@ -206,11 +206,9 @@ fn a_read_takes_the_batches_that_fit_without_copying_them() {
             let end = (offset + i64::from(min_one_batch).max(count)).min(20);
             assert_eq!(offsets_of(&batches), Vec::from_iter(offset..end));
             assert_eq!(next, Offset(end));
-            assert!(
-                batches
-                    .iter()
-                    .all(|run| block.as_ptr_range().contains(&run.as_ptr()))
-            );
+            assert!(block.is_unique());
+            // The read itself copies nothing.
+            assert!(!batches.iter().any(Bytes::is_unique));
         }
     }
 }

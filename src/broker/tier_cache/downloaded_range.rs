@@ -9,7 +9,7 @@ use corelog_tier::AbortedSpan;
 
 use crate::api::AbortedTransaction;
 
-/// The size at which a run of batches ends. A read parses only its first and its last run.
+/// The size above which a run has only one batch. A read parses only its first and its last run.
 const RUN_BYTES: usize = 64 << 10;
 
 /// Consecutive batches of one data object, and the aborted transactions that reach into them.
@@ -26,7 +26,7 @@ pub(crate) struct ReadLimit {
     pub(crate) min_one_batch: bool,
 }
 
-/// Complete batches in the buffer of a download.
+/// Complete batches in one buffer.
 struct BatchRun {
     offsets: Range<Offset>,
     batches: Bytes,
@@ -43,10 +43,14 @@ impl DownloadedRange {
     }
 
     /// Appends the batches of a verified block that begin below `end`.
+    ///
+    /// Each run gets its own buffer. An unsent response would otherwise keep the whole download
+    /// alive after its eviction, in memory that no limit counts.
     pub(crate) fn push_block(&mut self, mut block: Bytes, end: Offset) {
-        while let Some(run) = BatchRun::split_from(&mut block, |bytes, offsets, _| {
-            bytes < RUN_BYTES && offsets.start < end
+        while let Some(mut run) = BatchRun::split_from(&mut block, |bytes, offsets, batch_bytes| {
+            (bytes == 0 || bytes + batch_bytes <= RUN_BYTES) && offsets.start < end
         }) {
+            run.batches = Bytes::copy_from_slice(&run.batches);
             self.runs.push(run);
         }
     }
