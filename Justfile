@@ -156,6 +156,10 @@ bench-mirror *ARGUMENTS: _release
 bench-floors *ARGUMENTS: _release
     BINARY={{release}} bench/peers/run floors {{ARGUMENTS}}
 
+# Tiered storage beside SeaweedFS alone: uploads, reads, the producers' p99, and a start with many objects
+bench-tier *ARGUMENTS: _release
+    BINARY={{release}} bench/peers/run tier {{ARGUMENTS}}
+
 # A .deb, an .rpm and a static tarball in target/packages; or some of them: just package deb
 package *ARGUMENTS:
     tuning/packaging/build {{ARGUMENTS}}
