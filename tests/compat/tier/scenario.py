@@ -5,6 +5,7 @@ import contextlib
 import glob
 import json
 import os
+import shlex
 import shutil
 import subprocess
 import time
@@ -206,6 +207,26 @@ class Scenario:
         self.run("topic", "delete", "brief")
         self.wait_until("its objects are deleted", lambda: self.directories() == known)
 
+    def a_recovery_prints_the_restore_of_what_it_gives_up(self):
+        known = self.directories()
+        self.run("topic", "create", "single", "-p", "1", "-r", "1", *as_flags("-c", TOPIC_SETTINGS))
+        self.writer.plain.produce("single", b"only record")
+        assert self.writer.plain.flush(WAIT_SECONDS) == 0
+        self.wait_until("the topic has an object", lambda: self.directories() - known)
+        metadata = self.writer.plain.list_topics("single", WAIT_SECONDS)
+        lost = metadata.brokers[metadata.topics["single"].partitions[0].leader]
+        node = next(node for node in self.cluster.nodes if node.port == lost.port)
+        node.kill()
+        beginning = "corelog tier restore s3://"
+        recover = ["cluster", "recover", "--lost", str(lost.id)]
+        self.wait_until("the recovery prints a restore", lambda: f"{self.location()[0]} single" in self.attempt(*recover).stderr)
+        command = next(line for line in self.outputs[-1].splitlines() if beginning in line and " single " in line)
+        assert command in self.run("log", "recover", node.dir)
+        self.cluster.start()
+        self.cluster.heal()
+        print(self.run(*shlex.split(command.replace("SOURCE", self.credentials))[1:]))
+        assert "only record" in self.run("consume", "single-restored", "-o", "0", "-e")
+
     def directories(self):
         return {key.split("/")[1] for key in self.store.keys("first/")}
 
@@ -274,6 +295,7 @@ def main():
             scenario.consumers_cross_the_boundary_under_kills,
             scenario.consumers_start_by_time_without_a_node,
             scenario.a_deleted_topic_leaves_no_object,
+            scenario.a_recovery_prints_the_restore_of_what_it_gives_up,
             scenario.no_secret_is_shown_or_stored,
             scenario.a_restore_follows_the_loss_of_all_disks,
         ]:
