@@ -11,7 +11,7 @@ use corelog_mirror::restore::{
     RestoreOptions, RestorePlan, RestoreProgress, RestoredPartition, TierRestore,
 };
 use corelog_s3::{CredentialSource, S3Connector, S3Settings};
-use corelog_tier::{BucketConnector, ErrorKind};
+use corelog_tier::{Bucket, BucketConnector, ListDepth, ListRequest, OWNER_DIRECTORY};
 use serde_json::json;
 
 use super::common::{CommandError, CommonArgs, print, print_json, print_stderr};
@@ -77,7 +77,10 @@ impl RestoreArgs {
             ca_file: self.ca_file.clone(),
         });
         print_conversion_notes(&self.configs);
-        let restore = TierRestore::new(connector.open(&location), self.common.connect().await?);
+        let destination = self.common.connect().await?;
+        let bucket = connector.open(&location);
+        check_access(&*bucket).await?;
+        let restore = TierRestore::new(bucket, destination);
         let plan = restore
             .plan(&self.options(&location))
             .await
@@ -179,12 +182,23 @@ fn parse_topic_id(text: &str) -> Result<TopicId, &'static str> {
     )
 }
 
+/// Sends one request without retries, so that a wrong endpoint or key is reported at once.
+async fn check_access(bucket: &dyn Bucket) -> Result<(), corelog_mirror::Error> {
+    let request = ListRequest {
+        directory: OWNER_DIRECTORY.into(),
+        depth: ListDepth::Children,
+        continuation: None,
+    };
+    bucket.list(request).await.map(drop).map_err(|mut error| {
+        // The client's remedy names the setting of a node.
+        error.message = error.message.replace("tier.ca_file", "--ca-file");
+        error.into()
+    })
+}
+
 /// Converts an error, and adds the remedy that this command offers.
 fn explain_failure(error: corelog_mirror::Error) -> CommandError {
     let hint = match &error.kind {
-        corelog_mirror::ErrorKind::Bucket(ErrorKind::Misconfigured) => {
-            "A restore takes --credentials and --ca-file in place of the settings tier.credentials and tier.ca_file."
-        }
         corelog_mirror::ErrorKind::Client(cause) if cause.context.contains("tier init") => {
             "The cluster needs a new prefix of its own. To keep all records on its disks instead, pass \
              -c remote.storage.enable=false."

@@ -190,7 +190,10 @@ fn worst_message(topic: &TieredTopicInfo) -> String {
         .rev()
         .max_by_key(|(_, partition)| partition.metrics.state);
     worst.map_or_else(String::new, |(index, partition)| {
-        format!("in partition {}, {}", index.0, partition.message)
+        format!(
+            "in partition {} on node {}, {}",
+            index.0, partition.leader, partition.message
+        )
     })
 }
 

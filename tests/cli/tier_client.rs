@@ -2,6 +2,8 @@
 
 use super::*;
 
+const KEY_FILE: &str = "AWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=secret\n";
+
 /// Returns the nice value and the allowed CPUs of each of the broker's threads with this name.
 fn threads_named(broker: &Broker, name: &str) -> Vec<(i32, String)> {
     let tasks = fs::read_dir(format!("/proc/{}/task", broker.process.id())).unwrap();
@@ -27,11 +29,7 @@ fn threads_named(broker: &Broker, name: &str) -> Vec<(i32, String)> {
 fn threads_start_with_the_first_request_and_keep_away_from_the_core() {
     let dir = scratch_dir();
     let keys = dir.path().join("keys");
-    fs::write(
-        &keys,
-        "AWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=secret\n",
-    )
-    .unwrap();
+    fs::write(&keys, KEY_FILE).unwrap();
     let cpus = corelog_rt::allowed_cpus();
     let broker = Broker::start_with(&[
         "-s",
@@ -85,4 +83,20 @@ fn a_wrong_setting_is_named_and_a_pasted_key_is_not_repeated() {
             "{text}"
         );
     }
+}
+
+#[test]
+fn a_restore_takes_no_wrong_endpoint_for_an_outage() {
+    let dir = scratch_dir();
+    let keys = dir.path().join("keys");
+    fs::write(&keys, KEY_FILE).unwrap();
+    let source = format!("--credentials=file:{}", keys.display());
+    let broker = Broker::start_with(&[]);
+    let endpoint = format!("--endpoint=http://{}", free_address());
+    let (code, _, error) = broker.run(
+        &["tier", "restore", "s3://bucket/p", "t", &endpoint, &source],
+        "",
+    );
+    assert!(code == 3 && error.contains("is unreachable"), "{error}");
+    assert!(!error.contains("Repeat"), "{error}");
 }

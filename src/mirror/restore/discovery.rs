@@ -9,8 +9,8 @@ use super::source::{Listing, SourceBucket};
 use crate::wait::join_bounded;
 use crate::{Error, ErrorKind};
 
-/// The most topics that a refusal names.
-const NAMED_TOPICS_MAX: usize = 20;
+/// The most topics or folders that a refusal names.
+const LISTED_NAMES_MAX: usize = 20;
 
 /// Returns the id of the one topic with this name. `chosen` limits the search to that id.
 ///
@@ -42,7 +42,7 @@ pub(super) async fn find_topic(
         }
         ([], None) => Err(Error::new(
             ErrorKind::Refused,
-            describe_absence(name, &others),
+            describe_absence(name, &others, &directories),
         )),
         _ => {
             let candidates = matching
@@ -76,17 +76,22 @@ async fn first_footer(bucket: &SourceBucket, id: TopicId) -> Result<Option<DataF
 }
 
 /// Returns the message for a name that none of the topics has.
-fn describe_absence(name: &str, topics: &[DataFooter]) -> String {
+fn describe_absence(name: &str, topics: &[DataFooter], directories: &[String]) -> String {
     let mut names = Vec::from_iter(topics.iter().map(|footer| footer.topic.name.as_str()));
     names.cold_sort();
     names.dedup();
     let advice = match nearest_name(name, names.iter().copied()) {
         Some(nearest) => format!("Did you mean '{nearest}'?"),
         None if names.is_empty() => {
-            "It has no topic at all: give the location that 'corelog tier init' had".to_owned()
+            // The old location may have been lost with the disks.
+            let folders = match &directories[..directories.len().min(LISTED_NAMES_MAX)] {
+                [] => "With a shorter prefix, this command lists the folders".to_owned(),
+                listed => format!("Its folders include {}", listed.join(", ")),
+            };
+            format!("It has no topic at all: give the location that the old cluster had. {folders}")
         }
         None => {
-            names.truncate(NAMED_TOPICS_MAX);
+            names.truncate(LISTED_NAMES_MAX);
             format!("Its topics include {}", names.join(", "))
         }
     };

@@ -268,6 +268,8 @@ class Scenario:
         objects = self.store.keys("first/")
         self.run("tier", "init", *self.location("second"))
         keys = {"AWS_ACCESS_KEY_ID": self.store.key_id, "AWS_SECRET_ACCESS_KEY": self.store.secret}
+        without_prefix = ["tier", "restore", *self.location(""), TOPIC, "--credentials", self.credentials]
+        self.expect_refusal("Its folders include first/, second/", *without_prefix)
         print(self.run("tier", "restore", *self.location(), TOPIC, "--credentials", "environment", **keys))
         restored, self.writer = self.writer.records, Writer(self.cluster.bootstrap)
         self.writer.records = restored
