@@ -81,6 +81,7 @@ def read(bootstrap, topic, partition, start, count):
             "auto.offset.reset": "error",
         }
     )
+    seconds = int(os.environ.get("COMPAT_READ_SECONDS", "60"))
     place = TopicPartition(topic, partition)
     if start == "end":
         print("end", consumer.get_watermark_offsets(place, timeout=20)[1])
@@ -89,11 +90,11 @@ def read(bootstrap, topic, partition, start, count):
         place.offset = OFFSET_BEGINNING
     elif start.startswith("@"):
         place.offset = int(start[1:])
-        place = consumer.offsets_for_times([place], timeout=20)[0]
+        place = consumer.offsets_for_times([place], timeout=seconds)[0]
     else:
         place.offset = int(start)
     consumer.assign([place])
-    deadline = time.monotonic() + int(os.environ.get("COMPAT_READ_SECONDS", "60"))
+    deadline = time.monotonic() + seconds
     while count > 0 and time.monotonic() < deadline:
         message = consumer.poll(0.5)
         if message is None:

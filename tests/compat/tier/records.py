@@ -16,9 +16,9 @@ PARTITIONS = range(2)
 WAIT_SECONDS = 120
 # The time for one partition includes the outages, and the starts of the other consumers.
 READ_SECONDS = 300
-# Each client's command, the variable that names its settings, and the settings that limit its read-ahead.
+# Each client's command, the variable that names its settings, and its settings for timeouts and read-ahead.
 CLIENTS = {
-    "java": (java("compat.Compat"), "COMPAT_JAVA_CONFIG", ""),
+    "java": (java("compat.Compat"), "COMPAT_JAVA_CONFIG", f"default.api.timeout.ms={READ_SECONDS * 1000}\n"),
     "librdkafka": (
         [sys.executable, "-B", f"{HERE}/python/compat.py"],
         "KCAT_CONFIG",
