@@ -102,10 +102,12 @@ fn a_follower_that_is_being_rebuilt_survives() {
         cluster.node(SURVIVOR).kill();
         let dropped = topic.produce(20).await;
         topic.produce_until_dropped(dropped).await;
-        topic
-            .alter(&[("local.retention.ms", "-2"), ("segment.ms", "600000")])
-            .await;
-        topic.wait_until_uploaded(topic.produce(60).await).await;
+        topic.alter(&[("local.retention.ms", "-2")]).await;
+        topic.produce(50).await;
+        cluster.sleep_ms(2000).await;
+        // The snapshot doesn't seal the last segment, because that has less than half of the log.
+        topic.alter(&[("segment.ms", "600000")]).await;
+        topic.wait_until_uploaded(topic.produce(30).await).await;
 
         let fault = Fault::SlowNetwork(64, 65);
         cluster.inject(SURVIVOR, fault);
