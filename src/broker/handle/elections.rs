@@ -1,5 +1,5 @@
 //! The checks that a listener makes before it reports a partition as leaderless, or names a leader
-//! that may have just died.
+//! that may have just died. Also the transfer of one leadership.
 
 use std::time::Duration;
 
@@ -9,6 +9,7 @@ use corelog_rt::timeout;
 use crate::Broker;
 use crate::api::PartitionKey;
 use crate::core::witness;
+use crate::replication::transfer;
 use crate::view::routing;
 
 /// How long one change of a partition's leader may delay responses on one core. The elections after
@@ -30,6 +31,19 @@ impl Broker {
         let shard = &self.0.shard;
         let since = shard.with(|shard| shard.leaders_mut().awaited_since(group, now));
         now.since(since) < LEADER_WAIT_MAX
+    }
+
+    /// Transfers the leadership of one of this core's partitions to the voter on `node`. Returns
+    /// whether another node leads afterwards. Unlike after [`Broker::transfer_leaderships`], this
+    /// replica can lead again, so the simulator can cause any number of elections.
+    pub async fn transfer_leadership(&self, key: PartitionKey, node: NodeId) -> bool {
+        let target = self.0.view(|view| {
+            let group = view.group_of(key).ok()?;
+            let voters = &view.consensus.configuration(group)?.voters;
+            let voter = voters.iter().find(|voter| voter.node == node)?;
+            Some((group, Some(voter.id)))
+        });
+        transfer::run(&self.0, Vec::from_iter(target)).await
     }
 
     /// Returns the nodes that have become unreachable within the last `window`.

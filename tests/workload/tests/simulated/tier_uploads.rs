@@ -25,12 +25,15 @@ async fn create_idle_topic(cluster: &TieredCluster, name: &'static str) -> Tiere
 }
 
 async fn change_leader(cluster: &TieredCluster, topic: &TieredTopic) {
-    let leader = topic.wait_for_leader().await;
-    while topic.wait_for_leader().await == leader {
-        cluster
-            .call(leader, async |broker| broker.transfer_leaderships().await)
-            .await;
-    }
+    let key = topic.key;
+    let attempt = async || {
+        let leader = topic.wait_for_leader().await;
+        let next = cluster.node((leader + 1) % 3).brokers()[0].node();
+        let transfer = async move |broker: Broker| broker.transfer_leadership(key, next).await;
+        let has_moved = cluster.call(leader, transfer).await == Some(true);
+        has_moved.then_some(()).ok_or("the leader stays")
+    };
+    cluster.retry(attempt).await;
 }
 
 #[test]
@@ -228,9 +231,8 @@ fn writes_resume_after_the_bucket_was_away_until_all_disks_were_full() {
     }
 }
 
-/// A unit test of the broker takes the pipeline of uploads alone through 5,000 elections.
 #[test]
-fn the_state_stays_small_and_uploads_go_on_through_hundreds_of_elections_and_trims() {
+fn the_state_stays_small_and_uploads_go_on_through_five_thousand_elections_and_trims() {
     let mut options = TieredOptions::new(3);
     options.tier.upload_delay_max = Duration::from_millis(2400);
     options.log.settle_bytes = 32 << 10;
@@ -241,7 +243,7 @@ fn the_state_stays_small_and_uploads_go_on_through_hundreds_of_elections_and_tri
             .bucket
             .faults(|faults| faults.jitter = Duration::from_millis(10));
         let mut level_max = 0;
-        for election in 0..500 {
+        for election in 0..5000 {
             let last = cluster.retry(async || topic.try_produce(0).await).await;
             if election % 4 == 0 {
                 let part = TrimPart {
@@ -251,17 +253,17 @@ fn the_state_stays_small_and_uploads_go_on_through_hundreds_of_elections_and_tri
                 let trim = async move |broker: Broker| broker.delete_records(vec![part]).await;
                 cluster.call(topic.wait_for_leader().await, trim).await;
             }
-            cluster.sleep_ms(cluster.rt.random() % 20).await;
+            cluster.sleep_ms(cluster.rt.random() % 40).await;
             let state = topic.offsets().await.tier_state.unwrap();
-            assert!(state.rows().len() <= 2 * 15, "{state:?}");
-            assert!(last.0 - state.uploaded_end().0 < 100, "{last}: {state:?}");
+            assert!(state.rows().len() <= 3 * 15, "{state:?}");
+            assert!(last.0 - state.uploaded_end().0 < 200, "{last}: {state:?}");
             level_max = state
                 .rows()
                 .iter()
                 .fold(level_max, |max, row| max.max(row.level));
             change_leader(cluster, &topic).await;
         }
-        assert!(level_max >= 1);
+        assert!(level_max >= 2);
         let mut unnamed = Vec::from_iter(
             topic
                 .object_keys()
@@ -287,10 +289,10 @@ fn the_state_stays_small_and_uploads_go_on_through_hundreds_of_elections_and_tri
         let is_orphan =
             |name: &&ObjectName| name.kind == ObjectKind::Data && name.next > state.topic_start();
         assert!(
-            unnamed.iter().filter(is_orphan).count() > 10,
+            unnamed.iter().filter(is_orphan).count() > 100,
             "elections interrupted uploads"
         );
-        assert!(state.topic_start() > Offset(100));
+        assert!(state.topic_start() > Offset(1000));
 
         topic
             .alter(&[("local.retention.ms", "500"), ("segment.ms", "300")])
