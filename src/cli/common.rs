@@ -234,7 +234,12 @@ pub(crate) fn hint_for_error_code(message: &str) -> Option<String> {
         }
         _ if message.contains("KAFKA_STORAGE_ERROR") => {
             "The broker's disk is full or has failed, or the log is corrupt there: the broker's log shows \
-             which. 'corelog consume -o OFFSET' reads the records after a corrupt range."
+             which. 'corelog consume -o OFFSET' reads the records after a corrupt range. For a tiered topic, \
+             'corelog tier status' shows lost objects."
+        }
+        _ if message.contains("OFFSET_NOT_AVAILABLE") => {
+            "A new leader is not ready yet, or the bucket of a tiered topic is unavailable: 'corelog tier \
+             status' shows the bucket's errors."
         }
         _ if message.contains("INVALID_TOPIC") => {
             "A topic name consists of ASCII letters, digits, '.', '_' and '-'. Internal topics can't be \
