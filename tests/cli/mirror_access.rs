@@ -178,6 +178,7 @@ fn a_standby_follows_a_recovered_source_unless_that_has_lost_records() {
     assert!(recover.output().unwrap().status.success());
     nodes[0].join(&join);
     await_values(&survivor, "kept", "a");
+    await_values(&survivor, "cut", "a");
 
     let refuses = |line, why| {
         let (code, _, error) = standby.run(&with_source(line, &file), "");

@@ -140,8 +140,15 @@ impl SecureNode {
     pub(super) fn files_containing(&self, text: &str) -> String {
         let mut grep = Command::new("grep");
         grep.args(["-rlaF", "-e", text, "log", "data"]);
-        let output = grep.current_dir(self.dir.path()).output().unwrap();
-        assert!(output.stderr.is_empty(), "{output:?}");
-        String::from_utf8(output.stdout).unwrap()
+        let deadline = Instant::now() + WAIT_MAX;
+        // A running broker may rename a file that grep has listed. The search is then incomplete.
+        loop {
+            let output = grep.current_dir(self.dir.path()).output().unwrap();
+            if output.stderr.is_empty() {
+                return String::from_utf8(output.stdout).unwrap();
+            }
+            assert!(Instant::now() < deadline, "{output:?}");
+            poll_pause();
+        }
     }
 }

@@ -105,6 +105,10 @@ fn check_topics_and_groups(node: &Secured) {
     node.check_page("viewer", "/api/records?topic=open&partition=all", 200);
     node.check_page("viewer", "/api/records?topic=listed&partition=all", 403);
     node.check_page("viewer", "/api/group?group=none", 403);
+    // No command has waited for the coordinator of this group.
+    node.until("admin", "topic list", |_| {
+        node.page("admin", "/api/group?group=none").0 != 503
+    });
     node.check_page("admin", "/api/group?group=none", 404);
 }
 
