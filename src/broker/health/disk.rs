@@ -52,7 +52,17 @@ pub(super) fn add_findings(
         let replica = view.replicas.get(&group);
         let failure = replica.and_then(|replica| replica.check_health().err());
         let failure = failure.map_or_else(String::new, |error| format!(" ({error})"));
+        let is_tiered =
+            replica.is_some_and(|replica| view.image.was_ever_tiered(replica.assignment.key.topic));
         let (kind, message) = match condition {
+            ReplicaCondition::ReadOnly if is_tiered => (
+                CORRUPT_ONLY_REPLICA,
+                format!(
+                    "the only replica is corrupt, so the partition is read only{failure}: copy the uploaded records with \
+                     `corelog tier restore --as NAME`, and the intact local ones. Then delete the topic, which deletes \
+                     its objects too"
+                ),
+            ),
             ReplicaCondition::ReadOnly => (
                 CORRUPT_ONLY_REPLICA,
                 format!(
