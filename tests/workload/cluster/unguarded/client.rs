@@ -34,6 +34,9 @@ const ABORTS_PER_ROUND: i64 = 1_000;
 const FETCH_BYTES_MAX: u64 = 1 << 20;
 /// How long a fetch waits for a download from the bucket.
 const DOWNLOAD_WAIT_MAX: Duration = Duration::from_secs(2);
+/// How long a reader repeats a fetch that waits for its download. In a full cache, a range that
+/// another reader has abandoned stays for 30 s.
+const CACHE_WAIT_MAX: Duration = Duration::from_secs(40);
 
 /// Builds a request with `acks=all` for one batch.
 fn produce_request(key: PartitionKey, batch: BytesMut) -> ProduceRequest {
@@ -341,7 +344,14 @@ pub(super) async fn fetch_across_tiers(
         bytes_min: 1,
         ..fetch_request(key, isolation, offset)
     };
-    send_fetch(scenario, leader, request).await
+    let deadline = scenario.rt.now() + CACHE_WAIT_MAX;
+    loop {
+        let fetched = send_fetch(scenario, leader, request.clone()).await?;
+        let is_waiting = fetched.as_ref().is_ok_and(FetchedPartition::is_downloading);
+        if !is_waiting || scenario.rt.now() >= deadline {
+            return Some(fetched);
+        }
+    }
 }
 
 /// Sends one fetch to a node's replica, whether or not it leads. Returns `None` without a response.
