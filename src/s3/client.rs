@@ -10,7 +10,7 @@ use corelog_tier::{
 use object_store::aws::{AmazonS3, AwsCredential};
 use object_store::list::{PaginatedListOptions, PaginatedListStore};
 use object_store::path::Path;
-use object_store::{GetOptions, GetRange, ObjectStore, ObjectStoreExt};
+use object_store::{Attribute, Attributes, GetOptions, GetRange, ObjectStore, ObjectStoreExt};
 
 use crate::credentials::{AwsVariables, Credentials, amazon_url};
 use crate::diagnosis::{FailedRequest, S3Action};
@@ -18,6 +18,10 @@ use crate::dialer::{AddressPolicy, Dialer};
 use crate::failure::HttpFailure;
 use crate::settings::S3Settings;
 use crate::transport::HttpTransport;
+
+/// The media type of all objects. Given none or `application/octet-stream`, SeaweedFS compresses
+/// them, and inflates whole chunks for each range that is read.
+const CONTENT_TYPE: &str = "application/vnd.corelog.tier";
 
 /// The connections and credentials that all requests of a process share.
 pub(crate) struct S3Client {
@@ -82,7 +86,9 @@ pub(crate) struct SignedSession {
 impl SignedSession {
     pub(crate) async fn put(&self, key: &str, parts: Vec<Bytes>) -> Result<()> {
         let path = self.path(key)?;
-        let Err(error) = self.store.put(&path, parts.into_iter().collect()).await else {
+        let body = parts.into_iter().collect();
+        let attributes = Attributes::from_iter([(Attribute::ContentType, CONTENT_TYPE)]);
+        let Err(error) = self.store.put_opts(&path, body, attributes.into()).await else {
             return Ok(());
         };
         // A server that refuses a large upload may reset the connection before its response is

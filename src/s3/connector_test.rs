@@ -103,6 +103,7 @@ async fn each_operation_is_one_signed_request_below_the_prefix() {
         put,
         &[
             "PUT /b/p/d/k ",
+            "content-type: application/vnd.corelog.tier",
             "sha256: ba7816bf",
             "/north/s3/",
             KEY_ID,
