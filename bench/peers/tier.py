@@ -1,6 +1,7 @@
 """Tiered storage on one node, beside the same S3 server alone: uploads, reads, the producers' p99, and many objects.
 
-The server is SeaweedFS on loopback. It shares this host's cores and disk, so each round measures it alone too.
+The server is SeaweedFS on loopback. It shares this host's cores, so each round measures it alone too. It keeps its
+objects in memory (up to 3 GB), because a real bucket doesn't use the broker's disk.
 """
 
 import contextlib
@@ -8,6 +9,7 @@ import itertools
 import json
 import os
 import statistics
+import tempfile
 import threading
 import time
 from argparse import Namespace
@@ -35,7 +37,7 @@ WAIT_SECONDS = 120
 @contextlib.contextmanager
 def tiered_node(options: Namespace, *settings: str) -> Iterator[tuple[Cluster, Store]]:
     """A new node with an empty bucket."""
-    with Store(os.path.join(options.build, "store"), options.port + 10) as store:
+    with tempfile.TemporaryDirectory(dir="/dev/shm") as folder, Store(folder, options.port + 10) as store:
         common = [f"tier.credentials=file:{store.key_file}", "broker.log.retention.check.interval.ms=1000"]
         with Cluster(CorelogNode, Namespace(**vars(options), set=[*common, *settings]), range(1)) as cluster:
             cluster.do("tier", "init", f"s3://{store.bucket}/{PREFIX}", "--endpoint", store.endpoint)
@@ -53,7 +55,7 @@ def wait_until(holds: Callable[[], bool]) -> float:
 
 
 def put(store: Store, number: int, body: bytes) -> None:
-    status, answer = store.request("PUT", f"alone/{number}", body)
+    status, answer = store.request("PUT", f"alone/{number}", body, {"content-type": "application/vnd.corelog.tier"})
     if status != 200:
         raise RuntimeError(f"the store refuses an object: {answer!r}")
 
@@ -65,17 +67,15 @@ def get(store: Store, position: int) -> None:
         raise RuntimeError(f"the store refuses a read: {body[:200]!r}")
 
 
+def data_object_count(store: Store) -> int:
+    return sum("/owner/" not in key and not key.endswith(".index") for key in store.keys(PREFIX))
+
+
 def seconds_for(request: Callable[[int], None], arguments: range) -> float:
     begin = time.monotonic()
     with ThreadPoolExecutor(REQUESTS_IN_FLIGHT) as pool:
         list(pool.map(request, arguments))
     return time.monotonic() - begin
-
-
-def rest(options: Namespace) -> None:
-    """Waits until the disk has written what the store has left in the page cache."""
-    os.sync()
-    device.wait_until_idle(options.build)
 
 
 def fill(cluster: Cluster, options: Namespace, partitions: int, total_bytes: int) -> None:
@@ -100,17 +100,18 @@ def rates(options: Namespace) -> Figures:
     megabytes = count * OBJECT_BYTES / 1e6
     with tiered_node(options, "tier.upload_delay_ms_max=300000") as (cluster, store):
         cluster.do("topic", "create", TOPIC, "-p", "1")
-        fill(cluster, options, 1, count * OBJECT_BYTES)
-        rest(options)
+        fill(cluster, options, 1, (REQUESTS_IN_FLIGHT + count) * OBJECT_BYTES)
+        device.wait_until_idle(options.build)
         alone = megabytes / seconds_for(lambda number: put(store, number, body), range(count))
-        rest(options)
+        device.wait_until_idle(options.build)
         cluster.do("topic", "alter", TOPIC, "-s", ENABLED)
-        begin = time.monotonic()
-        end = wait_until(lambda: sum("/0/" in key and "." not in key for key in store.keys(PREFIX)) >= count)
+        # Uploads begin up to two seconds after the setting, so the time counts from the first objects.
+        begin = wait_until(lambda: data_object_count(store) >= REQUESTS_IN_FLIGHT)
+        end = wait_until(lambda: data_object_count(store) >= REQUESTS_IN_FLIGHT + count)
         yield "PUT, the store alone, MB/s", alone
         yield "uploads, times the store alone", megabytes / (end - begin) / alone
         drop_local_records(cluster)
-        rest(options)
+        device.wait_until_idle(options.build)
         positions = range(0, count * OBJECT_BYTES, RANGE_BYTES)
         alone = megabytes / seconds_for(lambda position: get(store, position), positions)
         consumed = Load(cluster, options, TOPIC, ["--rate", "max", "--mode", "consume", "--warmup", "0s"]).result()
@@ -145,12 +146,12 @@ def latency(options: Namespace) -> Figures:
     first_objects_seconds = PARTITIONS * OBJECT_BYTES / rate / 1e6
     with tiered_node(options) as (cluster, store):
         cluster.do("topic", "create", TOPIC, "-p", str(PARTITIONS), "-c", ENABLED)
-        rest(options)
+        device.wait_until_idle(options.build)
         tiered = open_loop(cluster, options, TOPIC, rate, first_objects_seconds)
-        yield "objects uploaded meanwhile", sum("owner" not in key for key in store.keys(PREFIX))
+        yield "objects uploaded meanwhile", data_object_count(store)
     with tiered_node(options) as (cluster, store):
         cluster.do("topic", "create", TOPIC, "-p", str(PARTITIONS))
-        rest(options)
+        device.wait_until_idle(options.build)
         with uploading_from_elsewhere(store):
             plain = open_loop(cluster, options, TOPIC, rate, 4)
     yield "steal, %", max(tiered["steal"], plain["steal"])
@@ -170,7 +171,7 @@ def objects(options: Namespace) -> Figures:
             node = cluster.nodes[0]
             for _ in range(3):
                 node.end()
-                rest(options)
+                device.wait_until_idle(options.build)
                 begin = time.monotonic()
                 node.spawn()
                 node.wait_until_ready()
@@ -184,7 +185,7 @@ PARTS = {"rates": rates, "latency": latency, "objects": objects}
 
 def main() -> None:
     parser = parser_of(__doc__, 3, 20, 25900, "17")
-    parser.add_argument("--objects", type=int, default=48, help="of 32 MiB, with which the rates are measured")
+    parser.add_argument("--objects", type=int, default=32, help="of 32 MiB, with which the rates are measured")
     parser.add_argument("--parts", nargs="+", choices=list(PARTS), default=list(PARTS), help="what to measure")
     options = parser.parse_args()
     print("| | median | each run |\n|---|---|---|")
