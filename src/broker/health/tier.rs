@@ -218,8 +218,8 @@ fn unrepairable_end(replica: &Replica) -> Option<Offset> {
     replica.assignment.is_sole_replica().then_some(end)
 }
 
-/// Returns the problem about the oldest lost object that has offsets between the two starts. The
-/// leader uploads local records again by itself.
+/// Returns the problem about the oldest lost object that has offsets between the two starts, and
+/// about those that adjoin it. The leader uploads local records again by itself.
 fn lost_object_finding(
     topic: &str,
     status: &TieredPartition,
@@ -227,7 +227,13 @@ fn lost_object_finding(
 ) -> Option<TierFinding> {
     lost.iter().find_map(|object| {
         let start = object.offsets.start.max(status.start);
-        let end = object.offsets.end.min(status.local_start);
+        let mut end = object.offsets.end;
+        for other in lost {
+            if other.offsets.contains(&end) {
+                end = other.offsets.end;
+            }
+        }
+        let end = end.min(status.local_start);
         (start < end).then(|| TierFinding {
             kind: OBJECT_LOST,
             message: format!(

@@ -36,15 +36,18 @@ async fn audit_partition(core: &Rc<Core>, group: GroupId) -> Result<()> {
     let reported = with_leader(core, group, |leader| leader.lost_objects_mut().clone());
     for lost in reported.into_iter().flatten() {
         // An intact footer doesn't show that corrupt batches were repaired.
-        let is_missing = lost.error.kind == ErrorKind::Missing;
-        if is_missing
-            && find_loss(core, group, lost.offsets.clone(), Search::Anywhere)
-                .await?
-                .is_none()
-        {
+        if lost.error.kind != ErrorKind::Missing {
+            continue;
+        }
+        // Some objects of a report may be back, and health must not advise a trim of those.
+        let remaining = find_loss(core, group, lost.offsets.clone(), Search::Anywhere).await?;
+        if remaining.as_ref() != Some(&lost) {
             with_leader(core, group, |leader| {
                 leader.lost_objects_mut().retain(|other| *other != lost)
             });
+            if let Some(rest) = remaining {
+                report_lost_object(core, group, rest.offsets, &rest.error);
+            }
         }
     }
     let all_offsets = Offset(0)..Offset(i64::MAX);
@@ -59,7 +62,7 @@ async fn audit_partition(core: &Rc<Core>, group: GroupId) -> Result<()> {
 enum Search {
     /// Finds all lost objects before the first intact one.
     AtStart,
-    /// Finds the first lost object.
+    /// Finds the first lost object, and those that follow it before an intact one.
     Anywhere,
 }
 
@@ -93,7 +96,7 @@ async fn find_loss(
             None => break,
             Some(WalkStep::Lost { offsets, error }) => (offsets, error),
             Some(WalkStep::Data(row)) => match read_footer(&*bucket, prefix, row.name).await {
-                Ok(_) if search == Search::AtStart => break,
+                Ok(_) if search == Search::AtStart || loss.is_some() => break,
                 Ok(_) => continue,
                 Err(error) if error.is_object_lost() => (row.start..row.end, error),
                 Err(error) => return Err(error),
@@ -105,9 +108,6 @@ async fn find_loss(
             loss.get_or_insert(LostObject { offsets, error })
                 .offsets
                 .end = end;
-            if search == Search::Anywhere {
-                break;
-            }
         }
     }
     Ok(loss)

@@ -124,13 +124,14 @@ fn a_lifecycle_rule_is_noticed_within_a_day_without_a_consumer() {
         let command = trim_command().await.expect("health reports the loss");
         assert!(command.contains(&format!(" {}", rows[2].end)), "{command}");
 
-        for (key, content) in keys.iter().zip(contents) {
-            cluster.bucket.store(key, content);
+        // The newest object returns first, so the advised trim must shrink each time.
+        for (index, content) in contents.into_iter().enumerate().rev() {
+            cluster.bucket.store(&keys[index], content);
+            let interval = cluster.options.tier.owner_interval();
+            cluster.rt.sleep(2 * interval).await;
+            let end = rows[..index].last().map(|row| row.end);
+            let expected = end.map(|end| format!("corelog topic trim orders -p 0 -o {end}"));
+            assert_eq!(trim_command().await, expected);
         }
-        cluster
-            .rt
-            .sleep(2 * cluster.options.tier.owner_interval())
-            .await;
-        assert_eq!(trim_command().await, None);
     });
 }
