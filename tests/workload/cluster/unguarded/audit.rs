@@ -351,9 +351,16 @@ pub(super) fn check_object_deletion(
     content: &[u8],
 ) {
     let BucketRequest { key, host, .. } = request;
-    if parse_object_key(key).is_none() {
+    let Some((prefix, name)) = parse_object_key(key) else {
         return;
-    }
+    };
+    scenario.ledger.with(|ledger| {
+        for partition in &mut ledger.partitions {
+            if partition.key.topic == prefix.topic_id {
+                partition.deleted_objects_end = partition.deleted_objects_end.max(name.next);
+            }
+        }
+    });
     tiering.counts.with(|counts| counts.deletions += 1);
     scenario.update_ledger();
     let claim = |id: &RecordId| scenario.ledger.with(|ledger| ledger.effective_claim(*id));

@@ -197,6 +197,8 @@ pub(super) struct TrackedPartition {
     pub unlinked_writers: BTreeMap<NodeId, u64>,
     /// Whether the nemesis has deleted or corrupted one of the partition's objects.
     pub has_lost_object: bool,
+    /// The highest end of an object that corelog has deleted.
+    pub deleted_objects_end: Offset,
     /// Whether offsets may have been assigned twice, after a lost quorum or a restored single node.
     pub may_have_two_histories: bool,
 }
@@ -253,6 +255,7 @@ impl ClaimLedger {
             declared_lost: NodeSet::new(),
             unlinked_writers: BTreeMap::new(),
             has_lost_object: false,
+            deleted_objects_end: Offset(0),
             may_have_two_histories: false,
         });
         self.is_renewed_deleted = false;

@@ -144,11 +144,21 @@ fn has_corrupt_replica(scenario: &UnguardedScenario, topic: WorkloadTopic) -> bo
 
 /// Returns whether a topic may stay unavailable until the operator acts, because it or the metadata
 /// has lost its quorum, or because it has lost an object.
+///
+/// The recovery from an outdated replica also undoes trims whose objects are gone. The operator
+/// must then trim again, because no read skips a missing object.
 fn may_need_operator(scenario: &UnguardedScenario, topic: WorkloadTopic) -> bool {
+    let key = scenario.partition_key(topic);
+    let nodes = scenario.nodes.iter();
+    let replicas = Vec::from_iter(nodes.filter_map(|node| node.replica_offsets(key)));
     scenario.ledger.with(|ledger| {
         let partition = ledger.partition_mut(topic);
+        let names_deleted_objects = replicas.iter().any(|replica| {
+            replica.topic_start < replica.local_start.min(partition.deleted_objects_end)
+        });
         partition.quorum.may_need_operator
             || partition.has_lost_object
+            || partition.may_have_two_histories && names_deleted_objects
             || ledger.metadata.may_need_operator
     })
 }
