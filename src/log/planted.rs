@@ -7,7 +7,7 @@
 use std::cell::Cell;
 use std::sync::OnceLock;
 
-/// A deliberate bug in the log that a test can enable.
+/// A deliberate bug in the log or in tiered storage that a test can enable.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum PlantedBug {
     /// Entries count as persisted when they are appended.
@@ -25,6 +25,10 @@ pub enum PlantedBug {
     /// Written entries are not reported as persisted if their group has changed to the durability
     /// `Memory` meanwhile.
     OmitsPersistedEvent,
+    /// A sweep of the bucket deletes objects up to the local start instead of the topic start.
+    SweepsToLocalStart,
+    /// A download from the bucket omits the first batch of each block.
+    SkipsDownloadedBatch,
 }
 
 thread_local! {
@@ -35,13 +39,13 @@ thread_local! {
 /// The bug that the environment has enabled for all threads.
 static PROCESS_BUG: OnceLock<Option<PlantedBug>> = OnceLock::new();
 
-/// Enables a bug in every log of this thread.
+/// Enables a bug in every log and broker of this thread.
 pub fn enable_bug(bug: PlantedBug) {
     THREAD_BUG.set(Some(bug));
 }
 
 /// Returns whether a bug is enabled for this thread or the whole process.
-pub(crate) fn is_enabled(bug: PlantedBug) -> bool {
+pub fn is_enabled(bug: PlantedBug) -> bool {
     THREAD_BUG.get() == Some(bug) || *PROCESS_BUG.get_or_init(bug_from_environment) == Some(bug)
 }
 
@@ -56,6 +60,8 @@ fn bug_from_environment() -> Option<PlantedBug> {
         PlantedBug::ReplacesEarly,
         PlantedBug::SkipsLarge,
         PlantedBug::OmitsPersistedEvent,
+        PlantedBug::SweepsToLocalStart,
+        PlantedBug::SkipsDownloadedBatch,
     ];
     let bug = bugs.into_iter().find(|bug| format!("{bug:?}") == name);
     assert!(bug.is_some(), "PLANTED_BUG: there is no bug {name}");

@@ -47,6 +47,11 @@ impl DownloadedRange {
     /// Each run gets its own buffer. An unsent response would otherwise keep the whole download
     /// alive after its eviction, in memory that no limit counts.
     pub(crate) fn push_block(&mut self, mut block: Bytes, end: Offset) {
+        #[cfg(debug_assertions)]
+        if corelog_log::planted::is_enabled(corelog_log::planted::PlantedBug::SkipsDownloadedBatch)
+        {
+            BatchRun::split_from(&mut block, |bytes, _, _| bytes == 0);
+        }
         while let Some(mut run) = BatchRun::split_from(&mut block, |bytes, offsets, batch_bytes| {
             (bytes == 0 || bytes + batch_bytes <= RUN_BYTES) && offsets.start < end
         }) {

@@ -270,6 +270,14 @@ impl UploadingLeader<'_, '_> {
     }
 
     pub(crate) fn deletable_objects(&self) -> DeletableObjects {
+        #[cfg(debug_assertions)]
+        if corelog_log::planted::is_enabled(corelog_log::planted::PlantedBug::SweepsToLocalStart) {
+            return DeletableObjects {
+                origin: self.state().origin(),
+                topic_start: self.replica.partition.local_start(),
+                epoch: self.uploads.epoch,
+            };
+        }
         DeletableObjects {
             origin: self.state().origin(),
             topic_start: self.state().topic_start(),

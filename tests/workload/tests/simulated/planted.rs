@@ -150,6 +150,22 @@ fn a_node_that_forgets_that_its_disk_was_replaced_is_caught() {
 }
 
 #[test]
+fn a_sweep_that_deletes_a_needed_object_is_caught() {
+    check_caught("unguarded", &["needed: node"], |seed| {
+        enable_bug(PlantedBug::SweepsToLocalStart);
+        cluster::has_bucket(seed).then(|| cluster::unguarded(seed))
+    });
+}
+
+#[test]
+fn a_read_from_the_bucket_that_skips_a_batch_is_caught() {
+    check_caught("unguarded", &["rewound:"], |seed| {
+        enable_bug(PlantedBug::SkipsDownloadedBatch);
+        cluster::has_bucket(seed).then(|| cluster::unguarded(seed))
+    });
+}
+
+#[test]
 fn a_recovery_that_ignores_checksums_is_caught() {
     let setting = log::LogRunOptions::default();
     check_caught("log", &NO_PAST, |seed| {
