@@ -40,12 +40,17 @@ async fn audit_partition(core: &Rc<Core>, group: GroupId) -> Result<()> {
             continue;
         }
         // Some objects of a report may be back, and health must not advise a trim of those.
-        let remaining = find_loss(core, group, lost.offsets.clone(), Search::Anywhere).await?;
-        if remaining.as_ref() != Some(&lost) {
+        let mut remaining: Vec<LostObject> = Vec::new();
+        let mut unchecked = lost.offsets.clone();
+        while let Some(rest) = find_loss(core, group, unchecked.clone(), Search::Anywhere).await? {
+            unchecked.start = rest.offsets.end;
+            remaining.push(rest);
+        }
+        if !remaining.contains(&lost) {
             with_leader(core, group, |leader| {
                 leader.lost_objects_mut().retain(|other| *other != lost)
             });
-            if let Some(rest) = remaining {
+            for rest in remaining {
                 report_lost_object(core, group, rest.offsets, &rest.error);
             }
         }

@@ -104,9 +104,10 @@ fn a_foreign_token_that_appears_during_the_listing_stops_the_deletion() {
     });
 }
 
-#[test]
-fn a_lifecycle_rule_is_noticed_within_a_day_without_a_consumer() {
-    run_tiered(3, TieredOptions::new(1), async |cluster| {
+/// Loses the three oldest objects, and puts them back. Each step has the object that returns, and
+/// the last one that health then advises to trim.
+fn check_lost_objects_return(steps: [(usize, Option<usize>); 3]) {
+    run_tiered(3, TieredOptions::new(1), async move |cluster| {
         let topic = cluster.create_topic("orders", &[]).await;
         topic.produce_until_dropped(topic.produce(40).await).await;
         let trim_command = async || {
@@ -124,14 +125,23 @@ fn a_lifecycle_rule_is_noticed_within_a_day_without_a_consumer() {
         let command = trim_command().await.expect("health reports the loss");
         assert!(command.contains(&format!(" {}", rows[2].end)), "{command}");
 
-        // The newest object returns first, so the advised trim must shrink each time.
-        for (index, content) in contents.into_iter().enumerate().rev() {
-            cluster.bucket.store(&keys[index], content);
+        for (index, last_trimmed) in steps {
+            cluster.bucket.store(&keys[index], contents[index].clone());
             let interval = cluster.options.tier.owner_interval();
             cluster.rt.sleep(2 * interval).await;
-            let end = rows[..index].last().map(|row| row.end);
+            let end = last_trimmed.map(|last| rows[last].end);
             let expected = end.map(|end| format!("corelog topic trim orders -p 0 -o {end}"));
             assert_eq!(trim_command().await, expected);
         }
     });
+}
+
+#[test]
+fn a_lifecycle_rule_is_noticed_within_a_day_without_a_consumer() {
+    check_lost_objects_return([(2, Some(1)), (1, Some(0)), (0, None)]);
+}
+
+#[test]
+fn a_lost_object_stays_reported_when_older_ones_are_back() {
+    check_lost_objects_return([(1, Some(0)), (0, Some(2)), (2, None)]);
 }
