@@ -7,7 +7,8 @@ use corelog_base::BucketLocation;
 use corelog_cluster::{OwnerToken, TierChange, TierRequest};
 use corelog_tier::{Bucket, ListDepth, OWNER_DIRECTORY, owner_key, parse_owner_key};
 
-use super::requests::{BucketListing, delete_keys, with_retries};
+use super::requests::{BucketListing, delete_keys};
+use super::retries::with_retries;
 use crate::TierCommandError;
 use crate::api::admin::{AdminReply, AdminRequest};
 use crate::core::controller::send_admin_request;

@@ -12,7 +12,7 @@ use corelog_tier::{
     read_index,
 };
 
-use super::read_retries::read_with_retries;
+use super::retries::read_with_retries;
 use crate::core::core::Core;
 
 /// How long a footer is used. After that, a read notices if its object is gone.

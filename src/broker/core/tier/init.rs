@@ -13,7 +13,7 @@ use corelog_tier::{
 };
 
 use super::cluster_prefix::{ClusterPrefix, PrefixResult};
-use super::requests::with_retries;
+use super::retries::with_retries;
 use crate::core::core::Core;
 use crate::core::permit::wait_for_permit;
 use crate::{Error, TierCommandError};

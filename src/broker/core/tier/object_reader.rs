@@ -9,7 +9,7 @@ use corelog_tier::{ByteRange, DataFooter, ErrorKind, ObjectRow, PartitionPrefix,
 
 use super::footer_cache::{Footer, load_footer};
 use super::lost_objects::report_lost_object;
-use super::read_retries::read_with_retries;
+use super::retries::read_with_retries;
 use crate::core::core::Core;
 use crate::{Error, Result};
 

@@ -1,14 +1,13 @@
-//! Small requests to the bucket, with a few quick retries.
+//! Listings and deletions in the bucket, with a few quick retries.
 
-use std::time::Duration;
+use std::cell::OnceCell;
 
-use corelog_tier::{Bucket, BucketFuture, ErrorKind, ListDepth, ListPage, ListRequest, Result};
-use futures_lite::future::try_zip;
+use corelog_rt::join_all;
+use corelog_tier::{Bucket, ListDepth, ListPage, ListRequest, Result};
 
+use super::retries::with_retries;
 use crate::core::core::Core;
 
-/// The pauses before the retries of a request. A store fails a few requests even while it is well.
-const RETRY_PAUSES: [Duration; 2] = [Duration::from_millis(50), Duration::from_millis(200)];
 /// The number of deletions that one task has in flight.
 const CONCURRENT_DELETIONS_MAX: usize = 16;
 
@@ -64,19 +63,6 @@ impl<'a> BucketListing<'a> {
     }
 }
 
-/// Sends a request, and repeats it a few times while the bucket is unavailable.
-pub(super) async fn with_retries<T>(core: &Core, send: impl Fn() -> BucketFuture<T>) -> Result<T> {
-    for pause in RETRY_PAUSES {
-        match send().await {
-            Err(error) if error.kind == ErrorKind::Unavailable && !core.is_shutting_down() => {
-                core.rt.sleep(pause).await;
-            }
-            outcome => return outcome,
-        }
-    }
-    send().await
-}
-
 /// Reads one page of a listing.
 pub(super) async fn list_page(
     core: &Core,
@@ -86,21 +72,19 @@ pub(super) async fn list_page(
     with_retries(core, || bucket.list(request.clone())).await
 }
 
-/// Deletes objects, several at a time. Stops at the first failure.
+/// Deletes objects, several at a time. Begins no further ones after a failure.
 pub(super) async fn delete_keys(core: &Core, bucket: &dyn Bucket, keys: &[String]) -> Result<()> {
     for chunk in keys.chunks(CONCURRENT_DELETIONS_MAX) {
-        delete_concurrently(core, bucket, chunk).await?;
+        let failure = OnceCell::new();
+        join_all(chunk.iter().map(async |key| {
+            if let Err(error) = with_retries(core, || bucket.delete(key)).await {
+                failure.get_or_init(|| error);
+            }
+        }))
+        .await;
+        if let Some(error) = failure.into_inner() {
+            return Err(error);
+        }
     }
     Ok(())
-}
-
-/// Deletes all of these objects at once.
-async fn delete_concurrently(core: &Core, bucket: &dyn Bucket, keys: &[String]) -> Result<()> {
-    let Some((key, others)) = keys.split_first() else {
-        return Ok(());
-    };
-    let first = with_retries(core, || bucket.delete(key));
-    try_zip(first, Box::pin(delete_concurrently(core, bucket, others)))
-        .await
-        .map(drop)
 }
