@@ -5,6 +5,7 @@
 
 use std::cell::Cell;
 use std::ops::Range;
+use std::time::Duration;
 
 use bytes::Bytes;
 use corelog_base::{GroupId, Monotonic};
@@ -43,6 +44,12 @@ impl UploadReader {
             job,
             yielded_at,
         }
+    }
+
+    /// Returns how long uploads take for `bytes` at their target rate, which exceeds the core's
+    /// inflow. It is zero while they are not paced.
+    pub fn time_at_target_rate(log: &Log, bytes: u64) -> Duration {
+        log.scheduler.time_at_target_rate(WorkKind::Upload, bytes)
     }
 
     /// Lets other tasks run if the time slice is used up. Call it after processing each buffer.

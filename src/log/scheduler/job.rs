@@ -6,6 +6,7 @@ use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::Poll;
+use std::time::Duration;
 
 use corelog_base::{GroupId, Monotonic};
 use corelog_rt::local::Sender;
@@ -94,6 +95,11 @@ impl DiskScheduler {
     /// Returns whether this kind of work is currently slowed down in favour of producers.
     pub(crate) fn is_paced(&self, kind: WorkKind) -> bool {
         self.state.with(|state| state.pacer.is_paced(kind))
+    }
+
+    /// Returns how long a kind takes for `bytes` at its target rate, or zero if it is not paced.
+    pub(crate) fn time_at_target_rate(&self, kind: WorkKind, bytes: u64) -> Duration {
+        self.with_pacer(|pacer, _| pacer.time_at_target_rate(kind, bytes))
     }
 
     pub(crate) fn job_count(&self, kind: WorkKind) -> u32 {

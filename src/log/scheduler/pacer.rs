@@ -273,6 +273,12 @@ impl Pacer {
         self.budget.record_piece(operation, bytes, elapsed, now);
     }
 
+    /// Returns how long a kind takes for `bytes` at its target rate, or zero if it is not paced.
+    pub(super) fn time_at_target_rate(&self, kind: WorkKind, bytes: u64) -> Duration {
+        let rate = self.target_rate(kind).filter(|_| self.is_paced(kind));
+        rate.map_or(Duration::ZERO, |rate| transfer_time(bytes, rate))
+    }
+
     /// Returns a kind's target rate in bytes per second, or `None` if one piece per round of the
     /// budget is enough.
     fn target_rate(&self, kind: WorkKind) -> Option<u64> {

@@ -144,3 +144,13 @@ fn work_is_not_paced_while_somebody_waits_for_it() {
     let frees_space = [Settling, JournalGrowth, Compaction, Deletion, Upload];
     check(|d| d.is_disk_full = true, &frees_space);
 }
+
+#[test]
+fn evenly_spaced_uploads_outrun_the_inflow_and_do_not_pause_on_a_full_disk() {
+    let time =
+        |demand| pacer(&Arc::default(), demand).time_at_target_rate(WorkKind::Upload, 24 * MIB);
+    let mut demand = steady_demand();
+    assert_eq!(time(demand), ms(1000));
+    demand.is_disk_full = true;
+    assert_eq!(time(demand), Duration::ZERO);
+}

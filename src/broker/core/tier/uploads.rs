@@ -2,11 +2,16 @@
 //!
 //! An upload holds a *slot* from its first read until the bucket has the object, which bounds the
 //! memory. A leader queues again once its batches are read, so it can fill all slots alone.
+//!
+//! Partitions with the same load are due together. Their uploads begin at even intervals, because a
+//! burst of them takes the disk, the network and the CPUs from producers.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use bytes::Bytes;
-use corelog_base::GroupId;
+use corelog_base::{GroupId, Monotonic};
+use corelog_log::UploadReader;
 use corelog_rt::Credits;
 use corelog_tier::{Bucket, ObjectKind, ObjectName, PartitionPrefix, read_index};
 use futures_lite::future::or;
@@ -21,15 +26,52 @@ const UPLOADS_MAX: u64 = 4;
 /// The factor by which the first pause after a failed request is shorter than the poll interval,
 /// and the last one longer.
 const RETRY_PAUSE_FACTOR: u32 = 8;
+/// The number of waiting objects that make a backlog, which a partition uploads without pauses.
+const BACKLOG_OBJECTS: u64 = 2;
+/// The interval at which a pause between uploads adapts to the load.
+const PAUSE_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The start and the size of a core's last upload that was not part of a backlog.
+#[derive(Default)]
+struct UploadSpacing {
+    began_at: Monotonic,
+    bytes: u64,
+}
+
+impl UploadSpacing {
+    /// Waits until the last upload has had its time at the target rate, and records the next one.
+    async fn wait_for_turn(&mut self, core: &Core, bytes: u64) {
+        loop {
+            let now = core.rt.now();
+            let due = self.began_at + UploadReader::time_at_target_rate(&core.log, self.bytes);
+            if due <= now {
+                *self = Self {
+                    began_at: now,
+                    bytes,
+                };
+                return;
+            }
+            core.rt
+                .sleep(due.since(now).min(PAUSE_CHECK_INTERVAL))
+                .await;
+        }
+    }
+}
 
 /// Gives each free slot to the leader that has waited longest.
 pub(super) async fn run(core: Rc<Core>) {
     let options = core.tier.options;
     let objects_in_memory = options.memory_bytes / 2 / options.object_bytes_max.max(1);
     let slots = Credits::new(objects_in_memory.clamp(1, UPLOADS_MAX));
+    let mut spacing = UploadSpacing::default();
     loop {
         let slot = slots.take(1).await;
         let group = next_leader(&core, Chore::Upload).await;
+        let bytes = with_leader(&core, group, |leader| leader.uncut_bytes()).unwrap_or(0);
+        if bytes < BACKLOG_OBJECTS * options.object_bytes_max {
+            let object_bytes = bytes.min(options.object_bytes_max);
+            spacing.wait_for_turn(&core, object_bytes).await;
+        }
         let task_core = Rc::clone(&core);
         core.spawn_tier_task(async move {
             upload_data_object(&task_core, group).await;

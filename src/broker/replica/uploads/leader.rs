@@ -175,6 +175,13 @@ impl UploadingLeader<'_, '_> {
         committed_state(self.replica)
     }
 
+    /// Returns the approximate size of the stable records that no object has yet.
+    pub(crate) fn uncut_bytes(&self) -> u64 {
+        let offsets = self.objects_end()..self.replica.partition.last_stable();
+        self.log
+            .estimate_bytes(self.replica.assignment.group, offsets)
+    }
+
     /// Claims the read of the next data object, if that is due. The caller must pass the claim to
     /// [`Self::finish_read`] or [`Self::fail_read`].
     pub(crate) fn begin_read(&mut self) -> Option<ReadClaim> {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use corelog_base::Offset;
 use corelog_broker::{Broker, TrimPart};
+use corelog_log::LogOptions;
 use corelog_sim::Simulated;
 use corelog_simkafka::{BucketOperation, BucketRequest, SimBucket};
 use corelog_tier::{DataRowWalk, ObjectKind, ObjectName, WalkStep};
@@ -83,6 +84,40 @@ fn one_partition_has_four_uploads_under_way_if_the_memory_allows() {
             assert!(topic.state().unwrap().rows()[0].is_index());
         });
     }
+}
+
+#[test]
+fn partitions_that_are_due_together_upload_at_intervals_and_keep_up() {
+    const ROUNDS: usize = 330;
+    const ROUNDS_PER_OBJECT: usize = 64;
+    let mut options = TieredOptions::new(1);
+    options.tier.object_bytes_max = 1 << 20;
+    options.log = LogOptions::default();
+    run_tiered(4, options, async |cluster| {
+        let mut topics = Vec::new();
+        for name in ["a", "b", "c", "d"] {
+            topics.push(create_idle_topic(cluster, name).await);
+        }
+        let began_at = cluster.rt.now();
+        for topic in topics.iter().cycle().take(ROUNDS * topics.len()) {
+            topic
+                .try_produce((1 << 20) / ROUNDS_PER_OBJECT)
+                .await
+                .unwrap();
+        }
+        let object_count = ROUNDS / ROUNDS_PER_OBJECT * topics.len();
+        let even_interval = cluster.rt.now().since(began_at) / object_count as u32;
+        let uploads = cluster.bucket.requests().into_iter().filter(is_upload);
+        let times = Vec::from_iter(uploads.skip(topics.len()).map(|upload| upload.sent_at));
+        let intervals = Vec::from_iter(times.windows(2).map(|pair| pair[1].since(pair[0])));
+        assert!(times.len() >= object_count - topics.len(), "{intervals:?}");
+        assert!(
+            intervals
+                .iter()
+                .all(|interval| *interval > even_interval / 4),
+            "{intervals:?} beside {even_interval:?}"
+        );
+    });
 }
 
 #[test]
