@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 
 use clap::Args;
 use corelog_client::{
-    Client, ClusterHealth, OfflinePartitionReport, RecoveryProspect, UncleanElectionStatus,
+    Client, ClusterHealth, ErrorKind, OfflinePartitionReport, RecoveryProspect,
+    UncleanElectionStatus,
 };
 use serde_json::json;
 
@@ -156,16 +157,23 @@ async fn print_restore_advice(client: &Client, recovered: &[&OfflinePartitionRep
             .iter()
             .map(|report| report.partition.topic.as_str()),
     );
-    // Older nodes refuse the request, and have no tiered topics.
-    if !topics.is_empty()
-        && let Ok(tier) = client
-            .describe_tier(&Vec::from_iter(topics.iter().copied()))
-            .await
-    {
-        topics.retain(|topic| tier.topics.contains_key(*topic));
-        format_restore_advice(tier.location.as_ref(), &topics)
-            .lines()
-            .for_each(print_stderr);
+    if topics.is_empty() {
+        return;
+    }
+    let names = Vec::from_iter(topics.iter().copied());
+    match client.describe_tier(&names).await {
+        Ok(tier) => {
+            topics.retain(|topic| tier.topics.contains_key(*topic));
+            format_restore_advice(tier.location.as_ref(), &topics)
+                .lines()
+                .for_each(print_stderr);
+        }
+        // Older nodes have no tiered topics.
+        Err(error) if error.kind == ErrorKind::Unsupported => {}
+        Err(error) => print_stderr(&format!(
+            "warning: cannot check whether these topics are tiered: {error}. If 'corelog tier status' lists one, \
+             'corelog tier restore' may bring back more of its records"
+        )),
     }
 }
 
