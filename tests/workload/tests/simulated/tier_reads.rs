@@ -243,9 +243,22 @@ fn lost_objects_fail_exactly_their_offsets_until_they_are_back() {
                 outcome => panic!("offset {offset}: {outcome:?}"),
             }
         }
+        let is_loss_reported = async || {
+            cluster
+                .rt
+                .sleep(2 * cluster.options.tier.owner_interval())
+                .await;
+            let health = cluster.terminal().health().await.unwrap();
+            health
+                .problems
+                .iter()
+                .any(|problem| problem.kind == "tier_object_lost")
+        };
         for (key, content) in keys.iter().zip(contents) {
+            assert!(is_loss_reported().await, "{key} is still lost");
             cluster.bucket.store(key, content);
         }
+        assert!(!is_loss_reported().await, "all objects are back");
         topic.verify_from(Offset(0)).await;
     });
 }
