@@ -26,8 +26,10 @@ const UPLOADS_MAX: u64 = 4;
 /// The factor by which the first pause after a failed request is shorter than the poll interval,
 /// and the last one longer.
 const RETRY_PAUSE_FACTOR: u32 = 8;
-/// The number of waiting objects that make a backlog, which a partition uploads without pauses.
+/// The number of waiting objects that make a backlog, whose uploads cause no pauses.
 const BACKLOG_OBJECTS: u64 = 2;
+/// The longest pause between uploads. It keeps a core with little inflow from delaying a backlog.
+const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// The interval at which a pause between uploads adapts to the load.
 const PAUSE_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -41,9 +43,17 @@ struct UploadSpacing {
 impl UploadSpacing {
     /// Waits until the last upload has had its time at the target rate, and records the next one.
     async fn wait_for_turn(&mut self, core: &Core, bytes: u64) {
+        let pause = |bytes| UploadReader::time_at_target_rate(&core.log, bytes).min(PAUSE_MAX);
+        if core.rt.now().since(self.began_at) > 2 * pause(bytes) {
+            // All cores end an idle time together, so each begins at its own part of the pause.
+            let delay = pause(bytes) * u32::from(core.rt.core().0) / u32::from(core.core_count);
+            if !delay.is_zero() {
+                core.rt.sleep(delay).await;
+            }
+        }
         loop {
             let now = core.rt.now();
-            let due = self.began_at + UploadReader::time_at_target_rate(&core.log, self.bytes);
+            let due = self.began_at + pause(self.bytes);
             if due <= now {
                 *self = Self {
                     began_at: now,
