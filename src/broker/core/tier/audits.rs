@@ -7,13 +7,11 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use corelog_base::{GroupId, Offset};
-use corelog_tier::{
-    Bucket, ByteRange, DataRowWalk, ErrorKind, ObjectRow, PartitionPrefix, Result, WalkStep,
-    read_footer,
-};
+use corelog_tier::{DataRowWalk, ErrorKind, Result, WalkStep, read_footer};
 
 use super::leader_polls::{next_leader, with_leader};
 use super::lost_objects::report_lost_object;
+use super::object_reader::ObjectReader;
 use crate::core::core::Core;
 use crate::replica::LostObject;
 use crate::replica::uploads::Chore;
@@ -38,17 +36,21 @@ pub(super) async fn run(core: Rc<Core>) {
 async fn audit_partition(core: &Rc<Core>, group: GroupId) -> Result<()> {
     let reported = with_leader(core, group, |leader| leader.lost_objects_mut().clone());
     for lost in reported.into_iter().flatten() {
-        // An intact footer doesn't show that corrupt batches were repaired.
-        let search = match lost.error.kind {
-            ErrorKind::Missing => Search::Anywhere,
-            _ => Search::AnywhereInBlocks,
-        };
         // Some objects of a report may be back, and health must not advise a trim of those.
         let mut remaining: Vec<LostObject> = Vec::new();
         let mut unchecked = lost.offsets.clone();
-        while let Some(rest) = find_loss(core, group, unchecked.clone(), search).await? {
+        while let Some(rest) = find_loss(core, group, unchecked.clone(), Search::Anywhere).await? {
             unchecked.start = rest.offsets.end;
             remaining.push(rest);
+        }
+        // An intact footer doesn't show that corrupt batches were repaired.
+        if remaining.is_empty()
+            && lost.error.kind == ErrorKind::Corrupt
+            && verify_first_block(core, group, &lost.offsets)
+                .await
+                .is_none()
+        {
+            continue;
         }
         if !remaining.contains(&lost) {
             with_leader(core, group, |leader| {
@@ -66,6 +68,29 @@ async fn audit_partition(core: &Rc<Core>, group: GroupId) -> Result<()> {
     Ok(())
 }
 
+/// Downloads the first block of a report, which is the only one if batches were corrupt. Returns
+/// `None` unless it is intact.
+async fn verify_first_block(
+    core: &Rc<Core>,
+    group: GroupId,
+    offsets: &Range<Offset>,
+) -> Option<()> {
+    let reader = ObjectReader::new(core, group)?;
+    let offset = offsets.start.max(reader.offsets.start);
+    if !reader.offsets.contains(&offset) {
+        return None;
+    }
+    let (row, footer) = reader.locate(offset).await.ok()?;
+    let Some(block) = footer.blocks.iter().find(|block| offset < block.end) else {
+        return Some(());
+    };
+    let bytes = reader.download(&row, block.positions()).await.ok()?;
+    footer
+        .verify_block(block, block.position, &bytes)
+        .map(drop)
+        .ok()
+}
+
 /// The place in a range of offsets at which lost objects are sought.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Search {
@@ -73,8 +98,6 @@ enum Search {
     AtStart,
     /// Finds the first lost object, and those that follow it before an intact one.
     Anywhere,
-    /// Like `Anywhere`, but verifies the blocks of batches too.
-    AnywhereInBlocks,
 }
 
 /// Reads the footers of those `offsets` that only the bucket has. Returns the loss that it finds.
@@ -89,7 +112,6 @@ async fn find_loss(
         let part = offsets.start.max(remote.start)..offsets.end.min(remote.end);
         (!part.is_empty()).then_some(part)
     };
-    let verified = (search == Search::AnywhereInBlocks).then(|| offsets.clone());
     let walk = remote_part(offsets).and_then(|offsets| {
         with_leader(core, group, |leader| {
             let prefix = leader.prefix();
@@ -107,14 +129,12 @@ async fn find_loss(
         let (offsets, error) = match walk.next(&*bucket).await? {
             None => break,
             Some(WalkStep::Lost { offsets, error }) => (offsets, error),
-            Some(WalkStep::Data(row)) => {
-                match check_object(&*bucket, prefix, &row, verified.as_ref()).await {
-                    Ok(()) if search == Search::AtStart || loss.is_some() => break,
-                    Ok(()) => continue,
-                    Err((offsets, error)) if error.is_object_lost() => (offsets, error),
-                    Err((_, error)) => return Err(error),
-                }
-            }
+            Some(WalkStep::Data(row)) => match read_footer(&*bucket, prefix, row.name).await {
+                Ok(_) if search == Search::AtStart || loss.is_some() => break,
+                Ok(_) => continue,
+                Err(error) if error.is_object_lost() => (row.start..row.end, error),
+                Err(error) => return Err(error),
+            },
         };
         // The topic start may have passed the object during the request.
         if let Some(offsets) = remote_part(offsets) {
@@ -125,35 +145,4 @@ async fn find_loss(
         }
     }
     Ok(loss)
-}
-
-/// Reads a data object's footer, and its blocks that overlap `verified`. An error comes with the
-/// offsets to which it applies.
-async fn check_object(
-    bucket: &dyn Bucket,
-    prefix: PartitionPrefix,
-    row: &ObjectRow,
-    verified: Option<&Range<Offset>>,
-) -> std::result::Result<(), (Range<Offset>, corelog_tier::Error)> {
-    let in_object = |error| (row.start..row.end, error);
-    let footer = read_footer(bucket, prefix, row.name)
-        .await
-        .map_err(in_object)?;
-    let Some(verified) = verified else {
-        return Ok(());
-    };
-    let key = prefix.key(row.name);
-    let (start, end) = (verified.start.max(row.start), verified.end.min(row.end));
-    for block in footer
-        .blocks
-        .iter()
-        .filter(|block| block.start < end && start < block.end)
-    {
-        let range = ByteRange::Positions(block.positions());
-        let part = bucket.get(&key, range).await.map_err(in_object)?;
-        footer
-            .verify_block(block, block.position, &part.bytes)
-            .map_err(|error| (block.start..block.end, error))?;
-    }
-    Ok(())
 }
