@@ -88,10 +88,12 @@ fn one_partition_has_four_uploads_under_way_if_the_memory_allows() {
 
 #[test]
 fn partitions_that_are_due_together_upload_at_intervals_and_keep_up() {
-    const ROUNDS: usize = 330;
-    const ROUNDS_PER_OBJECT: usize = 64;
+    // An object must take several polls to fill, or the partitions have a backlog.
+    const OBJECT_BYTES: usize = 4 << 20;
+    const ROUNDS_PER_OBJECT: usize = 256;
+    const ROUNDS: usize = 800;
     let mut options = TieredOptions::new(1);
-    options.tier.object_bytes_max = 1 << 20;
+    options.tier.object_bytes_max = OBJECT_BYTES as u64;
     options.log = LogOptions::default();
     run_tiered(4, options, async |cluster| {
         let mut topics = Vec::new();
@@ -101,7 +103,7 @@ fn partitions_that_are_due_together_upload_at_intervals_and_keep_up() {
         let began_at = cluster.rt.now();
         for topic in topics.iter().cycle().take(ROUNDS * topics.len()) {
             topic
-                .try_produce((1 << 20) / ROUNDS_PER_OBJECT)
+                .try_produce(OBJECT_BYTES / ROUNDS_PER_OBJECT)
                 .await
                 .unwrap();
         }
