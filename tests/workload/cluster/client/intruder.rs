@@ -22,13 +22,15 @@ pub(in crate::cluster) async fn run_intruder(rt: Runtime, cx: ClientContext) -> 
     let mut refusals = 0;
     for node in cx.nodes.iter().cycle().take_while(|_| !cx.is_ending()) {
         rt.sleep(ATTEMPT_INTERVAL).await;
+        let is_starting = !node.is_serving();
         let opening = timeout(&rt, ATTEMPT_TIMEOUT, Connection::open(&rt, node.address()));
         let Ok(Ok(connection)) = opening.await else {
             continue;
         };
         let keys = cx.all_keys();
         let partition = cx.partition(keys[random.below(keys.len() as u64) as usize]);
-        let requests = assert_requests_refused(&rt, &connection, partition, &mut random);
+        let requests =
+            assert_requests_refused(&rt, &connection, partition, is_starting, &mut random);
         if let Ok(Some(())) = timeout(&rt, ATTEMPT_TIMEOUT, requests).await {
             refusals += 1;
         }
@@ -37,11 +39,12 @@ pub(in crate::cluster) async fn run_intruder(rt: Runtime, cx: ClientContext) -> 
 }
 
 /// Sends a Produce, a Fetch and a Metadata request, and asserts that each is refused. Returns
-/// `None` if the connection closes first.
+/// `None` if the connection closes first, or if a starting node refuses all clients alike.
 async fn assert_requests_refused(
     rt: &Runtime,
     connection: &Connection,
     partition: Partition,
+    is_starting: bool,
     random: &mut Random,
 ) -> Option<()> {
     const FORBIDDEN: Option<ErrorCode> = Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
@@ -53,11 +56,12 @@ async fn assert_requests_refused(
         batches: vec![(partition, batch)],
     };
     let produce_result = connection.produce(&produce).await?.body.remove(0);
-    assert_eq!(
-        produce_result.err().map(|refusal| refusal.code),
-        FORBIDDEN,
-        "an intruder writes"
-    );
+    let refusal = produce_result.err().map(|refusal| refusal.code);
+    // A node that recovers its log has no ACLs yet.
+    if is_starting && refusal == Some(ErrorCode::LEADER_NOT_AVAILABLE) {
+        return None;
+    }
+    assert_eq!(refusal, FORBIDDEN, "an intruder writes");
     let part = FetchPart {
         partition,
         offset: Offset(0),
