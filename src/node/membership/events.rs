@@ -50,7 +50,8 @@ pub(super) enum MembershipEvent {
 /// Returns whether `members` shows that this node was removed.
 ///
 /// A list from before the node's admission lacks it too, but its replica id was not assigned then.
-/// A later member that reuses the node id is a different node.
+/// A later member that reuses the node id is a different node. So is a second admission of this
+/// directory, which a repeated announcement gets if the first one is revoked during the join.
 pub(super) fn is_removed(
     identity: NodeIdentity,
     member: &LocalMember,
@@ -60,7 +61,8 @@ pub(super) fn is_removed(
     let is_later = |listed: &MemberInfo| {
         let local = member.local_entry();
         local.is_some_and(|local| {
-            listed.replica > local.replica.id && listed.incarnation != local.incarnation
+            listed.replica > local.replica.id
+                && (listed.is_new || listed.incarnation != local.incarnation)
         })
     };
     let is_listed = members

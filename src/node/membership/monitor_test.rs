@@ -431,3 +431,25 @@ fn a_report_about_an_earlier_node_with_this_id_does_not_stop_the_node() {
     assert!(is_replaced(later, 9));
     assert!(!is_replaced(later, 3));
 }
+
+#[test]
+fn a_node_that_was_removed_during_its_join_stops_although_it_was_admitted_again() {
+    let admission = |replica| ClusterView {
+        cluster: CLUSTER,
+        members: vec![MemberInfo {
+            node: 1,
+            name: NAMES[0].into(),
+            incarnation: 70,
+            replica,
+            is_learner: true,
+            is_new: true,
+        }],
+        next_replica: replica + 1,
+    };
+    let member = LocalMember::blank(70).with_members(&admission(9));
+    for (replica, expected) in [(8, false), (9, false), (10, true)] {
+        let view = admission(replica);
+        let stops = is_removed(identity(0), &member, &view.members, view.next_replica);
+        assert_eq!(stops, expected, "listed as replica {replica}");
+    }
+}
