@@ -14,6 +14,7 @@ use corelog_rt::timeout;
 use super::client::OPERATION_TIME_MAX;
 use super::load::ClientLoad;
 use super::victim::Victim;
+use crate::cluster::nemesis::Fault;
 use crate::cluster::node::{BrokerHandle, ClusterNode};
 use crate::cluster::operator::terminal;
 use crate::cluster::testbed::Testbed;
@@ -109,13 +110,23 @@ impl HealthChecker<'_> {
                 )
                 .await;
                 assert!(
-                    arrival.is_ok(),
+                    arrival.is_ok() || self.is_slow_and_reported(&node, queried_node).await,
                     "{claim}, and node {} doesn't get {key:?}",
                     node.id
                 );
             }
         }
         true
+    }
+
+    /// Returns whether `node` has the slow disk, and health has withdrawn its positive verdict.
+    /// Such a disk may keep up at first, and fall behind retention later.
+    async fn is_slow_and_reported(&self, node: &ClusterNode, queried_node: &ClusterNode) -> bool {
+        if !self.victim.is_faulty_node(node) || !matches!(self.victim.fault, Fault::SlowDisk(..)) {
+            return false;
+        }
+        let health = terminal(self.bed, queried_node).health().await;
+        health.is_ok_and(|health| !health.is_healthy())
     }
 
     /// Runs `cluster may-stop` for a random node, and returns whether the node may stop.
