@@ -44,13 +44,11 @@ async fn audit_partition(core: &Rc<Core>, group: GroupId) -> Result<()> {
             remaining.push(rest);
         }
         // An intact footer doesn't show that corrupt batches were repaired.
-        if remaining.is_empty()
-            && lost.error.kind == ErrorKind::Corrupt
-            && verify_first_block(core, group, &lost.offsets)
-                .await
-                .is_none()
-        {
-            continue;
+        if remaining.is_empty() && lost.error.kind == ErrorKind::Corrupt {
+            let Some(verified) = verify_first_block(core, group, &lost.offsets).await else {
+                continue;
+            };
+            remaining.extend(verified.err());
         }
         if !remaining.contains(&lost) {
             with_leader(core, group, |leader| {
@@ -69,12 +67,12 @@ async fn audit_partition(core: &Rc<Core>, group: GroupId) -> Result<()> {
 }
 
 /// Downloads the first block of a report, which is the only one if batches were corrupt. Returns
-/// `None` unless it is intact.
+/// `None` if it can't be read.
 async fn verify_first_block(
     core: &Rc<Core>,
     group: GroupId,
     offsets: &Range<Offset>,
-) -> Option<()> {
+) -> Option<std::result::Result<(), LostObject>> {
     let reader = ObjectReader::new(core, group)?;
     let offset = offsets.start.max(reader.offsets.start);
     if !reader.offsets.contains(&offset) {
@@ -82,13 +80,12 @@ async fn verify_first_block(
     }
     let (row, footer) = reader.locate(offset).await.ok()?;
     let Some(block) = footer.blocks.iter().find(|block| offset < block.end) else {
-        return Some(());
+        return Some(Ok(()));
     };
     let bytes = reader.download(&row, block.positions()).await.ok()?;
-    footer
-        .verify_block(block, block.position, &bytes)
-        .map(drop)
-        .ok()
+    let verified = footer.verify_block(block, block.position, &bytes).map(drop);
+    let offsets = block.start..block.end;
+    Some(verified.map_err(|error| LostObject { offsets, error }))
 }
 
 /// The place in a range of offsets at which lost objects are sought.
