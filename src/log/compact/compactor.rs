@@ -72,6 +72,9 @@ impl<'a> Compactor<'a> {
             }
             let log_bytes = state.segments.total_bytes();
             let must_wait = state.compaction_delay.delays_pass(monotonic_now, log_bytes);
+            if must_wait && matches!(step, CompactionStep::RunPass(_)) {
+                state.compaction_delay.record_fixed_range();
+            }
             (!must_wait).then_some(step)
         })
     }

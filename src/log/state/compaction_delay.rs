@@ -26,6 +26,10 @@ pub(crate) struct CompactionDelay {
     expires_at: Monotonic,
     /// The time at which a pass began to wait, and the log's size in bytes at that time.
     waiting: Option<(Monotonic, u64)>,
+    /// Whether the wait has reached its limit.
+    is_exhausted: bool,
+    /// Whether the waiting pass omits the records that arrive during its wait.
+    is_range_fixed: bool,
 }
 
 impl CompactionDelay {
@@ -43,16 +47,26 @@ impl CompactionDelay {
     /// Returns whether a due pass must wait. Once it has waited long enough, no renewal makes it
     /// wait again.
     pub(crate) fn delays_pass(&mut self, now: Monotonic, log_bytes: u64) -> bool {
-        if now >= self.expires_at {
+        if now >= self.expires_at || self.is_exhausted {
             return false;
         }
         let (since, initial_bytes) = *self.waiting.get_or_insert((now, log_bytes));
-        now.since(since) < WAIT_MIN || log_bytes / 2 < initial_bytes
+        self.is_exhausted = now.since(since) >= WAIT_MIN && log_bytes / 2 >= initial_bytes;
+        !self.is_exhausted
+    }
+
+    /// Records that the waiting pass ends at a log start from before its wait.
+    pub(crate) fn record_fixed_range(&mut self) {
+        self.is_range_fixed = true;
     }
 
     /// Records a pass of compaction, so that the next one waits from the beginning.
+    ///
+    /// If this pass has omitted the records of a whole wait, the next one doesn't wait. Otherwise
+    /// each wait would begin with a larger log than the last.
     pub(crate) fn record_pass(&mut self) {
         self.waiting = None;
+        self.is_exhausted &= std::mem::take(&mut self.is_range_fixed);
     }
 }
 
@@ -66,38 +80,50 @@ mod tests {
 
     /// Runs steps of (second, log size, whether the pass waits). The copy sends a request at each
     /// step.
-    fn check(loan: &mut CompactionDelay, steps: &[(u64, u64, bool)]) {
+    fn check(delay: &mut CompactionDelay, steps: &[(u64, u64, bool)]) {
         for (second, bytes, waits) in steps.iter().copied() {
-            loan.renew(at_second(second));
-            let is_delayed = loan.delays_pass(at_second(second), bytes);
+            delay.renew(at_second(second));
+            let is_delayed = delay.delays_pass(at_second(second), bytes);
             assert_eq!(is_delayed, waits, "at {second} s");
         }
     }
 
     #[test]
     fn a_copy_that_never_ends_holds_each_pass_until_the_log_has_doubled() {
-        let mut loan = CompactionDelay::default();
-        check(&mut loan, &[(1, 100, true), (900, 199, true)]);
-        check(&mut loan, &[(901, 200, false), (902, 201, false)]);
-        loan.record_pass();
-        check(&mut loan, &[(903, 10, true), (912, 90, true)]);
-        check(&mut loan, &[(913, 99, false)]);
+        let mut delay = CompactionDelay::default();
+        check(&mut delay, &[(1, 100, true), (900, 199, true)]);
+        check(&mut delay, &[(901, 200, false), (902, 201, false)]);
+        delay.record_pass();
+        check(&mut delay, &[(903, 10, true), (912, 90, true)]);
+        check(&mut delay, &[(913, 99, false)]);
+    }
+
+    #[test]
+    fn the_records_that_arrive_during_a_wait_do_not_wait_again() {
+        let mut delay = CompactionDelay::default();
+        check(&mut delay, &[(1, 100, true)]);
+        delay.record_fixed_range();
+        check(&mut delay, &[(20, 200, false)]);
+        delay.record_pass();
+        check(&mut delay, &[(21, 110, false)]);
+        delay.record_pass();
+        check(&mut delay, &[(22, 10, true)]);
     }
 
     #[test]
     fn a_copy_that_is_over_holds_nothing() {
-        let mut loan = CompactionDelay::default();
-        check(&mut loan, &[(1, 100, true)]);
-        loan.shorten();
-        assert!(loan.delays_pass(at_second(2), 100));
-        assert!(!loan.delays_pass(at_second(3), 100));
+        let mut delay = CompactionDelay::default();
+        check(&mut delay, &[(1, 100, true)]);
+        delay.shorten();
+        assert!(delay.delays_pass(at_second(2), 100));
+        assert!(!delay.delays_pass(at_second(3), 100));
     }
 
     #[test]
     fn a_copy_that_is_silent_holds_nothing() {
-        let mut loan = CompactionDelay::default();
-        assert!(!loan.delays_pass(at_second(0), 100));
-        check(&mut loan, &[(1, 100, true)]);
-        assert!(!loan.delays_pass(at_second(31), 100));
+        let mut delay = CompactionDelay::default();
+        assert!(!delay.delays_pass(at_second(0), 100));
+        check(&mut delay, &[(1, 100, true)]);
+        assert!(!delay.delays_pass(at_second(31), 100));
     }
 }
