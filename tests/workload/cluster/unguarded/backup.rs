@@ -59,6 +59,8 @@ pub(super) struct UndetectedRestore {
     known_members: Option<Vec<NodeId>>,
     /// Whether the backup is of a single node that others have joined since.
     has_cluster_grown: bool,
+    /// The nodes that joined between the backup and the restore.
+    later_members: Vec<ClusterNode>,
     /// Whether this restore excuses no further losses.
     is_done_excusing: bool,
 }
@@ -163,6 +165,8 @@ impl Backup {
             known_members: (self.voter_count > 1).then(|| self.members.clone()),
             has_cluster_grown: self.voter_count == 1
                 && scenario.members().iter().any(|other| other.id != node.id),
+            later_members: scenario
+                .nodes_where(|other| !other.is_blank() && !self.members.contains(&other.id)),
             is_done_excusing: false,
             witnesses: scenario
                 .nodes_except(node)
@@ -188,6 +192,12 @@ impl UndetectedRestore {
         if is_pending && self.has_cluster_grown && scenario.node(self.node).is_serving() {
             let joining = scenario.nodes_where(|node| node.is_blank() && node.is_running());
             joining.iter().for_each(ClusterNode::allow_to_leave);
+            // A joining node gets a later member's replica id, so that member seems removed.
+            if !joining.is_empty() {
+                self.later_members
+                    .iter()
+                    .for_each(ClusterNode::allow_to_leave);
+            }
         }
 
         scenario.ledger.with(|ledger| {
