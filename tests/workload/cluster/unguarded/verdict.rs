@@ -273,12 +273,40 @@ async fn check_without_dead_node(scenario: &UnguardedScenario) {
     {
         unserved = wait_until_served(scenario, &topics, true).await;
     }
+    if trim_lost_objects(scenario, &unserved).await {
+        unserved = wait_until_served(scenario, &topics, true).await;
+    }
     if let Some((_, reason)) = unserved.iter().find(|(topic, _)| has_quorum(topic)) {
         scenario.record_violation(format!(
             "unserved: a quorum is intact without the dead node {dead}, and {reason}"
         ));
     }
     scenario.ledger.with(|ledger| ledger.dead_node = None);
+}
+
+/// Runs the trims that health suggests for the `unserved` topics of which the nemesis has deleted
+/// or corrupted an object. Returns whether there were any.
+async fn trim_lost_objects(scenario: &UnguardedScenario, unserved: &[UnservedTopic]) -> bool {
+    let mut has_trimmed = false;
+    for (topic, _) in unserved {
+        if !scenario
+            .ledger
+            .with(|ledger| ledger.partition_mut(*topic).has_lost_object)
+        {
+            continue;
+        }
+        let prefix = format!("corelog topic trim {} -p 0 -o ", topic.name());
+        let advice = HealthAdvice::collect(scenario).await;
+        for finding in &advice.problems {
+            let command = finding.command.as_deref().unwrap_or_default();
+            if let Some(before) = command.strip_prefix(prefix.as_str()) {
+                let before = Offset(before.parse().expect("an offset"));
+                retention::trim_before(scenario, *topic, before).await;
+                has_trimmed = true;
+            }
+        }
+    }
+    has_trimmed
 }
 
 /// Starts all members, and waits until the topics are served. Returns those that still aren't at
