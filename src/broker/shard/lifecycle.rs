@@ -590,7 +590,7 @@ pub(crate) fn handle_update_applied(
 
 /// Makes the local replica the only voter of its group, if the metadata names it as the survivor.
 fn force_reconfigure(shard: &mut Shard, placement: &ReplicaPlacement, effects: &mut Effects) {
-    let last_epoch = shard.leadership(placement.group).epoch;
+    let last_epoch = shard.highest_epoch(placement.group);
     if let Some(replica) = shard.replicas.get_mut(&placement.group) {
         effects.consensus_inputs.extend(force::reconfigure(
             replica,

@@ -41,11 +41,19 @@ pub(super) fn stop_moved_replicas(shard: &mut Shard, groups: Vec<GroupId>, effec
         let key = replica.assignment.key;
         let last_followed = last_known_leadership(replica);
         let current = shard.leadership(group);
-        // Keep directing clients to the leader that this replica followed, unless a later epoch is
-        // known.
-        if last_followed.epoch == current.epoch && last_followed.leader != Some(shard.site.node) {
-            shard.leaders.set(group, last_followed);
-            effects.leader_changes.push((group, last_followed));
+        // Keep directing clients to the leader that this replica followed, unless a later one is
+        // known. Post either to all cores, where this replica's candidacy may have cleared it.
+        let latest = if last_followed.epoch == current.epoch {
+            last_followed
+        } else {
+            current
+        };
+        if latest
+            .leader
+            .is_some_and(|leader| leader != shard.site.node)
+        {
+            shard.leaders.set(group, latest);
+            effects.leader_changes.push((group, latest));
         }
         let not_leader = shard.leadership(group).not_leader_error(shard.site.node);
         stop_replica(shard, group, key, &not_leader, effects);

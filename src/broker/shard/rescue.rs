@@ -96,12 +96,12 @@ pub(crate) fn begin_rescue(
     }));
 }
 
-/// Returns the path at which a partition's intact records are stored during a rescue, and the term
-/// of its last leader.
+/// Returns the path at which a partition's intact records are stored during a rescue, and its
+/// highest known term.
 pub(crate) fn rescue_path_and_term(shard: &Shard, group: GroupId) -> Option<(PathBuf, Term)> {
     let key = shard.replicas.get(&group)?.assignment.key;
     let name = format!("{}-{}", key.topic, key.partition);
-    let term = u64::try_from(shard.leadership(group).epoch.0).unwrap_or(0);
+    let term = u64::try_from(shard.highest_epoch(group).0).unwrap_or(0);
     Some((shard.site.dir.join("rescued").join(name), Term(term)))
 }
 

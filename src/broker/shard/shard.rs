@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use corelog_base::{GroupId, Monotonic};
+use corelog_base::{GroupId, LeaderEpoch, Monotonic};
 use corelog_cluster::MetadataImage;
 use corelog_consensus::{Consensus, ConsensusInput, GroupSpec, StateLoss, TargetConfiguration};
 use corelog_coordinator::{CoordinatorEnv, CoordinatorEvent, CoordinatorKind};
@@ -24,7 +24,7 @@ use crate::replica::condition::{self, ReplicaConditions};
 use crate::replica::core_env::CoreEnv;
 use crate::replica::{
     Appender, BatchAppend, MaintenanceSchedule, Replica, ReplicaContext, ReplicaEnv, ReplicaEvent,
-    ReplicaReader, Replicas,
+    ReplicaReader, Replicas, raft_leadership,
 };
 use crate::replication::{self, ReplicationState};
 use crate::sample::ShardMeter;
@@ -515,6 +515,15 @@ impl Shard {
     /// Returns the last known leader and epoch of a group.
     pub(super) fn leadership(&self, group: GroupId) -> Leadership {
         self.leaders.get(group)
+    }
+
+    /// Returns a partition's highest epoch known on this core, even if no leader was elected in it.
+    pub(crate) fn highest_epoch(&self, group: GroupId) -> LeaderEpoch {
+        let elected = self.leadership(group).epoch;
+        let replica = self.replicas.get(&group);
+        replica.map_or(elected, |replica| {
+            raft_leadership(replica).epoch.max(elected)
+        })
     }
 
     /// Records that a group has a leader or has left this core. Acknowledges the metadata updates

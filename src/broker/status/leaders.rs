@@ -71,8 +71,15 @@ impl LeaderCache {
 
     /// Stores a group's leadership without comparing epochs, as is right for a replica on this
     /// core. Signals a route change if it differs.
-    pub(crate) fn set(&mut self, group: GroupId, leadership: Leadership) {
-        if leadership.leader.is_some() && leadership != self.get(group) {
+    ///
+    /// A group without a leader keeps the epoch of its last one. A candidate may be removed from
+    /// the group, which then may never reach its term. This cache and Kafka's clients would reject
+    /// all later leaders as stale.
+    pub(crate) fn set(&mut self, group: GroupId, mut leadership: Leadership) {
+        let cached = self.get(group);
+        if leadership.leader.is_none() {
+            leadership.epoch = cached.epoch;
+        } else if leadership != cached {
             self.client_waits.remove(&group);
         }
         if self.by_group.insert(group, leadership) != Some(leadership) {
@@ -196,6 +203,34 @@ impl LeaderCache {
                 cached.leader = None;
                 self.route_changes.notify();
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use corelog_base::LeaderEpoch;
+
+    use super::*;
+
+    #[test]
+    fn the_term_of_a_candidate_hides_no_later_leader() {
+        let group = GroupId(1);
+        let leadership = |node: Option<i32>, epoch| Leadership {
+            leader: node.map(NodeId),
+            epoch: LeaderEpoch(epoch),
+        };
+        let image = MetadataImage::default();
+        let mut cache = LeaderCache::default();
+        for (update, expected) in [
+            (leadership(None, 300), Leadership::UNKNOWN),
+            (leadership(Some(1), 198), leadership(Some(1), 198)),
+            (leadership(None, 497), leadership(None, 198)),
+            (leadership(Some(0), 3), leadership(None, 198)),
+            (leadership(Some(2), 200), leadership(Some(2), 200)),
+        ] {
+            cache.apply_core_updates(&image, vec![(group, update)]);
+            assert_eq!(cache.get(group), expected, "after {update:?}");
         }
     }
 }
