@@ -1,6 +1,6 @@
 //! Serves fetches below the local start from the cache of downloads.
 
-use corelog_base::GroupId;
+use corelog_base::{GroupId, Monotonic};
 
 use super::shard::Shard;
 use crate::Result;
@@ -16,6 +16,21 @@ impl Shard {
     pub(crate) fn tier_cache(&mut self) -> &mut TierCache {
         self.tier_cache
             .get_or_insert_with(|| Box::new(TierCache::new(&self.site.tier_options)))
+    }
+
+    /// Frees the cached ranges that have expired or can no longer be read, and wakes the
+    /// fetches that wait for memory.
+    pub(crate) fn tick_tier_cache(&mut self, now: Monotonic, effects: &mut Effects) {
+        let Some(cache) = &mut self.tier_cache else {
+            return;
+        };
+        let topic_start = |source: CacheSource| {
+            let partition = self.replicas.get(&source.group)?.partition();
+            (partition.leading_epoch()? == source.epoch).then(|| partition.topic_start())
+        };
+        for group in cache.tick(now, topic_start) {
+            self.wake_fetches(group, effects);
+        }
     }
 
     /// Makes all fetches that wait for a partition read again.
@@ -42,10 +57,13 @@ pub(super) fn read_tiered(
     mut fetched: FetchedPartition,
 ) -> Result<PartitionRead> {
     let group = item.group;
-    let local_start = shard.reader(group)?.replica.partition().local_start();
+    let partition = shard.reader(group)?.replica.partition();
+    let local_start = partition.local_start();
     let source = CacheSource {
         group,
-        epoch: shard.leadership(group).epoch,
+        epoch: partition
+            .leading_epoch()
+            .expect("only a leader reads from the bucket"),
     };
     let limit = ReadLimit {
         bytes_max: item.bytes_max.min(options.bytes_max),

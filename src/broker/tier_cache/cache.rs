@@ -64,7 +64,7 @@ pub(crate) struct DownloadPlan {
     pub(crate) blocks: Vec<DataBlock>,
     /// Whether a reader is expected to continue after these offsets.
     pub(crate) is_sequential: bool,
-    /// Receives a value once the download has its memory, or none if its readers have left.
+    /// Receives a value once the download has its memory, or none if it is no longer needed.
     pub(crate) turn: Receiver<()>,
 }
 
@@ -257,8 +257,19 @@ impl TierCache {
 
     /// Removes expired entries, and starts the downloads whose turn has come. Returns the groups
     /// that still wait for memory. Their fetches must read again, or they count as gone.
-    pub(crate) fn tick(&mut self, now: Monotonic) -> Vec<GroupId> {
-        self.entries.retain(|_, entry| !entry.is_expired(now));
+    ///
+    /// `topic_start` returns a source's first readable offset, or `None` once its leadership has
+    /// ended. Entries that no fetch can read are removed too.
+    pub(crate) fn tick(
+        &mut self,
+        now: Monotonic,
+        topic_start: impl Fn(CacheSource) -> Option<Offset>,
+    ) -> Vec<GroupId> {
+        self.entries.retain(|(source, _), entry| {
+            let is_readable = topic_start(*source).is_some_and(|start| start < entry.end);
+            // A running download uses its memory until it ends.
+            matches!(entry.state, EntryState::Downloading) || is_readable && !entry.is_expired(now)
+        });
         let mut queue = std::mem::take(&mut self.queue);
         queue.retain(|download| self.entry_of(*download).is_some());
         self.queue = queue;
@@ -432,19 +443,25 @@ impl TierCache {
         }
     }
 
-    /// Takes memory, and evicts for it the ranges whose protection has ended first.
+    /// Takes memory, and evicts for it the ranges whose protection has ended first. If a fetch
+    /// waits for memory, read-ahead is evicted too, the most recently requested first.
     fn reserve(&mut self, bytes: u64, now: Monotonic) -> Option<Credit> {
         while self.memory.free() < bytes {
-            let evictable = self
+            let ready = self
                 .entries
                 .iter()
                 .filter_map(|(key, entry)| match &entry.state {
-                    EntryState::Ready(ready) if ready.safe_until <= now => {
-                        Some((ready.safe_until, *key))
-                    }
+                    EntryState::Ready(ready) => Some((*key, entry, ready.safe_until)),
                     _ => None,
                 });
-            let (_, key) = evictable.min()?;
+            let unprotected = ready
+                .clone()
+                .filter(|(_, _, safe_until)| *safe_until <= now);
+            let read_ahead =
+                ready.filter(|(_, entry, _)| !entry.has_reader() && !self.queue.is_empty());
+            let (key, ..) = unprotected
+                .min_by_key(|(_, _, safe_until)| *safe_until)
+                .or_else(|| read_ahead.max_by_key(|(_, entry, _)| entry.download_id))?;
             self.entries.remove(&key);
         }
         self.memory.try_take(bytes)

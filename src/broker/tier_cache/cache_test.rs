@@ -36,6 +36,8 @@ struct Fixture {
     blocks: Vec<DataBlock>,
     planned: Vec<(Download, DownloadPlan)>,
     now: Monotonic,
+    /// Returns a group's topic start, or `None` if its leadership has ended.
+    topic_start: fn(GroupId) -> Option<Offset>,
 }
 
 impl Fixture {
@@ -58,6 +60,7 @@ impl Fixture {
             blocks: blocks.collect(),
             planned: Vec::new(),
             now: Monotonic::default(),
+            topic_start: |_| Some(Offset(0)),
         }
     }
 
@@ -85,7 +88,8 @@ impl Fixture {
     /// Lets time pass, completes the downloads that have memory, and returns what they cover.
     fn download_after(&mut self, seconds: u64) -> Vec<(u64, Range<i64>)> {
         self.now = self.now + Duration::from_secs(seconds);
-        self.cache.tick(self.now);
+        self.cache
+            .tick(self.now, |source| (self.topic_start)(source.group));
         while let downloads @ [_, ..] = &self.cache.take_unstarted()[..] {
             for &download in downloads {
                 let plan =
@@ -185,6 +189,37 @@ fn batches_larger_than_the_cache_take_turns_and_an_unread_one_stays_for_30_s() {
     assert_eq!(fixture.download_after(0), []);
     assert_eq!(fixture.read(3, 1), None);
     assert_eq!(fixture.download_after(0), [(4, 0..1)]);
+}
+
+#[test]
+fn a_large_batch_does_not_wait_for_the_read_ahead_of_another_reader() {
+    let mut fixture = Fixture::new(0..100, BLOCK_BYTES);
+    fixture.blocks[99].bytes = 22 * BLOCK_BYTES;
+    for offset in [0, 1] {
+        assert_eq!(fixture.read(1, offset), None);
+        fixture.download_after(0);
+        assert!(fixture.read(1, offset).is_some());
+    }
+    assert_eq!(fixture.read(2, 99), None);
+    assert_eq!(fixture.download_after(0), [(2, 99..100)]);
+    // Only the ranges that are furthest from their reader have made room.
+    assert_eq!(fixture.read(1, 5), Some(vec![5, 6]));
+    assert_eq!(fixture.read(1, 7), None);
+}
+
+#[test]
+fn a_range_that_no_fetch_can_read_gives_up_its_memory_and_its_turn() {
+    let after_elections = |group: GroupId| (group.0 == 3).then_some(Offset(0));
+    let after_trims = |group: GroupId| Some(Offset(i64::from(group.0 != 3)));
+    for topic_start in [after_elections, after_trims] {
+        let mut fixture = Fixture::new(0..100, 100 * BLOCK_BYTES);
+        for group in 1..=3 {
+            assert_eq!(fixture.read(group, 0), None);
+        }
+        assert_eq!(fixture.download_after(0), [(1, 0..1)]);
+        fixture.topic_start = topic_start;
+        assert_eq!(fixture.download_after(0), [(3, 0..1)]);
+    }
 }
 
 #[test]

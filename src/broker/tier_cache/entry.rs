@@ -11,8 +11,8 @@ use corelog_rt::local::Sender;
 use super::DownloadedRange;
 use crate::Error;
 
-/// How long an unread range is safe from eviction. Otherwise many readers would evict each other's
-/// ranges for ever. It is also the longest turn of a reader, from its first read.
+/// How long a requested but unread range is safe from eviction. Otherwise many readers would evict
+/// each other's ranges for ever. It is also the longest turn of a reader, from its first read.
 pub(super) const TURN_MAX: Duration = Duration::from_secs(30);
 /// How long a range stays safe after a sequential reader has read a part of it.
 const PARTIAL_READ_GRACE: Duration = Duration::from_secs(5);

@@ -27,11 +27,7 @@ pub(super) async fn run(core: Rc<Core>) {
         let now = core.rt.now();
         if now >= tick_due {
             tick_due = now + TICK_INTERVAL;
-            core.run(|shard, effects| {
-                for group in shard.tier_cache().tick(now) {
-                    shard.wake_fetches(group, effects);
-                }
-            });
+            core.run(|shard, effects| shard.tick_tier_cache(now, effects));
         }
         let requested = has_unstarted.notified();
         if with_cache(&core, |cache| cache.is_empty()) {
