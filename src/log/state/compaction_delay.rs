@@ -30,11 +30,18 @@ pub(crate) struct CompactionDelay {
     is_exhausted: bool,
     /// Whether the waiting pass omits the records that arrive during its wait.
     is_range_fixed: bool,
+    /// Whether the next pass has records that have already waited for the current copy.
+    is_next_pass_exempt: bool,
 }
 
 impl CompactionDelay {
     /// Records a request of the copying replica, which extends the delay.
     pub(crate) fn renew(&mut self, now: Monotonic) {
+        if now >= self.expires_at {
+            // A new copy begins. An exhausted wait stays so, or restarts could fill the disk.
+            self.is_next_pass_exempt = false;
+            self.is_range_fixed = false;
+        }
         self.last_request = now;
         self.expires_at = now + SILENCE_MAX;
     }
@@ -47,7 +54,7 @@ impl CompactionDelay {
     /// Returns whether a due pass must wait. Once it has waited long enough, no renewal makes it
     /// wait again.
     pub(crate) fn delays_pass(&mut self, now: Monotonic, log_bytes: u64) -> bool {
-        if now >= self.expires_at || self.is_exhausted {
+        if now >= self.expires_at || self.is_exhausted || self.is_next_pass_exempt {
             return false;
         }
         let (since, initial_bytes) = *self.waiting.get_or_insert((now, log_bytes));
@@ -66,7 +73,9 @@ impl CompactionDelay {
     /// each wait would begin with a larger log than the last.
     pub(crate) fn record_pass(&mut self) {
         self.waiting = None;
-        self.is_exhausted &= std::mem::take(&mut self.is_range_fixed);
+        self.is_next_pass_exempt = self.is_exhausted && self.is_range_fixed;
+        self.is_exhausted = false;
+        self.is_range_fixed = false;
     }
 }
 
@@ -108,6 +117,16 @@ mod tests {
         check(&mut delay, &[(21, 110, false)]);
         delay.record_pass();
         check(&mut delay, &[(22, 10, true)]);
+    }
+
+    #[test]
+    fn a_later_copy_gets_a_whole_wait() {
+        let mut delay = CompactionDelay::default();
+        check(&mut delay, &[(1, 100, true)]);
+        delay.record_fixed_range();
+        check(&mut delay, &[(20, 200, false)]);
+        delay.record_pass();
+        check(&mut delay, &[(900, 110, true)]);
     }
 
     #[test]
