@@ -77,7 +77,7 @@ pub(super) async fn run(core: Rc<Core>) {
     loop {
         let slot = slots.take(1).await;
         let group = next_leader(&core, Chore::Upload).await;
-        let bytes = with_leader(&core, group, |leader| leader.uncut_bytes()).unwrap_or(0);
+        let bytes = with_leader(&core, group, |leader| leader.bytes_awaiting_object()).unwrap_or(0);
         if bytes < BACKLOG_OBJECTS * options.object_bytes_max {
             let object_bytes = bytes.min(options.object_bytes_max);
             spacing.wait_for_turn(&core, object_bytes).await;

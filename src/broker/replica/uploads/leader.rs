@@ -176,7 +176,7 @@ impl UploadingLeader<'_, '_> {
     }
 
     /// Returns the approximate size of the stable records that no object has yet.
-    pub(crate) fn uncut_bytes(&self) -> u64 {
+    pub(crate) fn bytes_awaiting_object(&self) -> u64 {
         let offsets = self.objects_end()..self.replica.partition.last_stable();
         self.log
             .estimate_bytes(self.replica.assignment.group, offsets)
