@@ -119,14 +119,20 @@ impl HealthChecker<'_> {
         true
     }
 
-    /// Returns whether `node` has the slow disk, and health has withdrawn its positive verdict.
+    /// Returns whether `node` has the slow disk, and health now names it as a problem.
     /// Such a disk may keep up at first, and fall behind retention later.
     async fn is_slow_and_reported(&self, node: &ClusterNode, queried_node: &ClusterNode) -> bool {
         if !self.victim.is_faulty_node(node) || !matches!(self.victim.fault, Fault::SlowDisk(..)) {
             return false;
         }
         let health = terminal(self.bed, queried_node).health().await;
-        health.is_ok_and(|health| !health.is_healthy())
+        health.is_ok_and(|health| {
+            let partitions = health.unhealthy_partitions.iter();
+            let out_of_sync = partitions.flat_map(|partition| &partition.out_of_sync);
+            let with_problem = health.problems.iter().filter_map(|finding| finding.node);
+            let mut named = out_of_sync.map(|replica| replica.node).chain(with_problem);
+            !health.is_healthy() && named.any(|named| named == node.id)
+        })
     }
 
     /// Runs `cluster may-stop` for a random node, and returns whether the node may stop.

@@ -115,6 +115,21 @@ impl HealthAdvice {
         node_id.is_some()
     }
 
+    /// Runs only the suggested trims of `topic`. Returns whether there were any.
+    pub(super) async fn run_suggested_trims(
+        mut self,
+        scenario: &UnguardedScenario,
+        topic: WorkloadTopic,
+    ) -> bool {
+        let prefix = format!("corelog topic trim {} ", topic.name());
+        let is_trim = |command: &String| command.starts_with(&prefix);
+        self.problems
+            .retain(|finding| finding.command.as_ref().is_some_and(is_trim));
+        self.text.clear();
+        self.run_suggested_commands(scenario).await;
+        !self.problems.is_empty()
+    }
+
     /// Runs the commands that the problems suggest for a running cluster. Drains at most one node.
     ///
     /// # Panics

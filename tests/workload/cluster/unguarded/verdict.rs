@@ -253,7 +253,7 @@ async fn check_writable_despite_corruption(scenario: &UnguardedScenario, topic: 
 /// Afterwards the dead node may start again.
 ///
 /// Only a node with a blank disk may wait for the dead one, until the operator runs the command
-/// that health suggests.
+/// that health suggests. A lost object needs the operator too, whether or not a node is dead.
 async fn check_without_dead_node(scenario: &UnguardedScenario) {
     let Some(dead) = scenario.ledger.with(|ledger| ledger.dead_node) else {
         return;
@@ -295,16 +295,8 @@ async fn trim_lost_objects(scenario: &UnguardedScenario, unserved: &[UnservedTop
         {
             continue;
         }
-        let prefix = format!("corelog topic trim {} -p 0 -o ", topic.name());
         let advice = HealthAdvice::collect(scenario).await;
-        for finding in &advice.problems {
-            let command = finding.command.as_deref().unwrap_or_default();
-            if let Some(before) = command.strip_prefix(prefix.as_str()) {
-                let before = Offset(before.parse().expect("an offset"));
-                retention::trim_before(scenario, *topic, before).await;
-                has_trimmed = true;
-            }
-        }
+        has_trimmed |= advice.run_suggested_trims(scenario, *topic).await;
     }
     has_trimmed
 }
