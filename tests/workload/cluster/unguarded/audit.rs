@@ -200,7 +200,11 @@ fn weaken_claims(scenario: &UnguardedScenario, topics: &[WorkloadTopic], disks: 
                     let dropped = local_starts
                         .iter()
                         .filter(|(disk, (start, _))| offset < Some(*start) && !disk.contains(id));
-                    let through_replica = dropped.map(|(_, (_, claim))| *claim).max();
+                    // The replica's objects may be those of the other history.
+                    let through_replica = dropped
+                        .map(|(_, (_, claim))| *claim)
+                        .max()
+                        .filter(|_| !ledger.shares_offset(id));
                     claim = claim.max(through_replica).max(Some(RecordClaim::OnDisk));
                 }
                 ledger.weaken_claim(id, claim.unwrap_or(RecordClaim::Nothing));

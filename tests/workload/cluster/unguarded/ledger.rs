@@ -326,6 +326,16 @@ impl ClaimLedger {
         }
     }
 
+    /// Returns whether a record's partition may have two histories, and another record was
+    /// acknowledged at its offset. No replica can serve both.
+    pub(super) fn shares_offset(&self, id: RecordId) -> bool {
+        let record = &self.records[id as usize];
+        let has_offset =
+            |other: &&TrackedRecord| (other.topic, other.offset) == (record.topic, record.offset);
+        self.partitions[record.topic as usize].may_have_two_histories
+            && self.records.iter().filter(has_offset).count() > 1
+    }
+
     /// Returns the records of a topic whose effective claim is at least `claim_min`.
     pub(super) fn owed_records(
         &self,
