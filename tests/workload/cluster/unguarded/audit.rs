@@ -41,8 +41,9 @@ struct DiskRecords {
 impl DiskRecords {
     /// Scans the journals and topic files on a node's disk for records.
     fn scan(scenario: &UnguardedScenario, node: &ClusterNode) -> Self {
+        let journals = find_in_journals(node, scenario.seed);
         let mut records = Self {
-            journals: find_in_journals(node, scenario.seed),
+            journals: journals.records,
             ..Self::default()
         };
         let topics = WorkloadTopic::ALL.into_iter();
@@ -60,7 +61,36 @@ impl DiskRecords {
             };
             marks.extend(find_in_file(&file));
         }
+        scenario
+            .ledger
+            .with(|ledger| records.separate_unfinished_writes(ledger, node.id, &journals.log_ends));
         records
+    }
+
+    /// Counts the records behind the end of a new replica's intact log as incoming. A large batch
+    /// reaches its segment before the journal refers to it, and a replica that is killed in between
+    /// has never acknowledged it.
+    fn separate_unfinished_writes(
+        &mut self,
+        ledger: &ClaimLedger,
+        node: NodeId,
+        log_ends: &[(TopicId, Offset)],
+    ) {
+        let is_unfinished = |id: &RecordId| {
+            ledger.records.get(*id as usize).is_some_and(|record| {
+                let partition = &ledger.partitions[record.topic as usize];
+                let ends = log_ends
+                    .iter()
+                    .filter(|(topic, _)| *topic == partition.key.topic);
+                ends.max()
+                    .is_some_and(|(_, end)| record.offset >= Some(*end))
+                    && !partition.assignment.replicas.contains(&node)
+                    && !partition.quorum.has_corruption()
+                    && !ledger.forked_nodes.contains(&node)
+            })
+        };
+        self.incoming
+            .extend(self.segments.extract_if(.., is_unfinished));
     }
 
     /// Returns whether any file on the disk holds the record.
@@ -324,7 +354,7 @@ pub(super) fn check_removal(scenario: &UnguardedScenario, node_id: NodeId, remov
     // The journals come last, because each scan needs a simulation of its own.
     for node in nodes {
         if !missing.is_empty() {
-            missing = &missing - &find_in_journals(&node, scenario.seed);
+            missing = &missing - &find_in_journals(&node, scenario.seed).records;
         }
     }
     let site = removal.site;

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use corelog_base::{CoreId, TopicId};
+use corelog_base::{CoreId, Offset, TopicId};
 use corelog_sim::{FileSnapshot, Host, Sim, SimOptions};
 use corelog_simkafka::{SimBucket, SimNode};
 use corelog_tier::{IndexObject, ObjectKind, parse_object_key, topic_directory};
@@ -97,12 +97,21 @@ pub(super) fn topic_files(host: &Host, topic: TopicId) -> Vec<FileSnapshot> {
     host.disk(|disk| disk.snapshot_files_below(&topic_dir(topic)))
 }
 
+/// What a start would find in the journals of one disk.
+#[derive(Default)]
+pub(super) struct JournalContents {
+    /// The records in live entries.
+    pub records: RecordIds,
+    /// The end of each topic's log that has no corruption.
+    pub log_ends: Vec<(TopicId, Offset)>,
+}
+
 /// Returns the records that the node would recover from its journals at a start.
 ///
 /// Journal files also contain released frames, so this runs the log's scan on a copy of the disk,
 /// in a separate simulation. That simulation gets the run's `seed`, because a panic prints the seed
 /// of the latest one.
-pub(super) fn find_in_journals(node: &SimNode, seed: u64) -> RecordIds {
+pub(super) fn find_in_journals(node: &SimNode, seed: u64) -> JournalContents {
     let journals = node.journals();
     let snapshot = node.host.disk(|disk| disk.snapshot());
     let sim = Sim::new(seed, SimOptions::default());
@@ -110,17 +119,24 @@ pub(super) fn find_in_journals(node: &SimNode, seed: u64) -> RecordIds {
     copy.disk(|disk| disk.restore(&snapshot));
     let rt = copy.runtime(CoreId(0));
     let scanning = async move {
-        let mut marks = RecordIds::new();
+        let mut contents = JournalContents::default();
         if let Ok(scan) = corelog_log::scan(&rt, Path::new(DATA_DIR), &journals).await {
             let entries = scan.groups().iter().flat_map(|group| &group.entries);
-            entries.for_each(|entry| marks.extend(find_in_bytes(&entry.data)));
+            entries.for_each(|entry| contents.records.extend(find_in_bytes(&entry.data)));
+            let intact = scan
+                .groups()
+                .iter()
+                .filter(|group| group.corruption.is_empty());
+            contents.log_ends = intact
+                .map(|group| (group.topic, group.last().next_offset))
+                .collect();
         }
-        marks
+        contents
     };
     let quiet = tracing::subscriber::NoSubscriber::new();
-    let marks = tracing::subscriber::with_default(quiet, || sim.block_on(&copy, scanning));
+    let contents = tracing::subscriber::with_default(quiet, || sim.block_on(&copy, scanning));
     sim.shut_down();
-    marks
+    contents
 }
 
 #[cfg(test)]
