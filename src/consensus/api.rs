@@ -163,6 +163,9 @@ pub enum ConsensusInput {
     Suspected { node: NodeId },
     /// Another node has become reachable. Its replicas are sent their missing entries at once.
     Reachable { node: NodeId },
+    /// Another node has a new data directory. Its replicas keep their ids, but not the logs for
+    /// which they may have been refused: see [`ConsensusOutput::Contradicted`].
+    DirectoryReplaced { node: NodeId },
     /// Proposes one entry for the leader to append. A refusal is reported by
     /// [`ConsensusOutput::ProposalRefused`].
     Propose {

@@ -4,7 +4,8 @@
 //! which history is correct, so a voter discards nothing. It keeps its log and drops all messages
 //! of that leader, including vote requests. If a quorum shares the voter's history, it elects its
 //! own leader. Either way, the refusal lasts until an operator removes one of the two from the
-//! group: their logs may match by index and term, and still hold different records.
+//! group, or gives it an empty directory: their logs may match by index and term, and still hold
+//! different records.
 //!
 //! Logs are compared by index and term. A backup that was restored undetected could elect a leader
 //! for the same term a second time, and the two histories would be spliced silently. So the first
@@ -53,6 +54,11 @@ impl ContradictionGuard {
     /// Returns the id of the most recently refused leader.
     pub(crate) fn last_refused(&self) -> Option<u64> {
         self.refused_leaders.last().copied()
+    }
+
+    /// Stops refusing a replica whose conflicting log is gone.
+    pub(crate) fn end_refusal(&mut self, replica_id: u64) {
+        self.refused_leaders.retain(|id| *id != replica_id);
     }
 
     /// Stops refusing the replicas that are no longer among `members`.

@@ -115,6 +115,7 @@ impl Consensus {
             ConsensusInput::DiskStuck(is_stuck) => self.set_disk_stuck(now, is_stuck, out),
             ConsensusInput::Unreachable { node } => self.handle_unreachable(now, node, out),
             ConsensusInput::Reachable { node } => self.handle_reachable(now, node, out),
+            ConsensusInput::DirectoryReplaced { node } => self.end_refusals_of(now, node, out),
             ConsensusInput::Suspected { node } => self.handle_suspected(now, node, out),
             ConsensusInput::Propose {
                 group,
@@ -494,6 +495,18 @@ impl Consensus {
                     Ok(())
                 });
             }
+        }
+    }
+
+    /// Makes all groups accept messages from the replicas on `node` again.
+    fn end_refusals_of(&mut self, now: Monotonic, node: NodeId, out: &mut Vec<ConsensusOutput>) {
+        for (group, _) in Vec::from_iter(self.contradicted_groups()) {
+            self.with_engine(now, group, out, |engine, _| {
+                for id in engine.members.ids_on_node(node) {
+                    engine.contradiction.end_refusal(id);
+                }
+                Ok(())
+            });
         }
     }
 

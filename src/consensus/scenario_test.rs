@@ -280,6 +280,7 @@ impl Scenario {
             "resign" => step(ConsensusInput::ResignAll),
             "unreachable" => step(ConsensusInput::Unreachable { node: node(2) }),
             "reachable" => step(ConsensusInput::Reachable { node: node(2) }),
+            "sees-replaced" => step(ConsensusInput::DirectoryReplaced { node: node(2) }),
             "log" => self.print_log(node_index),
             "status" => self.print_voter_statuses(node_index),
             // Prints whether a quorum has recently confirmed this leader.

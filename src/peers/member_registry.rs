@@ -224,7 +224,7 @@ impl MemberRegistry {
     }
 
     /// Returns the valid incarnation of `node`, if known.
-    pub(crate) fn incarnation(&self, node: NodeId) -> Option<u64> {
+    pub fn incarnation(&self, node: NodeId) -> Option<u64> {
         self.with(|state| state.nodes.get(&node)?.incarnation)
     }
 

@@ -154,6 +154,11 @@ impl Broker {
         inbox::handle_reachability_change(&self.0, node, is_reachable);
     }
 
+    /// Notifies this core that `node` has connected with a new data directory.
+    pub fn handle_replaced_directory(&self, node: NodeId) {
+        inbox::handle_replaced_directory(&self.0, node);
+    }
+
     /// Notifies this core that frames sent to `node` may not have arrived.
     pub fn handle_lost_frames(&self, node: NodeId) {
         inbox::handle_lost_frames(&self.0, node);

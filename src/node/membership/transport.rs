@@ -235,7 +235,11 @@ impl PeerTransport {
 
     /// Starts to deliver received frames and connection events to `broker`.
     pub(crate) fn attach(&self, broker: &Broker) {
-        self.peers.attach(BrokerReceiver(broker.clone()));
+        self.peers.attach(BrokerReceiver {
+            broker: broker.clone(),
+            directories: self.directories.clone(),
+            incarnations: Shared::new(BTreeMap::new()),
+        });
     }
 
     /// Stops the directory's counter, and closes all connections.
@@ -306,20 +310,32 @@ fn peer_location(node: &NodeRegistration, address: SocketAddr) -> PeerLocation {
 }
 
 /// Forwards the transport's frames and connection events to the broker.
-struct BrokerReceiver(Broker);
+struct BrokerReceiver {
+    broker: Broker,
+    directories: MemberRegistry,
+    /// The incarnation with which each node last connected to this core.
+    incarnations: Shared<BTreeMap<NodeId, u64>>,
+}
 
 impl FrameReceiver for BrokerReceiver {
     fn receive(&self, frame: ReceivedFrame) {
-        self.0.handle_peer_frame(frame.from, frame.bytes);
+        self.broker.handle_peer_frame(frame.from, frame.bytes);
     }
 
     fn on_reachability_changed(&self, node: NodeId, reach: PeerReachability) {
-        self.0
-            .set_peer_reachable(node, reach == PeerReachability::Connected);
+        let is_connected = reach == PeerReachability::Connected;
+        if is_connected
+            && let Some(current) = self.directories.incarnation(node)
+            && let Some(previous) = self.incarnations.with(|seen| seen.insert(node, current))
+            && previous != current
+        {
+            self.broker.handle_replaced_directory(node);
+        }
+        self.broker.set_peer_reachable(node, is_connected);
     }
 
     fn on_frames_lost(&self, node: NodeId) {
-        self.0.handle_lost_frames(node);
+        self.broker.handle_lost_frames(node);
     }
 }
 
