@@ -242,7 +242,10 @@ pub(crate) fn handle_reachability_change(core: &Rc<Core>, node: NodeId, is_reach
 /// Handles the event that `node` has connected with a new data directory.
 pub(crate) fn handle_replaced_directory(core: &Rc<Core>, node: NodeId) {
     let input = ConsensusInput::DirectoryReplaced { node };
-    core.run(|_, effects| effects.consensus_inputs.push(input));
+    core.run(|shard, effects| {
+        effects.consensus_inputs.push(input);
+        shard.reannounce_sole_leaders(effects);
+    });
 }
 
 /// Handles the event that frames to `node` may have been lost, even if it stayed reachable. The

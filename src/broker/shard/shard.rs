@@ -517,6 +517,24 @@ impl Shard {
         self.leaders.get(group)
     }
 
+    /// Announces each sole replica on this core that leads, although the cache names no leader.
+    ///
+    /// A node with diverged metadata may have announced a higher epoch for its partition. Once that
+    /// node is gone, consensus has no change to report.
+    pub(crate) fn reannounce_sole_leaders(&mut self, effects: &mut Effects) {
+        for (group, replica) in &self.replicas {
+            let leadership = raft_leadership(replica);
+            if replica.assignment.is_sole_replica()
+                && leadership.leader == Some(self.site.node)
+                && self.leaders.get(*group).leader.is_none()
+                && replica.partition().is_ready()
+            {
+                self.leaders.set(*group, leadership);
+                effects.leader_changes.push((*group, leadership));
+            }
+        }
+    }
+
     /// Returns a partition's highest epoch known on this core, even if no leader was elected in it.
     pub(crate) fn highest_epoch(&self, group: GroupId) -> LeaderEpoch {
         let elected = self.leadership(group).epoch;
