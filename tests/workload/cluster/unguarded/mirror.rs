@@ -235,12 +235,12 @@ impl MirrorWorkload {
         node: &ClusterNode,
         read: &BTreeMap<Offset, RecordId>,
     ) {
-        let log_start = match client::fetch_across_tiers(
+        let log_start_at = async |offset| match client::fetch_across_tiers(
             scenario,
             node,
             self.topic,
             Isolation::Uncommitted,
-            Offset(0),
+            offset,
         )
         .await
         {
@@ -251,13 +251,21 @@ impl MirrorWorkload {
             // Without the log start, any missing record may have been deleted.
             _ => Offset(i64::MAX),
         };
-        let checked = self.state.with(|state| {
+        let log_start = log_start_at(Offset(0)).await;
+        let mut checked = self.state.with(|state| {
             let copied = read
                 .values()
                 .filter(|id| state.histories.origins.contains_key(*id));
             state.counts.checked_records += copied.count() as u64;
             state.histories.check_replica(read, log_start)
         });
+        if checked.is_err() && scenario.tiering.is_some() {
+            // The leader serves the bucket, and may have applied a trim before this replica.
+            let log_start = log_start_at(log_start).await;
+            checked = self
+                .state
+                .with(|state| state.histories.check_replica(read, log_start));
+        }
         if let Err(anomaly) = checked {
             scenario.record_violation(format!("{anomaly}, on node {}", node.id));
         }
