@@ -244,14 +244,12 @@ impl MirrorWorkload {
         )
         .await
         {
-            Some(Ok(fetched)) => fetched.log_start,
-            Some(Err(Error::OffsetOutOfRange {
-                start: log_start, ..
-            })) => log_start,
-            // Without the log start, any missing record may have been deleted.
-            _ => Offset(i64::MAX),
+            Some(Ok(fetched)) => Some(fetched.log_start),
+            Some(Err(Error::OffsetOutOfRange { start, .. })) => Some(start),
+            _ => None,
         };
-        let log_start = log_start_at(Offset(0)).await;
+        // Without the log start, any missing record may have been deleted.
+        let log_start = log_start_at(Offset(0)).await.unwrap_or(Offset(i64::MAX));
         let mut checked = self.state.with(|state| {
             let copied = read
                 .values()
@@ -261,7 +259,7 @@ impl MirrorWorkload {
         });
         if checked.is_err() && scenario.tiering.is_some() {
             // The leader serves the bucket, and may have applied a trim before this replica.
-            let log_start = log_start_at(log_start).await;
+            let log_start = log_start_at(log_start).await.unwrap_or(log_start);
             checked = self
                 .state
                 .with(|state| state.histories.check_replica(read, log_start));
