@@ -68,9 +68,11 @@ impl ServerConnection {
             .await;
         };
         let mut responses = std::pin::pin!(responses);
-        let requests = async {
-            zip(self.read_loop(frames), self.dispatch_loop()).await;
+        let reads = async {
+            self.read_loop(frames).await;
+            self.abandon_overdue_requests().await;
         };
+        let requests = or(reads, self.dispatch_loop());
         or(requests, responses.as_mut()).await;
         // After a drain, the started requests are still answered. If the client has disconnected,
         // this returns at once.
@@ -105,6 +107,15 @@ impl ServerConnection {
             self.pipeline.ended().await;
         };
         or(or(expelled, read), ended).await;
+    }
+
+    /// Gives up the requests that have not started in time after the node has ended the connection.
+    /// Each start may wait for a coordinator, so a queue of them could outlast the node's shutdown.
+    async fn abandon_overdue_requests(&self) {
+        self.pipeline.closed_by_node().await;
+        self.rt.sleep(DRAIN_TIMEOUT).await;
+        tracing::warn!(peer = %self.stream.peer_addr(), "closing a connection whose requests did not start within the drain timeout");
+        self.abandon_current_request();
     }
 
     /// Reads the frames of the login and then all further requests, and queues or dispatches each.

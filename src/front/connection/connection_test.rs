@@ -12,7 +12,8 @@ use corelog_rt::{Shared, oneshot};
 use super::budget::ListenerBudget;
 use super::listener::ClientListener;
 use super::options::{
-    ListenerOptions, REQUESTS_IN_FLIGHT_MAX, UNPOOLED_UNSENT_BYTES_MAX, UNSENT_BYTES_MAX,
+    DRAIN_TIMEOUT, ListenerOptions, REQUESTS_IN_FLIGHT_MAX, UNPOOLED_UNSENT_BYTES_MAX,
+    UNSENT_BYTES_MAX,
 };
 use super::service::{
     Reply, RequestFrame, RequestOrdering, RequestService, ResponseFrame, Started, Task,
@@ -68,6 +69,7 @@ fn reply(name: &str, credit: Option<corelog_rt::Credit>) -> Reply {
 /// The first byte of a request selects its behaviour:
 ///
 /// - `p` runs concurrently, and waits for the test.
+/// - `v` runs concurrently, but its start waits for the test, like a transaction's verification.
 /// - `w` runs exclusively, and waits for the test.
 /// - `0` runs concurrently, and has no response.
 /// - `x` closes the connection.
@@ -76,14 +78,14 @@ fn reply(name: &str, credit: Option<corelog_rt::Credit>) -> Reply {
 impl RequestService for EchoService {
     fn ordering(&self, frame: &[u8]) -> RequestOrdering {
         match frame.first() {
-            Some(b'p' | b'0') => RequestOrdering::Concurrent,
+            Some(b'p' | b'v' | b'0') => RequestOrdering::Concurrent,
             _ => RequestOrdering::Exclusive,
         }
     }
 
     fn start(&self, frame: RequestFrame) -> Task<Started> {
         let name = String::from_utf8_lossy(&frame.bytes).trim_end().to_owned();
-        let Some(kind @ (b'p' | b'w')) = name.bytes().next() else {
+        let Some(kind @ (b'p' | b'v' | b'w')) = name.bytes().next() else {
             self.0.with(|requests| requests.started.push(name.clone()));
             return Box::pin(async move {
                 Started::Done(match name.as_bytes() {
@@ -426,6 +428,28 @@ fn accept_backs_off_and_goes_on() {
     assert_received(&client, "");
     setup.rt.advance(SECOND);
     assert_received(&client, "a;");
+}
+
+#[test]
+fn a_drain_gives_up_requests_that_do_not_start() {
+    let setup = EchoFixture::new();
+    let staying = setup.rt.dial();
+    let leaving = setup.rt.dial();
+    send(&staying, &["v1", "v2", "p3"]);
+    send(&leaving, &["v4", "p5"]);
+    leaving.close();
+    let listener = setup.listener.clone();
+    setup
+        .rt
+        .handle()
+        .spawn(async move { listener.drain().await });
+    setup.rt.advance(DRAIN_TIMEOUT - SECOND);
+    setup.complete("v1");
+    assert_eq!(setup.listener.counters().connections_open, 2);
+    setup.rt.advance(SECOND);
+    assert_eq!(setup.listener.counters().connections_open, 0);
+    assert_received(&staying, "v1;");
+    assert_eq!(setup.started(), ["v1", "v4", "v2"]);
 }
 
 #[test]

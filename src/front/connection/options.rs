@@ -57,7 +57,8 @@ pub(crate) const SEND_BYTES_MAX: u64 = 1 << 20;
 /// later.
 pub(crate) const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How long a connection may take to finish its started requests when the broker stops.
+/// How long a connection may take to start its queued requests once the node has ended it, as at a
+/// shutdown. It gets another such period to finish them.
 pub(crate) const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long a TLS connection waits for its socket to accept the `close_notify` alert.

@@ -146,7 +146,8 @@ pub(crate) trait RequestService: 'static {
     fn charge_quotas(&self, _frame: &[u8]) {}
 
     /// Starts a request. The future may be dropped when the client disconnects, except that a
-    /// request with [`RequestOrdering::Concurrent`] continues regardless.
+    /// request with [`RequestOrdering::Concurrent`] continues. That one is only dropped some
+    /// seconds after the node has ended the connection, and may then have been executed in part.
     fn start(&self, frame: RequestFrame) -> Task<Started>;
 
     /// Handles a request with [`RequestOrdering::OutOfBand`] immediately. A protocol without

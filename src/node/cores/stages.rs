@@ -73,7 +73,11 @@ pub(crate) enum CoreCommand {
     HandOver,
     /// Keeps the listeners open while clients still come to learn the new leaders.
     Linger,
-    /// Completes the requests in flight, and closes the log. Nothing acknowledged is lost.
+    /// Closes the client listeners, and completes the requests in flight.
+    DrainListeners,
+    /// Refuses new jobs, and waits for the running ones.
+    DrainJobs,
+    /// Closes the peer transport and the log, and ends the core. Nothing acknowledged is lost.
     Stop,
 }
 
@@ -90,6 +94,8 @@ pub(crate) enum CoreReport {
     HandedOver,
     /// Confirms [`CoreCommand::Linger`].
     Lingered,
+    /// Confirms [`CoreCommand::DrainListeners`] or [`CoreCommand::DrainJobs`].
+    Drained,
     /// The statistics that a serving core sends once per second, without a command.
     CoreStats(CoreId, Box<CoreStats>),
     Stopped,
@@ -311,6 +317,10 @@ async fn execute_command(
         }
         (CoreCommand::HandOver, stage) => Ok((hand_over(stage).await, CoreReport::HandedOver)),
         (CoreCommand::Linger, stage) => Ok((linger(stage).await, CoreReport::Lingered)),
+        (CoreCommand::DrainListeners, stage) => {
+            Ok((drain_listeners(stage).await, CoreReport::Drained))
+        }
+        (CoreCommand::DrainJobs, stage) => Ok((drain_jobs(stage).await, CoreReport::Drained)),
         (CoreCommand::Stop, stage) => {
             stop_core(stage).await?;
             Ok((CoreStage::Idle, CoreReport::Stopped))
@@ -543,17 +553,28 @@ async fn linger(stage: CoreStage) -> CoreStage {
     stage
 }
 
-/// Drains the listeners and the broker, then closes the transport and the log.
+/// Closes the client listeners, if they are open, and waits for their requests.
+async fn drain_listeners(stage: CoreStage) -> CoreStage {
+    if let CoreStage::Serving(.., listeners) = &stage {
+        listeners.drain().await;
+    }
+    stage
+}
+
+/// Makes the broker refuse new work, and waits for its jobs.
+async fn drain_jobs(stage: CoreStage) -> CoreStage {
+    if let CoreStage::Started(broker, _) | CoreStage::Serving(broker, ..) = &stage {
+        broker.drain().await;
+    }
+    stage
+}
+
+/// Closes the transport, and then the log.
 async fn stop_core(stage: CoreStage) -> Result<(), Error> {
-    let (broker, transport) = match stage {
-        CoreStage::Idle | CoreStage::Opened(..) => return Ok(()),
-        CoreStage::Started(broker, transport) => (broker, transport),
-        CoreStage::Serving(broker, transport, listeners) => {
-            listeners.drain().await;
-            (broker, transport)
-        }
+    let (CoreStage::Started(broker, transport) | CoreStage::Serving(broker, transport, _)) = stage
+    else {
+        return Ok(());
     };
-    broker.drain().await;
     if let Some(transport) = transport {
         transport.close().await;
     }

@@ -239,15 +239,17 @@ impl<'a> Supervisor<'a> {
     /// Shuts down all cores: transfers leaderships, stops accepting, completes the requests in
     /// flight, then flushes and closes the logs.
     ///
+    /// All cores finish a step before any begins the next. Requests and jobs send messages to other
+    /// cores, and each message to a core that has ended would cost a whole timeout.
+    ///
     /// # Errors
     /// If a core fails. Acknowledged records are safe in any case.
     pub(crate) async fn stop(&mut self) -> Result<(), Error> {
         self.broadcast(|| CoreCommand::HandOver).await?;
         self.broadcast(|| CoreCommand::Linger).await?;
-        for core in 0..self.command_senders.len() {
-            self.send_command(core, CoreCommand::Stop)?;
-        }
-        self.await_replies(self.command_senders.len()).await?;
+        self.broadcast(|| CoreCommand::DrainListeners).await?;
+        self.broadcast(|| CoreCommand::DrainJobs).await?;
+        self.broadcast(|| CoreCommand::Stop).await?;
         self.machine.join_cores();
         if let Some(marker) = self.power_loss_marker.take() {
             marker.mark_clean_shutdown(self.rt).await;

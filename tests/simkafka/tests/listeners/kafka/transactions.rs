@@ -13,7 +13,9 @@ use corelog_wire::kafka::{
     WritableTxnMarkerTopic, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
 
-use crate::fixtures::node::{Client, TestNode, check, values};
+use crate::fixtures::node::{
+    Client, TestNode, check, decode_produce_result, produce_request, values,
+};
 
 const NOW: TimestampMs = TimestampMs(1_700_000_000_000);
 
@@ -336,4 +338,40 @@ fn deleted_records_hold_no_reader_up() {
         let values = values(records.records.bytes().unwrap());
         assert_eq!(values[0], (1, "x".to_owned()));
     });
+}
+
+#[test]
+fn a_stop_answers_the_queued_batches_for_another_core_at_once() {
+    const BATCHES: i32 = 16;
+    // One of the two cores owns the partition, and only the other has a client.
+    for core in 0..2 {
+        check(move |node| async move {
+            let topic = node.create_topic("t", &[]).await;
+            write(&node, topic, transactional(7, 0, 0, "v"))
+                .await
+                .unwrap();
+            let mut client = node.client(core).await;
+            let requests = || node.kafka_listener(core).counters().requests;
+            let expected_requests = requests() + BATCHES as u64;
+            for sequence in 1..=BATCHES {
+                let batch = transactional(7, 0, sequence, "v");
+                let mut request = produce_request("t", TopicId::ZERO, 0, &batch);
+                request.transactional_id = Some("id");
+                client.send(9, &request).await;
+            }
+            while requests() < expected_requests {
+                node.runtime().sleep(Duration::from_micros(1)).await;
+            }
+            let elapsed = node.stop().await;
+            assert!(elapsed < Duration::from_secs(1), "{elapsed:?}");
+            for offset in 1..=i64::from(BATCHES) {
+                let frame = client.read_frame().await.expect("a response");
+                // The header has the correlation id, and no tagged fields.
+                assert_eq!(
+                    decode_produce_result(&frame[5..]),
+                    (ErrorCode::NONE, offset)
+                );
+            }
+        });
+    }
 }
