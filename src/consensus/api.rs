@@ -161,7 +161,8 @@ pub enum ConsensusInput {
     /// Another node is reachable, but one of its cores may be unresponsive. Quiesced followers wake
     /// up to check their leaders on that node.
     Suspected { node: NodeId },
-    /// Another node has become reachable. Its replicas are sent their missing entries at once.
+    /// Another node has become reachable. Its replicas are sent their missing entries at once. Must
+    /// come before that node's messages: see `contradiction.rs`.
     Reachable { node: NodeId },
     /// Another node has a new data directory. Its replicas keep their ids, but not the logs for
     /// which they may have been refused: see [`ConsensusOutput::Contradicted`].

@@ -9,7 +9,8 @@
 //!
 //! Logs are compared by index and term. A backup that was restored undetected could elect a leader
 //! for the same term a second time, and the two histories would be spliced silently. So the first
-//! candidate after a start skips a random number of terms.
+//! candidate after a start skips a random number of terms. A leaderless replica does the same
+//! after a member's node has connected, because that member may have forgotten its vote.
 //!
 //! A learner is different, because no acknowledgement depends on it. A leader without other voters
 //! may lose the end of its log with the durability *written*. So a learner is rebuilt from a
@@ -24,8 +25,7 @@ use crate::validation::TERM_MAX;
 
 /// The most contradicting leaders that a replica refuses at a time. A group has fewer voters.
 const REFUSED_LEADERS_MAX: usize = 16;
-/// The exclusive upper bound on the random number of terms that the first candidate after a start
-/// skips.
+/// The exclusive upper bound on the random number of terms that a candidate skips.
 pub const SKIPPED_TERMS_MAX: u64 = 1024;
 
 /// The state that keeps a replica from mixing its log with a conflicting history.
@@ -33,8 +33,8 @@ pub const SKIPPED_TERMS_MAX: u64 = 1024;
 pub(crate) struct ContradictionGuard {
     /// The replica ids of the leaders that contradicted committed entries, newest last.
     refused_leaders: Vec<u64>,
-    /// Whether the log may come from an undetected backup. Cleared once the replica has followed a
-    /// leader or requested votes.
+    /// Whether this log or a peer's may come from an undetected backup. Cleared once the replica
+    /// has followed a leader or requested votes.
     may_be_outdated: bool,
 }
 
@@ -44,6 +44,11 @@ impl ContradictionGuard {
             refused_leaders: Vec::new(),
             may_be_outdated,
         }
+    }
+
+    /// Makes the next candidacy skip terms, unless a leader appears first.
+    pub(crate) fn suspect_restored_member(&mut self) {
+        self.may_be_outdated = true;
     }
 
     /// Returns whether all messages from this replica are dropped.
@@ -69,12 +74,22 @@ impl ContradictionGuard {
 }
 
 impl GroupEngine {
-    /// Raises the term by a random amount if this is the first candidacy of a possibly outdated
-    /// log. Called after each input, before a new term is stored or sent.
-    pub(crate) fn skip_terms(&mut self, random: &mut Random) {
+    /// Returns whether this replica has no leader. One at term 0 doesn't count, so that the leader
+    /// epochs of a new group start low.
+    pub(crate) fn may_have_missed_an_election(&self) -> bool {
+        let raft = &self.raw_node.raft;
+        raft.leader_id == raft::INVALID_ID && raft.term > 0
+    }
+
+    /// Raises the term by a random amount if a candidacy begins while a log may be outdated. Called
+    /// after each input, before a new term is stored or sent. `previous_term` is from before the
+    /// input.
+    pub(crate) fn skip_terms(&mut self, previous_term: u64, random: &mut Random) {
         let raft = &mut self.raw_node.raft;
-        let is_candidate = raft.state == raft::StateRole::Candidate;
-        if self.contradiction.may_be_outdated && is_candidate {
+        // A running candidacy keeps its term, because its votes count only for that term.
+        let is_new_candidate =
+            raft.state == raft::StateRole::Candidate && raft.term != previous_term;
+        if self.contradiction.may_be_outdated && is_new_candidate {
             raft.term = TERM_MAX.min(raft.term + random.below(SKIPPED_TERMS_MAX));
             let term = raft.term;
             // raft-rs has already queued the vote requests, with the term from before the skip.
@@ -84,7 +99,8 @@ impl GroupEngine {
                 .filter(|message| message.get_msg_type() == MessageType::MsgRequestVote);
             requests.for_each(|request| request.term = term);
         }
-        self.contradiction.may_be_outdated &= !is_candidate && raft.leader_id == raft::INVALID_ID;
+        self.contradiction.may_be_outdated &=
+            !is_new_candidate && raft.leader_id == raft::INVALID_ID;
     }
 
     /// Handles a `leader` of `term` whose entries conflict with locally committed ones. A voter

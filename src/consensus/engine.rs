@@ -222,9 +222,9 @@ impl GroupEngine {
         if self.fast_path.is_some() {
             return;
         }
-        self.skip_terms(random);
-        let current = self.leadership();
         let previous = self.election_timeout.drawn_for;
+        self.skip_terms(previous.term, random);
+        let current = self.leadership();
         if current != previous {
             self.schedule.needs_reclassifying = true;
             let jitter = random.below(ELECTION_TICKS as u64) as usize;

@@ -483,15 +483,19 @@ impl Consensus {
         }
     }
 
-    /// Makes local leaders resume replication to `node`.
+    /// Makes local leaders resume replication to `node`, and leaderless replicas skip terms.
     fn handle_reachable(&mut self, now: Monotonic, node: NodeId, out: &mut Vec<ConsensusOutput>) {
         for group in self.replicated_groups() {
             let engine = self.groups.get(&group);
-            if engine.is_some_and(|engine| {
-                engine.is_leader() && engine.members.ids_on_node(node).next().is_some()
-            }) {
+            let engine = engine.filter(|engine| engine.members.ids_on_node(node).next().is_some());
+            if engine.is_some_and(|engine| engine.is_leader()) {
                 self.with_engine(now, group, out, |engine, _| {
                     engine.resume_replication_to(node);
+                    Ok(())
+                });
+            } else if engine.is_some_and(|engine| engine.may_have_missed_an_election()) {
+                self.with_engine(now, group, out, |engine, _| {
+                    engine.contradiction.suspect_restored_member();
                     Ok(())
                 });
             }

@@ -240,8 +240,8 @@ pub(crate) fn open_replica(
 /// left of the group.
 ///
 /// This works because a group uses less than one term per second. It may not hold soon after the
-/// group's last recovery, because restarts skip terms. Seconds count from 2024, so that they fit a
-/// leader epoch. Version 0.1.0 counted the minutes since 1970, which are fewer by now.
+/// group's last recovery, because candidates skip terms. Seconds count from 2024, so that they fit
+/// a leader epoch. Version 0.1.0 counted the minutes since 1970, which are fewer by now.
 fn term_from_clock(now: TimestampMs) -> Term {
     /// The Unix time of 2024-01-01T00:00:00Z.
     const SECONDS_UNTIL_2024: i64 = 1_704_067_200;
