@@ -29,7 +29,7 @@ use crate::api::{
     MarkerPart, PartitionKey, ProducePart, ProduceRequest,
 };
 use crate::metadata::UpdateContent;
-use crate::remote::Frame;
+use crate::remote::{Frame, PeerResponse};
 use crate::repair::{RepairDriver, snapshot};
 use crate::replica::condition::{ConditionEvent, ReplicaCondition};
 use crate::shard::Shard;
@@ -566,5 +566,24 @@ fn a_snapshot_is_abandoned_if_its_leader_has_changed_meanwhile() {
             core.view(|view| view.conditions.get(group)),
             ReplicaCondition::Corrupt
         );
+    });
+}
+
+#[test]
+fn a_stop_does_not_wait_for_the_next_attempt_of_a_snapshot() {
+    check(3, |bench| async move {
+        let (_, GroupSpec { group, .. }) = bench.create_replicated("t");
+        let core = &bench.core;
+        install_snapshot(core, group, 0, StateLoss::Nothing);
+        // After 70 seconds of refusals, the pause between two attempts has reached its maximum.
+        for _ in 0..700 {
+            core.rt.sleep(Duration::from_millis(100)).await;
+            bench.respond_by_node(|_| Some(PeerResponse::Segment(Err(Error::TimedOut))));
+        }
+        assert_eq!(core.gate.pass_count(), 1);
+        let started = core.rt.now();
+        Broker(Rc::clone(core)).drain().await;
+        let elapsed = core.rt.now().since(started);
+        assert!(elapsed < Duration::from_secs(1), "{elapsed:?}");
     });
 }

@@ -159,7 +159,7 @@ pub(crate) async fn install(core: &impl RepairDriver, mut job: InstallSnapshotJo
                 wait_for_disk(core, &job).await;
             }
         }
-        core.rt().sleep(pause).await;
+        core.sleep_unless_stopping(pause).await;
         pause = RETRY_DELAY_MAX.min(pause * 2);
     }
 }

@@ -1,6 +1,8 @@
 //! The context of a replication step, and the interface through which replication tasks use their
 //! core.
 
+use std::time::Duration;
+
 use corelog_base::{GroupId, NodeId};
 use corelog_log::Log;
 use corelog_rt::Runtime;
@@ -10,6 +12,9 @@ use crate::replica::{self, Replica};
 use crate::step::effects::Effects;
 use crate::util::fair_semaphore::FairSemaphore;
 use crate::view::View;
+
+/// How often a sleeping job checks whether the node is stopping.
+const STOP_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The context of one replication step: a read-only view of the shard, the replication state, and
 /// the step's effects.
@@ -27,6 +32,16 @@ pub(crate) trait ReplicationDriver {
     fn log(&self) -> &Log;
 
     fn is_stopping(&self) -> bool;
+
+    /// Sleeps for `duration`, or until the node is stopping. A job must use this for a long pause,
+    /// because a shutdown waits for all jobs.
+    async fn sleep_unless_stopping(&self, duration: Duration) {
+        let rt = self.rt();
+        let end = rt.now() + duration;
+        while rt.now() < end && !self.is_stopping() {
+            rt.sleep(end.since(rt.now()).min(STOP_POLL_INTERVAL)).await;
+        }
+    }
 
     /// Returns the limiter of concurrent disk reads for other replicas, keyed by their nodes.
     /// Client reads have a separate one.

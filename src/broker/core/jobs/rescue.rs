@@ -16,6 +16,7 @@ use super::error::CoordinatorLogError;
 use super::learner_reads::{LearnerRead, read_from_learners};
 use crate::coordinators::{RescueFile, RescuedRecords};
 use crate::core::core::Core;
+use crate::replication::ReplicationDriver;
 use crate::shard::Shard;
 use crate::shard::rescue::{
     begin_rescue, finish_rescue, leave_consensus, rescue_path_and_term, restart_empty,
@@ -56,11 +57,7 @@ pub(crate) async fn run(core: &Rc<Core>, job: RescueJob) {
             );
             last_logged = message;
         }
-        // Sleep in short steps, because a shutdown waits for this job.
-        let retry_at = core.rt.now() + RETRY_INTERVAL;
-        while core.rt.now() < retry_at && !core.is_shutting_down() {
-            core.rt.sleep(POLL_INTERVAL).await;
-        }
+        core.sleep_unless_stopping(RETRY_INTERVAL).await;
     }
 }
 
