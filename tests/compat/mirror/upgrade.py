@@ -3,6 +3,7 @@
 The pair switches there and back at both feature levels. No record may be missing or doubled, and no group may move.
 """
 
+import subprocess
 import sys
 
 import logs
@@ -15,6 +16,7 @@ from takeover import APPLICATION
 import mirror
 
 TOPICS = [ORDERS, STATE]
+STOP_SECONDS = 25
 
 
 class Upgrade(Scenario):
@@ -51,7 +53,7 @@ class Upgrade(Scenario):
         self.load.start(self.primary)
         for side in reversed(self.sides):
             for node in side.servers:
-                assert node.stop() == 0, node.said()
+                self.stop_node(node)
                 node.binary = binary
                 side.start()
                 self.load.advance()
@@ -61,6 +63,15 @@ class Upgrade(Scenario):
         self.mirror.start()
         self.load.advance()
         self.load.stop()
+
+    def stop_node(self, node):
+        """A core of 0.3.0 may wait 30 s per request for another core that has ended. Only that version gets a second signal."""
+        try:
+            assert node.stop(STOP_SECONDS) == 0, node.said()
+        except subprocess.TimeoutExpired:
+            assert node.binary == self.options.older, node.said()
+            print("0.3.0 hangs in its stop, and gets a second signal", flush=True)
+            node.stop()
 
     def finalize(self):
         for side in self.sides:

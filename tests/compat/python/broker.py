@@ -78,9 +78,9 @@ class Broker:
         self.kill()
         self.start()
 
-    def stop(self):
+    def stop(self, seconds=60):
         self.process.send_signal(signal.SIGTERM)
-        return self.process.wait(timeout=60)
+        return self.process.wait(timeout=seconds)
 
 
 class Corelog(Broker):
