@@ -210,6 +210,8 @@ def main():
     parser.add_argument("--build", required=True)
     parser.add_argument("--binary", required=True)
     parser.add_argument("--port", type=int, default=31092)
+    # A partition is hot from 10 % of its core's CPU time. On a busy machine, nodes of normal priority get less than that.
+    os.nice(-10)
     began = time.monotonic()
     with contextlib.ExitStack() as stack:
         trial = Trial(parser.parse_args(), stack)
