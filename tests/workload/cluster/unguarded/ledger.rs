@@ -181,6 +181,8 @@ impl fmt::Display for ReplicaNodes {
 #[derive(Clone, Debug)]
 pub(super) struct TrackedPartition {
     pub key: PartitionKey,
+    /// The number of records in the ledger when the topic was created. None of those belongs to it.
+    earlier_record_count: usize,
     pub assignment: ReplicaNodes,
     pub quorum: QuorumDamage,
     /// The window in which retention may delete records.
@@ -244,6 +246,7 @@ impl ClaimLedger {
         self.partitions.truncate(topic as usize);
         self.partitions.push(TrackedPartition {
             key,
+            earlier_record_count: self.records.len(),
             assignment: ReplicaNodes::default(),
             quorum: QuorumDamage::default(),
             retention: DeletionWindow::Never,
@@ -332,8 +335,9 @@ impl ClaimLedger {
         let record = &self.records[id as usize];
         let has_offset =
             |other: &&TrackedRecord| (other.topic, other.offset) == (record.topic, record.offset);
-        self.partitions[record.topic as usize].may_have_two_histories
-            && self.records.iter().filter(has_offset).count() > 1
+        let partition = &self.partitions[record.topic as usize];
+        let since_creation = &self.records[partition.earlier_record_count..];
+        partition.may_have_two_histories && since_creation.iter().filter(has_offset).count() > 1
     }
 
     /// Returns the records of a topic whose effective claim is at least `claim_min`.

@@ -125,16 +125,23 @@ impl HealthAdvice {
         let is_trim = |command: &String| command.starts_with(&prefix);
         self.problems
             .retain(|finding| finding.command.as_ref().is_some_and(is_trim));
-        self.text.clear();
-        self.run_suggested_commands(scenario).await;
+        self.run_commands_of_problems(scenario).await;
         !self.problems.is_empty()
     }
 
-    /// Runs the commands that the problems suggest for a running cluster. Drains at most one node.
+    /// Runs all commands that health suggests for a running cluster, with `cluster recover` last.
+    pub(super) async fn run_suggested_commands(&self, scenario: &UnguardedScenario) {
+        self.run_commands_of_problems(scenario).await;
+        if self.suggests_command("cluster recover") {
+            recover_partitions(scenario).await;
+        }
+    }
+
+    /// Runs each problem's command, except for `cluster recover`. Drains at most one node.
     ///
     /// # Panics
     /// If a command is unknown to this function.
-    pub(super) async fn run_suggested_commands(&self, scenario: &UnguardedScenario) {
+    async fn run_commands_of_problems(&self, scenario: &UnguardedScenario) {
         let mut has_drained = false;
         for finding in &self.problems {
             let command = finding.command.as_deref().unwrap_or_default();
@@ -176,9 +183,6 @@ impl HealthAdvice {
                 ["tier", "claim"] => tiering::claim_prefix(scenario).await,
                 _ => panic!("health names a command that the operator doesn't know: {command}"),
             }
-        }
-        if self.suggests_command("cluster recover") {
-            recover_partitions(scenario).await;
         }
     }
 }
