@@ -283,35 +283,14 @@ impl OpenedBroker {
             metadata_expected,
         } = self;
         let replay = if core.rt.core() == METADATA_CORE {
-            let restored = metadata.as_deref();
-            let has_peers = core.view(|view| view.boot.has_peers());
-            if restored.is_none() && metadata_expected && !has_peers {
-                // Starting as a new cluster would lose every topic of the old one.
-                return Err(METADATA_LOST.into());
+            let loaded = load_metadata(&core, metadata.as_deref(), metadata_expected).await;
+            if loaded.is_err() {
+                // The directory may be a backup from before the cluster grew. If a peer connects
+                // and reveals that, the node restarts and gets the metadata from the others. The
+                // core must exist meanwhile, because the log needs its checkpoints to settle.
+                core.rt.sleep(2 * core.peers.redial_interval()).await;
             }
-            Some(match restored {
-                // Corrupt or forked metadata is rebuilt from the other nodes.
-                Some(restored) if has_peers && !restored.corruption.is_empty() => {
-                    ReplayedMetadata::from_corrupt_log(restored)
-                }
-                Some(restored) if core.view(|view| view.boot.forked.contains(&restored.group)) => {
-                    ReplayedMetadata::from_corrupt_log(&as_fully_corrupt(restored))
-                }
-                _ => match (replay_metadata(&core, restored).await, restored) {
-                    (Err(MetadataReplayError::Corrupt(reason)), Some(restored)) if has_peers => {
-                        tracing::error!("the metadata is rebuilt from the other nodes: {reason}");
-                        ReplayedMetadata::from_corrupt_log(&as_fully_corrupt(restored))
-                    }
-                    (
-                        Err(
-                            MetadataReplayError::Corrupt(reason)
-                            | MetadataReplayError::Fatal(reason),
-                        ),
-                        _,
-                    ) => return Err(reason),
-                    (Ok(replay), _) => replay,
-                },
-            })
+            Some(loaded?)
         } else {
             None
         };
@@ -326,6 +305,42 @@ impl OpenedBroker {
         }
         Ok(core)
     }
+}
+
+/// Replays the metadata log, or prepares its rebuild from the other nodes. `is_expected` is whether
+/// the node has started before, so that it must have such a log.
+///
+/// # Errors
+/// If the log is lost or corrupt and the node has no peers, or this version cannot apply an entry.
+async fn load_metadata(
+    core: &Rc<Core>,
+    restored: Option<&RestoredGroup>,
+    is_expected: bool,
+) -> Result<ReplayedMetadata, String> {
+    let has_peers = core.view(|view| view.boot.has_peers());
+    if restored.is_none() && is_expected && !has_peers {
+        // Starting as a new cluster would lose every topic of the old one.
+        return Err(METADATA_LOST.into());
+    }
+    Ok(match restored {
+        // Corrupt or forked metadata is rebuilt from the other nodes.
+        Some(restored) if has_peers && !restored.corruption.is_empty() => {
+            ReplayedMetadata::from_corrupt_log(restored)
+        }
+        Some(restored) if core.view(|view| view.boot.forked.contains(&restored.group)) => {
+            ReplayedMetadata::from_corrupt_log(&as_fully_corrupt(restored))
+        }
+        _ => match (replay_metadata(core, restored).await, restored) {
+            (Err(MetadataReplayError::Corrupt(reason)), Some(restored)) if has_peers => {
+                tracing::error!("the metadata is rebuilt from the other nodes: {reason}");
+                ReplayedMetadata::from_corrupt_log(&as_fully_corrupt(restored))
+            }
+            (Err(MetadataReplayError::Corrupt(reason) | MetadataReplayError::Fatal(reason)), _) => {
+                return Err(reason);
+            }
+            (Ok(replay), _) => replay,
+        },
+    })
 }
 
 /// The reason why the metadata log could not be replayed at the start.

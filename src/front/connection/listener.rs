@@ -179,7 +179,7 @@ impl ClientListener {
         self.0.counters.with(|counters| *counters)
     }
 
-    /// Stops accepting and reading, and waits until every connection is closed, which takes about 30
+    /// Stops accepting and reading, and waits until every connection is closed, for about 30
     /// seconds at most. Started requests are still answered, except for those that wait for
     /// records.
     pub async fn drain(&self) {

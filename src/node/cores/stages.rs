@@ -68,17 +68,24 @@ pub(crate) enum CoreCommand {
     Start,
     /// Opens the client listeners.
     Serve,
+    /// Executes one of the steps before [`CoreCommand::Stop`].
+    PrepareStop(ShutdownStep),
+    /// Closes the peer transport and the log, and ends the core. Nothing acknowledged is lost.
+    Stop,
+}
+
+/// A step of a graceful shutdown, during which the core still responds to other cores.
+#[derive(Clone, Copy)]
+pub(crate) enum ShutdownStep {
     /// Transfers all leaderships to other nodes. All listeners stay open, so clients learn the new
-    /// leaders from this node, and cores still respond to each other.
+    /// leaders from this node.
     HandOver,
     /// Keeps the listeners open while clients still come to learn the new leaders.
     Linger,
-    /// Closes the client listeners, and completes the requests in flight.
+    /// Closes the client listeners, and completes or gives up the requests in flight.
     DrainListeners,
     /// Refuses new jobs, and waits for the running ones.
     DrainJobs,
-    /// Closes the peer transport and the log, and ends the core. Nothing acknowledged is lost.
-    Stop,
 }
 
 /// A message from a core to the supervisor. Most variants confirm an [`CoreCommand`].
@@ -91,11 +98,7 @@ pub(crate) enum CoreReport {
     StalenessChecked,
     Started,
     Serving,
-    HandedOver,
-    /// Confirms [`CoreCommand::Linger`].
-    Lingered,
-    /// Confirms [`CoreCommand::DrainListeners`] or [`CoreCommand::DrainJobs`].
-    Drained,
+    StopPrepared,
     /// The statistics that a serving core sends once per second, without a command.
     CoreStats(CoreId, Box<CoreStats>),
     Stopped,
@@ -310,17 +313,13 @@ async fn execute_command(
         (CoreCommand::Serve, CoreStage::Started(broker, transport)) => {
             let listeners = start_serving(&broker, transport.as_ref(), plan, channels).await?;
             on_start(&broker, &Vec::from_iter(listeners.iter().cloned()));
-            Ok((
-                CoreStage::Serving(broker, transport, listeners),
-                CoreReport::Serving,
-            ))
+            let stage = CoreStage::Serving(broker, transport, listeners);
+            Ok((stage, CoreReport::Serving))
         }
-        (CoreCommand::HandOver, stage) => Ok((hand_over(stage).await, CoreReport::HandedOver)),
-        (CoreCommand::Linger, stage) => Ok((linger(stage).await, CoreReport::Lingered)),
-        (CoreCommand::DrainListeners, stage) => {
-            Ok((drain_listeners(stage).await, CoreReport::Drained))
+        (CoreCommand::PrepareStop(step), stage) => {
+            prepare_stop(step, &stage).await;
+            Ok((stage, CoreReport::StopPrepared))
         }
-        (CoreCommand::DrainJobs, stage) => Ok((drain_jobs(stage).await, CoreReport::Drained)),
         (CoreCommand::Stop, stage) => {
             stop_core(stage).await?;
             Ok((CoreStage::Idle, CoreReport::Stopped))
@@ -537,36 +536,20 @@ async fn publish_stats(broker: &Broker, listeners: &CoreListeners, channels: &Su
     });
 }
 
-/// Transfers this core's leaderships to other nodes, if its replicas run.
-async fn hand_over(stage: CoreStage) -> CoreStage {
-    if let CoreStage::Started(broker, _) | CoreStage::Serving(broker, ..) = &stage {
-        broker.transfer_leaderships().await;
+/// Executes one step of a shutdown. Does nothing for the parts of the core that have not started.
+async fn prepare_stop(step: ShutdownStep, stage: &CoreStage) {
+    let (broker, listeners) = match stage {
+        CoreStage::Idle | CoreStage::Opened(..) => return,
+        CoreStage::Started(broker, _) => (broker, None),
+        CoreStage::Serving(broker, _, listeners) => (broker, Some(listeners)),
+    };
+    match (step, listeners) {
+        (ShutdownStep::HandOver, _) => broker.transfer_leaderships().await,
+        (ShutdownStep::Linger, Some(open)) => corelog_front::linger(broker, &open.kafka).await,
+        (ShutdownStep::DrainListeners, Some(open)) => open.drain().await,
+        (ShutdownStep::Linger | ShutdownStep::DrainListeners, None) => {}
+        (ShutdownStep::DrainJobs, _) => broker.drain().await,
     }
-    stage
-}
-
-/// Keeps serving while clients still come to learn the new leaders.
-async fn linger(stage: CoreStage) -> CoreStage {
-    if let CoreStage::Serving(broker, _, listeners) = &stage {
-        corelog_front::linger(broker, &listeners.kafka).await;
-    }
-    stage
-}
-
-/// Closes the client listeners, if they are open, and waits for their requests.
-async fn drain_listeners(stage: CoreStage) -> CoreStage {
-    if let CoreStage::Serving(.., listeners) = &stage {
-        listeners.drain().await;
-    }
-    stage
-}
-
-/// Makes the broker refuse new work, and waits for its jobs.
-async fn drain_jobs(stage: CoreStage) -> CoreStage {
-    if let CoreStage::Started(broker, _) | CoreStage::Serving(broker, ..) = &stage {
-        broker.drain().await;
-    }
-    stage
 }
 
 /// Closes the transport, and then the log.

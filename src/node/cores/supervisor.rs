@@ -9,7 +9,9 @@ use corelog_log::{JournalId, RecoveryScan};
 use corelog_rt::Runtime;
 
 use crate::cores::plan::NodePlan;
-use crate::cores::stages::{CoreCommand, CoreReport, CoreStats, RecoveryState, SupervisorChannels};
+use crate::cores::stages::{
+    CoreCommand, CoreReport, CoreStats, RecoveryState, ShutdownStep, SupervisorChannels,
+};
 use crate::data_dir::identity::RESTORE_HINT;
 use crate::data_dir::placement::{JournalPlacement, list_journals};
 use crate::data_dir::power_loss::PowerLossMarker;
@@ -156,7 +158,7 @@ impl<'a> Supervisor<'a> {
     }
 
     /// Sends the same command to every core, and waits for all replies.
-    async fn broadcast(&mut self, command: fn() -> CoreCommand) -> Result<(), Error> {
+    async fn broadcast(&mut self, command: impl Fn() -> CoreCommand) -> Result<(), Error> {
         for core in 0..self.command_senders.len() {
             self.send_command(core, command())?;
         }
@@ -245,10 +247,14 @@ impl<'a> Supervisor<'a> {
     /// # Errors
     /// If a core fails. Acknowledged records are safe in any case.
     pub(crate) async fn stop(&mut self) -> Result<(), Error> {
-        self.broadcast(|| CoreCommand::HandOver).await?;
-        self.broadcast(|| CoreCommand::Linger).await?;
-        self.broadcast(|| CoreCommand::DrainListeners).await?;
-        self.broadcast(|| CoreCommand::DrainJobs).await?;
+        for step in [
+            ShutdownStep::HandOver,
+            ShutdownStep::Linger,
+            ShutdownStep::DrainListeners,
+            ShutdownStep::DrainJobs,
+        ] {
+            self.broadcast(|| CoreCommand::PrepareStop(step)).await?;
+        }
         self.broadcast(|| CoreCommand::Stop).await?;
         self.machine.join_cores();
         if let Some(marker) = self.power_loss_marker.take() {

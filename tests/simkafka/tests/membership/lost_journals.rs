@@ -51,6 +51,43 @@ fn a_loss_outlasts_an_interrupted_start_on_more_cores() {
     resized.is_ready();
 }
 
+/// By its own directory the node is alone, so only a peer's connection can save its start.
+#[test]
+fn a_backup_from_before_the_cluster_grew_is_rebuilt_without_its_journals() {
+    let world = World::new();
+    let ([restored, b, c], _) = world.nodes();
+    // Settling at once leaves a part of the metadata in segments.
+    let mut log = corelog_log::LogOptions::default();
+    (log.journal.file_bytes, log.journal.prewrite_bytes) = (4 << 20, 256 << 10);
+    log.settle_bytes = 1;
+    restored.serve(
+        &format!("--cores 1 {}", restored.flags_as(&restored.name())),
+        log,
+    );
+    restored.create("early", 1, 1);
+    world.sim.run_for(Duration::from_secs(5));
+    let old = restored.backup();
+    for node in [&b, &c] {
+        node.join(&restored.name());
+        node.is_ready();
+    }
+    b.create("orders", 1, 3);
+    b.produce("orders", 0, 7);
+    world.sim.run_for(Duration::from_secs(10));
+    restored.put_data(&old);
+    lose_journals(&restored);
+    // The peers' pause between two attempts to connect grows to its maximum.
+    world.sim.run_for(Duration::from_secs(10));
+    restored.start_alone();
+    restored.says("the node restarts");
+    restored.kill();
+    restored.start_alone();
+    world.sim.run_for(Duration::from_secs(20));
+    c.kill();
+    restored.produce("orders", 0, 1);
+    assert_eq!(restored.consume("orders", 0), 8);
+}
+
 /// Three nodes with one replica of `topic`, whose node comes first. That node has lost its journal,
 /// and with it a leader epoch that the others remember.
 fn lose_only_replica(world: &World, topic: &str) -> [Node; 3] {
