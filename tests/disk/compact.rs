@@ -230,6 +230,34 @@ fn the_last_of_each_key_is_left_read_found_by_time_verified_and_salvaged() {
 }
 
 #[test]
+fn the_closed_end_omits_the_open_segment_and_is_unknown_in_a_log_with_a_gap() {
+    in_temp_dir(|rt, path| async move {
+        let log = written(&rt, &path).await;
+        let base_offset = |name: &String| name.strip_suffix(".log")?.parse().ok().map(Offset);
+        let bases: Vec<Offset> = names(&path).iter().filter_map(base_offset).collect();
+        // Reading loads the maps.
+        read_all(&log).await;
+        let closed_end = |limit| log.intact_closed_end(GROUP, Offset(limit));
+        assert_eq!(closed_end(bases[1].0 - 1), None);
+        assert_eq!(closed_end(bases[1].0), Some(bases[1]));
+        assert_eq!(closed_end(i64::MAX), bases.last().copied());
+        log.close().await.unwrap();
+        drop(log);
+
+        for extension in ["log", "map"] {
+            let name = format!("{:020}.{extension}", bases[1].0);
+            fs::remove_file(folder(&path).join(name)).unwrap();
+        }
+        let log = open(&rt, &path, false).await;
+        for base in bases.iter().filter(|base| **base != bases[1]).rev() {
+            read(&log, *base, Offset(base.0 + RECORDS)).await;
+            assert_eq!(log.intact_closed_end(GROUP, Offset(i64::MAX)), None);
+        }
+        log.close().await.unwrap();
+    });
+}
+
+#[test]
 fn what_was_cut_short_is_removed_and_damage_is_named() {
     in_temp_dir(|rt, path| async move {
         let log = written(&rt, &path).await;

@@ -131,6 +131,10 @@ impl ReplicaEnv for CoreEnv {
         self.log.shorten_compaction_delay(group);
     }
 
+    fn intact_closed_end(&self, group: GroupId, limit: Offset) -> Option<Offset> {
+        self.log.intact_closed_end(group, limit)
+    }
+
     fn compacted_end(&self, group: GroupId) -> Offset {
         self.log.compacted_end(group)
     }

@@ -63,6 +63,9 @@ pub(crate) trait ReplicaEnv {
     /// Reports that no replica is being rebuilt from this log, so compaction need not wait for
     /// further requests for its segments.
     fn shorten_segment_pin(&self, group: GroupId);
+    /// Returns the end of the last closed segment that ends at or below `limit`. `None` if there is
+    /// none, if a closed segment's map is unread, or if entries or files are known to be lost.
+    fn intact_closed_end(&self, group: GroupId, limit: Offset) -> Option<Offset>;
     /// Returns the offset after the compacted segments.
     fn compacted_end(&self, group: GroupId) -> Offset;
     /// Returns the offset below which all records are in segments.

@@ -25,7 +25,8 @@ use corelog_log::RetentionTimes;
 use super::commit::propose_log_start;
 use super::cx::ReplicaContext;
 use super::mirror_hold::{
-    limit_retention, limit_to_reverse_end, purge_start, record_forced_release, update_hold,
+    limit_retention, limit_to_reverse_end, purge_start, record_forced_release, reverse_mirror_end,
+    update_hold,
 };
 use super::replica::Replica;
 use super::tier_retention::{
@@ -239,13 +240,35 @@ fn sync_compaction_bound(
     if replica.partition.leading_epoch().is_none() {
         return permitted.min(committed_bound);
     }
-    // One entry per pass is enough. The followers' segments end at other offsets, so the entry
-    // carries the whole permitted range.
-    let compacted_end = cx.env.compacted_end(replica.assignment.group);
-    if compacted_end.min(permitted) > committed_bound && may_propose(replica) {
+    // The followers' segments end at other offsets, so the entry carries the whole permitted range.
+    if required_bound(replica, permitted, cx) > committed_bound && may_propose(replica) {
         propose_log_start(replica, Offset(-permitted.0), cx);
     }
     permitted
+}
+
+/// Returns the offset that a leader's compaction bound must reach: the end of its closed segments
+/// below `permitted`. So followers don't wait for a slow leader's pass.
+///
+/// Where followers must not compact first, only what the leader has compacted counts.
+fn required_bound(replica: &Replica, permitted: Offset, cx: &ReplicaContext<'_>) -> Offset {
+    let group = replica.assignment.group;
+    let compacted_end = cx.env.compacted_end(group).min(permitted);
+    if must_leader_compact_first(replica, permitted, cx) {
+        return compacted_end;
+    }
+    let closed_end = cx.env.intact_closed_end(group, permitted);
+    compacted_end.max(closed_end.unwrap_or_default())
+}
+
+/// Returns whether followers must keep the records below `end` until this leader compacts them.
+fn must_leader_compact_first(replica: &Replica, end: Offset, cx: &ReplicaContext<'_>) -> bool {
+    // The pass may find a corrupt block. Without a follower's unchanged bytes, its repair takes a
+    // rebuild, for which the other replicas must be a quorum.
+    let can_be_rebuilt = replica.assignment.replica_count > 2;
+    // Health learns from the leader's pass that low disk space has released a mirror hold.
+    let passes_hold = reverse_mirror_end(replica, cx).is_some_and(|held| held < end);
+    !can_be_rebuilt || passes_hold
 }
 
 #[cfg(test)]

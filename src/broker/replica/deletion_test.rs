@@ -89,3 +89,39 @@ fn a_follower_compacts_up_to_the_bound_in_its_log_once_all_leaders_name_one() {
         assert_eq!(harness.replica.partition().topic_start(), Offset(0));
     }
 }
+
+/// Returns the leader of a compacted partition with one record, whose followers obey its bound.
+fn compacting_leader() -> ReplicaHarness {
+    let mut harness = leader(1);
+    let _ = harness.image.apply(&MetadataRecord::Feature {
+        name: LEVEL_FEATURE.to_owned(),
+        level: LEVEL_OF_SAFETY_RULES,
+    });
+    harness.replica.assignment.settings.cleanup.compact = true;
+    harness
+}
+
+/// Returns the committed bound after a round in which the leader has compacted nothing yet.
+fn bound_without_pass(harness: &mut ReplicaHarness, closed_end: i64) -> i64 {
+    harness.env.closed_end = Some(Offset(closed_end));
+    harness.env.compacted.set(None);
+    let plan = make_plan(harness);
+    delete(harness, plan);
+    harness.replica.maintenance.compaction_bound.0
+}
+
+#[test]
+fn a_leader_raises_the_bound_for_each_closed_segment_even_if_its_own_pass_never_ends() {
+    let mut harness = compacting_leader();
+    for (end, closed_end, bound) in [(2, 0, 0), (3, 2, 3), (4, 2, 3), (5, 4, 5)] {
+        write(&mut harness, end - 1..end);
+        assert_eq!(bound_without_pass(&mut harness, closed_end), bound);
+    }
+}
+
+#[test]
+fn an_only_follower_waits_for_its_leaders_pass() {
+    let mut harness = compacting_leader();
+    harness.replica.assignment.replica_count = 2;
+    assert_eq!(bound_without_pass(&mut harness, 1), 0);
+}

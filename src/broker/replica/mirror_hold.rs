@@ -208,7 +208,7 @@ fn hold_start(replica: &Replica, cx: &ReplicaContext<'_>) -> Option<Offset> {
 
 /// Returns the first offset that reverse mirroring has not copied. `None` unless records are held
 /// for reverse mirroring.
-fn reverse_mirror_end(replica: &Replica, cx: &ReplicaContext<'_>) -> Option<Offset> {
+pub(super) fn reverse_mirror_end(replica: &Replica, cx: &ReplicaContext<'_>) -> Option<Offset> {
     let role = replica.partition.role();
     let applies = mirror_target(replica, cx.image)?.reverse
         && role.role != MirrorRole::Mirror

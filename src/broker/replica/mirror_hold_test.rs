@@ -263,6 +263,20 @@ fn retention_and_compaction_wait_for_reverse_mirroring_until_it_is_ended() {
 }
 
 #[test]
+fn followers_compact_held_records_only_once_the_release_is_reported() {
+    let mut harness = promoted(7);
+    harness.replica.assignment.settings.cleanup.compact = true;
+    harness.env.closed_end = Some(Offset(18));
+    harness.env.used_disk_percent.set(99);
+    log_start_after(&mut harness, HOUR);
+    assert_eq!(harness.env.compacted.get(), Some(Offset(20)));
+    assert_eq!(harness.replica.maintenance.compaction_bound, Offset(0));
+    log_start_after(&mut harness, HOUR);
+    assert_eq!(harness.replica.maintenance.compaction_bound, Offset(20));
+    assert_eq!(status(&harness).hold.unwrap().state, HoldState::EndedByDisk);
+}
+
+#[test]
 fn deleted_records_stay_only_for_reverse_mirroring() {
     let mut harness = promoted(7);
     delete_records(&mut harness, 15);

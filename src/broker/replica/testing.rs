@@ -49,6 +49,8 @@ pub(super) struct MockEnv {
     pub(super) tier_options: TierOptions,
     /// The end offset of the last requested compaction, which completes at once.
     pub(super) compacted: Cell<Option<Offset>>,
+    /// The end of the last closed segment.
+    pub(super) closed_end: Option<Offset>,
 }
 
 impl ReplicaEnv for MockEnv {
@@ -126,6 +128,10 @@ impl ReplicaEnv for MockEnv {
     }
 
     fn shorten_segment_pin(&self, _group: GroupId) {}
+
+    fn intact_closed_end(&self, _group: GroupId, limit: Offset) -> Option<Offset> {
+        self.closed_end.filter(|end| *end <= limit)
+    }
 
     fn compacted_end(&self, _group: GroupId) -> Offset {
         self.compacted.get().unwrap_or(Offset(0))

@@ -140,6 +140,18 @@ impl Log {
         Compactor::new(self).request_pass(group, now, stable_end)
     }
 
+    /// Returns the end of the last closed segment that ends at or below `limit`. `None` if there is
+    /// none, if a closed segment's map is unread, or if entries or files are known to be lost.
+    pub fn intact_closed_end(&self, group: GroupId, limit: Offset) -> Option<Offset> {
+        self.with(|core| {
+            let state = core.groups.get(&group).filter(|state| state.is_intact())?;
+            let newest_first = state.segments.older().iter().rev();
+            newest_first
+                .filter_map(|segment| Some(segment.summary?.last.next_offset))
+                .find(|end| *end <= limit)
+        })
+    }
+
     /// Returns the end (exclusive) of the compacted segments at the front of the log. No records
     /// remain of transactions that were aborted below it.
     pub fn compacted_end(&self, group: GroupId) -> Offset {

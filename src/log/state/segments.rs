@@ -49,6 +49,16 @@ impl GroupState {
             .has_lost_spill_file_from(self.spill_needed_from())
     }
 
+    /// Returns whether the closed segments' maps have been read, and no entry, segment or spill
+    /// file is known to be lost. This says nothing about corrupt blocks within a segment.
+    pub(crate) fn is_intact(&self) -> bool {
+        let closed = self.segments.older();
+        closed.iter().all(|segment| segment.summary.is_some())
+            && self.corruption.is_empty()
+            && self.first_gap().is_none()
+            && !self.has_lost_spill_file()
+    }
+
     /// Returns whether the end of some segment is unknown, because its map has not been read since
     /// startup.
     pub(crate) fn has_unknown_ends(&self) -> bool {
