@@ -35,9 +35,8 @@ pub(super) struct SwitchLedger {
     /// The topics that a switch has left behind, or that the operator has given up. No client uses
     /// them.
     pub abandoned_topics: BTreeSet<&'static str>,
-    /// The names under which both clusters have created a topic independently. When the destination
-    /// deletes its topic, the source's topic is mirrored, as the remedy for that difference
-    /// promises.
+    /// The names under which the clusters have unrelated topics. When the destination deletes its
+    /// topic, the source's topic is mirrored, as the remedy for that difference promises.
     pub conflicting_names: BTreeSet<&'static str>,
 }
 

@@ -91,6 +91,7 @@ impl SwitchOperator {
         let is_caught_up = self.scenario.pair.bed.chance(400) && self.let_mirror_catch_up().await;
         self.await_first_mirror().await;
         self.check_primary("before the failover", |_| false).await;
+        self.note_recreated_topics();
         self.scenario.pair.lose_source();
         let output = self.run_until_success(SwitchSubcommand::Failover).await;
         self.counts.failovers += 1;
@@ -107,6 +108,26 @@ impl SwitchOperator {
         };
         self.move_clients(SwitchSubcommand::Failover, may_be_lost)
             .await;
+    }
+
+    /// Notes the topics that the source has created again while the destination still has a mirror
+    /// of the deleted one. A failover leaves two different topics under each such name.
+    fn note_recreated_topics(&mut self) {
+        let SwitchScenario { pair, ledger, .. } = &mut self.scenario;
+        let brokers = |side| pair.nodes(side).iter().filter_map(|node| node.broker(0));
+        for name in TOPICS {
+            let current_id = brokers(ClusterSide::Source)
+                .find_map(|broker| broker.image(|image| Some(image.topic_named(name)?.id)));
+            let mirrored_id = brokers(ClusterSide::Destination).find_map(|broker| {
+                broker.image(|image| Some(image.topic_named(name)?.mirror()?.source))
+            });
+            if current_id
+                .zip(mirrored_id)
+                .is_some_and(|(current, mirrored)| current != mirrored)
+            {
+                ledger.conflicting_names.insert(name);
+            }
+        }
     }
 
     /// Restarts the lost source after a failover, and makes it the standby.
