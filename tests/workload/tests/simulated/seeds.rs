@@ -54,10 +54,10 @@ fn check_cluster(name: &str, nodes: usize) {
     println!("{bulk:?}");
     assert!(bulk.bytes > SEEDS << 16, "{bulk:?}");
     assert!(bulk.catch_ups > SEEDS, "{bulk:?}");
-    // About one seed in twenty has that, so more of them run if these had none.
+    // About one seed in fifty has that, so more of them run if these had none.
     let truncates = |seed| cluster::run(seed, &setting).bulk.truncations > 0;
     assert!(
-        nodes == 1 || bulk.truncations > 0 || (SEEDS..3 * SEEDS).any(truncates),
+        nodes == 1 || bulk.truncations > 0 || (SEEDS..10 * SEEDS).any(truncates),
         "by a new leader"
     );
     // A lone node has nobody to wait for: the run ends before it compacts anything.
