@@ -261,7 +261,8 @@ fn required_bound(replica: &Replica, permitted: Offset, cx: &ReplicaContext<'_>)
     compacted_end.max(closed_end.unwrap_or_default())
 }
 
-/// Returns whether followers must keep the records below `end` until this leader compacts them.
+/// Returns whether a new compaction bound at `end` must wait for this leader's pass. A bound that
+/// is already committed stays, even if it lies beyond that pass.
 fn must_leader_compact_first(replica: &Replica, end: Offset, cx: &ReplicaContext<'_>) -> bool {
     // The pass may find a corrupt block. Without a follower's unchanged bytes, its repair takes a
     // rebuild, for which the other replicas must be a quorum.

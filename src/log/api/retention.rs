@@ -144,7 +144,10 @@ impl Log {
     /// none, if a closed segment's map is unread, or if entries or files are known to be lost.
     pub fn intact_closed_end(&self, group: GroupId, limit: Offset) -> Option<Offset> {
         self.with(|core| {
-            let state = core.groups.get(&group).filter(|state| state.is_intact())?;
+            let state = core.groups.get(&group)?;
+            if state.has_unknown_closed_ends() || state.has_lost_data() {
+                return None;
+            }
             let newest_first = state.segments.older().iter().rev();
             newest_first
                 .filter_map(|segment| Some(segment.summary?.last.next_offset))

@@ -79,19 +79,16 @@ impl<'a> CompactionPlanner<'a> {
         if !is_eligible {
             return CompactionStep::Idle;
         }
-        let older_segments = self.state.segments.older();
-        if older_segments
-            .iter()
-            .any(|segment| segment.summary.is_none())
-        {
+        if self.state.has_unknown_closed_ends() {
             return CompactionStep::LoadSegmentEnds;
         }
         // A merged segment would cover a gap, which would then look like records that compaction
         // has removed. Without the list of aborted transactions, aborted records would replace
         // committed ones.
-        if self.state.first_gap().is_some() || self.state.has_lost_spill_file() {
+        if self.state.has_lost_data() {
             return CompactionStep::Idle;
         }
+        let older_segments = self.state.segments.older();
         let mut segments = self.compactable_segments(older_segments, config, now, stable_end);
         if !self.needs_pass(&segments, config, now) {
             return CompactionStep::Idle;

@@ -240,14 +240,12 @@ fn may_copy_entries(state: &GroupState, group: GroupId) -> bool {
     };
     group != GroupId::METADATA
         && state.config.compaction.is_none()
-        && state.corruption.is_empty()
+        && !state.has_lost_data()
         && state
             .repair
             .corrupt_segments()
             .iter()
             .all(|base_offset| state.segments.find(*base_offset).is_none())
-        && state.first_gap().is_none()
-        && !state.has_lost_spill_file()
         && !state
             .segments
             .list()

@@ -43,20 +43,20 @@ impl GroupState {
         self.start.offset.max(self.segments.compacted_end())
     }
 
-    /// Returns whether a spill file that is still needed is known to be missing or corrupt.
-    pub(crate) fn has_lost_spill_file(&self) -> bool {
-        self.repair
-            .has_lost_spill_file_from(self.spill_needed_from())
+    /// Returns whether an entry, a segment or a spill file that is still needed is known to be
+    /// lost. This says nothing about corrupt blocks within a segment.
+    pub(crate) fn has_lost_data(&self) -> bool {
+        !self.corruption.is_empty()
+            || self.first_gap().is_some()
+            || self
+                .repair
+                .has_lost_spill_file_from(self.spill_needed_from())
     }
 
-    /// Returns whether the closed segments' maps have been read, and no entry, segment or spill
-    /// file is known to be lost. This says nothing about corrupt blocks within a segment.
-    pub(crate) fn is_intact(&self) -> bool {
+    /// Returns whether the map of a closed segment has not been read since startup.
+    pub(crate) fn has_unknown_closed_ends(&self) -> bool {
         let closed = self.segments.older();
-        closed.iter().all(|segment| segment.summary.is_some())
-            && self.corruption.is_empty()
-            && self.first_gap().is_none()
-            && !self.has_lost_spill_file()
+        closed.iter().any(|segment| segment.summary.is_none())
     }
 
     /// Returns whether the end of some segment is unknown, because its map has not been read since
