@@ -250,7 +250,7 @@ fn sync_compaction_bound(
 /// Returns the offset that a leader's compaction bound must reach: the end of its closed segments
 /// below `permitted`. So followers don't wait for a slow leader's pass.
 ///
-/// Where followers must not compact first, only what the leader has compacted counts.
+/// Where the leader must compact first, it is the end of the leader's compacted segments.
 fn required_bound(replica: &Replica, permitted: Offset, cx: &ReplicaContext<'_>) -> Offset {
     let group = replica.assignment.group;
     let compacted_end = cx.env.compacted_end(group).min(permitted);
@@ -261,8 +261,8 @@ fn required_bound(replica: &Replica, permitted: Offset, cx: &ReplicaContext<'_>)
     compacted_end.max(closed_end.unwrap_or_default())
 }
 
-/// Returns whether a new compaction bound at `end` must wait for this leader's pass. A bound that
-/// is already committed stays, even if it lies beyond that pass.
+/// Returns whether a new compaction bound at `end` must wait until this leader has compacted beyond
+/// the previous one. That delays the new bound, but doesn't lower it.
 fn must_leader_compact_first(replica: &Replica, end: Offset, cx: &ReplicaContext<'_>) -> bool {
     // The pass may find a corrupt block. Without a follower's unchanged bytes, its repair takes a
     // rebuild, for which the other replicas must be a quorum.
