@@ -57,8 +57,8 @@ impl TierState {
         self.uploaded_end
     }
 
-    /// Returns the local start at which this state began. Objects that end at or below it belong
-    /// to a state that was lost, and must not be deleted.
+    /// Returns the offset below which this state has never had a record. Objects that end at or
+    /// below it belong to a state that was lost, and must not be deleted.
     pub fn origin(&self) -> Offset {
         self.origin
     }
@@ -135,6 +135,11 @@ impl TierState {
         self.topic_start = self.topic_start.max(start);
         self.uploaded_end = self.uploaded_end.max(start);
         self.rows.retain(|row| row.end > start);
+    }
+
+    /// Raises the origin to at least `origin`, but not above the topic start.
+    pub fn advance_origin(&mut self, origin: Offset) {
+        self.origin = origin.clamp(self.origin, self.topic_start);
     }
 
     /// Raises the uploaded end to at least `end` without a row, so these offsets count as lost.

@@ -174,33 +174,7 @@ fn apply_entry(
     }
     replica.applied_index = entry.index;
     match entry.kind {
-        EntryKind::Batch => {
-            let header = BatchHeader::parse(&entry.data).map_err(|error| error.to_string())?;
-            let marker =
-                EndMarker::parse(&header, &entry.data).map_err(|error| error.to_string())?;
-            if let Some(EndMarker { committed, .. }) = marker
-                && replica.coordinator_instance.is_some()
-            {
-                cx.emit(ReplicaEvent::MarkerCommitted(CoordinatorMarker {
-                    producer: ProducerIdAndEpoch {
-                        id: header.producer_id,
-                        epoch: header.producer_epoch,
-                    },
-                    committed,
-                }));
-            }
-            replica.traffic.written_batches += 1;
-            replica.traffic.written_bytes += entry.data.len() as u64;
-            if marker.is_none() && header.record_count > 0 {
-                replica.records_end = Some(entry.next_offset);
-            }
-            // The restored producer state already includes the batches up to its checkpoint.
-            if entry.index <= replica.checkpoint_index {
-                replica.partition.commit_checkpointed(&header)
-            } else {
-                replica.partition.commit(&header, marker, now)
-            }
-        }
+        EntryKind::Batch => apply_batch_entry(replica, entry, now, cx)?,
         EntryKind::Opening => {
             // Only the later empty entries of the current term are barriers. The first one commits
             // before the partition is ready.
@@ -232,6 +206,45 @@ fn apply_entry(
         EntryKind::Metadata => {
             return Err(format!("metadata at index {} of a partition", entry.index));
         }
+    }
+    Ok(())
+}
+
+/// Applies a committed entry that holds a record batch.
+///
+/// # Errors
+/// A description of the problem, if the batch is malformed.
+fn apply_batch_entry(
+    replica: &mut Replica,
+    entry: &LogEntry,
+    now: TimestampMs,
+    cx: &mut ReplicaContext<'_>,
+) -> std::result::Result<(), String> {
+    let header = BatchHeader::parse(&entry.data).map_err(|error| error.to_string())?;
+    let marker = EndMarker::parse(&header, &entry.data).map_err(|error| error.to_string())?;
+    if let Some(EndMarker { committed, .. }) = marker
+        && replica.coordinator_instance.is_some()
+    {
+        cx.emit(ReplicaEvent::MarkerCommitted(CoordinatorMarker {
+            producer: ProducerIdAndEpoch {
+                id: header.producer_id,
+                epoch: header.producer_epoch,
+            },
+            committed,
+        }));
+    }
+    replica.traffic.written_batches += 1;
+    replica.traffic.written_bytes += entry.data.len() as u64;
+    if marker.is_none() && header.record_count > 0 {
+        replica.records_end = Some(entry.next_offset);
+    } else if header.is_filler() && header.base_offset == replica.maintenance.leading_fillers_end {
+        replica.maintenance.leading_fillers_end = header.next_offset();
+    }
+    // The restored producer state already includes the batches up to its checkpoint.
+    if entry.index <= replica.checkpoint_index {
+        replica.partition.commit_checkpointed(&header)
+    } else {
+        replica.partition.commit(&header, marker, now)
     }
     Ok(())
 }

@@ -53,6 +53,9 @@ pub(crate) struct MaintenanceState {
     pub(super) compaction_delay: CompactionDelay,
     /// Whether all replicas have lost the log's tail, and no entry records that yet.
     pub(super) has_unrecorded_tail_loss: bool,
+    /// The end of the committed filler batches from offset 0 on. The log has never had a record
+    /// below it. This outlasts elections, as a mirror's pending trim does, but not a restart.
+    pub(super) leading_fillers_end: Offset,
     pub(super) start_proposals: StartProposals,
     /// The progress of retention, while this replica leads a tiered partition.
     pub(super) tier_retention: Option<Box<TierRetention>>,

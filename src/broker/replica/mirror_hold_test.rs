@@ -6,11 +6,12 @@ use corelog_base::{
 };
 use corelog_cluster::{LEVEL_FEATURE, MetadataRecord, TopicCreated};
 use corelog_partition::{AppendOrigin, Partition, ProducerStates};
+use corelog_record::{BatchHeader, filler_batch};
 
 use super::super::deletion::{DeletionPermit, execute_deletion, plan_deletion};
 use super::super::mirror_facts::FACTS_STORE_INTERVAL;
 use super::super::testing::{NODE, NOW, ReplicaHarness, batch};
-use super::super::tier_state::{propose_local_start, propose_tier_state};
+use super::super::tier_state::{may_propose_tier_state, propose_local_start, propose_tier_state};
 use super::super::tier_test::state_with;
 use super::super::write_times::RetentionCheckTime;
 use super::super::{
@@ -25,8 +26,8 @@ use crate::step::open_requests::RequestItemId;
 const SOURCE: TopicId = TopicId([9; 16]);
 const HOUR: Duration = Duration::from_secs(3600);
 
-/// Returns the leader of a mirror with ten records.
-fn mirror(feature_level: u16) -> ReplicaHarness {
+/// Returns the leader of a mirror without records.
+fn empty_mirror(feature_level: u16) -> ReplicaHarness {
     let mut harness = ReplicaHarness::new(3);
     let _ = harness.image.apply(&MetadataRecord::Feature {
         name: LEVEL_FEATURE.into(),
@@ -43,6 +44,12 @@ fn mirror(feature_level: u16) -> ReplicaHarness {
     harness.lead();
     set_target(&mut harness, MirrorRole::Mirror, 1, false);
     report_source(&mut harness, MirrorProgress::default());
+    harness
+}
+
+/// Returns the leader of a mirror with ten records.
+fn mirror(feature_level: u16) -> ReplicaHarness {
+    let mut harness = empty_mirror(feature_level);
     for offset in 0..10 {
         let mut append = batch(0, 5, offset);
         append.origin = AppendOrigin::Mirror { generation: 1 };
@@ -451,5 +458,37 @@ fn reverse_mirroring_holds_uploaded_records_even_on_a_full_disk() {
         assert_eq!(log_start_now(&mut harness), 10);
         report_reverse_end(&mut harness, MirroringState::Running, 20);
         assert_eq!(log_start_after(&mut harness, HOUR), 18);
+    }
+}
+
+#[test]
+fn trimming_an_empty_mirrors_first_fillers_keeps_the_objects_of_a_lost_state() {
+    let mut harness = empty_mirror(corelog_cluster::LEVEL_OF_TIERING);
+    harness.step(|replica, cx| propose_tier_state(replica, TierState::new(Offset(0)), cx));
+    // Only offset 20 has a record.
+    for (base, is_filler) in [(0, true), (10, true), (20, false), (21, true)] {
+        let mut append = batch(0, 5, 0);
+        if is_filler {
+            append.batch = filler_batch(Offset(base), 10);
+            append.header = BatchHeader::parse(&append.batch).unwrap();
+        }
+        append.origin = AppendOrigin::Mirror { generation: 1 };
+        append.header.base_offset = Offset(base);
+        harness.append(append);
+    }
+    harness.commit();
+    // The trim waits for the request's other partitions, so it may arrive in a later term.
+    harness.elect(NodeId(2));
+    harness.lead();
+    for (start, origin, must_uploader_wait) in [(15, 15, true), (21, 20, true), (31, 20, false)] {
+        let item = RequestItemId::new(2, 0);
+        harness.step(|replica, cx| replica.delete_records(item, Some(Offset(start)), cx));
+        assert_eq!(
+            !may_propose_tier_state(&harness.replica),
+            must_uploader_wait
+        );
+        harness.commit();
+        let state = harness.replica.partition.tier_state().unwrap();
+        assert_eq!((state.origin().0, state.topic_start().0), (origin, start));
     }
 }

@@ -27,7 +27,7 @@ pub(super) struct StartProposals {
 struct UncommittedStates {
     latest: TierState,
     count: u32,
-    /// How many of them must still commit until the last change of rows has.
+    /// How many of them must still commit until the last change of rows or origin has.
     commits_until_rows: u32,
 }
 
@@ -51,7 +51,8 @@ pub(crate) fn may_propose_tier_state(replica: &Replica) -> bool {
         && uncommitted.is_none_or(|states| states.commits_until_rows == 0)
 }
 
-/// Proposes a state with changed rows. Its topic start is raised to one that is already proposed.
+/// Proposes a state with changed rows or a new origin. Its topic start is raised to one that is
+/// already proposed.
 ///
 /// If `state` builds on the committed state, [`may_propose_tier_state`] must hold in this step. It
 /// holds again once the entry has committed.
@@ -88,9 +89,17 @@ pub(super) fn propose_topic_start(
     let Some(latest) = latest_state(replica) else {
         return propose_local_start(replica, start, cx);
     };
-    if start > latest.topic_start() {
-        let mut state = latest.clone();
-        state.advance_topic_start(start);
+    if start <= latest.topic_start() {
+        return;
+    }
+    let mut state = latest.clone();
+    state.advance_topic_start(start);
+    // An empty mirror skips to its source's start. If a recovery has emptied it, the objects at the
+    // skipped offsets may be the only copy of their records.
+    state.advance_origin(replica.maintenance.leading_fillers_end);
+    if state.origin() > latest.origin() {
+        propose_tier_state(replica, state, cx);
+    } else {
         propose_entry(replica, state, cx);
     }
 }
