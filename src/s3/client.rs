@@ -1,17 +1,21 @@
 //! The four operations on a bucket, as calls of `object_store`.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use bytes::Bytes;
 use corelog_base::{BucketAddressing, BucketLocation};
 use corelog_tier::{
     ByteRange, Error, ErrorKind, ListDepth, ListPage, ListRequest, ObjectPart, Result,
 };
-use object_store::aws::{AmazonS3, AwsCredential};
+use object_store::aws::{AmazonS3, AmazonS3Builder, AwsCredential};
 use object_store::list::{PaginatedListOptions, PaginatedListStore};
 use object_store::path::Path;
-use object_store::{Attribute, Attributes, GetOptions, GetRange, ObjectStore, ObjectStoreExt};
+use object_store::{
+    Attribute, Attributes, ClientOptions, GetOptions, GetRange, ObjectStore, ObjectStoreExt,
+};
 
+use crate::checksum::{ChecksumRefusal, checksum_header};
 use crate::credentials::{AwsVariables, Credentials, amazon_url};
 use crate::diagnosis::{FailedRequest, S3Action};
 use crate::dialer::{AddressPolicy, Dialer};
@@ -22,11 +26,15 @@ use crate::transport::HttpTransport;
 /// The media type of all objects. Given none or `application/octet-stream`, SeaweedFS compresses
 /// them, and inflates whole chunks for each range that is read.
 const CONTENT_TYPE: &str = "application/vnd.corelog.tier";
+/// The bytes that one request reads of an object that is compared with its upload. No memory budget
+/// counts them, so they are few.
+const COMPARED_BYTES_MAX: usize = 1 << 20;
 
 /// The connections and credentials that all requests of a process share.
 pub(crate) struct S3Client {
     transport: HttpTransport,
     credentials: Credentials,
+    checksum_refusal: ChecksumRefusal,
 }
 
 impl S3Client {
@@ -36,6 +44,7 @@ impl S3Client {
         Self {
             transport: HttpTransport::new(dialer),
             credentials: Credentials::new(settings, variables),
+            checksum_refusal: ChecksumRefusal::default(),
         }
     }
 
@@ -53,7 +62,7 @@ impl S3Client {
             .with_region(&location.region)
             .with_endpoint(&endpoint)
             .with_virtual_hosted_style_request(location.addressing == BucketAddressing::Virtual)
-            // TLS already protects the body, and SHA-256 costs more than all other work per byte.
+            // TLS authenticates the body, and an upload's checksum protects it from there on.
             .with_unsigned_payload(endpoint.starts_with("https://"))
             .with_access_key_id(&keys.key_id)
             .with_secret_access_key(&keys.secret_key);
@@ -61,6 +70,7 @@ impl S3Client {
             builder = builder.with_token(token);
         }
         let store = builder
+            .clone()
             .build()
             .map_err(|error| invalid_location(&location, &error))?;
         Ok(SignedSession {
@@ -68,6 +78,7 @@ impl S3Client {
             location,
             endpoint,
             keys,
+            builder,
             store,
         })
     }
@@ -80,31 +91,60 @@ pub(crate) struct SignedSession {
     location: Arc<BucketLocation>,
     endpoint: String,
     keys: Arc<AwsCredential>,
+    /// The configuration of `store`. `object_store` signs further headers only if a store has them.
+    builder: AmazonS3Builder,
     store: AmazonS3,
 }
 
 impl SignedSession {
+    /// Uploads an object with a checksum. If the store may have refused that header, uploads the
+    /// object without it, and compares what is stored.
+    ///
+    /// A refusal can be misread: a store may report changed bytes with a code that is unknown here.
+    /// That costs only time, because the comparison finds the same changes as the checksum.
     pub(crate) async fn put(&self, key: &str, parts: Vec<Bytes>) -> Result<()> {
         let path = self.path(key)?;
-        let body = parts.into_iter().collect();
-        let attributes = Attributes::from_iter([(Attribute::ContentType, CONTENT_TYPE)]);
-        let Err(error) = self.store.put_opts(&path, body, attributes.into()).await else {
+        let refusal = &self.client.checksum_refusal;
+        if refusal.applies(&self.location, Instant::now()) {
+            // The bucket may require a checksum by now, as one with Object Lock does.
+            let uploaded = self.put_and_compare(&path, &parts).await;
+            return uploaded.inspect_err(|error| {
+                if error.kind == ErrorKind::Misconfigured {
+                    refusal.clear();
+                }
+            });
+        }
+
+        let options = ClientOptions::new().with_default_headers(checksum_header(&parts).await);
+        let store = self.builder.clone().with_client_options(options).build();
+        let store = store.map_err(|error| invalid_location(&self.location, &error))?;
+        let Err(error) = put_object(&store, &path, &parts).await else {
             return Ok(());
         };
-        // A server that refuses a large upload may reset the connection before its response is
-        // read, and some deny access to a bucket that doesn't exist. A listing shows the reason.
-        let is_unexplained = match HttpFailure::find(&error) {
-            Some(HttpFailure::Interrupted(_)) => true,
-            Some(HttpFailure::Status(response)) => response.code == "AccessDenied",
-            _ => false,
-        };
-        if is_unexplained
-            && let Err(reason) = self.is_listed(&path).await
-            && reason.kind == ErrorKind::Misconfigured
-        {
-            return Err(reason);
+
+        match HttpFailure::find(&error) {
+            Some(HttpFailure::Status(response)) if response.may_refuse_checksum() => {
+                self.put_and_compare(&path, &parts).await?;
+                refusal.record(&self.location, Instant::now());
+                tracing::warn!(
+                    "{} refuses uploads with Content-MD5 (HTTP {}), so each object is read back \
+                     after its upload",
+                    self.endpoint,
+                    response.status.as_u16()
+                );
+                Ok(())
+            }
+            // A store that refuses the header may reset the connection before its response is read.
+            // The network is the likelier cause, so the next upload has a checksum again.
+            Some(HttpFailure::Interrupted(_)) => {
+                let reason = self.explain_failed_put(&path, &error).await;
+                if reason.kind == ErrorKind::Misconfigured {
+                    return Err(reason);
+                }
+                self.put_and_compare(&path, &parts).await.or(Err(reason))
+            }
+            _ => Err(self.explain_failed_put(&path, &error).await),
         }
-        Err(self.handle_error(S3Action::Put, &error))
     }
 
     pub(crate) async fn get(&self, key: &str, range: ByteRange) -> Result<ObjectPart> {
@@ -165,6 +205,52 @@ impl SignedSession {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Uploads an object without a checksum, reads it back, and fails unless all bytes are equal.
+    async fn put_and_compare(&self, path: &Path, parts: &[Bytes]) -> Result<()> {
+        if let Err(error) = put_object(&self.store, path, parts).await {
+            return Err(self.explain_failed_put(path, &error).await);
+        }
+
+        let object_bytes: usize = parts.iter().map(Bytes::len).sum();
+        for start in (0..object_bytes).step_by(COMPARED_BYTES_MAX) {
+            let end = object_bytes.min(start + COMPARED_BYTES_MAX);
+            let range = GetRange::Bounded(start as u64..end as u64);
+            let stored = self.read_range(path, range).await;
+            let stored = stored.map_err(|error| self.handle_error(S3Action::Get, &error))?;
+
+            let is_equal = stored.object_bytes == object_bytes as u64
+                && stored.bytes.len() == end - start
+                && has_bytes_at(parts, start, &stored.bytes);
+            if !is_equal {
+                let message = format!(
+                    "the endpoint {} has stored other bytes than were sent: check the network \
+                     and any proxy",
+                    self.endpoint
+                );
+                return Err(Error::new(ErrorKind::Unavailable, message));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the error for a failed upload.
+    async fn explain_failed_put(&self, path: &Path, error: &object_store::Error) -> Error {
+        // A server that refuses a large upload may reset the connection before its response is
+        // read, and some deny access to a bucket that doesn't exist. A listing shows the reason.
+        let is_unexplained = match HttpFailure::find(error) {
+            Some(HttpFailure::Interrupted(_)) => true,
+            Some(HttpFailure::Status(response)) => response.code == "AccessDenied",
+            _ => false,
+        };
+        if is_unexplained
+            && let Err(reason) = self.is_listed(path).await
+            && reason.kind == ErrorKind::Misconfigured
+        {
+            return reason;
+        }
+        self.handle_error(S3Action::Put, error)
     }
 
     async fn read_range(&self, path: &Path, range: GetRange) -> object_store::Result<ObjectPart> {
@@ -253,6 +339,29 @@ impl SignedSession {
         };
         request.explain(error)
     }
+}
+
+/// Sends the concatenation of `parts` in one request.
+async fn put_object(store: &AmazonS3, path: &Path, parts: &[Bytes]) -> object_store::Result<()> {
+    let body = parts.iter().cloned().collect();
+    let attributes = Attributes::from_iter([(Attribute::ContentType, CONTENT_TYPE)]);
+    store.put_opts(path, body, attributes.into()).await?;
+    Ok(())
+}
+
+/// Returns whether the concatenation of `parts` has `bytes` from `position` on.
+fn has_bytes_at(parts: &[Bytes], mut position: usize, mut bytes: &[u8]) -> bool {
+    for part in parts {
+        let rest = part.get(position..).unwrap_or_default();
+        position = position.saturating_sub(part.len());
+
+        let (compared, later) = bytes.split_at(bytes.len().min(rest.len()));
+        if !rest.starts_with(compared) {
+            return false;
+        }
+        bytes = later;
+    }
+    bytes.is_empty()
 }
 
 fn invalid_location(location: &BucketLocation, error: &dyn std::error::Error) -> Error {

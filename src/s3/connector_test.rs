@@ -377,3 +377,156 @@ async fn a_dropped_upload_frees_its_memory_although_the_server_hangs() {
             .is_ok()
     );
 }
+
+/// The checksum of "abc".
+const ABC_CHECKSUM: &str = "content-md5: kAFQmDzST7DWlj99KOF/cg==";
+
+async fn put_abc(bucket: &Rc<dyn Bucket>) -> Result<()> {
+    bucket.put("k", vec!["a".into(), "bc".into()]).await
+}
+
+/// Queues the responses to an upload without a checksum, of which the server stores `stored`.
+fn accept_and_return(server: &MockServer, stored: &str) {
+    server.respond(200, &[ETAG], "");
+    server.respond(206, &["content-range: bytes 0-2/3"], stored);
+}
+
+/// Returns the methods of the requests since the last call. A plus marks a checksum.
+fn take_methods(server: &MockServer) -> String {
+    let requests = server.take_requests();
+    let methods = requests.iter().map(|request| {
+        let (method, _) = request.split_once(' ').unwrap();
+        let mark = if request.contains("content-md5: ") {
+            "+"
+        } else {
+            ""
+        };
+        format!("{method}{mark}")
+    });
+    methods.collect::<Vec<_>>().join(" ")
+}
+
+#[tokio::test]
+async fn an_upload_has_a_signed_checksum_with_and_without_tls() {
+    let authority = TestAuthority::new("store");
+    for tls in [Some(&authority), None] {
+        let server = MockServer::start(tls).await;
+        let (bucket, dir) = open(&server.url);
+        std::fs::write(dir.path().join("ca.pem"), authority.pem()).unwrap();
+        server.respond(200, &[ETAG], "");
+
+        put_abc(&bucket).await.unwrap();
+
+        let [put] = &server.take_requests().try_into().unwrap();
+        assert_contains(put, &[ABC_CHECKSUM, "SignedHeaders=content-md5;"]);
+    }
+}
+
+#[tokio::test]
+async fn a_mismatch_fails_the_upload_and_the_next_one_has_a_checksum() {
+    let (server, bucket, _dir) = start().await;
+    for (code, message) in [
+        ("BadDigest", ""),
+        ("InvalidDigest", ""),
+        ("XAmzContentSHA256Mismatch", ""),
+        ("Md5Mismatch", ""),
+        ("InvalidRequest", "The Content-MD5 did not match"),
+    ] {
+        server.refuse(400, code, message);
+
+        let uploaded = put_abc(&bucket).await;
+
+        assert_fails(uploaded, Unavailable, "other bytes than were sent");
+        assert_eq!(take_methods(&server), "PUT+", "{code}");
+    }
+}
+
+#[tokio::test]
+async fn a_store_that_refuses_the_checksum_gets_uploads_that_are_read_back() {
+    for (status, code, message) in [
+        (501, "NotImplemented", ""),
+        (400, "InvalidArgument", ""),
+        (400, "", ""),
+        (400, "UnsupportedHeader", ""),
+        (403, "Forbidden", "MD5 is not allowed in FIPS mode"),
+    ] {
+        let (server, bucket, _dir) = start().await;
+        server.refuse(status, code, message);
+        accept_and_return(&server, "abc");
+        put_abc(&bucket).await.unwrap();
+        assert_eq!(take_methods(&server), "PUT+ PUT GET", "{code}");
+
+        accept_and_return(&server, "abc");
+        put_abc(&bucket).await.unwrap();
+        accept_and_return(&server, "abd");
+        assert_fails(put_abc(&bucket).await, Unavailable, "other bytes");
+        assert_eq!(take_methods(&server), "PUT GET PUT GET", "{code}");
+
+        // The bucket now requires a checksum.
+        server.refuse(400, "InvalidRequest", "Object Lock");
+        assert_fails(put_abc(&bucket).await, Misconfigured, "Object Lock");
+        server.respond(200, &[ETAG], "");
+        put_abc(&bucket).await.unwrap();
+        assert_eq!(take_methods(&server), "PUT PUT+", "{code}");
+    }
+}
+
+#[tokio::test]
+async fn a_mismatch_that_looks_like_a_refusal_lets_no_changed_object_pass() {
+    let (server, bucket, _dir) = start().await;
+    server.refuse(400, "InvalidRequest", "");
+    accept_and_return(&server, "abd");
+    assert_fails(put_abc(&bucket).await, Unavailable, "other bytes");
+
+    server.respond(200, &[ETAG], "");
+    put_abc(&bucket).await.unwrap();
+    assert_eq!(take_methods(&server), "PUT+ PUT GET PUT+");
+}
+
+#[tokio::test]
+async fn a_refusal_with_another_cause_keeps_the_checksum() {
+    let (server, bucket, _dir) = start().await;
+    for _ in 0..2 {
+        server.refuse(400, "InvalidRequest", "the quota is used up");
+        server.refuse(400, "InvalidRequest", "the quota is used up");
+
+        assert_fails(put_abc(&bucket).await, Misconfigured, "quota");
+        assert_eq!(take_methods(&server), "PUT+ PUT");
+    }
+}
+
+#[tokio::test]
+async fn a_store_that_closes_the_connection_on_a_checksum_gets_its_uploads() {
+    let (server, bucket, _dir) = start().await;
+    for _ in 0..2 {
+        server.respond_raw("");
+        server.respond(200, &[], &listing(&[], ""));
+        accept_and_return(&server, "abc");
+
+        put_abc(&bucket).await.unwrap();
+        assert_eq!(take_methods(&server), "PUT+ GET PUT GET");
+    }
+}
+
+#[tokio::test]
+async fn an_object_is_compared_to_its_last_byte() {
+    let (server, bucket, _dir) = start().await;
+    let first_range = "x".repeat(1 << 20);
+    let parts = vec!["x".into(), Bytes::from(first_range.clone()), "y".into()];
+    server.refuse(501, "NotImplemented", "");
+
+    for (object_bytes, rest, is_intact) in [
+        (1_048_578, "xy", true),
+        (1_048_578, "xz", false),
+        (1_048_579, "xy", false),
+    ] {
+        server.respond(200, &[ETAG], "");
+        let range = "content-range: bytes 0-1048575/1048578";
+        server.respond(206, &[range], &first_range);
+        let range = format!("content-range: bytes 1048576-1048577/{object_bytes}");
+        server.respond(206, &[&range], rest);
+
+        let uploaded = bucket.put("k", parts.clone()).await;
+        assert_eq!(uploaded.is_ok(), is_intact, "{uploaded:?}");
+    }
+}

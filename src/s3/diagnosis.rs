@@ -79,6 +79,10 @@ impl FailedRequest<'_> {
         );
         let permission = self.action.permission();
         match response.code.as_str() {
+            _ if response.is_checksum_mismatch() => format!(
+                "the endpoint {endpoint} has received other bytes than were sent: check the \
+                 network and any proxy"
+            ),
             _ if response.is_transient() => {
                 format!("the endpoint {endpoint} has failed to serve {permission}")
             }

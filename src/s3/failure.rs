@@ -7,6 +7,11 @@ use std::time::Duration;
 use corelog_tier::ErrorKind;
 use hyper::{HeaderMap, StatusCode};
 
+/// The words by which an error response refers to a checksum.
+const CHECKSUM_WORDS: [&str; 3] = ["md5", "checksum", "digest"];
+/// The words by which an error response reports that two values differ.
+const MISMATCH_WORDS: [&str; 3] = ["mismatch", "not match", "n't match"];
+
 /// The reason why a request has no usable response. It displays as the end of a sentence about the
 /// server, without any text of the request or the response.
 #[derive(Clone, Debug)]
@@ -105,8 +110,44 @@ impl ErrorResponse {
         matches!(self.status.as_u16(), 408 | 409 | 429 | 500 | 502..)
             || matches!(
                 self.code.as_str(),
-                "RequestTimeout" | "IncompleteBody" | "Throttling" | "XAmzContentSHA256Mismatch"
+                "RequestTimeout" | "IncompleteBody" | "Throttling"
             )
+            || self.is_checksum_mismatch()
+    }
+
+    /// Returns whether the body has changed on its way. Amazon means a malformed header by
+    /// `InvalidDigest`, but this client sends none, and other stores mean a mismatch.
+    pub(crate) fn is_checksum_mismatch(&self) -> bool {
+        let is_named = matches!(
+            self.code.as_str(),
+            "BadDigest" | "InvalidDigest" | "XAmzContentSHA256Mismatch"
+        );
+        let is_described = self.mentions(&CHECKSUM_WORDS) && self.mentions(&MISMATCH_WORDS);
+        is_named || (self.status == 400 && is_described)
+    }
+
+    /// Returns whether an upload may have failed only because it had a checksum. S3 has no code for
+    /// that, so this is true of each refusal that names no other cause.
+    pub(crate) fn may_refuse_checksum(&self) -> bool {
+        if self.is_transient() {
+            return false;
+        }
+
+        let is_general = matches!(
+            self.code.as_str(),
+            "" | "BadRequest" | "InvalidArgument" | "InvalidRequest" | "NotImplemented"
+        );
+        match self.status.as_u16() {
+            400 => is_general || self.mentions(&CHECKSUM_WORDS) || self.mentions(&["support"]),
+            501 => true,
+            _ => self.mentions(&["md5"]) && self.code != "SignatureDoesNotMatch",
+        }
+    }
+
+    /// Returns whether the code or the message has one of `words`, which must be in lower case.
+    fn mentions(&self, words: &[&str]) -> bool {
+        let text = format!("{} {}", self.code, self.message).to_ascii_lowercase();
+        words.iter().any(|word| text.contains(word))
     }
 }
 

@@ -4,9 +4,12 @@
 //! requests, parses listings and renews temporary credentials. This crate adds the connections,
 //! the deadlines, the choice of credentials and the messages for operators.
 //!
-//! All work runs on two threads, which start with the first request. The client never retries a
-//! request, follows a redirect, or uses a source of credentials that was not chosen.
+//! All work runs on two threads, which start with the first request. The client never repeats a
+//! request unchanged, follows a redirect, or uses a source of credentials that was not chosen.
+//!
+//! An upload succeeds only if the store has accepted its checksum, or has returned the same bytes.
 
+mod checksum;
 mod client;
 mod connector;
 mod credentials;

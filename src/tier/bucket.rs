@@ -17,7 +17,8 @@ pub type BucketFuture<T> = Pin<Box<dyn Future<Output = Result<T>>>>;
 /// No request is retried. A request that has failed or was dropped may still take effect, at any
 /// later time and more than once.
 pub trait Bucket {
-    /// Stores the concatenation of `parts` as one object, completely or not at all.
+    /// Stores the concatenation of `parts` as one object, completely or not at all. Fails if the
+    /// store reports or returns other bytes. The caller repairs that by repeating the request.
     fn put(&self, key: &str, parts: Vec<Bytes>) -> BucketFuture<()>;
 
     /// Reads a part of an object. The result is shorter than `range` only if the object is.

@@ -12,6 +12,7 @@ import time
 import urllib.request
 from pathlib import Path
 
+from proxy import FaultyProxy
 from records import CLIENTS, TOPIC, WAIT_SECONDS, Reader, Writer
 from store import REGION, Store
 
@@ -20,6 +21,7 @@ from cluster import Cluster, corelog_nodes
 # Distances from the first port. The nodes have the first thirty.
 STORE_PORT = 40
 UNUSED_PORT = 50
+PROXY_PORT = 51
 WRONG_SECRET = "a-wrong-secret-is-secret-too"
 NODE_SETTINGS = [
     "tier.object_bytes_max=128KiB",
@@ -170,6 +172,18 @@ class Scenario:
         self.wait_until_tiered()
         assert any(key.endswith(".index") for key in self.store.keys("first/")), "no index object was stored"
 
+    def the_store_refuses_a_changed_upload(self):
+        proxy = FaultyProxy(self.port + PROXY_PORT, self.store.port)
+        self.cleanup.callback(proxy.close)
+        self.run("tier", "init", *self.location(endpoint=proxy.endpoint))
+
+        self.writer.write_transactions(4)
+        self.wait_until_tiered()
+        assert b"BadDigest" in proxy.answer, f"the store has answered a changed upload with {proxy.answer}"
+
+        # The readers of the next steps check the records.
+        self.run("tier", "init", *self.location())
+
     def consumers_cross_the_boundary_under_kills(self):
         leader = self.leader()
         readers = self.start_readers()
@@ -294,6 +308,7 @@ def main():
         for step in [
             scenario.wrong_settings_are_named,
             scenario.uploads_survive_kills,
+            scenario.the_store_refuses_a_changed_upload,
             scenario.consumers_cross_the_boundary_under_kills,
             scenario.consumers_start_by_time_without_a_node,
             scenario.a_deleted_topic_leaves_no_object,
