@@ -141,8 +141,8 @@ impl fmt::Display for Error {
             Error::Storage(reason) => write!(f, "storage: {reason}"),
             Error::ReadOnly(reason) => write!(f, "the partition is read only: {reason}"),
             Error::DiskFull => f.write_str(
-                "the disk is full up to its reserve: free space, delete records or shorten \
-                 retention; appends then resume automatically",
+                "the disk is full up to its reserve: free space as `corelog cluster health` \
+                 advises; appends then resume automatically",
             ),
             Error::Stalled => f.write_str(
                 "the disk has filled since the batch was accepted; it may still be written once there \

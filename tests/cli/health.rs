@@ -123,6 +123,50 @@ fn every_node_names_the_full_disk_of_one() {
     }
 }
 
+#[test]
+fn the_remedy_for_a_full_disk_spares_the_bucket() {
+    let bucket = corelog_faults::BucketServer::start(0).unwrap();
+    let dir = scratch_dir();
+    let keys = dir.path().join("keys");
+    fs::write(&keys, "access_key=id\nsecret_key=secret").unwrap();
+    let credentials = format!("tier.credentials=file:{}", keys.display());
+
+    let mut node = Node::new();
+    let address = node.kafka();
+    let remedy_once_full = |node: &mut Node| {
+        node.stop();
+        node.start(&["--set", "log.disk_reserve_bytes=1000000000000000"]);
+        let (_, found, _) = until_found(&address, "problems", "disk_full");
+        // A stop would fail the test for the ERROR line about the full disk.
+        node.kill();
+        node.start(&["--set", &credentials]);
+        node.is_ready();
+        found["message"].as_str().unwrap().to_owned()
+    };
+    node.start(&[]);
+    node.is_ready();
+
+    let remedy = remedy_once_full(&mut node);
+    assert!(remedy.ends_with("or shorten retention"), "{remedy}");
+
+    let init = [
+        "tier",
+        "init",
+        "s3://bucket/p",
+        "--endpoint",
+        bucket.endpoint(),
+    ];
+    let (code, _, error) = run(&address, &init, "");
+    assert_eq!(code, 0, "{error}");
+    let remedy = remedy_once_full(&mut node);
+    for advice in [
+        "lower local.retention.ms",
+        "only in topics that are not tiered",
+    ] {
+        assert!(remedy.contains(advice), "{remedy}");
+    }
+}
+
 /// Fills a topic, and changes a bit in its first segment on each node. The nodes run again
 /// afterwards.
 fn corrupt(count: usize) -> (Vec<Node>, String) {

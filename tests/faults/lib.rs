@@ -11,6 +11,7 @@
 
 mod anomaly;
 mod broker;
+mod bucket_server;
 mod bulk_stream;
 mod cluster;
 mod corruption;
@@ -40,6 +41,7 @@ mod writer;
 
 pub use anomaly::{Anomalies, Anomaly, AnomalyKind};
 pub use broker::{BrokerProcess, BrokerSetup};
+pub use bucket_server::BucketServer;
 pub use event::{Acks, EventKind, HistoryEvent, HistoryOp, PolledRecord, SentRecord};
 pub use event_checker::RecordCounts;
 pub use history::History;

@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use corelog_base::{GroupId, Offset};
+use corelog_cluster::MetadataImage;
 use corelog_log::CoreStats;
 
 use crate::repair::RepairState;
@@ -32,8 +33,10 @@ pub(super) fn add_findings(
                    by other means";
         findings.set(DISK_FULL, FindingSubject::Node, Finding::new(message));
     } else if log_stats.disk_full {
-        let message = "its disk is full up to its reserve or a quota, so it takes no records: free space, delete records or \
-                   shorten retention";
+        let message = format!(
+            "its disk is full up to its reserve or a quota, so it takes no records: {}",
+            space_remedy(view.image)
+        );
         findings.set(DISK_FULL, FindingSubject::Node, Finding::new(message));
     }
     for (group, range) in repairs.block_repairs() {
@@ -84,6 +87,20 @@ pub(super) fn add_findings(
         };
         findings.set(kind, FindingSubject::Group(group), Finding::new(message));
     }
+}
+
+/// Returns the advice on how to gain disk space in this cluster. It names no topic, so every core
+/// gives the same advice, and every viewer may read it.
+///
+/// A trim or a shorter retention takes a tiered topic's oldest records, which only the bucket has.
+pub(super) fn space_remedy(image: &MetadataImage) -> &'static str {
+    if image.tier_location().is_none() {
+        return "free space, delete records or shorten retention";
+    }
+
+    "free space, or lower local.retention.ms of tiered topics, which loses no record and needs \
+     working uploads (`corelog tier status`). Delete records or shorten retention only in topics \
+     that are not tiered: a tiered one would lose its records in the bucket first"
 }
 
 /// Returns the finding for a corrupt offset range that is being fetched from other replicas.

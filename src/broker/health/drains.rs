@@ -3,6 +3,7 @@
 
 use corelog_cluster::{MetadataImage, ObservedState, drains_without_space};
 
+use super::disk::space_remedy;
 use crate::status::findings::{Finding, FindingKind, FindingSubject, Findings};
 
 /// The warning that no other disk has space for the replicas of a draining node.
@@ -19,9 +20,9 @@ pub(crate) fn add_findings(
     let waiting: Vec<String> = waiting.collect();
     if !waiting.is_empty() {
         let message = format!(
-            "a drain waits, because no other disk has room for its replicas ({}): free space, shorten retention or add \
-             a node",
-            waiting.join(", ")
+            "a drain waits, because no other disk has room for its replicas ({}): add a node, {}",
+            waiting.join(", "),
+            space_remedy(image)
         );
         findings.set(
             DRAIN_WITHOUT_SPACE,
