@@ -4,8 +4,10 @@ mod cluster;
 mod groups;
 mod mirror;
 mod node;
+mod pair;
 mod records;
 mod secure;
+mod tiered;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -38,6 +40,8 @@ cluster_tests! {
     secure_23bcccd_stopped: "23bcccd-secure" "stopped",
     mirror_3d94421_stopped: "3d94421-mirror" "stopped",
     mirror_3d94421_killed: "3d94421-mirror" "killed",
+    tiered_b85ab277_stopped: "b85ab277-tiered" "stopped",
+    tiered_b85ab277_killed: "b85ab277-tiered" "killed",
 }
 
 async fn check_archive(archive: &str, variant: &str) {
@@ -46,6 +50,8 @@ async fn check_archive(archive: &str, variant: &str) {
         secure::check(&facts, variant).await;
     } else if facts.get("mirror").is_some() {
         mirror::check(&facts, variant).await;
+    } else if facts.get("tiered").is_some() {
+        tiered::check(&facts, variant).await;
     } else {
         cluster::together(&facts, variant).await;
         cluster::alone(&facts, variant).await;
@@ -93,7 +99,7 @@ fn archives() -> (Vec<Value>, Vec<Value>) {
     // This archive has no JSON: `tests/cli/upgrade.rs` opens it.
     let files = files.filter(|file| file != "e170bba.tar.gz");
     let facts = files.filter_map(|file| file.strip_suffix(".tar.gz").map(facts_of));
-    let of_clusters = ["nodes", "secure", "mirror"];
+    let of_clusters = ["nodes", "secure", "mirror", "tiered"];
     facts.partition(|facts| of_clusters.iter().any(|key| facts.get(key).is_some()))
 }
 

@@ -17,8 +17,8 @@ use crate::node::{BINARY, NodeClient, NodeProcess, RESPONSE_TIMEOUT};
 use crate::{groups, records, secure, unpack};
 
 /// The two clusters have the ports of these nodes.
-const DESTINATION: u16 = 1;
-const SOURCE: u16 = 3;
+pub(crate) const DESTINATION: u16 = 1;
+pub(crate) const SOURCE: u16 = 3;
 
 /// One of the two clusters, while it runs.
 struct Side<'a> {
@@ -137,12 +137,19 @@ impl<'a> Side<'a> {
     }
 }
 
-async fn eventually(what: &str, is_there: impl AsyncFn() -> bool) {
+/// Polls until `is_there` is true, and fails after [`RESPONSE_TIMEOUT`].
+pub(crate) async fn eventually(what: &str, is_there: impl AsyncFn() -> bool) {
     let since = Instant::now();
     while !is_there().await {
         assert!(since.elapsed() < RESPONSE_TIMEOUT, "waiting for {what}");
         pause(Duration::from_millis(50)).await;
     }
+}
+
+/// Returns the time of the wall clock, in milliseconds since 1970.
+pub(crate) fn now_ms() -> i64 {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
+    i64::try_from(now.as_millis()).unwrap()
 }
 
 /// The time in the file `clock`. It follows 8 bytes of magic and a checksum.
@@ -152,7 +159,7 @@ fn believed_ms(data: &Path) -> i64 {
 }
 
 /// Each topic's target in the metadata, and the role in the log of each partition.
-async fn roles(node: &NodeClient) -> Value {
+pub(crate) async fn roles(node: &NodeClient) -> Value {
     let mut found = Map::new();
     for topic in node.client.mirrored_topics().await.unwrap() {
         let indexes = 0..i32::try_from(topic.partition_count).unwrap();
@@ -213,10 +220,9 @@ async fn security(keys: &Path, arguments: &[&str]) -> String {
 /// The node lists exactly the tokens that have not expired.
 async fn check_tokens(keys: &Path, expected: &Value) {
     let unexpired = || {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
-        let now_ms = u64::try_from(now.as_millis()).unwrap();
+        let now_ms = now_ms();
         let tokens = expected.as_array().unwrap().iter();
-        let tokens = tokens.filter(|token| token["expires_ms"].as_u64().unwrap() > now_ms);
+        let tokens = tokens.filter(|token| token["expires_ms"].as_i64().unwrap() > now_ms);
         tokens.cloned().collect::<Value>()
     };
     // A token that expires during the command may be listed or not.

@@ -137,10 +137,7 @@ async fn check_partition(
     partition: &TopicPartition,
     expected: &Value,
 ) {
-    let end = expected["end"].as_i64().unwrap();
-    // The JSON of a secured cluster has only the end and the sum.
-    let first = expected["first"].as_i64().unwrap_or(0);
-    let last_stable = expected["last_stable"].as_i64().unwrap_or(end);
+    let [first, last_stable, end] = bounds(expected);
     let uncommitted = Isolation::Uncommitted;
     let found_first = offset_at(node, partition, OffsetSpec::Earliest, uncommitted).await;
     assert_eq!(found_first, first, "first of {name}");
@@ -154,6 +151,28 @@ async fn check_partition(
         assert_eq!(found_end, end, "end of {name}");
         assert_eq!(stable, last_stable, "last stable of {name}");
     }
+
+    check_sums(name, node, partition, expected).await;
+    check_epochs(name, node, partition, &expected["epochs"]).await;
+}
+
+/// Returns the first offset, the last stable offset and the end in a partition's JSON.
+fn bounds(expected: &Value) -> [i64; 3] {
+    let end = expected["end"].as_i64().unwrap();
+    // The JSON of a secured cluster has only the end and the sum.
+    let first = expected["first"].as_i64().unwrap_or(0);
+    let last_stable = expected["last_stable"].as_i64().unwrap_or(end);
+    [first, last_stable, end]
+}
+
+/// Compares the records between the expected offsets. The partition may have further ones.
+pub(crate) async fn check_sums(
+    name: &str,
+    node: &NodeClient,
+    partition: &TopicPartition,
+    expected: &Value,
+) {
+    let [first, last_stable, end] = bounds(expected);
     let all = read(node, partition, Isolation::Uncommitted, (first, end)).await;
     let committed = (first, end.min(last_stable));
     let committed = read(node, partition, Isolation::Committed, committed).await;
@@ -177,7 +196,6 @@ async fn check_partition(
         assert_eq!(count, expected["keys"], "keys of {name}");
         assert_eq!(crc, expected["crc32"], "latest values of {name}");
     }
-    check_epochs(name, node, partition, &expected["epochs"]).await;
 }
 
 /// What a reader of a compacted partition knows at its end.
