@@ -3,7 +3,10 @@
 //!
 //! Each move lowers the sum of the squares of the nodes' replicas per core.
 
-use corelog_base::NodeId;
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use corelog_base::{ColdSort, NodeId};
 
 use super::layout::{PlannedLayout, with_node_at, without_position};
 use crate::TopicImage;
@@ -75,7 +78,7 @@ fn move_topic_share(
     };
     let share = (targets().count() as u64 * u64::from(to.cores)).div_ceil(totals.cores);
     let mut hosted = targets().filter(|member| member.node == to.id).count() as u64;
-    for partition in topic.partitions() {
+    for partition in busiest_donors_first(layout, topic) {
         if hosted >= share || !needs_more_replicas(layout, to, totals) {
             return;
         }
@@ -93,6 +96,28 @@ fn move_topic_share(
             hosted += u64::from(layout.try_move(topic.id, partition, &nodes, MoveReason::Balance));
         }
     }
+}
+
+/// Returns a topic's partitions, starting with those on the node that has the most replicas per
+/// core. In the order of their indexes, chance would decide which nodes stay above their share.
+fn busiest_donors_first<'t>(
+    layout: &PlannedLayout<'_>,
+    topic: &'t TopicImage,
+) -> Vec<&'t PartitionRegistration> {
+    let mut loads = BTreeMap::new();
+    for node in layout.image().nodes() {
+        // In thousandths of a replica per core.
+        let replicas = u64::from(layout.load_of(node.id).replicas);
+        loads.insert(node.id, replicas * 1000 / u64::from(node.cores.max(1)));
+    }
+
+    let mut partitions: Vec<_> = topic.partitions().iter().collect();
+    partitions.cold_sort_by_key(|partition| {
+        let members = partition.target().iter();
+        let load_max = members.filter_map(|member| loads.get(&member.node)).max();
+        (Reverse(load_max.copied()), partition.index)
+    });
+    partitions
 }
 
 /// Returns the position in `nodes` of the busiest node that can give its replica to `to`.
