@@ -2,8 +2,12 @@
 //!
 //! A Raft group's core is determined by its id. So a new partition gets an id that maps to the
 //! least loaded core. Ids that are skipped are never used.
+//!
+//! A hash of the topic's name and the partition's index chooses among equally loaded cores. Topics
+//! with equal partition counts have a key in the same partition, so a fixed order of cores would
+//! put all records of a busy key on one core.
 
-use corelog_base::{GroupId, NodeId};
+use corelog_base::{GroupId, NodeId, Random, crc32c};
 
 use crate::disk_space::{DiskFill, DiskProjection};
 use crate::load::{ReplicaCounts, core_index};
@@ -28,6 +32,10 @@ pub(crate) struct PartitionPlacer<'a> {
     candidates: Vec<CandidateNode>,
     /// The lowest Raft group id that is still available.
     next_group: u64,
+    /// The hash of the topic's name.
+    topic_hash: u32,
+    /// The index of the next partition to place.
+    next_partition: u64,
 }
 
 /// A node that may get replicas, with its load including the partitions placed so far.
@@ -49,10 +57,11 @@ struct CandidateNode {
 const GROUP_IDS_TRIED: u64 = 8;
 
 impl<'a> PartitionPlacer<'a> {
-    /// Creates a placer for a topic that already has the partitions `existing`.
+    /// Creates a placer for the topic `name`, which already has the partitions `existing`.
     pub(crate) fn new(
         image: &'a MetadataImage,
         observed: &'a ObservedState,
+        name: &str,
         existing: &[PartitionRegistration],
     ) -> Self {
         let mut load = image.load().clone();
@@ -89,6 +98,8 @@ impl<'a> PartitionPlacer<'a> {
             candidates: nodes.map(candidate).collect(),
             space,
             next_group: image.next_group().0,
+            topic_hash: crc32c(name.as_bytes()),
+            next_partition: existing.len() as u64,
         }
     }
 
@@ -173,9 +184,14 @@ impl<'a> PartitionPlacer<'a> {
         let chosen: Option<Vec<usize>> = nodes.iter().map(index_of).collect();
         let chosen = chosen.expect("assignments are checked");
         let (_, distance) = self.candidates[chosen[0]]
-            .least_loaded_core(self.next_group, u32::MAX)
+            .least_loaded_core(self.next_group, self.partition_hash(), u32::MAX)
             .expect("without a limit, every core qualifies");
         self.record_placement(self.next_group + distance, &chosen)
+    }
+
+    /// Hashes the topic's name and the index of the next partition.
+    fn partition_hash(&self) -> u64 {
+        Random::new((u64::from(self.topic_hash) << 32) | self.next_partition).next_u64()
     }
 
     /// Ranks the candidate at `index` for a partition whose other replicas are on `other_replicas`.
@@ -237,7 +253,7 @@ impl<'a> PartitionPlacer<'a> {
             let is_below_share = (candidate.topic_leaders.iter().sum::<u32>() as usize)
                 < share(candidate.cores.len());
             let (counts, distance) = candidate
-                .least_loaded_core(self.next_group, core_share)
+                .least_loaded_core(self.next_group, self.partition_hash(), core_share)
                 .filter(|_| is_below_share)?;
             let leads: u64 = candidate
                 .cores
@@ -296,6 +312,7 @@ impl<'a> PartitionPlacer<'a> {
             candidate.fill = self.space.fill_for_empty(candidate.node, replicas);
         }
         self.next_group = group + 1;
+        self.next_partition += 1;
         PartitionPlacement {
             group: GroupId(group),
             nodes: self.node_ids(chosen),
@@ -309,29 +326,26 @@ impl CandidateNode {
         self.cores[core_index(group, self.cores.len())]
     }
 
-    /// Finds the core with the fewest leaders, among those that lead fewer than `topic_leaders_max`
-    /// partitions of this topic. Returns its counts, and the distance from `next_group` to the
-    /// first id that maps to it.
+    /// Finds the core with the fewest leaders and then the fewest replicas, among those that lead
+    /// fewer than `topic_leaders_max` partitions of this topic. `partition_hash` breaks ties.
+    /// Returns its counts, and the distance from `next_group` to the first id that maps to it.
     fn least_loaded_core(
         &self,
         next_group: u64,
+        partition_hash: u64,
         topic_leaders_max: u32,
     ) -> Option<(ReplicaCounts, u64)> {
-        let first = core_index(next_group, self.cores.len());
-        let distance_ahead = |core: usize| (core + self.cores.len() - first) % self.cores.len();
-        let cores = self.cores.iter().zip(&self.topic_leaders).enumerate();
-        cores
-            .filter(|(_, (_, topic_leaders))| **topic_leaders < topic_leaders_max)
-            .map(|(core, (counts, _))| {
-                (
-                    counts.leaders,
-                    counts.replicas,
-                    distance_ahead(core),
-                    counts,
-                )
-            })
-            .min_by_key(|(leads, replicas, ahead, _)| (*leads, *replicas, *ahead))
-            .map(|(_, _, ahead, counts)| (*counts, ahead as u64))
+        let core_count = self.cores.len();
+        let is_below_share = |core: &usize| self.topic_leaders[*core] < topic_leaders_max;
+        let rank = |core: &usize| {
+            let counts = self.cores[*core];
+            let tie_breaker = Random::new(partition_hash ^ *core as u64).next_u64();
+            (counts.leaders, counts.replicas, tie_breaker)
+        };
+        let core = (0..core_count).filter(is_below_share).min_by_key(rank)?;
+
+        let distance = (core + core_count - core_index(next_group, core_count)) % core_count;
+        Some((self.cores[core], distance as u64))
     }
 }
 

@@ -74,6 +74,58 @@ fn no_core_has_much_more_to_do_than_others() {
     }
 }
 
+/// Creates eight topics like `wanted` on three nodes with 16 cores, and grows each to 48
+/// partitions. Returns the cores of each topic's partitions.
+fn cores_of_equal_topics(wanted: &crate::TopicSpec) -> Vec<Vec<CoreId>> {
+    let mut image = with_cores(&[16; 3]);
+    let mut cores = Vec::new();
+    for number in 0..8 {
+        let mut wanted = wanted.clone();
+        wanted.name = format!("topic-{number}");
+        let _ = create(&mut image, id(number), &wanted);
+
+        if image.topic(id(number)).unwrap().partition_count() < 48 {
+            let growth = crate::NewPartitions {
+                topic: wanted.name,
+                total: 48,
+                assignments: Vec::new(),
+            };
+            let records = crate::plan_add_partitions(&image, &ObservedState::default(), &growth);
+            let _ = crate::testing::apply(&mut image, &records.unwrap());
+        }
+
+        let partitions = image.topic(id(number)).unwrap().partitions().iter();
+        cores.push(partitions.map(|p| core_of(p.group, 16)).collect());
+    }
+    assert_eq!(leader_imbalance(&image), 1.0);
+    cores
+}
+
+#[test]
+fn the_partitions_of_one_key_in_equal_topics_are_on_several_cores() {
+    let mut assigned = spec("", -1);
+    for index in 0..48 {
+        let nodes = (index..index + 3).map(|node| NodeId(node % 3)).collect();
+        let index = corelog_base::PartitionIndex(index);
+        assigned.assignments.push((index, nodes));
+    }
+
+    for wanted in [spec("", 48), spec("", 1), assigned] {
+        let topics = cores_of_equal_topics(&wanted);
+        assert_eq!(topics, cores_of_equal_topics(&wanted), "it is repeatable");
+
+        // Eight random choices among 16 cores hit 6.5 of them on average.
+        let core_counts = (0..48).map(|index| {
+            let cores: BTreeSet<CoreId> = topics.iter().map(|cores| cores[index]).collect();
+            cores.len()
+        });
+        let core_counts: Vec<usize> = core_counts.collect();
+        let has_few_cores = core_counts.iter().any(|count| *count < 3);
+        let total: usize = core_counts.iter().sum();
+        assert!(!has_few_cores && total >= 6 * 48, "{core_counts:?}");
+    }
+}
+
 #[test]
 fn nodes_of_different_sizes_lead_by_their_cores() {
     for cores in [[2, 4, 8], [2, 3, 5], [8, 7, 2], [3, 3, 4]] {

@@ -56,7 +56,7 @@ pub fn plan_add_partitions(
         return Err(Error::new(ErrorKind::InvalidPartitions, message));
     }
     check_partition_limits(image, name, current, total - current)?;
-    let mut placer = PartitionPlacer::new(image, observed, topic.partitions());
+    let mut placer = PartitionPlacer::new(image, observed, name, topic.partitions());
     let placed = if request.assignments.is_empty() {
         placer.place_partitions(total, total - current, topic.replication_factor())?
     } else {

@@ -293,7 +293,11 @@ fn place_automatically(
         let message = "the replication factor must be positive, or -1 for the default";
         return Err(Error::new(ErrorKind::InvalidReplicationFactor, message));
     }
-    PartitionPlacer::new(image, observed, &[]).place_partitions(count, count, replication)
+    PartitionPlacer::new(image, observed, &spec.name, &[]).place_partitions(
+        count,
+        count,
+        replication,
+    )
 }
 
 /// Validates a new topic's explicit assignments, and chooses a core for each partition.
@@ -320,7 +324,7 @@ fn place_as_assigned(
     check_assignments(image, &replicas, replication)?;
     image.check_cordons(replicas.iter().flatten())?;
     check_reachable(observed, &replicas)?;
-    let mut placer = PartitionPlacer::new(image, observed, &[]);
+    let mut placer = PartitionPlacer::new(image, observed, &spec.name, &[]);
     Ok(replicas.iter().map(|nodes| placer.assign(nodes)).collect())
 }
 
