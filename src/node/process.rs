@@ -40,8 +40,8 @@ use crate::exit_reason::ExitReason;
 use crate::host::address_watch::AddressWatch;
 use crate::host::bucket_client::bucket_connector;
 use crate::host::checks::{
-    assign_cpus, check_host, reserve_ports, segment_files_max, try_reserve_default_peer_ports,
-    wait_for_http_port,
+    assign_cpus, check_host, descriptors_warning, reserve_ports, segment_files_max,
+    try_reserve_default_peer_ports, wait_for_http_port,
 };
 use crate::host::latency::CpuLatencyGuard;
 use crate::host::machine::{CoreMain, Machine, MachineResources};
@@ -137,6 +137,10 @@ impl HostProcess {
         let allowed = corelog_rt::allowed_cpus();
         let cpus = assign_cpus(&settings.cores, &allowed, corelog_rt::effective_cpu_count())?;
         let cores = u16::try_from(cpus.len()).map_err(|_| "the number of cores exceeds 65535")?;
+        if let Some(warning) = descriptors_warning(descriptors, cores) {
+            tracing::warn!("{warning}");
+        }
+
         Ok(Self {
             started_at: Instant::now(),
             resources: MachineResources {

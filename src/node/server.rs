@@ -31,6 +31,7 @@ use crate::disk_space;
 use crate::error::Error;
 use crate::exit_reason::ExitReason;
 use crate::host::checks::core_ports;
+use crate::host::default_budgets::log_lowered_defaults;
 use crate::host::default_ports;
 use crate::host::machine::Machine;
 use crate::host::memory::ProcessLimits;
@@ -183,11 +184,10 @@ impl<'a> Server<'a> {
             .await?;
         // Reject a host that is too small before a cluster is formed with it. The peers' core
         // counts are only a guess so far.
-        limits.connections_max(
-            settings,
-            cores,
-            &vec![cores; bootstrap::peer_count(settings, &dir_state)],
-        )?;
+        let guessed_cores = vec![cores; bootstrap::peer_count(settings, &dir_state)];
+        let mut trial = settings.clone();
+        limits.fit_budgets(&mut trial, cores, &guessed_cores)?;
+        limits.connections_max(&trial, cores, &guessed_cores)?;
         disk_space::wait_for_first_start(rt, self.http_state, settings, cores).await?;
         if let Some(process) = self.process {
             process.probe_disk(settings).await?;
@@ -197,6 +197,10 @@ impl<'a> Server<'a> {
             .await?;
         certificates.start(settings, plan.findings.clone()).await?;
         let peer_cores = peer_core_counts(rt, settings, identity, &member, cores).await?;
+
+        // Each other node takes memory, so the budgets are final only now.
+        log_lowered_defaults(&limits.fit_budgets(settings, cores, &peer_cores)?);
+        apply_budgets(&mut plan, settings)?;
         plan.logins = logins;
         plan.log_options.segment_files_max = resources.segment_files_max;
         plan.listener_options.connections_max =
@@ -527,8 +531,6 @@ fn plan_from_settings(
     let broker = resolved.broker_settings();
     let listeners = settings.listeners()?;
     let first = listeners.first().ok_or("no listener for clients")?;
-    let mut log = settings.log.clone();
-    log.dir = settings.data_dir.clone();
     let listener_options = corelog_front::ListenerOptions {
         access: settings.build_access_control()?,
         request_bytes_max: broker.request_bytes_max,
@@ -575,7 +577,7 @@ fn plan_from_settings(
             ..NodeRegistration::default()
         },
         local_config: local,
-        log_options: log,
+        log_options: log_options(settings),
         tier_options: settings.tier.options,
         listener_options,
         tls: settings.tls_listeners()?,
@@ -585,6 +587,26 @@ fn plan_from_settings(
         recovered_bytes: AtomicU64::new(0),
         is_recovered: AtomicBool::new(false),
     })
+}
+
+/// Replaces the parts of `plan` that depend on the memory budgets with those of `settings`.
+fn apply_budgets(plan: &mut NodePlan, settings: &NodeSettings) -> Result<(), Error> {
+    plan.log_options = log_options(settings);
+    plan.tier_options = settings.tier.options;
+    plan.listener_options.memory_bytes = settings.request_memory();
+
+    plan.local_config = build_static_config(settings, plan.node.id, plan.node.cores)?;
+    let resolved = MetadataImage::new(Arc::clone(&plan.local_config));
+    plan.listener_options.request_bytes_max = resolved.broker_settings().request_bytes_max;
+    Ok(())
+}
+
+/// Returns the options of each core's log.
+fn log_options(settings: &NodeSettings) -> corelog_log::LogOptions {
+    corelog_log::LogOptions {
+        dir: settings.data_dir.clone(),
+        ..settings.log.clone()
+    }
 }
 
 /// Returns each core's address for the native protocol, and the advertised address. `None` if that

@@ -129,7 +129,8 @@ fn default_value(key: &SettingKey, settings: &NodeSettings) -> Option<String> {
         "native.listen" => native.map(|address| address.to_string()),
         "native.advertise" => native.map(|address| settings.native_advertised_host(address)),
         "kafka.memory_bytes" => Some(settings.request_memory().to_string()),
-        _ => Some(key.default().to_owned()),
+        // Only the start determines whether the default budgets fit.
+        _ => Some(key.default().replace(", less if memory is short", "")),
     }
 }
 

@@ -5,7 +5,7 @@
 
 mod keys;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -108,6 +108,8 @@ pub struct NodeSettings {
     pub(crate) listen_addresses: BTreeMap<String, Vec<HostPort>>,
     /// Whether the settings file is a pipe, which a restart of the process would find empty.
     pub(crate) is_read_from_pipe: bool,
+    /// The keys of [`SETTING_KEYS`] that were given a value, even if it equals the default.
+    pub(crate) set_keys: BTreeSet<&'static str>,
 }
 
 /// The value of `native.listen`: where the native protocol is served.
@@ -187,6 +189,7 @@ impl Default for NodeSettings {
             override_warnings: Vec::new(),
             listen_addresses: BTreeMap::new(),
             is_read_from_pipe: false,
+            set_keys: BTreeSet::new(),
         }
     }
 }
@@ -246,12 +249,18 @@ impl NodeSettings {
         if trimmed.is_empty() {
             return Err(format!("{name} has no value: give it one, or leave it out"));
         }
+        self.set_keys.insert(key.name);
         // Keep the value out of the error message. A rejected URL may contain a password, and a
         // rejected source of credentials may be a key.
         if is_secret(name) || [sasl::JWKS_URL, tier::CREDENTIALS_KEY].contains(&name) {
             return (key.set)(self, value).map_err(|reason| format!("{name} {reason}"));
         }
         (key.set)(self, trimmed).map_err(|reason| format!("{name} = {trimmed:?} {reason}"))
+    }
+
+    /// Returns whether the key `name` of [`SETTING_KEYS`] was given a value.
+    pub(crate) fn is_set(&self, name: &str) -> bool {
+        self.set_keys.contains(name)
     }
 
     /// Checks that the settings are consistent, and don't expose the node by accident.
@@ -321,10 +330,14 @@ impl NodeSettings {
     /// Returns the size in bytes of a core's memory pool for requests and responses. The default
     /// grows with `socket.request.max.bytes`.
     pub(crate) fn request_memory(&self) -> u64 {
-        // The largest request must fit into three quarters of the pool. Adding 4 rounds up.
-        let needed = self.request_bytes_max() / 3 * 4 + 4;
         self.request_memory_bytes
-            .unwrap_or(DEFAULT_REQUEST_MEMORY_BYTES.max(needed))
+            .unwrap_or_else(|| DEFAULT_REQUEST_MEMORY_BYTES.max(self.request_memory_needed()))
+    }
+
+    /// Returns the size in bytes of the smallest pool that holds the largest request.
+    pub(crate) fn request_memory_needed(&self) -> u64 {
+        // The largest request must fit into three quarters of the pool. Adding 4 rounds up.
+        self.request_bytes_max() / 3 * 4 + 4
     }
 
     /// Returns `socket.request.max.bytes`, or 0 if the broker configs are invalid.

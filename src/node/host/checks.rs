@@ -20,6 +20,9 @@ use crate::host::peer_address::PeerAddress;
 const DESCRIPTORS_MIN: u64 = 1_024;
 /// The file descriptor limit that the node requests. The host may grant less.
 const DESCRIPTORS_WANTED: u64 = 1 << 20;
+/// The file descriptor limit per core that is safe. A core keeps up to 12 open for its runtime,
+/// listeners and journal, and those must fit into the eighth that sockets and segments leave.
+const DESCRIPTORS_PER_CORE_SAFE: u64 = 12 * 8;
 /// The lower bound for a core's limit on open segment files.
 const OPEN_SEGMENT_FILES_MIN: u64 = 16;
 /// The upper bound for a core's limit on open segment files.
@@ -65,6 +68,21 @@ pub(crate) fn check_host(settings: &NodeSettings) -> Result<u64, Error> {
         }
     }
     Ok(descriptors)
+}
+
+/// Returns a warning if this many cores may run out of file descriptors. It is no error, because a
+/// node with few clients and partitions needs far fewer.
+pub(crate) fn descriptors_warning(descriptors: u64, cores: u16) -> Option<String> {
+    let safe = u64::from(cores) * DESCRIPTORS_PER_CORE_SAFE;
+    if descriptors >= safe {
+        return None;
+    }
+
+    Some(format!(
+        "this process may open {descriptors} files and sockets, and {cores} cores can run out of \
+         them: raise the limit to at least {safe} with ulimit -n, or LimitNOFILE in the unit file, \
+         or take fewer --cores"
+    ))
 }
 
 /// Returns how many segment files each core may keep open. Segments get a quarter of the
@@ -448,6 +466,15 @@ mod tests {
             refused.contains("peers.listen and http.listen"),
             "{refused}"
         );
+    }
+
+    #[test]
+    fn many_cores_with_few_descriptors_get_a_warning() {
+        assert_eq!(descriptors_warning(DESCRIPTORS_MIN, 8), None);
+        assert_eq!(descriptors_warning(12_288, 128), None);
+
+        let warning = descriptors_warning(4096, 128).unwrap();
+        assert!(warning.contains("at least 12288"), "{warning}");
     }
 
     #[test]

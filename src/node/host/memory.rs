@@ -1,7 +1,8 @@
 //! Determines the memory limit of the process, and checks that the configured budgets fit into it.
 //!
 //! Budgets bound the memory that clients can make the broker hold. If their sum exceeds the limit,
-//! the kernel kills the process under load. So the node refuses to start with such budgets.
+//! the kernel kills the process under load. So the node lowers the defaults, and refuses to start
+//! if that is not enough.
 
 use std::fs;
 use std::path::Path;
@@ -11,6 +12,7 @@ use corelog_peers::connections_between_max;
 use crate::config::NodeSettings;
 use crate::config::protocols::ListenerKind;
 use crate::error::Error;
+use crate::host::default_budgets::{DefaultBudgets, LoweredDefault};
 use crate::host::machine::MachineResources;
 
 /// The memory that the process needs outside of all budgets: code, stacks, rings, HTTP, the growth
@@ -47,6 +49,38 @@ impl ProcessLimits {
         }
     }
 
+    /// Lowers the default budgets in `settings` if they don't fit into the memory, and returns what
+    /// it has changed. `peer_cores` has the core count of each other node.
+    ///
+    /// Lowered budgets leave a quarter of the memory for partitions, further connections and the
+    /// kernel. Defaults that fit stay as they are, however little they leave.
+    ///
+    /// # Errors
+    /// If even the smallest budgets don't leave that quarter. The message states what is enough.
+    pub(crate) fn fit_budgets(
+        self,
+        settings: &mut NodeSettings,
+        cores: u16,
+        peer_cores: &[u16],
+    ) -> Result<Vec<LoweredDefault>, Error> {
+        let needed = needed_bytes(settings, cores, peer_cores);
+        if needed <= self.memory_bytes {
+            return Ok(Vec::new());
+        }
+
+        let defaults = DefaultBudgets::new(settings);
+        let core_count = u64::from(cores.max(1));
+        let fixed_bytes = needed - core_count * defaults.total_bytes();
+        let needed_min = fixed_bytes + core_count * defaults.total_bytes_min();
+        let usable_bytes = self.memory_bytes / 4 * 3;
+        if usable_bytes < needed_min {
+            let enough = needed.min(needed_min.div_ceil(3) * 4);
+            return Err(self.memory_error(settings, cores, enough));
+        }
+
+        Ok(defaults.shrink_to((usable_bytes - fixed_bytes) / core_count, settings))
+    }
+
     /// Returns the limit on client connections per core: the configured value, or less if
     /// descriptors or memory are short. `peer_cores` has the core count of each other node.
     ///
@@ -59,36 +93,16 @@ impl ProcessLimits {
         cores: u16,
         peer_cores: &[u16],
     ) -> Result<u32, Error> {
-        let peer_sockets = peer_cores
-            .iter()
-            .map(|other| connections_between_max(cores, *other));
-        let peer_sockets = peer_sockets.sum::<u64>();
-        let cores = u64::from(cores.max(1));
-        // Only received data counts. Data that waits to be sent consists of records, which the
-        // log's budgets already cover.
-        let peer_receive_bytes = peer_cores.len() as u64
-            * corelog_peers::TransportOptions::default().received_bulk_bytes_max;
-        let budgets = BASE_BYTES + cores * (core_budget_bytes(settings) + peer_receive_bytes);
-        let peer_tls_bytes = settings
-            .security_dir()
-            .map_or(0, |_| corelog_peers::TLS_CONNECTION_BYTES);
-        let budgets =
-            budgets + peer_sockets * (corelog_peers::CONNECTION_BUFFER_BYTES + peer_tls_bytes);
-        let connection_bytes = connection_bytes(settings);
-        let needed = budgets + cores * CONNECTIONS_PER_CORE_MIN * connection_bytes;
+        let needed = needed_bytes(settings, cores, peer_cores);
         if self.memory_bytes < needed {
-            let has_tier = settings.tier.core_budget_bytes() > 0;
-            let tier = if has_tier { "tier.memory_bytes, " } else { "" };
-            return Err(Error::new(format!(
-                "this process may take {} MiB of memory (of the host, or of its cgroup), and its \
-                 budgets for {cores} cores need {} MiB: allow it more, take fewer --cores, or lower \
-                 kafka.memory_bytes with socket.request.max.bytes, {tier}log.unsettled_bytes, \
-                 log.tail_cache_bytes, log.block_cache_bytes and log.compaction_bytes",
-                self.memory_bytes >> 20,
-                needed >> 20,
-            )));
+            return Err(self.memory_error(settings, cores, needed));
         }
-        let by_memory = (self.memory_bytes - budgets) / cores / connection_bytes;
+
+        let peer_sockets = peer_socket_count(cores, peer_cores);
+        let cores = u64::from(cores.max(1));
+        let spare_bytes = (self.memory_bytes - needed) / cores;
+        let by_memory = CONNECTIONS_PER_CORE_MIN + spare_bytes / connection_bytes(settings);
+
         let for_sockets = self.descriptors / 8 * SOCKET_DESCRIPTOR_EIGHTHS;
         let needed = peer_sockets + cores * CLIENT_DESCRIPTORS_PER_CORE_MIN;
         if peer_sockets > 0 && for_sockets < needed {
@@ -106,6 +120,47 @@ impl ProcessLimits {
         let affordable = u32::try_from(affordable).unwrap_or(u32::MAX);
         Ok(settings.connections_max.min(affordable))
     }
+
+    /// Returns the refusal of a start that needs `needed_bytes` of memory.
+    fn memory_error(self, settings: &NodeSettings, cores: u16, needed_bytes: u64) -> Error {
+        let has_tier = settings.tier.core_budget_bytes() > 0;
+        let tier = if has_tier { "tier.memory_bytes, " } else { "" };
+        Error::new(format!(
+            "this process may take {} MiB of memory (of the host, or of its cgroup), and its \
+             budgets for {cores} cores need {} MiB: allow it more, take fewer --cores, or lower \
+             kafka.memory_bytes with socket.request.max.bytes, {tier}log.unsettled_bytes, \
+             log.tail_cache_bytes, log.block_cache_bytes and log.compaction_bytes",
+            self.memory_bytes >> 20,
+            needed_bytes.div_ceil(1 << 20),
+        ))
+    }
+}
+
+/// Returns the memory that a node needs for its budgets, its peers, and the fewest clients.
+fn needed_bytes(settings: &NodeSettings, cores: u16, peer_cores: &[u16]) -> u64 {
+    // Only received data counts. Data that waits to be sent consists of records, which the log's
+    // budgets already cover.
+    let peer_receive_bytes = peer_cores.len() as u64
+        * corelog_peers::TransportOptions::default().received_bulk_bytes_max;
+    let client_bytes = CONNECTIONS_PER_CORE_MIN * connection_bytes(settings);
+    let core_bytes = core_budget_bytes(settings) + peer_receive_bytes + client_bytes;
+
+    let peer_tls_bytes = settings
+        .security_dir()
+        .map_or(0, |_| corelog_peers::TLS_CONNECTION_BYTES);
+    let peer_socket_bytes = corelog_peers::CONNECTION_BUFFER_BYTES + peer_tls_bytes;
+
+    BASE_BYTES
+        + u64::from(cores.max(1)) * core_bytes
+        + peer_socket_count(cores, peer_cores) * peer_socket_bytes
+}
+
+/// Returns the most connections between this node and all others.
+fn peer_socket_count(cores: u16, peer_cores: &[u16]) -> u64 {
+    let counts = peer_cores
+        .iter()
+        .map(|other| connections_between_max(cores, *other));
+    counts.sum()
 }
 
 /// Returns the memory to plan for each client connection. All listeners of a core share its
@@ -235,6 +290,120 @@ mod tests {
         assert!(with_tls(needed).is_err());
         // Such a node has TLS with other nodes and with its clients.
         assert_eq!(with_tls(needed + (24 + 2 * 64) * (320 << 10)), Ok(64));
+    }
+
+    /// Fits these settings to a host, and checks what holds for every start. Returns the budgets of
+    /// a core and the largest request in MiB, or the refusal.
+    #[track_caller]
+    fn fit(
+        memory_mib: u64,
+        cores: u16,
+        peer_count: usize,
+        given: &[(&str, &str)],
+    ) -> Result<[u64; 7], String> {
+        let limits = ProcessLimits {
+            memory_bytes: memory_mib << 20,
+            descriptors: 1 << 20,
+        };
+        let peers = vec![cores; peer_count];
+        let mut settings = NodeSettings::default();
+        for (key, value) in given {
+            settings.set(key, value).unwrap();
+        }
+        let fits_unchanged = limits.connections_max(&settings, cores, &peers).is_ok();
+
+        let lowered = limits.fit_budgets(&mut settings, cores, &peers);
+        let lowered = lowered.map_err(|error| error.to_string())?;
+
+        assert_eq!(lowered.is_empty(), fits_unchanged);
+        let left_bytes = limits.memory_bytes - needed_bytes(&settings, cores, &peers);
+        assert!(fits_unchanged || left_bytes >= limits.memory_bytes / 4);
+        assert!(limits.connections_max(&settings, cores, &peers).unwrap() >= 64);
+        assert!(settings.request_memory() + 4 >= settings.request_memory_needed());
+        assert_eq!(settings.tier.check(), Ok(()));
+
+        let budgets = [
+            settings.request_memory(),
+            settings.log.unsettled_bytes_max,
+            settings.log.tail_cache_bytes_max,
+            settings.log.block_cache_bytes_max,
+            settings.log.compaction_bytes_max,
+            settings.tier.options.memory_bytes,
+            settings.request_memory_needed() / 4 * 3,
+        ];
+        Ok(budgets.map(|bytes| bytes >> 20))
+    }
+
+    #[test]
+    fn defaults_shrink_only_if_they_do_not_fit() {
+        let defaults = [256, 192, 64, 64, 32, 256, 100];
+        let needed_mib = 128 + 128 * (608 + 16);
+        assert_eq!(fit(needed_mib, 128, 0, &[]), Ok(defaults));
+        assert!(fit(needed_mib - 1, 128, 0, &[]).unwrap() < defaults);
+
+        let large_server = [155, 116, 38, 38, 19, 256, 100];
+        assert_eq!(fit(64 << 10, 128, 0, &[]), Ok(large_server));
+    }
+
+    #[test]
+    fn a_large_server_has_room_for_peers_tls_and_a_bucket() {
+        let given = [
+            ("security.dir", "keys"),
+            ("tier.credentials", "environment"),
+        ];
+        let [.., tier, request] = fit(64 << 10, 128, 2, &given).unwrap();
+        assert_eq!((tier, request), (71, 100));
+
+        for peer_count in 3..=6 {
+            assert!(fit(64 << 10, 128, peer_count, &given).is_ok());
+        }
+    }
+
+    #[test]
+    fn the_largest_request_shrinks_last() {
+        // The smallest budgets with room for a request of 100 MiB take 194 MiB per core.
+        let needed_mib = (128 + 128 * (194 + 16_u64)).div_ceil(3) * 4;
+        let smallest = [134, 32, 8, 16, 4, 256, 100];
+        assert_eq!(fit(needed_mib, 128, 0, &[]), Ok(smallest));
+
+        let [pool, .., request] = fit(needed_mib - 4, 128, 0, &[]).unwrap();
+        assert_eq!(request, pool * 3 / 4);
+        assert!(request < 100);
+    }
+
+    #[test]
+    fn a_budget_that_is_set_never_changes() {
+        // Each value equals its default.
+        let given = [
+            ("kafka.memory_bytes", "256MiB"),
+            ("log.unsettled_bytes", "192MiB"),
+            ("log.tail_cache_bytes", "64MiB"),
+            ("log.block_cache_bytes", "64MiB"),
+            ("log.compaction_bytes", "32MiB"),
+            ("tier.memory_bytes", "256MiB"),
+        ];
+        let defaults = [256, 192, 64, 64, 32, 256];
+        let with_tier = ("tier.credentials", "environment");
+        for (index, setting) in given.into_iter().enumerate() {
+            let budgets = fit(96 << 10, 128, 0, &[with_tier, setting]).unwrap();
+            let unchanged = (0..6).filter(|other| budgets[*other] == defaults[*other]);
+            assert_eq!(Vec::from_iter(unchanged), [index], "{setting:?}");
+        }
+
+        let refused = fit(64 << 10, 128, 0, &given).unwrap_err();
+        assert!(refused.contains("need 80000 MiB"), "{refused}");
+        let request = [("broker.socket.request.max.bytes", "104857600")];
+        assert!(fit(24 << 10, 128, 0, &[]).is_ok());
+        assert!(fit(24 << 10, 128, 0, &request).is_err());
+    }
+
+    #[test]
+    fn a_refusal_names_the_least_memory_that_is_enough() {
+        let refused = fit(1 << 10, 128, 0, &[]).unwrap_err();
+        assert!(refused.contains("need 18603 MiB"), "{refused}");
+
+        assert!(fit(18_602, 128, 0, &[]).is_err());
+        assert_eq!(fit(18_603, 128, 0, &[]), Ok([32, 32, 8, 16, 4, 256, 24]));
     }
 
     #[test]

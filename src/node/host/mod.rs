@@ -4,6 +4,7 @@
 pub(crate) mod address_watch;
 pub(crate) mod bucket_client;
 pub(crate) mod checks;
+pub(crate) mod default_budgets;
 pub(crate) mod default_ports;
 mod default_route;
 pub(crate) mod latency;

@@ -244,12 +244,14 @@ async fn cgroup(plan: &AttackPlan, report: &mut AttackReport) -> Result<(), Stri
         return Ok(());
     };
     let enter = format!("echo $$ > {}/cgroup.procs", cgroup.dir.display());
-    refused(
-        report,
-        &limited(plan, BrokerSettings::new(), &enter)?,
-        "or of its cgroup",
-    )
-    .await?;
+
+    // The defaults of these budgets would shrink. The same values, given as settings, must not.
+    let large = vec![
+        ("kafka.memory_bytes", "256MiB".into()),
+        ("log.unsettled_bytes", "192MiB".into()),
+    ];
+    refused(report, &limited(plan, large, &enter)?, "or of its cgroup").await?;
+
     let settings = vec![
         ("kafka.memory_bytes", "64MiB".into()),
         ("broker.socket.request.max.bytes", (32 << 20).to_string()),
@@ -257,7 +259,19 @@ async fn cgroup(plan: &AttackPlan, report: &mut AttackReport) -> Result<(), Stri
         ("log.tail_cache_bytes", "8MiB".into()),
         ("log.block_cache_bytes", "8MiB".into()),
     ];
-    let setup = limited(plan, settings, &enter)?;
+    for settings in [settings, BrokerSettings::new()] {
+        read_slowly(plan, report, limited(plan, settings, &enter)?, &cgroup).await?;
+    }
+    Ok(())
+}
+
+/// Starts the broker of `setup`, and checks that slow consumers can't make it exceed its cgroup.
+async fn read_slowly(
+    plan: &AttackPlan,
+    report: &mut AttackReport,
+    setup: BrokerSetup,
+    cgroup: &Cgroup,
+) -> Result<(), String> {
     let mut stage = Testbed::start_with(setup, "limits").await?;
     fill(stage.kafka_port(), TOPIC, BATCH_BYTES, 64).await?;
     let (stop, stopped) = watch::channel(false);

@@ -262,7 +262,7 @@ pub const SETTING_KEYS: &[SettingKey] = &[
     ),
     key(
         "kafka.memory_bytes",
-        "memory for requests and responses, per core (256 MiB, or more for a larger socket.request.max.bytes)",
+        "memory for requests and responses, per core (256 MiB, more for a larger socket.request.max.bytes, less if memory is short)",
         |s, v| {
             s.request_memory_bytes = Some(parse_bytes(v, 16 << 20)?);
             Ok(())
@@ -465,22 +465,22 @@ pub const SETTING_KEYS: &[SettingKey] = &[
     ),
     log_bytes!(
         "log.unsettled_bytes",
-        "memory for records not yet in segments (192 MiB)",
+        "memory for records not yet in segments (192 MiB, less if memory is short)",
         unsettled_bytes_max >= 8 << 20
     ),
     log_bytes!(
         "log.tail_cache_bytes",
-        "memory for recent records (64 MiB)",
+        "memory for recent records (64 MiB, less if memory is short)",
         tail_cache_bytes_max >= 0
     ),
     log_bytes!(
         "log.block_cache_bytes",
-        "memory for records read from disk (64 MiB)",
+        "memory for records read from disk (64 MiB, less if memory is short)",
         block_cache_bytes_max >= 1 << 20
     ),
     log_bytes!(
         "log.compaction_bytes",
-        "memory for keys while a partition is compacted (32 MiB)",
+        "memory for keys while a partition is compacted (32 MiB, less if memory is short)",
         compaction_bytes_max >= 1 << 16
     ),
     log_bytes!(
@@ -524,7 +524,7 @@ pub const SETTING_KEYS: &[SettingKey] = &[
     ),
     key(
         "tier.memory_bytes",
-        "memory per core for tiered storage: half for uploads, half for downloads (256 MiB)",
+        "memory per core for tiered storage: half for uploads, half for downloads (256 MiB, less if memory is short)",
         |s, v| {
             s.tier.options.memory_bytes = parse_bytes(v, 2 << 10)?;
             Ok(())

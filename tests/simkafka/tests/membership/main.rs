@@ -7,6 +7,7 @@ mod forming;
 mod full_disk;
 mod joining;
 mod large_batches;
+mod large_server;
 mod lost_journals;
 mod offsets;
 mod replacing;
