@@ -7,7 +7,7 @@ use std::time::Duration;
 use corelog_base::TimestampMs;
 use corelog_tls_stream::HandshakeHost;
 
-/// Provides timers, the clock and the crypto thread to a TLS handshake that runs in a tokio task.
+/// Provides timers, the clock and the crypto threads to a TLS handshake that runs in a tokio task.
 pub struct TokioTlsHost;
 
 impl HandshakeHost for TokioTlsHost {

@@ -144,7 +144,7 @@ pub(crate) fn launch<B>(plans: Vec<CorePlan>, body: B) -> io::Result<CoreThreads
 where
     B: Fn(CorePlan, StartBarrier, HeartbeatWriter) + Send + Sync + 'static,
 {
-    crate::crypto_thread::avoid_cpus(plans.iter().filter_map(|plan| plan.cpu));
+    crate::crypto_thread::fit_to_cores(&plans);
     let body = Arc::new(body);
     let heartbeats = CoreHeartbeats(
         plans

@@ -1,97 +1,281 @@
-//! The thread for TLS handshakes and password checks, which any client that can connect can
+//! The threads for TLS handshakes and password checks, which any client that can connect can
 //! trigger.
 //!
-//! It runs on a CPU without a core if there is one. Otherwise it shares a CPU with a core. It has a
-//! low priority and yields between jobs, so a core that wakes up waits for one job at most.
+//! A node has at most one thread per two cores. A thread starts when a job finds all others busy,
+//! so a node without such jobs has none. All threads take their jobs from one queue, in order.
+//!
+//! One thread per CPU without a core is confined to those CPUs. The other threads may share a CPU
+//! with a core. They have a low priority and yield between jobs, so a core that wakes up waits for
+//! one job at most.
 
 use std::io;
-use std::sync::{LazyLock, Mutex, PoisonError};
+use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 
-use crate::sys;
+use crate::{CorePlan, allowed_cpus, sys};
 
-/// A closure for the crypto thread. It returns false if it has skipped its work because its future
+/// A closure for a crypto thread. It returns false if it has skipped its work because its future
 /// was dropped.
 type CryptoJob = Box<dyn FnOnce() -> bool + Send>;
 
-/// The most jobs that may wait for the crypto thread, from all cores together.
-const QUEUED_JOBS_MAX: usize = 1024;
-/// The amount by which the thread's nice value is raised. It leaves the thread a tenth of a CPU
-/// whose core is busy. With less, nodes under load could not connect to each other.
+/// The number of cores for which the pool may have one thread.
+const CORES_PER_THREAD: usize = 2;
+/// The most unfinished jobs per thread that the pool may have, from all cores together.
+const JOBS_PER_THREAD_MAX: usize = 1024;
+/// The amount by which a thread's nice value is raised. It leaves the thread a tenth of a CPU whose
+/// core is busy. With less, nodes under load could not connect to each other.
 const NICE_INCREMENT: i32 = 10;
 
-/// The CPUs that cores are pinned to. `None` once the thread has applied them to its affinity.
-static CPUS_TO_AVOID: Mutex<Option<Vec<usize>>> = Mutex::new(Some(Vec::new()));
+/// The crypto threads of this process.
+static POOL: LazyLock<CryptoPool> = LazyLock::new(CryptoPool::new);
 
-/// The queue of the crypto thread, which starts on first use. If the thread can't be started, the
-/// queue is closed and every job is refused.
-static QUEUE: LazyLock<flume::Sender<CryptoJob>> = LazyLock::new(|| {
-    let (sender, receiver) = flume::bounded::<CryptoJob>(QUEUED_JOBS_MAX);
-    let thread = std::thread::Builder::new().name("crypto".into());
-    if let Err(error) = thread.spawn(move || run_jobs(&receiver)) {
-        tracing::error!(%error, "cannot start the thread for handshakes");
-    }
-    sender
-});
-
-/// Runs `work` on the crypto thread, like [`crate::Runtime::crypto`], but needs no runtime.
+/// Runs `work` on a crypto thread, like [`crate::Runtime::crypto`], but needs no runtime.
 ///
 /// # Errors
-/// `WouldBlock` if the queue is full. The work is not run.
+/// `WouldBlock` if the queue is full, or the error with which the first thread has failed to start.
+/// The work is not run.
 pub fn on_crypto_thread<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> impl Future<Output = io::Result<T>> + 'static {
-    let (sender, receiver) = flume::bounded(1);
-    let queued = QUEUE.try_send(Box::new(move || {
-        let is_awaited = !sender.is_disconnected();
-        if is_awaited {
-            sender.send(work()).ok();
+    POOL.run(work)
+}
+
+/// Sets the number of crypto threads and their CPUs for a node with these cores. A thread that has
+/// started before the cores changes its CPUs at its next job.
+pub(crate) fn fit_to_cores(plans: &[CorePlan]) {
+    POOL.fit_to_cores(plans, &allowed_cpus());
+}
+
+/// A queue of jobs, and the threads that run them.
+struct CryptoPool {
+    /// The sending end of the queue, which [`PoolState::unfinished_jobs`] bounds.
+    sender: flume::Sender<CryptoJob>,
+    receiver: flume::Receiver<CryptoJob>,
+    state: Mutex<PoolState>,
+}
+
+/// The size and the load of a [`CryptoPool`].
+struct PoolState {
+    thread_count: usize,
+    threads_max: usize,
+    /// The number of jobs that are queued or running.
+    unfinished_jobs: usize,
+    /// The CPUs that cores are pinned to.
+    core_cpus: Vec<usize>,
+    /// The number of CPUs that the process may use, and that no core is pinned to.
+    spare_cpu_count: usize,
+}
+
+impl CryptoPool {
+    fn new() -> Self {
+        let (sender, receiver) = flume::unbounded();
+        let state = Mutex::new(PoolState {
+            thread_count: 0,
+            threads_max: 1,
+            unfinished_jobs: 0,
+            core_cpus: Vec::new(),
+            spare_cpu_count: 0,
+        });
+        Self {
+            sender,
+            receiver,
+            state,
         }
-        is_awaited
-    }));
-    let message = "too many handshakes and logins are waiting";
-    let queued = queued.map_err(|_| io::Error::new(io::ErrorKind::WouldBlock, message));
-    async move {
-        queued?;
-        receiver.into_recv_async().await.map_err(io::Error::other)
+    }
+
+    /// Sets the limits for these cores, in a process that may use the CPUs in `allowed`.
+    fn fit_to_cores(&self, plans: &[CorePlan], allowed: &[usize]) {
+        let core_cpus: Vec<usize> = plans.iter().filter_map(|plan| plan.cpu).collect();
+        let spare_cpus = allowed.iter().filter(|cpu| !core_cpus.contains(cpu));
+
+        let mut state = self.lock_state();
+        state.threads_max = (plans.len() / CORES_PER_THREAD).max(1);
+        state.spare_cpu_count = spare_cpus.count();
+        state.core_cpus = core_cpus;
+    }
+
+    /// Queues `work`, and returns the future of its result.
+    fn run<T, W>(&'static self, work: W) -> impl Future<Output = io::Result<T>> + use<T, W>
+    where
+        T: Send + 'static,
+        W: FnOnce() -> T + Send + 'static,
+    {
+        let (sender, receiver) = flume::bounded(1);
+        let queued = self.enqueue(Box::new(move || {
+            let is_awaited = !sender.is_disconnected();
+            if is_awaited {
+                sender.send(work()).ok();
+            }
+            is_awaited
+        }));
+
+        async move {
+            queued?;
+            receiver.into_recv_async().await.map_err(io::Error::other)
+        }
+    }
+
+    /// Queues a job, and starts another thread if all are busy and the limit allows one.
+    fn enqueue(&'static self, job: CryptoJob) -> io::Result<()> {
+        let mut state = self.lock_state();
+        if state.unfinished_jobs >= state.threads_max * JOBS_PER_THREAD_MAX {
+            let message = "too many handshakes and logins are waiting";
+            return Err(io::Error::new(io::ErrorKind::WouldBlock, message));
+        }
+
+        let index = state.thread_count;
+        if state.unfinished_jobs >= index && index < state.threads_max {
+            let thread = std::thread::Builder::new().name(format!("crypto-{index}"));
+            match thread.spawn(move || self.run_jobs(index)) {
+                Ok(_) => state.thread_count += 1,
+                Err(error) if index == 0 => {
+                    tracing::error!(%error, "cannot start a thread for handshakes");
+                    return Err(error);
+                }
+                Err(error) => {
+                    tracing::warn!(%error, "cannot start another thread for handshakes");
+                    state.threads_max = index;
+                }
+            }
+        }
+
+        state.unfinished_jobs += 1;
+        drop(state);
+        let sent = self.sender.send(job);
+        assert!(sent.is_ok(), "the pool keeps a receiver");
+        Ok(())
+    }
+
+    /// Runs the loop of the thread with this index.
+    ///
+    /// The thread inherits the single CPU of the core that has started it. If it can't change its
+    /// affinity or its priority, that only costs latency.
+    fn run_jobs(&self, index: usize) {
+        let mut avoided = None;
+        self.update_affinity(index, &mut avoided);
+        if let Err(error) = sys::lower_priority(NICE_INCREMENT) {
+            tracing::debug!(%error, "cannot lower the priority of a thread for handshakes");
+        }
+
+        for job in &self.receiver {
+            self.update_affinity(index, &mut avoided);
+            let has_worked = job();
+            self.lock_state().unfinished_jobs -= 1;
+
+            // A yield gives up a whole time slice. If cancelled jobs cost one each, the retries of
+            // handshakes that have timed out would keep the queue too long for any to succeed.
+            if has_worked && !self.receiver.is_empty() {
+                sys::yield_cpu();
+            }
+        }
+    }
+
+    /// Sets the calling thread's affinity, unless the thread already avoids the right CPUs.
+    fn update_affinity(&self, index: usize, avoided: &mut Option<Vec<usize>>) {
+        let state = self.lock_state();
+        if avoided.as_deref() == Some(state.cpus_to_avoid(index)) {
+            return;
+        }
+        let cpus = avoided.insert(state.cpus_to_avoid(index).to_vec());
+        drop(state);
+
+        if let Err(error) = sys::set_affinity_avoiding(cpus) {
+            tracing::debug!(%error, "cannot set the CPU affinity of a thread for handshakes");
+        }
+    }
+
+    /// Locks the state, even if the mutex is poisoned.
+    fn lock_state(&self) -> MutexGuard<'_, PoolState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Sets the CPUs of the cores, which the crypto thread avoids from its next job on. The thread may
-/// have started before the cores.
-pub(crate) fn avoid_cpus(cpus: impl Iterator<Item = usize>) {
-    *CPUS_TO_AVOID.lock().unwrap_or_else(PoisonError::into_inner) = Some(cpus.collect());
-}
-
-/// Runs the crypto thread's loop.
-///
-/// The thread inherits the single CPU of the core that first used it. If it can't change its
-/// affinity or its priority, that only costs latency.
-fn run_jobs(jobs: &flume::Receiver<CryptoJob>) {
-    if let Err(error) = sys::lower_priority(NICE_INCREMENT) {
-        tracing::debug!(%error, "cannot lower the priority of the thread for handshakes");
-    }
-    for job in jobs {
-        let pinned = CPUS_TO_AVOID
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
-        if let Some(Err(error)) = pinned.map(|cpus| sys::set_affinity_avoiding(&cpus)) {
-            tracing::debug!(%error, "cannot set the CPU affinity of the thread for handshakes");
-        }
-        // A yield gives up a whole time slice. If cancelled jobs cost one each, the retries of
-        // handshakes that have timed out would keep the queue too long for any to succeed.
-        if job() && !jobs.is_empty() {
-            sys::yield_cpu();
+impl PoolState {
+    /// Returns the CPUs on which the thread with this index must not run. If all threads avoided
+    /// the cores, a node with one spare CPU would compute one handshake at a time.
+    fn cpus_to_avoid(&self, index: usize) -> &[usize] {
+        if index < self.spare_cpu_count {
+            &self.core_cpus
+        } else {
+            &[]
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+    use std::time::Duration;
+
+    use corelog_base::CoreId;
     use futures_lite::future::block_on;
 
     use super::*;
-    use crate::allowed_cpus;
+
+    /// Returns a pool for `cores` cores that are pinned to the first of `cpus` CPUs.
+    fn pool_for(cores: u16, cpus: usize) -> &'static CryptoPool {
+        let plan = |core| CorePlan {
+            core: CoreId(core),
+            cpu: Some(core.into()),
+        };
+        let pool = Box::leak(Box::new(CryptoPool::new()));
+        pool.fit_to_cores(
+            &Vec::from_iter((0..cores).map(plan)),
+            &Vec::from_iter(0..cpus),
+        );
+        pool
+    }
+
+    #[test]
+    fn threads_start_on_demand_up_to_half_of_the_cores() {
+        for (cores, expected) in [(1, 1), (2, 1), (16, 8)] {
+            let pool = pool_for(cores, 16);
+            assert_eq!(pool.lock_state().thread_count, 0);
+
+            // Each job blocks its thread until the test drops `release`.
+            let (release, released) = flume::bounded::<()>(0);
+            let (report, names) = flume::unbounded();
+            let start_job = |_| {
+                let report = report.clone();
+                let released = released.clone();
+                pool.run(move || {
+                    let name = std::thread::current().name().map(str::to_owned);
+                    report.send(name).unwrap();
+                    released.recv().unwrap_err();
+                })
+            };
+            let jobs = Vec::from_iter((0..20).map(start_job));
+            let next_name = |_| names.recv_timeout(Duration::from_secs(120)).unwrap();
+            assert_eq!(
+                BTreeSet::from_iter((0..expected).map(next_name)).len(),
+                expected
+            );
+            assert_eq!(pool.lock_state().thread_count, expected);
+
+            drop(release);
+            jobs.into_iter().for_each(|job| block_on(job).unwrap());
+        }
+    }
+
+    #[test]
+    fn a_full_queue_refuses_a_job() {
+        let pool = pool_for(4, 4);
+        let (_release, released) = flume::bounded::<()>(0);
+        let start_job = |_| {
+            let released = released.clone();
+            pool.run(move || released.recv())
+        };
+        let _jobs = Vec::from_iter((0..2 * JOBS_PER_THREAD_MAX).map(start_job));
+
+        let refused = block_on(pool.run(|| ())).unwrap_err();
+        assert_eq!(refused.kind(), io::ErrorKind::WouldBlock);
+    }
+
+    #[test]
+    fn one_thread_per_spare_cpu_avoids_the_cores() {
+        let state = pool_for(8, 10).lock_state();
+        let avoided_counts = [0, 1, 2, 3].map(|index| state.cpus_to_avoid(index).len());
+        assert_eq!(avoided_counts, [8, 8, 0, 0]);
+    }
 
     /// Returns the calling thread's nice value and scheduling policy: fields 19 and 41 of
     /// proc_pid_stat(5).

@@ -58,7 +58,7 @@ fn threads_start_with_the_first_request_and_keep_away_from_the_core() {
             cpus.len() == 1 || thread.1 != cpus[0].to_string(),
             "{thread:?}"
         );
-        assert_eq!(threads_named(&broker, "crypto")[0], thread);
+        assert_eq!(threads_named(&broker, "crypto-0")[0], thread);
     }
 }
 

@@ -32,7 +32,7 @@ const CACHE_TTL: Duration = Duration::from_secs(60);
 const CACHED_HEADERS_MAX: usize = 256;
 
 /// Resolves an `Authorization` header to a principal. Passwords and signatures are verified
-/// on the crypto thread.
+/// on a crypto thread.
 pub struct HttpAuthenticator {
     verifiers: CredentialVerifiers,
     /// Whether Basic authentication is accepted.

@@ -60,7 +60,7 @@ pub(super) trait Revalidate {
 pub(super) struct AddressLoginLimits {
     /// The permits for connections that have not logged in yet.
     pub(super) unauthenticated: Credits,
-    /// Allows one credential check at a time, so that no address can fill the crypto thread's
+    /// Allows one credential check at a time, so that no address can fill the crypto threads'
     /// queue.
     pub(super) verifications: Credits,
 }

@@ -1,5 +1,5 @@
 //! Limits the TLS handshakes of one listener on one core, so that no address can monopolize the
-//! crypto thread.
+//! crypto threads.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -16,7 +16,7 @@ use crate::audit::AuditLog;
 /// The most unfinished TLS handshakes per address. It is high because all clients may be behind one
 /// proxy, and connect at once after a restart.
 const UNFINISHED_MAX: usize = 512;
-/// The most handshake steps of one address in the crypto thread's queue. Further ones wait on the
+/// The most handshake steps of one address in the crypto threads' queue. Further ones wait on the
 /// core, so another address waits for no more than these. A client that is slow to send holds no
 /// permit meanwhile.
 const QUEUED_STEPS_MAX: u64 = 2;
@@ -30,17 +30,17 @@ pub(crate) struct HandshakeLimiter {
 /// The unfinished TLS handshakes of one address.
 struct PendingHandshakes {
     count: usize,
-    /// Limits the address's steps in the crypto thread's queue.
+    /// Limits the address's steps in the crypto threads' queue.
     crypto_permits: Credits,
 }
 
 /// Counts one handshake against its address until it is dropped, and runs its steps on the crypto
-/// thread.
+/// threads.
 struct HandshakeGuard<'a> {
     limiter: &'a HandshakeLimiter,
     rt: &'a Runtime,
     address: IpAddr,
-    /// Limits the address's steps in the crypto thread's queue.
+    /// Limits the address's steps in the crypto threads' queue.
     crypto_permits: Credits,
 }
 
