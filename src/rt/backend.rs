@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use corelog_base::{CoreId, Monotonic, TimestampMs};
 
-use crate::{AlignedBuf, BoxFuture, DirEntry, FileSystemSpace, OpenMode, Stream};
+use crate::{AlignedBuf, BoxFuture, DirEntry, FileSystemSpace, OpenMode, PortableSocket, Stream};
 
 /// A boxed future that borrows nothing.
 pub type Boxed<T> = BoxFuture<'static, T>;
@@ -72,7 +72,7 @@ pub trait RuntimeBackend: Clone + 'static {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> impl Future<Output = io::Result<T>> + 'static;
-    /// Runs a step of a TLS handshake or a password check on the crypto thread.
+    /// Runs a step of a TLS handshake or a password check on a crypto thread.
     fn crypto<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -100,6 +100,15 @@ pub trait RuntimeBackend: Clone + 'static {
         &self,
         address: SocketAddr,
     ) -> impl Future<Output = io::Result<Self::Stream>> + 'static;
+    /// Returns a handle to the stream's connection for another core. A backend without other cores
+    /// refuses.
+    fn export_socket(&self, _stream: &Self::Stream) -> io::Result<PortableSocket> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+    /// Turns a handle from another core into a stream. A backend without other cores refuses.
+    fn import_socket(&self, _socket: PortableSocket) -> io::Result<Self::Stream> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
 }
 
 /// An implementation of [`File`](crate::File): a file that is open for direct I/O.

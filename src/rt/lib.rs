@@ -33,6 +33,7 @@ mod housekeeping;
 pub mod local;
 pub mod mesh;
 mod network;
+mod portable_socket;
 mod ports;
 mod probe;
 #[cfg(test)]
@@ -53,6 +54,7 @@ pub use crypto_thread::on_crypto_thread;
 pub use handle::{File, Listener, Runtime, TcpStream, start};
 pub use housekeeping::TokioSocket;
 pub use local::{Credit, Credits, Gate, GatePass, Notify, Shared, WeakShared, oneshot};
+pub use portable_socket::PortableSocket;
 pub use ports::PortReservation;
 pub use probe::{
     ProbeError, RuntimeChoice, RuntimeKind, choose_runtime, is_memory_backed, probe,

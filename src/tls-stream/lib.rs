@@ -11,6 +11,7 @@ mod engine;
 mod establish;
 mod handshake;
 mod host;
+mod layer;
 mod maybe_tls;
 mod sniffed;
 mod stream;
@@ -20,6 +21,7 @@ mod stream_test;
 
 pub use establish::{accept, connect};
 pub use host::HandshakeHost;
+pub use layer::StreamLayer;
 pub use maybe_tls::MaybeTls;
 pub use sniffed::{SniffedStream, sniff};
 pub use stream::TlsStream;

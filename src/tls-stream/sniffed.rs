@@ -37,6 +37,17 @@ pub async fn sniff<S: Stream>(socket: S) -> io::Result<SniffedStream<S>> {
     })
 }
 
+impl<S> SniffedStream<S> {
+    /// Returns a stream on another socket that shares the sniffed byte with this one.
+    pub(crate) fn with_socket<T>(&self, socket: T) -> SniffedStream<T> {
+        SniffedStream {
+            socket,
+            is_tls: self.is_tls,
+            unread: Arc::clone(&self.unread),
+        }
+    }
+}
+
 impl<S: Stream> SniffedStream<S> {
     pub fn peer_addr(&self) -> SocketAddr {
         self.socket.peer_addr()

@@ -27,15 +27,15 @@ const RECEIVE_BUFFER_BYTES_MAX: usize = 8 * RECORD_BYTES_MAX;
 /// on top has frames with lengths.
 #[derive(Clone)]
 pub struct TlsStream<S> {
-    socket: S,
-    session: Arc<TlsSession>,
+    pub(crate) socket: S,
+    pub(crate) session: Arc<TlsSession>,
 }
 
 /// The part of a [`TlsStream`] that its clones share.
-struct TlsSession {
+pub(crate) struct TlsSession {
     peer_certificates: Vec<CertificateDer<'static>>,
     /// The mutable state. The mutex is never contended, and exists so that tokio tasks can hold the
-    /// stream.
+    /// stream, and a connection can change its core.
     state: Mutex<SessionState>,
 }
 

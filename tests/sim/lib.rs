@@ -61,6 +61,7 @@
 mod disk;
 mod disk_request;
 mod executor;
+mod exported_stream;
 mod file;
 mod host;
 mod links;

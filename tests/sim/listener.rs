@@ -65,7 +65,7 @@ impl Drop for ListenSocket {
 /// A TCP listener on a simulated host.
 pub(crate) struct SimListener(Rc<ListenSocket>);
 
-fn too_many_files_error() -> io::Error {
+pub(crate) fn too_many_files_error() -> io::Error {
     io::Error::from_raw_os_error(EMFILE)
 }
 

@@ -8,10 +8,11 @@ use std::time::Duration;
 
 use corelog_base::{CoreId, Monotonic, TimestampMs};
 use corelog_rt::backend::{Boxed, FileBackend, RuntimeBackend};
-use corelog_rt::{AlignedBuf, DirEntry, FileSystemSpace, OpenMode, Runtime};
+use corelog_rt::{AlignedBuf, DirEntry, FileSystemSpace, OpenMode, PortableSocket, Runtime};
 
 use crate::disk_request::{DiskReply, DiskRequest};
 use crate::executor::Sim;
+use crate::exported_stream::ExportedStream;
 use crate::file::SimFile;
 use crate::host::Host;
 use crate::listener::{self, SimListener};
@@ -310,5 +311,17 @@ impl RuntimeBackend for SimRuntime {
         address: SocketAddr,
     ) -> impl Future<Output = io::Result<SimStream>> + 'static {
         listener::connect(self.clone(), address)
+    }
+
+    fn export_socket(&self, stream: &SimStream) -> io::Result<PortableSocket> {
+        let world = &self.sim.0;
+        if world.with(|world| world.host(self.host).descriptors_exhausted) {
+            return Err(listener::too_many_files_error());
+        }
+        Ok(PortableSocket::new(ExportedStream::new(stream.clone())))
+    }
+
+    fn import_socket(&self, socket: PortableSocket) -> io::Result<SimStream> {
+        socket.downcast().map(ExportedStream::into_stream)
     }
 }

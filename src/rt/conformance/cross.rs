@@ -1,15 +1,20 @@
-//! Cases with several cores: the mesh, and wake-ups while the other core is parked.
+//! Cases with several cores: the mesh, wake-ups while the other core is parked, and sockets that
+//! change their core.
 
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use bytes::BytesMut;
 use corelog_base::CoreId;
 
-use super::{CountOnDrop, Harness, SharedCounter, wait_until, with_timeout};
-use corelog_rt::Notify;
+use super::{
+    CountOnDrop, Harness, SharedCounter, connected_pair, receive, seeded_bytes, wait_until,
+    with_timeout,
+};
 use corelog_rt::mesh::{self, Mesh, MeshEnd};
+use corelog_rt::{Notify, PortableSocket, Stream, oneshot};
 
 /// The endpoints of a mesh, from which each core takes its own.
 struct MeshEndpoints<M>(Mutex<Vec<MeshEnd<M>>>);
@@ -149,4 +154,78 @@ pub(crate) fn messages_to_a_core_that_is_gone_are_dropped<H: Harness>(harness: &
         }
     });
     assert_eq!(dropped.count(), posted.count());
+}
+
+pub(crate) fn a_connection_continues_on_another_core<H: Harness>(harness: &H) {
+    let ends = MeshEndpoints::<PortableSocket>::new(2, 1);
+    harness.run(2, move |rt| {
+        let end = ends.take(rt.core());
+        async move {
+            let (sender, arrived) = oneshot();
+            let mut sender = Some(sender);
+            let mesh = end.attach(&rt, move |_, mut sockets| {
+                drop(sender.take().unwrap().send(sockets.remove(0)));
+            });
+
+            if rt.core() == CoreId(1) {
+                let socket = with_timeout(&rt, arrived).await.unwrap();
+                let server = rt.import_socket(socket).unwrap();
+                assert!(server.peer_addr().ip().is_loopback());
+                loop {
+                    let receiving = server.recv(BytesMut::with_capacity(1000));
+                    let (count, bytes) = with_timeout(&rt, receiving).await;
+                    if count.unwrap() == 0 {
+                        return;
+                    }
+                    server.send(vec![bytes.freeze()]).await.unwrap();
+                }
+            }
+
+            // The first core receives a part, and leaves the rest in the socket.
+            let (client, server) = connected_pair(&rt).await;
+            let bytes = seeded_bytes(1, 5000);
+            client.send(vec![bytes.clone()]).await.unwrap();
+            let taken = with_timeout(&rt, receive(&server, 100)).await.len();
+            mesh.post(CoreId(1), rt.export_socket(&server).unwrap());
+            drop(server);
+            let echoed = with_timeout(&rt, receive(&client, bytes.len() - taken)).await;
+            assert!(echoed == bytes[taken..]);
+
+            // Later bytes wake the second core.
+            for round in 0..20 {
+                let bytes = seeded_bytes(round, 300);
+                client.send(vec![bytes.clone()]).await.unwrap();
+                assert!(with_timeout(&rt, receive(&client, bytes.len())).await == bytes);
+            }
+            client.close();
+        }
+    });
+}
+
+pub(crate) fn an_unused_export_leaves_the_connection_as_it_was<H: Harness>(harness: &H) {
+    harness.run(1, |rt| async move {
+        let (client, server) = connected_pair(&rt).await;
+        drop(rt.export_socket(&server).unwrap());
+        drop(
+            rt.import_socket(rt.export_socket(&server).unwrap())
+                .unwrap(),
+        );
+
+        for (from, to) in [(&client, &server), (&server, &client)] {
+            let bytes = seeded_bytes(1, 300);
+            from.send(vec![bytes.clone()]).await.unwrap();
+            assert!(with_timeout(&rt, receive(to, bytes.len())).await == bytes);
+        }
+    });
+}
+
+pub(crate) fn the_last_handle_of_a_connection_closes_it<H: Harness>(harness: &H) {
+    harness.run(1, |rt| async move {
+        let (client, server) = connected_pair(&rt).await;
+        let exported = rt.export_socket(&server).unwrap();
+        drop((server, exported));
+
+        let (count, _) = with_timeout(&rt, client.recv(BytesMut::with_capacity(1))).await;
+        assert_eq!(count.unwrap(), 0);
+    });
 }

@@ -89,6 +89,9 @@ macro_rules! conformance_tests {
             dropped_file_operations_harm_nobody
             a_narrow_mesh_keeps_order_and_loses_nothing
             cores_wake_each_other
+            a_connection_continues_on_another_core
+            an_unused_export_leaves_the_connection_as_it_was
+            the_last_handle_of_a_connection_closes_it
             messages_to_a_core_that_is_gone_are_dropped
         }
     };

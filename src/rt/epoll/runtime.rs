@@ -17,6 +17,7 @@ use crate::executor::{
     self, CurrentCore, DirectFile, Executor, ExecutorCore, FlushScope, IoCursor, Reactor,
     RemoteQueue, WriteDurability, WriteProgress,
 };
+use crate::portable_socket::SocketDescriptor;
 use crate::{AlignedBuf, CorePlan, CoreThreads, RuntimeOptions, sys};
 
 /// One core of the epoll runtime.
@@ -97,6 +98,13 @@ impl Reactor for EpollReactor {
         address: SocketAddr,
     ) -> impl Future<Output = io::Result<EpollStream>> + 'static {
         EpollStream::connect(Rc::clone(&core.reactor().poller), address)
+    }
+
+    fn register_socket(
+        core: Rc<ExecutorCore<Self>>,
+        socket: SocketDescriptor,
+    ) -> io::Result<EpollStream> {
+        EpollStream::new(&core.reactor().poller, socket.fd.into(), socket.peer)
     }
 
     fn register_file(&self, file: OwnedFd) -> Rc<PooledFile> {

@@ -3,6 +3,7 @@
 use std::future::{Future, poll_fn};
 use std::io::{self, IoSlice};
 use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::os::fd::{AsFd, BorrowedFd};
 use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 
@@ -37,7 +38,12 @@ struct EpollConnection {
 pub(crate) struct EpollListener(Rc<RegisteredSocket<TcpListener>>);
 
 impl EpollStream {
-    fn new(poller: &Rc<Poller>, socket: TcpStream, peer: SocketAddr) -> io::Result<Self> {
+    /// Registers a socket that is connected to `peer`, and sets TCP_NODELAY.
+    pub(super) fn new(
+        poller: &Rc<Poller>,
+        socket: TcpStream,
+        peer: SocketAddr,
+    ) -> io::Result<Self> {
         socket.set_nodelay(true)?;
         let source = RegisteredSocket::new(poller, socket, TRANSFERS_PER_TURN_MAX)?;
         Ok(Self(Rc::new(EpollConnection { source, peer })))
@@ -96,6 +102,12 @@ impl EpollConnection {
             }
         }
         Poll::Ready(Ok(()))
+    }
+}
+
+impl AsFd for EpollStream {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.0.source.socket().as_fd()
     }
 }
 

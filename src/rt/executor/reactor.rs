@@ -13,6 +13,7 @@ use super::core_loop::{CurrentCore, ExecutorCore};
 use super::file::DirectFile;
 use super::remote::RemoteQueue;
 use crate::backend::ListenerBackend;
+use crate::portable_socket::SocketDescriptor;
 use crate::{AlignedBuf, CommitMode, Stream};
 
 /// One core's I/O driver: performs operations on sockets and files, and waits for their events.
@@ -25,7 +26,7 @@ pub(crate) trait Reactor: Sized + 'static {
     /// An open file. Clones share it.
     type Descriptor: Clone + AsFd + 'static;
     type Listener: ListenerBackend<Stream = Self::Stream>;
-    type Stream: Stream;
+    type Stream: Stream + AsFd;
 
     /// Creates the reactor and its unparker. Must be called on the core's thread.
     fn open() -> io::Result<(Rc<Self>, Self::Unparker)>;
@@ -51,6 +52,11 @@ pub(crate) trait Reactor: Sized + 'static {
         core: Rc<ExecutorCore<Self>>,
         address: SocketAddr,
     ) -> impl Future<Output = io::Result<Self::Stream>> + 'static;
+    /// Takes ownership of a connected socket, and returns the reactor's stream for it.
+    fn register_socket(
+        core: Rc<ExecutorCore<Self>>,
+        socket: SocketDescriptor,
+    ) -> io::Result<Self::Stream>;
 
     /// Takes ownership of an open file, and returns the reactor's handle for it.
     fn register_file(&self, file: OwnedFd) -> Self::Descriptor;

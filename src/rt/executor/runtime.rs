@@ -3,6 +3,7 @@
 use std::future::{Future, poll_fn};
 use std::io;
 use std::net::SocketAddr;
+use std::os::fd::AsFd;
 use std::path::Path;
 use std::rc::Rc;
 use std::task::Poll;
@@ -16,7 +17,9 @@ use super::reactor::Reactor;
 use crate::backend::{Boxed, RuntimeBackend};
 use crate::blocking::BlockingThread;
 use crate::cores::{self, CorePlan, CoreThreads};
-use crate::{DirEntry, FileSystemSpace, OpenMode, RuntimeOptions, blocking_fs, sys};
+use crate::{
+    DirEntry, FileSystemSpace, OpenMode, PortableSocket, RuntimeOptions, Stream, blocking_fs, sys,
+};
 
 /// A cloneable handle to one core's executor, which implements [`RuntimeBackend`].
 pub(crate) struct Executor<R: Reactor>(pub(crate) Rc<ExecutorCore<R>>);
@@ -212,5 +215,13 @@ impl<R: Reactor> RuntimeBackend for Executor<R> {
         address: SocketAddr,
     ) -> impl Future<Output = io::Result<R::Stream>> + 'static {
         R::connect(Rc::clone(&self.0), address)
+    }
+
+    fn export_socket(&self, stream: &R::Stream) -> io::Result<PortableSocket> {
+        PortableSocket::duplicate(stream.as_fd(), stream.peer_addr())
+    }
+
+    fn import_socket(&self, socket: PortableSocket) -> io::Result<R::Stream> {
+        R::register_socket(Rc::clone(&self.0), socket.downcast()?)
     }
 }

@@ -22,8 +22,8 @@ use crate::backend::{Boxed, RuntimeBackend};
 use crate::blocking::BlockingThread;
 use crate::cores::{self, CorePlan, CoreThreads, HeartbeatWriter};
 use crate::{
-    DirEntry, FileSystemSpace, Gate, OpenMode, RuntimeKind, RuntimeOptions, blocking_fs, oneshot,
-    probe, sys,
+    DirEntry, FileSystemSpace, Gate, OpenMode, PortableSocket, RuntimeKind, RuntimeOptions,
+    blocking_fs, oneshot, probe, sys,
 };
 
 /// The period of the heartbeat task, which also bounds how long glommio parks with runnable tasks.
@@ -389,5 +389,13 @@ impl RuntimeBackend for GlommioRuntime {
         address: SocketAddr,
     ) -> impl Future<Output = io::Result<GlommioStream>> + 'static {
         GlommioStream::connect(address)
+    }
+
+    fn export_socket(&self, stream: &GlommioStream) -> io::Result<PortableSocket> {
+        stream.export()
+    }
+
+    fn import_socket(&self, socket: PortableSocket) -> io::Result<GlommioStream> {
+        GlommioStream::import(socket.downcast()?)
     }
 }

@@ -8,7 +8,7 @@ use std::cell::RefCell;
 use std::future::{Future, poll_fn};
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
-use std::os::fd::{FromRawFd, IntoRawFd, OwnedFd};
+use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, IntoRawFd, OwnedFd};
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, ready};
@@ -19,8 +19,9 @@ use futures_lite::{AsyncRead, AsyncWrite};
 
 use super::runtime::GlommioCore;
 use crate::backend::ListenerBackend;
+use crate::portable_socket::SocketDescriptor;
 use crate::send_parts::SendParts;
-use crate::{Stream, sys};
+use crate::{PortableSocket, Stream, sys};
 
 /// The most bytes that one call receives. This much of the buffer is zeroed before each call.
 const RECEIVE_BYTES_MAX: usize = 64 * 1024;
@@ -47,6 +48,20 @@ impl GlommioStream {
 
     pub(super) async fn connect(address: SocketAddr) -> io::Result<Self> {
         Self::new(TcpStream::connect(address).await.map_err(io::Error::from)?)
+    }
+
+    /// Returns a second handle to the connection, for another core.
+    pub(super) fn export(&self) -> io::Result<PortableSocket> {
+        let socket = self.socket.borrow();
+        // SAFETY: `socket` keeps the descriptor open until this function returns.
+        let fd = unsafe { BorrowedFd::borrow_raw(socket.as_raw_fd()) };
+        PortableSocket::duplicate(fd, self.peer)
+    }
+
+    /// Binds a connection from another core to this thread's executor.
+    pub(super) fn import(socket: SocketDescriptor) -> io::Result<Self> {
+        // SAFETY: the descriptor is given away here and owned by nobody else.
+        Self::new(unsafe { TcpStream::from_raw_fd(socket.fd.into_raw_fd()) })
     }
 
     /// Appends the bytes that have arrived to `buf`, and returns their number.

@@ -17,8 +17,8 @@ use crate::backend::{Boxed, RuntimeBackend};
 use crate::housekeeping::HousekeepingRuntime;
 use crate::ring::RingRuntime;
 use crate::{
-    CorePlan, CoreThreads, DirEntry, FileSystemSpace, OpenMode, RuntimeKind, RuntimeOptions, epoll,
-    glommio, ring,
+    CorePlan, CoreThreads, DirEntry, FileSystemSpace, OpenMode, PortableSocket, RuntimeKind,
+    RuntimeOptions, epoll, glommio, ring,
 };
 
 /// A handle to one core's tasks, timers, files and sockets. It is cheap to clone, and never leaves
@@ -227,11 +227,11 @@ impl Runtime {
         downcast_output(self.as_dyn().compute(Box::new(move || Box::new(work()))))
     }
 
-    /// Runs a step of a TLS handshake or a password check on a dedicated thread. The work is
+    /// Runs a step of a TLS handshake or a password check on a thread of low priority. The work is
     /// skipped if its future is dropped before it starts.
     ///
     /// # Errors
-    /// `WouldBlock` if the thread's queue is full. The work is not run.
+    /// `WouldBlock` if the queue of these threads is full. The work is not run.
     pub fn crypto<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -268,6 +268,27 @@ impl Runtime {
         address: SocketAddr,
     ) -> impl Future<Output = io::Result<TcpStream>> + 'static {
         self.as_dyn().connect(address)
+    }
+
+    /// Returns a second handle to the connection of `stream`, for [`Runtime::import_socket`] on
+    /// another core. No `recv` or `send` may be in flight.
+    ///
+    /// `stream` stays usable, but only one core may use the connection at a time. To leave the
+    /// connection to the other core, drop `stream` without closing it.
+    ///
+    /// # Errors
+    /// If the process has no descriptor left.
+    pub fn export_socket(&self, stream: &TcpStream) -> io::Result<PortableSocket> {
+        self.as_dyn().export_socket(stream)
+    }
+
+    /// Returns a stream of this core for a connection that another core has exported. It receives
+    /// all bytes that the other core has not received.
+    ///
+    /// # Errors
+    /// If the socket can't be registered with this core. The other core's stream is not affected.
+    pub fn import_socket(&self, socket: PortableSocket) -> io::Result<TcpStream> {
+        self.as_dyn().import_socket(socket)
     }
 
     /// Returns the backend as a trait object.
@@ -325,13 +346,15 @@ trait DynRuntime: Any {
     fn space(&self, path: &Path) -> Boxed<io::Result<FileSystemSpace>>;
     /// Runs CPU-heavy work on another thread.
     fn compute(&self, job: ErasedJob) -> Boxed<io::Result<ErasedOutput>>;
-    /// Runs a step of a TLS handshake or a password check on the crypto thread.
+    /// Runs a step of a TLS handshake or a password check on a crypto thread.
     fn crypto(&self, job: ErasedJob) -> Boxed<io::Result<ErasedOutput>>;
     fn resolve(&self, host: &str) -> Boxed<io::Result<Vec<IpAddr>>>;
     fn source_address(&self, destination: IpAddr) -> io::Result<IpAddr>;
     fn has_address(&self, address: IpAddr) -> bool;
     fn listen(&self, address: SocketAddr) -> Boxed<io::Result<Listener>>;
     fn connect(&self, address: SocketAddr) -> Boxed<io::Result<TcpStream>>;
+    fn export_socket(&self, stream: &TcpStream) -> io::Result<PortableSocket>;
+    fn import_socket(&self, socket: PortableSocket) -> io::Result<TcpStream>;
 }
 
 impl<B: RuntimeBackend> DynRuntime for B {
@@ -440,6 +463,15 @@ impl<B: RuntimeBackend> DynRuntime for B {
     fn connect(&self, address: SocketAddr) -> Boxed<io::Result<TcpStream>> {
         let connected = RuntimeBackend::connect(self, address);
         Box::pin(async move { connected.await.map(TcpStream::new) })
+    }
+
+    fn export_socket(&self, stream: &TcpStream) -> io::Result<PortableSocket> {
+        let stream = stream.backend().ok_or(io::ErrorKind::InvalidInput)?;
+        RuntimeBackend::export_socket(self, stream)
+    }
+
+    fn import_socket(&self, socket: PortableSocket) -> io::Result<TcpStream> {
+        RuntimeBackend::import_socket(self, socket).map(TcpStream::new)
     }
 }
 

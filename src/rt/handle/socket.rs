@@ -1,5 +1,6 @@
 //! Sockets of any backend.
 
+use std::any::Any;
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
@@ -39,6 +40,11 @@ pub struct TcpStream(Backend<RingStream, dyn DynStream>);
 impl TcpStream {
     pub(super) fn new(backend: impl Stream) -> Self {
         Self(Backend::new(backend, |stream| Rc::new(stream) as _))
+    }
+
+    /// Returns the backend that was passed to [`TcpStream::new`], or `None` if its type is not `S`.
+    pub(super) fn backend<S: Stream>(&self) -> Option<&S> {
+        (self.as_dyn() as &dyn Any).downcast_ref()
     }
 
     /// Returns the backend as a trait object.
@@ -88,7 +94,7 @@ impl<B: ListenerBackend> DynListener for B {
 }
 
 /// [`Stream`] as a trait object.
-trait DynStream {
+trait DynStream: Any {
     fn peer_addr(&self) -> SocketAddr;
     fn recv(&self, buf: BytesMut) -> Boxed<(io::Result<usize>, BytesMut)>;
     fn send(&self, parts: Vec<Bytes>) -> Boxed<io::Result<()>>;

@@ -18,6 +18,7 @@ use crate::executor::{
     self, CurrentCore, DirectFile, Executor, ExecutorCore, FlushScope, IoCursor, Reactor,
     RemoteQueue, WriteDurability, WriteProgress,
 };
+use crate::portable_socket::SocketDescriptor;
 use crate::{AlignedBuf, CommitMode, CorePlan, CoreThreads, RuntimeOptions};
 
 /// One core of the ring runtime.
@@ -105,6 +106,13 @@ impl Reactor for RingDriver {
         address: SocketAddr,
     ) -> impl Future<Output = io::Result<RingStream>> + 'static {
         RingStream::connect(core, address)
+    }
+
+    fn register_socket(
+        core: Rc<ExecutorCore<Self>>,
+        socket: SocketDescriptor,
+    ) -> io::Result<RingStream> {
+        RingStream::new(core, Rc::new(socket.fd), socket.peer)
     }
 
     fn register_file(&self, file: OwnedFd) -> Rc<OwnedFd> {
