@@ -28,6 +28,7 @@ pub use connection::{
     ClientListener, ConnectionRegistry, ListenerBudget, ListenerCounters, ListenerOptions, Reply,
     Started, Task,
 };
+pub use connection::{LendingCounters, ListenerMeshEnd, build_listener_mesh};
 pub use linger::linger;
 pub use operation::{api_name, error_name};
 pub use quota::{QuotaAccount, QuotaLedger};

@@ -87,7 +87,7 @@ impl Connection {
     /// ends first. `received` buffers the bytes after the frame.
     ///
     /// Not cancel-safe: cancelling loses a partly received frame.
-    pub async fn read_frame(stream: &TcpStream, received: &mut BytesMut) -> Option<Bytes> {
+    pub async fn read_frame(stream: &impl Stream, received: &mut BytesMut) -> Option<Bytes> {
         let mut buffer = fill_buffer(stream, std::mem::take(received), 4).await?;
         let frame_bytes = u32::from_be_bytes(*buffer.split_to(4).first_chunk()?) as usize;
         *received = fill_buffer(stream, buffer, frame_bytes).await?;
@@ -180,7 +180,11 @@ async fn receive_responses(
 }
 
 /// Receives until the buffer holds at least `bytes` bytes. Returns `None` if the stream ends first.
-async fn fill_buffer(stream: &TcpStream, mut received: BytesMut, bytes: usize) -> Option<BytesMut> {
+async fn fill_buffer(
+    stream: &impl Stream,
+    mut received: BytesMut,
+    bytes: usize,
+) -> Option<BytesMut> {
     while received.len() < bytes {
         received.reserve(RECEIVE_BUFFER_BYTES.max(bytes - received.len()));
         let count;

@@ -21,7 +21,7 @@ const BITS_PER_RESOURCE_TYPE: i8 = 16;
 /// A cache of the actions that the ACLs have allowed one connection.
 ///
 /// Refusals are not cached, because a client without any ACL could fill the memory with them.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct GrantCache {
     /// The revision of the ACLs for which the cached grants are valid.
     acl_revision: u64,

@@ -6,7 +6,7 @@ use corelog_cluster::{StoredLogin, UserCredential};
 
 /// The stored credential with which a connection has logged in. The controller checks it again at
 /// each metadata change that the connection requests.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct LoginCredential {
     /// The credential, or `None` unless the client has logged in as a user that is stored in the
     /// metadata.

@@ -6,9 +6,11 @@ use std::rc::{Rc, Weak};
 
 use corelog_base::Principal;
 use corelog_broker::Broker;
-use corelog_rt::{Credit, Credits, Shared};
+use corelog_rt::{Credit, Credits, Runtime, Shared};
 
+use super::lender::CheckLender;
 use super::limits::ConnectionLimiter;
+use super::mesh::{ListenerMesh, ListenerMeshEnd};
 use super::meter::RequestMeter;
 use super::options::ListenerOptions;
 use super::slots::ConnectionSlots;
@@ -28,6 +30,8 @@ pub struct ListenerBudget {
     /// limits are in its metadata.
     pub(super) limiter: Option<ConnectionLimiter>,
     pub(crate) meter: RequestMeter,
+    /// The way to the listeners of the other cores. `None` on a node with one core.
+    pub(super) mesh: Option<ListenerMesh>,
 }
 
 /// The memory budgets of a core's listeners, or one principal's share of them, in bytes.
@@ -68,7 +72,22 @@ impl ListenerBudget {
             limiter: None,
             connection_slots: ConnectionSlots::new(options.connections_max),
             meter: RequestMeter::new(),
+            mesh: None,
         }
+    }
+
+    /// Connects this core's listeners to those of the other cores, and starts to run their jobs.
+    #[must_use]
+    pub fn with_mesh(self, rt: &Runtime, end: ListenerMeshEnd) -> Self {
+        Self {
+            mesh: ListenerMesh::start(rt, end),
+            ..self
+        }
+    }
+
+    /// Returns the handle with which this core's requests lend checks to other cores.
+    pub(crate) fn lender(&self) -> CheckLender {
+        CheckLender(self.mesh.clone())
     }
 
     /// Adds the connection limits from the broker's metadata.

@@ -1,7 +1,7 @@
 //! Serves one client connection, with five loops that run in one task and end together.
 //!
 //! 1. *read* takes frames from the socket while the pipeline has capacity.
-//! 2. *dispatch* starts the requests in order.
+//! 2. *dispatch* starts the requests in order, and submits the deferred ones in order.
 //! 3. *finish* drives the requests that run concurrently.
 //! 4. *stream* drives the subscriptions and other tasks that push responses.
 //! 5. *write* sends the finished responses in order.
@@ -21,8 +21,10 @@ use corelog_tls_stream::MaybeTls;
 use futures_lite::future::{or, zip};
 use smallvec::{SmallVec, smallvec};
 
+use super::deferred::DeferredRequests;
 use super::frame_reader::{FrameReadError, FrameReader};
 use super::listener::ListenerCounters;
+use super::mover::{ConnectionMover, MoveOutcome, PlannedMove};
 use super::options::{CLOSE_NOTIFY_TIMEOUT, DRAIN_TIMEOUT, SEND_BYTES_MAX};
 use super::permit::ConnectionPermit;
 use super::pipeline::{CloseReason, RequestPipeline, WriteItem};
@@ -33,6 +35,7 @@ use super::service::{
     OutOfBandReply, Reply, RequestFrame, RequestOrdering, RequestService, ResponseFrame, Started,
     Task,
 };
+use super::session::ClientSession;
 use crate::tls::warn_unexpected_tls;
 
 /// The capacity that is reserved when a send carries several responses. A pipelining client gets
@@ -54,12 +57,28 @@ pub(crate) struct ServerConnection {
     pub(super) timer: RequestTimer,
     /// Counts the connection against the limits of its core, address and principal.
     pub(super) permit: ConnectionPermit,
+    pub(super) session: ClientSession,
+    pub(super) deferred: DeferredRequests,
+}
+
+/// The point at which a connection begins or continues to read.
+pub(super) enum ReadStage {
+    /// The connection is new, and may have to log in. With a mover, it may change its core before
+    /// its first produce or fetch.
+    Accepted(Option<ConnectionMover>),
+    /// The connection has logged in, and stays on this core.
+    Placed,
 }
 
 impl ServerConnection {
     /// Serves requests until the client disconnects or violates the protocol, or the node ends the
-    /// connection. Then closes the socket.
-    pub(crate) async fn serve(self, frames: FrameReader<MaybeTls<TcpStream>>) {
+    /// connection. Then closes the socket. Returns without closing it if the connection moves to
+    /// another core.
+    pub(super) async fn serve(
+        self,
+        mut frames: FrameReader<MaybeTls<TcpStream>>,
+        mut stage: ReadStage,
+    ) {
         let responses = async {
             zip(
                 zip(self.pipeline.finish_loop(), self.stream_loop()),
@@ -68,12 +87,33 @@ impl ServerConnection {
             .await;
         };
         let mut responses = std::pin::pin!(responses);
-        let reads = async {
-            self.read_loop(frames).await;
-            self.abandon_overdue_requests().await;
-        };
-        let requests = or(reads, self.dispatch_loop());
-        or(requests, responses.as_mut()).await;
+
+        loop {
+            let reads = async {
+                let planned = self.read_loop(&mut frames, stage).await;
+                if planned.is_none() {
+                    self.abandon_overdue_requests().await;
+                }
+                planned
+            };
+            let other_loops = async {
+                let dispatch = self.deferred.run_with(self.dispatch_loop());
+                or(dispatch, responses.as_mut()).await;
+                None
+            };
+            let Some(planned) = or(reads, other_loops).await else {
+                break;
+            };
+
+            // No request is in flight, so the loops can pause.
+            match Box::pin(planned.execute(&self, &frames)).await {
+                MoveOutcome::Moved => return,
+                MoveOutcome::Stayed => stage = ReadStage::Placed,
+            }
+        }
+
+        self.deferred.abandon();
+
         // After a drain, the started requests are still answered. If the client has disconnected,
         // this returns at once.
         let flush = or(self.pipeline.wait_until_flushed(), responses);
@@ -92,21 +132,30 @@ impl ServerConnection {
     }
 
     /// Reads requests until the socket closes, the service expels the client, or the connection is
-    /// ended.
-    async fn read_loop(&self, mut frames: FrameReader<MaybeTls<TcpStream>>) {
+    /// ended. Returns early with a plan if the connection should move to another core.
+    async fn read_loop(
+        &self,
+        frames: &mut FrameReader<MaybeTls<TcpStream>>,
+        stage: ReadStage,
+    ) -> Option<Box<PlannedMove>> {
         let expelled = async {
             self.service.expelled().await;
             self.pipeline.end(CloseReason::Drained);
+            None
         };
         let read = async {
-            let reason = self.read_frames(&mut frames).await;
-            self.log_read_error(&reason);
-            self.pipeline.end(CloseReason::Disconnected);
+            let planned = self.read_frames(frames, stage).await;
+            if let Err(reason) = &planned {
+                self.log_read_error(reason);
+                self.pipeline.end(CloseReason::Disconnected);
+            }
+            planned.ok()
         };
         let ended = async {
             self.pipeline.ended().await;
+            None
         };
-        or(or(expelled, read), ended).await;
+        or(or(expelled, read), ended).await
     }
 
     /// Gives up the requests that have not started in time after the node has ended the connection.
@@ -119,45 +168,64 @@ impl ServerConnection {
     }
 
     /// Reads the frames of the login and then all further requests, and queues or dispatches each.
-    /// Returns the reason why reading stopped.
-    async fn read_frames(&self, frames: &mut FrameReader<MaybeTls<TcpStream>>) -> FrameReadError {
-        while let Some(framing) = self.service.login_framing().await {
-            match frames.read_login_frame(framing).await {
-                Ok(frame) => {
-                    self.counters
-                        .with(|counters| counters.count_request(frame.bytes.len() as u64));
-                    self.pipeline.enqueue(frame);
-                }
-                Err(reason) => return reason,
+    /// Returns the plan to move the connection, or the reason why reading stopped.
+    async fn read_frames(
+        &self,
+        frames: &mut FrameReader<MaybeTls<TcpStream>>,
+        stage: ReadStage,
+    ) -> Result<Box<PlannedMove>, FrameReadError> {
+        let mut mover = None;
+        if let ReadStage::Accepted(listener_mover) = stage {
+            self.read_login(frames).await?;
+            mover = listener_mover;
+        }
+
+        loop {
+            self.pipeline.wait_for_read_capacity().await;
+            if mover.is_some()
+                && frames.is_produce_or_fetch_next().await?
+                && let Some(mover) = mover.take()
+                && let Some(planned) = Box::pin(mover.plan(self)).await
+            {
+                return Ok(Box::new(planned));
             }
+
+            let mut frame = frames.read_frame(self.quota_wait()).await?;
+            self.timer.on_request_read(&mut frame);
+            let bytes = frame.bytes.len() as u64;
+            self.counters.with(|counters| counters.count_request(bytes));
+            self.service.on_request_read(&frame.bytes);
+
+            match self.service.ordering(&frame.bytes) {
+                RequestOrdering::OutOfBand => {
+                    if self.is_throttled(&frame) {
+                        self.quota_wait().wait(&frame.bytes).await;
+                    }
+                    self.handle_out_of_band(frame);
+                }
+                _ => self.pipeline.enqueue(frame),
+            }
+        }
+    }
+
+    /// Reads and queues the frames of the login, if there is one. Then applies the limits of the
+    /// client's principal.
+    async fn read_login(
+        &self,
+        frames: &mut FrameReader<MaybeTls<TcpStream>>,
+    ) -> Result<(), FrameReadError> {
+        while let Some(framing) = self.service.login_framing().await {
+            let frame = frames.read_login_frame(framing).await?;
+            self.counters
+                .with(|counters| counters.count_request(frame.bytes.len() as u64));
+            self.pipeline.enqueue(frame);
             // The outcome of this request decides how the next frame is read.
             self.pipeline.wait_until_flushed().await;
         }
-        match self.permit.admit_principal() {
-            Some(pools) => frames.set_pool(pools.frames.clone()),
-            None => return FrameReadError::Closed,
-        }
-        loop {
-            self.pipeline.wait_for_read_capacity().await;
-            match frames.read_frame(self.quota_wait()).await {
-                Ok(mut frame) => {
-                    self.timer.on_request_read(&mut frame);
-                    let bytes = frame.bytes.len() as u64;
-                    self.counters.with(|counters| counters.count_request(bytes));
-                    self.service.on_request_read(&frame.bytes);
-                    match self.service.ordering(&frame.bytes) {
-                        RequestOrdering::OutOfBand => {
-                            if self.is_throttled(&frame) {
-                                self.quota_wait().wait(&frame.bytes).await;
-                            }
-                            self.handle_out_of_band(frame);
-                        }
-                        _ => self.pipeline.enqueue(frame),
-                    }
-                }
-                Err(reason) => return reason,
-            }
-        }
+
+        let pools = self.permit.admit_principal();
+        frames.set_pool(pools.ok_or(FrameReadError::Closed)?.frames.clone());
+        Ok(())
     }
 
     /// Handles an out-of-band request as soon as it is read. It neither waits for other requests
@@ -268,10 +336,12 @@ impl ServerConnection {
                     }
                 }
                 self.service.charge_quotas(&frame.bytes);
-                match self.timer.start_request(&*self.service, frame).await {
-                    Started::Pending(task) => self.pipeline.run_concurrently(task),
-                    Started::Done(reply) => self.pipeline.run_concurrently(Box::pin(ready(reply))),
-                }
+                let reply = match self.timer.start_request(&*self.service, frame).await {
+                    Started::Pending(task) => task,
+                    Started::Deferred(submit) => self.deferred.push(submit),
+                    Started::Done(reply) => Box::pin(ready(reply)),
+                };
+                self.pipeline.run_concurrently(reply);
                 continue;
             }
             let exclusive = async {
@@ -280,10 +350,8 @@ impl ServerConnection {
                     self.quota_wait().wait(&frame.bytes).await;
                 }
                 self.service.charge_quotas(&frame.bytes);
-                match self.timer.start_request(&*self.service, frame).await {
-                    Started::Done(reply) => reply,
-                    Started::Pending(task) => task.await,
-                }
+                let started = self.timer.start_request(&*self.service, frame).await;
+                started.into_reply().await
             };
             let ended = async { Err(self.pipeline.ended().await) };
             // Poll for the end first, so that no request of a disconnected client is started.

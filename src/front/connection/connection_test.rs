@@ -27,6 +27,8 @@ pub(crate) const SECOND: Duration = Duration::from_secs(1);
 struct RequestLog {
     /// The names of all started requests, in order.
     started: Vec<String>,
+    /// The names of the deferred requests that were submitted, in order.
+    submitted: Vec<String>,
     /// The senders that let waiting requests complete, by request name.
     pending: BTreeMap<String, Sender<()>>,
 }
@@ -70,6 +72,7 @@ fn reply(name: &str, credit: Option<corelog_rt::Credit>) -> Reply {
 ///
 /// - `p` runs concurrently, and waits for the test.
 /// - `v` runs concurrently, but its start waits for the test, like a transaction's verification.
+/// - `d` runs concurrently, and is deferred until the test completes it, like a lent check.
 /// - `w` runs exclusively, and waits for the test.
 /// - `0` runs concurrently, and has no response.
 /// - `x` closes the connection.
@@ -78,14 +81,14 @@ fn reply(name: &str, credit: Option<corelog_rt::Credit>) -> Reply {
 impl RequestService for EchoService {
     fn ordering(&self, frame: &[u8]) -> RequestOrdering {
         match frame.first() {
-            Some(b'p' | b'v' | b'0') => RequestOrdering::Concurrent,
+            Some(b'p' | b'v' | b'd' | b'0') => RequestOrdering::Concurrent,
             _ => RequestOrdering::Exclusive,
         }
     }
 
     fn start(&self, frame: RequestFrame) -> Task<Started> {
         let name = String::from_utf8_lossy(&frame.bytes).trim_end().to_owned();
-        let Some(kind @ (b'p' | b'v' | b'w')) = name.bytes().next() else {
+        let Some(kind @ (b'p' | b'v' | b'd' | b'w')) = name.bytes().next() else {
             self.0.with(|requests| requests.started.push(name.clone()));
             return Box::pin(async move {
                 Started::Done(match name.as_bytes() {
@@ -96,13 +99,18 @@ impl RequestService for EchoService {
             });
         };
         let completed = self.start_pending(&name);
+        let requests = self.0.clone();
         let task = async move {
             completed.await;
+            if kind == b'd' {
+                requests.with(|requests| requests.submitted.push(name.clone()));
+            }
             reply(&name, Some(frame.credit))
         };
         Box::pin(async move {
             match kind {
                 b'p' => Started::Pending(Box::pin(task)),
+                b'd' => Started::Deferred(Box::pin(async { Started::Done(task.await) })),
                 _ => Started::Done(task.await),
             }
         })
@@ -126,7 +134,9 @@ impl EchoFixture {
         let requests = Shared::new(RequestLog::default());
         let services = {
             let requests = requests.clone();
-            Box::new(move |_| Box::new(EchoService(requests.clone())) as Box<dyn RequestService>)
+            Box::new(move |_, _: &_| {
+                Box::new(EchoService(requests.clone())) as Box<dyn RequestService>
+            })
         };
         let address = "127.0.0.1:0".parse().unwrap();
         let budget = ListenerBudget::new(&options);
@@ -477,4 +487,49 @@ fn a_drain_answers_what_was_started_and_closes() {
     assert_received(&busy, "p1;");
     assert!(busy.is_closed() && drained.with(|done| *done));
     assert_eq!(setup.started(), ["p1", "p2", "w"]);
+}
+
+#[test]
+fn deferred_requests_start_together_and_are_submitted_in_order() {
+    let setup = EchoFixture::new();
+    let submitted = || setup.requests.with(|requests| requests.submitted.clone());
+    let client = setup.rt.dial();
+    send(&client, &["d1", "d2", "d3", "m"]);
+    assert_eq!(setup.started(), ["d1", "d2", "d3"]);
+
+    setup.complete("d2");
+    assert!(submitted().is_empty());
+    setup.complete("d1");
+    assert_eq!(submitted(), ["d1", "d2"]);
+    assert_received(&client, "d1;d2;");
+
+    setup.complete("d3");
+    assert_received(&client, "d3;m;");
+}
+
+#[test]
+fn a_drain_waits_for_deferred_requests_until_its_timeout() {
+    let setup = EchoFixture::new();
+    let staying = setup.rt.dial();
+    let leaving = setup.rt.dial();
+    send(&staying, &["d1", "d2", "d3"]);
+    send(&leaving, &["d4"]);
+    leaving.close();
+    let listener = setup.listener.clone();
+    setup
+        .rt
+        .handle()
+        .spawn(async move { listener.drain().await });
+
+    setup.rt.advance(DRAIN_TIMEOUT - SECOND);
+    assert_eq!(setup.listener.counters().connections_open, 2);
+    for name in ["d4", "d3", "d1"] {
+        setup.complete(name);
+    }
+    setup.rt.advance(SECOND);
+
+    assert_eq!(setup.listener.counters().connections_open, 0);
+    assert_received(&staying, "d1;");
+    let submitted = setup.requests.with(|requests| requests.submitted.clone());
+    assert_eq!(submitted, ["d4", "d1"]);
 }

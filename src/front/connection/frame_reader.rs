@@ -31,7 +31,14 @@ pub(crate) struct Framing {
     pub(crate) frame_length: fn(&[u8], u32) -> Result<u32, String>,
     /// Extracts the labels for request metrics from a frame.
     pub(crate) labels: super::FrameLabels,
+    /// Returns whether a request produces or fetches, from its first [`PEEK_BYTES`]. A connection
+    /// may change its core before the first such request. `None` keeps connections on their core.
+    pub(crate) is_produce_or_fetch: Option<fn(&[u8]) -> bool>,
 }
+
+/// The number of bytes after a length prefix that suffice for [`Framing::is_produce_or_fetch`].
+/// Every request has them.
+const PEEK_BYTES: usize = 2;
 
 /// Whether a frame's length prefix is passed on to the service.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -49,7 +56,7 @@ const POOL_SHARE_DIVISOR: u64 = 4;
 
 /// The longest length prefix that a protocol may have.
 const PREFIX_BYTES_MAX: usize = 64;
-const _: () = assert!(PREFIX_BYTES_MAX < READ_BUFFER_BYTES);
+const _: () = assert!(PREFIX_BYTES_MAX + PEEK_BYTES < READ_BUFFER_BYTES);
 
 /// The reason why no more frames can be read from a connection.
 #[derive(Debug)]
@@ -116,6 +123,30 @@ impl<S: Stream> FrameReader<S> {
     /// Makes all further frames take their memory from this share of the pool.
     pub(super) fn set_pool(&mut self, share: Credits) {
         self.pool = share;
+    }
+
+    /// Continues with the bytes that another core has received and not consumed. Call it before the
+    /// first read.
+    pub(super) fn restore_unread(&mut self, unread: &[u8]) {
+        assert!(self.buffer.is_empty());
+        self.buffer.extend_from_slice(unread);
+    }
+
+    /// Waits for the first bytes of the next request, and returns whether it produces or fetches.
+    /// Consumes nothing.
+    pub(super) async fn is_produce_or_fetch_next(&mut self) -> Result<bool, FrameReadError> {
+        let bytes = self.peek_length(self.framing).await?;
+        let start = self.framing.prefix_bytes;
+        while self.unread().len() < start + PEEK_BYTES {
+            self.pipeline.start_frame_deadline(bytes.into());
+            self.fill_buffer().await?;
+        }
+
+        let head = &self.unread()[start..];
+        Ok(self
+            .framing
+            .is_produce_or_fetch
+            .is_some_and(|test| test(head)))
     }
 
     /// Reads the next request frame. A frame that doesn't fit the connection's private memory first
@@ -207,27 +238,32 @@ impl<S: Stream> FrameReader<S> {
     }
 
     /// Returns the bytes that were received but not consumed yet.
-    fn unread(&self) -> &[u8] {
+    pub(super) fn unread(&self) -> &[u8] {
         &self.buffer[self.position..]
     }
 
     /// Reads the next frame's prefix, and returns the validated length.
     async fn read_length(&mut self, framing: Framing) -> Result<u32, FrameReadError> {
+        let length = self.peek_length(framing).await?;
+        if framing.prefix_mode == PrefixMode::Dropped {
+            self.position += framing.prefix_bytes;
+        }
+        Ok(length)
+    }
+
+    /// Waits for the next frame's prefix, and returns the validated length without consuming the
+    /// prefix.
+    async fn peek_length(&mut self, framing: Framing) -> Result<u32, FrameReadError> {
         loop {
-            let prefix_bytes = framing.prefix_bytes;
-            if let Some(prefix) = self.unread().get(..prefix_bytes) {
+            if let Some(prefix) = self.unread().get(..framing.prefix_bytes) {
                 let length = (framing.frame_length)(prefix, self.request_bytes_max);
-                let length = length.map_err(|reason| {
+                return length.map_err(|reason| {
                     if corelog_tls::starts_handshake(prefix) {
                         FrameReadError::UnexpectedTls
                     } else {
                         FrameReadError::InvalidPrefix(reason)
                     }
-                })?;
-                if framing.prefix_mode == PrefixMode::Dropped {
-                    self.position += prefix_bytes;
-                }
-                return Ok(length);
+                });
             }
             self.fill_buffer().await?;
         }

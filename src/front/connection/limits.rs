@@ -1,4 +1,5 @@
-//! Limits the connections of one address or principal to a node, and reports refusals.
+//! Limits the connections of one address or principal to a node, and reports refusals. Also counts
+//! the connections that produce or fetch on each core.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -6,7 +7,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use corelog_base::Principal;
+use corelog_base::{CoreId, Principal};
 use corelog_broker::Broker;
 use corelog_cluster::{ConnectionLimits, QuotaKind};
 use corelog_metrics::process_wide::CONNECTIONS_LIMITED;
@@ -14,7 +15,7 @@ use corelog_metrics::process_wide::CONNECTIONS_LIMITED;
 use crate::quota::ConnectionRateLimiter;
 use crate::tls::LogRateLimiter;
 
-/// Counts a node's connections by address and principal, and tracks their creation rates. The
+/// Counts a node's connections by address, principal and core, and tracks their creation rates. The
 /// listeners of all cores share one through clones.
 #[derive(Clone, Default, Debug)]
 pub struct ConnectionRegistry(Arc<ConnectionCounts>);
@@ -30,11 +31,13 @@ struct ConnectionCounts {
     log_limiters: [LogRateLimiter; ConnectionLimitKind::ALL.len()],
 }
 
-/// An address or a principal whose connections are counted together.
+/// An address, a principal or a core whose connections are counted together.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum ConnectionOwner {
     Address(IpAddr),
     Principal(Principal),
+    /// Only the connections that have produced or fetched count for their core.
+    Core(CoreId),
 }
 
 /// A limit because of which a connection can be refused.
@@ -58,8 +61,20 @@ pub(super) struct ConnectionLimiter {
     registry: ConnectionRegistry,
 }
 
-/// Counts one connection against its address or principal until it is dropped.
+/// Counts one connection against its address, principal or core until it is dropped.
 pub(super) struct ConnectionCountGuard(ConnectionRegistry, ConnectionOwner);
+
+/// Counts one connection among those that produce or fetch on a core, until it is dropped.
+pub(super) struct CorePlacement {
+    core: CoreId,
+    _guard: ConnectionCountGuard,
+}
+
+impl CorePlacement {
+    pub(super) fn core(&self) -> CoreId {
+        self.core
+    }
+}
 
 impl ConnectionLimiter {
     /// Creates a limiter that reads its limits from the broker's metadata.
@@ -178,6 +193,36 @@ impl ConnectionLimiter {
 }
 
 impl ConnectionRegistry {
+    /// Counts a connection on the core with the fewest that produce or fetch. Among equal cores, it
+    /// takes `current` or else the next one after it.
+    ///
+    /// It chooses and counts under one lock, so simultaneous connections get different cores.
+    pub(super) fn place(&self, current: CoreId, core_count: u16) -> CorePlacement {
+        let mut counts = self.lock_counts();
+        let cores = (current.0..core_count).chain(0..current.0).map(CoreId);
+        let least_loaded = cores.min_by_key(|core| counts.get(&ConnectionOwner::Core(*core)));
+        self.count_placement(&mut counts, least_loaded.unwrap_or(current))
+    }
+
+    /// Counts a connection among those that produce or fetch on `core`.
+    pub(super) fn place_on(&self, core: CoreId) -> CorePlacement {
+        self.count_placement(&mut self.lock_counts(), core)
+    }
+
+    /// Adds a connection to a core's entry in the locked counts.
+    fn count_placement(
+        &self,
+        counts: &mut BTreeMap<ConnectionOwner, u32>,
+        core: CoreId,
+    ) -> CorePlacement {
+        let owner = ConnectionOwner::Core(core);
+        *counts.entry(owner.clone()).or_default() += 1;
+        CorePlacement {
+            core,
+            _guard: ConnectionCountGuard(self.clone(), owner),
+        }
+    }
+
     /// Locks the connection counts, even if the mutex is poisoned.
     fn lock_counts(&self) -> MutexGuard<'_, BTreeMap<ConnectionOwner, u32>> {
         self.0.counts.lock().unwrap_or_else(PoisonError::into_inner)
@@ -213,6 +258,7 @@ impl fmt::Display for ConnectionOwner {
         match self {
             Self::Address(address) => write!(f, "{address}"),
             Self::Principal(principal) => write!(f, "{}", principal.as_str().escape_debug()),
+            Self::Core(core) => write!(f, "core {core}"),
         }
     }
 }

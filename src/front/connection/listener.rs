@@ -1,24 +1,28 @@
-//! A listener on one core: accepts connections, closes those that miss a deadline, and drains them
-//! at shutdown.
+//! A listener on one core: accepts connections, adopts those of other cores, closes those that miss
+//! a deadline, and drains them at shutdown.
 
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::ops::Add;
 use std::rc::Rc;
 
-use corelog_rt::{Gate, Listener, Notify, Runtime, Shared, Stream, TcpStream};
+use corelog_rt::{Gate, GatePass, Listener, Notify, Runtime, Shared, Stream, TcpStream};
 use corelog_tls_stream::MaybeTls;
 use futures_lite::future::or;
 
 use super::budget::ListenerBudget;
-use super::connection::ServerConnection;
+use super::connection::{ReadStage, ServerConnection};
+use super::deferred::DeferredRequests;
 use super::frame_reader::{FrameReader, Framing};
+use super::lender::LendingCounters;
+use super::mover::{ConnectionMover, ConnectionSnapshot, MoveOutcome};
 use super::options::{ACCEPT_BACKOFF_MAX, ACCEPT_BACKOFF_MIN, ListenerOptions, SWEEP_INTERVAL};
 use super::permit::ConnectionPermit;
 use super::pipeline::{CloseReason, MemoryPressure, RequestPipeline};
 use super::request_timer::RequestTimer;
-use super::service::RequestService;
+use super::service::{RequestService, ServiceSnapshot};
 use super::session::ClientSession;
 use crate::tls::{AcceptedStream, HandshakeLimiter};
 
@@ -27,6 +31,8 @@ use crate::tls::{AcceptedStream, HandshakeLimiter};
 pub struct ListenerCounters {
     pub connections_open: u64,
     pub connections_accepted: u64,
+    /// The number of connections that have moved to this core from the one that accepted them.
+    pub connections_adopted: u64,
     /// The number of connections that were closed on arrival, because a limit was reached.
     pub connections_refused: u64,
     /// The number of connections that were closed as idle, or as too slow in sending or receiving.
@@ -46,6 +52,7 @@ impl Add for ListenerCounters {
         Self {
             connections_open: self.connections_open + other.connections_open,
             connections_accepted: self.connections_accepted + other.connections_accepted,
+            connections_adopted: self.connections_adopted + other.connections_adopted,
             connections_refused: self.connections_refused + other.connections_refused,
             connections_expired: self.connections_expired + other.connections_expired,
             requests: self.requests + other.requests,
@@ -70,8 +77,9 @@ impl ListenerCounters {
     }
 }
 
-/// Creates the service that handles the requests of a new connection.
-pub(crate) type ServiceFactory = Box<dyn Fn(ClientSession) -> Box<dyn RequestService>>;
+/// Creates the service that handles the requests of a new or adopted connection.
+pub(crate) type ServiceFactory =
+    Box<dyn Fn(ClientSession, &ServiceSnapshot) -> Box<dyn RequestService>>;
 
 /// Accepts and serves client connections at one address, on one core. Clones share the listener.
 pub struct ClientListener(Rc<ListenerState>);
@@ -83,7 +91,7 @@ impl Clone for ClientListener {
 }
 
 /// The state that a listener's handles and tasks share.
-struct ListenerState {
+pub(super) struct ListenerState {
     rt: Runtime,
     options: Rc<ListenerOptions>,
     /// The address to which the socket is bound.
@@ -93,6 +101,10 @@ struct ListenerState {
     service_factory: ServiceFactory,
     /// Runs and limits the TLS handshakes. `None` without TLS.
     handshakes: Option<HandshakeLimiter>,
+    /// Moves new connections to other cores. `None` if they stay on this core.
+    mover: RefCell<Option<ConnectionMover>>,
+    /// The id of the newest connection.
+    last_connection_id: Cell<u64>,
     /// The open connections by id, bounded by `connections_max`.
     connections: Shared<BTreeMap<u64, (RequestPipeline, TcpStream, ClientSession)>>,
     counters: Shared<ListenerCounters>,
@@ -130,12 +142,23 @@ impl ClientListener {
             budget,
             framing,
             service_factory,
+            mover: RefCell::new(None),
+            last_connection_id: Cell::new(0),
             connections: Shared::new(BTreeMap::new()),
             counters: Shared::new(ListenerCounters::default()),
             gate: Gate::new(),
             stop_accepting: Notify::new(),
             stop_sweeping: Notify::new(),
         }));
+
+        if let Some(mesh) = &listener.0.budget.mesh
+            && framing.is_produce_or_fetch.is_some()
+        {
+            let registry = &listener.0.options.connection_registry;
+            let mover = ConnectionMover::register(mesh, Rc::downgrade(&listener.0), registry);
+            listener.0.mover.replace(Some(mover));
+        }
+
         let inner = Rc::clone(&listener.0);
         listener.0.rt.spawn(async move {
             or(inner.accept_loop(&socket), inner.stop_accepting.notified()).await;
@@ -177,6 +200,20 @@ impl ClientListener {
     /// Returns the current values of the listener's counters.
     pub fn counters(&self) -> ListenerCounters {
         self.0.counters.with(|counters| *counters)
+    }
+
+    /// Returns the numbers of checks that the core has lent and borrowed, for all its listeners.
+    pub fn lending_counters(&self) -> LendingCounters {
+        let Some(mesh) = &self.0.budget.mesh else {
+            return LendingCounters::default();
+        };
+        mesh.local.lending.with(|lending| lending.counters)
+    }
+
+    /// Keeps all connections that this listener accepts from now on at its core. Tests use it to
+    /// make clients compete for one core's budgets.
+    pub fn pin_new_connections(&self) {
+        self.0.mover.take();
     }
 
     /// Stops accepting and reading, and waits until every connection is closed, for about 30
@@ -237,27 +274,87 @@ impl ListenerState {
             stream.close();
             return;
         };
-        let id = self.counters.with(|counters| {
-            counters.connections_open += 1;
-            counters.connections_accepted += 1;
-            counters.connections_accepted
-        });
-        self.connections
-            .with(|open| open.insert(id, (pipeline.clone(), stream.clone(), session.clone())));
+
+        self.counters
+            .with(|counters| counters.connections_accepted += 1);
+        let id = self.register(&pipeline, &stream, &session);
+        let stage = ReadStage::Accepted(self.mover.borrow().clone());
         let inner = Rc::clone(self);
         self.rt.spawn(async move {
             if !permit.delay.is_zero() {
                 inner.rt.sleep(permit.delay).await;
             }
             if let Some(stream) = inner.handshake(stream, &pipeline, &session).await {
-                inner.serve(stream, pipeline, session, permit).await;
+                let frames = inner.frame_reader(&stream, &pipeline);
+                let service = (inner.service_factory)(session.clone(), &ServiceSnapshot::default());
+                let connection = inner.connection(stream, pipeline, session, permit, service);
+                connection.serve(frames, stage).await;
             }
-            inner.connections.with(|open| open.remove(&id));
-            inner
-                .counters
-                .with(|counters| counters.connections_open -= 1);
-            drop(gate_guard);
+            inner.unregister(id, gate_guard);
         });
+    }
+
+    /// Spawns the task that continues a connection of another core. Leaves the connection to that
+    /// core if this listener is draining, or this core has no free slot.
+    pub(super) fn adopt(self: Rc<Self>, snapshot: ConnectionSnapshot) -> MoveOutcome {
+        let pipeline = RequestPipeline::new(self.rt.now(), &self.options);
+        let session = ClientSession::from_snapshot(snapshot.session, Rc::clone(&self.budget.pools));
+        let admitted = self.gate.enter().and_then(|gate_guard| {
+            let Self {
+                budget, options, ..
+            } = &*self;
+            let counts = snapshot.counts;
+            let permit =
+                ConnectionPermit::acquire_for_move(budget, options, &session, &pipeline, counts)?;
+            let socket = self.rt.import_socket(snapshot.socket).ok()?;
+            Some((gate_guard, permit, socket))
+        });
+        let Some((gate_guard, permit, socket)) = admitted else {
+            tracing::debug!(peer = %session.peer(), "left a connection on its core, because this one is full or stopping");
+            return MoveOutcome::Stayed;
+        };
+
+        self.counters
+            .with(|counters| counters.connections_adopted += 1);
+        let id = self.register(&pipeline, &socket, &session);
+        permit.set_placement(snapshot.placement);
+        pipeline.mute(snapshot.muted_until);
+
+        let stream = snapshot.layer.into_stream(socket);
+        let mut frames = self.frame_reader(&stream, &pipeline);
+        frames.set_pool(session.pools().frames.clone());
+        frames.restore_unread(&snapshot.unread);
+        let service = (self.service_factory)(session.clone(), &snapshot.service);
+        let connection = self.connection(stream, pipeline, session, permit, service);
+        self.rt.clone().spawn(async move {
+            connection.serve(frames, ReadStage::Placed).await;
+            self.unregister(id, gate_guard);
+        });
+        MoveOutcome::Moved
+    }
+
+    /// Adds a connection to those that the sweep checks and a drain ends. Returns its id.
+    fn register(
+        &self,
+        pipeline: &RequestPipeline,
+        socket: &TcpStream,
+        session: &ClientSession,
+    ) -> u64 {
+        let id = self.last_connection_id.get() + 1;
+        self.last_connection_id.set(id);
+        self.counters
+            .with(|counters| counters.connections_open += 1);
+        self.connections
+            .with(|open| open.insert(id, (pipeline.clone(), socket.clone(), session.clone())));
+        id
+    }
+
+    /// Removes a connection that has closed or moved, and then lets a drain continue.
+    fn unregister(&self, id: u64, gate_guard: GatePass) {
+        self.connections.with(|open| open.remove(&id));
+        self.counters
+            .with(|counters| counters.connections_open -= 1);
+        drop(gate_guard);
     }
 
     /// Runs the TLS handshake if the listener has TLS, and stores the client's certificates and
@@ -290,33 +387,43 @@ impl ListenerState {
         Some(stream)
     }
 
-    /// Returns the future that serves an admitted connection until it closes.
-    fn serve(
+    /// Creates the reader of a connection's requests, which takes memory from the core's pool.
+    fn frame_reader(
         &self,
-        stream: MaybeTls<TcpStream>,
-        pipeline: RequestPipeline,
-        session: ClientSession,
-        permit: ConnectionPermit,
-    ) -> impl Future<Output = ()> {
-        let frames = FrameReader::new(
+        stream: &MaybeTls<TcpStream>,
+        pipeline: &RequestPipeline,
+    ) -> FrameReader<MaybeTls<TcpStream>> {
+        FrameReader::new(
             stream.clone(),
             pipeline.clone(),
             self.budget.pools.frames.clone(),
             self.framing,
             self.options.request_bytes_max,
-        );
+        )
+    }
+
+    /// Assembles an admitted connection, ready to be served.
+    fn connection(
+        &self,
+        stream: MaybeTls<TcpStream>,
+        pipeline: RequestPipeline,
+        session: ClientSession,
+        permit: ConnectionPermit,
+        service: Box<dyn RequestService>,
+    ) -> ServerConnection {
         let meter = self.budget.meter.clone();
-        let labels = self.framing.labels;
-        let connection = ServerConnection {
-            timer: RequestTimer::new(self.rt.clone(), meter, labels, session.clone()),
+        let timer = RequestTimer::new(self.rt.clone(), meter, self.framing.labels, session.clone());
+        ServerConnection {
+            deferred: DeferredRequests::new(self.rt.clone(), session.clone(), timer.clone()),
+            timer,
             rt: self.rt.clone(),
             stream,
             pipeline,
-            service: (self.service_factory)(session),
+            service,
             counters: self.counters.clone(),
             permit,
-        };
-        connection.serve(frames)
+            session,
+        }
     }
 
     /// Periodically closes the connections that have missed a deadline. This needs one timer per

@@ -3,14 +3,21 @@
 //!
 //! It runs on every core, once per listener. It owns the sockets and knows no protocol: a listener
 //! supplies a [`Framing`] that delimits the frames, and a [`RequestService`] that handles them.
+//!
+//! The listeners of different cores have a mesh of their own. Connections move over it to less
+//! loaded cores, and busy connections lend the checks of their batches.
 
 mod budget;
 #[expect(clippy::module_inception, reason = "the main type of this folder")]
 mod connection;
+mod deferred;
 mod frame_reader;
+mod lender;
 mod limits;
 mod listener;
+mod mesh;
 mod meter;
+mod mover;
 mod options;
 mod permit;
 mod pipeline;
@@ -36,16 +43,19 @@ mod tls_test;
 
 pub use budget::ListenerBudget;
 pub(crate) use frame_reader::{Framing, PrefixMode};
+pub use lender::LendingCounters;
+pub(crate) use lender::{CheckLender, LENT_BATCH_BYTES_MIN, LentCheck};
 pub use limits::ConnectionRegistry;
 pub(crate) use listener::ServiceFactory;
 pub use listener::{ClientListener, ListenerCounters};
+pub use mesh::{ListenerMeshEnd, build_listener_mesh};
 pub use meter::{ApiId, ClientCost, ClientName, RequestMeter, RequestTime, RequestsSample};
 pub use options::ListenerOptions;
 pub(crate) use options::{FRAME_HEAD_BYTES, LOGIN_FRAME_BYTES_MAX};
 pub(crate) use push_sender::PushSender;
 pub(crate) use request_timer::FrameLabels;
 pub(crate) use service::{
-    OutOfBandReply, RequestFrame, RequestOrdering, RequestService, ResponseFrame,
+    OutOfBandReply, RequestFrame, RequestOrdering, RequestService, ResponseFrame, ServiceSnapshot,
 };
 pub use service::{Reply, Started, Task};
 pub(crate) use session::ClientSession;

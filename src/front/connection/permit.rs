@@ -3,10 +3,11 @@
 
 use std::cell::OnceCell;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::budget::{ListenerBudget, MemoryPools};
-use super::limits::ConnectionCountGuard;
+use super::limits::{ConnectionCountGuard, CorePlacement};
 use super::options::ListenerOptions;
 use super::pipeline::RequestPipeline;
 use super::session::ClientSession;
@@ -21,10 +22,19 @@ pub(super) struct ConnectionPermit {
     options: Rc<ListenerOptions>,
     session: ClientSession,
     slot: ConnectionSlot,
+    counts: NodeWideCounts,
+    /// Counts the connection on this core, from its first produce or fetch on.
+    placement: OnceCell<CorePlacement>,
+}
+
+/// Counts one connection against the limits of the whole node. The two cores of a move share the
+/// guards, so the connection counts exactly once at every moment.
+#[derive(Clone)]
+pub(super) struct NodeWideCounts {
     /// Counts the connection against its address.
-    _address_guard: Option<ConnectionCountGuard>,
+    _address_guard: Option<Arc<ConnectionCountGuard>>,
     /// Counts the connection against its principal, if that is limited.
-    principal_guard: OnceCell<ConnectionCountGuard>,
+    principal_guard: OnceCell<Arc<ConnectionCountGuard>>,
 }
 
 impl ConnectionPermit {
@@ -59,9 +69,49 @@ impl ConnectionPermit {
             budget: budget.clone(),
             options: Rc::clone(options),
             session: session.clone(),
-            _address_guard: guard,
-            principal_guard: OnceCell::new(),
+            counts: NodeWideCounts {
+                _address_guard: guard.map(Arc::new),
+                principal_guard: OnceCell::new(),
+            },
+            placement: OnceCell::new(),
         })
+    }
+
+    /// Admits a connection from another core, or returns `None` if this core has no free slot. The
+    /// connection has passed the limits of its address and principal before.
+    pub(super) fn acquire_for_move(
+        budget: &ListenerBudget,
+        options: &Rc<ListenerOptions>,
+        session: &ClientSession,
+        pipeline: &RequestPipeline,
+        counts: NodeWideCounts,
+    ) -> Option<Self> {
+        let address = session.peer().ip().to_canonical();
+        let permit = Self {
+            slot: budget.connection_slots.acquire_free(address, pipeline)?,
+            delay: Duration::ZERO,
+            budget: budget.clone(),
+            options: Rc::clone(options),
+            session: session.clone(),
+            counts,
+            placement: OnceCell::new(),
+        };
+
+        if options.access.is_enforced() {
+            permit.apply_principal_shares();
+        }
+        Some(permit)
+    }
+
+    /// Returns the guards that another core must hold to continue the connection.
+    pub(super) fn node_wide_counts(&self) -> NodeWideCounts {
+        self.counts.clone()
+    }
+
+    /// Keeps the connection counted among those that produce or fetch on this core.
+    pub(super) fn set_placement(&self, placement: CorePlacement) {
+        let is_first = self.placement.set(placement).is_ok();
+        assert!(is_first, "a connection is placed once");
     }
 
     /// Applies the principal's limits after the login. Returns the connection's memory pools, or
@@ -70,17 +120,22 @@ impl ConnectionPermit {
     /// Without ACLs, all clients count as one tenant, which may use all of a core's resources.
     pub(super) fn admit_principal(&self) -> Option<&MemoryPools> {
         let access = &self.options.access;
-        let principal = self.session.principal();
         if access.is_enforced() {
             let is_limited = access.acl_exemption(&self.session.identity()).is_none();
             if let Some(limiter) = self.budget.limiter.as_ref().filter(|_| is_limited) {
-                let guard = limiter.admit_principal(principal.clone())?;
-                self.principal_guard.get_or_init(|| guard);
+                let guard = limiter.admit_principal(self.session.principal())?;
+                self.counts.principal_guard.get_or_init(|| Arc::new(guard));
             }
-            self.slot.set_principal(principal.clone());
-            self.session
-                .set_principal_pools(self.budget.principal_share(principal, &self.options));
+            self.apply_principal_shares();
         }
         Some(self.session.pools())
+    }
+
+    /// Restricts the connection to its principal's shares of this core's slots and memory.
+    fn apply_principal_shares(&self) {
+        let principal = self.session.principal();
+        self.slot.set_principal(principal.clone());
+        self.session
+            .set_principal_pools(self.budget.principal_share(principal, &self.options));
     }
 }

@@ -68,6 +68,8 @@ struct PipelineState {
     unpooled_sending_bytes: u64,
     /// The reason why the connection is ending, or `None` while it is open.
     close_reason: Option<CloseReason>,
+    /// Whether a reply has closed the connection, so that no further request is queued.
+    has_closing_reply: bool,
     /// Whether the node has ended the connection, so that no request waits for its quota any
     /// longer.
     is_closed_by_node: bool,
@@ -319,9 +321,20 @@ impl RequestPipeline {
         self.wait_for_downstream(move |state| (state.running_bytes <= bytes_max).then_some(()))
     }
 
-    /// Queues a request that was just read.
+    /// Returns whether the connection is open, and has sent the responses to all its requests.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.0.with(|state| {
+            state.in_flight() == 0 && state.close_reason.is_none() && !state.has_closing_reply
+        })
+    }
+
+    /// Queues a request that was just read. Drops it if an earlier reply has closed the connection.
     pub(crate) fn enqueue(&self, frame: RequestFrame) {
-        self.advance(|state| state.queued.push_back(frame));
+        self.advance(|state| {
+            if !state.has_closing_reply {
+                state.queued.push_back(frame);
+            }
+        });
     }
 
     /// Dequeues the next request, once the unsent responses are below their limits, and makes it
@@ -561,6 +574,7 @@ impl PipelineState {
                 self.finished.push_back(WriteItem::Close);
                 // The requests after this one would never be answered.
                 self.queued.clear();
+                self.has_closing_reply = true;
             }
         }
     }

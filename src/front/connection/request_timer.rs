@@ -133,12 +133,16 @@ impl RequestTimer {
         let Some((timed, api)) = self.mark_started(&mut frame) else {
             return service.start(frame);
         };
-        let timer = self.clone();
-        let task = service.start(frame);
+        self.clone().time_start(timed, api, service.start(frame))
+    }
+
+    /// Wraps the future that starts or submits a request, so that all its stages are timed.
+    fn time_start(self, timed: RequestTiming, api: ApiId, task: Task<Started>) -> Task<Started> {
         Box::pin(async move {
-            match timer.measure_polls(timed, task).await {
-                Started::Done(reply) => Started::Done(timer.on_reply_ready(timed, api, reply)),
-                Started::Pending(task) => Started::Pending(timer.time_reply(timed, api, task)),
+            match self.measure_polls(timed, task).await {
+                Started::Done(reply) => Started::Done(self.on_reply_ready(timed, api, reply)),
+                Started::Pending(task) => Started::Pending(self.time_reply(timed, api, task)),
+                Started::Deferred(task) => Started::Deferred(self.time_start(timed, api, task)),
             }
         })
     }
@@ -177,6 +181,12 @@ impl RequestTimer {
             .with(|state| state.update_cost(|cost| cost.sent_bytes += bytes));
     }
 
+    /// Adds time on a core to the client's usage.
+    pub(super) fn count_busy(&self, busy: Duration) {
+        self.state
+            .with(|state| state.update_cost(|cost| cost.busy += busy));
+    }
+
     /// Records the latencies of the timed requests whose responses the socket has just accepted.
     pub(super) fn on_send_finished(&self) {
         self.state.with(|state| {
@@ -205,8 +215,7 @@ impl RequestTimer {
         .await;
         // This request also stands for those that were not timed.
         let busy = busy.saturating_mul(u32::try_from(timed.weight).unwrap_or(u32::MAX));
-        self.state
-            .with(|state| state.update_cost(|cost| cost.busy += busy));
+        self.count_busy(busy);
         output
     }
 

@@ -1,5 +1,6 @@
 //! The interface between a connection and the protocol that handles its requests.
 
+use std::any::Any;
 use std::future::{Future, pending, ready};
 use std::pin::Pin;
 use std::time::Duration;
@@ -49,6 +50,41 @@ pub enum Started {
     Done(Reply),
     /// The request was submitted, which fixes its order. The future produces its reply.
     Pending(Task<Reply>),
+    /// The request is not submitted yet, because it or an earlier request waits for checks on other
+    /// cores. The future submits it, and returns one of the other variants. The connection polls
+    /// the future once all earlier requests are submitted, and starts later requests meanwhile.
+    Deferred(Task<Started>),
+}
+
+impl Started {
+    /// Waits for the request's reply.
+    pub(super) async fn into_reply(mut self) -> Reply {
+        loop {
+            match self {
+                Started::Done(reply) => return reply,
+                Started::Pending(task) => return task.await,
+                Started::Deferred(submit) => self = submit.await,
+            }
+        }
+    }
+}
+
+/// The state with which a connection's service continues on another core. Each layer of the service
+/// adds one part of its own type. It is empty for a new connection.
+#[derive(Default)]
+pub(crate) struct ServiceSnapshot(Vec<Box<dyn Any + Send>>);
+
+impl ServiceSnapshot {
+    /// Adds the state of one layer.
+    pub(crate) fn with(mut self, part: impl Any + Send) -> Self {
+        self.0.push(Box::new(part));
+        self
+    }
+
+    /// Returns the part of this type, if a layer has added one.
+    pub(crate) fn get<T: Any>(&self) -> Option<&T> {
+        self.0.iter().find_map(|part| part.downcast_ref())
+    }
 }
 
 /// The result of handling a request that bypasses the connection's queue.
@@ -148,6 +184,9 @@ pub(crate) trait RequestService: 'static {
     /// Starts a request. The future may be dropped when the client disconnects, except that a
     /// request with [`RequestOrdering::Concurrent`] continues. That one is only dropped some
     /// seconds after the node has ended the connection, and may then have been executed in part.
+    ///
+    /// While the session [has deferred requests](super::ClientSession::has_deferred_requests), a
+    /// concurrent request must not be submitted before it has returned [`Started::Deferred`].
     fn start(&self, frame: RequestFrame) -> Task<Started>;
 
     /// Handles a request with [`RequestOrdering::OutOfBand`] immediately. A protocol without
@@ -167,6 +206,13 @@ pub(crate) trait RequestService: 'static {
     /// responses are sent, and then the connection is closed.
     fn expelled(&self) -> Task<()> {
         Box::pin(pending())
+    }
+
+    /// Returns the state with which another core can continue the connection, or `None` if the
+    /// connection must stay. No request is in flight. After a move, this service is dropped without
+    /// [`RequestService::on_close`].
+    fn snapshot(&self) -> Option<ServiceSnapshot> {
+        None
     }
 
     /// Releases the resources that a closed connection still holds elsewhere. The future may be

@@ -4,12 +4,14 @@ use std::cell::{Cell, OnceCell, RefCell};
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use corelog_base::Principal;
 use corelog_metrics::GROUP_NAME_BYTES_MAX;
 use corelog_tls::rustls::pki_types::CertificateDer;
 
 use super::budget::MemoryPools;
+use super::lender::RecentBytes;
 use super::urgent_requests::UrgentRequests;
 use crate::access::{ClientIdentity, GrantCache, LoginCredential};
 use crate::quota::QuotaAccount;
@@ -46,6 +48,31 @@ struct ClientSessionState {
     is_caught_up: Cell<bool>,
     /// The target of the weak references by which other cores see that the session has ended.
     liveness: OnceCell<Arc<()>>,
+    lending: ConnectionLending,
+}
+
+/// The state of a connection that lends the checks of its batches to other cores.
+#[derive(Default)]
+struct ConnectionLending {
+    /// The large compressed batches that the connection has sent, lent or not.
+    large_batches: Cell<RecentBytes>,
+    /// The time of lent checks that is not charged to the client yet.
+    lent_time: Cell<Duration>,
+    /// Whether a request has started and waits for its turn to be submitted.
+    has_deferred_requests: Cell<bool>,
+}
+
+/// The state with which a session continues on another core. It has nothing of produces and
+/// fetches, because a connection moves before the first.
+pub(super) struct SessionSnapshot {
+    identity: ClientIdentity,
+    certificates: OnceCell<Vec<CertificateDer<'static>>>,
+    account: QuotaAccount,
+    groups: Vec<String>,
+    credential: LoginCredential,
+    /// The cached grants, without which the audit log would get their lines again.
+    grants: GrantCache,
+    liveness: OnceCell<Arc<()>>,
 }
 
 impl ClientSession {
@@ -65,7 +92,57 @@ impl ClientSession {
             urgent_requests: UrgentRequests::default(),
             is_caught_up: Cell::new(false),
             liveness: OnceCell::new(),
+            lending: ConnectionLending::default(),
         }))
+    }
+
+    /// Continues the session of a connection from another core, with this core's memory.
+    pub(super) fn from_snapshot(snapshot: SessionSnapshot, core_pools: Rc<MemoryPools>) -> Self {
+        let mut session = Self::new(snapshot.identity.address, core_pools);
+        let state = Rc::get_mut(&mut session.0).expect("a new session has no clone");
+
+        state.principal = RefCell::new(snapshot.identity.principal);
+        state.is_node = Cell::new(snapshot.identity.is_node);
+        state.certificates = snapshot.certificates;
+        state.account = snapshot.account;
+        state.groups = RefCell::new(snapshot.groups);
+        state.credential = snapshot.credential;
+        state.grants = RefCell::new(snapshot.grants);
+        state.liveness = snapshot.liveness;
+        session
+    }
+
+    /// Returns the state with which another core can continue this session.
+    pub(super) fn snapshot(&self) -> SessionSnapshot {
+        SessionSnapshot {
+            identity: self.identity(),
+            certificates: self.0.certificates.clone(),
+            account: self.0.account.snapshot(),
+            groups: self.groups(),
+            credential: self.0.credential.clone(),
+            grants: self.0.grants.borrow().clone(),
+            liveness: self.0.liveness.clone(),
+        }
+    }
+
+    /// Returns whether an earlier request is not submitted yet. A later append must then be
+    /// deferred too, or it would overtake that request.
+    pub(crate) fn has_deferred_requests(&self) -> bool {
+        self.0.lending.has_deferred_requests.get()
+    }
+
+    pub(super) fn set_has_deferred_requests(&self, has_any: bool) {
+        self.0.lending.has_deferred_requests.set(has_any);
+    }
+
+    /// Returns the count of the large compressed batches that the connection has sent recently.
+    pub(super) fn large_batches(&self) -> &Cell<RecentBytes> {
+        &self.0.lending.large_batches
+    }
+
+    /// Returns the time of lent checks that is not charged to the client yet.
+    pub(super) fn lent_time(&self) -> &Cell<Duration> {
+        &self.0.lending.lent_time
     }
 
     /// Returns the client's address.

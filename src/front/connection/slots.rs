@@ -78,18 +78,33 @@ impl ConnectionSlots {
     /// Finds a slot for a new connection. If none is free, tries to evict a connection of a holder
     /// that has more than half.
     pub(crate) fn acquire(&self, address: IpAddr, pipeline: &RequestPipeline) -> SlotAdmission {
-        let occupy = || ConnectionSlot {
-            slots: self.clone(),
-            id: self.0.with(|state| state.insert(address, pipeline.clone())),
-        };
-        if self.0.with(|state| state.occupied.len() < state.count_max) {
-            return SlotAdmission::Free(occupy());
+        if let Some(slot) = self.acquire_free(address, pipeline) {
+            return SlotAdmission::Free(slot);
         }
+
         let Some(evicted) = self.0.with(|state| state.evict_for(address)) else {
             return SlotAdmission::Refused;
         };
         evicted.pipeline.evict();
-        SlotAdmission::Evicted(occupy(), evicted.address)
+        SlotAdmission::Evicted(self.occupy(address, pipeline), evicted.address)
+    }
+
+    /// Takes a slot if one is free, and evicts no connection.
+    pub(super) fn acquire_free(
+        &self,
+        address: IpAddr,
+        pipeline: &RequestPipeline,
+    ) -> Option<ConnectionSlot> {
+        let is_free = self.0.with(|state| state.occupied.len() < state.count_max);
+        is_free.then(|| self.occupy(address, pipeline))
+    }
+
+    /// Takes a slot that the caller has found free.
+    fn occupy(&self, address: IpAddr, pipeline: &RequestPipeline) -> ConnectionSlot {
+        ConnectionSlot {
+            slots: self.clone(),
+            id: self.0.with(|state| state.insert(address, pipeline.clone())),
+        }
     }
 }
 

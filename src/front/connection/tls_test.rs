@@ -74,7 +74,7 @@ impl TlsFixture {
         let address = "127.0.0.1:0".parse().unwrap();
         let budget = ListenerBudget::new(&options);
         let services =
-            Box::new(|session| Box::new(WhoAmIService(session)) as Box<dyn RequestService>);
+            Box::new(|session, _: &_| Box::new(WhoAmIService(session)) as Box<dyn RequestService>);
         let listener = ClientListener::listen(
             rt.handle(),
             address,

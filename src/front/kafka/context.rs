@@ -14,7 +14,7 @@ use super::listener::KafkaListenerConfig;
 use super::share_sessions::ShareSessionCache;
 use super::status_source::StatusSource;
 use crate::access::AccessControl;
-use crate::connection::RequestMeter;
+use crate::connection::{CheckLender, RequestMeter};
 use crate::operation::LivenessProbe;
 use crate::quota::QuotaLedger;
 
@@ -32,6 +32,8 @@ pub struct KafkaContext {
     pub(super) quota_ledger: QuotaLedger,
     /// Checks which other nodes are alive before a response names leaders.
     pub(super) liveness_probe: LivenessProbe,
+    /// Lends the checks of large compressed batches to other cores.
+    pub(super) lender: CheckLender,
     /// Counts this core's requests and errors for metrics.
     pub(super) meter: RequestMeter,
     /// The value of `socket.request.max.bytes`. It also limits the size of a decompressed batch.

@@ -44,6 +44,7 @@ pub(crate) const FRAMING: Framing = Framing {
         produce_api: || ApiId::kafka(ApiKey::Produce.number()),
         client_id: |frame| Some(RequestHeader::decode(frame).ok()?.0.client_id?.to_owned()),
     },
+    is_produce_or_fetch: Some(is_produce_or_fetch),
 };
 
 /// The framing during a SASL login. It accepts any length above 0, because a raw SASL token may be
@@ -70,6 +71,22 @@ fn parse_frame_length(prefix: &[u8], bytes_max: u32) -> Result<u32, String> {
     let valid_length = valid_length.filter(|size| (FRAME_BYTES_MIN..=bytes_max).contains(size));
     valid_length
         .ok_or_else(|| format!("invalid request size {length}: see socket.request.max.bytes"))
+}
+
+/// Returns whether a request with these first bytes produces or fetches. Only such requests leave
+/// state of the connection on its core, such as fetch sessions and share sessions.
+fn is_produce_or_fetch(head: &[u8]) -> bool {
+    let key = head.first_chunk().map(|key| i16::from_be_bytes(*key));
+    matches!(
+        key.and_then(ApiKey::from_number),
+        Some(
+            ApiKey::Produce
+                | ApiKey::MirrorAppend
+                | ApiKey::Fetch
+                | ApiKey::ShareFetch
+                | ApiKey::ShareAcknowledge
+        )
+    )
 }
 
 /// The name of a Kafka listener, the address that it binds, and the address that it advertises.
@@ -112,18 +129,24 @@ pub fn open(
             share_sessions: Shared::new(ShareSessionCache::default()),
             quota_ledger: options.ledger.clone(),
             liveness_probe: LivenessProbe::default(),
+            lender: budget.lender(),
             meter: budget.meter.clone(),
             request_bytes_max: options.request_bytes_max,
             listener,
             audit_label: label,
         });
-        let services: ServiceFactory = Box::new(move |session| {
-            let service = Box::new(KafkaService::new(Rc::clone(&context), session.clone()));
+        let services: ServiceFactory = Box::new(move |session, snapshot| {
+            let service = Box::new(KafkaService::new(
+                Rc::clone(&context),
+                session.clone(),
+                snapshot,
+            ));
             AuthenticatingService::<KafkaLogin>::wrap(
                 service,
                 logins.as_ref(),
                 session,
                 LOGIN_FRAMING,
+                snapshot,
             )
         });
         ClientListener::listen(rt, address, options, budget, FRAMING, services).await

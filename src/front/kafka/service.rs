@@ -13,8 +13,8 @@ use super::context::KafkaContext;
 use super::refused_batches::RefusedBatches;
 use super::{handlers, quotas};
 use crate::connection::{
-    ClientSession, Reply, RequestFrame, RequestOrdering, RequestService, ResponseFrame, Started,
-    Task,
+    ClientSession, Reply, RequestFrame, RequestOrdering, RequestService, ResponseFrame,
+    ServiceSnapshot, Started, Task,
 };
 use crate::operation::{ConnectionThrottle, CutOffLookups};
 
@@ -30,13 +30,18 @@ pub(super) struct KafkaService {
 }
 
 impl KafkaService {
-    pub(super) fn new(context: Rc<KafkaContext>, session: ClientSession) -> Self {
+    /// Creates the service of a new connection, or continues that of another core from `snapshot`.
+    pub(super) fn new(
+        context: Rc<KafkaContext>,
+        session: ClientSession,
+        snapshot: &ServiceSnapshot,
+    ) -> Self {
         Self {
             throttle: ConnectionThrottle::new(&context.broker, &context.quota_ledger, &session),
             context,
             peer: session.peer(),
             session,
-            cut_off_lookups: Shared::new(CutOffLookups::default()),
+            cut_off_lookups: Shared::new(snapshot.get().copied().unwrap_or_default()),
             refused_batches: Shared::new(RefusedBatches::default()),
         }
     }
@@ -206,6 +211,11 @@ impl RequestService for KafkaService {
             }
             None => Box::pin(ready(Started::Done(self.reject_unsupported(header)))),
         }
+    }
+
+    fn snapshot(&self) -> Option<ServiceSnapshot> {
+        let lookups = self.cut_off_lookups.with(|lookups| *lookups);
+        Some(ServiceSnapshot::default().with(lookups))
     }
 
     fn on_close(&self) -> Task<()> {

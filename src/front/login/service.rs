@@ -8,7 +8,7 @@ use super::listener::ListenerLogins;
 use super::state::ConnectionLogin;
 use crate::connection::{
     ClientSession, Framing, OutOfBandReply, PushSender, Reply, RequestFrame, RequestOrdering,
-    RequestService, Started, Task,
+    RequestService, ServiceSnapshot, Started, Task,
 };
 
 /// Recognizes and answers the login requests of one wire protocol. Each connection has its own
@@ -52,12 +52,13 @@ impl<D: LoginProtocol> AuthenticatingService<D> {
         logins: Option<&Rc<ListenerLogins>>,
         session: ClientSession,
         framing: Framing,
+        snapshot: &ServiceSnapshot,
     ) -> Box<dyn RequestService> {
         let Some(logins) = logins.filter(|logins| logins.requires_login(&session)) else {
             return handlers;
         };
         Box::new(Self {
-            login: ConnectionLogin::new(logins, session, D::HAS_STREAMS),
+            login: ConnectionLogin::new(logins, session, D::HAS_STREAMS, snapshot.get().cloned()),
             protocol: D::default(),
             framing,
             handlers,
@@ -132,6 +133,10 @@ impl<D: LoginProtocol> RequestService for AuthenticatingService<D> {
 
     fn expelled(&self) -> Task<()> {
         Box::pin(self.login.expelled())
+    }
+
+    fn snapshot(&self) -> Option<ServiceSnapshot> {
+        Some(self.handlers.snapshot()?.with(self.login.snapshot()?))
     }
 
     fn on_close(&self) -> Task<()> {

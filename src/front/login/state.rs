@@ -75,7 +75,8 @@ enum LoginStatus {
 }
 
 /// The result of a successful SASL login, and how long it is valid.
-struct AuthenticatedSession {
+#[derive(Clone)]
+pub(super) struct AuthenticatedSession {
     mechanism: SaslMechanism,
     identity: AuthenticatedUser,
     /// The time at which the session expires, or `None` without a limit.
@@ -84,6 +85,13 @@ struct AuthenticatedSession {
     last_reauth_at: Option<Monotonic>,
     /// The revision of the users at which the identity was last checked for revocation.
     users_revision: u64,
+}
+
+/// A valid login, with which a connection continues on another core.
+#[derive(Clone)]
+pub(super) enum LoginSnapshot {
+    Sasl(AuthenticatedSession),
+    Node(CertifiedMember),
 }
 
 /// The server's response to one SASL token.
@@ -112,12 +120,13 @@ pub(crate) enum LoginError {
 }
 
 impl ConnectionLogin {
-    /// Creates the login state of a new connection, and registers it for the sweep. Expels the
-    /// client if its address has too many unauthenticated connections.
+    /// Creates the login state of a connection, and registers it for the sweep. A connection from
+    /// another core continues its login from `snapshot`.
     pub(super) fn new(
         logins: &Rc<ListenerLogins>,
         session: ClientSession,
         ends_at_expiry: bool,
+        snapshot: Option<LoginSnapshot>,
     ) -> Rc<Self> {
         let login = Rc::new(Self {
             logins: Rc::clone(logins),
@@ -126,26 +135,47 @@ impl ConnectionLogin {
             ends_at_expiry,
             status: RefCell::new(LoginStatus::Ended),
             exchange: RefCell::new(None),
-            has_logged_in: Cell::new(false),
-            has_checked_certificate: Cell::new(false),
+            has_logged_in: Cell::new(snapshot.is_some()),
+            has_checked_certificate: Cell::new(snapshot.is_some()),
             expelled: Notify::new(),
         });
-        if let Some(permit) = login.address_limits.unauthenticated.try_take(1) {
-            let deadline = login.rt().now() + logins.login_timeout;
-            login.status.replace(LoginStatus::Waiting {
-                deadline,
-                _permit: permit,
-            });
-        } else {
-            login.record(
-                NO_MECHANISM,
-                None,
-                Some("too many connections of this address have not logged in"),
-            );
-            login.expelled.notify();
-        }
+
+        let status = match snapshot {
+            Some(LoginSnapshot::Sasl(sasl_session)) => LoginStatus::LoggedIn(sasl_session),
+            Some(LoginSnapshot::Node(member)) => LoginStatus::Node(member),
+            None => login.initial_status(),
+        };
+        login.status.replace(status);
         logins.register(Rc::<Self>::downgrade(&login));
         login
+    }
+
+    /// Returns the status of a new connection. Expels the client if its address has too many
+    /// unauthenticated connections.
+    fn initial_status(&self) -> LoginStatus {
+        let Some(permit) = self.address_limits.unauthenticated.try_take(1) else {
+            let reason = "too many connections of this address have not logged in";
+            self.record(NO_MECHANISM, None, Some(reason));
+            self.expelled.notify();
+            return LoginStatus::Ended;
+        };
+        LoginStatus::Waiting {
+            deadline: self.rt().now() + self.logins.login_timeout,
+            _permit: permit,
+        }
+    }
+
+    /// Returns the login for another core, with its expiry. Returns `None` if the login has ended,
+    /// or if an exchange is in progress.
+    pub(super) fn snapshot(&self) -> Option<LoginSnapshot> {
+        if self.mechanism_in_progress().is_some() {
+            return None;
+        }
+        match &*self.status.borrow() {
+            LoginStatus::LoggedIn(sasl_session) => Some(LoginSnapshot::Sasl(sasl_session.clone())),
+            LoginStatus::Node(member) => Some(LoginSnapshot::Node(*member)),
+            LoginStatus::Waiting { .. } | LoginStatus::Revoked | LoginStatus::Ended => None,
+        }
     }
 
     /// Returns the names of the SASL mechanisms that the listener accepts.
@@ -331,7 +361,7 @@ impl ConnectionLogin {
         broker.image(|image| exchange.step(token, &ImageUsers(image), &sasl.verifiers))
     }
 
-    /// Verifies a password or a token on the crypto thread, one at a time per address.
+    /// Verifies a password or a token on a crypto thread, one at a time per address.
     async fn verify(&self, check: CredentialCheck) -> Result<AuthenticatedUser, Error> {
         let _permit = self.address_limits.verifications.take(1).await;
         let now = self.rt().wall();

@@ -9,7 +9,7 @@ use corelog_wire::native::Outbound;
 use super::commit_order::CommitOrder;
 use super::route_cache::RouteCache;
 use crate::access::AccessControl;
-use crate::connection::{ApiId, ClientSession, RequestMeter};
+use crate::connection::{ApiId, CheckLender, ClientSession, RequestMeter};
 use crate::operation::{LivenessProbe, ReadResources};
 use crate::quota::QuotaLedger;
 
@@ -37,6 +37,8 @@ pub(super) struct NativeContext {
     pub(super) route_cache: RouteCache,
     pub(super) commit_order: Shared<CommitOrder>,
     pub(super) broker: Broker,
+    /// Lends the checks of large compressed batches to other cores.
+    pub(super) lender: CheckLender,
     pub(super) meter: RequestMeter,
     /// The address that is advertised to clients.
     pub(super) address: NativeAddress,

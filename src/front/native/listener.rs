@@ -32,6 +32,8 @@ pub(super) const FRAMING: Framing = Framing {
         produce_api: || ApiId::native(Api::Produce.number()),
         client_id,
     },
+    // A client has chosen the core by its port.
+    is_produce_or_fetch: None,
 };
 
 /// Returns the client's name from a Hello request, or `None` for any other frame.
@@ -83,6 +85,7 @@ pub fn open(
             route_cache: RouteCache::default(),
             commit_order: Shared::new(CommitOrder::default()),
             broker,
+            lender: budget.lender(),
             meter: budget.meter.clone(),
             address: advertised,
             ledger: options.ledger.clone(),
@@ -90,9 +93,15 @@ pub fn open(
             payload_bytes_max: options.request_bytes_max,
             keepalive_interval: keepalive_interval(options.idle_max),
         });
-        let service_factory: ServiceFactory = Box::new(move |session| {
+        let service_factory: ServiceFactory = Box::new(move |session, snapshot| {
             let handlers = Box::new(NativeService::new(Rc::clone(&context), session.clone()));
-            AuthenticatingService::<NativeLogin>::wrap(handlers, logins.as_ref(), session, FRAMING)
+            AuthenticatingService::<NativeLogin>::wrap(
+                handlers,
+                logins.as_ref(),
+                session,
+                FRAMING,
+                snapshot,
+            )
         });
         ClientListener::listen(rt, address, options, budget, FRAMING, service_factory).await
     })

@@ -10,9 +10,10 @@ use corelog_wire::kafka::ErrorCode;
 use smallvec::SmallVec;
 
 use super::ApiError;
-use super::batch::{BatchRejection, BatchValidator};
+use super::batch::{BatchRejection, BatchValidator, ValidatedBatch};
+use crate::connection::{CheckLender, ClientSession, LentCheck};
 
-/// A validated batch whose bytes are still in the request's body.
+/// A batch whose bytes are still in the request's body. It is validated, unless its check is lent.
 pub(super) struct AcceptedBatch {
     pub(super) key: PartitionKey,
     pub(super) header: BatchHeader,
@@ -37,14 +38,19 @@ pub(crate) struct AcceptedBatches {
     /// The memory reserved for recompressed batches, which may be a thousand times as large as what
     /// the client sent.
     recompression_credits: Vec<Credit>,
+    /// The checks that run on other cores, each with the index of its batch.
+    lent_checks: Vec<(usize, LentValidation)>,
 }
+
+/// The validation of one batch on another core.
+type LentValidation = LentCheck<Result<ValidatedBatch, BatchRejection>>;
 
 impl AcceptedBatches {
     /// Validates a batch and adds it. Returns its index among the batches to submit.
     ///
     /// # Errors
     /// If the batch breaks the topic's rules, or no memory is free for its recompressed form.
-    pub(crate) fn accept(
+    pub(super) fn accept(
         &mut self,
         validator: &BatchValidator,
         location: BatchLocation,
@@ -61,14 +67,83 @@ impl AcceptedBatches {
                 credit.ok_or_else(|| ApiError::new(ErrorCode::REQUEST_TIMED_OUT, message))?;
             self.recompression_credits.push(credit);
         }
+        Ok(self.push(validated, location))
+    }
+
+    /// Adds a batch like [`Self::accept`], but lends its check to another core if that pays.
+    /// [`Self::finish_lent_checks`] then reports whether the batch is valid.
+    pub(crate) fn accept_or_lend(
+        &mut self,
+        validator: &BatchValidator,
+        location: BatchLocation,
+        bytes: &[u8],
+        session: &ClientSession,
+        lender: &CheckLender,
+    ) -> Result<usize, BatchRejection> {
+        let partition = location.partition;
+        let lent = validator.lendable_header(bytes).and_then(|header| {
+            let validator = validator.clone();
+            let check = move |bytes: &[u8]| validator.validate(partition, bytes);
+            Some((header, lender.try_lend(session, bytes, check)?))
+        });
+        let Some((header, check)) = lent else {
+            return self.accept(validator, location, bytes, &session.pools().records);
+        };
+
+        let unverified = ValidatedBatch {
+            key: validator.key(partition),
+            header,
+            recompressed: None,
+        };
+        let index = self.push(unverified, location);
+        self.lent_checks.push((index, check));
+        Ok(index)
+    }
+
+    /// Adds a batch, and returns its index.
+    fn push(&mut self, batch: ValidatedBatch, location: BatchLocation) -> usize {
         self.accepted.push(AcceptedBatch {
-            key: validated.key,
-            header: validated.header,
+            key: batch.key,
+            header: batch.header,
             body_range: location.body_range,
-            recompressed: validated.recompressed,
+            recompressed: batch.recompressed,
             verified: TransactionVerification::Unverified,
         });
-        Ok(self.accepted.len() - 1)
+        self.accepted.len() - 1
+    }
+
+    /// Returns whether any batch is being checked on another core.
+    pub(crate) fn has_lent_checks(&self) -> bool {
+        !self.lent_checks.is_empty()
+    }
+
+    /// Waits for the checks on other cores, and removes the refused batches. Returns for each
+    /// previous index the batch's new index or its rejection.
+    pub(crate) async fn finish_lent_checks(
+        &mut self,
+        session: &ClientSession,
+    ) -> Vec<Result<usize, BatchRejection>> {
+        let mut new_indexes: Vec<_> = (0..self.accepted.len()).map(Ok).collect();
+        for (index, check) in std::mem::take(&mut self.lent_checks) {
+            let outcome = check.outcome(session).await;
+            match outcome.unwrap_or_else(|| Err(ErrorCode::REQUEST_TIMED_OUT.into())) {
+                Ok(validated) => self.accepted[index].header = validated.header,
+                Err(rejection) => new_indexes[index] = Err(rejection),
+            }
+        }
+
+        self.remove_refused(&mut new_indexes);
+        new_indexes
+    }
+
+    /// Removes each batch whose entry in `indexes` is an error, and sets the other entries to the
+    /// new indexes of their batches.
+    pub(super) fn remove_refused<E>(&mut self, indexes: &mut [Result<usize, E>]) {
+        for (new, index) in indexes.iter_mut().flatten().enumerate() {
+            *index = new;
+        }
+        let mut is_kept = indexes.iter().map(Result::is_ok);
+        self.accepted.retain(|_| is_kept.next() == Some(true));
     }
 
     /// Splits the batches out of `body` without a copy, and corrects each batch's maximum timestamp
@@ -77,6 +152,8 @@ impl AcceptedBatches {
     /// Also returns the memory reservations of recompressed batches. The caller must keep them for
     /// as long as those batches are held.
     pub(crate) fn take_parts(&mut self, mut body: BytesMut) -> (Vec<ProducePart>, Vec<Credit>) {
+        assert!(!self.has_lent_checks(), "no unchecked batch is submitted");
+
         let mut parts = Vec::with_capacity(self.accepted.len());
         // Split from the back, so that the ranges of the earlier batches stay valid.
         while let Some(accepted) = self.accepted.pop() {

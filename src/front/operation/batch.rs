@@ -16,6 +16,7 @@ use corelog_wire::kafka::ErrorCode;
 use super::ApiError;
 use super::authorizer::Authorizer;
 use super::error::batch_error_code;
+use crate::connection::LENT_BATCH_BYTES_MIN;
 
 /// A topic as a request identifies it: by name or by id.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -82,6 +83,7 @@ pub(crate) struct ValidatedBatch {
 }
 
 /// Validates the batches that one request produces to one topic.
+#[derive(Clone)]
 pub(crate) struct BatchValidator {
     topic: TopicId,
     zstd: ZstdSupport,
@@ -190,10 +192,7 @@ impl BatchValidator {
             return Err(ApiError::new(ErrorCode::UNSUPPORTED_COMPRESSION_TYPE, message).into());
         }
         let mut validated = ValidatedBatch {
-            key: PartitionKey {
-                topic: self.topic,
-                partition: PartitionIndex(partition),
-            },
+            key: self.key(partition),
             header,
             recompressed: None,
         };
@@ -210,6 +209,29 @@ impl BatchValidator {
             validated.recompressed = Some(batch);
         }
         Ok(validated)
+    }
+
+    /// Returns the key of one of the topic's partitions.
+    pub(super) fn key(&self, partition: i32) -> PartitionKey {
+        PartitionKey {
+            topic: self.topic,
+            partition: PartitionIndex(partition),
+        }
+    }
+
+    /// Returns the unverified header of a batch if another core may validate the batch: it is
+    /// large, must be decompressed, and keeps its codec. A batch in a new codec may be a thousand
+    /// times as large, and only this core can reserve that memory.
+    pub(super) fn lendable_header(&self, bytes: &[u8]) -> Option<BatchHeader> {
+        let reads_records = self.policy.check_compressed_records || self.policy.keys_required;
+        if !reads_records || !(LENT_BATCH_BYTES_MIN..=self.batch_bytes_max).contains(&bytes.len()) {
+            return None;
+        }
+
+        let header = BatchHeader::parse(bytes).ok()?;
+        let codec = header.attributes.codec().ok()?;
+        let keeps_codec = self.topic_codec.is_none_or(|stored| stored == codec);
+        (codec != Codec::None && keeps_codec).then_some(header)
     }
 
     /// Converts a validation error to a rejection that lists the invalid records, so that the

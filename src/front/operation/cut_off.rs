@@ -23,10 +23,11 @@ const LOOKUP_GAP_MAX: Duration = Duration::from_secs(10);
 
 /// Tracks one connection's lookups of leaders and coordinators while this node is cut off, and
 /// decides when to disconnect the client.
-#[derive(Default)]
+#[derive(Clone, Copy, Default)]
 pub(crate) struct CutOffLookups(Option<LookupStreak>);
 
 /// A series of closely spaced lookups while this node is cut off.
+#[derive(Clone, Copy)]
 struct LookupStreak {
     first_lookup: Monotonic,
     last_lookup: Monotonic,

@@ -82,7 +82,8 @@ impl ConnectionThrottle {
         Box::pin(async move {
             match throttle.clone().run_and_charge(request).await {
                 Started::Pending(rest) => Started::Pending(Box::pin(throttle.run_and_charge(rest))),
-                done => done,
+                Started::Deferred(rest) => Started::Deferred(throttle.charge_task_time(rest)),
+                done @ Started::Done(_) => done,
             }
         })
     }

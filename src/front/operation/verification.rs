@@ -37,8 +37,8 @@ impl AcceptedBatches {
     /// Verifies the transactional batches with their coordinator, and removes the refused ones.
     /// Returns for each previous index the batch's new index or its error.
     ///
-    /// The connection's next request must not start before this ends, or its batches could overtake
-    /// these.
+    /// The connection's next request must not be submitted before this ends, or its batches could
+    /// overtake these.
     pub(crate) async fn verify_transactions(
         &mut self,
         broker: &Broker,
@@ -63,12 +63,7 @@ impl AcceptedBatches {
                 Err(api_error) => new_indexes[batch.index] = Err(api_error),
             }
         }
-        // Renumber the remaining batches.
-        for (new, index) in new_indexes.iter_mut().flatten().enumerate() {
-            *index = new;
-        }
-        let mut is_kept = new_indexes.iter().map(Result::is_ok);
-        self.accepted.retain(|_| is_kept.next() == Some(true));
+        self.remove_refused(&mut new_indexes);
         new_indexes
     }
 }

@@ -33,7 +33,7 @@ pub(crate) enum QuotaAdmission {
 }
 
 /// A connection's client id, and the quotas that were resolved for it.
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct QuotaAccountState {
     client_id: String,
     /// The quota revision and the principal for which the meters were resolved. `None` forces a new
@@ -45,6 +45,7 @@ struct QuotaAccountState {
 
 /// One quota as it applies to one connection: the rate, the shared buckets, and the connection's
 /// throttle.
+#[derive(Clone)]
 struct QuotaMeter {
     kind: QuotaKind,
     /// The allowed rate, in bytes, seconds of a core, or partitions.
@@ -75,6 +76,16 @@ enum FirstRequestStage {
 }
 
 impl QuotaAccount {
+    /// Returns an account with the same quotas and throttles, for the core to which the connection
+    /// moves. The throttle time so far is left for this account to report.
+    pub(crate) fn snapshot(&self) -> Self {
+        let mut state = self.0.borrow().clone();
+        for meter in &mut state.meters {
+            meter.unreported = Duration::ZERO;
+        }
+        Self(RefCell::new(state))
+    }
+
     /// Sets the client id. If it has changed, the next update resolves the quotas again.
     pub(crate) fn set_client_id(&self, client_id: &str) {
         let client_id = &client_id[..client_id.floor_char_boundary(CLIENT_ID_BYTES_MAX)];

@@ -60,6 +60,7 @@ const GENERAL_METRICS: &[CoreMetric] = &[
     metric!(gauge "disk_full", "1 if appends are refused for space", |stats| u64::from(stats.broker.log.disk_full)),
     metric!(gauge "connections", "Open connections", |stats| stats.kafka.connections_open),
     metric!(counter "connections_accepted_total", "Connections accepted", |stats| stats.kafka.connections_accepted),
+    metric!(counter "connections_adopted_total", "Connections that moved here from the core that accepted them", |stats| stats.kafka.connections_adopted),
     metric!(counter "connections_refused_total", "Connections above the cap", |stats| stats.kafka.connections_refused),
     metric!(counter "connections_expired_total", "Connections closed as idle or too slow", |stats| stats.kafka.connections_expired),
     metric!(counter "requests_total", "Requests read", |stats| stats.kafka.requests),
@@ -67,6 +68,9 @@ const GENERAL_METRICS: &[CoreMetric] = &[
     metric!(counter "responses_total", "Responses sent", |stats| stats.kafka.responses),
     metric!(counter "sent_bytes_total", "Bytes of responses", |stats| stats.kafka.sent_bytes),
     metric!(gauge "frame_bytes_free", "Free bytes of the pool for requests", |stats| stats.frame_bytes_free),
+    metric!(counter "batch_checks_lent_total", "Checks of compressed batches that were lent to other cores", |stats| stats.lending.checks_lent),
+    metric!(gauge "batch_checks_lent_at_once_max", "The most checks that were on other cores at the same time", |stats| stats.lending.checks_lent_at_once_max),
+    metric!(counter "batch_checks_borrowed_total", "Checks of compressed batches that were run for other cores", |stats| stats.lending.checks_borrowed),
 ];
 
 const COMPACTION_METRICS: &[CoreMetric] = &[

@@ -13,7 +13,9 @@ use std::time::Duration;
 use corelog_admin::KAFKA_APIS;
 use corelog_base::CoreId;
 use corelog_broker::{Broker, BrokerSetup, MeshEndpoint, NoPeers, OpenedBroker};
-use corelog_front::{ClientListener, ListenerBudget, ListenerCounters, kafka, native};
+use corelog_front::{
+    ClientListener, ListenerBudget, ListenerCounters, ListenerMeshEnd, kafka, native,
+};
 use corelog_log::{JournalId, RecoveryScan, ScanShare};
 use corelog_rt::{Runtime, Shared, join_all};
 use corelog_tier::BucketConnector;
@@ -67,7 +69,10 @@ pub(crate) enum CoreCommand {
     /// Starts the replicas, and waits for the metadata.
     Start,
     /// Opens the client listeners.
-    Serve,
+    Serve {
+        /// This core's channels to the listeners of the other cores.
+        mesh: ListenerMeshEnd,
+    },
     /// Executes one of the steps before [`CoreCommand::Stop`].
     PrepareStop(ShutdownStep),
     /// Closes the peer transport and the log, and ends the core. Nothing acknowledged is lost.
@@ -114,6 +119,8 @@ pub struct CoreStats {
     pub kafka: corelog_front::ListenerCounters,
     /// The counters of the native listener. All zero if that protocol is off.
     pub native: corelog_front::ListenerCounters,
+    /// The checks of batches that the core has exchanged with others, for all its listeners.
+    pub lending: corelog_front::LendingCounters,
     /// The free bytes in the core's pool for request frames.
     pub frame_bytes_free: u64,
     /// Whether a replica has lost its state, and waits to get its records from another node.
@@ -150,14 +157,14 @@ struct CoreListeners {
 
 impl CoreListeners {
     /// Opens this core's Kafka and native listeners, which share one memory budget.
-    async fn open(broker: &Broker, plan: &NodePlan) -> Result<Self, Error> {
+    async fn open(broker: &Broker, plan: &NodePlan, mesh: ListenerMeshEnd) -> Result<Self, Error> {
         let options = |kind, name: &str| corelog_front::ListenerOptions {
             tls: plan.tls.get(kind, name),
             sasl: plan.logins.for_listener(kind, name),
             node_logins: plan.logins.node_logins.clone(),
             ..plan.listener_options.clone()
         };
-        let budget = ListenerBudget::new(&plan.listener_options);
+        let budget = ListenerBudget::new(&plan.listener_options).with_mesh(broker.runtime(), mesh);
         let mut listeners = Self {
             kafka: Vec::new(),
             native: None,
@@ -194,6 +201,7 @@ impl CoreListeners {
     /// Collects the current statistics of the broker and of these listeners.
     fn stats(&self, broker: &Broker, awaits_repair: bool) -> CoreStats {
         let native = self.native.as_ref().map(ClientListener::counters);
+        let lending = self.kafka.first().map(ClientListener::lending_counters);
         CoreStats {
             broker: broker.stats(),
             kafka: self
@@ -202,6 +210,7 @@ impl CoreListeners {
                 .map(ClientListener::counters)
                 .fold(ListenerCounters::default(), Add::add),
             native: native.unwrap_or_default(),
+            lending: lending.unwrap_or_default(),
             // All listeners of a core share the pool.
             frame_bytes_free: self
                 .kafka
@@ -310,8 +319,9 @@ async fn execute_command(
             finish_start(rt, plan, &broker, transport.as_ref(), recovery).await?;
             Ok((CoreStage::Started(broker, transport), CoreReport::Started))
         }
-        (CoreCommand::Serve, CoreStage::Started(broker, transport)) => {
-            let listeners = start_serving(&broker, transport.as_ref(), plan, channels).await?;
+        (CoreCommand::Serve { mesh }, CoreStage::Started(broker, transport)) => {
+            let listeners =
+                start_serving(&broker, transport.as_ref(), plan, channels, mesh).await?;
             on_start(&broker, &Vec::from_iter(listeners.iter().cloned()));
             let stage = CoreStage::Serving(broker, transport, listeners);
             Ok((stage, CoreReport::Serving))
@@ -420,13 +430,14 @@ async fn start_serving(
     transport: Option<&PeerTransport>,
     plan: &Arc<NodePlan>,
     channels: &SupervisorChannels,
+    mesh: ListenerMeshEnd,
 ) -> Result<CoreListeners, Error> {
     if let Some(keeper) = transport.and_then(PeerTransport::age_keeper) {
         keeper.clear_outdated().await;
     }
     fence_on_split_brain(broker, plan);
     broker.compare_clocks().await;
-    let listeners = CoreListeners::open(broker, plan).await?;
+    let listeners = CoreListeners::open(broker, plan, mesh).await?;
     publish_stats(broker, &listeners, channels).await;
     // All of a core's listeners share the meter.
     if let Some(acceptor) = listeners.kafka.first() {

@@ -139,7 +139,17 @@ impl<'a> Supervisor<'a> {
         if self.plan.staleness.is_stale() {
             reclamation::finish_reclaim(self.rt, &dir).await?;
         }
-        self.broadcast(|| CoreCommand::Serve).await
+        self.open_listeners().await
+    }
+
+    /// Makes each core open its client listeners, with channels to those of the other cores.
+    async fn open_listeners(&mut self) -> Result<(), Error> {
+        let capacity = self.machine.resources().mesh_channel_capacity;
+        let ends = corelog_front::build_listener_mesh(self.plan.node.cores, capacity);
+        for (core, mesh) in ends.into_iter().enumerate() {
+            self.send_command(core, CoreCommand::Serve { mesh })?;
+        }
+        self.await_replies(self.command_senders.len()).await
     }
 
     /// Writes the file that assigns journals to cores. Retries while the disk is full.

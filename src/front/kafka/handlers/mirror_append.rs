@@ -38,35 +38,48 @@ struct MirrorAppendPlan {
     valid_parts: Vec<(usize, MirrorPart)>,
 }
 
-/// Validates and submits a MirrorAppend request. When the task ends, later requests can't overtake
-/// its batches. The task that it returns waits for the outcomes and builds the response.
+/// Validates a MirrorAppend request, and submits or defers it. When the task ends, later requests
+/// can't overtake its batches.
+///
+/// It lends no check to other cores, because it decompresses no records.
 pub(in super::super) fn start(call: KafkaCall) -> Task<Started> {
     Box::pin(async move {
         let plan = match decode_and_validate(&call).await {
             Ok(plan) => plan,
             Err(malformed) => return Started::Done(call.refuse(&malformed)),
         };
-        let (responder, body, credit) = call.take_body();
-        let parts = attach_batch_bytes(body, plan.valid_parts);
-        let validations = plan.validations;
-        let broker = &responder.context.broker;
-        let submitted = broker.submit_mirror(plan.holder, parts, plan.timeout).await;
-        Started::Pending(Box::pin(async move {
-            let outcomes = responder.context.broker.finish_mirror(submitted).await;
-            let outcomes = merge_outcomes(validations, outcomes);
-            let mut messages_left = ERROR_MESSAGES_MAX;
-            let parts = outcomes
-                .iter()
-                .map(|outcome| build_part_result(outcome, &mut messages_left));
-            let reply = responder.reply(&MirrorAppendResponse {
-                parts: parts.collect(),
-                ..Default::default()
-            });
-            // The batches are slices of the frame, so its memory stays reserved until here.
-            drop(credit);
-            reply
-        }))
+
+        if call.session.has_deferred_requests() {
+            return Started::Deferred(Box::pin(submit(call, plan)));
+        }
+        submit(call, plan).await
     })
+}
+
+/// Submits the valid parts of a request. The task that it returns waits for the outcomes and builds
+/// the response.
+async fn submit(call: KafkaCall, plan: MirrorAppendPlan) -> Started {
+    let (responder, body, credit) = call.take_body();
+    let parts = attach_batch_bytes(body, plan.valid_parts);
+    let validations = plan.validations;
+    let broker = &responder.context.broker;
+    let submitted = broker.submit_mirror(plan.holder, parts, plan.timeout).await;
+
+    Started::Pending(Box::pin(async move {
+        let outcomes = responder.context.broker.finish_mirror(submitted).await;
+        let outcomes = merge_outcomes(validations, outcomes);
+        let mut messages_left = ERROR_MESSAGES_MAX;
+        let parts = outcomes
+            .iter()
+            .map(|outcome| build_part_result(outcome, &mut messages_left));
+        let reply = responder.reply(&MirrorAppendResponse {
+            parts: parts.collect(),
+            ..Default::default()
+        });
+        // The batches are slices of the frame, so its memory stays reserved until here.
+        drop(credit);
+        reply
+    }))
 }
 
 /// Decodes the request and validates each part. Yields between parts if that takes long.

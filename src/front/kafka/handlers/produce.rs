@@ -7,7 +7,7 @@ use corelog_base::{PartitionIndex, TopicId};
 use corelog_broker::{Acks, Error, Leadership, PartitionKey, ProduceRequest, ProducedBatch};
 use corelog_coordinator::transactions::TxnProtocol;
 use corelog_record::BatchProducer;
-use corelog_rt::{Credit, Credits};
+use corelog_rt::Credit;
 use corelog_wire::kafka::{self, ErrorCode, ProduceResponse, TopicProduceResponse};
 use smallvec::SmallVec;
 
@@ -50,60 +50,76 @@ struct PendingProduce {
     _recompression_credits: Vec<Credit>,
 }
 
-/// Decodes, validates and submits a Produce request. When the task ends, later requests can't
-/// overtake its batches. The task that it returns waits for the outcomes and builds the response.
-pub(in super::super) fn start(mut call: KafkaCall) -> Task<Started> {
+/// Decodes and validates a Produce request, and submits or defers it. When the task ends, later
+/// requests can't overtake its batches.
+pub(in super::super) fn start(call: KafkaCall) -> Task<Started> {
     Box::pin(async move {
         let mut plan = ProducePlan::default();
         if let Err(malformed) = plan.decode_and_validate(&call).await {
             return Started::Done(call.refuse(&malformed));
         }
-        if plan.transactional_id.is_some() {
-            // Boxed, so that the future of any other request stays small.
-            Box::pin(plan.verify_transactions(&call)).await;
+
+        if plan.batches.has_lent_checks() || call.session.has_deferred_requests() {
+            return Started::Deferred(Box::pin(async move {
+                let new_indexes = plan.batches.finish_lent_checks(&call.session).await;
+                plan.renumber_batches(&new_indexes);
+                submit(call, plan).await
+            }));
         }
-        let timing = call.timing.take();
-        let (responder, body, credit) = call.take_body();
-        let (parts, recompressed) = plan.batches.take_parts(body);
-        let (acks, timeout) = match plan.acks {
-            ACKS_ALL => (Acks::InSync, plan.timeout),
-            _ => (Acks::Commit, plan.timeout.max(COMMIT_WAIT_MIN)),
-        };
-        let submitted = responder
-            .context
-            .broker
-            .submit_timed(
-                ProduceRequest {
-                    acks,
-                    timeout,
-                    parts,
-                },
-                timing,
-            )
-            .await;
-        let mut pending = PendingProduce {
-            responder,
-            acks: plan.acks,
-            timeout: plan.timeout,
-            topics: plan.topics,
-            _recompression_credits: recompressed,
-        };
-        Started::Pending(Box::pin(async move {
-            let mut outcomes = submitted.outcomes().await;
-            if pending.acks != 0
-                && outcomes
-                    .iter()
-                    .any(|o| o.as_ref().is_err_and(is_leader_unknown))
-            {
-                Box::pin(pending.await_leader_hints(&mut outcomes)).await;
-            }
-            pending.pass_on_retriable_errors(&outcomes);
-            let reply = pending.build_reply(&outcomes);
-            // The batches are slices of the frame, so its memory stays reserved until here.
-            drop(credit);
-            reply
-        }))
+        submit(call, plan).await
     })
+}
+
+/// Submits the batches of a request whose checks have finished. The task that it returns waits for
+/// the outcomes and builds the response.
+async fn submit(mut call: KafkaCall, mut plan: ProducePlan) -> Started {
+    if plan.transactional_id.is_some() {
+        // Boxed, so that the future of any other request stays small.
+        Box::pin(plan.verify_transactions(&call)).await;
+    }
+
+    let timing = call.timing.take();
+    let (responder, body, credit) = call.take_body();
+    let (parts, recompressed) = plan.batches.take_parts(body);
+    let (acks, timeout) = match plan.acks {
+        ACKS_ALL => (Acks::InSync, plan.timeout),
+        _ => (Acks::Commit, plan.timeout.max(COMMIT_WAIT_MIN)),
+    };
+    let submitted = responder
+        .context
+        .broker
+        .submit_timed(
+            ProduceRequest {
+                acks,
+                timeout,
+                parts,
+            },
+            timing,
+        )
+        .await;
+
+    let mut pending = PendingProduce {
+        responder,
+        acks: plan.acks,
+        timeout: plan.timeout,
+        topics: plan.topics,
+        _recompression_credits: recompressed,
+    };
+    Started::Pending(Box::pin(async move {
+        let mut outcomes = submitted.outcomes().await;
+        if pending.acks != 0
+            && outcomes
+                .iter()
+                .any(|o| o.as_ref().is_err_and(is_leader_unknown))
+        {
+            Box::pin(pending.await_leader_hints(&mut outcomes)).await;
+        }
+        pending.pass_on_retriable_errors(&outcomes);
+        let reply = pending.build_reply(&outcomes);
+        // The batches are slices of the frame, so its memory stays reserved until here.
+        drop(credit);
+        reply
+    }))
 }
 
 /// A decoded and validated Produce request, before its batches are submitted.
@@ -147,9 +163,8 @@ impl ProducePlan {
             let mut slots = SmallVec::new();
             for partition in topic.partition_data.iter() {
                 let checked = validator.as_ref().map_err(BatchRejection::clone);
-                let checked = checked.and_then(|validator| {
-                    self.accept_batch(validator, &partition, &call.session.pools().records)
-                });
+                let checked =
+                    checked.and_then(|validator| self.accept_batch(call, validator, &partition));
                 time_slice.yield_if_expired(rt).await;
                 let refused =
                     |rejection| BatchStatus::Refused(Box::new(self.limit_messages(rejection)));
@@ -197,13 +212,22 @@ impl ProducePlan {
             .batches
             .verify_transactions(&call.context.broker, id, protocol)
             .await;
+        self.renumber_batches(&new_indexes);
+    }
+
+    /// Applies a step that has removed batches. `new_indexes` has for each previous index the
+    /// batch's new index, or the reason why it was refused.
+    fn renumber_batches(
+        &mut self,
+        new_indexes: &[Result<usize, impl Clone + Into<BatchRejection>>],
+    ) {
         let mut topics = std::mem::take(&mut self.topics);
         for slot in topics.iter_mut().flat_map(|(_, _, slots)| slots) {
             if let BatchStatus::Submitted(index) = slot.status {
                 slot.status = match new_indexes[index].clone() {
                     Ok(index) => BatchStatus::Submitted(index),
-                    Err(api_error) => {
-                        BatchStatus::Refused(Box::new(self.limit_messages(api_error.into())))
+                    Err(reason) => {
+                        BatchStatus::Refused(Box::new(self.limit_messages(reason.into())))
                     }
                 };
             }
@@ -214,9 +238,9 @@ impl ProducePlan {
     /// Validates and accepts one partition's batch. Returns its index among the batches to submit.
     fn accept_batch(
         &mut self,
+        call: &KafkaCall,
         validator: &BatchValidator,
         partition: &kafka::PartitionProduceData<'_>,
-        record_memory: &Credits,
     ) -> Result<usize, BatchRejection> {
         let message = "a partition needs exactly one batch";
         let (Some(bytes), Some(range)) = (partition.records.bytes(), partition.records.range())
@@ -227,8 +251,13 @@ impl ProducePlan {
             partition: partition.index,
             body_range: range,
         };
-        self.batches
-            .accept(validator, location, bytes, record_memory)
+        self.batches.accept_or_lend(
+            validator,
+            location,
+            bytes,
+            &call.session,
+            &call.context.lender,
+        )
     }
 }
 

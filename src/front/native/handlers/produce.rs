@@ -136,39 +136,61 @@ impl DecodedProduce<'_> {
     }
 }
 
-/// Validates and submits the batches of a Produce request. Their order is fixed when the task
-/// completes, and the future that it returns waits for their outcomes.
-pub(in super::super) fn start<V: ProduceVersion>(mut call: NativeCall) -> Task<Started> {
+/// Validates the batches of a Produce request, and submits or defers them. Their order is fixed
+/// when the task completes.
+pub(in super::super) fn start<V: ProduceVersion>(call: NativeCall) -> Task<Started> {
     Box::pin(async move {
         let mut plan = match NativeProducePlan::from_call::<V>(&call).await {
             Ok(plan) => plan,
             Err(malformed) => return Started::Done(call.refuse(&malformed)),
         };
-        let timed = call.timed.take();
-        let (responder, payload, credit) = call.into_parts();
-        let (parts, recompressed) = plan.batches.take_parts(payload);
-        let request = ProduceRequest {
-            acks: plan.acks,
-            timeout: plan.timeout,
-            parts,
-        };
-        let submitted = responder.context.broker.submit_timed(request, timed).await;
-        let admissions = plan.admissions;
-        Started::Pending(Box::pin(async move {
-            let outcomes = submitted.outcomes().await;
-            let parts = admissions
-                .iter()
-                .map(|admission| response_entry(admission, &outcomes));
-            let reply = responder.reply(&V::build_response(parts));
-            // The memory of the batches stays reserved until all have an outcome.
-            drop((credit, recompressed));
-            reply
-        }))
+
+        if plan.batches.has_lent_checks() || call.session.has_deferred_requests() {
+            return Started::Deferred(Box::pin(async move {
+                let new_indexes = plan.batches.finish_lent_checks(&call.session).await;
+                plan.renumber_batches(new_indexes, |rejection| rejection.error.code);
+                submit::<V>(call, plan).await
+            }));
+        }
+        submit::<V>(call, plan).await
     })
+}
+
+/// Submits the batches of a request whose checks have finished. The future that it returns waits
+/// for their outcomes.
+async fn submit<V: ProduceVersion>(mut call: NativeCall, mut plan: NativeProducePlan) -> Started {
+    if let Some(id) = plan.transactional_id.take() {
+        // Boxed, so that the future of any other request stays small.
+        Box::pin(plan.add_to_transaction(&call, &id)).await;
+    }
+
+    let timed = call.timed.take();
+    let (responder, payload, credit) = call.into_parts();
+    let (parts, recompressed) = plan.batches.take_parts(payload);
+    let request = ProduceRequest {
+        acks: plan.acks,
+        timeout: plan.timeout,
+        parts,
+    };
+    let submitted = responder.context.broker.submit_timed(request, timed).await;
+
+    let admissions = plan.admissions;
+    Started::Pending(Box::pin(async move {
+        let outcomes = submitted.outcomes().await;
+        let parts = admissions
+            .iter()
+            .map(|admission| response_entry(admission, &outcomes));
+        let reply = responder.reply(&V::build_response(parts));
+        // The memory of the batches stays reserved until all have an outcome.
+        drop((credit, recompressed));
+        reply
+    }))
 }
 
 /// A validated Produce request: the batches to submit, and the errors of those that were refused.
 struct NativeProducePlan {
+    /// The transaction to which the partitions must be added before the batches are submitted.
+    transactional_id: Option<String>,
     acks: Acks,
     /// How long the broker waits for the acknowledgements.
     timeout: Duration,
@@ -227,10 +249,7 @@ impl NativeProducePlan {
             plan.admit_batch(call, request.transactional_id, rules, part);
             turn.yield_if_expired(rt).await;
         }
-        if let Some(id) = request.transactional_id {
-            // Boxed, so that the future of any other request stays small.
-            Box::pin(plan.add_to_transaction(call, id)).await;
-        }
+        plan.transactional_id = request.transactional_id.map(str::to_owned);
         Ok(plan)
     }
 
@@ -242,12 +261,20 @@ impl NativeProducePlan {
             .batches
             .verify_transactions(broker, id, TxnProtocol::EpochPerTransaction)
             .await;
+        self.renumber_batches(indexes, |error| {
+            ApiKey::Produce.code_in_newest_version(error.code)
+        });
+    }
+
+    /// Applies a step that has removed batches. `indexes` has for each previous index the batch's
+    /// new index, or the error that has refused it.
+    fn renumber_batches<E>(&mut self, indexes: Vec<Result<usize, E>>, code_of: fn(E) -> ErrorCode) {
         let accepted = self
             .admissions
             .iter_mut()
             .filter(|admission| admission.is_ok());
         for (admission, index) in accepted.zip(indexes) {
-            *admission = index.map_err(|error| ApiKey::Produce.code_in_newest_version(error.code));
+            *admission = index.map_err(code_of);
         }
     }
 
@@ -258,6 +285,7 @@ impl NativeProducePlan {
             _ => (Acks::Commit, request.timeout.max(COMMIT_WAIT_MIN)),
         };
         NativeProducePlan {
+            transactional_id: None,
             acks,
             timeout,
             admissions: SmallVec::with_capacity(request.parts.len()),
@@ -274,7 +302,7 @@ impl NativeProducePlan {
         part: &ArchivedProducePart,
     ) {
         let payload = call.payload();
-        let records = &call.session.pools().records;
+        let lender = &call.context.lender;
         let start = part.position.to_native() as usize;
         let range = start..start + part.bytes.to_native() as usize;
         let location = BatchLocation {
@@ -289,7 +317,10 @@ impl NativeProducePlan {
             rules,
         ) {
             (Err(denied), _) => Err(denied.code().into()),
-            (Ok(()), Ok(rules)) => self.batches.accept(rules, location, bytes, records),
+            (Ok(()), Ok(rules)) => {
+                self.batches
+                    .accept_or_lend(rules, location, bytes, &call.session, lender)
+            }
             (Ok(()), Err(refusal)) => Err(refusal.clone()),
         };
         self.admissions

@@ -1,5 +1,6 @@
 //! Groups, through a connection.
 
+use corelog_sim::DiskProfile;
 use corelog_wire::kafka::{
     Array, ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, DeleteGroupsRequest,
     DeleteGroupsResponse, DescribeGroupsRequest, DescribeGroupsResponse, ErrorCode,
@@ -364,10 +365,14 @@ fn a_heartbeat_is_no_error_while_its_coordinator_loads() {
             topics: vec![topic].into(),
             ..Default::default()
         };
-        for _ in 0..4 {
+        for _ in 0..12 {
             client.call(8, &commit).await;
         }
-        node.slow_disk(100);
+        // With random times, one slow flush could make the start outlast the load.
+        node.set_disk_profile(DiskProfile {
+            bytes_per_second: 20_000_000,
+            ..DiskProfile::HARD_DISK
+        });
         node.restart_corrupted("this is nowhere").await;
         let mut client = node.client(0).await;
         let beat = HeartbeatRequest {

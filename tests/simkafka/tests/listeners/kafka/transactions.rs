@@ -6,6 +6,7 @@ use bytes::BytesMut;
 use corelog_base::{PartitionIndex, ProducerEpoch, ProducerId, TimestampMs, TopicId};
 use corelog_broker::{Acks, PartitionKey, ProducePart, ProduceRequest, TransactionVerification};
 use corelog_record::{BatchBuilder, BatchHeader, BatchProducer, Codec};
+use corelog_sim::DiskProfile;
 use corelog_wire::kafka::{
     DescribeProducersRequest, DescribeProducersResponse, DescribeProducersTopic, ErrorCode,
     FetchPartition, FetchRequest, FetchResponse, FetchTopic, ListOffsetsPartition,
@@ -226,7 +227,10 @@ fn a_marker_is_flushed_before_it_counts() {
     check(|node| async move {
         let topic = node.create_topic("t", &[("durability", "memory")]).await;
         let mut client = node.client(0).await;
-        node.slow_disk(10_000);
+        node.set_disk_profile(DiskProfile {
+            flush: Duration::from_millis(500),
+            ..DiskProfile::NVME
+        });
         let rt = node.runtime();
         let started = rt.now();
         let batch = transactional(7, 0, 0, "v");

@@ -1,0 +1,93 @@
+//! Submits the deferred requests of one connection in order.
+
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::task::{Context, Poll, ready};
+
+use corelog_cluster::QuotaKind;
+use corelog_rt::{Runtime, Shared, oneshot};
+use futures_lite::future::or;
+
+use super::request_timer::RequestTimer;
+use super::service::{Reply, Started, Task};
+use super::session::ClientSession;
+
+/// The requests of one connection that have started and are not submitted yet, because they or
+/// earlier requests wait for checks on other cores.
+///
+/// Only the oldest one is polled, so none overtakes another. They count as running requests of the
+/// connection, whose limits bound their number and their memory.
+pub(super) struct DeferredRequests {
+    rt: Runtime,
+    session: ClientSession,
+    timer: RequestTimer,
+    submissions: Shared<VecDeque<Task<()>>>,
+}
+
+impl DeferredRequests {
+    pub(super) fn new(rt: Runtime, session: ClientSession, timer: RequestTimer) -> Self {
+        Self {
+            rt,
+            session,
+            timer,
+            submissions: Shared::new(VecDeque::new()),
+        }
+    }
+
+    /// Queues the future of a [`Started::Deferred`], and returns the future of the request's reply.
+    pub(super) fn push(&self, submit: Task<Started>) -> Task<Reply> {
+        let (sender, submitted) = oneshot();
+        let rt = self.rt.clone();
+        let session = self.session.clone();
+        let timer = self.timer.clone();
+        let submission = Box::pin(async move {
+            drop(sender.send(submit.await));
+
+            // The client pays for its checks, whichever core has run them.
+            let lent_time = session.lent_time().take();
+            let account = session.account();
+            account.charge(rt.now(), QuotaKind::Request, lent_time.as_secs_f64());
+            timer.count_busy(lent_time);
+        });
+        self.submissions.with(|queue| queue.push_back(submission));
+        self.session.set_has_deferred_requests(true);
+
+        Box::pin(async move {
+            match submitted.await {
+                Some(started) => started.into_reply().await,
+                None => Reply::Close,
+            }
+        })
+    }
+
+    /// Runs `dispatch`, and submits the requests that it defers. Returns once it has ended and all
+    /// of them are submitted.
+    pub(super) async fn run_with(&self, dispatch: impl Future<Output = ()>) {
+        // The queue needs no waker, because it is polled after each poll of `dispatch`.
+        let submit = poll_fn(|cx| {
+            let _ = self.poll_submissions(cx);
+            Poll::Pending
+        });
+        or(dispatch, submit).await;
+
+        poll_fn(|cx| self.poll_submissions(cx)).await;
+    }
+
+    /// Gives up the requests that are not submitted. The first of them closes the connection.
+    pub(super) fn abandon(&self) {
+        drop(self.submissions.with(std::mem::take));
+        self.session.set_has_deferred_requests(false);
+    }
+
+    /// Submits requests in order until one must wait. Returns `Ready` if none is left.
+    fn poll_submissions(&self, cx: &mut Context<'_>) -> Poll<()> {
+        self.submissions.with(|queue| {
+            while let Some(oldest) = queue.front_mut() {
+                ready!(oldest.as_mut().poll(cx));
+                queue.pop_front();
+                self.session.set_has_deferred_requests(!queue.is_empty());
+            }
+            Poll::Ready(())
+        })
+    }
+}
