@@ -141,6 +141,14 @@ impl SignedSession {
                 if reason.kind == ErrorKind::Misconfigured {
                     return Err(reason);
                 }
+
+                // An upload without a checksum may arrive late and changed, so it comes last.
+                let Err(error) = put_object(&store, &path, &parts).await else {
+                    return Ok(());
+                };
+                if !matches!(HttpFailure::find(&error), Some(HttpFailure::Interrupted(_))) {
+                    return Err(reason);
+                }
                 self.put_and_compare(&path, &parts).await.or(Err(reason))
             }
             _ => Err(self.explain_failed_put(&path, &error).await),

@@ -158,7 +158,9 @@ async fn a_refusal_names_its_cause_and_no_secret() {
             "HTTP 503 SlowDown: got [hidden]",
         ),
     ] {
-        for _ in 0..4 {
+        // The checksum's header may have broken the signature, so that PUT is tried without it.
+        let request_count = 4 + usize::from(code == "SignatureDoesNotMatch");
+        for _ in 0..request_count {
             server.refuse(
                 status,
                 code,
@@ -169,7 +171,11 @@ async fn a_refusal_names_its_cause_and_no_secret() {
         assert_fails(bucket.get("k", ByteRange::Suffix(1)).await, kind, expected);
         assert_fails(bucket.list(children()).await, kind, expected);
         assert_fails(bucket.delete("k").await, kind, expected);
-        assert_eq!(server.take_requests().len(), 4, "nothing is retried");
+        assert_eq!(
+            server.take_requests().len(),
+            request_count,
+            "nothing else is retried"
+        );
     }
 }
 
@@ -448,7 +454,15 @@ async fn a_store_that_refuses_the_checksum_gets_uploads_that_are_read_back() {
         (400, "InvalidArgument", ""),
         (400, "", ""),
         (400, "UnsupportedHeader", ""),
+        (400, "InvalidDigest", "Content-MD5 is not supported"),
         (403, "Forbidden", "MD5 is not allowed in FIPS mode"),
+        (403, "SignatureDoesNotMatch", ""),
+        (
+            403,
+            "AccessDenied",
+            "There were headers which were not signed",
+        ),
+        (500, "InternalError", "MD5 is disabled for FIPS"),
     ] {
         let (server, bucket, _dir) = start().await;
         server.refuse(status, code, message);
@@ -501,11 +515,24 @@ async fn a_store_that_closes_the_connection_on_a_checksum_gets_its_uploads() {
     for _ in 0..2 {
         server.respond_raw("");
         server.respond(200, &[], &listing(&[], ""));
+        server.respond_raw("");
         accept_and_return(&server, "abc");
 
         put_abc(&bucket).await.unwrap();
-        assert_eq!(take_methods(&server), "PUT+ GET PUT GET");
+        assert_eq!(take_methods(&server), "PUT+ GET PUT+ PUT GET");
     }
+}
+
+#[tokio::test]
+async fn one_broken_connection_causes_no_upload_without_a_checksum() {
+    let (server, bucket, _dir) = start().await;
+    server.respond_raw("");
+    server.respond(200, &[], &listing(&[], ""));
+    server.respond(200, &[ETAG], "");
+
+    put_abc(&bucket).await.unwrap();
+
+    assert_eq!(take_methods(&server), "PUT+ GET PUT+");
 }
 
 #[tokio::test]

@@ -123,12 +123,18 @@ impl ErrorResponse {
             "BadDigest" | "InvalidDigest" | "XAmzContentSHA256Mismatch"
         );
         let is_described = self.mentions(&CHECKSUM_WORDS) && self.mentions(&MISMATCH_WORDS);
-        is_named || (self.status == 400 && is_described)
+        (is_named && !self.mentions(&["support"])) || (self.status == 400 && is_described)
     }
 
     /// Returns whether an upload may have failed only because it had a checksum. S3 has no code for
     /// that, so this is true of each refusal that names no other cause.
     pub(crate) fn may_refuse_checksum(&self) -> bool {
+        if self.is_checksum_mismatch() {
+            return false;
+        }
+        if self.mentions(&["md5"]) {
+            return true;
+        }
         if self.is_transient() {
             return false;
         }
@@ -139,8 +145,10 @@ impl ErrorResponse {
         );
         match self.status.as_u16() {
             400 => is_general || self.mentions(&CHECKSUM_WORDS) || self.mentions(&["support"]),
+            // The header is signed, so a proxy that drops it breaks the signature.
+            403 => self.code == "SignatureDoesNotMatch" || self.mentions(&["not signed"]),
             501 => true,
-            _ => self.mentions(&["md5"]) && self.code != "SignatureDoesNotMatch",
+            _ => false,
         }
     }
 
