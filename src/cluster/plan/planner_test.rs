@@ -260,6 +260,27 @@ fn a_new_node_takes_its_share_of_each_topic() {
     }
 }
 
+#[test]
+fn all_nodes_give_alike_from_one_large_topic() {
+    let mut image = cluster(0);
+    for n in 0..3 {
+        add_node(&mut image, n);
+    }
+    let records = plan_automatic_upgrade(&image);
+    let _ = apply(&mut image, &records);
+    let mut topic = spec("t", 91);
+    topic.replication = 1;
+    let _ = create(&mut image, id(0), &topic);
+
+    add_node(&mut image, 3);
+    let moved = run_until_idle(&mut image, &ObservedState::default());
+
+    let loads = node_loads(&image);
+    let mut replicas: Vec<u32> = loads.values().map(|(_, replicas)| *replicas).collect();
+    replicas.sort_unstable();
+    assert_eq!((moved, replicas), (20, vec![20, 23, 24, 24]));
+}
+
 /// An operator empties a node with Kafka's tools, in order to stop it.
 #[test]
 fn what_was_placed_by_hand_stays_there() {

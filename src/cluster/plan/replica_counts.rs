@@ -4,9 +4,9 @@
 //! Each move lowers the sum of the squares of the nodes' replicas per core.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
-use corelog_base::{ColdSort, NodeId};
+use corelog_base::NodeId;
 
 use super::layout::{PlannedLayout, with_node_at, without_position};
 use crate::TopicImage;
@@ -78,7 +78,10 @@ fn move_topic_share(
     };
     let share = (targets().count() as u64 * u64::from(to.cores)).div_ceil(totals.cores);
     let mut hosted = targets().filter(|member| member.node == to.id).count() as u64;
-    for partition in busiest_donors_first(layout, topic) {
+
+    let mut candidates = partitions_by_node(topic);
+    candidates.remove(&to.id);
+    while let Some(partition) = take_from_busiest(layout, &mut candidates) {
         if hosted >= share || !needs_more_replicas(layout, to, totals) {
             return;
         }
@@ -98,26 +101,36 @@ fn move_topic_share(
     }
 }
 
-/// Returns a topic's partitions, starting with those on the node that has the most replicas per
-/// core. In the order of their indexes, chance would decide which nodes stay above their share.
-fn busiest_donors_first<'t>(
-    layout: &PlannedLayout<'_>,
-    topic: &'t TopicImage,
-) -> Vec<&'t PartitionRegistration> {
-    let mut loads = BTreeMap::new();
-    for node in layout.image().nodes() {
-        // In thousandths of a replica per core.
-        let replicas = u64::from(layout.load_of(node.id).replicas);
-        loads.insert(node.id, replicas * 1000 / u64::from(node.cores.max(1)));
-    }
+/// A topic's partitions that have not been considered for a move, by the nodes of their replicas.
+type Candidates<'t> = BTreeMap<NodeId, VecDeque<&'t PartitionRegistration>>;
 
-    let mut partitions: Vec<_> = topic.partitions().iter().collect();
-    partitions.cold_sort_by_key(|partition| {
-        let members = partition.target().iter();
-        let load_max = members.filter_map(|member| loads.get(&member.node)).max();
-        (Reverse(load_max.copied()), partition.index)
-    });
-    partitions
+fn partitions_by_node(topic: &TopicImage) -> Candidates<'_> {
+    let mut candidates = Candidates::new();
+    for partition in topic.partitions() {
+        for member in partition.target() {
+            let partitions = candidates.entry(member.node).or_default();
+            partitions.push_back(partition);
+        }
+    }
+    candidates
+}
+
+/// Takes the next partition of the node that has the most replicas per core now. In the order of
+/// their indexes, chance would decide which nodes stay above their share.
+fn take_from_busiest<'t>(
+    layout: &PlannedLayout<'_>,
+    candidates: &mut Candidates<'t>,
+) -> Option<&'t PartitionRegistration> {
+    // In thousandths of a replica per core.
+    let load = |node: NodeId| {
+        let cores = layout.image().node(node).map_or(1, |node| node.cores);
+        u64::from(layout.load_of(node).replicas) * 1000 / u64::from(cores.max(1))
+    };
+
+    let nodes = candidates.iter_mut();
+    let nodes = nodes.filter(|(_, partitions)| !partitions.is_empty());
+    let (_, partitions) = nodes.min_by_key(|(node, _)| Reverse(load(**node)))?;
+    partitions.pop_front()
 }
 
 /// Returns the position in `nodes` of the busiest node that can give its replica to `to`.
