@@ -10,6 +10,8 @@ const MIB: u64 = 1 << 20;
 const REQUEST_MEMORY_KEY: &str = "kafka.memory_bytes";
 /// Kafka's name for the size of the largest request.
 const REQUEST_SIZE_KEY: &str = "socket.request.max.bytes";
+/// Kafka's name for the size of the largest batch.
+const BATCH_SIZE_KEY: &str = "message.max.bytes";
 /// The smallest pool for requests. It holds a request of 24 MiB, and clients send 1 MiB by default.
 const REQUEST_MEMORY_BYTES_MIN: u64 = 32 * MIB;
 /// The denominator of the factor by which budgets shrink.
@@ -20,7 +22,8 @@ pub(super) struct DefaultBudgets {
     budgets: Vec<DefaultBudget>,
     /// The smallest pool for requests that holds the largest request.
     request_memory_bytes_needed: u64,
-    /// Whether `socket.request.max.bytes` has its default, and so may shrink with the pool.
+    /// Whether `socket.request.max.bytes` may shrink with the pool. It may not if the operator has
+    /// set it, or has set a size for batches.
     may_limit_requests: bool,
 }
 
@@ -90,10 +93,12 @@ impl DefaultBudgets {
         }
         budgets.retain(|budget| !settings.is_set(budget.key));
 
+        let is_configured = |key: &str| settings.broker.contains_key(key);
+
         Self {
             budgets,
             request_memory_bytes_needed: settings.request_memory_needed().next_multiple_of(MIB),
-            may_limit_requests: !settings.broker.contains_key(REQUEST_SIZE_KEY),
+            may_limit_requests: !is_configured(REQUEST_SIZE_KEY) && !is_configured(BATCH_SIZE_KEY),
         }
     }
 

@@ -395,6 +395,8 @@ mod tests {
         let request = [("broker.socket.request.max.bytes", "104857600")];
         assert!(fit(24 << 10, 128, 0, &[]).is_ok());
         assert!(fit(24 << 10, 128, 0, &request).is_err());
+        let batch = [("broker.message.max.bytes", "50000000")];
+        assert!(fit(24 << 10, 128, 0, &batch).is_err());
     }
 
     #[test]
