@@ -4,8 +4,7 @@ use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::task::{Context, Poll, ready};
 
-use corelog_cluster::QuotaKind;
-use corelog_rt::{Runtime, Shared, oneshot};
+use corelog_rt::{Shared, oneshot};
 use futures_lite::future::or;
 
 use super::request_timer::RequestTimer;
@@ -18,16 +17,14 @@ use super::session::ClientSession;
 /// Only the oldest one is polled, so none overtakes another. They count as running requests of the
 /// connection, whose limits bound their number and their memory.
 pub(super) struct DeferredRequests {
-    rt: Runtime,
     session: ClientSession,
     timer: RequestTimer,
     submissions: Shared<VecDeque<Task<()>>>,
 }
 
 impl DeferredRequests {
-    pub(super) fn new(rt: Runtime, session: ClientSession, timer: RequestTimer) -> Self {
+    pub(super) fn new(session: ClientSession, timer: RequestTimer) -> Self {
         Self {
-            rt,
             session,
             timer,
             submissions: Shared::new(VecDeque::new()),
@@ -37,17 +34,13 @@ impl DeferredRequests {
     /// Queues the future of a [`Started::Deferred`], and returns the future of the request's reply.
     pub(super) fn push(&self, submit: Task<Started>) -> Task<Reply> {
         let (sender, submitted) = oneshot();
-        let rt = self.rt.clone();
         let session = self.session.clone();
         let timer = self.timer.clone();
         let submission = Box::pin(async move {
             drop(sender.send(submit.await));
 
-            // The client pays for its checks, whichever core has run them.
-            let lent_time = session.lent_time().take();
-            let account = session.account();
-            account.charge(rt.now(), QuotaKind::Request, lent_time.as_secs_f64());
-            timer.count_busy(lent_time);
+            // The client's metrics count its checks, whichever core has run them.
+            timer.count_busy(session.lent_time().take());
         });
         self.submissions.with(|queue| queue.push_back(submission));
         self.session.set_has_deferred_requests(true);

@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use corelog_base::{CoreId, Monotonic};
+use corelog_cluster::QuotaKind;
 use corelog_rt::local::Receiver;
 use corelog_rt::oneshot;
 
@@ -111,7 +112,8 @@ impl CheckLender {
         recent.add(now, bytes);
         session.large_batches().set(recent);
         lending.with(|lending| lending.demand.add(now, bytes));
-        if !is_busy {
+        // A request quota could charge a lent check only after many more requests have started.
+        if !is_busy || session.account().has_quota(QuotaKind::Request) {
             return None;
         }
 

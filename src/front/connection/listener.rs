@@ -414,7 +414,7 @@ impl ListenerState {
         let meter = self.budget.meter.clone();
         let timer = RequestTimer::new(self.rt.clone(), meter, self.framing.labels, session.clone());
         ServerConnection {
-            deferred: DeferredRequests::new(self.rt.clone(), session.clone(), timer.clone()),
+            deferred: DeferredRequests::new(session.clone(), timer.clone()),
             timer,
             rt: self.rt.clone(),
             stream,

@@ -12,7 +12,7 @@ use std::rc::Weak;
 use std::time::Duration;
 
 use corelog_base::Monotonic;
-use corelog_rt::{PortableSocket, Stream, TcpStream, oneshot, timeout};
+use corelog_rt::{Credits, PortableSocket, Stream, TcpStream, oneshot, timeout};
 use corelog_tls_stream::{MaybeTls, StreamLayer};
 use futures_lite::future::or;
 
@@ -28,6 +28,9 @@ use super::session::SessionSnapshot;
 /// How long a connection waits for its earlier responses to be sent, before it gives up moving. It
 /// reads nothing meanwhile, and its client may read no response before it has sent all requests.
 const MOVE_WAIT_MAX: Duration = Duration::from_secs(1);
+/// The most connections of one listener that leave a core at the same time. Each has a second
+/// descriptor meanwhile, for which the node reserves none.
+const MOVES_AT_ONCE_MAX: u64 = 2;
 
 /// Chooses the cores for the connections of one listener, and moves the connections there.
 #[derive(Clone)]
@@ -36,6 +39,8 @@ pub(super) struct ConnectionMover {
     /// The listener's index in [`JobContext::listeners`].
     listener_index: usize,
     registry: ConnectionRegistry,
+    /// Bounds the moves that are under way.
+    turns: Credits,
 }
 
 /// The decision to move an idle connection to another core.
@@ -84,6 +89,7 @@ impl ConnectionMover {
             mesh: mesh.clone(),
             listener_index,
             registry: registry.clone(),
+            turns: Credits::new(MOVES_AT_ONCE_MAX),
         }
     }
 
@@ -139,6 +145,7 @@ impl PlannedMove {
         let pipeline = &connection.pipeline;
         pipeline.reset_idle_timer();
         pipeline.set_frame_suspended(true);
+        let _turn = mover.turns.take(1).await;
         let outcome = self.offer(connection, frames).await;
         pipeline.set_frame_suspended(false);
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use corelog_base::{Random, TimestampMs, TopicId, crc32c};
+use corelog_cluster::QuotaKind;
 use corelog_front::{ClientListener, LendingCounters};
 use corelog_record::{BatchBuilder, Codec, iter_batches, verify_batch};
 use corelog_wire::kafka::*;
@@ -11,6 +12,7 @@ use corelog_wire::kafka::*;
 use crate::fixtures::logins::SECOND;
 use crate::fixtures::native;
 use crate::fixtures::node::{Client, TestNode, batch, check_on_cores, produce_request};
+use crate::fixtures::quotas::set_quota;
 
 const NONE: ErrorCode = ErrorCode::NONE;
 const NOW: i64 = 1_700_000_000_000;
@@ -118,6 +120,21 @@ fn pipelined_requests_are_checked_on_all_cores_and_stored_in_order() {
         let [frames, ..] = node.kafka_listener(0).pools();
         assert_eq!(frames.free(), frames.total());
         check_stored(&node, 90).await;
+    });
+}
+
+#[test]
+fn a_client_with_a_request_quota_lends_no_check() {
+    check(|node, _| async move {
+        set_quota(&node, None, QuotaKind::Request, Some(50.0)).await;
+        let mut client = busy_client(&node).await;
+        let requests = mixed_requests(&mut client, 30, -1);
+        client.send_raw(vec![requests]).await;
+        for offset in 0..30 {
+            assert_eq!(client.read_produce_result().await, Some((NONE, offset)));
+        }
+
+        assert_eq!(checks_lent(&node), 0);
     });
 }
 
