@@ -20,6 +20,7 @@
 //! | `view` | read-only access to a shard; routes for clients |
 //! | `metadata`, `coordinators` | controller, startup; group, transaction, share coordinators |
 //! | `replica` | one partition's replica: append, commit, read, retention |
+//! | `fetch` | a consumer's partitions: which to read, how much of each, how long to wait |
 //! | `tier_cache` | the batches downloaded from the bucket; read-ahead and eviction |
 //! | `step` | a step's inputs and outputs: messages between cores, effects, jobs |
 //! | `remote` | the calls between nodes, and their frames |
@@ -31,6 +32,7 @@ mod api;
 mod coordinators;
 mod core;
 mod error;
+mod fetch;
 mod handle;
 mod health;
 mod metadata;
@@ -49,8 +51,8 @@ mod view;
 pub use api::admin::{AdminReply, AdminRequest, CreatedTopic};
 pub use api::tier_command::TierCommandError;
 pub use api::{
-    AbortedTransaction, Acks, EndMarker, EpochLookupPart, EpochLookupResult, FetchPart,
-    FetchRequest, FetchSource, FetchedPartition, Isolation, Leadership, ListOffsetPart,
+    AbortedTransaction, Acks, EndMarker, EpochLookupPart, EpochLookupResult, FetchOptions,
+    FetchPart, FetchRequest, FetchSource, FetchedPartition, Isolation, Leadership, ListOffsetPart,
     MarkerEpochRule, MarkerPart, MirrorHolder, MirrorLogRange, MirrorPart, OffsetLookupResult,
     OffsetQuery, Outcomes, PartitionKey, PartitionRoute, PartitionSize, ProducePart,
     ProduceRequest, ProducedBatch, ProducerInfo, ProducerTransactionStatus, QuorumStatus,
@@ -63,7 +65,8 @@ pub use core::{
 };
 pub use error::{Error, MirrorRefusal, Result};
 pub use handle::{
-    Broker, BrokerStats, LEADER_WAIT_MAX, ReplicaOffsets, SubmittedMirror, SubmittedProduce,
+    Broker, BrokerStats, Fetcher, LEADER_WAIT_MAX, ReplicaOffsets, SubmittedMirror,
+    SubmittedProduce,
 };
 pub use health::{HealthVerdict, StopObstacle, StopVerdict};
 pub use repair::leaderless::LeaderlessPartition;

@@ -35,4 +35,4 @@ pub use producer::{
 };
 pub use producers::{ProducerInfo, ProducerStates};
 pub use role::RoleState;
-pub use waiters::{CommitWaiters, FetchWaiters};
+pub use waiters::CommitWaiters;

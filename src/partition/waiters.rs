@@ -1,6 +1,6 @@
-//! The produce and fetch requests that wait on a partition.
+//! The produce requests that wait on a partition.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 use corelog_base::Offset;
 
@@ -57,33 +57,6 @@ impl<T> CommitWaiters<T> {
     }
 }
 
-/// The fetches that wait for new records in a partition, identified by their wait ids.
-#[derive(Debug, Default)]
-pub struct FetchWaiters {
-    wait_ids: BTreeSet<u64>,
-}
-
-impl FetchWaiters {
-    /// Adds a waiting fetch, unless it is already registered.
-    pub fn register(&mut self, wait_id: u64) {
-        self.wait_ids.insert(wait_id);
-    }
-
-    /// Removes a waiting fetch.
-    pub fn unregister(&mut self, wait_id: u64) {
-        self.wait_ids.remove(&wait_id);
-    }
-
-    /// Returns the wait ids in ascending order, which is the order in which the waits began.
-    pub fn ids(&self) -> impl Iterator<Item = u64> + '_ {
-        self.wait_ids.iter().copied()
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.wait_ids.is_empty()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -109,17 +82,5 @@ mod tests {
         assert_eq!(waiters.take_if(|t| t.is_uppercase()), ['B', 'D']);
         assert_eq!(waiters.len(), 2);
         assert_eq!(waiters.take_committed(Offset(9)).collect::<String>(), "ac");
-    }
-
-    #[test]
-    fn fetches_are_registered_once() {
-        let mut waiters = FetchWaiters::default();
-        waiters.register(3);
-        waiters.register(1);
-        waiters.register(3);
-        assert_eq!(waiters.ids().collect::<Vec<_>>(), [1, 3]);
-        waiters.unregister(3);
-        waiters.unregister(1);
-        assert!(waiters.is_empty());
     }
 }

@@ -8,8 +8,8 @@ pub(crate) mod tier_command;
 mod types;
 
 pub use types::{
-    AbortedTransaction, Acks, EndMarker, EpochLookupPart, EpochLookupResult, FetchPart,
-    FetchRequest, FetchSource, FetchedPartition, Isolation, Leadership, ListOffsetPart,
+    AbortedTransaction, Acks, EndMarker, EpochLookupPart, EpochLookupResult, FetchOptions,
+    FetchPart, FetchRequest, FetchSource, FetchedPartition, Isolation, Leadership, ListOffsetPart,
     MarkerEpochRule, MarkerPart, MirrorHolder, MirrorLogRange, MirrorPart, OffsetLookupResult,
     OffsetQuery, Outcomes, PartitionKey, PartitionRoute, PartitionSize, ProducePart,
     ProduceRequest, ProducedBatch, ProducerInfo, ProducerTransactionStatus, QuorumStatus,

@@ -126,22 +126,40 @@ pub enum FetchSource {
     ReverseMirror,
 }
 
-/// A request to read batches from one or more partitions.
-#[derive(Clone, Debug)]
-pub struct FetchRequest {
+/// How a fetch reads its partitions, and how long it waits.
+#[derive(Clone, Copy, Debug)]
+pub struct FetchOptions {
     pub source: FetchSource,
     pub isolation: Isolation,
-    /// How long to wait for `bytes_min` to become available. With zero, the fetch returns
-    /// immediately.
+    /// How long to wait for `bytes_min` to become available.
     pub wait_max: Duration,
+    /// The size of the records at which the wait ends.
     pub bytes_min: u64,
     /// The size limit across all partitions. The first partition that has data returns one batch
     /// even if that exceeds the limit.
     pub bytes_max: u64,
+}
+
+impl FetchOptions {
+    /// Whether the fetch wants only the records that exist, and doesn't wait for new ones. Such a
+    /// fetch sees all records that were acknowledged before it began.
+    pub fn is_immediate(&self) -> bool {
+        self.wait_max.is_zero() || self.bytes_min == 0
+    }
+}
+
+/// A single fetch: its partitions, and the fields of [`FetchOptions`].
+#[derive(Clone, Debug)]
+pub struct FetchRequest {
+    pub source: FetchSource,
+    pub isolation: Isolation,
+    pub wait_max: Duration,
+    pub bytes_min: u64,
+    pub bytes_max: u64,
     pub parts: Vec<FetchPart>,
 }
 
-/// One partition of a [`FetchRequest`], with the offset to read from.
+/// One partition of a fetch, with the offset to read from.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FetchPart {
     pub key: PartitionKey,
@@ -167,6 +185,8 @@ pub struct FetchedPartition {
     /// disk read ended before them.
     pub has_more: bool,
     pub location: RecordLocation,
+    /// The estimated size of the batches that follow the returned ones.
+    pub(crate) backlog_bytes: u64,
     /// The leader's epoch, if that leader has not established its high watermark yet. A fetch waits
     /// for the high watermark as it does for records, and fails with `NotLeader` if the wait
     /// expires.

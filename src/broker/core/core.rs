@@ -19,6 +19,7 @@ use super::pending::PendingRequests;
 use super::status_exchange::PublishedStatus;
 use super::tier::CoreTier;
 use super::transport::BrokerTransport;
+use crate::fetch::CursorSet;
 use crate::metadata::ProducerIdBlock;
 use crate::remote::{Frame, PeerResponse};
 use crate::shard::Shard;
@@ -26,6 +27,7 @@ use crate::shard::requests::handle_request;
 use crate::step::effects::Effects;
 use crate::step::message::{MeshMessage, ReplyTo, ShardReply, ShardRequest};
 use crate::util::fair_semaphore::FairSemaphore;
+use crate::util::id_table::IdTable;
 use crate::view::View;
 use crate::{Error, Result};
 
@@ -47,8 +49,12 @@ pub(crate) struct Core {
     pub(crate) shard: Shared<Shard>,
     /// The channels to the other cores. `None` until the core has started.
     pub(super) mesh: Shared<Option<Mesh<MeshMessage>>>,
+    /// The number of messages that this core has sent to other cores.
+    pub(crate) mesh_messages: Cell<u64>,
     /// The requests that this core has sent and that still wait for a reply.
     pub(crate) pending: Shared<PendingRequests>,
+    /// The fetchers of this core's consumers, by id. Bounded by the connections and subscriptions.
+    pub(crate) fetchers: Shared<IdTable<FetcherState>>,
     /// The credits that bound the requests in transit to each other core, indexed by that core.
     pub(super) channel_credits: Vec<Credits>,
     /// The transport to other nodes.
@@ -74,6 +80,14 @@ pub(crate) struct Core {
     pub(super) execute_effects: fn(&Rc<Self>, &mut Effects),
     /// An empty list of effects that each step reuses, to save allocations. `None` during a step.
     pub(super) spare_effects: Cell<Option<Box<Effects>>>,
+}
+
+/// The part of a fetcher that notices reach, also while no fetch is running.
+#[derive(Clone)]
+pub(crate) struct FetcherState {
+    pub(crate) cursors: Shared<CursorSet>,
+    /// Wakes the fetch that waits, if there is one.
+    pub(crate) wakeup: Notify,
 }
 
 /// The permission to send one request to a core: the destination, and a credit of its mesh channel.
@@ -105,6 +119,7 @@ impl Core {
 
     /// Queues a message for another core. Never waits.
     pub(crate) fn post(&self, to: CoreId, message: MeshMessage) {
+        self.mesh_messages.set(self.mesh_messages.get() + 1);
         let mesh = self.mesh.with(|mesh| mesh.clone());
         mesh.expect("the mesh is attached at start")
             .post(to, message);
@@ -280,10 +295,5 @@ impl Core {
     pub(crate) fn is_abandoned(&self, to: ReplyTo) -> bool {
         let is_local = to.node.is_none() && to.core == self.rt.core();
         is_local && self.pending.with(|pending| pending.is_abandoned(to.slot))
-    }
-
-    /// Cancels the wait for new records that a fetch has registered on this core.
-    pub(crate) fn cancel_fetch_wait(&self, wait_id: u64) {
-        self.shard.with(|shard| shard.disarm_fetch(wait_id));
     }
 }

@@ -4,7 +4,7 @@ use std::mem::take;
 use std::rc::Rc;
 
 use super::core::Core;
-use super::{announce, jobs, peers};
+use super::{announce, jobs, peers, watches};
 use crate::shard::lifecycle::handle_update_applied;
 use crate::step::effects::Effects;
 use crate::step::message::MeshMessage;
@@ -60,6 +60,9 @@ pub(super) fn execute(core: &Rc<Core>, effects: &mut Effects) {
     });
     drain(&mut effects.replies, |(to, reply)| {
         core.deliver_reply(to, reply)
+    });
+    drain(&mut effects.watch_notices, |notice| {
+        watches::deliver_notice(core, notice)
     });
     drain(&mut effects.jobs, |job| jobs::spawn(core, job));
     if take(&mut effects.needs_flush) {

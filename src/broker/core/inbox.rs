@@ -7,7 +7,7 @@ use corelog_base::{CoreId, GroupId, NodeId};
 use corelog_consensus::{ConsensusInput, PeerMessage};
 
 use super::core::Core;
-use super::{health, status_exchange, witness};
+use super::{health, status_exchange, watches, witness};
 use crate::api::{OffsetQuery, TransactionVerification};
 use crate::remote::{ForwardedRequest, Frame, PeerRequest, PeerResponse};
 use crate::replication::follower;
@@ -38,7 +38,10 @@ pub(super) fn handle_mesh_messages(core: &Rc<Core>, from: CoreId, messages: Vec<
                 core.pending
                     .with(|pending| pending.release_credits(from, slot)),
             ),
-            MeshMessage::CancelFetchWatch { wait } => core.cancel_fetch_wait(wait),
+            MeshMessage::WatchNotice(notice) => watches::deliver_notice(core, notice),
+            MeshMessage::ChangeWatches(watches, change) => {
+                core.run(|shard, effects| shard.change_watches(&watches, change, effects))
+            }
             MeshMessage::Metadata(update) => {
                 core.run(|shard, effects| apply_metadata(shard, from, &update, effects))
             }

@@ -46,9 +46,10 @@ mod start;
 pub(crate) mod testing;
 pub(crate) mod tier;
 mod transport;
+mod watches;
 pub(crate) mod witness;
 
-pub(crate) use core::Core;
+pub(crate) use core::{Core, FetcherState};
 pub(crate) use forward::call_leader;
 pub(crate) use permit::{compare_clocks, ensure_name_lease, wait_for_permit};
 pub(crate) use scatter::{
@@ -57,3 +58,4 @@ pub(crate) use scatter::{
 pub use start::{BrokerSetup, MeshEndpoint, OpenedBroker, build_mesh};
 pub use tier::{BucketCounters, BucketRequestCounters, TierSetup};
 pub use transport::{BrokerTransport, FramePriority, NoPeers};
+pub(crate) use watches::change_watches;

@@ -37,8 +37,8 @@ pub(super) fn to_peer_response(shard: &Shard, reply: ShardReply) -> Option<PeerR
             let lookup = offsets.into_iter().next().unwrap_or(Err(Error::Stopping));
             PeerResponse::Offset(lookup.map(|lookup| lookup.offset))
         }
-        ShardReply::Fetch(mut fetched) => {
-            let read = fetched.outcomes.pop().unwrap_or(Err(Error::Stopping));
+        ShardReply::Fetch(mut outcomes) => {
+            let read = outcomes.pop().unwrap_or(Err(Error::Stopping));
             PeerResponse::Records(read.and_then(concat_batches))
         }
         ShardReply::RemainingReplica(replica) => PeerResponse::RemainingReplica(replica),

@@ -144,7 +144,9 @@ impl OpenedBroker {
             log,
             shard,
             mesh: Shared::new(None),
+            mesh_messages: Default::default(),
             pending: Shared::new(pending),
+            fetchers: Shared::new(Default::default()),
             channel_credits: (0..setup.cores)
                 .map(|_| Credits::new(CHANNEL_CREDITS))
                 .collect(),

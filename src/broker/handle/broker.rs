@@ -260,8 +260,17 @@ impl Broker {
         self.0.view(|view| BrokerStats {
             log,
             shard,
+            mesh_messages: self.0.mesh_messages.get(),
             replica_count: view.replicas.len() as u64,
             recovering_replicas: view.conditions.recovering().count() as u64,
+        })
+    }
+
+    /// Returns the number of consumers' watches on the partitions of this core.
+    pub fn watch_count(&self) -> usize {
+        self.0.view(|view| {
+            let replicas = view.replicas.values();
+            replicas.map(|replica| replica.watch_count()).sum()
         })
     }
 }
@@ -272,6 +281,8 @@ pub struct BrokerStats {
     pub log: corelog_log::CoreStats,
     /// The shard's totals since the start, such as produced and fetched bytes.
     pub shard: crate::ShardCounters,
+    /// The number of messages that the broker on this core has sent to other cores.
+    pub mesh_messages: u64,
     /// The number of replicas on this core.
     pub replica_count: u64,
     /// The number of replicas that have lost state. They may lack acknowledged records until their

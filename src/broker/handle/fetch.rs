@@ -1,405 +1,341 @@
-//! Fetches from the partitions of several cores.
+//! Reads records from the partitions of several cores, and waits for new ones.
 //!
-//! Each owning core reads its partitions. If it has too few bytes, it *arms* a wait in the same
-//! step, and sends a wake-up once more records arrive. The requesting core adds up the bytes, and
-//! decides when the fetch is complete.
+//! A read that reaches the end of a partition leaves a *watch* on the partition's core. The watch
+//! outlives the fetch, and sends a notice when the partition changes. So a later fetch reads only
+//! the partitions with a notice, and the other cores have no work.
 
-use std::future::poll_fn;
+use std::future::pending;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
-use std::task::Poll;
 
-use corelog_base::{CoreId, Offset};
-use corelog_rt::local::Receiver;
+use corelog_base::GroupId;
+use corelog_rt::{Credit, Credits, Notify, Shared};
+use futures_lite::future::or;
 
-use crate::api::items::{FetchItem, SmallList};
-use crate::api::{FetchRequest, FetchedPartition};
-use crate::core::{Core, route, store_outcomes};
-use crate::step::message::{
-    FetchWatch, MeshMessage, ReplyTo, ShardFetchRequest, ShardReply, ShardRequest,
+use crate::api::items::SmallList;
+use crate::api::{
+    FetchOptions, FetchPart, FetchRequest, FetchedPartition, Isolation, PartitionKey,
 };
+use crate::core::{Core, FetcherState, change_watches, route};
+use crate::fetch::{CursorSet, PlannedRead, ReadAllowance, WaitDecision};
+use crate::step::message::{ShardFetchRequest, ShardRead, ShardReply, ShardRequest};
+use crate::step::watch::{WatchChange, WatchId, WatchRequest};
 use crate::{Broker, Error, Outcomes, Result};
 
+/// The memory that one partition of a fetcher takes on both cores: its cursor, its entries in the
+/// lists of the set, and its watch.
+const WATCHED_PARTITION_BYTES: u64 = 384;
+
 impl Broker {
-    /// Reads records from the requested partitions. If fewer than `bytes_min` are available, first
-    /// waits for more records, an error, or the end of `wait_max`.
-    ///
-    /// Cancel-safe: dropping the future cancels the waits on all cores.
-    pub async fn fetch(&self, request: FetchRequest) -> Outcomes<FetchedPartition> {
-        let mut fetch = FetchOperation::plan(Rc::clone(&self.0), request);
-        fetch.wait().await;
-        fetch.read_again().await;
-        fetch.finish()
-    }
-
-    /// Waits like [`Broker::fetch`], but returns no records. It lets a caller reserve the memory
-    /// for a response only once there are records.
-    pub async fn wait_for_bytes(&self, request: FetchRequest) {
-        FetchOperation::plan(Rc::clone(&self.0), request)
-            .wait()
-            .await;
-    }
-}
-
-/// The part of a fetch that one core serves.
-struct CoreFetch {
-    core: CoreId,
-    /// The index in the request of each partition that this core owns.
-    part_indexes: SmallList<usize>,
-    /// The reads to send to the core, one per partition.
-    items: SmallList<FetchItem>,
-    /// The slot at which the core signals new records, and its receiver. `None` if no wait is
-    /// armed.
-    wakeup: Option<(ReplyTo, Receiver<ShardReply>)>,
-    /// The number of new bytes after which the core sends its wake-up.
-    wakeup_bytes: u64,
-    /// The size of the batches that the last read returned. A waiting fetch keeps only this number.
-    available_bytes: u64,
-    /// Whether the batches of the last read were released, and must be read again.
-    needs_reread: bool,
-}
-
-/// A fetch in progress across the cores of this node. Dropping it cancels its waits.
-struct FetchOperation {
-    core: Rc<Core>,
-    request: FetchRequest,
-    /// The latest result for each partition, in the order of the request. `None` before its first
-    /// read.
-    outcomes: Vec<Option<Result<FetchedPartition>>>,
-    /// The state of the fetch on each owning core, sorted by core.
-    core_fetches: SmallList<CoreFetch>,
-}
-
-/// Returns how many new bytes must arrive at one of `core_count` cores before it wakes a fetch that
-/// lacks `missing_bytes`.
-///
-/// The threshold is so low that the unreported bytes of all cores together cannot complete the
-/// fetch. It is still a fair part of the missing bytes, so a core does not send a wake-up for every
-/// batch.
-fn wakeup_threshold(missing_bytes: u64, core_count: usize) -> u64 {
-    match core_count {
-        ..=1 => missing_bytes,
-        _ => (missing_bytes / (2 * core_count as u64)).max(1),
-    }
-}
-
-impl FetchOperation {
-    /// Groups the partitions of `request` by their owning cores. A partition that cannot be routed
-    /// gets its error at once.
-    fn plan(core: Rc<Core>, request: FetchRequest) -> Self {
-        let mut outcomes = Vec::with_capacity(request.parts.len());
-        let mut core_fetches: SmallList<CoreFetch> = SmallList::new();
-        for (index, part) in request.parts.iter().enumerate() {
-            match route(&core, part.key) {
-                Ok((group, owner)) => {
-                    outcomes.push(None);
-                    let position = core_fetches
-                        .binary_search_by_key(&owner.0, |core_fetch| core_fetch.core.0)
-                        .unwrap_or_else(|position| {
-                            core_fetches.insert(position, CoreFetch::new(owner));
-                            position
-                        });
-                    let core_fetch = &mut core_fetches[position];
-                    core_fetch.part_indexes.push(index);
-                    core_fetch.items.push(FetchItem {
-                        group,
-                        offset: part.offset,
-                        leader_epoch: part.leader_epoch,
-                        bytes_max: part.bytes_max,
-                    });
-                }
-                Err(error) => outcomes.push(Some(Err(error))),
-            }
-        }
-
-        Self {
-            core,
-            request,
-            outcomes,
-            core_fetches,
-        }
-    }
-
-    /// Reads and waits until the fetch has enough bytes, cannot gain from waiting, or times out.
-    async fn wait(&mut self) {
-        let core = Rc::clone(&self.core);
-        let mut deadline = pin!(core.rt.sleep(self.request.wait_max));
-        let mut due: SmallList<usize> = (0..self.core_fetches.len()).collect();
-        loop {
-            let may_wait = !self.request.wait_max.is_zero() && !self.has_error();
-            let arm_bytes =
-                may_wait.then(|| wakeup_threshold(self.missing_bytes(), self.core_fetches.len()));
-            self.read_from_cores(&due, arm_bytes).await;
-            if self.is_done() {
-                return;
-            }
-            self.release_batches();
-            due = self.cores_to_rearm();
-            if due.is_empty() {
-                match self.wait_for_wakeup(deadline.as_mut()).await {
-                    Some(index) => due.push(index),
-                    None => return,
-                }
-            }
-        }
-    }
-
-    /// Does the final read on each core whose batches were released, or that may have new records
-    /// below its wake-up threshold.
-    async fn read_again(&mut self) {
-        let core_fetches = self.core_fetches.iter().enumerate();
-        let due = core_fetches.filter(|(_, fetch)| {
-            fetch.needs_reread || fetch.wakeup.is_some() && fetch.wakeup_bytes > 1
-        });
-        let due: SmallList<usize> = due.map(|(index, _)| index).collect();
-        if !due.is_empty() {
-            self.read_from_cores(&due, None).await;
-        }
-    }
-
-    /// Reads from the cores at the indexes `due`, and stores their outcomes. With `arm_bytes`, a
-    /// core that has too few records also arms a wait for that many more bytes. All requests are
-    /// sent before the first reply is awaited.
-    async fn read_from_cores(&mut self, due: &[usize], arm_bytes: Option<u64>) {
-        let mut pending = SmallList::new();
-        for index in due {
-            self.disarm(*index);
-            let wakeup = arm_bytes.map(|_| self.core.open_slot());
-            let wakeup_to = wakeup.as_ref().map(|(reply_to, _)| *reply_to);
-            let core_fetch = &mut self.core_fetches[*index];
-            let request = ShardFetchRequest {
-                source: self.request.source,
-                isolation: self.request.isolation,
-                bytes_min: self.request.bytes_min,
-                bytes_max: self.request.bytes_max,
-                items: core_fetch.items.clone(),
-                watch: wakeup_to
-                    .zip(arm_bytes)
-                    .map(|(wakeup_to, bytes)| FetchWatch {
-                        notify_to: wakeup_to,
-                        bytes,
-                    }),
-            };
-            core_fetch.wakeup = wakeup;
-            core_fetch.wakeup_bytes = arm_bytes.unwrap_or(0);
-            let owner = core_fetch.core;
-            let receiver = self
-                .core
-                .send_request(owner, ShardRequest::Fetch(request))
-                .await;
-            pending.push((*index, receiver));
-        }
-        for (index, receiver) in pending {
-            let (reply, is_armed) = match receiver.await {
-                Some(ShardReply::Fetch(reply)) => (Ok(reply.outcomes), reply.has_watch),
-                Some(_) => unreachable!("a fetch request gets a fetch reply"),
-                None => (Err(Error::Stopping), false),
-            };
-            if !is_armed {
-                self.disarm(index);
-            }
-            let core_fetch = &mut self.core_fetches[index];
-            let fetched = reply.iter().flatten().flatten();
-            core_fetch.available_bytes = fetched.map(FetchedPartition::bytes).sum();
-            core_fetch.needs_reread = false;
-            store_outcomes(&mut self.outcomes, &core_fetch.part_indexes, reply);
-        }
-    }
-
-    /// Returns whether any partition has failed, which completes the fetch at once.
-    fn has_error(&self) -> bool {
-        self.outcomes
-            .iter()
-            .any(|outcome| matches!(outcome, Some(Err(_))))
-    }
-
-    /// Returns how many bytes the fetch still lacks to reach `bytes_min`.
-    fn missing_bytes(&self) -> u64 {
-        let available_bytes = self
-            .core_fetches
-            .iter()
-            .map(|core_fetch| core_fetch.available_bytes)
-            .sum();
-        self.request.bytes_min.saturating_sub(available_bytes)
-    }
-
-    /// Returns whether the fetch should respond now, without further waiting.
-    fn is_done(&self) -> bool {
-        let mut partitions = self.outcomes.iter().flatten().flatten();
-        // A batch that was left out for its size will not fit later either.
-        let is_cut = partitions.any(|fetched| fetched.has_more);
-        is_cut || self.has_error() || self.missing_bytes() == 0 || self.request.wait_max.is_zero()
-    }
-
-    /// Drops the batches read so far, so that a waiting fetch holds no records. They are read again
-    /// at the end.
-    fn release_batches(&mut self) {
-        for fetched in self.outcomes.iter_mut().flatten().flatten() {
-            fetched.batches = Vec::new();
-        }
-        for core_fetch in &mut self.core_fetches {
-            core_fetch.needs_reread = core_fetch.available_bytes > 0;
-        }
-    }
-
-    /// Returns the indexes of the cores whose wake-up threshold is too high for the bytes that are
-    /// still missing. Returns none as long as the unreported bytes of all cores cannot complete the
-    /// fetch.
-    fn cores_to_rearm(&self) -> SmallList<usize> {
-        let missing_bytes = self.missing_bytes();
-        let unreported_max = self
-            .core_fetches
-            .iter()
-            .map(|fetch| fetch.wakeup_bytes.saturating_sub(1));
-        if unreported_max.sum::<u64>() < missing_bytes {
-            return SmallList::new();
-        }
-        let threshold = wakeup_threshold(missing_bytes, self.core_fetches.len());
-        let core_fetches = self.core_fetches.iter().enumerate();
-        let due = core_fetches.filter(|(_, core_fetch)| core_fetch.wakeup_bytes > threshold);
-        due.map(|(index, _)| index).collect()
-    }
-
-    /// Waits until a core signals new records, and returns its index. Returns `None` if `deadline`
-    /// completes first.
-    async fn wait_for_wakeup(
-        &mut self,
-        mut deadline: Pin<&mut impl Future<Output = ()>>,
-    ) -> Option<usize> {
-        let core_fetches = &mut self.core_fetches;
-        let woken = poll_fn(|cx| {
-            for (index, core_fetch) in core_fetches.iter_mut().enumerate() {
-                if let Some((_, receiver)) = &mut core_fetch.wakeup
-                    && Pin::new(receiver).poll(cx).is_ready()
-                {
-                    return Poll::Ready(Some(index));
-                }
-            }
-            deadline.as_mut().poll(cx).map(|()| None)
-        })
-        .await;
-        if let Some(index) = woken {
-            self.core_fetches[index].wakeup = None;
-        }
-        woken
-    }
-
-    /// Cancels the wait that is armed on the core at `index`, if any.
-    fn disarm(&mut self, index: usize) {
-        let core_fetch = &mut self.core_fetches[index];
-        let Some((reply_to, _)) = core_fetch.wakeup.take() else {
-            return;
+    /// Returns a fetcher without partitions.
+    pub fn fetcher(&self) -> Fetcher {
+        let state = FetcherState {
+            cursors: Shared::new(CursorSet::default()),
+            wakeup: Notify::new(),
         };
-        self.core.close_slot(reply_to.slot);
-        let wait = reply_to.wait_id();
-        if core_fetch.core == self.core.rt.core() {
-            self.core.cancel_fetch_wait(wait);
-        } else {
-            self.core
-                .post(core_fetch.core, MeshMessage::CancelFetchWatch { wait });
+        Fetcher {
+            id: self.0.fetchers.with(|all| all.insert(state.clone())),
+            core: Rc::clone(&self.0),
+            state,
         }
     }
 
-    /// Returns the outcomes, truncated to the request's `bytes_max`. The first batch of the
-    /// response is returned whatever its size. Batches that do not fit are left for the next
-    /// request.
-    fn finish(mut self) -> Outcomes<FetchedPartition> {
-        let mut bytes_left = self.request.bytes_max;
-        let mut has_batch = false;
-        let outcomes = std::mem::take(&mut self.outcomes).into_iter();
-        outcomes
-            .map(|outcome| {
-                let mut outcome = outcome
-                    .unwrap_or(Err(Error::Stopping))
-                    .and_then(FetchedPartition::require_high_watermark);
-                if let Ok(fetched) = &mut outcome {
-                    let batch_count = fetched.batches.len();
-                    truncate_to_fit(&mut fetched.batches, &mut bytes_left, &mut has_batch);
-                    if fetched.batches.len() < batch_count {
-                        fetched.has_more = true;
-                        // List only the aborted transactions that overlap the remaining batches.
-                        let end = fetched.next_offset().unwrap_or(Offset(0));
-                        fetched.aborted.retain(|aborted| aborted.first_offset < end);
-                    }
+    /// Runs a single fetch, for a caller that bounds its own memory. See [`Fetcher::fetch`].
+    pub async fn fetch(&self, request: FetchRequest) -> Outcomes<FetchedPartition> {
+        let options = FetchOptions {
+            source: request.source,
+            isolation: request.isolation,
+            wait_max: request.wait_max,
+            bytes_min: request.bytes_min,
+            bytes_max: request.bytes_max,
+        };
+
+        let mut fetcher = self.fetcher();
+        fetcher.assign(request.parts.into_iter().map(Ok));
+        fetcher.fetch(options, None, pending()).await;
+        fetcher.take_all()
+    }
+}
+
+/// Reads one consumer's partitions, and watches them between its fetches. Dropping it cancels the
+/// watches on all cores.
+///
+/// For each request, name the partitions, call [`Fetcher::fetch`], and take the outcomes. A caller
+/// with a complete list uses [`Fetcher::assign`] and [`Fetcher::take_all`]. A caller that knows
+/// what has changed uses [`Fetcher::update`], [`Fetcher::remove`] and [`Fetcher::take_changed`].
+pub struct Fetcher {
+    core: Rc<Core>,
+    /// The id under which notices find `state` on this core.
+    id: u64,
+    state: FetcherState,
+}
+
+/// What a fetch has read for its response.
+struct ResponseRead {
+    bytes: u64,
+    /// Whether a partition has failed or has more than fits, so that waiting gains nothing.
+    ends_wait: bool,
+    credit: Option<Credit>,
+}
+
+impl Fetcher {
+    /// Replaces the partitions, which are served in this order. An error marks a partition that is
+    /// already refused.
+    pub fn assign(&mut self, parts: impl Iterator<Item = Result<FetchPart>>) {
+        let routed = parts.map(|part| {
+            let part = part?;
+            Ok((route(&self.core, part.key)?.0, part))
+        });
+        let unused = self.with_cursors(|cursors| cursors.assign(routed));
+        self.change_watches(unused, WatchChange::Cancel);
+    }
+
+    /// Adds a partition, or replaces its position and limit.
+    ///
+    /// # Errors
+    /// If the partition does not exist, or the node is stopping.
+    pub fn update(&mut self, part: FetchPart) -> Result<()> {
+        let (group, _) = route(&self.core, part.key)?;
+        self.with_cursors(|cursors| cursors.update(group, part));
+        Ok(())
+    }
+
+    /// Removes partitions.
+    ///
+    /// # Errors
+    /// If a partition does not exist, or the node is stopping. Nothing is removed then.
+    pub fn remove(&mut self, keys: impl Iterator<Item = PartitionKey>) -> Result<()> {
+        let groups = keys.map(|key| Ok(route(&self.core, key)?.0));
+        let groups: Vec<GroupId> = groups.collect::<Result<_>>()?;
+
+        let unused = self.with_cursors(|cursors| {
+            let watches = groups.iter().filter_map(|group| cursors.remove(*group));
+            watches.collect()
+        });
+        self.change_watches(unused, WatchChange::Cancel);
+        Ok(())
+    }
+
+    /// Reads the partitions. If they have fewer than `bytes_min` bytes, first waits for more
+    /// records, an error, the end of `wait_max`, or `interrupted`. It holds no records meanwhile.
+    ///
+    /// The records take their memory from `memory`, so a response is smaller if that is short.
+    /// Returns their reservation, unless they are too few to need one.
+    ///
+    /// Cancel-safe: the next fetch repeats the reads whose outcomes were not taken.
+    pub async fn fetch(
+        &mut self,
+        options: FetchOptions,
+        memory: Option<&Credits>,
+        interrupted: impl Future<Output = ()>,
+    ) -> Option<Credit> {
+        let bytes_min = options.bytes_min.min(options.bytes_max);
+        let is_immediate = options.is_immediate() || bytes_min == 0;
+        let can_wait = self.with_cursors(|cursors| {
+            // A notice may be in transit, so only the partitions' cores know all that they have
+            // acknowledged.
+            if is_immediate {
+                cursors.outdate_watches();
+            }
+            cursors.begin_fetch(options.source, options.isolation);
+            cursors.can_wait()
+        });
+
+        if is_immediate || !can_wait {
+            let watch_bytes = (!is_immediate).then_some(bytes_min);
+            return self.read(options, memory, watch_bytes).await.credit;
+        }
+
+        let rt = &self.core.rt;
+        let deadline = rt.now() + options.wait_max;
+        // The timer starts only if the fetch has to wait.
+        let expired = async { rt.sleep(deadline.since(rt.now())).await };
+        let mut wait_end = pin!(or(expired, interrupted));
+        loop {
+            let may_go_on = self.wait(bytes_min, wait_end.as_mut()).await;
+            let read = self.read(options, memory, Some(bytes_min)).await;
+            if !may_go_on || read.ends_wait || read.bytes >= bytes_min || rt.now() >= deadline {
+                return read.credit;
+            }
+            self.with_cursors(CursorSet::release_batches);
+        }
+    }
+
+    /// Returns the last fetch's outcome for each part of [`Fetcher::assign`], in order.
+    pub fn take_all(&mut self) -> Outcomes<FetchedPartition> {
+        self.with_cursors(CursorSet::take_all)
+    }
+
+    /// Returns the partitions whose outcome in the last fetch may differ from the one before, and
+    /// their outcomes. Those with records are served last from now on.
+    pub fn take_changed(&mut self) -> (Vec<FetchPart>, Outcomes<FetchedPartition>) {
+        self.with_cursors(CursorSet::take_changed)
+    }
+
+    /// Whether a fetch from the leader would skip this partition, because its watch has reported no
+    /// change since it was read to that offset.
+    pub fn is_at_end(&self, part: FetchPart, isolation: Isolation) -> bool {
+        let Ok((group, _)) = route(&self.core, part.key) else {
+            return false;
+        };
+        self.with_cursors(|cursors| cursors.is_at_end(group, part, isolation))
+    }
+
+    /// Returns the memory that this fetcher and its watches hold between two fetches.
+    pub fn memory_bytes(&self) -> u64 {
+        self.with_cursors(|cursors| cursors.capacity()) as u64 * WATCHED_PARTITION_BYTES
+    }
+
+    /// Whether most of [`Fetcher::memory_bytes`] is for partitions that the fetcher no longer has.
+    pub fn is_mostly_unused(&self) -> bool {
+        self.with_cursors(|cursors| cursors.is_mostly_unused())
+    }
+
+    /// Waits until a read may find `bytes_min` bytes or another reason to respond. Returns `false`
+    /// if `wait_end` completes first.
+    async fn wait(&self, bytes_min: u64, mut wait_end: Pin<&mut impl Future<Output = ()>>) -> bool {
+        loop {
+            match self.with_cursors(|cursors| cursors.decide_wait(bytes_min)) {
+                WaitDecision::Read => return true,
+                WaitDecision::Narrow(watches, limits) => {
+                    self.change_watches(watches, WatchChange::Narrow(limits));
+                    continue;
                 }
-                outcome
-            })
-            .collect()
-    }
-}
+                WaitDecision::Wait => {}
+            }
 
-/// Truncates `batches` to those that fit into `bytes_left`, and deducts their size. `has_batch`
-/// tracks whether the response has a batch yet: the first one is kept even if it is too large.
-fn truncate_to_fit(batches: &mut Vec<bytes::Bytes>, bytes_left: &mut u64, has_batch: &mut bool) {
-    let mut keep_count = 0;
-    for batch in batches.iter() {
-        let bytes = batch.len() as u64;
-        if bytes > *bytes_left && *has_batch {
-            *bytes_left = 0;
-            break;
-        }
-        *bytes_left = bytes_left.saturating_sub(bytes);
-        *has_batch = true;
-        keep_count += 1;
-    }
-    batches.truncate(keep_count);
-}
-
-impl CoreFetch {
-    fn new(owner: CoreId) -> Self {
-        Self {
-            core: owner,
-            part_indexes: SmallList::new(),
-            items: SmallList::new(),
-            wakeup: None,
-            wakeup_bytes: 0,
-            available_bytes: 0,
-            needs_reread: false,
+            let notified = async {
+                self.state.wakeup.notified().await;
+                true
+            };
+            let ended = async {
+                wait_end.as_mut().await;
+                false
+            };
+            if !or(notified, ended).await {
+                return false;
+            }
         }
     }
+
+    /// Reads a response from the partitions that have changed, within the memory that is free.
+    /// With `watch_bytes`, each read arms a watch for a fetch of that minimum size.
+    async fn read(
+        &self,
+        options: FetchOptions,
+        memory: Option<&Credits>,
+        watch_bytes: Option<u64>,
+    ) -> ResponseRead {
+        let mut allowance = ReadAllowance::new(memory, options.bytes_max);
+        let mut has_waited_for_memory = false;
+        loop {
+            let due = self.with_cursors(|cursors| cursors.due_cursors());
+            for round in 0.. {
+                let reads = self.with_cursors(|cursors| {
+                    allowance.reserve_available(cursors.expected_bytes(&due));
+                    cursors.plan_round(&due, allowance.bytes(), round, watch_bytes)
+                });
+                if reads.is_empty() {
+                    break;
+                }
+
+                self.read_from_cores(options, reads).await;
+                if !self.with_cursors(|cursors| cursors.ends_wait(&due)) {
+                    break;
+                }
+            }
+
+            let bytes = self.with_cursors(|cursors| cursors.truncate(&due, allowance.bytes()));
+            if allowance.covers(bytes) || has_waited_for_memory {
+                return ResponseRead {
+                    bytes,
+                    ends_wait: self.with_cursors(|cursors| cursors.ends_wait(&due)),
+                    credit: allowance.into_credit(),
+                };
+            }
+
+            // The first batch exceeds the allowance. Read it again once it has memory. Otherwise a
+            // slow client could hold unreserved memory indefinitely.
+            self.with_cursors(CursorSet::release_batches);
+            allowance.reserve(bytes).await;
+            has_waited_for_memory = true;
+        }
+    }
+
+    /// Sends one request to each core that owns partitions of `reads`, and stores the outcomes. All
+    /// requests are sent before the first reply is awaited.
+    async fn read_from_cores(&self, options: FetchOptions, mut reads: SmallList<PlannedRead>) {
+        let owner_of = |read: &PlannedRead| self.core.owner(read.item.group);
+        reads.sort_by_key(|read| owner_of(read).0);
+
+        let mut replies = SmallList::new();
+        for reads in reads.chunk_by(|left, right| owner_of(left) == owner_of(right)) {
+            let request = ShardRequest::Fetch(ShardFetchRequest {
+                source: options.source,
+                isolation: options.isolation,
+                reads: reads.iter().map(|read| self.shard_read(read)).collect(),
+            });
+            let reply = self.core.send_request(owner_of(&reads[0]), request).await;
+            replies.push((reads, reply));
+        }
+
+        for (reads, reply) in replies {
+            let outcomes = match reply.await {
+                Some(ShardReply::Fetch(outcomes)) => outcomes,
+                Some(_) => unreachable!("a fetch request gets a fetch reply"),
+                None => vec![Err(Error::Stopping); reads.len()],
+            };
+
+            assert_eq!(outcomes.len(), reads.len());
+            self.with_cursors(|cursors| {
+                for (read, outcome) in reads.iter().zip(outcomes) {
+                    cursors.finish_read(read.cursor, outcome);
+                }
+            });
+        }
+    }
+
+    /// Converts a planned read to its form in the request to the partition's core.
+    fn shard_read(&self, read: &PlannedRead) -> ShardRead {
+        let watch = read.watch.map(|(generation, limits)| WatchRequest {
+            id: self.watch_id(read.cursor),
+            generation,
+            limits,
+        });
+        ShardRead {
+            item: read.item,
+            min_one_batch: read.min_one_batch,
+            watch,
+        }
+    }
+
+    /// Applies `change` to the watches of these partitions and cursors.
+    fn change_watches(&self, watches: Vec<(GroupId, usize)>, change: WatchChange) {
+        if watches.is_empty() {
+            return;
+        }
+        let watches = watches.into_iter();
+        let watches = watches.map(|(group, cursor)| (group, self.watch_id(cursor)));
+        change_watches(&self.core, watches.collect(), change);
+    }
+
+    fn watch_id(&self, cursor: usize) -> WatchId {
+        WatchId {
+            core: self.core.rt.core(),
+            fetcher: self.id,
+            cursor,
+        }
+    }
+
+    fn with_cursors<O>(&self, visit: impl FnOnce(&mut CursorSet) -> O) -> O {
+        self.state.cursors.with(visit)
+    }
 }
 
-impl Drop for FetchOperation {
+impl Drop for Fetcher {
     fn drop(&mut self) {
-        for index in 0..self.core_fetches.len() {
-            self.disarm(index);
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{truncate_to_fit, wakeup_threshold};
-    use bytes::Bytes;
-    use corelog_base::Random;
-
-    fn check(sizes: &[usize], bytes_left: u64, has_batch: bool, expected: usize) {
-        let mut batches: Vec<Bytes> = sizes.iter().map(|n| Bytes::from(vec![0; *n])).collect();
-        truncate_to_fit(
-            &mut batches,
-            &mut bytes_left.clone(),
-            &mut has_batch.clone(),
-        );
-        assert_eq!(batches.len(), expected);
-    }
-
-    #[test]
-    fn truncation_keeps_one_batch_at_least_and_no_more_than_fits() {
-        check(&[10, 10], 5, false, 1);
-        check(&[10, 10], 5, true, 0);
-        check(&[10, 10], 20, true, 2);
-        check(&[10, 10], 19, false, 1);
-    }
-    /// However new records spread over the cores, one core sends a wake-up once there are enough.
-    #[test]
-    fn unreported_bytes_never_complete_a_fetch() {
-        let mut random = Random::new(7);
-        for _ in 0..10_000 {
-            let cores = 1 + random.below(64) as usize;
-            let bound = 1 << random.below(24);
-            let missing = 1 + random.below(bound);
-            let unreported_max = (wakeup_threshold(missing, cores) - 1) * cores as u64;
-            assert!(unreported_max < missing, "{missing} from {cores}");
-        }
+        self.core.fetchers.with(|all| all.remove(self.id));
+        let watches = self.with_cursors(|cursors| cursors.watches());
+        self.change_watches(watches, WatchChange::Cancel);
     }
 }

@@ -23,6 +23,7 @@ mod transactions;
 
 pub use broker::{Broker, BrokerStats};
 pub use elections::LEADER_WAIT_MAX;
+pub use fetch::Fetcher;
 pub use mirror::SubmittedMirror;
 pub use produce::SubmittedProduce;
 pub use replica_offsets::ReplicaOffsets;

@@ -17,7 +17,6 @@ use super::replica::{PendingTrim, Replica, check_is_leader};
 use super::restore::{TAIL_LOST_SENTINEL, is_tail_lost_entry};
 use super::tier_state::propose_topic_start;
 use super::{mirror_role, uncommitted};
-use crate::api::Isolation;
 use crate::step::open_requests::RequestItemId;
 use crate::{Error, Result};
 
@@ -33,8 +32,8 @@ const LOG_START_WAIT_MAX: Duration = Duration::from_secs(1);
 pub(super) const PENDING_TRIMS_MAX: usize = 1024;
 
 impl Replica {
-    /// Applies committed entries, acknowledges their producers, and wakes waiting fetches. A
-    /// malformed entry fails the replica.
+    /// Applies committed entries, and acknowledges their producers. A malformed entry fails the
+    /// replica.
     ///
     /// `is_durable` is whether the local log has persisted the entries. If not, [`allow_settling`]
     /// must follow once it has.
@@ -47,7 +46,6 @@ impl Replica {
         let Some(last) = entries.last() else {
             return;
         };
-        let (old_high_watermark, old_last_stable) = readable_ends(self);
         let now = cx.env.wall();
         let mut bytes = 0;
         let mut has_role_entry = false;
@@ -67,20 +65,6 @@ impl Replica {
         uncommitted::record_commit(self, bytes, cx);
         if has_role_entry || self.partition.role().role == MirrorRole::Promoting {
             mirror_role::handle_role_commit(self, cx);
-        }
-        wake_fetches(self, Isolation::Uncommitted, bytes, cx);
-        let (high_watermark, last_stable) = readable_ends(self);
-        if old_last_stable != last_stable {
-            // The end of a transaction also makes earlier batches stable, and their size is unknown
-            // here.
-            let has_no_open_transaction =
-                old_high_watermark == old_last_stable && high_watermark == last_stable;
-            let stable_bytes = if has_no_open_transaction {
-                bytes
-            } else {
-                u64::MAX
-            };
-            wake_fetches(self, Isolation::Committed, stable_bytes, cx);
         }
     }
 
@@ -138,24 +122,6 @@ pub(crate) fn adopt_leader_log_start(
     if replica.check_health().is_ok() {
         advance_local_start(replica, start.min(replica.partition.high_watermark()), cx);
     }
-}
-
-/// Notifies the waiting fetches of one isolation level that `bytes` more can be read.
-pub(super) fn wake_fetches(
-    replica: &Replica,
-    isolation: Isolation,
-    bytes: u64,
-    cx: &mut ReplicaContext<'_>,
-) {
-    if !replica.fetch_waiters.is_empty() {
-        cx.emit(ReplicaEvent::Readable(isolation, bytes));
-    }
-}
-
-/// Returns the high watermark and the last stable offset.
-fn readable_ends(replica: &Replica) -> (Offset, Offset) {
-    let partition = &replica.partition;
-    (partition.high_watermark(), partition.last_stable())
 }
 
 /// Applies one committed entry to the partition's state.
@@ -233,6 +199,7 @@ fn apply_batch_entry(
             committed,
         }));
     }
+    replica.committed_bytes += entry.data.len() as u64;
     replica.traffic.written_batches += 1;
     replica.traffic.written_bytes += entry.data.len() as u64;
     if marker.is_none() && header.record_count > 0 {

@@ -13,7 +13,7 @@ use corelog_log::{
 use corelog_tier::TierOptions;
 
 use super::{Appender, LogStartBounds};
-use crate::api::{Isolation, ProducedBatch, ShardCounters};
+use crate::api::{ProducedBatch, ShardCounters};
 use crate::step::effects::Effects;
 use crate::step::open_requests::RequestItemId;
 use crate::{Error, Result};
@@ -105,8 +105,6 @@ pub(crate) enum ReplicaEvent {
     /// The partition's coordinator must be unloaded, because it has lost the leadership or an
     /// append.
     CoordinatorDetached,
-    /// Fetches of this isolation level can read this many more bytes. `u64::MAX` wakes all of them.
-    Readable(Isolation, u64),
     /// Committed batches wait until `min.insync.replicas` replicas store them.
     AwaitingMinIsr,
     /// Batches are held until the log accepts appends again.

@@ -4,14 +4,14 @@
 use corelog_base::Offset;
 use corelog_consensus::RaftRole;
 
-use super::commit::{propose_tail_lost, wake_fetches};
+use super::commit::propose_tail_lost;
 use super::cx::{ReplicaContext, ReplicaEvent};
 use super::maintenance::rewrite_lost_aborts;
 use super::mirror_role::advance_mirror_role;
 use super::replica::{Replica, ReplicaHealth};
 use super::transfer::{awaits_new_leader, detach_coordinator, end_transfer, is_drained};
 use crate::Error;
-use crate::api::{Isolation, Leadership};
+use crate::api::Leadership;
 
 impl Replica {
     /// Applies the Raft role and the leader that consensus has reported. `log_end` is the offset
@@ -73,7 +73,6 @@ impl Replica {
         for append in held {
             self.append(append, cx);
         }
-        wake_all_fetches(self, cx);
         cx.emit(ReplicaEvent::LeaderReady);
         cx.emit(ReplicaEvent::Started);
     }
@@ -93,8 +92,8 @@ impl Replica {
         suspend_appends(self, reason, cx);
     }
 
-    /// Fails all pending appends and DeleteRecords requests with `error`, detaches the coordinator,
-    /// and wakes all waiting fetches.
+    /// Fails all pending appends and DeleteRecords requests with `error`, and detaches the
+    /// coordinator.
     pub(crate) fn fail_pending_requests(&mut self, error: &Error, cx: &mut ReplicaContext<'_>) {
         let appenders = self.batches.drain();
         if self.coordinator_instance.take().is_some() {
@@ -107,7 +106,6 @@ impl Replica {
         for pending in self.pending_trims.drain(..) {
             cx.emit(ReplicaEvent::Trimmed(pending.item, Err(error.clone())));
         }
-        wake_all_fetches(self, cx);
     }
 }
 
@@ -118,11 +116,4 @@ pub(crate) fn suspend_appends(replica: &mut Replica, reason: String, cx: &mut Re
     replica.fail_pending_requests(&error, cx);
     // Startup must not wait for a replica that can no longer come up.
     cx.emit(ReplicaEvent::Started);
-}
-
-/// Makes every fetch that waits for this partition read again, such as after a leader change, a
-/// deletion or a failure.
-pub(super) fn wake_all_fetches(replica: &Replica, cx: &mut ReplicaContext<'_>) {
-    wake_fetches(replica, Isolation::Uncommitted, u64::MAX, cx);
-    wake_fetches(replica, Isolation::Committed, u64::MAX, cx);
 }

@@ -208,7 +208,6 @@ fn fetched_start(harness: &ReplicaHarness, source: FetchSource, offset: i64) -> 
     let options = PartitionReadOptions {
         source,
         isolation: Isolation::Committed,
-        bytes_max: 1,
         min_one_batch: true,
     };
     match reader.fetch(&item, options) {

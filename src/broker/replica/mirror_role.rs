@@ -10,7 +10,6 @@ use corelog_partition::ControlSections;
 
 use super::commit::propose_control;
 use super::cx::ReplicaContext;
-use super::leadership::wake_all_fetches;
 use super::maintenance::abort_transactions;
 use super::mirror_facts::{can_store_facts, latest_facts};
 use super::replica::Replica;
@@ -56,7 +55,6 @@ pub(super) fn handle_role_commit(replica: &mut Replica, cx: &mut ReplicaContext<
     advance_mirror_role(replica, cx);
     replica.retry_held_batches(cx);
     advance_mirror_role(replica, cx);
-    wake_all_fetches(replica, cx);
 }
 
 /// Returns the mirror target of the replica's topic, if the metadata has one.

@@ -306,7 +306,6 @@ fn a_consumer_of_the_source_sees_no_truncation() {
         let options = PartitionReadOptions {
             source: FetchSource::Leader,
             isolation: Isolation::Uncommitted,
-            bytes_max: 1,
             min_one_batch: true,
         };
         (ends, reader.fetch(&beyond, options).is_ok())

@@ -44,6 +44,9 @@ mod testing;
 mod tier_progress;
 mod uncommitted;
 pub(crate) mod uploads;
+mod watches;
+#[cfg(test)]
+mod watches_test;
 mod write_times;
 
 pub(crate) use append::{

@@ -43,8 +43,6 @@ pub(crate) struct PartitionReadOptions {
     /// Whether a follower may serve the fetch, and whether it may read hidden records.
     pub(crate) source: FetchSource,
     pub(crate) isolation: Isolation,
-    /// The part of the request's size limit that this partition may use.
-    pub(crate) bytes_max: u64,
     /// Whether the first batch is returned even if it exceeds the size limit.
     pub(crate) min_one_batch: bool,
 }
@@ -122,7 +120,7 @@ impl ReplicaReader<'_> {
             }
             return Ok(PartitionRead::Done(Ok(fetched)));
         }
-        let bytes_max = item.bytes_max.min(options.bytes_max);
+        let bytes_max = item.bytes_max;
         if bytes_max == 0 && !options.min_one_batch {
             let fetched = fetched.with_batches(Vec::new(), read_end, false);
             return Ok(PartitionRead::Done(Ok(fetched)));

@@ -2,7 +2,7 @@
 
 use corelog_base::{GroupId, GroupTableKey, IdMap, LogIndex, NodeId, Offset};
 use corelog_cluster::TopicSettings;
-use corelog_partition::{FetchWaiters, Partition};
+use corelog_partition::Partition;
 
 use super::append::PendingBatches;
 use super::maintenance::MaintenanceState;
@@ -10,6 +10,7 @@ use super::mirror::MirrorSession;
 use super::restore::RestoredPartition;
 use super::tier_progress::TierProgress;
 use super::uploads::LeaderUploads;
+use super::watches::PartitionWatches;
 use crate::api::{Leadership, PartitionKey, ReplicaTraffic};
 use crate::step::open_requests::RequestItemId;
 use crate::{Error, Result};
@@ -78,8 +79,10 @@ pub(crate) struct Replica {
     pub(super) batches: PendingBatches,
     /// The DeleteRecords requests that wait for their commit.
     pub(super) pending_trims: Vec<PendingTrim>,
-    /// The fetches that wait for new records.
-    pub(super) fetch_waiters: FetchWaiters,
+    /// The watches of the consumers that have read to the end. `None` before the first.
+    pub(super) watches: Option<Box<PartitionWatches>>,
+    /// The size of all batches that have committed since the replica was opened.
+    pub(super) committed_bytes: u64,
     /// Whether a leader transfer is in progress, during which new batches are held.
     pub(super) is_transferring: bool,
     /// The instance number of the coordinator that this partition hosts, if any.
@@ -136,7 +139,8 @@ impl Replica {
                 .map_or(ReplicaHealth::Healthy, ReplicaHealth::Failed),
             batches: PendingBatches::default(),
             pending_trims: Vec::new(),
-            fetch_waiters: FetchWaiters::default(),
+            watches: None,
+            committed_bytes: 0,
             is_transferring: false,
             coordinator_instance: None,
             mirror_session: None,
@@ -151,11 +155,6 @@ impl Replica {
     /// Returns the partition's offsets, leader epochs and producer state.
     pub(crate) fn partition(&self) -> &Partition {
         &self.partition
-    }
-
-    /// Returns the fetches that wait for new records of this partition.
-    pub(crate) fn fetch_waiters_mut(&mut self) -> &mut FetchWaiters {
-        &mut self.fetch_waiters
     }
 
     /// Returns whether the replica is a healthy leader that has committed an entry of its term.

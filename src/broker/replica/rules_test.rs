@@ -153,7 +153,6 @@ fn a_follower_serves_records_below_its_high_watermark() {
         let options = PartitionReadOptions {
             source,
             isolation: Isolation::Committed,
-            bytes_max: 1000,
             min_one_batch: true,
         };
         match reader.fetch(&item, options) {
@@ -438,31 +437,6 @@ fn the_coordinator_is_gone_before_its_appends_fail() {
             ReplicaEvent::Started
         ]
     ));
-}
-
-#[test]
-fn fetches_wake_at_the_commit_and_not_at_the_proposal() {
-    let mut harness = ReplicaHarness::new(1);
-    harness.lead();
-    harness.replica.fetch_waiters_mut().register(1);
-    assert!(harness.append(batch(0, 5, 0)).is_empty());
-    let events = harness.commit();
-    let readable = |event: &ReplicaEvent, kind| matches!(event, ReplicaEvent::Readable(level, 1..) if *level == kind);
-    for kind in [Isolation::Uncommitted, Isolation::Committed] {
-        assert!(events.iter().any(|event| readable(event, kind)), "{kind:?}");
-    }
-}
-
-#[test]
-fn readers_of_committed_transactions_wait_for_the_end_of_an_open_one() {
-    let mut harness = ReplicaHarness::new(1);
-    harness.lead();
-    harness.replica.fetch_waiters_mut().register(1);
-    harness.append(transactional(0, 5, 0));
-    let events = harness.commit();
-    let committed =
-        |event: &ReplicaEvent| matches!(event, ReplicaEvent::Readable(Isolation::Committed, _));
-    assert!(!events.iter().any(committed), "{events:?}");
 }
 
 #[test]

@@ -226,6 +226,7 @@ impl ReplicaHarness {
             effects: &mut self.effects,
         };
         step(&mut self.replica, &mut cx);
+        self.replica.notify_watches(&mut self.effects);
         std::mem::take(&mut self.events)
     }
 

@@ -2,7 +2,6 @@
 //! new leader is known. So clients are redirected at once, and no batch has an unknown outcome.
 
 use super::cx::{ReplicaContext, ReplicaEvent};
-use super::leadership::wake_all_fetches;
 use super::mirror_role::advance_mirror_role;
 use super::replica::Replica;
 
@@ -23,7 +22,6 @@ pub(crate) fn end_transfer(replica: &mut Replica, cx: &mut ReplicaContext<'_>) {
     if std::mem::take(&mut replica.is_transferring) {
         advance_mirror_role(replica, cx);
         replica.retry_held_batches(cx);
-        wake_all_fetches(replica, cx);
     }
 }
 

@@ -200,11 +200,6 @@ impl Shard {
         }
     }
 
-    /// Cancels a fetch's wait for more bytes on this core.
-    pub(crate) fn disarm_fetch(&mut self, wait_id: u64) {
-        self.waiting.fetches.disarm(wait_id, &mut self.replicas);
-    }
-
     #[cfg(test)]
     pub(crate) fn image_mut(&mut self) -> &mut MetadataImage {
         Arc::make_mut(&mut self.image)

@@ -476,7 +476,7 @@ pub(super) fn start_replica(
         let wall = shard.site.log.timestamp_now();
         let term = read_only_term(shard.site.rt.wall(), restored, state_loss);
         let leadership = lead_read_only(&mut replica, restored, node, term, wall);
-        shard.replicas.insert(group, Box::new(replica));
+        shard.insert_replica(replica, effects);
         shard
             .conditions
             .apply(group, ConditionEvent::StartedReadOnly);
@@ -485,7 +485,7 @@ pub(super) fn start_replica(
         rescue::begin_rescue(shard, group, restored, None, effects);
         return false;
     }
-    shard.replicas.insert(group, Box::new(replica));
+    shard.insert_replica(replica, effects);
     let target = rescue::allowed_target(shard, placement, placement.local_member.id);
     shard.start_engine(
         placement.group_spec(),

@@ -7,7 +7,7 @@
 //!
 //! | the event comes from | file |
 //! |---|---|
-//! | a client, through the handle | `requests`, `tiered_reads` |
+//! | a client, through the handle | `requests`, `fetches`, `tiered_reads` |
 //! | consensus | `outputs` |
 //! | the log | `log_events`, `checkpoints` |
 //! | the metadata | `lifecycle`, `removal` |
@@ -20,7 +20,7 @@
 mod access;
 mod checkpoints;
 pub(crate) mod clocks;
-mod fetch_waits;
+pub(crate) mod fetches;
 pub(crate) mod full_disk;
 pub(crate) mod lifecycle;
 mod log_events;

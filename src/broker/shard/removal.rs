@@ -75,7 +75,7 @@ pub(super) fn stop_replica(
     if stopped.is_none() && shard.boot.take_stashed(group).is_none() {
         return;
     }
-    shard.replicas.remove(&group);
+    shard.remove_replica(group, effects);
     shard.conditions.apply(group, ConditionEvent::Left);
     shard.repairs.forget_scrub(group);
     effects

@@ -6,24 +6,21 @@ use corelog_cluster::Durability;
 use corelog_coordinator::{CoordinatorRequest, ProducerIdAndEpoch, groups};
 use corelog_partition::AppendOrigin;
 
+use super::fetches::handle_fetch;
 use super::repairs::run_repair_step;
 use super::shard::Shard;
-use super::tiered_reads::read_tiered;
-use crate::api::items::{FetchItem, ListOffsetItem, MarkerItem, TrimItem};
+use crate::api::items::{ListOffsetItem, MarkerItem, TrimItem};
 use crate::api::{Acks, PartitionSize, ProducedBatch};
 use crate::repair::{force, scrub};
 use crate::replica::{
-    Appender, BatchAppend, PartitionReadOptions, ReplicaEvent, ReplicaReader,
-    check_transactional_offsets,
+    Appender, BatchAppend, ReplicaEvent, ReplicaReader, check_transactional_offsets,
 };
 use crate::status::tier_owner::OwnerCheck;
 use crate::step::effects::Effects;
-use crate::step::job::{
-    FetchJob, Job, ListOffsetsJob, OffsetLookup, PartitionRead, ServeSegmentJob,
-};
+use crate::step::job::{Job, ListOffsetsJob, OffsetLookup, ServeSegmentJob};
 use crate::step::message::{
-    ReplyTo, ShardCoordinatorRequest, ShardFetchReply, ShardFetchRequest, ShardMirrorRequest,
-    ShardProduceRequest, ShardReply, ShardRequest,
+    ReplyTo, ShardCoordinatorRequest, ShardMirrorRequest, ShardProduceRequest, ShardReply,
+    ShardRequest,
 };
 use crate::step::open_requests::RequestItemId;
 use crate::view::routing::build_witness_report;
@@ -40,7 +37,7 @@ pub(crate) fn handle_request(
     let reply = match request {
         ShardRequest::Produce(visit) => return produce(shard, reply_to, visit, effects),
         ShardRequest::Mirror(visit) => return append_mirrored(shard, reply_to, visit, effects),
-        ShardRequest::Fetch(visit) => return fetch(shard, reply_to, visit, effects),
+        ShardRequest::Fetch(visit) => return handle_fetch(shard, reply_to, visit, effects),
         ShardRequest::ListOffsets(items) => return list_offsets(shard, reply_to, &items, effects),
         ShardRequest::Trim(items) => return delete_records(shard, reply_to, items, effects),
         ShardRequest::WriteMarkers(items) => return write_markers(shard, reply_to, items, effects),
@@ -332,95 +329,6 @@ fn delete_records(
                 effects,
             );
         }
-    }
-}
-
-/// Reads the available records for a fetch, and registers a wait if they are too few. Both happen
-/// in one step, so that no record can arrive unnoticed in between. Reads from disk go to a job.
-fn fetch(shard: &mut Shard, reply_to: ReplyTo, visit: ShardFetchRequest, effects: &mut Effects) {
-    let mut bytes_left = visit.bytes_max;
-    let mut bytes_planned = 0;
-    let mut parts = Vec::with_capacity(visit.items.len());
-    for item in &visit.items {
-        let share = PartitionReadOptions {
-            source: visit.source,
-            isolation: visit.isolation,
-            bytes_max: bytes_left,
-            min_one_batch: bytes_planned == 0,
-        };
-        let part = read_partition(shard, item, share);
-        bytes_planned += part.bytes_max();
-        bytes_left = bytes_left.saturating_sub(part.bytes_max());
-        parts.push(part);
-    }
-    let bytes_in_memory: u64 = parts.iter().map(PartitionRead::bytes).sum();
-    shard.counters.fetched_bytes += bytes_in_memory;
-    // Only bytes in memory count towards the minimum, because the size of a disk read is not known
-    // in advance.
-    let has_failed = parts.iter().any(PartitionRead::has_failed);
-    let is_cut = bytes_in_memory > 0 && parts.iter().any(PartitionRead::has_more);
-    let is_done = has_failed || is_cut || bytes_in_memory >= visit.bytes_min;
-    let watch = visit.watch.filter(|_| !is_done);
-    if let Some(watch) = watch {
-        let replicas = &mut shard.replicas;
-        shard
-            .waiting
-            .fetches
-            .arm(watch, visit.isolation, &visit.items, replicas);
-    }
-    let armed = watch.is_some();
-    if parts
-        .iter()
-        .any(|part| !matches!(part, PartitionRead::Done(_)))
-    {
-        effects.jobs.push(Job::Fetch(FetchJob {
-            reply_to,
-            source: visit.source,
-            isolation: visit.isolation,
-            bytes_max: visit.bytes_max,
-            items: visit.items.into_vec(),
-            parts,
-            has_watch: armed,
-        }));
-        return;
-    }
-    let outcomes = parts.into_iter().map(PartitionRead::into_result).collect();
-    effects.reply(
-        reply_to,
-        ShardReply::Fetch(ShardFetchReply {
-            outcomes,
-            has_watch: armed,
-        }),
-    );
-}
-
-/// Reads one partition of a fetch. Returns records from memory, a plan for a disk read, or an
-/// error.
-pub(crate) fn read_partition(
-    shard: &mut Shard,
-    item: &FetchItem,
-    share: PartitionReadOptions,
-) -> PartitionRead {
-    let part = shard
-        .reader(item.group)
-        .and_then(|reader| reader.fetch(item, share));
-    if let Err(Error::OffsetOutOfRange { end, .. }) = part
-        && item.offset > end
-        && !shard.has_leader_lease(item.group)
-    {
-        // Another node may lead by now, and have more records. `OffsetOutOfRange` would make the
-        // consumer conclude that the log was truncated.
-        return PartitionRead::Done(Err(Error::NotLeader {
-            leader: None,
-            epoch: shard.leadership(item.group).epoch,
-        }));
-    }
-    let failed = |error| PartitionRead::Done(Err(error));
-    match part {
-        Ok(PartitionRead::Done(Ok(fetched))) if fetched.is_downloading() => {
-            read_tiered(shard, item, share, fetched).unwrap_or_else(failed)
-        }
-        part => part.unwrap_or_else(failed),
     }
 }
 

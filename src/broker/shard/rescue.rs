@@ -174,7 +174,7 @@ pub(crate) fn restart_empty(shard: &mut Shard, group: GroupId, term: Term, effec
         &shard.site,
     );
     let health = replica.check_health();
-    shard.replicas.insert(group, Box::new(replica));
+    shard.insert_replica(replica, effects);
     if let Err(reason) = health {
         tracing::error!(
             partition = shard.view().label(group),

@@ -173,8 +173,8 @@ impl Shard {
         })
     }
 
-    /// Runs a step on one replica, and then handles the events that it has left. Returns `None` if
-    /// the replica is not on this core.
+    /// Runs a step on one replica, notifies its watches, and handles the events that it has left.
+    /// Returns `None` if the replica is not on this core.
     pub(crate) fn with_replica<O>(
         &mut self,
         group: GroupId,
@@ -193,11 +193,26 @@ impl Shard {
             effects,
         };
         let result = step(replica, &mut cx);
+        replica.notify_watches(effects);
+
         for event in events.drain(..) {
             self.handle_replica_event(group, event, effects);
         }
         self.event_buffer = events;
         Some(result)
+    }
+
+    /// Adds a replica. If it replaces an earlier one, the consumers that watch that one read again.
+    pub(super) fn insert_replica(&mut self, replica: Replica, effects: &mut Effects) {
+        let group = replica.assignment.group;
+        self.end_watches(group, effects);
+        self.replicas.insert(group, Box::new(replica));
+    }
+
+    /// Removes a replica, and makes the consumers that watch it read again.
+    pub(super) fn remove_replica(&mut self, group: GroupId, effects: &mut Effects) {
+        self.end_watches(group, effects);
+        self.replicas.remove(&group);
     }
 
     /// Checks whether a partition's log could accept records now.
@@ -419,12 +434,6 @@ impl Shard {
                 self.with_coordinator(group, effects, |hosted, cx| hosted.step(event, cx));
             }
             ReplicaEvent::CoordinatorDetached => self.coordinators.unhost(group, effects),
-            ReplicaEvent::Readable(isolation, bytes) => {
-                let replicas = &mut self.replicas;
-                self.waiting
-                    .fetches
-                    .notify_readable(group, isolation, bytes, replicas, effects);
-            }
             ReplicaEvent::AwaitingMinIsr => _ = self.waiting.awaiting_min_isr.insert(group),
             ReplicaEvent::AwaitingLogCapacity => self.waiting.blocked.push_back(group),
             ReplicaEvent::LeaderReady => self.start_coordinator(group, false, effects),

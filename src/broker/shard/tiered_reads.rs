@@ -1,6 +1,6 @@
 //! Serves fetches below the local start from the cache of downloads.
 
-use corelog_base::{GroupId, Monotonic};
+use corelog_base::Monotonic;
 
 use super::shard::Shard;
 use crate::Result;
@@ -29,20 +29,7 @@ impl Shard {
             (partition.leading_epoch()? == source.epoch).then(|| partition.topic_start())
         };
         for group in cache.tick(now, topic_start) {
-            self.wake_fetches(group, effects);
-        }
-    }
-
-    /// Makes all fetches that wait for a partition read again.
-    pub(crate) fn wake_fetches(&mut self, group: GroupId, effects: &mut Effects) {
-        for isolation in [Isolation::Uncommitted, Isolation::Committed] {
-            self.waiting.fetches.notify_readable(
-                group,
-                isolation,
-                u64::MAX,
-                &mut self.replicas,
-                effects,
-            );
+            self.end_watches(group, effects);
         }
     }
 }
@@ -66,7 +53,7 @@ pub(super) fn read_tiered(
             .expect("only a leader reads from the bucket"),
     };
     let limit = ReadLimit {
-        bytes_max: item.bytes_max.min(options.bytes_max),
+        bytes_max: item.bytes_max,
         min_one_batch: options.min_one_batch,
     };
     let now = shard.site.rt.now();

@@ -68,6 +68,14 @@ pub(crate) fn tick(shard: &mut Shard, effects: &mut Effects) {
 /// Runs the periodic maintenance: timeouts, clocks, metadata snapshots, and retention and expiry
 /// for a part of the replicas. Returns the deletions that wait for a permit.
 pub(crate) fn upkeep(shard: &mut Shard, effects: &mut Effects) -> Vec<(GroupId, DeletionPlan)> {
+    debug_assert!(
+        !shard
+            .replicas
+            .values()
+            .any(|replica| replica.has_unchecked_change()),
+        "a replica has changed outside `Shard::with_replica`"
+    );
+
     expire_produce_requests(shard, effects);
     release_blocked(shard, effects);
     shard

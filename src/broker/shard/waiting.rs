@@ -4,7 +4,6 @@ use std::collections::{BTreeSet, VecDeque};
 
 use corelog_base::{GroupId, Offset};
 
-use super::fetch_waits::FetchWaits;
 use crate::api::ProducedBatch;
 use crate::api::admin::AdminRequest;
 use crate::step::effects::Effects;
@@ -25,7 +24,6 @@ pub(super) struct WaitingRequests {
     pub(super) produces: OpenRequests<ProducedBatch>,
     /// The DeleteRecords requests that wait for their new log starts.
     pub(super) trims: OpenRequests<Offset>,
-    pub(super) fetches: FetchWaits,
     /// The requests to create topics whose names may still be leased. They are retried at each
     /// tick.
     pub(super) postponed_creations: Vec<(ReplyTo, AdminRequest)>,

@@ -9,12 +9,15 @@ use corelog_consensus::{ConsensusInput, PeerMessage};
 use crate::api::Leadership;
 use crate::step::job::Job;
 use crate::step::message::{MetadataUpdate, ReplyTo, ShardReply};
+use crate::step::watch::WatchNotice;
 
 /// The actions that a shard's step requests. They are collected while the shard is borrowed, and
 /// carried out afterwards.
 #[derive(Default)]
 pub(crate) struct Effects {
     pub(crate) replies: Vec<(ReplyTo, ShardReply)>,
+    /// The notices for consumers whose partitions have changed.
+    pub(crate) watch_notices: Vec<WatchNotice>,
     /// The Raft messages to send to other nodes.
     pub(crate) raft_messages: Vec<(NodeId, PeerMessage)>,
     /// The nodes that are new or have new addresses.

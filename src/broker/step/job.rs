@@ -14,12 +14,9 @@ use corelog_coordinator::transactions::PendingMarkers;
 use corelog_log::{CorruptBatch, LogEnd, LogPosition, ReadPlan, RestoredGroup, SegmentFile};
 use corelog_partition::AbortedSpillFile;
 
-use crate::api::items::FetchItem;
-use crate::api::{
-    FetchSource, FetchedPartition, Isolation, OffsetLookupResult, PartitionKey, ProducedBatch,
-};
+use crate::api::{FetchedPartition, OffsetLookupResult, PartitionKey, ProducedBatch};
 use crate::remote::SegmentRequest;
-use crate::step::message::ReplyTo;
+use crate::step::message::{ReplyTo, ShardFetchRequest};
 use crate::{Outcomes, Result};
 
 /// Asynchronous work that a shard's step hands to its core, which runs it as a task.
@@ -133,16 +130,10 @@ pub(crate) struct ServeSegmentJob {
 
 /// Completes a fetch for which some partitions need disk reads.
 pub(crate) struct FetchJob {
-    pub(crate) source: FetchSource,
     pub(crate) reply_to: ReplyTo,
-    pub(crate) isolation: Isolation,
-    pub(crate) bytes_max: u64,
-    /// The request for each partition, in the same order as `parts`.
-    pub(crate) items: Vec<FetchItem>,
-    /// The state of each partition's read.
+    pub(crate) request: ShardFetchRequest,
+    /// The state of each partition's read, in the order of the request.
     pub(crate) parts: Vec<PartitionRead>,
-    /// Whether the shard has registered a watch for more data, which the reply reports.
-    pub(crate) has_watch: bool,
 }
 
 /// The state of the read from one partition during a fetch.
@@ -176,22 +167,13 @@ impl PartitionRead {
         }
     }
 
-    /// Returns the size that the read may yield. For a pending disk read this is its limit, because
-    /// the actual size is not known yet.
-    pub(crate) fn bytes_max(&self) -> u64 {
+    /// Whether the read has reached the end of the partition, or may reach it on the disk.
+    pub(crate) fn may_reach_end(&self) -> bool {
         match self {
-            PartitionRead::Done(_) | PartitionRead::NeedsAborted { .. } => self.bytes(),
-            PartitionRead::NeedsDisk { plan, .. } => u64::from(plan.bytes_max.max(1)),
+            PartitionRead::Done(Ok(fetched)) => !fetched.has_more,
+            PartitionRead::Done(Err(_)) => false,
+            PartitionRead::NeedsDisk { .. } | PartitionRead::NeedsAborted { .. } => true,
         }
-    }
-
-    pub(crate) fn has_failed(&self) -> bool {
-        matches!(self, PartitionRead::Done(Err(_)))
-    }
-
-    /// Returns whether the read has left out available records that did not fit.
-    pub(crate) fn has_more(&self) -> bool {
-        matches!(self, PartitionRead::Done(Ok(fetched)) | PartitionRead::NeedsAborted { fetched, .. } if fetched.has_more)
     }
 
     /// Returns the result of a completed read.

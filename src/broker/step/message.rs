@@ -35,6 +35,7 @@ use crate::status::report::HealthReport;
 use crate::status::tier::TierStatus;
 use crate::status::tier_owner::{OwnerCheck, Ownership};
 use crate::status::witness::{MergedWitnessReports, WitnessReport};
+use crate::step::watch::{WatchChange, WatchId, WatchNotice, WatchRequest};
 use crate::{Outcomes, Result};
 
 /// The core that owns the metadata group.
@@ -44,9 +45,6 @@ pub(crate) const METADATA_CORE: CoreId = CoreId(0);
 pub(crate) const FORWARDED_WAIT_MAX: Duration = Duration::from_secs(10);
 /// The size limit of a forwarded read. Its first batch is returned even if it is larger.
 const FORWARDED_BYTES_MAX: u64 = 256 << 10;
-
-/// The number of low bits that hold the slot in a wait id. The core's number is above them.
-const WAIT_ID_SLOT_BITS: u32 = 48;
 
 /// The address of a reply: a slot in the table of pending requests of a local or remote core.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -63,13 +61,6 @@ impl ReplyTo {
         let node = None;
         Self { node, core, slot }
     }
-
-    /// Packs a local address into one number that is unique on this node. Slots stay below 2^48 for
-    /// the lifetime of a process.
-    pub(crate) fn wait_id(self) -> u64 {
-        debug_assert!(self.node.is_none() && self.slot < 1 << WAIT_ID_SLOT_BITS);
-        u64::from(self.core.0) << WAIT_ID_SLOT_BITS | self.slot
-    }
 }
 
 /// A message from one core to another core of the same node.
@@ -84,9 +75,13 @@ pub(crate) enum MeshMessage {
     /// Confirms the receipt of all requests up to `slot`, which frees their credits. If dropped,
     /// only replies return credits.
     CreditReturn { slot: u64 },
-    /// Cancels the watch of a fetch that no longer waits. If dropped, the watch fires once without
-    /// effect.
-    CancelFetchWatch { wait: u64 },
+    /// Reports a change of a watched partition. It takes no credit, so a full channel only delays
+    /// it: the limits of the armed watches bound the notices. If dropped, the consumer's fetches
+    /// skip the partition until its connection closes.
+    WatchNotice(WatchNotice),
+    /// Narrows or cancels watches on the receiver's partitions. If dropped, a fetch waits until its
+    /// deadline, or a watch sends notices without effect.
+    ChangeWatches(Vec<(GroupId, WatchId)>, WatchChange),
     /// Delivers committed metadata changes, in order. If dropped, the receiver serves a stale
     /// image.
     Metadata(Arc<MetadataUpdate>),
@@ -195,20 +190,20 @@ impl ShardRequest {
     /// Converts an operation that was forwarded to a partition's leader into a request to its
     /// shard.
     pub(crate) fn from_forwarded(forwarded: ForwardedRequest, now: Monotonic) -> Self {
-        let bytes_max = FORWARDED_BYTES_MAX;
         match forwarded {
             ForwardedRequest::Read(group, offset) => ShardRequest::Fetch(ShardFetchRequest {
                 source: FetchSource::Leader,
                 isolation: Isolation::Uncommitted,
-                bytes_min: 0,
-                bytes_max,
-                items: smallvec::smallvec![FetchItem {
-                    group,
-                    offset,
-                    leader_epoch: None,
-                    bytes_max,
+                reads: smallvec::smallvec![ShardRead {
+                    item: FetchItem {
+                        group,
+                        offset,
+                        leader_epoch: None,
+                        bytes_max: FORWARDED_BYTES_MAX,
+                    },
+                    min_one_batch: true,
+                    watch: None,
                 }],
-                watch: None,
             }),
             ForwardedRequest::Offset(group, query) => {
                 ShardRequest::ListOffsets(vec![ListOffsetItem {
@@ -238,9 +233,7 @@ impl ShardRequest {
 /// The reply to a [`ShardRequest`], or to a request that was sent to another broker.
 pub(crate) enum ShardReply {
     Produce(Outcomes<ProducedBatch>),
-    Fetch(ShardFetchReply),
-    /// A fetch's watch has fired, so there is something to read.
-    FetchReady,
+    Fetch(Outcomes<FetchedPartition>),
     ListOffsets(Outcomes<OffsetLookupResult>),
     EpochEnds(Outcomes<EpochLookupResult>),
     /// The new log start of each partition.
@@ -310,28 +303,15 @@ pub(crate) struct ShardMirrorRequest {
 pub(crate) struct ShardFetchRequest {
     pub(crate) source: FetchSource,
     pub(crate) isolation: Isolation,
-    pub(crate) bytes_min: u64,
-    pub(crate) bytes_max: u64,
-    pub(crate) items: SmallList<FetchItem>,
-    /// The watch to register if the read returns all available data, and that is less than
-    /// `bytes_min`.
-    pub(crate) watch: Option<FetchWatch>,
+    pub(crate) reads: SmallList<ShardRead>,
 }
 
-/// A request to notify a waiting fetch once more data is readable.
+/// The read of one partition in a [`ShardFetchRequest`].
 #[derive(Clone, Copy)]
-pub(crate) struct FetchWatch {
-    /// The slot that receives [`ShardReply::FetchReady`].
-    pub(crate) notify_to: ReplyTo,
-    /// The number of additional bytes that triggers the notification.
-    pub(crate) bytes: u64,
-}
-
-/// One shard's results for its partitions of a fetch.
-#[derive(Default)]
-pub(crate) struct ShardFetchReply {
-    pub(crate) outcomes: Outcomes<FetchedPartition>,
-    /// Whether the shard has registered the watch. Its slot then receives
-    /// [`ShardReply::FetchReady`] at most once.
-    pub(crate) has_watch: bool,
+pub(crate) struct ShardRead {
+    pub(crate) item: FetchItem,
+    /// Whether the first batch is returned even if it exceeds the item's size limit.
+    pub(crate) min_one_batch: bool,
+    /// The watch to arm, unless the read fails or is known to leave batches out.
+    pub(crate) watch: Option<WatchRequest>,
 }

@@ -8,3 +8,4 @@ pub(crate) mod effects;
 pub(crate) mod job;
 pub(crate) mod message;
 pub(crate) mod open_requests;
+pub(crate) mod watch;

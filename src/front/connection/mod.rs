@@ -12,6 +12,7 @@ mod budget;
 mod connection;
 mod deferred;
 mod frame_reader;
+mod kept_fetcher;
 mod lender;
 mod limits;
 mod listener;
@@ -43,6 +44,7 @@ mod tls_test;
 
 pub use budget::ListenerBudget;
 pub(crate) use frame_reader::{Framing, PrefixMode};
+pub(crate) use kept_fetcher::{FetcherSlot, KeptFetcher, SessionPosition};
 pub use lender::LendingCounters;
 pub(crate) use lender::{CheckLender, LENT_BATCH_BYTES_MIN, LentCheck};
 pub use limits::ConnectionRegistry;

@@ -11,6 +11,7 @@ use corelog_metrics::GROUP_NAME_BYTES_MAX;
 use corelog_tls::rustls::pki_types::CertificateDer;
 
 use super::budget::MemoryPools;
+use super::kept_fetcher::FetcherSlot;
 use super::lender::RecentBytes;
 use super::urgent_requests::UrgentRequests;
 use crate::access::{ClientIdentity, GrantCache, LoginCredential};
@@ -18,6 +19,8 @@ use crate::quota::QuotaAccount;
 
 /// The number of groups that a connection remembers. A Kafka consumer has one.
 const GROUPS_MAX: usize = 8;
+/// The connection's private memory for a waiting poll, which its watches use between two polls.
+const PRIVATE_FETCHER_BYTES: u64 = 64 << 10;
 
 /// The client of one connection: its identity, quota account, cached grants and memory pools.
 /// Clones share the state.
@@ -44,8 +47,8 @@ struct ClientSessionState {
     credential: LoginCredential,
     grants: RefCell<GrantCache>,
     urgent_requests: UrgentRequests,
-    /// Whether the last fetch returned few records and left none unread.
-    is_caught_up: Cell<bool>,
+    /// The fetcher of the connection's previous fetch, with its watches.
+    fetcher: FetcherSlot,
     /// The target of the weak references by which other cores see that the session has ended.
     liveness: OnceCell<Arc<()>>,
     lending: ConnectionLending,
@@ -56,7 +59,7 @@ struct ClientSessionState {
 struct ConnectionLending {
     /// The large compressed batches that the connection has sent, lent or not.
     large_batches: Cell<RecentBytes>,
-    /// The time of lent checks that is not charged to the client yet.
+    /// The time of lent checks that is not in the client's metrics yet.
     lent_time: Cell<Duration>,
     /// Whether a request has started and waits for its turn to be submitted.
     has_deferred_requests: Cell<bool>,
@@ -90,7 +93,7 @@ impl ClientSession {
             credential: LoginCredential::default(),
             grants: RefCell::default(),
             urgent_requests: UrgentRequests::default(),
-            is_caught_up: Cell::new(false),
+            fetcher: FetcherSlot::new(PRIVATE_FETCHER_BYTES),
             liveness: OnceCell::new(),
             lending: ConnectionLending::default(),
         }))
@@ -140,7 +143,7 @@ impl ClientSession {
         &self.0.lending.large_batches
     }
 
-    /// Returns the time of lent checks that is not charged to the client yet.
+    /// Returns the time of lent checks that is not in the client's metrics yet.
     pub(super) fn lent_time(&self) -> &Cell<Duration> {
         &self.0.lending.lent_time
     }
@@ -211,10 +214,9 @@ impl ClientSession {
         &self.0.urgent_requests
     }
 
-    /// Returns the flag that is set if the connection's last fetch returned few records and left
-    /// none unread.
-    pub(crate) fn is_caught_up(&self) -> &Cell<bool> {
-        &self.0.is_caught_up
+    /// Returns the place in which the connection keeps its fetcher between fetches.
+    pub(crate) fn fetcher(&self) -> &FetcherSlot {
+        &self.0.fetcher
     }
 
     /// Returns the authenticated principal, or `User:ANONYMOUS` if there is none.

@@ -9,9 +9,7 @@ use std::ops::Bound;
 use std::rc::Rc;
 use std::time::Duration;
 
-use corelog_base::{
-    CollectTree, LeaderEpoch, Monotonic, Offset, PartitionIndex, Principal, TopicId,
-};
+use corelog_base::{LeaderEpoch, Monotonic, Offset, PartitionIndex, Principal, TopicId};
 
 /// The maximum number of fetch sessions per core, like Kafka's
 /// `max.incremental.fetch.session.cache.slots`.
@@ -96,6 +94,14 @@ impl SessionMode {
             SessionMode::New { id } | SessionMode::Incremental { id } => id,
         }
     }
+
+    /// Returns the session's id if the response is incremental.
+    pub(super) fn incremental_id(self) -> Option<i32> {
+        match self {
+            SessionMode::Incremental { id } => Some(id),
+            SessionMode::Sessionless | SessionMode::New { .. } => None,
+        }
+    }
 }
 
 /// The reason why an incremental Fetch can't use its session.
@@ -113,8 +119,11 @@ pub(super) enum FetchSessionError {
 #[derive(Debug)]
 pub(super) struct FetchSessionPlan {
     pub(super) mode: SessionMode,
-    /// The partitions in the order in which they are read.
+    /// The partitions in the order in which they are read. An incremental plan has only the added
+    /// and changed ones, until [`FetchSessionCache::list_all`] completes it.
     pub(super) partitions: Vec<(SessionPartitionKey, PartitionFetchParams)>,
+    /// The partitions that an incremental request has removed from its session.
+    pub(super) forgotten: Vec<SessionPartitionKey>,
     /// Whether the request has added partitions to a session.
     has_added_partitions: bool,
 }
@@ -125,6 +134,8 @@ struct CachedPartition {
     /// The offsets in the last response. `None` before the first response and after an
     /// error.
     reported: Option<ReportedOffsets>,
+    /// The partition's place in the order of reads. Lower ranks are served first.
+    rank: u64,
 }
 
 /// The cached partitions of one consumer that fetches incrementally.
@@ -135,9 +146,9 @@ struct FetchSession {
     next_epoch: i32,
     partitions: BTreeMap<SessionPartitionKey, CachedPartition>,
     last_used: Monotonic,
-    /// The partition after the last one that returned records. The next read starts there, so that
-    /// one busy partition does not fill every response.
-    first_to_read: Option<SessionPartitionKey>,
+    /// The highest rank of a partition. One that returns records gets the next, so that busy
+    /// partitions don't fill every response.
+    last_rank: u64,
 }
 
 /// An amount of space in the session cache, as numbers of sessions and partitions.
@@ -186,8 +197,45 @@ impl FetchSessionCache {
         Ok(FetchSessionPlan {
             mode: id.map_or(SessionMode::Sessionless, |id| SessionMode::New { id }),
             partitions: request.partitions,
+            forgotten: Vec::new(),
             has_added_partitions: id.is_some(),
         })
+    }
+
+    /// Completes an incremental plan with the partitions of its session that have not changed.
+    ///
+    /// # Errors
+    /// `NotFound` if the session was closed since the plan was made.
+    pub(super) fn list_all(&self, plan: &mut FetchSessionPlan) -> Result<(), FetchSessionError> {
+        if let SessionMode::Incremental { id } = plan.mode {
+            let session = self.sessions.get(&id).ok_or(FetchSessionError::NotFound)?;
+            plan.partitions = session.partitions_in_read_order();
+        }
+        Ok(())
+    }
+
+    /// Returns the ids of a session's topics. `None` if there is no such session, or if it
+    /// identifies its topics by name.
+    pub(super) fn topic_ids(&self, id: i32) -> Option<Vec<TopicId>> {
+        let partitions = &self.sessions.get(&id)?.partitions;
+        let mut topics = Vec::new();
+        let mut next = partitions.keys().next();
+
+        // Jump over each topic's partitions, so that they cost nothing.
+        while let Some(key) = next {
+            let SessionTopic::Id(topic) = key.topic else {
+                return None;
+            };
+            topics.push(topic);
+
+            let last_of_topic = SessionPartitionKey {
+                topic: SessionTopic::Id(topic),
+                partition: PartitionIndex(i32::MAX),
+            };
+            let later = (Bound::Excluded(last_of_topic), Bound::Unbounded);
+            next = partitions.range(later).next().map(|(key, _)| key);
+        }
+        Some(topics)
     }
 
     /// Closes the session if the request has added partitions to it, and any partition is refused
@@ -229,22 +277,16 @@ impl FetchSessionCache {
         {
             return None;
         }
-        let cached = |params| CachedPartition {
-            params,
-            reported: None,
-        };
-        let partitions: BTreeMap<SessionPartitionKey, CachedPartition> = requested
-            .iter()
-            .map(|(key, params)| (key.clone(), cached(*params)))
-            .collect_tree();
-        self.partition_count += partitions.len();
-        let session = FetchSession {
+
+        let mut session = FetchSession {
             owner: request.owner.clone(),
             next_epoch: 1,
-            partitions,
+            partitions: BTreeMap::new(),
             last_used: now,
-            first_to_read: None,
+            last_rank: 0,
         };
+        session.update(requested);
+        self.partition_count += session.partitions.len();
         self.sessions.insert(id, session);
         Some(id)
     }
@@ -310,7 +352,7 @@ impl FetchSessionCache {
         }
     }
 
-    /// Applies an incremental request to its session, and returns all partitions of the session.
+    /// Applies an incremental request to its session, and returns what it has changed.
     fn plan_incremental(
         &mut self,
         request: FetchSessionRequest,
@@ -328,26 +370,28 @@ impl FetchSessionCache {
             return Err(FetchSessionError::TopicIdMismatch);
         }
         let count_before = session.partitions.len();
-        session.update(request.partitions);
+        session.update(&request.partitions);
         let has_added = session.partitions.len() > count_before;
         for key in &request.forgotten {
             session.partitions.remove(key);
         }
         session.last_used = now;
-        // The epoch wraps to 1, because 0 would open a new session.
-        session.next_epoch = session.next_epoch.checked_add(1).unwrap_or(1);
-        let parts = session.partitions_in_read_order();
+        session.next_epoch = next_epoch(session.next_epoch);
         let count_after = session.partitions.len();
         self.partition_count = self.partition_count - count_before + count_after;
+
         // Close a session that is empty or has outgrown the cache. The client learns of that from a
         // full response with session id 0.
         if count_after == 0
             || has_added && !self.evict_until_fits(&request.owner, CacheUsage::default(), now)
         {
+            // The eviction has spared this session, because it was just used.
+            let partitions = self.sessions[&request.session_id].partitions_in_read_order();
             self.remove(request.session_id);
             return Ok(FetchSessionPlan {
                 mode: SessionMode::Sessionless,
-                partitions: parts,
+                partitions,
+                forgotten: Vec::new(),
                 has_added_partitions: false,
             });
         }
@@ -355,7 +399,8 @@ impl FetchSessionCache {
             mode: SessionMode::Incremental {
                 id: request.session_id,
             },
-            partitions: parts,
+            partitions: request.partitions,
+            forgotten: request.forgotten,
             has_added_partitions: has_added,
         })
     }
@@ -383,15 +428,17 @@ impl FetchSessionCache {
         let has_changed = reported.is_none() || cached.reported != reported || has_records;
         cached.reported = reported;
         if has_records {
-            let after = (Bound::Excluded(key), Bound::Unbounded);
-            let next = session
-                .partitions
-                .range::<SessionPartitionKey, _>(after)
-                .next();
-            session.first_to_read = next.map(|(key, _)| key.clone());
+            session.last_rank += 1;
+            cached.rank = session.last_rank;
         }
         is_full || has_changed
     }
+}
+
+/// Returns the epoch of the request that follows the one with `epoch` in its session.
+pub(super) fn next_epoch(epoch: i32) -> i32 {
+    // The epoch wraps to 1, because 0 would open a new session.
+    epoch.checked_add(1).unwrap_or(1)
 }
 
 impl FetchSession {
@@ -407,12 +454,14 @@ impl FetchSession {
             .all(|key| by_id(key) == uses_ids)
     }
 
-    /// Adds partitions to the session, or replaces their fetch parameters.
-    fn update(&mut self, partitions: Vec<(SessionPartitionKey, PartitionFetchParams)>) {
-        for (key, params) in partitions {
+    /// Adds partitions to the end of the session's order, or replaces their fetch parameters.
+    fn update(&mut self, partitions: &[(SessionPartitionKey, PartitionFetchParams)]) {
+        for (key, params) in partitions.iter().cloned() {
+            self.last_rank += 1;
             let cached = CachedPartition {
                 params,
                 reported: None,
+                rank: self.last_rank,
             };
             self.partitions
                 .entry(key)
@@ -421,20 +470,15 @@ impl FetchSession {
         }
     }
 
-    /// Returns all partitions in round-robin order, starting after the last one that returned
-    /// records.
+    /// Returns all partitions, beginning with those that have gone without records for longest.
     fn partitions_in_read_order(&self) -> Vec<(SessionPartitionKey, PartitionFetchParams)> {
-        let to_owned =
-            |(key, cached): (&SessionPartitionKey, &CachedPartition)| (key.clone(), cached.params);
-        match &self.first_to_read {
-            None => self.partitions.iter().map(to_owned).collect(),
-            Some(first) => {
-                let tail = self.partitions.range(first..);
-                tail.chain(self.partitions.range(..first))
-                    .map(to_owned)
-                    .collect()
-            }
-        }
+        let mut ranked: Vec<_> = self.partitions.iter().collect();
+        ranked.sort_unstable_by_key(|(_, cached)| cached.rank);
+
+        let ranked = ranked.into_iter();
+        ranked
+            .map(|(key, cached)| (key.clone(), cached.params))
+            .collect()
     }
 }
 

@@ -57,10 +57,12 @@ fn open_session() -> (FetchSessionCache, i32) {
 #[test]
 fn an_increment_holds_what_changed() {
     let (mut sessions, id) = open_session();
-    let plan = sessions
+    let mut plan = sessions
         .plan_fetch(session_request(id, 1, vec![fetch_at(1, 9)]), NOW, 0)
         .unwrap();
     assert_eq!(plan.mode, SessionMode::Incremental { id });
+    assert_eq!(plan.partitions, [fetch_at(1, 9)]);
+    sessions.list_all(&mut plan).unwrap();
     assert_eq!(
         plan.partitions,
         [fetch_at(0, 0), fetch_at(1, 9), fetch_at(2, 0)]
@@ -83,7 +85,9 @@ fn a_forgotten_partition_is_not_read_and_a_new_one_is_reported_once() {
         forgotten: vec![key(0), key(1)],
         ..session_request(id, 1, vec![fetch_at(8, 4)])
     };
-    let plan = sessions.plan_fetch(request, NOW, 0).unwrap();
+    let mut plan = sessions.plan_fetch(request, NOW, 0).unwrap();
+    assert_eq!(plan.forgotten, [key(0), key(1)]);
+    sessions.list_all(&mut plan).unwrap();
     assert_eq!(plan.partitions, [fetch_at(2, 0), fetch_at(8, 4)]);
     assert!(sessions.record_result(plan.mode, &key(8), reported_offsets(0), false));
     assert!(!sessions.record_result(plan.mode, &key(8), reported_offsets(0), false));
@@ -97,13 +101,31 @@ fn a_partition_that_had_records_is_read_last() {
         .plan_fetch(session_request(id, 1, vec![]), NOW, 0)
         .unwrap();
     sessions.record_result(plan.mode, &key(1), reported_offsets(1), true);
-    let plan = sessions
+    let mut plan = sessions
         .plan_fetch(session_request(id, 2, vec![]), NOW, 0)
         .unwrap();
+    sessions.list_all(&mut plan).unwrap();
     assert_eq!(
         plan.partitions,
-        [fetch_at(2, 0), fetch_at(0, 0), fetch_at(1, 0)]
+        [fetch_at(0, 0), fetch_at(2, 0), fetch_at(1, 0)]
     );
+}
+
+#[test]
+fn a_session_lists_each_of_its_topics_once() {
+    let (mut sessions, id) = open_session();
+    let other = TopicId([9; 16]);
+    let added = [0, i32::MAX].map(|partition| {
+        let (mut key, params) = fetch_at(partition, 0);
+        key.topic = SessionTopic::Id(other);
+        (key, params)
+    });
+    sessions
+        .plan_fetch(session_request(id, 1, added.to_vec()), NOW, 0)
+        .unwrap();
+
+    assert_eq!(sessions.topic_ids(id), Some(vec![TopicId([7; 16]), other]));
+    assert_eq!(sessions.topic_ids(id + 1), None);
 }
 
 #[test]

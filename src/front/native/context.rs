@@ -9,8 +9,8 @@ use corelog_wire::native::Outbound;
 use super::commit_order::CommitOrder;
 use super::route_cache::RouteCache;
 use crate::access::AccessControl;
-use crate::connection::{ApiId, CheckLender, ClientSession, RequestMeter};
-use crate::operation::{LivenessProbe, ReadResources};
+use crate::connection::{ApiId, CheckLender, RequestMeter};
+use crate::operation::LivenessProbe;
 use crate::quota::QuotaLedger;
 
 /// The advertised address of this node's native listener, which has one port per core.
@@ -68,13 +68,5 @@ impl NativeContext {
     pub(super) fn count_outcome(&self, message: &impl Outbound) {
         let (api, code) = message.api_and_error();
         self.meter.count_error(ApiId::native(api.number()), code);
-    }
-
-    /// Returns the broker and the memory pool with which this session reads records.
-    pub(super) fn read_memory<'a>(&'a self, session: &'a ClientSession) -> ReadResources<'a> {
-        ReadResources {
-            broker: &self.broker,
-            record_memory: &session.pools().records,
-        }
     }
 }

@@ -14,8 +14,8 @@ const SUBSCRIPTIONS_MAX: usize = 64;
 /// memory.
 const PRIVATE_PARTITIONS_MAX: u64 = 256;
 /// The memory of one subscribed partition during a read: its index, the request to its core, and
-/// the result.
-const PARTITION_BYTES: u64 = 256;
+/// the result. Between two reads it holds a part of the watch, which takes the rest from the pool.
+pub(super) const PARTITION_BYTES: u64 = 256;
 
 /// The open subscriptions and watches of one connection, and their memory budget. Clones share the
 /// table.

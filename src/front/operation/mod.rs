@@ -39,6 +39,6 @@ pub(crate) use elections::{
 pub use error::{broker_error_code, config_source_id, coordinator_error_code};
 pub use metric_labels::{api_name, error_name};
 pub use mutations::{MutationCharge, OverQuotaPolicy, PartitionMutation};
-pub(crate) use read::{FetchOperation, FetchWaitLimit, ReadResources, is_empty_during_download};
+pub(crate) use read::{FetchResults, FetchWaitLimit, FullFetch, count_delivered, fetch_under_acls};
 pub(crate) use throttle::{ConnectionThrottle, SubscriptionPacer};
 pub use time_slice::TimeSlice;

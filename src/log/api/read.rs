@@ -34,8 +34,18 @@ impl Log {
     pub fn estimate_bytes(&self, group: GroupId, offsets: Range<Offset>) -> u64 {
         self.with(|core| {
             core.groups.get(&group).map_or(0, |state| {
-                estimate_bytes_from(state, offsets.start)
-                    .saturating_sub(estimate_bytes_from(state, offsets.end))
+                estimate_bytes_from(state, offsets.start, u64::MAX)
+                    .saturating_sub(estimate_bytes_from(state, offsets.end, u64::MAX))
+            })
+        })
+    }
+
+    /// Estimates the size of the committed batches from `offset` on, up to `bytes_max`. Its cost
+    /// doesn't grow with the segments beyond that size.
+    pub fn estimate_bytes_from(&self, group: GroupId, offset: Offset, bytes_max: u64) -> u64 {
+        self.with(|core| {
+            core.groups.get(&group).map_or(0, |state| {
+                estimate_bytes_from(state, offset, bytes_max).min(bytes_max)
             })
         })
     }

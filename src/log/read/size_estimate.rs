@@ -6,14 +6,15 @@ use corelog_base::Offset;
 
 use crate::state::group::GroupState;
 
-/// Estimates the size of the committed batches from `offset` on.
-pub(crate) fn estimate_bytes_from(state: &GroupState, offset: Offset) -> u64 {
+/// Estimates the size of the committed batches from `offset` on. Visits no further segment once the
+/// estimate has reached `bytes_max`.
+pub(crate) fn estimate_bytes_from(state: &GroupState, offset: Offset, bytes_max: u64) -> u64 {
     let mut end = state.settled.next_offset;
     let last_committed = state.tail.get(state.tail_index(state.committed));
     let committed_end = last_committed.map_or(end, |last| last.entry.next_offset);
     let mut bytes = share_from(offset, end..committed_end, state.settleable_bytes);
     for segment in state.segments.list().iter().rev() {
-        if end <= offset {
+        if end <= offset || bytes >= bytes_max {
             break;
         }
         let mut offsets = segment.base_offset..end;

@@ -46,6 +46,7 @@ const GENERAL_METRICS: &[CoreMetric] = &[
     metric!(counter "produced_batches_total", "Batches proposed", |stats| stats.broker.shard.produced_batches),
     metric!(counter "produced_bytes_total", "Bytes of batches proposed", |stats| stats.broker.shard.produced_bytes),
     metric!(counter "fetched_bytes_total", "Bytes given to fetches", |stats| stats.broker.shard.fetched_bytes),
+    metric!(counter "mesh_messages_total", "Messages that the broker sent to other cores", |stats| stats.broker.mesh_messages),
     metric!(counter "elections_total", "Leaderships won", |stats| stats.broker.shard.elections),
     metric!(counter "journal_frames_total", "Journal frames written", |stats| stats.broker.log.frames_written),
     metric!(counter "journal_bytes_total", "Journal bytes written", |stats| stats.broker.log.journal_bytes_written),

@@ -14,7 +14,7 @@ use crate::repair::{batches, blocks, kept_logs, scrub, segments, snapshot};
 use crate::replica::handle_producer_ids_result;
 use crate::replication::catch_up;
 use crate::step::job::{DurableReply, FlushAndReplyJob, Job, SyncProducerIdsJob};
-use crate::step::message::{ShardFetchReply, ShardReply};
+use crate::step::message::ShardReply;
 use crate::{Error, Outcomes, Result};
 
 /// The maximum number of concurrent disk reads per core for other replicas: for catch-up, snapshots
@@ -60,17 +60,10 @@ pub(crate) fn spawn(core: &Rc<Core>, job: Job) {
 /// Drops a job during shutdown, and sends a failure to the request that waits for it, if any.
 fn refuse_job(core: &Core, job: Job) {
     let (reply_to, reply) = match job {
-        Job::Fetch(job) => {
-            let outcomes = stopping_outcomes(job.items.len());
-            let armed = job.has_watch;
-            (
-                job.reply_to,
-                ShardReply::Fetch(ShardFetchReply {
-                    outcomes,
-                    has_watch: armed,
-                }),
-            )
-        }
+        Job::Fetch(job) => (
+            job.reply_to,
+            ShardReply::Fetch(stopping_outcomes(job.parts.len())),
+        ),
         Job::ListOffsets(job) => (
             job.reply_to,
             ShardReply::ListOffsets(stopping_outcomes(job.lookups.len())),

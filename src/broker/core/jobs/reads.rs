@@ -12,9 +12,9 @@ use crate::api::{FetchedPartition, Isolation, OffsetLookupResult};
 use crate::core::core::Core;
 use crate::core::tier::time_search::TimeSearch;
 use crate::replica::PartitionReadOptions;
-use crate::shard::{Shard, requests};
+use crate::shard::{Shard, fetches, requests};
 use crate::step::job::{FetchJob, ListOffsetsJob, OffsetLookup, PartitionRead};
-use crate::step::message::{ReplyTo, ShardFetchReply, ShardReply};
+use crate::step::message::{ReplyTo, ShardReply};
 use crate::util::fair_semaphore::FairPermit;
 use crate::{Error, Result};
 
@@ -26,39 +26,15 @@ pub(crate) const DISK_TURNS: u64 = 32;
 
 /// Reads the partitions of a fetch that need the disk, and sends the reply.
 pub(super) async fn run_fetch(core: &Rc<Core>, mut job: FetchJob) {
-    let mut outcomes = Vec::new();
-    for (item, part) in job.items.iter().zip(std::mem::take(&mut job.parts)) {
-        outcomes.push(complete_read(core, &job, item, part).await);
+    let parts = std::mem::take(&mut job.parts);
+    let mut outcomes = Vec::with_capacity(parts.len());
+    for (read, part) in job.request.reads.iter().zip(parts) {
+        let outcome = complete_read(core, &job, &read.item, part).await;
+        let add_backlog = |shard: &mut Shard| fetches::with_backlog(shard, &read.item, outcome);
+        outcomes.push(core.shard.with(add_backlog));
     }
-    // Some partitions were skipped to leave space for the disk reads. Those reads may have returned
-    // nothing, after compaction or an error. Then read the skipped partitions now, or they would
-    // starve.
-    let has_batches = |outcome: &Result<FetchedPartition>| {
-        let fetched = outcome.as_ref();
-        fetched.is_ok_and(|fetched| !fetched.batches.is_empty())
-    };
-    let mut is_empty = !outcomes.iter().any(has_batches);
-    for (item, outcome) in job.items.iter().zip(&mut outcomes) {
-        if is_empty && outcome.as_ref().is_ok_and(|fetched| fetched.has_more) {
-            let options = PartitionReadOptions {
-                source: job.source,
-                isolation: job.isolation,
-                bytes_max: job.bytes_max,
-                min_one_batch: true,
-            };
-            let read = |shard: &mut Shard| requests::read_partition(shard, item, options);
-            *outcome = complete_read(core, &job, item, core.shard.with(read)).await;
-            is_empty = !has_batches(outcome);
-        }
-    }
-    let armed = job.has_watch;
-    core.deliver_reply(
-        job.reply_to,
-        ShardReply::Fetch(ShardFetchReply {
-            outcomes,
-            has_watch: armed,
-        }),
-    );
+
+    core.deliver_reply(job.reply_to, ShardReply::Fetch(outcomes));
 }
 
 /// Completes the fetch of one partition. Repeats it from the bucket if the local start has
@@ -81,24 +57,21 @@ async fn complete_read(
             offset: plan.from,
             ..*item
         };
-        let outcome = read_partition(core, job.reply_to, &local_item, job.isolation, part).await;
+        let isolation = job.request.isolation;
+        let outcome = read_partition(core, job.reply_to, &local_item, isolation, part).await;
+
         let options = PartitionReadOptions {
-            source: job.source,
-            isolation: job.isolation,
-            bytes_max: u64::from(plan.bytes_max),
+            source: job.request.source,
+            isolation,
             min_one_batch: plan.at_least_one,
         };
         let repeated = core.shard.with(|shard| {
             let is_overtaken = shard.reader(item.group).ok()?.is_only_in_bucket(plan.from);
-            is_overtaken.then(|| requests::read_partition(shard, item, options))
+            is_overtaken.then(|| fetches::read_partition(shard, item, options))
         });
         match repeated {
             Some(repeated) => part = repeated,
             None => return outcome,
-        }
-        if let PartitionRead::Done(Ok(fetched)) = &mut part {
-            // Without a watch, the end of the download would wake nobody. So end the wait now.
-            fetched.has_more |= fetched.is_downloading() && !job.has_watch;
         }
     }
 }

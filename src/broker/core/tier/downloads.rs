@@ -50,7 +50,7 @@ async fn run_download(core: Rc<Core>, download: Download) {
                 .tier_cache()
                 .finish(download, end, outcome, core.rt.now())
             {
-                shard.wake_fetches(download.source.group, effects);
+                shard.end_watches(download.source.group, effects);
             }
         });
     };

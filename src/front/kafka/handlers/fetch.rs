@@ -1,13 +1,13 @@
 //! Fetch: returns the records of all requested partitions, or of those in a session that have
 //! changed.
 
-use std::future::pending;
+use std::iter::repeat;
 use std::time::Duration;
 
 use bytes::Bytes;
-use corelog_base::{LeaderEpoch, NodeId, Offset, PartitionIndex, Principal, TopicId};
+use corelog_base::{LeaderEpoch, Monotonic, NodeId, Offset, PartitionIndex, Principal, TopicId};
 use corelog_broker::{
-    Error, FetchPart, FetchSource, FetchedPartition, Isolation, Outcomes, PartitionKey,
+    Error, FetchOptions, FetchPart, FetchSource, FetchedPartition, Isolation, PartitionKey,
 };
 use corelog_record::{Codec, iter_batches};
 use corelog_rt::Credit;
@@ -15,20 +15,19 @@ use corelog_wire::kafka::{
     self, AbortedTransaction, Array, ErrorCode, FetchResponse, FetchableTopicResponse,
     LeaderIdAndEpoch, PartitionData, Records,
 };
-use futures_lite::future::or;
 
 use super::super::call::{KafkaCall, MalformedRequest};
 use super::super::context::KafkaContext;
 use super::super::error::{broker_error_code, session_error_code};
 use super::super::fetch_sessions::{
-    FetchSessionPlan, FetchSessionRequest, PartitionFetchParams, ReportedOffsets,
-    SessionPartitionKey, SessionTopic,
+    FetchSessionError, FetchSessionPlan, FetchSessionRequest, PartitionFetchParams,
+    ReportedOffsets, SessionPartitionKey, SessionTopic, next_epoch,
 };
 use super::nearest_replica::{ReplicaRedirect, find_redirects, keep_tiered_reads_at_leader};
 use super::produce_response::{leader_hint, leader_hint_from_error};
-use crate::connection::{Reply, Started, Task};
+use crate::connection::{KeptFetcher, Reply, SessionPosition, Started, Task};
 use crate::operation::{
-    AccessDenied, FetchOperation, FetchWaitLimit, ReadResources, is_empty_during_download,
+    AccessDenied, FetchResults, FetchWaitLimit, FullFetch, count_delivered, fetch_under_acls,
 };
 
 /// The first version that identifies topics by id.
@@ -56,119 +55,227 @@ async fn handle(call: &KafkaCall, request_credit: Credit) -> Result<Reply, Malfo
     let context = &call.context;
     let rt = context.broker.runtime();
     let now = rt.now();
-    let random = rt.random();
+
     let owner = context
         .access
         .is_enforced()
         .then(|| call.session.principal());
     let session_request = to_session_request(&request, call.version, owner);
-    let mut plan = match context
+    let plan = context
         .fetch_sessions
-        .with(|sessions| sessions.plan_fetch(session_request, now, random))
-    {
+        .with(|sessions| sessions.plan_fetch(session_request, now, rt.random()));
+    let plan = match plan {
         Ok(plan) => plan,
-        Err(error) => {
-            return Ok(call.reply(&FetchResponse {
-                error_code: session_error_code(error),
-                ..Default::default()
-            }));
-        }
+        Err(error) => return Ok(session_error_reply(call, error)),
     };
-    let mut read = to_operation(call, &request, &mut plan);
-    let mut redirects = find_redirects(&context.broker, request.rack_id, &read.parts);
-    let is_immediate = read.is_immediate();
-    let requested_wait = read.wait_max;
-    let was_redirected = redirects.iter().any(Option::is_some);
-    if was_redirected {
-        // Respond at once, so that the consumer can switch to the other replica.
-        read.wait_max = Duration::ZERO;
-    }
+
     let wait_limit = FetchWaitLimit::for_request(call.body().len() as u64, request_credit);
-    let resources = ReadResources {
-        broker: &context.broker,
-        record_memory: &call.session.pools().records,
+    let options = to_options(call, &request, &wait_limit);
+    let mut fetch = KafkaFetch {
+        call,
+        request: &request,
+        plan,
+        options,
+        deadline: now + options.wait_max,
+        wait_limit,
+        kept: call.session.fetcher().take_with_session(&context.broker),
     };
-    let deadline = now + read.wait_max.min(wait_limit.wait_max);
-    let (mut outcomes, mut credit) =
-        read_until_interrupted(call, &mut read, &resources, wait_limit.wait_max).await;
-    if !request.rack_id.is_empty() {
-        keep_tiered_reads_at_leader(&context.broker, &read.parts, &outcomes, &mut redirects);
-    }
-    if (is_immediate || was_redirected)
-        && is_empty_during_download(&outcomes)
-        && redirects.iter().all(Option::is_none)
-    {
-        drop(credit);
-        read.wait_max = requested_wait;
-        let limit = wait_limit.wait_max;
-        (outcomes, credit) = if is_immediate {
-            Box::pin(read.wait_for_downloads(&call.authorizer(), &resources, limit)).await
-        } else {
-            Box::pin(read_until_interrupted(call, &mut read, &resources, limit)).await
+
+    let reply = match fetch.read_changes().await {
+        Some(reply) => reply,
+        None => fetch.read_all().await,
+    };
+    let pool = &call.session.pools().streams;
+    call.session.fetcher().keep(fetch.kept, pool);
+    Ok(reply)
+}
+
+/// A Fetch request that has been applied to its session.
+struct KafkaFetch<'a> {
+    call: &'a KafkaCall,
+    request: &'a kafka::FetchRequest<'a>,
+    plan: FetchSessionPlan,
+    options: FetchOptions,
+    /// The time at which the wait for records ends.
+    deadline: Monotonic,
+    wait_limit: FetchWaitLimit,
+    kept: KeptFetcher,
+}
+
+impl KafkaFetch<'_> {
+    /// Serves an incremental request without visiting the partitions that have not changed.
+    ///
+    /// That needs a fetcher that has served the session's previous request. Returns `None` without
+    /// one, and after any error. [`KafkaFetch::read_all`] then serves the request.
+    async fn read_changes(&mut self) -> Option<Reply> {
+        let position = SessionPosition {
+            id: self.plan.mode.incremental_id()?,
+            next_epoch: self.request.session_epoch,
         };
+        if self.kept.session.take() != Some(position) || !self.can_skip_unchanged() {
+            return None;
+        }
+
+        // Every request checks all topics of its session, so a session can't outlive an ACL.
+        let call = self.call;
+        let broker = &call.context.broker;
+        let authorizer = call.authorizer();
+        let sessions = &call.context.fetch_sessions;
+        for topic in sessions.with(|sessions| sessions.topic_ids(position.id))? {
+            let exists = broker.image(|image| image.topic(topic).is_some());
+            if !exists || authorizer.authorize_topic_id(topic).is_err() {
+                return None;
+            }
+        }
+
+        let fetcher = &mut self.kept.fetcher;
+        for (key, params) in &self.plan.partitions {
+            let part = resolve_partition(&call.context, key, params).ok()?;
+            fetcher.update(part).ok()?;
+        }
+        let forgotten = self.plan.forgotten.iter();
+        let forgotten = forgotten.filter_map(|key| resolve_key(&call.context, key).ok());
+        fetcher.remove(forgotten).ok()?;
+
+        let urgent = call.session.urgent_requests().wait_for_any();
+        let fetched = fetch_under_acls(fetcher, self.options, &authorizer, urgent).await;
+        let (parts, outcomes) = fetcher.take_changed();
+        let Ok(credit) = fetched else {
+            self.options.wait_max = Duration::ZERO;
+            return None;
+        };
+        if outcomes.iter().any(Result::is_err) {
+            self.options.wait_max = self.deadline.since(broker.runtime().now());
+            return None;
+        }
+
+        self.plan.partitions = parts.iter().map(to_session_partition).collect();
+        let parts: Vec<_> = parts.into_iter().map(Ok).collect();
+        count_delivered(broker, &parts, &outcomes);
+        Some(self.respond(&parts, FetchResults { outcomes, credit }, Vec::new()))
     }
-    let time_left = || deadline.since(rt.now());
-    read.retry_leaderless(&context.broker, &mut outcomes, time_left)
-        .await;
-    drop(wait_limit);
-    let results = outcomes.into_iter().zip(redirects).zip(&read.parts);
-    let results = results.map(|((outcome, redirect), part)| {
-        PartitionFetchResult::new(context, part, outcome, redirect)
-    });
-    let reply = build_response(call, &plan, results.collect(), read.isolation);
-    Ok(match credit {
-        Some(credit) => reply.holding(credit),
-        None => reply,
+
+    /// Serves the request from the list of all its partitions, or of all in its session.
+    async fn read_all(&mut self) -> Reply {
+        let call = self.call;
+        let broker = &call.context.broker;
+        self.kept.session = None;
+        let sessions = &call.context.fetch_sessions;
+        if let Err(error) = sessions.with(|sessions| sessions.list_all(&mut self.plan)) {
+            return session_error_reply(call, error);
+        }
+
+        let mut read = FullFetch {
+            parts: authorize_partitions(call, self.request, &mut self.plan),
+            options: self.options,
+        };
+        let mut redirects = find_redirects(broker, self.request.rack_id, &read.parts);
+        let was_redirected = redirects.iter().any(Option::is_some);
+        if was_redirected {
+            // Respond at once, so that the consumer can switch to the other replica.
+            read.options.wait_max = Duration::ZERO;
+        }
+
+        let authorizer = call.authorizer();
+        let fetcher = &mut self.kept.fetcher;
+        let urgent = || call.session.urgent_requests().wait_for_any();
+        let mut results = read.run(fetcher, &authorizer, urgent).await;
+        if !self.request.rack_id.is_empty() {
+            keep_tiered_reads_at_leader(broker, &read.parts, &results.outcomes, &mut redirects);
+        }
+
+        let is_immediate = self.request.max_wait_ms <= 0 || self.request.min_bytes <= 0;
+        if (is_immediate || was_redirected)
+            && results.is_empty_during_download()
+            && redirects.iter().all(Option::is_none)
+        {
+            drop(results);
+            read.options.wait_max = self.options.wait_max;
+            results = if is_immediate {
+                Box::pin(read.wait_for_downloads(fetcher, &authorizer, &self.wait_limit)).await
+            } else {
+                Box::pin(read.run(fetcher, &authorizer, urgent)).await
+            };
+        }
+
+        let has_failed = results.outcomes.iter().any(Result::is_err);
+        let time_left = || self.deadline.since(broker.runtime().now());
+        read.retry_leaderless(broker, &mut results.outcomes, time_left)
+            .await;
+
+        let reply = self.respond(&read.parts, results, redirects);
+        if has_failed {
+            self.kept.session = None;
+        }
+        reply
+    }
+
+    /// Whether a partition's watch reports all that the response says about it.
+    ///
+    /// An immediate fetch reads all partitions anyway. Redirects to a rack depend on the ISR, and a
+    /// replica needs a permission on the cluster.
+    fn can_skip_unchanged(&self) -> bool {
+        !self.options.is_immediate()
+            && self.request.rack_id.is_empty()
+            && !is_from_replica(self.request, self.call.version)
+    }
+
+    /// Builds the response for the plan's partitions, and records that the fetcher has served it.
+    /// `redirects` is empty if the consumer names no rack.
+    fn respond(
+        &mut self,
+        parts: &[Result<FetchPart, Error>],
+        results: FetchResults,
+        redirects: Vec<Option<ReplicaRedirect>>,
+    ) -> Reply {
+        self.kept.session = self.plan.mode.incremental_id().map(|id| SessionPosition {
+            id,
+            next_epoch: next_epoch(self.request.session_epoch),
+        });
+
+        let redirects = redirects.into_iter().chain(repeat(None));
+        let partitions = results.outcomes.into_iter().zip(redirects).zip(parts);
+        let partitions = partitions.map(|((outcome, redirect), part)| {
+            PartitionFetchResult::new(&self.call.context, part, outcome, redirect)
+        });
+        let isolation = self.options.isolation;
+        let reply = build_response(self.call, &self.plan, partitions.collect(), isolation);
+
+        match results.credit {
+            Some(credit) => reply.holding(credit),
+            None => reply,
+        }
+    }
+}
+
+fn session_error_reply(call: &KafkaCall, error: FetchSessionError) -> Reply {
+    call.reply(&FetchResponse {
+        error_code: session_error_code(error),
+        ..Default::default()
     })
 }
 
-/// Builds the read of the plan's partitions, within the limits of the request and of its quota.
-fn to_operation(
+/// Returns the request's options, within the limits of its wait and of its quota.
+fn to_options(
     call: &KafkaCall,
     request: &kafka::FetchRequest<'_>,
-    plan: &mut FetchSessionPlan,
-) -> FetchOperation {
-    let quota_bytes = call.session.account().fetch_bytes_max();
-    FetchOperation {
+    wait_limit: &FetchWaitLimit,
+) -> FetchOptions {
+    let wait_max = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
+    let bytes_max = u64::try_from(request.max_bytes).unwrap_or(0);
+    FetchOptions {
         source: read_source(request, call.version),
         isolation: isolation_from_wire(request.isolation_level),
-        parts: authorize_partitions(call, request, plan),
-        wait_max: Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)),
+        wait_max: wait_max.min(wait_limit.wait_max),
         bytes_min: u64::try_from(request.min_bytes).unwrap_or(0),
-        bytes_max: u64::try_from(request.max_bytes)
-            .unwrap_or(0)
-            .min(quota_bytes),
+        bytes_max: bytes_max.min(call.session.account().fetch_bytes_max()),
     }
 }
 
-/// Runs the read. Stops waiting for records once an urgent request is queued behind this one.
-async fn read_until_interrupted(
-    call: &KafkaCall,
-    read: &mut FetchOperation,
-    resources: &ReadResources<'_>,
-    wait_limit: Duration,
-) -> (Outcomes<FetchedPartition>, Option<Credit>) {
-    loop {
-        let waits = !read.wait_max.is_zero();
-        let interrupted = async {
-            if waits {
-                call.session.urgent_requests().wait_for_any().await
-            } else {
-                pending().await
-            }
-            None
-        };
-        let completed = async {
-            Some(
-                read.run_authorized(&call.authorizer(), resources, wait_limit)
-                    .await,
-            )
-        };
-        match or(completed, interrupted).await {
-            Some(result) => return result,
-            None => read.wait_max = Duration::ZERO,
-        }
-    }
+/// Whether the client claims to be a replica, or a reverse mirror.
+fn is_from_replica(request: &kafka::FetchRequest<'_>, version: i16) -> bool {
+    request.replica_id.max(request.replica_state.replica_id) >= 0
+        || read_source(request, version) == FetchSource::ReverseMirror
 }
 
 /// Returns which replicas may serve this request.
@@ -305,8 +412,7 @@ fn authorize_partitions(
     plan: &mut FetchSessionPlan,
 ) -> Vec<Result<FetchPart, Error>> {
     let authorizer = call.authorizer();
-    let is_replica = request.replica_id.max(request.replica_state.replica_id) >= 0
-        || read_source(request, call.version) == FetchSource::ReverseMirror;
+    let is_replica = is_from_replica(request, call.version);
     let parts = plan.partitions.iter().map(|(key, params)| {
         let allowed = match &key.topic {
             SessionTopic::Id(id) => authorizer.authorize_topic_id(*id),
@@ -330,13 +436,22 @@ fn authorize_partitions(
     parts
 }
 
-/// Converts a session's partition to the broker's fetch part, and resolves the topic's name to its
-/// id.
+/// Converts a session's partition to the broker's fetch part.
 fn resolve_partition(
     context: &KafkaContext,
     key: &SessionPartitionKey,
     params: &PartitionFetchParams,
 ) -> Result<FetchPart, Error> {
+    Ok(FetchPart {
+        key: resolve_key(context, key)?,
+        offset: params.offset,
+        leader_epoch: params.leader_epoch,
+        bytes_max: u64::from(params.bytes_max),
+    })
+}
+
+/// Converts a session's key to the broker's, and resolves the topic's name to its id.
+fn resolve_key(context: &KafkaContext, key: &SessionPartitionKey) -> Result<PartitionKey, Error> {
     let topic = match &key.topic {
         SessionTopic::Id(id) => *id,
         SessionTopic::Name(name) => context
@@ -344,15 +459,24 @@ fn resolve_partition(
             .image(|image| image.topic_named(name).map(|topic| topic.id))
             .ok_or(Error::UnknownPartition)?,
     };
-    Ok(FetchPart {
-        key: PartitionKey {
-            topic,
-            partition: key.partition,
-        },
-        offset: params.offset,
-        leader_epoch: params.leader_epoch,
-        bytes_max: u64::from(params.bytes_max),
+    Ok(PartitionKey {
+        topic,
+        partition: key.partition,
     })
+}
+
+/// Converts the broker's fetch part to a partition of a session that identifies topics by id.
+fn to_session_partition(part: &FetchPart) -> (SessionPartitionKey, PartitionFetchParams) {
+    let key = SessionPartitionKey {
+        topic: SessionTopic::Id(part.key.topic),
+        partition: part.key.partition,
+    };
+    let params = PartitionFetchParams {
+        offset: part.offset,
+        leader_epoch: part.leader_epoch,
+        bytes_max: u32::try_from(part.bytes_max).unwrap_or(u32::MAX),
+    };
+    (key, params)
 }
 
 /// Builds the Fetch response, and records the reported offsets in the session. An incremental

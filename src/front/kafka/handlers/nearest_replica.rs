@@ -17,12 +17,16 @@ pub(super) enum ReplicaRedirect {
     FromStaleFollower(NodeId),
 }
 
-/// Returns [`find_redirect`] for each part of a fetch.
+/// Returns [`find_redirect`] for each part of a fetch, or nothing if the consumer names no rack.
 pub(super) fn find_redirects(
     broker: &Broker,
     rack: &str,
     parts: &[Result<FetchPart, Error>],
 ) -> Vec<Option<ReplicaRedirect>> {
+    if rack.is_empty() {
+        return Vec::new();
+    }
+
     parts
         .iter()
         .map(|part| find_redirect(broker, rack, part.as_ref().ok()?.key))
@@ -30,11 +34,8 @@ pub(super) fn find_redirects(
 }
 
 /// Returns the replica that a consumer should read from instead, if any. `rack` is the consumer's
-/// rack, and empty if it names none.
+/// rack.
 fn find_redirect(broker: &Broker, rack: &str, key: PartitionKey) -> Option<ReplicaRedirect> {
-    if rack.is_empty() {
-        return None;
-    }
     let route = broker.route(key);
     let is_cut_off = broker.is_cut_off();
     broker.image(|image| {

@@ -1,11 +1,14 @@
 //! ShareFetch: applies a member's acknowledgements, and then acquires records that no other member
 //! holds.
 
+use std::future::pending;
 use std::time::Duration;
 
 use bytes::Bytes;
 use corelog_base::{Monotonic, Offset};
-use corelog_broker::{Error, FetchPart, FetchRequest, FetchSource, FetchedPartition, Isolation};
+use corelog_broker::{
+    Error, FetchOptions, FetchPart, FetchRequest, FetchSource, FetchedPartition, Fetcher, Isolation,
+};
 use corelog_cluster::ShareSettings;
 use corelog_coordinator::shares::{
     AcquireLimitMode, AcquireParams, AcquiredRange, ConnectionId, NextOffsetParams,
@@ -166,7 +169,13 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         budget.bytes_left = budget
             .bytes_left
             .min(call.session.account().fetch_bytes_max());
-        acquire_or_wait(call, budget, request.max_wait_ms, &mut results).await;
+
+        let mut kept = call.session.fetcher().take(&call.context.broker);
+        let fetcher = &mut kept.fetcher;
+        acquire_or_wait(call, fetcher, budget, request.max_wait_ms, &mut results).await;
+        call.session
+            .fetcher()
+            .keep(kept, &call.session.pools().streams);
     }
     let bytes = results
         .iter()
@@ -225,6 +234,7 @@ impl<'a> AcquireBudget<'a> {
 /// ends. Adds the outcomes to `results`.
 async fn acquire_or_wait(
     call: &KafkaCall,
+    fetcher: &mut Fetcher,
     mut budget: AcquireBudget<'_>,
     max_wait_ms: i32,
     results: &mut Vec<(TopicIdPartition, SharePartitionResult)>,
@@ -242,11 +252,13 @@ async fn acquire_or_wait(
         let mut has_result = false;
         let shares = &call.context.share_sessions;
         let partitions = shares.with(|shares| shares.rotate_partitions(budget.member));
+        // A request that doesn't wait must see all that was acknowledged before it.
+        let watching = (!wait.is_zero()).then_some(&*fetcher);
         for partition in partitions {
             if budget.is_exhausted() {
                 break;
             }
-            match acquire_from_partition(call, partition, &mut budget).await {
+            match acquire_from_partition(call, partition, watching, &mut budget).await {
                 Ok(AcquireOutcome::Records(records, acquired)) => {
                     has_result = true;
                     let result = find_or_insert_result(results, partition);
@@ -266,7 +278,7 @@ async fn acquire_or_wait(
         if has_result || rt.now() >= deadline {
             return;
         }
-        wait_for_records(call, &ends, budget.isolation(), deadline).await;
+        wait_for_records(call, fetcher, &ends, budget.isolation(), deadline).await;
     }
 }
 
@@ -292,6 +304,7 @@ fn find_or_insert_result(
 /// [`RELEASE_POLL_INTERVAL`] and not beyond `deadline`.
 async fn wait_for_records(
     call: &KafkaCall,
+    fetcher: &mut Fetcher,
     ends: &[(TopicIdPartition, Offset)],
     isolation: Isolation,
     deadline: Monotonic,
@@ -302,22 +315,21 @@ async fn wait_for_records(
     if ends.is_empty() {
         return rt.sleep(wait_max).await;
     }
-    let parts = ends.iter().map(|(partition, offset)| FetchPart {
-        key: partition_key(*partition),
-        offset: *offset,
-        leader_epoch: None,
-        bytes_max: 1,
-    });
-    let request = FetchRequest {
+    let parts = ends.iter();
+    let parts = parts.map(|(partition, offset)| fetch_part(*partition, *offset, 1));
+    let options = FetchOptions {
         source: FetchSource::Leader,
+        isolation,
         wait_max,
         bytes_min: 1,
         bytes_max: 1,
-        isolation,
-        parts: parts.collect(),
     };
+
     let wait_end = rt.now() + wait_max;
-    let fetched = broker.fetch(request).await;
+    fetcher.assign(parts.map(Ok));
+    fetcher.fetch(options, None, pending()).await;
+    let fetched = fetcher.take_all();
+
     let has_records =
         |part: &Result<FetchedPartition, Error>| part.as_ref().is_ok_and(|f| !f.batches.is_empty());
     // The fetch may have returned early with an error. Sleep, so that the caller doesn't spin.
@@ -327,10 +339,12 @@ async fn wait_for_records(
 }
 
 /// Tries to acquire records of one partition: gets the next available offset from the coordinator,
-/// reads from there, and requests the locks.
+/// reads from there, and requests the locks. The read is skipped if `watching` knows that there are
+/// no records.
 async fn acquire_from_partition(
     call: &KafkaCall,
     partition: TopicIdPartition,
+    watching: Option<&Fetcher>,
     budget: &mut AcquireBudget<'_>,
 ) -> Result<AcquireOutcome, ErrorCode> {
     authorize_existing_partition(call, partition)?;
@@ -352,7 +366,12 @@ async fn acquire_from_partition(
                 continue;
             }
         };
-        let fetched = match read_partition(call, partition, offset, budget).await {
+        let part = fetch_part(partition, offset, budget.bytes_left);
+        if watching.is_some_and(|fetcher| fetcher.is_at_end(part, budget.isolation())) {
+            return Ok(AcquireOutcome::AtEnd(offset));
+        }
+
+        let fetched = match read_partition(call, part, budget.isolation()).await {
             Ok(fetched) => fetched,
             // The records have been deleted. The next attempt reports the log start to the
             // coordinator.
@@ -421,26 +440,28 @@ async fn initialize_start_offset(
         .map(drop)
 }
 
-/// Reads a partition from `offset` up to the remaining byte budget, without waiting.
-async fn read_partition(
-    call: &KafkaCall,
-    partition: TopicIdPartition,
-    offset: Offset,
-    budget: &AcquireBudget<'_>,
-) -> Result<FetchedPartition, Error> {
-    let bytes_max = budget.bytes_left;
-    let part = FetchPart {
+/// Returns the broker's form of a read from `offset`.
+fn fetch_part(partition: TopicIdPartition, offset: Offset, bytes_max: u64) -> FetchPart {
+    FetchPart {
         key: partition_key(partition),
         offset,
         leader_epoch: None,
         bytes_max,
-    };
+    }
+}
+
+/// Reads one partition, without waiting.
+async fn read_partition(
+    call: &KafkaCall,
+    part: FetchPart,
+    isolation: Isolation,
+) -> Result<FetchedPartition, Error> {
     let request = FetchRequest {
         source: FetchSource::Leader,
         wait_max: Duration::ZERO,
         bytes_min: 0,
-        bytes_max,
-        isolation: budget.isolation(),
+        bytes_max: part.bytes_max,
+        isolation,
         parts: vec![part],
     };
     let fetched = call.context.broker.fetch(request).await;

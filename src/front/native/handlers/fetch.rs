@@ -1,11 +1,12 @@
 //! Fetch: returns the available batches, or waits for new ones.
 
+use std::future::pending;
 use std::time::Duration;
 
 use bytes::Bytes;
 use corelog_base::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use corelog_broker::{
-    Error, FetchPart, FetchSource, FetchedPartition, Isolation, Outcomes, PartitionKey,
+    Error, FetchOptions, FetchPart, FetchSource, FetchedPartition, Isolation, PartitionKey,
 };
 use corelog_cluster::QuotaKind;
 use corelog_rt::Credit;
@@ -13,9 +14,7 @@ use corelog_wire::native::{META_BYTES_MAX, v1, v2};
 
 use super::super::call::{MalformedFrame, NativeCall};
 use crate::connection::Reply;
-use crate::operation::{
-    FetchOperation, FetchWaitLimit, broker_error_code, is_empty_during_download,
-};
+use crate::operation::{FetchResults, FetchWaitLimit, FullFetch, broker_error_code};
 
 /// The memory to reserve for a decoded request, as a multiple of its frame's size.
 const DECODED_SIZE_FACTOR: u64 = 4;
@@ -30,19 +29,21 @@ pub(in super::super) async fn handle_v1(call: &NativeCall) -> Result<Reply, Malf
         .await;
     let view = call.view()?;
     let request = view.read::<v1::FetchRequest>()?;
-    let read = FetchOperation {
-        source: FetchSource::Leader,
-        isolation: Isolation::Uncommitted,
+    let read = FullFetch {
         parts: request
             .parts
             .iter()
             .map(|p| Ok(decode_fetch_part(p)))
             .collect(),
-        wait_max: Duration::from_millis(u64::from(request.wait_max_ms.to_native())),
-        bytes_min: u64::from(request.bytes_min.to_native()),
-        bytes_max: u64::from(request.bytes_max.to_native()),
+        options: FetchOptions {
+            source: FetchSource::Leader,
+            isolation: Isolation::Uncommitted,
+            wait_max: Duration::from_millis(u64::from(request.wait_max_ms.to_native())),
+            bytes_min: u64::from(request.bytes_min.to_native()),
+            bytes_max: u64::from(request.bytes_max.to_native()),
+        },
     };
-    let (outcomes, credit) = read_partitions(call, read, credit).await;
+    let FetchResults { outcomes, credit } = read_partitions(call, read, credit).await;
     let mut payload = FetchPayload::default();
     let parts = outcomes.into_iter();
     let parts = parts.map(|outcome| fetched_to_v1(payload.append(outcome)));
@@ -61,19 +62,21 @@ pub(in super::super) async fn handle_v2(call: &NativeCall) -> Result<Reply, Malf
     if request.parts.len() > PARTS_MAX {
         return Err(MalformedFrame::TOO_MANY_PARTS);
     }
-    let read = FetchOperation {
-        source: FetchSource::Leader,
-        isolation: decode_isolation(request.isolation),
+    let read = FullFetch {
         parts: request
             .parts
             .iter()
             .map(|p| Ok(decode_fetch_part(p)))
             .collect(),
-        wait_max: Duration::from_millis(u64::from(request.wait_max_ms.to_native())),
-        bytes_min: u64::from(request.bytes_min.to_native()),
-        bytes_max: u64::from(request.bytes_max.to_native()),
+        options: FetchOptions {
+            source: FetchSource::Leader,
+            isolation: decode_isolation(request.isolation),
+            wait_max: Duration::from_millis(u64::from(request.wait_max_ms.to_native())),
+            bytes_min: u64::from(request.bytes_min.to_native()),
+            bytes_max: u64::from(request.bytes_max.to_native()),
+        },
     };
-    let (outcomes, credit) = read_partitions(call, read, credit).await;
+    let FetchResults { outcomes, credit } = read_partitions(call, read, credit).await;
     let mut payload = FetchPayload::default();
     let parts = outcomes.into_iter().map(|outcome| payload.append(outcome));
     let parts = parts.collect();
@@ -83,34 +86,32 @@ pub(in super::super) async fn handle_v2(call: &NativeCall) -> Result<Reply, Malf
 
 /// Reads the authorized partitions within the client's fetch quota, and charges the quota. Returns
 /// one outcome per partition, and the memory reserved for the records.
-async fn read_partitions(
-    call: &NativeCall,
-    mut read: FetchOperation,
-    work: Credit,
-) -> (Outcomes<FetchedPartition>, Option<Credit>) {
+async fn read_partitions(call: &NativeCall, mut read: FullFetch, work: Credit) -> FetchResults {
     let wait_limit = FetchWaitLimit::for_request(call.frame_bytes(), work);
-    let memory = call.context.read_memory(&call.session);
     let account = call.session.account();
-    read.bytes_max = read.bytes_max.min(account.fetch_bytes_max());
-    let is_immediate = read.is_immediate();
-    let (mut outcomes, mut credit) = read
-        .run_authorized(&call.authorizer(), &memory, wait_limit.wait_max)
-        .await;
-    if is_immediate && is_empty_during_download(&outcomes) {
-        drop(credit);
-        (outcomes, credit) =
-            Box::pin(read.wait_for_downloads(&call.authorizer(), &memory, wait_limit.wait_max))
-                .await;
+    read.options.wait_max = read.options.wait_max.min(wait_limit.wait_max);
+    read.options.bytes_max = read.options.bytes_max.min(account.fetch_bytes_max());
+    let is_immediate = read.options.is_immediate();
+
+    let broker = &call.context.broker;
+    let authorizer = call.authorizer();
+    let mut kept = call.session.fetcher().take(broker);
+    let mut results = read.run(&mut kept.fetcher, &authorizer, pending).await;
+    if is_immediate && results.is_empty_during_download() {
+        drop(results);
+        results =
+            Box::pin(read.wait_for_downloads(&mut kept.fetcher, &authorizer, &wait_limit)).await;
     }
+    call.session
+        .fetcher()
+        .keep(kept, &call.session.pools().streams);
+
     if account.is_limited() {
-        let bytes: u64 = outcomes.iter().flatten().map(FetchedPartition::bytes).sum();
-        account.charge(
-            memory.broker.runtime().now(),
-            QuotaKind::Fetch,
-            bytes as f64,
-        );
+        let fetched = results.outcomes.iter().flatten();
+        let bytes: u64 = fetched.map(FetchedPartition::bytes).sum();
+        account.charge(broker.runtime().now(), QuotaKind::Fetch, bytes as f64);
     }
-    (outcomes, credit)
+    results
 }
 
 /// Attaches the memory reservation, if there is one, to the reply until it is sent.

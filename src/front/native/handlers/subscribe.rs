@@ -4,10 +4,11 @@
 //! A subscription runs in its connection's task, so the wakeup that finds new records also sends
 //! them.
 
+use std::future::pending;
 use std::rc::Rc;
 
 use corelog_base::Offset;
-use corelog_broker::{Error, FetchPart, FetchSource, FetchedPartition, Isolation};
+use corelog_broker::{Error, FetchOptions, FetchPart, FetchSource, FetchedPartition, Isolation};
 use corelog_rt::Credit;
 use corelog_wire::kafka::ErrorCode;
 use corelog_wire::native::v1::{ArchivedFetchPart, CreditRequest, UnsubscribeRequest};
@@ -16,10 +17,13 @@ use futures_lite::future::or;
 
 use super::super::call::{MalformedFrame, NativeCall, authorizer_for, encode_response};
 use super::super::context::NativeContext;
-use super::super::subscriptions::{SubscriptionSlot, SubscriptionTable};
+use super::super::subscriptions::{PARTITION_BYTES, SubscriptionSlot, SubscriptionTable};
 use super::fetch::{FetchPayload, decode_fetch_part, decode_isolation, fetched_to_v1};
-use crate::connection::{ClientSession, OutOfBandReply, PushSender, ResponseFrame};
-use crate::operation::{ConnectionThrottle, FetchOperation, SubscriptionPacer};
+use crate::connection::{ClientSession, FetcherSlot, OutOfBandReply, PushSender, ResponseFrame};
+use crate::operation::{
+    ConnectionThrottle, FetchResults, FullFetch, SubscriptionPacer, count_delivered,
+    fetch_under_acls,
+};
 
 /// The protocol version of a subscription's request and frames.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -89,8 +93,8 @@ pub(in super::super) fn handle_subscribe(
         sender,
         slot,
         version,
+        fetcher: FetcherSlot::new(request.parts.len() as u64 * PARTITION_BYTES),
         request,
-        is_behind: true,
     };
     Ok(OutOfBandReply::Stream(Box::pin(stream.run())))
 }
@@ -176,8 +180,8 @@ struct SubscriptionStream {
     version: SubscribeVersion,
     /// The request's settings, with each partition's offset advanced past the pushed batches.
     request: DecodedSubscribe,
-    /// Whether more records were available than the last frame carried.
-    is_behind: bool,
+    /// The fetcher of the previous read, with its watches.
+    fetcher: FetcherSlot,
 }
 
 /// The event that a subscription handles next.
@@ -285,32 +289,23 @@ impl SubscriptionStream {
         let Some(bytes_max) = or(may_send, keepalive_due).await else {
             return SubscriptionEvent::Keepalive;
         };
-        let read = FetchOperation {
-            source: FetchSource::Leader,
-            isolation: self.request.isolation,
-            parts: self
-                .request
-                .parts
-                .iter()
-                .map(|partition| Ok(partition.part))
-                .collect(),
-            wait_max: self.context.keepalive_interval,
-            bytes_min: 1,
-            // A read of 0 bytes would not wait. The first batch is returned whatever its size.
-            bytes_max: bytes_max.min(self.slot.control.credit_bytes()).max(1),
+
+        let parts = self.request.parts.iter();
+        let read = FullFetch {
+            parts: parts.map(|partition| Ok(partition.part)).collect(),
+            options: FetchOptions {
+                source: FetchSource::Leader,
+                isolation: self.request.isolation,
+                wait_max: self.context.keepalive_interval,
+                bytes_min: 1,
+                // A read of 0 bytes would not wait. The first batch is returned whatever its size.
+                bytes_max: bytes_max.min(self.slot.control.credit_bytes()).max(1),
+            },
         };
-        let memory = self.context.read_memory(&self.session);
-        let (mut outcomes, credit) = if self.is_behind {
-            read.run(&memory, self.context.keepalive_interval).await
-        } else {
-            read.wait_then_read(&memory, self.context.keepalive_interval)
-                .await
+        let Some(FetchResults { outcomes, credit }) = self.fetch(&read).await else {
+            return SubscriptionEvent::Keepalive;
         };
-        // The client subscribes as soon as a leader is elected, shortly before that leader can
-        // serve reads.
-        let limit = || self.context.keepalive_interval;
-        read.retry_leaderless(&self.context.broker, &mut outcomes, limit)
-            .await;
+
         let has_update = |outcome: &Result<FetchedPartition, Error>| match outcome {
             Ok(fetched) => !fetched.batches.is_empty(),
             Err(_) => true,
@@ -322,6 +317,27 @@ impl SubscriptionStream {
         }
     }
 
+    /// Runs one read. Returns `None` if the ACLs have changed during it.
+    async fn fetch(&self, read: &FullFetch) -> Option<FetchResults> {
+        let broker = &self.context.broker;
+        let authorizer = authorizer_for(&self.context, &self.session, &self.header);
+        let mut kept = self.fetcher.take(broker);
+
+        kept.fetcher.assign(read.parts.iter().cloned());
+        let fetched =
+            fetch_under_acls(&mut kept.fetcher, read.options, &authorizer, pending()).await;
+        let credit = fetched.ok()?;
+        let mut outcomes = kept.fetcher.take_all();
+        self.fetcher.keep(kept, &self.session.pools().streams);
+        count_delivered(broker, &read.parts, &outcomes);
+
+        // The client subscribes as soon as a leader is elected, shortly before that leader can
+        // serve reads.
+        let limit = || self.context.keepalive_interval;
+        read.retry_leaderless(broker, &mut outcomes, limit).await;
+        Some(FetchResults { outcomes, credit })
+    }
+
     /// Pushes the fetched batches and errors as one frame, and charges the credit and the quota.
     /// Advances each partition's offset, and removes the partitions that have failed.
     fn push_batches(
@@ -331,20 +347,12 @@ impl SubscriptionStream {
     ) {
         let mut payload = FetchPayload::default();
         let mut sent = Vec::new();
-        self.is_behind = false;
         let parts = std::mem::take(&mut self.request.parts);
         let parts = parts.into_iter().zip(outcomes);
         let parts = parts.filter_map(|(mut partition, outcome)| {
             let (next_offset, outcome) = with_next_offset(outcome);
             let has_failed = outcome.is_err();
-            if let Ok(fetched) = &outcome {
-                let limit = match self.request.isolation {
-                    Isolation::Uncommitted => fetched.high_watermark,
-                    Isolation::Committed => fetched.last_stable,
-                };
-                partition.part.offset = next_offset.unwrap_or(partition.part.offset);
-                self.is_behind |= partition.part.offset < limit;
-            }
+            partition.part.offset = next_offset.unwrap_or(partition.part.offset);
             if next_offset.is_some() || has_failed {
                 sent.push(v2::PushedPart {
                     part: partition.request_index,

@@ -6,3 +6,4 @@ mod fixtures;
 mod kafka;
 mod meter;
 mod native;
+mod scaling;

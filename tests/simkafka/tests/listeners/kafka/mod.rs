@@ -14,6 +14,7 @@ mod enforcement;
 mod failover;
 mod fetch;
 mod fetch_wait;
+mod fetch_watches;
 mod full_disk;
 mod groups;
 mod lent_checks;

@@ -353,21 +353,21 @@ fn pipelined_produces_keep_their_order_in_the_log() {
 fn a_disconnect_disarms_what_waits() {
     check(|node| async move {
         node.create_topic("t", &[]).await;
-        let before =
-            node.broker(0).pending_request_count() + node.broker(1).pending_request_count();
+        let waiting_count = || -> usize {
+            let brokers = node.brokers().into_iter();
+            let counts = brokers.map(|core| core.pending_request_count() + core.watch_count());
+            counts.sum()
+        };
+        let before = waiting_count();
+
         let mut client = node.client(0).await;
         client.send(4, &long_poll("t")).await;
         node.runtime().sleep(Duration::from_millis(100)).await;
-        assert!(
-            node.broker(0).pending_request_count() + node.broker(1).pending_request_count()
-                > before
-        );
+        assert!(waiting_count() > before);
+
         client.close();
         node.runtime().sleep(Duration::from_millis(100)).await;
-        assert_eq!(
-            node.broker(0).pending_request_count() + node.broker(1).pending_request_count(),
-            before
-        );
+        assert_eq!(waiting_count(), before);
     });
 }
 

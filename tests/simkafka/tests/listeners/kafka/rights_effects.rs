@@ -11,6 +11,7 @@ use serde_json::json;
 
 use super::rights::{settled, show};
 use super::rights_cases::{Case, of, one};
+use crate::fixtures::consumer::{Consumer, Listing};
 use crate::fixtures::guarded::{
     AclNode, check_with_acls, cluster, group, topic, transaction, transactional_batch,
 };
@@ -70,6 +71,38 @@ fn a_waiting_fetch_and_its_session_end_with_their_acl() {
             [(ErrorCode::NONE, batch(&["v"]).len())]
         );
     });
+}
+
+#[test]
+fn a_session_that_skips_its_unchanged_partitions_ends_with_its_acl() {
+    for is_waiting in [false, true] {
+        check_with_acls(move |node| async move {
+            let id = node.create_topic("t", &[]).await;
+            node.allow_all_but(&[]).await;
+            let mut consumer = Consumer::new(node.client(1).await, id, 1, Listing::Session);
+            consumer.read_to_end().await;
+            consumer.poll().await;
+            consumer.wait_ms = 200_000;
+
+            if is_waiting {
+                consumer.send().await;
+                node.runtime().sleep(SECOND).await;
+            }
+            node.allow_all_but(&[topic(Read, "t")]).await;
+            let revoked = node.runtime().now();
+            node.client(0).await.produce("t", 0, &batch(&["v"])).await;
+            if !is_waiting {
+                consumer.send().await;
+            }
+
+            let polled = consumer.receive().await;
+            assert_eq!(
+                (polled.errors, polled.record_count),
+                (vec![(0, FORBIDDEN)], 0)
+            );
+            assert!(node.runtime().now().since(revoked) <= SECOND);
+        });
+    }
 }
 
 #[test]

@@ -1,0 +1,470 @@
+//! The partitions that one consumer reads, and those among them that need attention.
+
+use corelog_base::{GroupId, IdMap};
+
+use super::budget::{Demand, Grant, grant_round};
+use super::cursor::Cursor;
+use crate::api::items::{FetchItem, SmallList};
+use crate::api::{FetchPart, FetchSource, FetchedPartition, Isolation, Outcomes};
+use crate::step::watch::{WatchLimits, WatchNotice};
+use crate::{Error, Result};
+
+/// The cursors of one consumer's partitions.
+///
+/// A cursor is *active* unless it is at an end that its watch has reported no change to. A fetch
+/// visits only the active cursors, so its cost doesn't grow with the others.
+#[derive(Default)]
+pub(crate) struct CursorSet {
+    /// The cursors, whose indexes are a part of their watches' ids.
+    entries: Vec<Option<Entry>>,
+    /// The indexes of `entries` that are empty, and not in `active`.
+    free: Vec<usize>,
+    /// The index of each partition's cursor. A request may list a partition repeatedly. Then only
+    /// its first cursor is here.
+    by_group: IdMap<GroupId, usize>,
+    cursor_count: usize,
+    /// The indexes of the active cursors, and of those that were removed since the last fetch.
+    active: Vec<usize>,
+    /// The cursor of each part of the last [`CursorSet::assign`], or the reason why it has none.
+    assigned: Vec<Result<usize>>,
+    /// Whether a part in `assigned` has an error.
+    has_refused_part: bool,
+    /// The source and the isolation level of the last reads.
+    read_mode: Option<(FetchSource, Isolation)>,
+    /// The last number that was given to a rank or to a watch's generation.
+    last_number: u64,
+    /// The bytes that notices may still report before the waiting fetch must decide again.
+    headroom_bytes: u64,
+}
+
+/// A cursor, and its place in the set.
+struct Entry {
+    cursor: Cursor,
+    /// The cursor's place in the order of reads. Lower ranks are served first.
+    rank: u64,
+    is_active: bool,
+}
+
+/// One read that a round requests from a partition's core.
+pub(crate) struct PlannedRead {
+    /// The index of the cursor that receives the reply.
+    pub(crate) cursor: usize,
+    pub(crate) item: FetchItem,
+    pub(crate) min_one_batch: bool,
+    /// The generation and the limits of the watch to arm, if any.
+    pub(crate) watch: Option<(u64, WatchLimits)>,
+}
+
+/// What a fetch that may wait does next.
+#[derive(PartialEq, Eq, Debug)]
+pub(crate) enum WaitDecision {
+    /// There may be enough bytes, or another reason to respond.
+    Read,
+    /// There are too few bytes, even with all that the watches may not have reported.
+    Wait,
+    /// Like `Wait`, once the watches of these cursors have these limits.
+    Narrow(Vec<(GroupId, usize)>, WatchLimits),
+}
+
+impl CursorSet {
+    /// Replaces the set with these partitions, in this order. Returns the watches to cancel.
+    pub(crate) fn assign(
+        &mut self,
+        parts: impl Iterator<Item = Result<(GroupId, FetchPart)>>,
+    ) -> Vec<(GroupId, usize)> {
+        let rank_before = self.last_number;
+        let mut assigned_count = 0;
+        self.assigned.clear();
+        self.has_refused_part = false;
+
+        for part in parts {
+            let index = part.map(|(group, part)| self.assign_part(group, part, rank_before));
+            assigned_count += usize::from(index.is_ok());
+            self.has_refused_part |= index.is_err();
+            self.assigned.push(index);
+        }
+        if assigned_count == self.cursor_count {
+            return Vec::new();
+        }
+
+        let mut watches = Vec::new();
+        for index in 0..self.entries.len() {
+            let entry = self.entries[index].as_ref();
+            if entry.is_some_and(|entry| entry.rank <= rank_before) {
+                watches.extend(self.remove_at(index));
+            }
+        }
+        watches
+    }
+
+    /// Adds a partition, or replaces its position and limit.
+    pub(crate) fn update(&mut self, group: GroupId, part: FetchPart) {
+        match self.by_group.get(&group) {
+            Some(index) => self.set_part(*index, part),
+            None => _ = self.insert(group, part),
+        }
+    }
+
+    /// Removes a partition, if the set has it. Returns the watch to cancel, if any.
+    pub(crate) fn remove(&mut self, group: GroupId) -> Option<(GroupId, usize)> {
+        self.remove_at(*self.by_group.get(&group)?)
+    }
+
+    /// Returns all watches that may be armed.
+    pub(crate) fn watches(&self) -> Vec<(GroupId, usize)> {
+        let entries = self.entries.iter().enumerate();
+        let watches = entries.filter_map(|(index, entry)| {
+            let cursor = &entry.as_ref()?.cursor;
+            cursor.may_have_watch().then_some((cursor.group, index))
+        });
+        watches.collect()
+    }
+
+    /// Whether a fetch of `part` from the leader would skip the partition.
+    pub(crate) fn is_at_end(&self, group: GroupId, part: FetchPart, isolation: Isolation) -> bool {
+        let Some(index) = self.by_group.get(&group) else {
+            return false;
+        };
+        let cursor = &self.entry(*index).cursor;
+        let known = cursor.part();
+
+        self.read_mode == Some((FetchSource::Leader, isolation))
+            && (known.key, known.offset, known.leader_epoch)
+                == (part.key, part.offset, part.leader_epoch)
+            && cursor.is_at_unchanged_end()
+            && !cursor.is_provisional()
+    }
+
+    /// Returns the number of partitions for which the set holds memory.
+    pub(crate) fn capacity(&self) -> usize {
+        self.entries.len().max(self.assigned.len())
+    }
+
+    /// Whether most of the set's memory is for partitions that it no longer has.
+    pub(crate) fn is_mostly_unused(&self) -> bool {
+        self.cursor_count < self.capacity() / 4
+    }
+
+    /// Whether a fetch could gain from waiting: the set has partitions, and none was refused.
+    pub(crate) fn can_wait(&self) -> bool {
+        self.cursor_count > 0 && !self.has_refused_part
+    }
+
+    /// Prepares a fetch: discards what doesn't hold for it, and finds the active cursors.
+    pub(crate) fn begin_fetch(&mut self, source: FetchSource, isolation: Isolation) {
+        if self.read_mode.replace((source, isolation)) != Some((source, isolation)) {
+            self.activate_all(Cursor::forget_last_read);
+        }
+
+        self.active.retain(|index| {
+            let Some(entry) = &mut self.entries[*index] else {
+                self.free.push(*index);
+                return false;
+            };
+
+            entry.cursor.release_batches();
+            if entry.cursor.is_provisional() {
+                entry.cursor.outdate_watch();
+            }
+            entry.is_active = !entry.cursor.is_at_unchanged_end();
+            entry.is_active
+        });
+    }
+
+    /// Makes the next read include every partition. Call it before [`CursorSet::begin_fetch`].
+    pub(crate) fn outdate_watches(&mut self) {
+        self.activate_all(Cursor::outdate_watch);
+    }
+
+    /// Applies a notice. Returns whether a fetch that waits must decide again.
+    pub(crate) fn handle_notice(&mut self, notice: WatchNotice) -> bool {
+        let index = notice.id.cursor;
+        let Some(Some(entry)) = self.entries.get_mut(index) else {
+            return false;
+        };
+        let possible_bytes = |cursor: &Cursor| {
+            let count = cursor.byte_count()?;
+            Some(count.reported_bytes + count.unreported_bytes_max)
+        };
+
+        let bytes_before = possible_bytes(&entry.cursor);
+        if !entry.cursor.handle_notice(notice) {
+            return false;
+        }
+        let added_bytes = match (bytes_before, possible_bytes(&entry.cursor)) {
+            (Some(before), Some(after)) => after - before,
+            _ => u64::MAX,
+        };
+
+        self.activate(index);
+        self.headroom_bytes = self.headroom_bytes.saturating_sub(added_bytes);
+        self.headroom_bytes == 0
+    }
+
+    /// Decides whether a fetch for `bytes_min` bytes reads now, or waits for notices.
+    pub(crate) fn decide_wait(&mut self, bytes_min: u64) -> WaitDecision {
+        let Some((reported_bytes, unreported_bytes_max)) = self.count_bytes() else {
+            return WaitDecision::Read;
+        };
+        let missing_bytes = bytes_min.saturating_sub(reported_bytes);
+        if missing_bytes == 0 {
+            return WaitDecision::Read;
+        }
+        if unreported_bytes_max < missing_bytes {
+            self.headroom_bytes = missing_bytes - unreported_bytes_max;
+            return WaitDecision::Wait;
+        }
+
+        // The unreported bytes could complete the fetch, so the watches must report sooner.
+        let limits = WatchLimits {
+            threshold_bytes: self.threshold_bytes(missing_bytes),
+            total_bytes: missing_bytes,
+        };
+        let mut watches = Vec::new();
+        for index in &self.active {
+            let cursor = &mut entry_mut(&mut self.entries, *index).cursor;
+            if cursor.narrow_watch(limits.threshold_bytes) {
+                watches.push((cursor.group, *index));
+            }
+        }
+        WaitDecision::Narrow(watches, limits)
+    }
+
+    /// Returns the cursors that a response must read, in the order in which they are served.
+    pub(crate) fn due_cursors(&self) -> SmallList<usize> {
+        let is_due = |index: &usize| !self.entry(*index).cursor.is_at_unchanged_end();
+        let mut due: SmallList<usize> = self.active.iter().copied().filter(is_due).collect();
+        due.sort_unstable_by_key(|index| self.entry(*index).rank);
+        due
+    }
+
+    /// Estimates the size of the batches that the cursors at `due` could add to a response.
+    pub(crate) fn expected_bytes(&self, due: &[usize]) -> u64 {
+        let demands = due.iter().map(|index| self.entry(*index).cursor.demand());
+        let sizes = demands.map(|demand| demand.expected_bytes.min(demand.bytes_max));
+        sizes.fold(0, u64::saturating_add)
+    }
+
+    /// Plans a round of reads for a response of `budget_bytes`. Returns none once the response is
+    /// complete. With `watch_bytes`, each read arms a watch for a fetch of that minimum size.
+    pub(crate) fn plan_round(
+        &mut self,
+        due: &[usize],
+        budget_bytes: u64,
+        round: u32,
+        watch_bytes: Option<u64>,
+    ) -> SmallList<PlannedRead> {
+        let demands = due.iter().map(|index| self.entry(*index).cursor.demand());
+        let mut demands: SmallList<Demand> = demands.collect();
+        grant_round(&mut demands, budget_bytes, round);
+
+        let mut reads = SmallList::new();
+        for (index, demand) in due.iter().zip(&demands) {
+            if let Some(grant) = demand.grant {
+                reads.push(self.begin_read(*index, grant, watch_bytes));
+            }
+        }
+        reads
+    }
+
+    /// Stores the reply to a planned read.
+    pub(crate) fn finish_read(&mut self, index: usize, outcome: Result<FetchedPartition>) {
+        let cursor = &mut entry_mut(&mut self.entries, index).cursor;
+        cursor.finish_read(outcome);
+    }
+
+    /// Drops the batches that exceed the limits, and returns the size of the others. Batches exceed
+    /// them only if more than one partition was read as the first with records.
+    pub(crate) fn truncate(&mut self, due: &[usize], budget_bytes: u64) -> u64 {
+        let mut held_bytes = 0;
+        for index in due {
+            let cursor = &mut entry_mut(&mut self.entries, *index).cursor;
+            let free_bytes = budget_bytes.saturating_sub(held_bytes);
+            cursor.truncate(Grant {
+                bytes: free_bytes.min(cursor.part().bytes_max),
+                min_one_batch: held_bytes == 0,
+            });
+            held_bytes += cursor.held_bytes();
+        }
+        held_bytes
+    }
+
+    /// Whether the read of a cursor at `due` has failed or has left batches out.
+    pub(crate) fn ends_wait(&self, due: &[usize]) -> bool {
+        due.iter()
+            .any(|index| self.entry(*index).cursor.ends_wait())
+    }
+
+    /// Drops the batches that were read, so that a waiting fetch holds no records.
+    pub(crate) fn release_batches(&mut self) {
+        for index in &self.active {
+            let cursor = &mut entry_mut(&mut self.entries, *index).cursor;
+            cursor.release_batches();
+        }
+    }
+
+    /// Returns the outcome of each part of the last [`CursorSet::assign`].
+    pub(crate) fn take_all(&mut self) -> Outcomes<FetchedPartition> {
+        let outcomes = self.assigned.iter().map(|index| {
+            let entry = self.entries[index.clone()?].as_mut();
+            let entry = entry.ok_or(Error::UnknownPartition)?;
+            entry.cursor.take_outcome()
+        });
+        outcomes.collect()
+    }
+
+    /// Returns the outcomes of the active cursors. Those with records move to the end of the order,
+    /// so that no partition fills every response.
+    pub(crate) fn take_changed(&mut self) -> (Vec<FetchPart>, Outcomes<FetchedPartition>) {
+        let mut active: SmallList<usize> = SmallList::from_slice(&self.active);
+        active.sort_unstable_by_key(|index| self.entry(*index).rank);
+
+        let mut parts = Vec::with_capacity(active.len());
+        let mut outcomes = Vec::with_capacity(active.len());
+        for index in active {
+            let entry = entry_mut(&mut self.entries, index);
+            if entry.cursor.held_bytes() > 0 {
+                self.last_number += 1;
+                entry.rank = self.last_number;
+            }
+            parts.push(entry.cursor.part());
+            outcomes.push(entry.cursor.take_outcome());
+        }
+        (parts, outcomes)
+    }
+
+    /// Gives a part the next rank, and returns the index of its cursor. Cursors with a rank above
+    /// `rank_before` belong to earlier parts of the same request.
+    fn assign_part(&mut self, group: GroupId, part: FetchPart, rank_before: u64) -> usize {
+        let index = match self.by_group.get(&group) {
+            Some(index) if self.entry(*index).rank <= rank_before => *index,
+            _ => return self.insert(group, part),
+        };
+
+        self.last_number += 1;
+        entry_mut(&mut self.entries, index).rank = self.last_number;
+        self.set_part(index, part);
+        index
+    }
+
+    /// Adds an active cursor at the end of the order, and returns its index.
+    fn insert(&mut self, group: GroupId, part: FetchPart) -> usize {
+        let index = self.free.pop().unwrap_or_else(|| {
+            self.entries.push(None);
+            self.entries.len() - 1
+        });
+
+        self.last_number += 1;
+        self.entries[index] = Some(Entry {
+            cursor: Cursor::new(group, part),
+            rank: self.last_number,
+            is_active: false,
+        });
+        self.by_group.entry(group).or_insert(index);
+        self.cursor_count += 1;
+
+        self.activate(index);
+        index
+    }
+
+    /// Removes a cursor, and returns the watch to cancel, if any.
+    fn remove_at(&mut self, index: usize) -> Option<(GroupId, usize)> {
+        // The next fetch frees the indexes in `active` that have no cursor.
+        self.activate(index);
+        let cursor = self.entries[index].take()?.cursor;
+
+        self.cursor_count -= 1;
+        if self.by_group.get(&cursor.group) == Some(&index) {
+            self.by_group.remove(&cursor.group);
+        }
+        cursor.may_have_watch().then_some((cursor.group, index))
+    }
+
+    fn set_part(&mut self, index: usize, part: FetchPart) {
+        let cursor = &mut entry_mut(&mut self.entries, index).cursor;
+        cursor.set_part(part);
+        if !cursor.is_at_unchanged_end() {
+            self.activate(index);
+        }
+    }
+
+    fn activate(&mut self, index: usize) {
+        let entry = entry_mut(&mut self.entries, index);
+        if !entry.is_active {
+            entry.is_active = true;
+            self.active.push(index);
+        }
+    }
+
+    /// Applies `change` to every cursor, and makes it active.
+    fn activate_all(&mut self, change: fn(&mut Cursor)) {
+        for index in 0..self.entries.len() {
+            if let Some(entry) = &mut self.entries[index] {
+                change(&mut entry.cursor);
+                self.activate(index);
+            }
+        }
+    }
+
+    /// Returns the readable bytes that are known, and the most that may be unreported. Returns
+    /// `None` if some partition must be read to find its bytes.
+    fn count_bytes(&self) -> Option<(u64, u64)> {
+        let mut reported_bytes = 0;
+        let mut unreported_bytes_max = 0;
+        for index in &self.active {
+            let count = self.entry(*index).cursor.byte_count()?;
+            reported_bytes += count.reported_bytes;
+            unreported_bytes_max += count.unreported_bytes_max;
+        }
+        Some((reported_bytes, unreported_bytes_max))
+    }
+
+    /// Returns the number of unreported bytes at which a watch sends a notice, while a fetch lacks
+    /// `missing_bytes`.
+    ///
+    /// All watches together then hide less than half of the missing bytes. The threshold is still a
+    /// fair part of them, so a partition doesn't send a notice for every small batch.
+    fn threshold_bytes(&self, missing_bytes: u64) -> u64 {
+        (missing_bytes / (2 * self.cursor_count as u64)).max(1)
+    }
+
+    /// Records that the cursor at `index` is read with `grant`, and returns the read to request.
+    fn begin_read(&mut self, index: usize, grant: Grant, watch_bytes: Option<u64>) -> PlannedRead {
+        let part = self.entry(index).cursor.part();
+        self.last_number += 1;
+        let generation = self.last_number;
+        let limits = watch_bytes.map(|bytes_min| WatchLimits {
+            threshold_bytes: self.threshold_bytes(bytes_min),
+            // A partition that has more than its own limit ends the wait too.
+            total_bytes: bytes_min.min(part.bytes_max.saturating_add(1)),
+        });
+
+        let cursor = &mut entry_mut(&mut self.entries, index).cursor;
+        cursor.begin_read(grant);
+        if let Some(limits) = limits {
+            cursor.begin_watch(generation, limits.threshold_bytes);
+        }
+
+        PlannedRead {
+            cursor: index,
+            item: FetchItem {
+                group: cursor.group,
+                offset: part.offset,
+                leader_epoch: part.leader_epoch,
+                bytes_max: grant.bytes,
+            },
+            min_one_batch: grant.min_one_batch,
+            watch: limits.map(|limits| (generation, limits)),
+        }
+    }
+
+    fn entry(&self, index: usize) -> &Entry {
+        self.entries[index].as_ref().expect("the cursor exists")
+    }
+}
+
+/// Returns the entry at `index`. It borrows only the entries, so that the caller can iterate over
+/// another field of the set.
+fn entry_mut(entries: &mut [Option<Entry>], index: usize) -> &mut Entry {
+    entries[index].as_mut().expect("the cursor exists")
+}
