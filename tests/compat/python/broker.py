@@ -84,6 +84,9 @@ class Broker:
 
 
 class Corelog(Broker):
+    # The number of cores of all nodes of a run.
+    cores = 2
+
     def __init__(self, build, port, binary, options=()):
         super().__init__(build, port)
         self.binary, self.options = binary, list(options)
@@ -111,7 +114,7 @@ class Corelog(Broker):
             "--listen-native",
             self.native,
             "--cores",
-            "2",
+            str(self.cores),
             *[word for pair in SESSIONS.items() for word in ("-s", "broker.{}={}".format(*pair))],
             *self.options,
         ]

@@ -9,19 +9,25 @@ from clients import CLASS_PATH
 PORTS_OF_A_NODE = 10
 
 
+def core_ports():
+    """Where a node's ports for other nodes begin, and where its native ones do. Each core has one of both."""
+    return (4, 8) if Corelog.cores <= 2 else (PORTS_OF_A_NODE, PORTS_OF_A_NODE + Corelog.cores)
+
+
 class Node(Corelog):
-    """Ports: Kafka's, HTTP's, and from the fifth on those for other nodes, one per core. The last two are native."""
+    """Ports: Kafka's, HTTP's, and those that `core_ports` names."""
 
     def __init__(self, build, port, binary, options):
         super().__init__(build, port, binary, options)
-        self.name = f"127.0.0.1:{port + 4}"
+        self.name = f"127.0.0.1:{port + core_ports()[0]}"
 
     def join(self, names):
         self.options += ["--listen-peers", self.name, "--join", names]
 
 
 def ports_from(port, count):
-    return range(port, port + PORTS_OF_A_NODE * count, PORTS_OF_A_NODE)
+    step = max(PORTS_OF_A_NODE, core_ports()[1] + Corelog.cores)
+    return range(port, port + step * count, step)
 
 
 def corelog_nodes(build, port, binary, options, count):

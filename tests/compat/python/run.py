@@ -1,7 +1,7 @@
 """Real clients against the broker: every producer's records are read by every consumer.
 
     run.py --build DIR --binary PATH [--runtime ring|glommio|epoll] [--like-docker] [--only NAME …] [--without NAME …]
-           [--clients NAME …] [--rounds KILLS] [--seed N] [--big BYTES] [--nodes N] [--kafka | --secure]
+           [--clients NAME …] [--rounds KILLS] [--seed N] [--big BYTES] [--nodes N] [--cores N] [--kafka | --secure]
 
 --only, --without and --clients narrow what runs.
 With --nodes 3, clients see a cluster, and where one broker is
@@ -20,7 +20,7 @@ import checks
 import secure
 from broker import Corelog, Kafka
 from clients import Skipped, all_clients, archive_classes
-from cluster import Cluster, corelog_nodes, kafka_nodes
+from cluster import Cluster, core_ports, corelog_nodes, kafka_nodes
 from secure_cluster import SecureCluster
 
 LIKE_DOCKER = os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "like_docker.py")
@@ -79,7 +79,9 @@ def main():
     parser.add_argument("--port", type=int, default=21092)
     parser.add_argument("--big", type=int, default=64 << 20)
     parser.add_argument("--nodes", type=int, default=1)
+    parser.add_argument("--cores", type=int, default=Corelog.cores)
     options = parser.parse_args()
+    Corelog.cores = options.cores
     # Runs on different ports share no file that they write.
     options.folder = f"{options.build}/port-{options.port}"
     os.makedirs(options.folder, exist_ok=True)
@@ -99,7 +101,7 @@ def main():
             broker = Corelog(options.folder, options.port, options.binary, extra)
     for node in broker.nodes if isinstance(broker, Cluster) else [broker]:
         if not options.kafka and not options.secure:
-            node.native = f"127.0.0.1:{node.port + 8}"
+            node.native = f"127.0.0.1:{node.port + core_ports()[1]}"
         if options.like_docker:
             node.launcher = [sys.executable, LIKE_DOCKER]
     clients = all_clients(options.build)
