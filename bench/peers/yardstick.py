@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any
 
+import cores
 import device
 import fio
 import floors
@@ -189,15 +190,15 @@ def repair(options: Namespace) -> Runs:
 
 def counts(options: Namespace) -> Runs:
     cases = [("one node", 1, 1, "single"), ("three nodes", NODES, 1, "single"), ("one core", 1, 1, "spread"), ("16 cores", 1, 16, "spread")]
-    for name, nodes, cores, load in [*cases, ("one node and a consumer", 1, 1, instructions.CONSUMED)]:
+    for name, nodes, core_count, load in [*cases, ("one node and a consumer", 1, 1, instructions.CONSUMED)]:
         own = Namespace(**{**vars(options), "loads": [load], "seconds": min(options.seconds, 5)})
-        counted = instructions.per_record(own, nodes, cores)[load]
+        counted = instructions.per_record(own, nodes, core_count)[load]
         yield name, ":".join(map(str, instructions.LOADS[load])), counted._asdict()
 
 
 PARTS = {
     "latency": latency_against_load, "beside": latency.beside, "one": one, "three": three, "retention": retention, "repair": repair,
-    "counts": counts,
+    "counts": counts, "cores": cores.spread,
 }
 
 

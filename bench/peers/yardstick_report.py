@@ -24,7 +24,7 @@ MANUAL_FIGURES = ("rate", "p50", "p99")
 COLUMNS = {
     "rate": "records/s", "p50": "p50, ms", "p99": "p99, ms", "p99.9": "p99.9, ms", "bytes": "bytes written per byte",
     "cpu": "CPU per record, µs", "instructions": "instructions per record", "allocations": "allocations per record",
-    "background": "background work, MB/s", "steal": "steal, %",
+    "background": "background work, MB/s", "steal": "steal, %", "busiest": "busiest core, times the mean",
 }
 COLOURS = {FLUSHED: "#0072b2", WRITTEN: "#56b4e9", KAFKA: "#999999"}
 LINE_COLOURS = {FLUSHED: COLOURS[FLUSHED], KAFKA: "#666666", FLUSHED_KAFKA: "#d55e00"}
@@ -78,6 +78,7 @@ AIMS = {
         Aim(("one node", "6:1:12:16", "allocations"), None, 10),
         *beside("16 cores", "one core", "instructions", {"100:1:48:16": 1.3}),
     ],
+    "cores": [Aim(("corelog", "16 producers", "busiest"), None, 1.5)],
 }
 
 

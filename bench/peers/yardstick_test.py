@@ -5,6 +5,7 @@ import tempfile
 import unittest
 from argparse import Namespace
 
+import cores
 import latency
 import yardstick_report as report
 
@@ -52,3 +53,16 @@ class Latency(unittest.TestCase):
         self.assertEqual([load for who, load, _ in runs if who == report.KAFKA], ["30 MB/s", "100 MB/s"])
         plot = report.latency_plot(runs)
         self.assertEqual([plot.count(f'r="3" fill="{report.LINE_COLOURS[who]}"') for who in brokers], [3, 1])
+
+
+class Cores(unittest.TestCase):
+    def test_only_the_threads_of_cores_count(self):
+        with tempfile.TemporaryDirectory() as folder:
+            for number, (name, seconds) in enumerate([("core-0", 4), ("core-1", 2), ("corelog", 9), ("iou-wrk-7", 9)]):
+                task = pathlib.Path(folder, "task", str(number))
+                task.mkdir(parents=True)
+                (task / "comm").write_text(f"{name}\n")
+                (task / "schedstat").write_text(f"{seconds * 10**9} 5 6\n")
+            after = cores.core_seconds(pathlib.Path(folder))
+        self.assertEqual(after, {"core-0": 4, "core-1": 2})
+        self.assertEqual(cores.busiest_times_mean({"core-0": 1, "core-1": 1}, after), 1.5)
