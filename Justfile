@@ -127,7 +127,7 @@ bench-consensus:
     cargo bench -p corelog-consensus
 
 # Rates, latencies and costs beside Apache Kafka, Redis and fio. With --page FILE, the marked tables in it are replaced.
-# For tuning, in a few minutes: just yardstick --short
+# For tuning, in a few minutes: just yardstick --short. With Java's clients: just yardstick --parts everyday
 yardstick *ARGUMENTS: _release
     BINARY={{release}} bench/peers/run yardstick {{ARGUMENTS}}
 
@@ -160,7 +160,16 @@ bench-floors *ARGUMENTS: _release
 bench-tier *ARGUMENTS: _release
     BINARY={{release}} bench/peers/run tier {{ARGUMENTS}}
 
-# A .deb, an .rpm and a static tarball in target/packages; or some of them: just package deb
+# The profile-guided binary of the packages, target/guided/corelog: two builds and a training. Also: just build-guided --lto thin
+build-guided *ARGUMENTS:
+    tuning/packaging/build-guided {{ARGUMENTS}}
+
+# Real clients and kills against the binary that `just build-guided` has made last
+compat-guided *ARGUMENTS:
+    @test -x target/guided/corelog || { echo "run 'just build-guided' first" >&2; exit 2; }
+    BINARY=target/guided/corelog tests/compat/run {{ARGUMENTS}}
+
+# A .deb, an .rpm and a static tarball in target/packages; or some of them: just package deb. Without training: --plain
 package *ARGUMENTS:
     tuning/packaging/build {{ARGUMENTS}}
 

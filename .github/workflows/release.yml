@@ -11,7 +11,7 @@ permissions:
 jobs:
   release:
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
+    timeout-minutes: 90
     steps:
       - uses: actions/checkout@v5
         with:
@@ -19,6 +19,7 @@ jobs:
       - name: Install the tools
         run: |
           rustup default "$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)"
+          rustup component add llvm-tools
           cargo install --locked cargo-deb@3.8.0 cargo-generate-rpm@0.21.1
       - name: Make the files
         run: tuning/packaging/release --link-base "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$GITHUB_REF_NAME" "$GITHUB_REF_NAME"

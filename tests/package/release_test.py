@@ -118,6 +118,13 @@ class ReleaseTest(unittest.TestCase):
             write_script(self.tools / "cargo", f'[ "$1" != {command} ]')
             self.check_refusal(f"cargo install --locked cargo-{command}")
 
+    def test_the_guided_build_needs_the_llvm_of_rustc(self):
+        self.check_refusal("rustc is missing")
+        write_script(self.tools / "rustc", "echo LLVM version: 22.1.2")
+        self.check_refusal("rustup component add llvm-tools")
+        write_script(self.tools / "llvm-profdata", "echo LLVM version 14.0.6")
+        self.check_refusal("llvm-profdata of LLVM 22 is missing")
+
     def test_bad_arguments_are_refused(self):
         self.check_refusal("Usage", "--force")
         self.check_refusal("Usage", "v1.2.3", "deb")
