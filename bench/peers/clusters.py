@@ -42,8 +42,11 @@ class Node:
 
     def written_bytes(self):
         """That it wrote directly, or made dirty in the page cache. The file system's own writes are not among them."""
+        return self.io_counter("write_bytes")
+
+    def io_counter(self, name):
         with open(f"/proc/{self.process.pid}/io") as file:
-            return next(int(line.split()[1]) for line in file if line.startswith("write_bytes"))
+            return next(int(line.split()[1]) for line in file if line.startswith(name))
 
     def stored_bytes(self):
         """Without journals, which keep their size when a topic is deleted."""
@@ -183,6 +186,10 @@ class Cluster:
     def written_bytes(self):
         return sum(node.written_bytes() for node in self.nodes)
 
+    def read_bytes(self):
+        """From the disk. Reads from the page cache don't count."""
+        return sum(node.io_counter("read_bytes") for node in self.nodes)
+
     def unsettled_bytes(self):
         return sum(node.unsettled_bytes() for node in self.nodes)
 
@@ -242,7 +249,9 @@ class Cluster:
         return sum(partition["high_watermark"] for partition in self.partitions(topic))
 
     def partitions(self, topic):
-        return json.loads(self.do("topic", "describe", topic, "--format", "json"))[0]["partitions"]
+        # While the partitions of a new topic start, a warning may follow the JSON.
+        topics, _ = json.JSONDecoder().raw_decode(self.do("topic", "describe", topic, "--format", "json"))
+        return topics[0]["partitions"]
 
     def wait(self, condition, otherwise):
         until = time.monotonic() + WHOLE_SECONDS

@@ -130,7 +130,9 @@ def flat_out(cluster: Cluster, options: Namespace, topic: str, partitions: int, 
 
 
 @contextlib.contextmanager
-def temporary_topic(cluster: Cluster, partitions: int, replicas: int = NODES, *settings: str) -> Iterator[str]:
+def temporary_topic(
+    cluster: Cluster, partitions: int, replicas: int = NODES, *settings: str, left_bytes_max: float = LEFT_BYTES_MAX
+) -> Iterator[str]:
     """Its name. Afterwards the disk has its space back, and is idle."""
     name, before = f"load-{next(topic_numbers)}", cluster.stored_bytes()
     minimum = f"min.insync.replicas={min(2, replicas)}"
@@ -139,5 +141,5 @@ def temporary_topic(cluster: Cluster, partitions: int, replicas: int = NODES, *s
     cluster.wait(lambda: cluster.serves(name, replicas), "not serving a new topic")
     yield name
     cluster.do("topic", "delete", name)
-    cluster.wait(lambda: cluster.stored_bytes() <= before + LEFT_BYTES_MAX, "keeping a deleted topic")
+    cluster.wait(lambda: cluster.stored_bytes() <= before + left_bytes_max, "keeping a deleted topic")
     device.wait_until_idle(cluster.folder)

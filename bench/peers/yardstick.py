@@ -1,6 +1,7 @@
 """corelog beside Apache Kafka, Redis, fio and an older binary, in turns.
 
 A load is partitions : records per batch : connections : requests in flight. Records have 1,000 B.
+The loads of the part `everyday` have names.
 """
 
 import contextlib
@@ -13,8 +14,11 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any
 
+import builds
 import cores
 import device
+import everyday
+import everyday_loads
 import fio
 import floors
 import instructions
@@ -37,6 +41,9 @@ THREE_NODES = ["6:100:6:5", "6:16:6:5", "6:100:1:1", "100:16:12:5", "6:1:48:16"]
 # In MB/s. A broker gets no higher one after the first that it doesn't hold.
 RATES = [30, 60, 100, 150, 200, 300, 450, 700, 1000, 1500, 2000, 3000]
 DURABILITIES = {"flushed": "disk", "written": "written", "memory": "memory"}
+# The length of a run without --seconds. The part `everyday` has five times as many loads as any other.
+SECONDS = 30
+EVERYDAY_SECONDS = 6
 SHORT = {"rounds": 1, "seconds": 2, "warm_up": 8, "parts": ["one"], "durabilities": ["flushed", "written"], "rates": [30, 100, 200]}
 
 
@@ -59,13 +66,13 @@ def measure(cluster: Cluster, options: Namespace, load: str, *settings: str) -> 
     return figures_of(result) | {"bytes": cost.written_bytes / (cost.records * SIZE), "cpu": cost.cpu_us_per_record()}
 
 
-def start_corelogs(stack: contextlib.ExitStack, options: Namespace, nodes: int) -> dict[str, Cluster]:
+def start_corelogs(stack: contextlib.ExitStack, options: Namespace, nodes: int, kind: type[CorelogNode] = CorelogNode) -> dict[str, Cluster]:
     """With journals that are being reused."""
     binaries = {"corelog": options.binary} | ({"before": options.before} if options.before else {})
     clusters = {}
     for place, (name, binary) in enumerate(binaries.items()):
         own = Namespace(**{**vars(options), "binary": binary})
-        clusters[name] = stack.enter_context(Cluster(CorelogNode, own, range(place * nodes, (place + 1) * nodes)))
+        clusters[name] = stack.enter_context(Cluster(kind, own, range(place * nodes, (place + 1) * nodes)))
         use_journals(clusters[name], options)
     return clusters
 
@@ -134,6 +141,24 @@ def latency_against_load(options: Namespace) -> Runs:
         yield from latency.against_load(brokers, options)
 
 
+def everyday_with_java(options: Namespace) -> Runs:
+    options = everyday.with_certificate(options)
+    loads = options.everyday_loads
+
+    with contextlib.ExitStack() as stack:
+        clusters = start_corelogs(stack, options, 1, everyday.CorelogWithTls)
+        if not options.alone:
+            clusters[yardstick_report.KAFKA] = stack.enter_context(Cluster(everyday.KafkaWithTls, options, [2]))
+
+        # The clients need their warm-up even without Apache Kafka.
+        clients = stack.enter_context(contextlib.closing(everyday.start_clients(options)))
+        everyday.warm_up(clients, clusters.get(yardstick_report.KAFKA, clusters["corelog"]), options, loads)
+
+        for load in loads * options.rounds:
+            turns: Turns = {name: partial(everyday.measure, clients, cluster, options, load) for name, cluster in clusters.items()}
+            yield from shuffled(load, turns)
+
+
 def three(options: Namespace) -> Runs:
     with contextlib.ExitStack() as stack:
         clusters = start_corelogs(stack, options, NODES)
@@ -198,16 +223,21 @@ def counts(options: Namespace) -> Runs:
 
 PARTS = {
     "latency": latency_against_load, "beside": latency.beside, "one": one, "three": three, "retention": retention, "repair": repair,
-    "counts": counts, "cores": cores.spread,
+    "counts": counts, "cores": cores.spread, "everyday": everyday_with_java,
 }
 
 
 def parse() -> Namespace:
-    parser = parser_of(__doc__, 3, 30, 25400, "sixty")
+    parser = parser_of(__doc__, 3, None, 25400, "sixty")
     parser.add_argument("--jars", required=True)
-    parser.add_argument("--short", action="store_true", help="the part `one` or `latency` in two minutes; Apache Kafka is not warm by then")
+    parser.add_argument("--short", action="store_true", help="one round of 2 s: `one` or `latency` in two minutes; Apache Kafka is not warm by then")
     parser.add_argument("--parts", nargs="+", choices=PARTS, default=list(PARTS))
     parser.add_argument("--loads", nargs="+", help="instead of those of the parts `one` and `three`")
+    parser.add_argument(
+        "--everyday-loads", nargs="+", choices=everyday_loads.LOADS, default=list(everyday_loads.LOADS), metavar="NAME",
+        help="of the part `everyday`: %(choices)s",
+    )
+    parser.add_argument("--old-records", type=int, default=1_500_000, help="that the part `everyday` replays; more than corelog's caches hold")
     parser.add_argument("--rates", nargs="+", type=int, default=RATES, metavar="MB/s", help="of the part `latency`")
     parser.add_argument("--durabilities", nargs="+", choices=DURABILITIES, help="default: all, and `memory` only for single records")
     parser.add_argument("--before", help="an older binary, which takes turns too")
@@ -224,27 +254,46 @@ def parse() -> Namespace:
     options = parser.parse_args()
     for load in options.loads or []:
         if load.count(":") != 3 or not all(number.isdecimal() and int(number) for number in load.split(":")):
-            parser.error(f"{load} is no load: give partitions:batch:connections:in-flight, such as 6:100:6:5")
+            parser.error(f"{load} is no load: give partitions:batch:connections:in-flight, such as 6:100:6:5. Names go to --everyday-loads")
     if min(options.rates) < 1:
         parser.error("--rates are MB/s, from 1 on")
+    if options.old_records < 1:
+        parser.error("--old-records must be 1 or more")
     return options
+
+
+def run_part(part: str, options: Namespace) -> list[yardstick_report.Run]:
+    """Measures a part, and prints and writes its tables."""
+    if options.seconds is None:
+        options = Namespace(**{**vars(options), "seconds": EVERYDAY_SECONDS if part == "everyday" else SECONDS})
+    device.wait_until_idle(options.build)
+
+    runs: list[yardstick_report.Run] = []
+    for run in PARTS[part](options):
+        print(*run[:2], *(f"{name}={value:.4g}" for name, value in run[2].items()), file=sys.stderr, flush=True)
+        runs.append(run)
+        with open(os.path.join(options.build, f"yardstick-{part}.json"), "w") as file:
+            json.dump(runs, file)
+
+    has_before = any(who.startswith("before") for who, _, _ in runs)
+    build = builds.build_of(options.binary)
+    build_before = builds.build_of(options.before) if has_before else None
+    print(f"{builds.caption(build, build_before)}\n\n{yardstick_report.tables(part, runs)}", flush=True)
+    if options.page:
+        yardstick_report.rewrite(options.page, part, runs, options.seconds, build, build_before)
+    return runs
 
 
 def main() -> None:
     options = parse()
     if options.cpus:
         os.sched_setaffinity(0, sorted(os.sched_getaffinity(0))[-options.cpus:])
+
+    failed = []
     for part in options.parts:
-        device.wait_until_idle(options.build)
-        runs: list[yardstick_report.Run] = []
-        for run in PARTS[part](options):
-            print(*run[:2], *(f"{name}={value:.4g}" for name, value in run[2].items()), file=sys.stderr, flush=True)
-            runs.append(run)
-            with open(os.path.join(options.build, f"yardstick-{part}.json"), "w") as file:
-                json.dump(runs, file)
-        print(yardstick_report.tables(part, runs), flush=True)
-        if options.page:
-            yardstick_report.rewrite(options.page, part, runs, options.seconds)
+        failed += [f"{load} on {who}" for who, load, figures in run_part(part, options) if "failed" in figures]
+    if failed:
+        sys.exit(f"failed: {', '.join(failed)}")
 
 
 if __name__ == "__main__":

@@ -6,6 +6,9 @@ import pathlib
 import statistics
 from typing import NamedTuple
 
+import builds
+import everyday_loads
+
 Run = tuple[str, str, dict[str, float]]
 # Who, the load, and the name of a figure.
 Cell = tuple[str, str, str]
@@ -79,6 +82,10 @@ AIMS = {
         *beside("16 cores", "one core", "instructions", {"100:1:48:16": 1.3}),
     ],
     "cores": [Aim(("corelog", "16 producers", "busiest"), None, 1.5)],
+    "everyday": [
+        *beside("corelog", KAFKA, "cpu", dict.fromkeys(everyday_loads.LOADS, everyday_loads.CPU_RATIO_MAX)),
+        *beside("corelog", KAFKA, "rate", {name: load.rate_ratio_min for name, load in everyday_loads.LOADS.items() if load.rate_ratio_min}),
+    ],
 }
 
 
@@ -106,16 +113,54 @@ def table(head: list[str], rows: list[list[str]]) -> str:
     return "\n".join([lines[0], "|---" * len(head) + "|", *lines[1:], ""])
 
 
+def judged(aim: Aim, value: float) -> str:
+    """Formats a figure, in bold if it misses its aim."""
+    is_met = value >= aim.bound if aim.cell[2] in ("rate", "background") else value <= aim.bound
+    return number(value) if is_met else f"**{number(value)}**"
+
+
 def aim_row(aim: Aim, value: float) -> list[str]:
     who, load, figure = aim.cell
     what = f"{who}: {COLUMNS[figure].removesuffix(', ms')}"
     if aim.divisor:
         what += f", times {aim.divisor[2] if aim.divisor[0] == who else aim.divisor[0]}"
-    is_met = value >= aim.bound if figure in ("rate", "background") else value <= aim.bound
-    return [load, what, number(value) if is_met else f"**{number(value)}**", number(aim.bound)]
+    return [load, what, judged(aim, value), number(aim.bound)]
+
+
+def everyday_cell(runs: list[Run], cell: Cell, divisor: Cell | None = None) -> str:
+    """Formats a figure or a ratio, unless one of the runs behind it has failed."""
+    for who, load, _ in (cell, divisor or cell):
+        if any(rounds(runs, (who, load, "failed"))):
+            return "**failed**"
+
+    value = median(runs, cell, divisor)
+    for aim in AIMS["everyday"]:
+        if value is not None and (aim.cell, aim.divisor) == (cell, divisor):
+            return judged(aim, value)
+    return number(value)
+
+
+def everyday_table(runs: list[Run]) -> str:
+    """A row per load, with corelog's figures and their ratios to those of each other broker."""
+    others = dict.fromkeys(who for who, _, _ in runs if who != "corelog")
+    head = ["load", "unit", "units/s", "CPU per unit, µs", "bytes read per unit"]
+    for other in others:
+        head += [f"rate, times {other}", f"CPU, times {other}"]
+
+    rows = []
+    for load in dict.fromkeys(load for _, load, _ in runs):
+        row = [load, everyday_loads.LOADS[load].unit]
+        row += [everyday_cell(runs, ("corelog", load, figure)) for figure in ("rate", "cpu", "read")]
+        for other in others:
+            row += [everyday_cell(runs, ("corelog", load, figure), (other, load, figure)) for figure in ("rate", "cpu")]
+        rows.append(row)
+    return table(head, rows)
 
 
 def tables(part: str, runs: list[Run]) -> str:
+    if part == "everyday":
+        return everyday_table(runs)
+
     columns = [name for name in COLUMNS if any(name in figures for _, _, figures in runs)]
     cases = dict.fromkeys((who, load) for who, load, _ in runs)
     rows = [[load, who, *(number(median(runs, (who, load, name))) for name in columns)] for who, load in cases]
@@ -193,7 +238,7 @@ def replace(path: pathlib.Path, part: str, text: str) -> None:
     path.write_text(mark.join([pieces[0], text.rstrip() + "\n\n", pieces[2]]))
 
 
-def rewrite(page: str, part: str, runs: list[Run], seconds: float) -> None:
+def rewrite(page: str, part: str, runs: list[Run], seconds: float, build: str, build_before: str | None = None) -> None:
     """Writes the main figures of a part to the users' page, and all figures and aims to the developers' page if that lies below it."""
     path = pathlib.Path(page)
     count = len(rounds(runs, (*runs[0][:2], "")))
@@ -205,6 +250,6 @@ def rewrite(page: str, part: str, runs: list[Run], seconds: float) -> None:
     if part == "latency":
         path.with_name("latency.svg").write_text(latency_plot(runs))
     if part in MANUAL_PARTS:
-        replace(path, part, f"{method}\n\n{manual_table(part, runs)}")
+        replace(path, part, f"{method} {builds.caption(build)}\n\n{manual_table(part, runs)}")
     if (developers := path.parent / AIMS_PAGE).exists():
-        replace(developers, part, f"{method}\n\n{tables(part, runs)}")
+        replace(developers, part, f"{method} {builds.caption(build, build_before)}\n\n{tables(part, runs)}")

@@ -5,6 +5,7 @@ import tempfile
 import unittest
 from argparse import Namespace
 
+import builds
 import cores
 import latency
 import yardstick_report as report
@@ -24,7 +25,9 @@ class Report(unittest.TestCase):
             aims = page.parent / report.AIMS_PAGE
             aims.parent.mkdir()
             aims.write_text(page.read_text())
-            report.rewrite(str(page), "one", [*RUNS, ("before, flushed", "6:100:6:5", {"rate": 70})], 30)
+            report.rewrite(str(page), "one", [*RUNS, ("before, flushed", "6:100:6:5", {"rate": 70})], 30, "profile-guided", "release")
+            self.assertIn("Build: profile-guided.\n", page.read_text())
+            self.assertIn("Build: profile-guided. Before: release.\n", aims.read_text())
             self.assertIn("| 6 | 100 | 6 | 5 | Apache Kafka | 300 |", page.read_text())
             self.assertNotIn("before, flushed", page.read_text())
             self.assertIn("| 6:100:6:5 | before, flushed | 70 |", aims.read_text())
@@ -35,7 +38,13 @@ class Report(unittest.TestCase):
             self.assertTrue(tables.startswith("Medians of 3 rounds of 30 s."), tables)
             self.assertIn("300 records/s", page.with_name("one-node.svg").read_text())
             with self.assertRaises(SystemExit):
-                report.rewrite(str(page), "three", RUNS, 30)
+                report.rewrite(str(page), "three", RUNS, 30, "release")
+
+    def test_a_build_is_named_by_the_mark_in_its_binary(self):
+        for mark, name in [("", "release"), ("guided_lto_off", "profile-guided"), ("guided_lto_fat", "profile-guided, with fat LTO")]:
+            with tempfile.NamedTemporaryFile(buffering=0) as binary:
+                binary.write(f"main\0corelog_build_{mark}\0".encode())
+                self.assertEqual(builds.build_of(binary.name), name)
 
 
 class Latency(unittest.TestCase):

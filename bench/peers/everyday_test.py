@@ -1,0 +1,80 @@
+"""The figures, failures and table of the everyday loads."""
+
+import os
+import pathlib
+import re
+import sys
+import unittest
+
+import everyday
+import yardstick_report as report
+from everyday import JavaClients, LoadFailed, Sample
+from everyday_loads import LOADS
+
+# Stands in for Java. It fails or exits at the command that its argument names.
+FAKE_CLIENTS = """
+import sys
+for line in sys.stdin:
+    if sys.argv[1] == "exit at " + line.strip():
+        break
+    print("failed refused" if sys.argv[1] == "fail at " + line.strip() else 7, flush=True)
+"""
+
+
+def one_round(load, rate, cpu):
+    return [("corelog", load, {"rate": rate, "cpu": cpu, "read": 5}), (report.KAFKA, load, {"rate": 100, "cpu": 10, "read": 0})]
+
+
+class Runs(unittest.TestCase):
+    def fake_clients(self, fault):
+        clients = JavaClients([sys.executable, "-c", FAKE_CLIENTS, fault], os.devnull)
+        self.addCleanup(clients.close)
+        return clients
+
+    def test_java_has_the_same_loads(self):
+        source = pathlib.Path(everyday.HERE, "EverydayClients.java").read_text()
+        cases = re.findall(r"case (.*?) ->", source.split("void spawnClients")[1])
+        self.assertCountEqual(re.findall(r'"(.*?)"', " ".join(cases)), LOADS)
+
+    def test_costs_are_per_unit_between_two_samples(self):
+        figures = everyday.figures_between(Sample(10, 500, 3, 100), Sample(12, 1500, 3.5, 4100))
+        self.assertEqual(figures, {"rate": 500, "cpu": 500, "read": 4})
+
+    def test_a_run_without_progress_fails(self):
+        with self.assertRaises(LoadFailed):
+            everyday.figures_between(Sample(10, 500, 3, 0), Sample(12, 500, 4, 0))
+
+    def test_an_error_after_the_last_sample_fails_the_run(self):
+        clients = self.fake_clients("fail at stop")
+        with self.assertRaisesRegex(LoadFailed, "refused"), clients.using(1, "topic", 1):
+            self.assertEqual(clients.request("count"), 7)
+
+    def test_the_next_run_works_after_the_clients_have_exited(self):
+        clients = self.fake_clients("exit at start share")
+        with self.assertRaisesRegex(LoadFailed, "no reply"), clients.using(1, "topic", 1):
+            clients.request("start share")
+
+        with clients.using(1, "topic", 1):
+            self.assertEqual(clients.request("start produce"), 7)
+
+
+class Table(unittest.TestCase):
+    def check(self, runs, row):
+        self.assertEqual(report.tables("everyday", runs).splitlines()[2], row)
+
+    def test_a_miss_is_bold(self):
+        self.check(one_round("replay", 100, 7), "| replay | record | 100 | 7 | 5 | 1 | 0.7 |")
+        self.check(one_round("replay", 99, 8), "| replay | record | 99 | 8 | 5 | **0.99** | **0.8** |")
+
+    def test_the_aim_for_the_rate_depends_on_the_load(self):
+        self.check(one_round("commit-one", 30, 8), "| commit-one | commit | 30 | 8 | 5 | 0.3 | **0.8** |")
+        self.check(one_round("share", 99, 5), "| share | record | 99 | 5 | 5 | 0.99 | 0.5 |")
+
+    def test_one_failed_round_hides_the_figures_of_the_others(self):
+        runs = one_round("replay", 100, 7) * 2
+        self.check([*runs, ("corelog", "replay", {"failed": 1})], "| replay | record |" + " **failed** |" * 5)
+        self.check([*runs, (report.KAFKA, "replay", {"failed": 1})], "| replay | record | 100 | 7 | 5 |" + " **failed** |" * 2)
+
+    def test_an_older_binary_has_ratios_without_aims(self):
+        runs = [one_round("replay", 50, 9)[0], ("before", "replay", {"rate": 100, "cpu": 10})]
+        self.check(runs, "| replay | record | 50 | 9 | 5 | 0.5 | 0.9 |")
