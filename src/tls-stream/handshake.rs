@@ -41,7 +41,7 @@ pub(crate) async fn server_handshake<H: HandshakeHost, S: Stream>(
             drop(stream.send(vec![Bytes::from_static(NOT_TLS_ALERT)]).await);
             return Err(to_io_error(error));
         }
-        let config = acceptor.config();
+        let config = acceptor.config_for(&incoming);
         let config = config.ok_or_else(|| io::Error::other("this node has no certificate yet"))?;
         let mut config = Arc::unwrap_or_clone(config);
         config.time_provider = HandshakeClock::from_host(host);

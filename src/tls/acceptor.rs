@@ -4,14 +4,15 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::{Arc, PoisonError, RwLock};
 
-use rustls::ServerConfig;
+use rustls::crypto::CryptoProvider;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::sign::SingleCertAndKey;
+use rustls::{NamedGroup, ServerConfig};
 
 use crate::error::{Error, ErrorKind};
 use crate::identity::KeyWithChain;
-use crate::provider::{TlsVersions, provider};
+use crate::provider::{TlsVersions, provider, provider_without_p384};
 use crate::trust::TrustStore;
 use crate::verifiers::ClientVerifier;
 
@@ -48,7 +49,15 @@ pub struct TlsServerOptions {
 /// A server's replaceable TLS configuration. Clones share it. A replacement applies to later
 /// handshakes, and doesn't affect open connections.
 #[derive(Clone)]
-pub struct Acceptor(Arc<RwLock<Option<Arc<ServerConfig>>>>);
+pub struct Acceptor(Arc<RwLock<Option<ServerConfigs>>>);
+
+/// The configurations of a server, which differ only in their key exchanges.
+#[derive(Clone)]
+struct ServerConfigs {
+    general: Arc<ServerConfig>,
+    /// The configuration for clients whose first choice is X25519 or P-256.
+    without_p384: Option<Arc<ServerConfig>>,
+}
 
 impl TlsServerOptions {
     /// Creates options for a server that requests no client certificate.
@@ -62,9 +71,9 @@ impl TlsServerOptions {
         }
     }
 
-    fn build_config(&self) -> Result<ServerConfig, Error> {
+    fn build_config(&self, provider: Arc<CryptoProvider>) -> Result<ServerConfig, Error> {
         let key = SingleCertAndKey::from(self.identity.certified_key());
-        let mut config = ServerConfig::builder_with_provider(provider())
+        let mut config = ServerConfig::builder_with_provider(provider)
             .with_protocol_versions(&self.versions.to_rustls())
             .map_err(|error| Error::new(ErrorKind::Setting, error.to_string()))?
             .with_client_cert_verifier(self.client_verifier()?)
@@ -102,7 +111,9 @@ impl Acceptor {
     /// # Errors
     /// If client certificates are requested without a trust store.
     pub fn new(options: &TlsServerOptions) -> Result<Self, Error> {
-        options.build_config().map(Self::from_config)
+        let acceptor = Self::pending();
+        acceptor.replace(options)?;
+        Ok(acceptor)
     }
 
     /// Creates an acceptor without a configuration, which refuses handshakes until it gets one.
@@ -111,7 +122,9 @@ impl Acceptor {
     }
 
     pub fn from_config(config: impl Into<Arc<ServerConfig>>) -> Self {
-        Self(Arc::new(RwLock::new(Some(config.into()))))
+        let acceptor = Self::pending();
+        acceptor.replace_config(config);
+        acceptor
     }
 
     /// Replaces the configuration for later handshakes.
@@ -119,23 +132,61 @@ impl Acceptor {
     /// # Errors
     /// The same as for [`Acceptor::new`]. The old configuration then stays in use.
     pub fn replace(&self, options: &TlsServerOptions) -> Result<(), Error> {
-        options
-            .build_config()
-            .map(|config| self.replace_config(config))
+        self.store(ServerConfigs {
+            general: options.build_config(provider())?.into(),
+            without_p384: Some(options.build_config(provider_without_p384())?.into()),
+        });
+        Ok(())
     }
 
     /// Uses `config` for later handshakes.
     pub fn replace_config(&self, config: impl Into<Arc<ServerConfig>>) {
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = Some(config.into());
+        self.store(ServerConfigs {
+            general: config.into(),
+            without_p384: None,
+        });
     }
 
     /// Returns the current configuration, or `None` if a pending acceptor has none yet.
     pub fn config(&self) -> Option<Arc<ServerConfig>> {
+        Some(self.load()?.general)
+    }
+
+    /// Returns the current configuration for a client that has sent these first bytes, or `None` if
+    /// a pending acceptor has none yet.
+    ///
+    /// rustls chooses P-384 from any client that supports it and no post-quantum exchange. Java and
+    /// OpenSSL send a key for their first choice, X25519, and would need a second round trip. So
+    /// such clients get their first choice. A post-quantum exchange still comes before it.
+    pub fn config_for(&self, client_hello: &[u8]) -> Option<Arc<ServerConfig>> {
+        let configs = self.load()?;
+        if let Some(config) = configs.without_p384
+            && let Some(NamedGroup::X25519 | NamedGroup::secp256r1) = first_group(client_hello)
+        {
+            return Some(config);
+        }
+        Some(configs.general)
+    }
+
+    fn load(&self) -> Option<ServerConfigs> {
         self.0
             .read()
             .unwrap_or_else(PoisonError::into_inner)
             .clone()
     }
+
+    fn store(&self, configs: ServerConfigs) {
+        *self.0.write().unwrap_or_else(PoisonError::into_inner) = Some(configs);
+    }
+}
+
+/// Returns the key exchange that a ClientHello lists first, or `None` if the message is incomplete
+/// or invalid.
+fn first_group(mut client_hello: &[u8]) -> Option<NamedGroup> {
+    let mut parser = rustls::server::Acceptor::default();
+    parser.read_tls(&mut client_hello).ok()?;
+    let accepted = parser.accept().ok()??;
+    accepted.client_hello().named_groups()?.first().copied()
 }
 
 impl fmt::Debug for Acceptor {
@@ -154,5 +205,57 @@ impl FromStr for ClientAuth {
             "required" => Ok(Self::Required),
             _ => Err("is none, requested or required".into()),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rustls::crypto::SupportedKxGroup;
+    use rustls::crypto::aws_lc_rs::kx_group::{SECP256R1, SECP384R1, X25519, X25519MLKEM768};
+    use rustls::{ClientConfig, ClientConnection, RootCertStore, ServerConnection};
+
+    use super::*;
+    use crate::testing::TestAuthority;
+
+    /// Returns the key exchange that a server chooses for a client with these, in this order. The
+    /// client sends a key for its first one.
+    fn chosen_exchange(groups: &[&'static dyn SupportedKxGroup]) -> Option<NamedGroup> {
+        let mut provider = Arc::unwrap_or_clone(provider());
+        provider.kx_groups = groups.to_vec();
+        let config = ClientConfig::builder_with_provider(provider.into())
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_root_certificates(RootCertStore::empty())
+            .with_no_client_auth();
+        let mut client =
+            ClientConnection::new(config.into(), "broker".try_into().unwrap()).unwrap();
+        let mut hello = Vec::new();
+        client.write_tls(&mut hello).unwrap();
+
+        let identity = TestAuthority::new("test")
+            .issue("broker", &["broker"])
+            .identity();
+        let acceptor = Acceptor::new(&TlsServerOptions::new(identity)).unwrap();
+        let mut server = ServerConnection::new(acceptor.config_for(&hello).unwrap()).unwrap();
+        server.read_tls(&mut &hello[..]).unwrap();
+        server.process_new_packets().unwrap();
+        Some(server.negotiated_key_exchange_group()?.name())
+    }
+
+    #[test]
+    fn a_client_gets_its_first_key_exchange_unless_it_has_a_post_quantum_one() {
+        for groups in [
+            &[X25519, SECP256R1, SECP384R1][..],
+            &[SECP256R1, SECP384R1],
+            &[SECP384R1, X25519],
+            &[SECP384R1],
+            &[X25519MLKEM768, X25519],
+        ] {
+            assert_eq!(chosen_exchange(groups), Some(groups[0].name()));
+        }
+        assert_eq!(
+            chosen_exchange(&[X25519, X25519MLKEM768]),
+            Some(NamedGroup::X25519MLKEM768)
+        );
     }
 }

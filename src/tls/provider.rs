@@ -3,14 +3,21 @@
 use std::str::FromStr;
 use std::sync::{Arc, LazyLock};
 
-use rustls::SupportedProtocolVersion;
 use rustls::crypto::CryptoProvider;
+use rustls::{NamedGroup, SupportedProtocolVersion};
 
 /// Returns the aws-lc-rs provider that all TLS configurations share.
 pub fn provider() -> Arc<CryptoProvider> {
     static PROVIDER: LazyLock<Arc<CryptoProvider>> =
         LazyLock::new(|| Arc::new(rustls::crypto::aws_lc_rs::default_provider()));
     Arc::clone(&PROVIDER)
+}
+
+/// Returns the shared provider without the key exchange on the curve P-384.
+pub(crate) fn provider_without_p384() -> Arc<CryptoProvider> {
+    let mut provider = Arc::unwrap_or_clone(provider());
+    (provider.kx_groups).retain(|group| group.name() != NamedGroup::secp384r1);
+    Arc::new(provider)
 }
 
 /// The enabled TLS versions: Kafka's `ssl.enabled.protocols`.
