@@ -114,6 +114,8 @@ pub(crate) fn too_large() -> Error {
 /// Beyond it, the buffer grows to its limit in one step. The kernel backs only the pages that are
 /// written, and a buffer that is not reallocated is never in memory twice.
 const DOUBLING_BYTES_MAX: usize = 1 << 20;
+/// The ratio of output to input that most batches stay below.
+const USUAL_COMPRESSION_RATIO_MAX: usize = 4;
 
 /// Returns the capacity to which a full output buffer grows.
 pub(crate) fn next_capacity(capacity: usize, bytes_max: usize) -> usize {
@@ -141,9 +143,17 @@ pub(crate) struct CappedOutput {
 }
 
 impl CappedOutput {
-    pub(crate) fn new(bytes_max: usize) -> Self {
+    /// Creates a buffer with room for the usual output of `input`, so that it rarely has to be
+    /// copied into a larger one.
+    pub(crate) fn for_input(input: &[u8], bytes_max: usize) -> Self {
+        let usual_bytes = input.len().saturating_mul(USUAL_COMPRESSION_RATIO_MAX);
         Self {
-            bytes: Vec::new(),
+            bytes: Vec::with_capacity(
+                usual_bytes
+                    .min(DOUBLING_BYTES_MAX)
+                    .next_power_of_two()
+                    .min(bytes_max),
+            ),
             bytes_max,
         }
     }

@@ -41,7 +41,7 @@ pub(crate) fn compress(bytes: &[u8]) -> Vec<u8> {
 
 /// Decompresses all gzip members to at most `bytes_max` bytes, and checks their CRCs and sizes.
 pub(crate) fn decompress(bytes: &[u8], bytes_max: usize) -> Result<Vec<u8>, Error> {
-    let mut output = CappedOutput::new(bytes_max);
+    let mut output = CappedOutput::for_input(bytes, bytes_max);
     let mut cursor = Cursor::new(bytes);
     loop {
         skip_header(&mut cursor)?;

@@ -78,7 +78,7 @@ fn header_checksum(descriptor: &[u8]) -> u8 {
 
 /// Decompresses one or more frames to at most `bytes_max` bytes. Skippable frames are ignored.
 pub(crate) fn decompress(bytes: &[u8], bytes_max: usize) -> Result<Vec<u8>, Error> {
-    let mut output = CappedOutput::new(bytes_max);
+    let mut output = CappedOutput::for_input(bytes, bytes_max);
     let mut cursor = Cursor::new(bytes);
     loop {
         let magic = u32::from_le_bytes(read_array(&mut cursor)?);

@@ -39,7 +39,7 @@ pub(crate) fn compress(bytes: &[u8]) -> Vec<u8> {
 
 /// Decompresses raw or xerial-framed snappy to at most `bytes_max` bytes.
 pub(crate) fn decompress(bytes: &[u8], bytes_max: usize) -> Result<Vec<u8>, Error> {
-    let mut output = CappedOutput::new(bytes_max);
+    let mut output = CappedOutput::for_input(bytes, bytes_max);
     let mut cursor = Cursor::new(bytes);
     if cursor.array::<8>() != Ok(XERIAL_MAGIC) {
         // Without the magic, the entire input is one raw block.
