@@ -9,7 +9,7 @@ use std::path::Path;
 use std::process::Command;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use corelog_admin::http::{self, HttpState};
 use corelog_base::{CoreId, entropy};
@@ -56,8 +56,6 @@ use crate::metrics_listener::open_metrics_listener;
 use crate::security::start::delete_keys_after_removal;
 use crate::server::Server;
 
-/// How long the allocator keeps freed memory for reuse.
-const FREED_MEMORY_RETENTION: Duration = Duration::from_secs(10);
 /// How many batches of messages can wait in one channel between two cores.
 const MESH_CHANNEL_CAPACITY: usize = 64;
 /// The kernel's id of the current boot. A container sees the id of its host.
@@ -73,7 +71,7 @@ pub fn serve(settings: &NodeSettings) -> Result<(), ExitReason> {
     settings.check().map_err(Error::new)?;
     corelog_logging::configure(settings.log_level, settings.log_format);
     install_panic_hook();
-    corelog_rt::set_memory_purge_delay(FREED_MEMORY_RETENTION);
+    corelog_rt::start_page_thread().context("start the thread for pages")?;
     check_not_kafka_dir(&settings.data_dir)?;
     warn_of_private_tmp(&settings.data_dir);
     let settings = &with_selected_runtime(settings)?;

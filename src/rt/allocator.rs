@@ -7,8 +7,8 @@ use std::ffi::{c_int, c_long};
 use std::time::Duration;
 
 use libmimalloc_sys::{
-    mi_free, mi_malloc, mi_malloc_aligned, mi_option_get, mi_option_set_default,
-    mi_realloc_aligned, mi_zalloc_aligned,
+    mi_collect, mi_free, mi_malloc, mi_malloc_aligned, mi_option_get, mi_option_set_default,
+    mi_realloc_aligned, mi_thread_init, mi_zalloc_aligned,
 };
 
 /// The number of the option `mi_option_purge_delay` in mimalloc 3.
@@ -59,7 +59,7 @@ unsafe impl GlobalAlloc for Allocator {
 ///
 /// Returns false and changes nothing if the delay is already set, for example by
 /// `MIMALLOC_PURGE_DELAY` in the environment.
-pub fn set_memory_purge_delay(delay: Duration) -> bool {
+pub(crate) fn set_memory_purge_delay(delay: Duration) -> bool {
     let Ok(delay) = c_long::try_from(delay.as_millis()) else {
         return false;
     };
@@ -70,6 +70,16 @@ pub fn set_memory_purge_delay(delay: Duration) -> bool {
         unsafe { mi_option_set_default(PURGE_DELAY_OPTION, delay) };
     }
     is_default
+}
+
+/// Returns the freed memory that no thread's heap holds to the system, whatever the delay.
+pub(crate) fn return_freed_memory() {
+    // SAFETY: mimalloc allows both on any thread and at any time.
+    unsafe {
+        // A thread that has never allocated would collect nothing.
+        mi_thread_init();
+        mi_collect(true);
+    }
 }
 
 #[cfg(test)]

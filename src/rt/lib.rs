@@ -33,6 +33,7 @@ mod housekeeping;
 pub mod local;
 pub mod mesh;
 mod network;
+mod page_thread;
 mod portable_socket;
 mod ports;
 mod probe;
@@ -45,7 +46,7 @@ mod task;
 mod timeout;
 mod types;
 
-pub use allocator::{Allocator, set_memory_purge_delay};
+pub use allocator::Allocator;
 pub use blocking_fs::{oversized_physical_block, space, unshare_blocks};
 pub use buffer::AlignedBuf;
 pub use cores::{CommitMode, CoreHeartbeats, CorePlan, CoreThreads, HOUSEKEEPING, RuntimeOptions};
@@ -54,6 +55,7 @@ pub use crypto_thread::on_crypto_thread;
 pub use handle::{File, Listener, Runtime, TcpStream, start};
 pub use housekeeping::TokioSocket;
 pub use local::{Credit, Credits, Gate, GatePass, Notify, Shared, WeakShared, oneshot};
+pub use page_thread::{prepare_pages_after, start_page_thread};
 pub use portable_socket::PortableSocket;
 pub use ports::PortReservation;
 pub use probe::{
@@ -61,6 +63,6 @@ pub use probe::{
     probe_direct_io, raise_descriptor_limit,
 };
 pub use ring::probe_commit_mode;
-pub use task::{Task, join_all};
+pub use task::{Task, join_all, join_limited};
 pub use timeout::{Elapsed, timeout, timeout_at};
 pub use types::{BoxFuture, CONCURRENT_WRITES_MAX, DirEntry, FileSystemSpace, OpenMode, Stream};

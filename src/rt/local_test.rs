@@ -137,3 +137,19 @@ fn a_share_counts_in_the_whole_and_its_waiters_hold_up_nobody_else() {
         assert_eq!((share.free(), parent.free()), (5, 9));
     });
 }
+
+#[test]
+fn limited_futures_overlap_and_return_their_results_in_order() {
+    let running = std::cell::Cell::new(0);
+    let futures = [9, 1, 5, 1, 0].map(async |yields| {
+        let others = running.replace(running.get() + 1);
+        for _ in 0..yields {
+            futures_lite::future::yield_now().await;
+        }
+        running.update(|count| count - 1);
+        (yields, others)
+    });
+
+    let results = futures_lite::future::block_on(crate::join_limited(futures, 2));
+    assert_eq!(results, [(9, 0), (1, 1), (5, 1), (1, 1), (0, 1)]);
+}

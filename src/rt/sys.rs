@@ -86,6 +86,40 @@ pub(crate) fn lower_priority(nice_increment: libc::c_int) -> io::Result<()> {
     Ok(())
 }
 
+/// Lowers the calling thread's priority, and lets any thread that wakes up preempt it at once.
+///
+/// From Linux 6.12 on, a thread preempts one with a longer time slice. SCHED_IDLE would do that
+/// too, but could starve a thread that holds a lock of the kernel.
+pub(crate) fn give_way_to_waking_threads() -> io::Result<()> {
+    /// The longest time slice that Linux allows.
+    const SLICE_NANOS: u64 = 100_000_000;
+    /// This leaves the thread a tenth of a busy CPU.
+    const NICE_INCREMENT: i32 = 10;
+
+    // SAFETY: the attributes are integers, for which zero is valid, and the pointer is to a live
+    // local of the stated size. On Linux, 0 is the calling thread.
+    let result = unsafe {
+        let attributes = libc::sched_attr {
+            size: size_of::<libc::sched_attr>() as u32,
+            sched_policy: libc::SCHED_BATCH as u32,
+            sched_nice: libc::getpriority(libc::PRIO_PROCESS, 0) + NICE_INCREMENT,
+            sched_runtime: SLICE_NANOS,
+            ..zeroed()
+        };
+        libc::syscall(libc::SYS_sched_setattr, 0, &raw const attributes, 0)
+    };
+    check_errno(result as libc::c_int).map(drop)
+}
+
+/// Faults the pages of a range in for writing, without changing them. `address` must be aligned to
+/// a page.
+pub(crate) fn populate_memory(address: usize, bytes: usize) -> io::Result<()> {
+    let start = std::ptr::without_provenance_mut(address);
+    // SAFETY: this advice neither reads nor changes any content, so other threads may use the
+    // range. It fails where nothing is mapped, or the mapping is not writable.
+    check_errno(unsafe { libc::madvise(start, bytes, libc::MADV_POPULATE_WRITE) }).map(drop)
+}
+
 /// Sets the calling thread's affinity to the main thread's CPUs without `avoided`. If that leaves
 /// none, it uses all of them.
 pub(crate) fn set_affinity_avoiding(avoided: &[usize]) -> io::Result<()> {

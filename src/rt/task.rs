@@ -1,5 +1,6 @@
 //! Concurrent work that ends when its owner is dropped.
 
+use std::cell::RefCell;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -84,6 +85,28 @@ pub async fn join_all(futures: impl IntoIterator<Item = impl Future<Output = ()>
         }
     });
     all_finished.await;
+}
+
+/// Runs futures within the calling task, at most `running_max` at a time. They start in order, and
+/// their results are returned in that order.
+pub async fn join_limited<T>(
+    futures: impl IntoIterator<Item = impl Future<Output = T>>,
+    running_max: usize,
+) -> Vec<T> {
+    let waiting = RefCell::new(futures.into_iter().enumerate());
+    let take_next = || waiting.borrow_mut().next();
+    let results = RefCell::new(Vec::new());
+
+    let workers = (0..running_max).map(|_| async {
+        while let Some((index, future)) = take_next() {
+            results.borrow_mut().push(None);
+            let result = future.await;
+            results.borrow_mut()[index] = Some(result);
+        }
+    });
+    join_all(workers).await;
+
+    results.into_inner().into_iter().flatten().collect()
 }
 
 impl Listener {

@@ -1,6 +1,7 @@
 //! Appends and commits entries.
 
 use corelog_base::{GroupId, GroupTableKey, HardState, LogEntry, LogIndex};
+use corelog_rt::prepare_pages_after;
 
 use crate::write::owned_entries::detach_small_entries;
 use crate::{Error, ErrorKind, Log};
@@ -39,6 +40,10 @@ impl Log {
         hard_state: Option<HardState>,
     ) -> Result<(), Error> {
         detach_small_entries(&mut entries);
+        for entry in &entries {
+            prepare_pages_after(&entry.data);
+        }
+
         let bytes = entries.iter().map(|entry| entry.data.len() as u64).sum();
         let (has_runs, has_events, is_space_check_due) = self.with(|core| {
             let clock = || (self.rt.now(), self.timestamp_now());

@@ -1,0 +1,149 @@
+//! The thread that faults memory in ahead of the cores, and returns freed memory to the system.
+//!
+//! The first write to a huge page waits until the kernel has zeroed it, which takes milliseconds
+//! on a virtual machine. The allocator hands out memory by ascending address. So the cores report
+//! where their records lie, and this thread prepares the pages that follow. It locks no memory, and
+//! prepares none without load.
+
+use std::cell::Cell;
+use std::io;
+use std::sync::OnceLock;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::time::{Duration, Instant};
+
+use crate::{allocator, sys};
+
+/// The size of a huge page, which is the unit of this thread's work.
+const PAGE_BYTES: usize = 2 << 20;
+/// The number of pages that are prepared beyond a reported one.
+const PAGES_AHEAD: usize = 4;
+/// The bytes of records after which a core reports an address.
+const REPORT_INTERVAL_BYTES: usize = 128 << 10;
+/// The most reports that wait. If the thread is further behind, the cores have used those pages.
+const QUEUED_REPORTS_MAX: usize = 16;
+/// The number of pages that are remembered as reported: 8 GiB without a collision.
+const REMEMBERED_PAGES: usize = 4096;
+/// The time after which freed memory is returned, unless there was load in that time.
+const PERIOD: Duration = Duration::from_secs(5);
+/// The first reports of each period, for which nothing is prepared. So a trickle causes no pages.
+const TRICKLE_REPORTS_MAX: u64 = 4;
+/// The reports per period from which there is load: 1.7 MB/s.
+const LOADED_REPORTS_MIN: u64 = 64;
+/// The time after which freed memory is returned even under load, which would mostly use it again.
+const RETENTION_MAX: Duration = Duration::from_secs(60);
+
+/// The reports to this process's page thread, once it runs.
+static REPORTS: OnceLock<PageReports> = OnceLock::new();
+
+thread_local! {
+    /// The bytes of records that this thread has used since its last report.
+    static UNREPORTED_BYTES: Cell<usize> = const { Cell::new(0) };
+}
+
+/// Starts the page thread of this process, unless it runs. Call it from a thread that isn't pinned.
+///
+/// # Errors
+/// If the thread can't be started.
+pub fn start_page_thread() -> io::Result<()> {
+    let (reports, receiver) = PageReports::new();
+    if REPORTS.set(reports).is_err() {
+        return Ok(());
+    }
+
+    let thread = std::thread::Builder::new().name("pages".into());
+    thread.spawn(move || REPORTS.wait().serve(&receiver))?;
+    Ok(())
+}
+
+/// Reports newly allocated records that stay in memory for a while, so that the pages for later
+/// ones are prepared. It never waits, and does nothing in a process without the page thread.
+#[inline]
+pub fn prepare_pages_after(records: &[u8]) {
+    let unreported_bytes = UNREPORTED_BYTES.get() + records.len();
+    UNREPORTED_BYTES.set(unreported_bytes % REPORT_INTERVAL_BYTES);
+
+    if unreported_bytes >= REPORT_INTERVAL_BYTES
+        && let Some(reports) = REPORTS.get()
+    {
+        let count = (unreported_bytes / REPORT_INTERVAL_BYTES) as u64;
+        reports.add(records.as_ptr_range().end.addr() / PAGE_BYTES, count);
+    }
+}
+
+/// The reports of all cores. A page's number is its address divided by [`PAGE_BYTES`].
+struct PageReports {
+    sender: flume::Sender<usize>,
+    /// The number of reports in the current period.
+    count: AtomicU64,
+    /// The pages that were reported in the current period, each at its number modulo the length.
+    recent_pages: Box<[AtomicUsize]>,
+}
+
+impl PageReports {
+    /// Creates empty reports, and the receiver of their pages.
+    fn new() -> (Self, flume::Receiver<usize>) {
+        let (sender, receiver) = flume::bounded(QUEUED_REPORTS_MAX);
+        let reports = Self {
+            sender,
+            count: AtomicU64::new(0),
+            recent_pages: (0..REMEMBERED_PAGES).map(|_| AtomicUsize::new(0)).collect(),
+        };
+        (reports, receiver)
+    }
+
+    /// Counts reports of a page, and passes the page to the thread once per period.
+    fn add(&self, page: usize, count: u64) {
+        if self.count.fetch_add(count, Relaxed) + count <= TRICKLE_REPORTS_MAX {
+            return;
+        }
+
+        let recent = &self.recent_pages[page % REMEMBERED_PAGES];
+        if recent.load(Relaxed) != page && self.sender.try_send(page).is_ok() {
+            recent.store(page, Relaxed);
+        }
+    }
+
+    /// Runs the thread's loop.
+    fn serve(&self, reported_pages: &flume::Receiver<usize>) -> ! {
+        if let Err(error) = sys::give_way_to_waking_threads() {
+            tracing::debug!(%error, "cannot lower the priority of the thread for pages");
+        }
+        // Otherwise the allocator returns memory on whichever core allocates next.
+        let returns_memory = allocator::set_memory_purge_delay(10 * RETENTION_MAX);
+        let mut returned_at = Instant::now();
+
+        loop {
+            let period_end = Instant::now() + PERIOD;
+            while Instant::now() < period_end
+                && let Ok(page) = reported_pages.recv_deadline(period_end)
+            {
+                prepare_pages(page);
+            }
+
+            let has_load = self.count.swap(0, Relaxed) >= LOADED_REPORTS_MIN;
+            if returns_memory && (!has_load || returned_at.elapsed() >= RETENTION_MAX) {
+                allocator::return_freed_memory();
+                returned_at = Instant::now();
+            }
+            for page in &self.recent_pages {
+                page.store(0, Relaxed);
+            }
+        }
+    }
+}
+
+/// Faults a page and the following ones in. Those that are in memory cost next to nothing.
+fn prepare_pages(first_page: usize) {
+    // Each call keeps other threads from mapping memory, so it covers only one page.
+    for page in first_page..=first_page + PAGES_AHEAD {
+        // The allocator's mapping ends here, or the kernel is older than 5.14.
+        if sys::populate_memory(page * PAGE_BYTES, PAGE_BYTES).is_err() {
+            return;
+        }
+    }
+}
+
+#[cfg(test)]
+#[path = "page_thread_test.rs"]
+mod tests;
