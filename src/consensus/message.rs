@@ -181,6 +181,12 @@ impl PeerMessage {
         self.raft.entries.clear();
     }
 
+    /// Returns the total size of the entries' data.
+    pub fn entry_bytes(&self) -> u64 {
+        let entries = self.raft.entries.iter();
+        entries.map(|entry| entry.data.len() as u64).sum()
+    }
+
     /// Returns the replica id of the receiver.
     pub fn to(&self) -> u64 {
         self.raft.to

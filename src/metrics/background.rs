@@ -11,6 +11,8 @@ pub struct BackgroundWorkMetrics {
     pub backlog_bytes: u64,
     /// The bytes that were read, written or deleted in the interval.
     pub done_bytes: u64,
+    /// How often the disk was found to keep a consumer from catching up, in the interval.
+    pub starved_reader_count: u64,
     /// How long each step of the work held a core before other tasks could run.
     pub steps: LatencyHistogram,
 }

@@ -79,6 +79,30 @@ mod tests {
     }
 
     #[test]
+    fn a_starved_consumer_has_a_hint_until_its_reports_end() {
+        let mut monitor = NodeMonitor::new(3);
+        let has_hint = |second: &u64| {
+            let background = vec![BackgroundWorkMetrics {
+                starved_reader_count: [20, 41, 62].contains(second).into(),
+                ..BackgroundWorkMetrics::default()
+            }];
+            let metrics = IntervalMetrics {
+                background,
+                ..IntervalMetrics::default()
+            };
+            let (metrics, ..) = monitor.observe(*second, metrics);
+            metrics
+                .hints
+                .iter()
+                .any(|hint| hint.kind == "slow_catch_up")
+        };
+        assert_eq!(
+            Vec::from_iter((0..200).filter(has_hint)),
+            Vec::from_iter(30..102)
+        );
+    }
+
+    #[test]
     fn bursts_and_a_constant_backlog_give_no_hint() {
         assert_eq!(hint_messages(|second| second % 200 * 50), [""; 0]);
         assert_eq!(hint_messages(|second| 5_000 + second / 60), [""; 0]);

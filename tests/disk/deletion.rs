@@ -26,7 +26,7 @@ fn a_deleted_segment_is_truncated_unless_it_has_another_name() {
         let unlinked = fs::File::open(&segments[1]).unwrap();
 
         log.exchange_load(DiskUsers {
-            producers: true,
+            appends_per_second: 1_000,
             ..DiskUsers::default()
         });
         let start = log.log_start_for(GROUP, entry(899, 1).base_offset, LogIndex(u64::MAX));

@@ -298,23 +298,36 @@ fn execute_file_system_request(
     }
 }
 
-/// Accounts for the bytes of a request. Returns their transfer time, including the wait for earlier
-/// transfers.
+/// Accounts for the bytes of a request. Returns their transfer time, including the waits for the
+/// cap on operations, for earlier transfers and for the write cache.
 fn queue_transfer(disk: &mut Disk, now: Monotonic, request: &DiskRequest) -> Duration {
-    let pages = match request {
+    let (read_bytes, written_bytes) = match request {
         DiskRequest::Write { data, .. } | DiskRequest::Commit { data, .. } => {
-            disk.written_bytes += 4096 * data.pages.len() as u64;
-            data.pages.len() as u64
+            (0, 4096 * data.pages.len() as u64)
         }
-        DiskRequest::Read { bytes_max, .. } => *bytes_max as u64 / 4096,
-        DiskRequest::Flush { .. } => 0,
+        DiskRequest::Read { bytes_max, .. } => (*bytes_max as u64, 0),
+        DiskRequest::Flush { .. } => (0, 0),
         _ => return Duration::ZERO,
     };
-    match &mut disk.bandwidth {
-        Some(bandwidth) => bandwidth.transfer(now, 4096 * pages),
+    disk.read_bytes += read_bytes;
+    disk.written_bytes += written_bytes;
+    let bytes = read_bytes + written_bytes;
+
+    let Some(bandwidth) = &mut disk.bandwidth else {
         // 4 KiB per 2 µs is 2 GB/s.
-        None => Duration::from_micros(2 * pages) * disk.faults.slowness.max(1),
+        return Duration::from_micros(bytes / 4096 * 2) * disk.faults.slowness.max(1);
+    };
+    let Some(speed) = &mut disk.speed else {
+        return bandwidth.transfer(now, bytes);
+    };
+
+    let mut wait = speed.admit(now);
+    wait += bandwidth.transfer(now + wait, bytes);
+    speed.cache_write(written_bytes);
+    if let DiskRequest::Commit { .. } | DiskRequest::Flush { .. } = request {
+        wait += speed.write_back(now + wait);
     }
+    wait
 }
 
 /// Draws the latency of a request on a healthy disk, excluding its transfer time.
@@ -330,12 +343,14 @@ fn random_latency(world: &mut World, request: &DiskRequest) -> Duration {
 
 /// Returns the latency that replaces [`random_latency`] if the disk has a profile.
 fn fixed_latency(disk: &Disk, request: &DiskRequest) -> Option<Duration> {
+    let profile = disk.speed.as_ref()?.profile;
     match request {
         DiskRequest::Length(_) | DiskRequest::Space => None,
         DiskRequest::Commit { .. } | DiskRequest::Flush { .. } | DiskRequest::SyncDir(_) => {
-            disk.flush_time
+            Some(profile.flush)
         }
-        _ => Some(disk.flush_time? / 2),
+        DiskRequest::Read { .. } => Some(profile.read),
+        _ => Some(profile.flush / 2),
     }
 }
 

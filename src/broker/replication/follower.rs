@@ -35,7 +35,8 @@ pub(crate) fn admit(
             if message.is_committed() {
                 yielding.record_repair_received();
             } else {
-                yielding.record_follower_append();
+                yielding.record_follower_append(message.entry_bytes());
+                log.record_producer();
             }
         }
         if group != GroupId::METADATA && !log.admits_follower_append(group, previous_index) {

@@ -35,9 +35,9 @@ pub(super) struct ProducerLoadGauge {
 
 impl ProducerLoadGauge {
     /// Returns whether producers were absent, unaffected or slowed down by a repair in the latest
-    /// interval, and updates the baseline.
+    /// interval, and updates the baseline. A trickle counts as absent.
     pub(super) fn classify(&mut self, load: DiskLoad) -> ProducerLoad {
-        if !load.users.producers {
+        if !load.has_steady_producers() {
             self.score = 0;
             return ProducerLoad::Idle;
         }
@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     const PRODUCERS_ONLY: DiskUsers = DiskUsers {
-        producers: true,
+        appends_per_second: 100,
         repair_in: false,
         repair_out: false,
     };
@@ -120,7 +120,7 @@ mod tests {
     #[test]
     fn slow_flushes_count_only_with_both_a_repair_and_producers() {
         let repair = DiskUsers {
-            producers: false,
+            appends_per_second: 1,
             ..WITH_REPAIR
         };
         let sender = DiskUsers {

@@ -21,6 +21,8 @@ use super::window::BACKGROUND_WINDOW_BYTES;
 const ADJUST_INTERVAL: Duration = Duration::from_millis(100);
 /// The number of intervals for which producers and repairs count as active after their last record.
 const LINGER_INTERVALS: u8 = 10;
+/// The bytes for which an append counts once more, so that a few large batches are no trickle.
+const BYTES_PER_APPEND: u64 = 64 << 10;
 /// The rate that sizes the guaranteed window, so that no repair starves. The senders to one node
 /// may together always have in flight what this rate writes in one baseline flush time. Even a slow
 /// disk is twice as fast, so a lower rate would not help the producers.
@@ -57,6 +59,26 @@ impl RecentActivity {
     }
 }
 
+/// The number of appends in each of the last [`LINGER_INTERVALS`] intervals, with the current one
+/// first. Together they cover a second.
+#[derive(Default)]
+struct RecentAppends([u16; LINGER_INTERVALS as usize]);
+
+impl RecentAppends {
+    fn add(&mut self, bytes: u64) {
+        let count = u16::try_from(1 + bytes / BYTES_PER_APPEND).unwrap_or(u16::MAX);
+        self.0[0] = self.0[0].saturating_add(count);
+    }
+
+    /// Ends the current interval, and returns the appends of the last second.
+    fn tick(&mut self) -> u16 {
+        let total = self.0.into_iter().fold(0, u16::saturating_add);
+        self.0.rotate_right(1);
+        self.0[0] = 0;
+        total
+    }
+}
+
 /// The size of the repair window to one node while there are producers at either end.
 struct YieldingWindow {
     bytes: u64,
@@ -69,8 +91,8 @@ struct YieldingWindow {
 #[derive(Default)]
 pub(crate) struct RepairPacer {
     interval_start: Monotonic,
-    /// Whether this core has recently received new records, as leader or as follower.
-    producers: RecentActivity,
+    /// The appends of new records to this core, as leader or as follower.
+    appends: RecentAppends,
     /// Whether this core has recently received records of a repair.
     repair_in: RecentActivity,
     gauge: ProducerLoadGauge,
@@ -88,15 +110,15 @@ pub(crate) struct RepairPacer {
 impl RepairPacer {
     /// Records that a batch of `bytes` has arrived for a partition that this core leads.
     pub(crate) fn record_produce(&mut self, group: GroupId, bytes: u64) {
-        self.producers = RecentActivity::NOW;
+        self.appends.add(bytes);
         if self.groups_in_repair.contains_key(&group) {
             self.produced_during_repair_bytes += bytes;
         }
     }
 
     /// Records that a leader has sent uncommitted entries, which count as producer activity.
-    pub(super) fn record_follower_append(&mut self) {
-        self.producers = RecentActivity::NOW;
+    pub(super) fn record_follower_append(&mut self, bytes: u64) {
+        self.appends.add(bytes);
     }
 
     /// Records the arrival of records that were committed without this node.
@@ -158,7 +180,7 @@ impl RepairPacer {
         self.interval_start = now;
         self.groups_in_repair.retain(|_, recent| recent.tick());
         Some(DiskUsers {
-            producers: self.producers.tick(),
+            appends_per_second: self.appends.tick(),
             repair_in: self.repair_in.tick(),
             repair_out: !self.groups_in_repair.is_empty(),
         })
@@ -247,6 +269,15 @@ mod tests {
         window_kib_after(pacer, ProducerLoad::Overloaded, 100);
         assert_eq!(window_kib_after(pacer, ProducerLoad::Idle, 1), None);
         assert_eq!(pacer.slowed_nodes().count(), 0);
+    }
+
+    #[test]
+    fn appends_count_for_a_second_and_large_ones_count_as_several() {
+        let mut appends = RecentAppends::default();
+        appends.add(100);
+        appends.add(1 << 20);
+        assert_eq!([(); 10].map(|()| appends.tick()), [18; 10]);
+        assert_eq!(appends.tick(), 0);
     }
 
     #[test]

@@ -275,6 +275,7 @@ impl Shard {
         let appender = append.appender;
         let bytes = append.batch.len() as u64;
         self.replication.yielding.record_produce(group, bytes);
+        self.site.log.record_producer();
         let appended = self.with_replica(group, effects, |replica, cx| replica.append(append, cx));
         if appended.is_none() {
             self.handle_replica_event(

@@ -68,6 +68,12 @@ impl Log {
         load
     }
 
+    /// Records that a producer appends. The first append after a quiet time starts the pacing of
+    /// this core's own writes, because a fast disk takes many megabytes until the next exchange.
+    pub fn record_producer(&self) {
+        self.with(|core| core.record_producer());
+    }
+
     /// Returns the metrics of background work since the last call, in the order of
     /// [`WorkKind::ALL`].
     pub fn take_work_samples(&self) -> [WorkSample; WorkKind::ALL.len()] {

@@ -61,11 +61,6 @@ impl Journal {
         self.frame_sizes.record(bytes, large_bytes);
     }
 
-    /// Returns the mean size of the recent non-empty frames.
-    pub(crate) fn mean_frame_bytes(&self) -> u64 {
-        self.frame_sizes.mean_bytes
-    }
-
     /// Resets the mean frame size once the journal has been idle for [`SIZES_RESET_AFTER`].
     pub(super) fn reset_sizes_if_idle(&mut self, now: Monotonic) {
         if !self.in_flight

@@ -274,6 +274,20 @@ impl Journal {
         self.next_sequence += 1;
     }
 
+    /// Returns the size of the open frame, unless there is none or it must not wait for more
+    /// entries.
+    pub(crate) fn delayable_frame_bytes(&self) -> Option<u64> {
+        if self.closing || !self.backlog.is_empty() || !self.carried.is_empty() {
+            return None;
+        }
+        Some(to_u64(self.open_frame.as_ref()?.bytes_with_entry(0)))
+    }
+
+    /// Returns the time at which the last frame was handed to the writer.
+    pub(crate) fn last_write_started(&self) -> Monotonic {
+        self.last_write_started
+    }
+
     /// Returns the sequence of the first frame that is not written yet, and the estimated size of
     /// all such frames.
     pub(crate) fn unwritten_frames(&self) -> (u64, u64) {

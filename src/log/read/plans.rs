@@ -1,7 +1,7 @@
 //! The results of reads from memory, and the plans that read batches or entries from disk.
 
 use bytes::Bytes;
-use corelog_base::{GroupId, LogEntry, LogIndex, Offset};
+use corelog_base::{GroupId, LogEntry, LogIndex, Monotonic, Offset};
 
 use super::cursor::{EntryCursor, SegmentCursor};
 use super::group_reader::GroupReader;
@@ -10,6 +10,7 @@ use crate::codec::{to_u32, to_u64, to_usize};
 use crate::scheduler::{DiskJob, Urgency, WorkKind};
 use crate::segment::fillers::FillerPolicy;
 use crate::state::core::Core;
+use crate::state::read_state::ConsumerRead;
 use crate::{Error, ErrorKind, Log};
 
 /// The size at which a read returns its batches instead of waiting for more from the disk.
@@ -179,7 +180,10 @@ impl ReadPlan {
                 .segments
                 .containing(self.from)
                 .map(|segment| segment.base_offset);
-            Ok((base_offset, state.reads.continues_batches(self.from)))
+            Ok((
+                base_offset,
+                state.reads.continues_batches(self.from, log.rt.now()),
+            ))
         })?;
         let Some(base_offset) = base_offset else {
             let start = log.with(|core| core.group(self.group).map(|state| state.start.offset))?;
@@ -205,8 +209,8 @@ impl ReadPlan {
         reads_ahead: bool,
     ) -> Result<SegmentRead, Error> {
         let bytes_max = u64::from(self.bytes_max);
-        let mark = segment.map.mark_for_offset(self.from);
-        let position = mark.map_or(0, |mark| mark.position);
+        let began = segment.log.rt.now();
+        let position = segment.search_start(self.from);
         let mut cursor = SegmentCursor::new(segment, position).with_read_ahead(reads_ahead);
         let mut batches = CollectedBatches::default();
         let mut pinned_bytes = 0;
@@ -261,35 +265,60 @@ impl ReadPlan {
                 break;
             }
         }
-        assert!(
-            batches.total_bytes <= bytes_max || self.at_least_one && batches.buffers.len() == 1,
-            "only a first batch exceeds the limit"
-        );
+
+        self.record_progress(segment, &batches, began);
+        batches.copy_if_sparse(pinned_bytes);
         Ok(SegmentRead {
-            batches: self.finish_batches(&segment.log, batches, pinned_bytes),
+            batches: batches.buffers,
             segment_end,
         })
     }
 
-    /// Records the end of the collected batches for read-ahead, and returns their buffers.
-    fn finish_batches(
+    /// Records where this read has ended, so that a read that continues there uses read-ahead.
+    /// Reports a consumer that the disk keeps from catching up.
+    fn record_progress(
         &self,
-        log: &Log,
-        mut batches: CollectedBatches,
-        pinned_bytes: u64,
-    ) -> Vec<Bytes> {
-        if !batches.is_empty() {
-            log.with(|core| self.record_read_end(core, batches.next_offset));
+        segment: &SegmentReader,
+        batches: &CollectedBatches,
+        began: Monotonic,
+    ) {
+        assert!(
+            batches.total_bytes <= u64::from(self.bytes_max)
+                || self.at_least_one && batches.buffers.len() == 1,
+            "only a first batch exceeds the limit"
+        );
+        if batches.is_empty() {
+            return;
         }
-        batches.copy_if_sparse(pinned_bytes);
-        batches.buffers
-    }
 
-    /// Records where this read has ended. A read that continues at `end` will use read-ahead.
-    fn record_read_end(&self, core: &mut Core, end: Offset) {
-        if let Some(state) = core.groups.get_mut(&self.group) {
-            state.reads.record_batches_read(end);
-        }
+        let next_offset = batches.next_offset;
+        segment
+            .advance_read_ahead(segment.search_start(self.from)..segment.search_start(next_offset));
+
+        let log = &segment.log;
+        let is_consumer = segment.job.as_ref().map(DiskJob::kind) == Some(WorkKind::ColdRead);
+        log.with(|core| {
+            let Some(state) = core.groups.get_mut(&self.group) else {
+                return;
+            };
+            let ended = log.rt.now();
+            state
+                .reads
+                .record_batches_read(self.from..next_offset, ended);
+            if !is_consumer {
+                return;
+            }
+
+            let read = ConsumerRead {
+                ended,
+                wait: ended.since(began),
+                core_wait: log.scheduler.add_consumer_wait(began..ended),
+                lag: self.end.0 - next_offset.0,
+            };
+            if state.reads.record_consumer_progress(read) {
+                log.scheduler.count_starved_reader();
+            }
+        });
     }
 }
 
@@ -411,6 +440,10 @@ impl EntryReadPlan {
                 break;
             }
             entries.push(entry);
+        }
+
+        if let Some(last) = entries.last() {
+            segment.advance_read_ahead(position..segment.search_start(last.next_offset));
         }
         log.with(|core| {
             if let (Some(state), Some(last)) = (core.groups.get_mut(&self.group), entries.last()) {

@@ -12,7 +12,7 @@ use crate::scheduler::{DiskJob, WorkKind};
 use crate::segment::cache::CachedBlock;
 use crate::segment::map::CHUNK_BYTES;
 
-/// The most concurrent read-ahead operations per segment. Two keep the disk busy.
+/// The most concurrent read-ahead operations per reader. Two keep the disk busy.
 ///
 /// With more, the first completes hardly sooner than the last, because the disk serves all of them
 /// together. The writes that producers wait for would be delayed as much.
@@ -27,26 +27,40 @@ impl SegmentReader {
     pub(super) fn start_read_ahead(&self, position: u64, end: u64) {
         let distance = (end - position).clamp(READ_AHEAD_BYTES_MIN, READ_AHEAD_BYTES_MAX);
         let prefetch_end = end + distance;
-        while let Some(range) = self.claim_prefetch(position, prefetch_end) {
+        while let Some(range) = self.claim_prefetch(position..prefetch_end, position) {
             let kind = self.job.as_ref().map_or(WorkKind::ColdRead, DiskJob::kind);
             self.log
-                .spawn_timed(kind, prefetch(self.clone(), range, prefetch_end));
+                .spawn_timed(kind, prefetch(self.clone(), range, position..prefetch_end));
         }
     }
 
-    /// Claims the next range of `position..prefetch_end` that is neither cached nor being read.
-    /// Returns `None` if there is none, if a limit is reached, or if the log is closing.
-    fn claim_prefetch(&self, position: u64, prefetch_end: u64) -> Option<Range<u64>> {
+    /// Claims the next range of `wanted` that is neither cached nor being read.
+    /// Returns `None` if there is none, if a limit is reached, or if the segment or log is gone.
+    fn claim_prefetch(&self, wanted: Range<u64>, reader_position: u64) -> Option<Range<u64>> {
         let file_bytes = self.map.file_bytes;
         let id = self.map.id();
         self.log.with(|core| {
-            let is_wanted =
-                !core.disk.is_closing() && core.cache.inflight_reads.count(id) < PREFETCHES_MAX;
-            is_wanted.then(|| {
-                core.cache
-                    .begin_read_ahead(id, position, prefetch_end, file_bytes)
-            })?
+            // No block of a deleted segment is cached, so it would be read again for ever.
+            if core.disk.is_closing()
+                || !core.has_segment_of(&self.map)
+                || core
+                    .cache
+                    .inflight_reads
+                    .count(id, reader_position..wanted.end)
+                    >= PREFETCHES_MAX
+            {
+                return None;
+            }
+            core.cache
+                .begin_read_ahead(id, wanted, reader_position, file_bytes)
         })
+    }
+
+    /// Lets the cache evict the blocks that a reader has left behind by reading these positions,
+    /// and keep those ahead of it.
+    pub(super) fn advance_read_ahead(&self, read: Range<u64>) {
+        let now = self.log.rt.now();
+        (self.log).with(|core| core.cache.advance_read_ahead(self.map.id(), read, now));
     }
 
     /// Whether the first and the last byte of `range` are in the block cache.
@@ -63,9 +77,6 @@ impl SegmentReader {
     /// Returns `None` if they don't reach `end_min`.
     pub(super) async fn read_cached(&self, position: u64, end_min: u64) -> Option<Bytes> {
         let id = self.map.id();
-        if self.log.with(|core| core.cache.buffered_end(id, position)) < end_min.max(position + 1) {
-            return None;
-        }
         let mut parts = Vec::new();
         let mut next_position = position;
         while next_position < end_min.max(position + 1) {
@@ -95,11 +106,11 @@ impl SegmentReader {
     }
 }
 
-/// Reads `range` into the block cache, and continues with unclaimed ranges up to `prefetch_end`.
+/// Reads `range` into the block cache, and continues with the unclaimed ranges of `wanted`.
 ///
 /// Unreadable or corrupt bytes are not cached. A reader that needs them reads them itself, and gets
 /// the error.
-async fn prefetch(segment: SegmentReader, range: Range<u64>, prefetch_end: u64) {
+async fn prefetch(segment: SegmentReader, range: Range<u64>, wanted: Range<u64>) {
     let id = segment.map.id();
     let mut next = Some(range);
     while let Some(range) = next {
@@ -115,14 +126,16 @@ async fn prefetch(segment: SegmentReader, range: Range<u64>, prefetch_end: u64) 
         let is_complete = to_u64(verified.len()) == length;
         let waiters = segment.log.with(|core| {
             if !verified.is_empty() && core.has_segment_of(&segment.map) {
-                core.cache
-                    .put_block(id, CachedBlock::read_ahead(range.start, verified));
+                core.cache.put_block(
+                    id,
+                    CachedBlock::read_ahead(range.start, verified, segment.log.rt.now()),
+                );
             }
             core.cache.inflight_reads.complete(id, range.start)
         });
         waiters.iter().for_each(Notify::notify);
         next = if is_complete {
-            segment.claim_prefetch(range.start, prefetch_end)
+            segment.claim_prefetch(range.end..wanted.end, wanted.start)
         } else {
             None
         };

@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use corelog_base::Offset;
 use corelog_rt::{AlignedBuf, File};
 
 use crate::codec::{round_up, to_u64, to_usize};
@@ -37,6 +38,15 @@ pub(super) struct SegmentWindow {
 }
 
 impl SegmentWindow {
+    /// Creates a window that no known corruption follows.
+    fn intact(position: u64, bytes: Bytes) -> Self {
+        Self {
+            position,
+            bytes,
+            ends_at_corruption: false,
+        }
+    }
+
     /// Returns the segment's bytes at the positions `from..to`, or `None` if the window lacks some.
     pub(super) fn slice(&self, from: u64, to: u64) -> Option<Bytes> {
         let start = from.checked_sub(self.position)?;
@@ -92,6 +102,16 @@ impl SegmentReader {
         &self.map
     }
 
+    /// Returns the position at which the search for `offset` begins: its index mark, or the
+    /// segment's end if the offset lies beyond it.
+    pub(super) fn search_start(&self, offset: Offset) -> u64 {
+        if offset >= self.map.settled.next_offset {
+            return self.map.settled_bytes;
+        }
+        let mark = self.map.mark_for_offset(offset);
+        mark.map_or(0, |mark| mark.position)
+    }
+
     /// Sets the scheduler's job that paces this segment's reads.
     pub(crate) fn with_job(mut self, job: Option<&DiskJob>) -> Self {
         self.job = job.cloned();
@@ -103,7 +123,7 @@ impl SegmentReader {
     /// following bytes are loaded in the background for the next read.
     ///
     /// # Errors
-    /// `Corrupt` if the chunk at `position` fails its checksum. `Io`.
+    /// `Corrupt` if the first chunk that is not cached fails its checksum. `Io`.
     pub(super) async fn read_window(
         &self,
         position: u64,
@@ -115,11 +135,7 @@ impl SegmentReader {
         let end = position.saturating_add(wanted_bytes).min(map.settled_bytes);
         let end_min = position.saturating_add(bytes_min).min(map.file_bytes);
         if position >= map.file_bytes {
-            return Ok(SegmentWindow {
-                position: map.file_bytes,
-                bytes: map.tail.clone(),
-                ends_at_corruption: false,
-            });
+            return Ok(SegmentWindow::intact(map.file_bytes, map.tail.clone()));
         }
         let first_chunk = position / CHUNK_BYTES;
         let disk_end = end.min(map.file_bytes);
@@ -154,13 +170,42 @@ impl SegmentReader {
         if reads_ahead {
             self.start_read_ahead(position, end);
         }
-        if let Some(bytes) = self.read_cached(position, end_min).await {
-            return Ok(SegmentWindow {
-                position,
-                bytes,
-                ends_at_corruption: false,
-            });
+
+        // A batch may begin in cached chunks and end beyond them. Only its rest is read then.
+        let buffered_end =
+            (self.log).with(|core| core.cache.buffered_end(self.map.id(), position..end_min));
+        let first_missing = buffered_end / CHUNK_BYTES;
+        if first_missing > first_chunk && buffered_end < end_min {
+            let rest = self.read_into_cache(first_missing, end_min, end).await?;
+            if rest.position + to_u64(rest.bytes.len()) >= end_min
+                && let Some(head) = self.read_cached(position, rest.position).await
+            {
+                let head = &head[..to_usize(rest.position - position)];
+                let rest = &rest.bytes[..to_usize(end_min - rest.position)];
+                return Ok(SegmentWindow::intact(
+                    position,
+                    [head, rest].concat().into(),
+                ));
+            }
         }
+
+        if buffered_end >= end_min
+            && let Some(bytes) = self.read_cached(position, end_min).await
+        {
+            return Ok(SegmentWindow::intact(position, bytes));
+        }
+        self.read_into_cache(first_chunk, end_min, end).await
+    }
+
+    /// Reads, verifies and caches the file from `first_chunk` on. The bytes reach the position
+    /// `end_min` unless they are corrupt, and about `end`.
+    async fn read_into_cache(
+        &self,
+        first_chunk: u64,
+        end_min: u64,
+        end: u64,
+    ) -> Result<SegmentWindow, Error> {
+        let position = first_chunk * CHUNK_BYTES;
         let end = end.min(end_min.max(position + INFLIGHT_READ_BYTES_MAX));
         let read_end = round_up(end, CHUNK_BYTES).min(self.map.file_bytes);
         let (bytes, read_end) = match self.read_file(position, read_end - position).await {

@@ -9,13 +9,14 @@ use corelog_record::read_records;
 use super::cursor::SegmentCursor;
 use super::group_reader::GroupReader;
 use crate::segment::framing::{SegmentFraming, is_bare, max_timestamp};
+use crate::segment::map::CHUNK_BYTES;
 use crate::segment::meta::SegmentSummary;
 use crate::state::group::GroupState;
 use crate::{Error, Log};
 
 /// The limit on the size of a batch that is decompressed to inspect its records.
 const DECOMPRESSED_BYTES_MAX: usize = 256 << 20;
-/// The size of one read while a segment is searched.
+/// The size of one read while a segment is scanned.
 const SEARCH_READ_BYTES: u64 = 256 << 10;
 
 /// A record's offset and timestamp.
@@ -195,8 +196,23 @@ impl<'a> TimeLookup<'a> {
         let Some(mark) = segment.map.mark_for_time(query.timestamp_min) else {
             return Ok(None);
         };
-        let mut cursor = SegmentCursor::new(&segment, mark.position);
-        while let Some(unit) = cursor.next_unit(SEARCH_READ_BYTES).await? {
+
+        // The match begins in the chunk of its mark, so nothing more is read than each batch needs.
+        // Only if that batch lies below `from` may the match be far away.
+        let position = mark.position.max(segment.search_start(query.from));
+        let mut cursor = SegmentCursor::new(&segment, position);
+        let mut scanned_bytes = 0;
+        loop {
+            let wanted_bytes = if scanned_bytes < CHUNK_BYTES {
+                0
+            } else {
+                SEARCH_READ_BYTES
+            };
+            let Some(unit) = cursor.next_unit(wanted_bytes).await? else {
+                return Ok(None);
+            };
+            scanned_bytes += unit.bytes;
+
             if unit.base_offset >= query.end {
                 return Ok(None);
             }
@@ -208,7 +224,6 @@ impl<'a> TimeLookup<'a> {
                 return Ok(Some(record));
             }
         }
-        Ok(None)
     }
 
     /// Searches the entries in memory from `search_from` on. Returns `Some(None)` if none matches,

@@ -1,82 +1,118 @@
 //! The disk time that all cores share for background work.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::AtomicU32;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use corelog_base::Monotonic;
 
-use super::speed::{DiskOperation, DiskSpeed};
-
-/// The longest time for which one piece of background I/O reserves the disk, whatever the estimates
-/// are.
-pub(super) const RESERVATION_MAX: Duration = Duration::from_millis(250);
+use super::atomics::AtomicTime;
+use super::flush_cost::FlushCost;
+use super::rate_control::{Backoff, RateController};
+use super::thin_frames::FrameSpacing;
+use super::work::WorkKind;
 
 /// The schedule of background I/O on one disk, which all cores share.
 ///
-/// A piece reserves the time that it is expected to take, and the next piece does not wait for it
-/// to end. So neither a write that hangs nor a core that stalls holds up other work.
+/// A piece reserves the time that its bytes take at the allowed rate, and the next piece does not
+/// wait for it to end. So pieces overlap on a disk with a deep queue, and neither a write that
+/// hangs nor a core that stalls holds up other work.
 #[derive(Debug, Default)]
 pub(crate) struct DiskBudget {
-    /// The end of the last reservation, as a [`Monotonic`].
-    reserved_until: AtomicU64,
-    /// The time at which the last background write ended, as a [`Monotonic`]. 0 if a flush has
-    /// ended since.
-    unflushed_write_ended: AtomicU64,
-    pub(super) speed: DiskSpeed,
+    /// The end of the last reservation.
+    reserved_until: AtomicTime,
+    /// The time until which each kind of work has used up its share, on all cores together.
+    share_used_until: [AtomicTime; WorkKind::ALL.len()],
+    /// The end of the last pause of elastic work.
+    paused_until: AtomicTime,
+    /// The number of pieces of consumers and repairs at the disk.
+    reader_count: AtomicU32,
+    pub(super) rate: RateController,
+    pub(crate) flush_cost: FlushCost,
+    pub(crate) frame_spacing: FrameSpacing,
+}
+
+/// A piece's request for time at the disk.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Reservation {
+    pub(super) kind: WorkKind,
+    pub(super) length: Duration,
+    /// The time at which the piece starts even without budget, so that its kind keeps its target
+    /// rate.
+    pub(super) deadline: Monotonic,
 }
 
 impl DiskBudget {
-    /// Reserves the earliest free span of this length, and returns its start.
-    pub(super) fn reserve(&self, length: Duration, now: Monotonic) -> Monotonic {
-        let start = |reserved_until| now.max(Monotonic(reserved_until));
-        let end = |reserved_until| Some((start(reserved_until) + length.min(RESERVATION_MAX)).0);
-        let order = Ordering::Relaxed;
-        let (Ok(previous_end) | Err(previous_end)) =
-            self.reserved_until.fetch_update(order, order, end);
-        start(previous_end)
+    /// Charges a piece to its kind's share. Returns when the piece may [reserve](Self::reserve) the
+    /// disk.
+    ///
+    /// The kinds that are active divide the time by their weights. For example, a scrubber's piece
+    /// costs nine times its length beside a consumer, however many cores scrub.
+    pub(super) fn charge_share(&self, piece: Reservation, now: Monotonic) -> Monotonic {
+        let Some(weight) = piece.kind.share_weight() else {
+            return now;
+        };
+        let used_until = |kind: WorkKind| &self.share_used_until[kind as usize];
+        if used_until(piece.kind).get() > piece.deadline {
+            return piece.deadline;
+        }
+
+        let is_active = |kind: &WorkKind| *kind == piece.kind || used_until(*kind).get() > now;
+        let active = WorkKind::ALL.into_iter().filter(is_active);
+        let total_weight: u32 = active.filter_map(WorkKind::share_weight).sum();
+        used_until(piece.kind).reserve(piece.length * total_weight / weight, now)
     }
 
-    /// Records the duration of a piece of background I/O that had a reservation and has ended
-    /// `now`.
-    pub(super) fn record_piece(
-        &self,
-        operation: DiskOperation,
-        bytes: u64,
-        elapsed: Duration,
-        now: Monotonic,
-    ) {
-        self.speed.record_piece(operation, bytes, elapsed);
-        if operation == DiskOperation::Write {
-            self.unflushed_write_ended.store(now.0, Ordering::Relaxed);
+    /// Reserves the earliest free time for a piece, and returns when the piece starts.
+    pub(super) fn reserve(&self, piece: Reservation, now: Monotonic) -> Monotonic {
+        let mut deadline = piece.deadline.max(now);
+        if piece.kind.is_elastic() {
+            deadline = deadline + self.paused_until.get().since(now);
+        }
+        if self.reserved_until.get() > deadline {
+            return deadline;
+        }
+
+        let start = self.reserved_until.reserve(piece.length, now);
+        // The kind stays active while it waits, or else the others would take its share.
+        self.share_used_until[piece.kind as usize].advance_to(start + piece.length);
+        start
+    }
+
+    /// Counts a piece of a consumer or a repair as being at the disk, until the guard is dropped.
+    pub(super) fn begin_piece(&self, kind: WorkKind) -> Option<ReaderGuard<'_>> {
+        if !matches!(kind, WorkKind::ColdRead | WorkKind::Repair) {
+            return None;
+        }
+        self.reader_count.fetch_add(1, Relaxed);
+        Some(ReaderGuard(&self.reader_count))
+    }
+
+    /// Returns whether a piece of a consumer or a repair is at the disk.
+    pub(super) fn has_readers(&self) -> bool {
+        self.reader_count.load(Relaxed) > 0
+    }
+
+    /// Leaves the disk unused for as long as the rate's controller requests.
+    pub(super) fn back_off(&self, backoff: Backoff, now: Monotonic) {
+        match backoff {
+            Backoff::None => {}
+            Backoff::Drain(length) => {
+                self.reserved_until.reserve(length, now);
+            }
+            Backoff::Pause(length) => {
+                let start = self.reserved_until.reserve(length, now);
+                self.paused_until.advance_to(start + length);
+            }
         }
     }
+}
 
-    /// Records the duration of a journal frame that was written and flushed.
-    pub(crate) fn record_flush(&self, began: Monotonic, ended: Monotonic) {
-        self.speed.record_flush(ended.since(began));
-        let write_ended = self.unflushed_write_ended.swap(0, Ordering::Relaxed);
-        if write_ended == 0 {
-            self.record_frame(began, ended);
-        } else {
-            // This flush also had to write back a background piece from the disk's cache.
-            let after_write = ended.since(began.max(Monotonic(write_ended)));
-            self.speed.record_flush_after_write(after_write);
-            self.speed.record_delayed_frame(ended.since(began));
-        }
-    }
+/// A guard that counts one piece of a consumer or a repair.
+pub(super) struct ReaderGuard<'a>(&'a AtomicU32);
 
-    /// Records the duration of a journal frame that had no background write to flush.
-    pub(crate) fn record_frame(&self, began: Monotonic, ended: Monotonic) {
-        if Monotonic(self.reserved_until.load(Ordering::Relaxed)) <= began {
-            self.speed.record_frame(ended.since(began));
-        } else {
-            self.speed.record_delayed_frame(ended.since(began));
-        }
-    }
-
-    /// Returns how many bytes the disk writes in the time of one flush, or 0 until that is
-    /// measured.
-    pub(crate) fn flush_cost_bytes(&self) -> u64 {
-        self.speed.flush_cost_bytes()
+impl Drop for ReaderGuard<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Relaxed);
     }
 }

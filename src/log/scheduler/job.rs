@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 use std::future::poll_fn;
+use std::ops::Range;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -13,14 +14,24 @@ use corelog_rt::local::Sender;
 use corelog_rt::{Credits, Elapsed, Runtime, Shared, oneshot, timeout};
 
 use super::budget::DiskBudget;
-use super::pacer::{PIECE_BYTES_MAX, Pacer, PacingDemand};
-use super::speed::DiskOperation;
-use super::work::{Urgency, WorkKind, WorkSample};
+use super::pacer::{Pacer, PacingDemand};
+use super::work::{DiskOperation, PIECE_BYTES_MAX, Urgency, WorkKind, WorkSample};
+
+/// The first and smallest truncation of a job. Each goes through another thread and changes
+/// metadata, whatever its size.
+const TRUNCATION_BYTES_MIN: u64 = 256 << 10;
+/// The time after which a scrubber checks again whether more urgent reads are at the disk.
+const YIELD_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The scheduler of one core's background work. Clones share their state.
 #[derive(Clone)]
 pub(crate) struct DiskScheduler {
     rt: Runtime,
+    #[expect(
+        clippy::redundant_allocation,
+        reason = "clones must not write to a counter that all cores share"
+    )]
+    budget: Rc<Arc<DiskBudget>>,
     state: Shared<SchedulerState>,
 }
 
@@ -28,12 +39,16 @@ pub(crate) struct DiskScheduler {
 struct SchedulerState {
     pacer: Pacer,
     /// One single-permit queue per kind of work. One job per kind waits for the budget at a time,
-    /// so kinds and cores take turns there.
+    /// so the cores take turns there.
     budget_queues: [Credits; WorkKind::ALL.len()],
     /// The groups whose jobs run at full speed, with one entry per live [`HurryGuard`].
     hurried_groups: Vec<GroupId>,
     /// One sender per job that waits for a turn. Dropping a sender wakes its job.
     sleepers: Vec<Sender<()>>,
+    /// The total time in which any consumer has waited for a read.
+    consumer_wait: Duration,
+    /// The end of the last such read.
+    consumer_wait_ended: Monotonic,
     /// The metrics of each kind of work since they were last taken.
     samples: [WorkSample; WorkKind::ALL.len()],
 }
@@ -41,13 +56,19 @@ struct SchedulerState {
 impl DiskScheduler {
     pub(crate) fn new(rt: Runtime, budget: Arc<DiskBudget>) -> Self {
         let state = Shared::new(SchedulerState {
-            pacer: Pacer::new(budget),
+            pacer: Pacer::new(Arc::clone(&budget)),
             budget_queues: WorkKind::ALL.map(|_| Credits::new(1)),
             hurried_groups: Vec::new(),
             sleepers: Vec::new(),
+            consumer_wait: Duration::ZERO,
+            consumer_wait_ended: Monotonic::default(),
             samples: Default::default(),
         });
-        Self { rt, state }
+        Self {
+            rt,
+            budget: Rc::new(budget),
+            state,
+        }
     }
 
     /// Updates the log's load, and wakes the waiting jobs if that changes which kinds are paced.
@@ -60,6 +81,11 @@ impl DiskScheduler {
                 state.sleepers.clear();
             }
         });
+    }
+
+    /// Adapts the rate of background work to the time that a journal frame has taken.
+    pub(crate) fn record_frame(&self, span: Range<Monotonic>) {
+        self.state.with(|state| state.pacer.record_frame(span));
     }
 
     /// Begins a job of background work. Pass its `group` if other tasks may have to wait for the
@@ -77,6 +103,7 @@ impl DiskScheduler {
             group,
             urgency: Cell::new(urgency),
             backlog_bytes: Cell::new(0),
+            truncation_bytes: Cell::new(TRUNCATION_BYTES_MIN),
         }))
     }
 
@@ -118,7 +145,7 @@ impl DiskScheduler {
         kind: WorkKind,
         task: F,
     ) -> impl Future<Output = F::Output> + use<F> {
-        let Self { rt, state } = self.clone();
+        let Self { rt, state, .. } = self.clone();
         let mut task = Box::pin(task);
         poll_fn(move |cx| {
             let began = rt.now();
@@ -127,6 +154,22 @@ impl DiskScheduler {
             state.with(|state| state.samples[kind as usize].record_step(step_time));
             polled
         })
+    }
+
+    /// Adds the time of a consumer's read to this core's total, and returns that total.
+    pub(crate) fn add_consumer_wait(&self, read: Range<Monotonic>) -> Duration {
+        self.state.with(|state| {
+            // Reads that overlap count once.
+            state.consumer_wait += read.end.since(read.start.max(state.consumer_wait_ended));
+            state.consumer_wait_ended = read.end;
+            state.consumer_wait
+        })
+    }
+
+    /// Counts a consumer that the disk keeps from catching up.
+    pub(crate) fn count_starved_reader(&self) {
+        let kind = WorkKind::ColdRead as usize;
+        (self.state).with(|state| state.samples[kind].starved_reader_count += 1);
     }
 
     /// Returns the metrics of each kind, in the order of [`WorkKind::ALL`], and resets the counts.
@@ -183,11 +226,28 @@ struct DiskJobState {
     urgency: Cell<Urgency>,
     /// This job's part of its kind's backlog.
     backlog_bytes: Cell<u64>,
+    /// The size of the next paced truncation.
+    truncation_bytes: Cell<u64>,
+}
+
+impl DiskJobState {
+    /// Doubles the next truncation if the last one was faster than a frame, and otherwise halves
+    /// it. Freeing a byte costs nothing on one file system, and as much as writing it on another.
+    fn resize_truncation(&self, elapsed: Duration) {
+        let bytes = self.truncation_bytes.get();
+        let is_fast = elapsed < self.scheduler.budget.rate.baseline();
+        let bytes = if is_fast { 2 * bytes } else { bytes / 2 };
+        (self.truncation_bytes).set(bytes.clamp(TRUNCATION_BYTES_MIN, PIECE_BYTES_MAX));
+    }
 }
 
 impl DiskJob {
     pub(crate) fn kind(&self) -> WorkKind {
         self.0.kind
+    }
+
+    pub(super) fn rt(&self) -> &Runtime {
+        &self.0.scheduler.rt
     }
 
     /// Changes the urgency from the next turn on.
@@ -235,43 +295,81 @@ impl DiskJob {
     /// Waits until the job's next piece of I/O may start. The piece has `bytes_max` bytes, or a
     /// smaller multiple of every alignment. [`DiskOperation::Metadata`] is never divided.
     /// Cancel-safe.
-    pub(crate) async fn next_turn(&self, operation: DiskOperation, bytes_max: u64) -> DiskTurn<'_> {
+    pub(crate) async fn next_turn(&self, operation: DiskOperation, bytes_max: u64) -> DiskTurn {
         let DiskJobState {
             scheduler, kind, ..
         } = &*self.0;
         let is_paced = self.is_paced();
+        let piece_bytes = || scheduler.with_pacer(|pacer, now| pacer.piece_bytes(*kind, now));
         let bytes = bytes_max.min(match operation {
             DiskOperation::Metadata => u64::MAX,
             DiskOperation::Truncate if !is_paced => u64::MAX,
             _ if !is_paced => PIECE_BYTES_MAX,
-            _ => scheduler.with_pacer(|pacer, now| pacer.piece_bytes(*kind, operation, now)),
+            DiskOperation::Truncate => piece_bytes().max(self.0.truncation_bytes.get()),
+            DiskOperation::Read | DiskOperation::Write => piece_bytes(),
         });
+        if is_paced && kind.is_elastic() && bytes < bytes_max {
+            scheduler.budget.rate.record_limit(scheduler.rt.now());
+        }
+
         let mut is_reserved = false;
         if is_paced {
             let reservation = self.wait_for_budget(operation, bytes);
             is_reserved = self.while_paced(reservation).await;
         } else {
+            self.yield_to_readers(bytes).await;
             scheduler.with_pacer(|pacer, now| pacer.count_piece(*kind, bytes, now));
         }
         DiskTurn {
-            job: &self.0,
+            job: Rc::clone(&self.0),
             operation,
             bytes,
             is_reserved,
         }
     }
 
-    /// Waits until a piece is due at its kind's target rate, reserves disk time for it, and waits
-    /// for that time.
+    /// Waits until a piece is due at its kind's target rate, then for its kind's share, and then
+    /// for its time at the disk.
     async fn wait_for_budget(&self, operation: DiskOperation, bytes: u64) {
         let scheduler = &self.0.scheduler;
         let kind = self.0.kind;
-        let due = scheduler.with_pacer(|pacer, now| pacer.plan_piece(kind, bytes, now));
-        scheduler.sleep_until(due).await;
         let queue = (scheduler.state).with(|state| state.budget_queues[kind as usize].clone());
         let _first_in_queue = queue.take(1).await;
-        let start = scheduler.with_pacer(|pacer, now| pacer.reserve(kind, operation, bytes, now));
+        let due = scheduler.with_pacer(|pacer, now| pacer.plan_piece(kind, bytes, now));
+        scheduler.sleep_until(due).await;
+
+        let budget = &scheduler.budget;
+        let queued_at = scheduler.rt.now();
+        let piece =
+            scheduler.with_pacer(|pacer, now| pacer.reservation(kind, operation, bytes, now));
+        let share_free_at = budget.charge_share(piece, queued_at);
+        scheduler.sleep_until(share_free_at).await;
+
+        // Continue from the planned time. Otherwise each late timer would shift all later pieces.
+        let start = budget.reserve(piece, share_free_at);
+        if kind.is_elastic() && start > queued_at {
+            budget.rate.record_limit(start);
+        }
         scheduler.sleep_until(start).await;
+
+        // The frames in the gap after a piece count as overlapped too. Otherwise a lower rate would
+        // not lower their mean time.
+        if kind.is_elastic() {
+            let length = piece.length.min(piece.deadline.since(queued_at));
+            budget.rate.record_work(start + length);
+        }
+    }
+
+    /// Waits while the disk reads for consumers or repairs, for as long as the pacer allows. So
+    /// they come first even while no budget is divided.
+    async fn yield_to_readers(&self, bytes: u64) {
+        let scheduler = &self.0.scheduler;
+        let limit = || scheduler.with_pacer(|pacer, _| pacer.time_to_yield(self.0.kind, bytes));
+        let mut waited = Duration::ZERO;
+        while waited < limit() && scheduler.budget.has_readers() {
+            scheduler.rt.sleep(YIELD_POLL_INTERVAL).await;
+            waited += YIELD_POLL_INTERVAL;
+        }
     }
 
     /// Polls `wait` for as long as this job is paced. Returns true if `wait` has completed, and
@@ -307,15 +405,15 @@ impl Drop for DiskJobState {
 
 /// The permission to run one piece of a job now.
 #[must_use]
-pub(crate) struct DiskTurn<'a> {
-    job: &'a DiskJobState,
+pub(crate) struct DiskTurn {
+    job: Rc<DiskJobState>,
     operation: DiskOperation,
     bytes: u64,
     /// Whether the piece has reserved the disk. Only then does its duration show the disk's speed.
     is_reserved: bool,
 }
 
-impl DiskTurn<'_> {
+impl DiskTurn {
     /// Returns the number of bytes that this piece may process.
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes
@@ -323,32 +421,38 @@ impl DiskTurn<'_> {
 
     /// Runs the piece's I/O, and measures it.
     pub(crate) async fn run<T>(self, io: impl Future<Output = T>) -> T {
-        let DiskScheduler { rt, state } = &self.job.scheduler;
+        let DiskScheduler { rt, budget, state } = &self.job.scheduler;
         let began = rt.now();
-        let limit = state.with(|state| state.pacer.overdue_after(self.operation, self.bytes));
+        let limit = state.with(|state| state.pacer.overdue_after(self.bytes));
+        let _reader = budget.begin_piece(self.job.kind);
         let mut io = pin!(io);
         let outcome = match timeout(rt, limit, io.as_mut()).await {
             Ok(outcome) => outcome,
             Err(Elapsed) => {
                 // The timeout only marks the piece as overdue. The I/O continues.
-                let _overdue = OverduePiece::begin(self.job);
+                let _overdue = OverduePiece::begin(&self.job);
                 io.await
             }
         };
+
         let ended = rt.now();
-        // Cap the sample. A request that hung does not show the disk's speed, and the first sample
-        // sets the estimate.
-        let elapsed = ended.since(began).min(limit);
+        if self.job.kind.is_elastic() {
+            budget.rate.record_work(ended);
+        }
+        match self.operation {
+            _ if !self.is_reserved => {}
+            DiskOperation::Write => budget
+                .flush_cost
+                .record_write(self.bytes, ended.since(began)),
+            DiskOperation::Truncate => self.job.resize_truncation(ended.since(began)),
+            DiskOperation::Read | DiskOperation::Metadata => {}
+        }
+
         let cleared_bytes = self.bytes.min(self.job.backlog_bytes.get());
         self.job
             .backlog_bytes
             .update(|remaining| remaining - cleared_bytes);
         state.with(|state| {
-            if self.is_reserved {
-                state
-                    .pacer
-                    .record_piece(self.operation, self.bytes, elapsed, ended);
-            }
             state.pacer.remove_backlog(self.job.kind, cleared_bytes);
             state.samples[self.job.kind as usize].done_bytes += self.bytes;
         });

@@ -2,19 +2,23 @@
 //!
 //! Each kind of work has a *target rate*, which follows the core's inflow and the kind's backlog.
 //! Settling and journal growth run at that rate, so they are spread evenly. For the other kinds it
-//! is a minimum, and they take all of the budget that is left.
+//! is a minimum, and they share the budget: the rate that does little harm to producers.
 //!
-//! The *lag* of a kind is the time by which it is behind its target. With the lag, its pieces grow
-//! and overlap. So a disk at its limit gets large writes, with which it is fastest.
+//! The *lag* of a kind is the time by which it is behind its target. With the lag, the pieces of a
+//! kind that is not elastic grow and overlap. So a disk at its limit gets large writes, with which
+//! it is fastest.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use corelog_base::Monotonic;
 
-use super::budget::{DiskBudget, RESERVATION_MAX};
-use super::speed::{DiskOperation, PIECE_BYTES_MIN, bytes_in, bytes_per_second, transfer_time};
-use super::work::WorkKind;
+use super::budget::{DiskBudget, Reservation};
+use super::units::{bytes_in, bytes_per_second, transfer_time};
+use super::work::{
+    DiskOperation, PIECE_BYTES_MAX, PIECE_BYTES_MIN, SLOW_DISK_BYTES_PER_SECOND, WorkKind,
+};
 
 /// The unit in which the lag of background work is counted. Each time a kind lags by this much
 /// more, its pieces grow by their first size, and one more of them may be at the disk at a time.
@@ -24,16 +28,20 @@ pub(crate) const LAG_STEP: Duration = Duration::from_millis(25);
 const LAG_MAX: Duration = Duration::from_millis(500);
 /// The multiple of its expected duration after which a piece is overdue, with `LAG_STEP` added.
 const OVERDUE_FACTOR: u32 = 4;
-/// The largest piece of I/O, and the size of one that is not paced. It bounds buffers.
-pub(super) const PIECE_BYTES_MAX: u64 = 8 << 20;
-/// The minimum size of a piece, in recent journal frames. Producers wait for two frames anyway: the
-/// one in flight, and their own.
-const FRAMES_PER_PIECE: u64 = 2;
-/// The divisor of the disk's write rate that gives a lower bound of every target rate. With it, no
-/// piece is planned far ahead when a low load rises.
-const DISK_RATE_DIVISOR: u64 = 64;
+/// The longest time that one piece reserves, and after which any piece is overdue.
+const PIECE_TIME_MAX: Duration = Duration::from_millis(250);
+/// The duration of an elastic piece at the allowed rate, in baselines. A frame may wait that long.
+const ELASTIC_PIECE_BASELINES: f64 = 0.6;
+/// The duration of any other piece at its target rate, in baselines. Such pieces run one after the
+/// other, and each may take as long as a frame.
+const STEADY_PIECE_BASELINES: u32 = 2;
+/// The lowest target rate per baseline. With it, no piece on a fast disk is planned far ahead when
+/// a low load rises.
+const TARGET_BYTES_PER_BASELINE_MIN: u64 = 2 << 10;
 /// The lowest target rate, whatever the disk's speed.
 const TARGET_BYTES_PER_SECOND_MIN: u64 = 1 << 20;
+/// The target rate of the scrubbers of all cores together.
+const SCRUBBING_BYTES_PER_SECOND_MIN: u64 = 12 << 20;
 /// The time in which settling aims to clear the unsettled bytes.
 const SETTLING_BACKLOG_SECONDS: u64 = 8;
 /// The time in which compaction aims to clear its backlog.
@@ -57,6 +65,10 @@ const INFLOW_WINDOW: Duration = Duration::from_millis(200);
 pub(crate) struct PacingDemand {
     /// Whether producers write to any core of this node.
     pub has_producers: bool,
+    /// Whether those producers write more than a trickle.
+    pub has_steady_producers: bool,
+    /// The number of cores that share the disk.
+    pub core_count: u64,
     pub is_stopping: bool,
     /// Whether the free space has dropped to the disk's reserve.
     pub is_disk_full: bool,
@@ -73,8 +85,6 @@ pub(crate) struct PacingDemand {
     pub journaled_bytes: u64,
     /// The total bytes of bulk writes, which bypass the journal, since the start.
     pub bulk_bytes: u64,
-    /// The mean size of the latest frames.
-    pub frame_bytes: u64,
 }
 
 /// Decides the size and the start time of each piece of background I/O on one core.
@@ -153,7 +163,14 @@ impl Pacer {
             WorkKind::Compaction | WorkKind::Upload => demand.is_disk_full,
             WorkKind::Scrubbing | WorkKind::Repair | WorkKind::ColdRead => false,
         };
-        demand.has_producers && !demand.is_stopping && !is_awaited
+
+        // Elastic work would lose much more than a trickle gains. The other kinds are in no hurry.
+        let has_producers = if kind.is_elastic() {
+            demand.has_steady_producers
+        } else {
+            demand.has_producers
+        };
+        has_producers && !demand.is_stopping && !is_awaited
     }
 
     pub(super) fn begin_job(&mut self, kind: WorkKind, now: Monotonic) {
@@ -169,9 +186,10 @@ impl Pacer {
     }
 
     /// Returns how long a piece may take before it counts as overdue.
-    pub(super) fn overdue_after(&self, operation: DiskOperation, bytes: u64) -> Duration {
-        let expected = self.budget.speed.piece_time(operation, bytes);
-        RESERVATION_MAX.min(LAG_STEP + OVERDUE_FACTOR * expected)
+    pub(super) fn overdue_after(&self, bytes: u64) -> Duration {
+        let expected =
+            self.budget.rate.baseline() + transfer_time(bytes, SLOW_DISK_BYTES_PER_SECOND);
+        PIECE_TIME_MAX.min(LAG_STEP + OVERDUE_FACTOR * expected)
     }
 
     /// Counts one more piece of this kind as overdue.
@@ -202,29 +220,34 @@ impl Pacer {
     }
 
     /// Returns the size of the next paced piece, which is a multiple of every alignment.
-    pub(super) fn piece_bytes(
-        &self,
-        kind: WorkKind,
-        operation: DiskOperation,
-        now: Monotonic,
-    ) -> u64 {
-        let base_bytes = (self.budget.speed.piece_bytes(operation))
-            .max(FRAMES_PER_PIECE * self.demand.frame_bytes)
-            .clamp(PIECE_BYTES_MIN, PIECE_BYTES_MAX);
-        let bytes = PIECE_BYTES_MAX.min(base_bytes * u64::from(self.lag_factor(kind, now)));
-        // The fixed time of a request makes a small piece show a rate that is too low. So a quarter
-        // of a unit is rounded up, or else pieces would never grow.
-        (bytes + PIECE_BYTES_MIN / 4 * 3) / PIECE_BYTES_MIN * PIECE_BYTES_MIN
+    pub(super) fn piece_bytes(&self, kind: WorkKind, now: Monotonic) -> u64 {
+        let baseline = self.budget.rate.baseline();
+        let target_rate = self.target_rate(kind);
+        let mut bytes = if kind.is_elastic() {
+            let rate = self.budget.rate.bytes_per_second().max(target_rate);
+            // A piece stays large on a slow disk, where it may cost a seek.
+            bytes_in(baseline.mul_f64(ELASTIC_PIECE_BASELINES), rate)
+                .max(bytes_in(baseline, SLOW_DISK_BYTES_PER_SECOND))
+        } else {
+            bytes_in(STEADY_PIECE_BASELINES * baseline, target_rate)
+        };
+
+        bytes = bytes.max(PIECE_BYTES_MIN);
+        bytes = bytes.min(PIECE_BYTES_MAX) * u64::from(self.lag_factor(kind, now));
+        bytes.min(PIECE_BYTES_MAX) / PIECE_BYTES_MIN * PIECE_BYTES_MIN
     }
 
     /// Returns the factor by which the pieces of a kind grow and overlap because it lags. It is 1
     /// without lag.
     fn lag_factor(&self, kind: WorkKind, now: Monotonic) -> u32 {
+        if kind.is_elastic() {
+            return 1;
+        }
         1 + self.lag(kind, now).div_duration_f64(LAG_STEP) as u32
     }
 
     /// Counts a paced piece against its kind's target rate. Returns when the piece may
-    /// [reserve](Self::reserve) the disk.
+    /// make its [reservation](Self::reservation).
     pub(super) fn plan_piece(&mut self, kind: WorkKind, bytes: u64, now: Monotonic) -> Monotonic {
         let is_spread = kind == WorkKind::Settling
             || kind == WorkKind::JournalGrowth && !self.demand.is_journal_nearly_full;
@@ -239,49 +262,74 @@ impl Pacer {
     /// Counts a piece that may exceed the target rate. It shortens the lag, and delays no later
     /// piece.
     pub(super) fn count_piece(&mut self, kind: WorkKind, bytes: u64, now: Monotonic) {
-        // Uploads have large buffers. If the time of a piece counted as lag, the next piece would
-        // be larger and take longer still, although uploads exceed their target.
-        let lead_max = match (kind, self.target_rate(kind)) {
-            (WorkKind::Upload, Some(rate)) => transfer_time(bytes, rate).min(LAG_MAX),
-            _ => Duration::ZERO,
-        };
-        let next_due = self.due_after(kind, bytes, now).min(now + lead_max);
+        let next_due = self.due_after(kind, bytes, now).min(now);
         let progress = &mut self.progress_by_kind[kind as usize];
         progress.due = progress.due.max(next_due);
     }
 
-    /// Takes the time for a piece from the budget of all cores. Returns when the piece starts.
-    pub(super) fn reserve(
+    /// Returns the disk time that a piece needs from the budget, and how long it may wait for that.
+    pub(super) fn reservation(
         &self,
         kind: WorkKind,
         operation: DiskOperation,
         bytes: u64,
         now: Monotonic,
-    ) -> Monotonic {
-        let length = self.budget.speed.piece_time(operation, bytes) / self.lag_factor(kind, now);
-        self.budget.reserve(length, now)
+    ) -> Reservation {
+        let rate = &self.budget.rate;
+        let length = match operation {
+            DiskOperation::Read | DiskOperation::Write => {
+                transfer_time(bytes, rate.bytes_per_second())
+            }
+            DiskOperation::Truncate | DiskOperation::Metadata => rate.baseline(),
+        };
+
+        let interval = transfer_time(bytes.max(PIECE_BYTES_MIN), self.target_rate(kind));
+        let lag = self.lag(kind, now);
+        let wait_max = if kind.is_elastic() {
+            // It makes up for a lag with a slightly higher rate, and not in a burst.
+            interval - lag.min(interval / 4)
+        } else {
+            // The next piece starts only when this one has ended, which may take the other half.
+            (interval / 2).saturating_sub(lag)
+        };
+
+        Reservation {
+            kind,
+            length: length.min(PIECE_TIME_MAX),
+            deadline: now + wait_max,
+        }
     }
 
-    /// Records how long a paced piece took.
-    pub(super) fn record_piece(
-        &self,
-        operation: DiskOperation,
-        bytes: u64,
-        elapsed: Duration,
-        now: Monotonic,
-    ) {
-        self.budget.record_piece(operation, bytes, elapsed, now);
+    /// Returns for how long a piece that is not paced may wait for the reads of consumers and
+    /// repairs. Only the scrubber does so, down to its target rate.
+    pub(super) fn time_to_yield(&self, kind: WorkKind, bytes: u64) -> Duration {
+        if kind != WorkKind::Scrubbing || self.demand.is_stopping {
+            return Duration::ZERO;
+        }
+        transfer_time(bytes, self.target_rate(kind))
+    }
+
+    /// Adapts the budget to the time that a journal frame has taken.
+    pub(super) fn record_frame(&self, span: Range<Monotonic>) {
+        let now = span.end;
+        let overlapped = self.budget.rate.record_frame(span);
+        if let Some(frame) = overlapped
+            && self.demand.has_steady_producers
+        {
+            self.budget.back_off(self.budget.rate.adjust(frame), now);
+        }
     }
 
     /// Returns how long a kind takes for `bytes` at its target rate, or zero if it is not paced.
     pub(super) fn time_at_target_rate(&self, kind: WorkKind, bytes: u64) -> Duration {
-        let rate = self.target_rate(kind).filter(|_| self.is_paced(kind));
-        rate.map_or(Duration::ZERO, |rate| transfer_time(bytes, rate))
+        if !self.is_paced(kind) {
+            return Duration::ZERO;
+        }
+        transfer_time(bytes, self.target_rate(kind))
     }
 
-    /// Returns a kind's target rate in bytes per second, or `None` if one piece per round of the
-    /// budget is enough.
-    fn target_rate(&self, kind: WorkKind) -> Option<u64> {
+    /// Returns a kind's target rate on this core, in bytes per second.
+    fn target_rate(&self, kind: WorkKind) -> u64 {
         let journaled = self.journal_inflow.bytes_per_second;
         let inflow = journaled + self.bulk_inflow.bytes_per_second;
         let rate = match kind {
@@ -302,20 +350,21 @@ impl Pacer {
             WorkKind::Repair | WorkKind::ColdRead | WorkKind::Deletion | WorkKind::Upload => {
                 inflow + inflow / 2
             }
-            WorkKind::Scrubbing => return None,
+            WorkKind::Scrubbing => {
+                return SCRUBBING_BYTES_PER_SECOND_MIN / self.demand.core_count.max(1);
+            }
         };
-        let disk_rate = self.budget.speed.write_rate();
-        Some(
-            rate.max(disk_rate / DISK_RATE_DIVISOR)
-                .max(TARGET_BYTES_PER_SECOND_MIN),
-        )
+
+        let disk_floor =
+            bytes_per_second(TARGET_BYTES_PER_BASELINE_MIN, self.budget.rate.baseline());
+        rate.max(disk_floor).max(TARGET_BYTES_PER_SECOND_MIN)
     }
 
     /// Returns the time by which a kind is behind its target rate, up to `LAG_MAX`. An idle kind
     /// has no lag.
     fn lag(&self, kind: WorkKind, now: Monotonic) -> Duration {
         let progress = &self.progress_by_kind[kind as usize];
-        if progress.is_idle() || self.target_rate(kind).is_none() {
+        if progress.is_idle() {
             return Duration::ZERO;
         }
         now.since(progress.due).min(LAG_MAX)
@@ -325,8 +374,7 @@ impl Pacer {
     fn due_after(&self, kind: WorkKind, bytes: u64, now: Monotonic) -> Monotonic {
         let due = self.progress_by_kind[kind as usize].due;
         let dropped_lag = now.since(due).saturating_sub(LAG_MAX);
-        let rate = self.target_rate(kind);
-        rate.map_or(now, |rate| due + dropped_lag + transfer_time(bytes, rate))
+        due + dropped_lag + transfer_time(bytes, self.target_rate(kind))
     }
 }
 

@@ -1,6 +1,7 @@
 //! Tests of the sizes and the start times of background I/O.
 
 use super::*;
+use crate::scheduler::rate_control::RateController;
 
 const KIB: u64 = 1 << 10;
 const MIB: u64 = 1 << 20;
@@ -14,6 +15,8 @@ fn ms(millis: u64) -> Duration {
 fn steady_demand() -> PacingDemand {
     PacingDemand {
         has_producers: true,
+        has_steady_producers: true,
+        core_count: 2,
         unsettled_bytes_max: 192 * MIB,
         journaled_bytes: 16 * MIB,
         ..PacingDemand::default()
@@ -30,68 +33,94 @@ fn pacer(budget: &Arc<DiskBudget>, demand: PacingDemand) -> Pacer {
     pacer
 }
 
-/// Lets a pacer measure a disk on which each request takes `flush`, plus the time of its bytes.
-/// Returns the resulting piece size.
-fn measure(pacer: &Pacer, flush: Duration, megabytes_per_second: u64) -> u64 {
-    let piece_bytes = || pacer.piece_bytes(WorkKind::Settling, DiskOperation::Write, START);
-    for _ in 0..1_000 {
-        pacer.budget.record_flush(START, START + flush);
-        let elapsed = flush + transfer_time(piece_bytes(), megabytes_per_second * 1_000_000);
-        pacer.record_piece(DiskOperation::Write, piece_bytes(), elapsed, START);
-        pacer.budget.record_flush(START, START + flush);
+/// A pacer whose journal writes one frame after the other, with a baseline of 1 ms.
+struct BusyJournal {
+    pacer: Pacer,
+    now: Monotonic,
+}
+
+impl BusyJournal {
+    fn new() -> Self {
+        let pacer = pacer(&Arc::default(), steady_demand());
+        let mut journal = Self { pacer, now: START };
+        journal.write_frames(100, ms(1), |_, _| {});
+        journal
     }
-    piece_bytes()
+
+    /// Writes frames, and calls `work` at the end of each. Returns the factor by which the rate has
+    /// changed.
+    fn write_frames(
+        &mut self,
+        count: u32,
+        time: Duration,
+        work: fn(&RateController, Monotonic),
+    ) -> f64 {
+        let rate = &self.pacer.budget.rate;
+        let rate_before = rate.bytes_per_second();
+        for _ in 0..count {
+            work(rate, self.now + time);
+            self.pacer.record_frame(self.now..self.now + time);
+            self.now = self.now + time;
+        }
+        rate.bytes_per_second() as f64 / rate_before as f64
+    }
+}
+
+/// Reports elastic work that would take a higher rate.
+fn limited_work(rate: &RateController, now: Monotonic) {
+    rate.record_work(now);
+    rate.record_limit(now);
 }
 
 #[test]
-fn a_piece_has_about_the_bytes_that_the_disk_writes_during_a_flush() {
-    let pacer = pacer(&Arc::default(), steady_demand());
-    for (flush_us, rate) in [(20, 3_000), (1_000, 250), (10_000, 150), (10_000, 15)] {
-        let bytes = measure(&pacer, Duration::from_micros(flush_us), rate);
-        let flushes = bytes as f64 / (flush_us * rate) as f64;
-        assert!((0.5..1.5).contains(&flushes), "{flush_us} µs: {bytes}");
-    }
+fn the_rate_grows_while_frames_stay_fast_and_shrinks_when_they_do_not() {
+    let mut journal = BusyJournal::new();
+    assert!(journal.write_frames(500, ms(1), limited_work) > 2.0);
+    assert!(journal.write_frames(50, ms(3), limited_work) < 0.5);
+    assert_eq!(journal.pacer.budget.rate.baseline(), ms(1));
 }
 
 #[test]
-fn a_write_counts_with_the_work_that_it_leaves_to_the_next_flush() {
-    let pacer = pacer(&Arc::default(), steady_demand());
-    let piece_bytes = || pacer.piece_bytes(WorkKind::Settling, DiskOperation::Write, START);
-    for _ in 0..1_000 {
-        pacer.budget.record_flush(START, START + ms(1));
-        let write_back = transfer_time(piece_bytes(), 250_000_000);
-        pacer.record_piece(DiskOperation::Write, piece_bytes(), write_back / 10, START);
-        pacer.budget.record_flush(START, START + ms(1) + write_back);
-    }
-    assert!(
-        (256..=448).contains(&(piece_bytes() / KIB)),
-        "{}",
-        piece_bytes()
-    );
-}
-
-#[test]
-fn cores_get_the_disk_one_after_the_other_and_a_hang_costs_them_little() {
-    let budget = Arc::default();
-    let cores = [(); 3].map(|()| pacer(&budget, steady_demand()));
-    cores[0].record_piece(DiskOperation::Write, MIB, ms(10), START);
-    cores[0].record_piece(DiskOperation::Write, MIB, ms(60_000), START);
-    let starts =
-        cores.map(|core| core.reserve(WorkKind::Settling, DiskOperation::Write, MIB, START));
+fn a_rate_that_is_not_used_up_does_not_grow() {
+    let mut journal = BusyJournal::new();
     assert_eq!(
-        starts.map(|start| start.since(START).as_millis()),
-        [0, 10, 21]
+        journal.write_frames(500, ms(1), RateController::record_work),
+        1.0
     );
 }
 
 #[test]
-fn frames_that_wait_for_pieces_do_not_make_the_pieces_larger() {
-    let pacer = pacer(&Arc::default(), steady_demand());
-    let before = measure(&pacer, ms(1), 250);
-    pacer.reserve(WorkKind::ColdRead, DiskOperation::Write, before, START);
-    (0..1_000).for_each(|_| pacer.budget.record_flush(START, START + ms(3)));
-    let after = pacer.piece_bytes(WorkKind::Settling, DiskOperation::Write, START);
-    assert_eq!(after, before);
+fn a_stall_changes_the_rate_and_the_baseline_little() {
+    assert!(BusyJournal::new().write_frames(1, ms(60_000), limited_work) > 0.9);
+
+    let mut journal = BusyJournal::new();
+    journal.write_frames(1, ms(60_000), |_, _| {});
+    assert!(journal.pacer.budget.rate.baseline() < ms(2));
+}
+
+#[test]
+fn only_elastic_work_pauses_when_the_baseline_is_a_second_old() {
+    let mut journal = BusyJournal::new();
+    journal.write_frames(1_000, ms(1), limited_work);
+
+    let BusyJournal { pacer, now } = journal;
+    let wait = |kind| {
+        let piece = pacer.reservation(kind, DiskOperation::Write, 64 * KIB, now);
+        pacer.budget.reserve(piece, now).since(now)
+    };
+    assert!(wait(WorkKind::ColdRead) >= ms(15));
+    assert!(wait(WorkKind::Settling) <= ms(2));
+}
+
+#[test]
+fn cores_get_the_disk_one_after_the_other_until_their_target_rate_is_at_stake() {
+    let budget = Arc::default();
+    let starts = [(); 5].map(|()| {
+        let core = pacer(&budget, steady_demand());
+        let piece = core.reservation(WorkKind::ColdRead, DiskOperation::Read, 64 * KIB, START);
+        core.budget.reserve(piece, START).since(START).as_micros()
+    });
+    assert_eq!(starts, [0, 1_000, 2_000, 2_604, 2_604]);
 }
 
 #[test]
@@ -115,7 +144,7 @@ fn a_kind_that_lags_gets_larger_pieces_until_it_was_idle() {
     let mut pacer = pacer(&Arc::default(), steady_demand());
     let piece_kib_and_jobs = |pacer: &Pacer, after_ms| {
         let now = START + ms(after_ms);
-        let bytes = pacer.piece_bytes(kind, DiskOperation::Write, now);
+        let bytes = pacer.piece_bytes(kind, now);
         (bytes / KIB, pacer.jobs_max(kind, now))
     };
     assert_eq!(piece_kib_and_jobs(&pacer, 10), (64, 1));
@@ -136,7 +165,12 @@ fn work_is_not_paced_while_somebody_waits_for_it() {
         assert_eq!(Vec::from_iter(unpaced), expected);
     };
     check(|_| {}, &[]);
-    check(|d| d.has_producers = false, &WorkKind::ALL);
+    check(
+        |d| (d.has_producers, d.has_steady_producers) = (false, false),
+        &WorkKind::ALL,
+    );
+    let elastic = [Compaction, Scrubbing, Repair, ColdRead, Upload];
+    check(|d| d.has_steady_producers = false, &elastic);
     check(|d| d.is_stopping = true, &WorkKind::ALL);
     check(|d| d.has_memory_pressure = true, &[Settling, Deletion]);
     check(|d| d.unsettled_bytes = 144 * MIB, &[Settling, Deletion]);

@@ -1,11 +1,12 @@
 //! Reads and writes of whole buffers, in the pieces that the scheduler allows.
 
+use std::collections::VecDeque;
 use std::io;
 
-use corelog_rt::{AlignedBuf, File};
+use corelog_rt::{AlignedBuf, File, Task};
 
 use super::job::DiskJob;
-use super::speed::DiskOperation;
+use super::work::DiskOperation;
 use crate::codec::{to_u64, to_usize};
 
 /// Fills a buffer up to its capacity or the end of the file, at the pace of `job`. Without a job,
@@ -24,7 +25,8 @@ pub(crate) async fn read_paced(
 }
 
 impl DiskJob {
-    /// Fills a buffer up to its capacity or the end of the file, one piece per turn.
+    /// Fills a buffer up to its capacity or the end of the file, one piece per turn. A piece
+    /// does not wait for the previous one to end, so the rate decides how many are at the disk.
     async fn read(
         &self,
         file: &File,
@@ -34,29 +36,41 @@ impl DiskJob {
         let total_bytes = to_u64(buf.capacity());
         self.raise_backlog_to(total_bytes);
         buf.set_len(0);
-        while to_u64(buf.len()) < total_bytes {
-            let done_bytes = to_u64(buf.len());
-            let turn = self
-                .next_turn(DiskOperation::Read, total_bytes - done_bytes)
-                .await;
-            // A single piece needs no copy.
-            if turn.bytes() == total_bytes {
-                let (result, buf) = turn.run(file.read(buf, position)).await;
-                return (result.map(drop), buf);
+
+        let mut requested_bytes = 0;
+        let mut in_flight = VecDeque::new();
+        loop {
+            while requested_bytes < total_bytes && !in_flight.front().is_some_and(Task::is_finished)
+            {
+                let remaining_bytes = total_bytes - requested_bytes;
+                let turn = self.next_turn(DiskOperation::Read, remaining_bytes).await;
+                // A single piece needs no copy.
+                if turn.bytes() == total_bytes {
+                    let (result, buf) = turn.run(file.read(buf, position)).await;
+                    return (result.map(drop), buf);
+                }
+
+                let piece = AlignedBuf::uninitialised(to_usize(turn.bytes()));
+                let read = file.read(piece, position + requested_bytes);
+                requested_bytes += turn.bytes();
+                in_flight.push_back(Task::spawn(self.rt(), async |_| turn.run(read).await));
             }
-            let piece = AlignedBuf::uninitialised(to_usize(turn.bytes()));
-            let (result, piece) = turn.run(file.read(piece, position + done_bytes)).await;
+
+            let Some(oldest) = in_flight.pop_front() else {
+                return (Ok(()), buf);
+            };
+            let (result, piece) = oldest.await;
             if let Err(error) = result {
                 buf.set_len(0);
                 return (Err(error), buf);
             }
+
             buf.extend_from_slice(&piece);
             // A short read means that the file ends here.
             if piece.len() < piece.capacity() {
-                break;
+                return (Ok(()), buf);
             }
         }
-        (Ok(()), buf)
     }
 
     /// Writes all of a buffer, one piece per turn, without a flush.

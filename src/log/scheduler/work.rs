@@ -3,6 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+/// The smallest piece, of which all others are multiples. It is a multiple of every alignment, and
+/// smaller pieces would cost more CPU time for their system calls than for their bytes.
+pub(super) const PIECE_BYTES_MIN: u64 = 64 << 10;
+/// The largest piece of I/O, and the size of one that is not paced. It bounds buffers.
+pub(super) const PIECE_BYTES_MAX: u64 = 8 << 20;
+/// A rate at which any disk transfers.
+pub(super) const SLOW_DISK_BYTES_PER_SECOND: u64 = 32 << 20;
 /// The time after which background work yields to other tasks. The work checks the clock only now
 /// and then, so this is half of the longest intended step.
 pub(crate) const TIME_SLICE: Duration = Duration::from_micros(100);
@@ -11,6 +18,9 @@ pub(crate) const TIME_SLICE: Duration = Duration::from_micros(100);
 const STEP_PRECISION_BITS: u32 = 4;
 
 /// A kind of background work on the disk.
+///
+/// Settling, journal growth and deletion follow from the producers' load. The other kinds are
+/// *elastic*: they take as much of the disk as they get.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum WorkKind {
     /// Writes committed entries to segments.
@@ -44,6 +54,22 @@ impl WorkKind {
         Self::Upload,
     ];
 
+    /// Returns whether this kind takes as much of the disk as it gets.
+    pub(super) fn is_elastic(self) -> bool {
+        !matches!(self, Self::Settling | Self::JournalGrowth | Self::Deletion)
+    }
+
+    /// Returns this kind's weight in the division of the disk's budget, or `None` if the kind takes
+    /// only its target rate.
+    pub(super) fn share_weight(self) -> Option<u32> {
+        match self {
+            Self::Settling | Self::JournalGrowth => None,
+            Self::ColdRead | Self::Repair | Self::Upload => Some(8),
+            Self::Compaction | Self::Deletion => Some(4),
+            Self::Scrubbing => Some(1),
+        }
+    }
+
     /// The value of the label `kind` in metrics.
     pub fn name(self) -> &'static str {
         match self {
@@ -59,10 +85,22 @@ impl WorkKind {
     }
 }
 
+/// The kind of I/O that a piece of background work performs.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum DiskOperation {
+    Read,
+    Write,
+    /// Frees the blocks at the end of a file.
+    Truncate,
+    /// A change of the file system's metadata: the flush of a grown file or a directory, or an
+    /// unlink.
+    Metadata,
+}
+
 /// Whether the scheduler may slow a job down.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Urgency {
-    /// The job is paced while producers write.
+    /// The job may be paced while producers write.
     Background,
     /// A producer, a quorum or a coordinator may wait for the job, so it runs at full speed.
     Awaited,
@@ -75,6 +113,8 @@ pub struct WorkSample {
     pub backlog_bytes: u64,
     /// The bytes that were read, written or deleted.
     pub done_bytes: u64,
+    /// The number of times that the disk was found to keep a consumer from catching up.
+    pub starved_reader_count: u64,
     /// A histogram of how long the work held the core before other tasks could run.
     pub steps: BTreeMap<Duration, u64>,
 }

@@ -3,10 +3,11 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
-use corelog_base::GroupId;
-use corelog_rt::File;
+use corelog_base::{GroupId, Monotonic};
+use corelog_rt::{File, prepare_pages_after};
 
 use super::inflight_reads::{INFLIGHT_READ_BYTES_MAX, InflightReads};
 use super::map::{CHUNK_BYTES, SegmentMap};
@@ -16,6 +17,10 @@ use crate::codec::{to_u64, to_usize};
 
 /// The least that a cached block counts against the budget. This bounds the number of blocks.
 const BLOCK_BYTES_MIN: u64 = 64 << 10;
+/// The time for which a block that was read ahead is kept for a reader that makes no progress.
+pub(crate) const READ_AHEAD_LIFETIME: Duration = Duration::from_secs(3);
+/// The distance ahead of a reader within which its progress keeps blocks.
+const KEPT_AHEAD_BYTES: u64 = 16 << 20;
 
 /// A cached value, with the segment that it belongs to.
 struct LruEntry<V> {
@@ -57,11 +62,20 @@ impl<V: Clone> LruCache<V> {
 
     /// Inserts a value that costs `bytes`, and evicts the oldest values until the budget is met.
     fn put(&mut self, id: SegmentId, value: V, bytes: u64) {
+        self.put_sparing(id, value, bytes, |_| false);
+    }
+
+    /// Inserts a value like [`Self::put`], but evicts the values that `is_spared` selects last.
+    fn put_sparing(&mut self, id: SegmentId, value: V, bytes: u64, is_spared: impl Fn(&V) -> bool) {
         self.bytes += bytes;
         self.items.push_back(LruEntry { id, value, bytes });
-        while self.bytes > self.bytes_max
-            && let Some(oldest) = self.items.pop_front()
-        {
+
+        while self.bytes > self.bytes_max {
+            let index = self.items.iter().position(|item| !is_spared(&item.value));
+            let oldest = self
+                .items
+                .remove(index.unwrap_or(0))
+                .expect("only entries have a cost");
             self.bytes -= oldest.bytes;
         }
     }
@@ -90,8 +104,9 @@ pub(crate) struct CachedBlock {
     /// The position of the first byte in the segment.
     pub position: u64,
     pub bytes: Bytes,
-    /// Whether the block was read ahead, and no reader has used it yet.
-    is_read_ahead: bool,
+    /// The time until which the block is kept, if it was read ahead and no reader has passed it
+    /// yet. Otherwise it would be evicted before the blocks that were used since.
+    kept_until: Option<Monotonic>,
 }
 
 impl CachedBlock {
@@ -100,14 +115,14 @@ impl CachedBlock {
         Self {
             position,
             bytes,
-            is_read_ahead: false,
+            kept_until: None,
         }
     }
 
     /// Creates a block that was read before any reader requested it.
-    pub(crate) fn read_ahead(position: u64, bytes: Bytes) -> Self {
+    pub(crate) fn read_ahead(position: u64, bytes: Bytes, now: Monotonic) -> Self {
         Self {
-            is_read_ahead: true,
+            kept_until: Some(now + READ_AHEAD_LIFETIME),
             ..Self::new(position, bytes)
         }
     }
@@ -187,39 +202,61 @@ impl SegmentCache {
 
     /// Returns the cached block that contains `position`, and marks it as used by a reader.
     pub(crate) fn block(&mut self, id: SegmentId, position: u64) -> Option<CachedBlock> {
-        let block = self.blocks.find(id, |block| block.covers(position))?;
-        block.is_read_ahead = false;
-        Some(block.clone())
+        self.blocks
+            .find(id, |block| block.covers(position))
+            .cloned()
     }
 
-    /// Returns the end of the contiguous bytes from `position` on that are cached or being read.
-    pub(crate) fn buffered_end(&self, id: SegmentId, position: u64) -> u64 {
-        let mut end = position;
-        loop {
-            let mut blocks = self.blocks.items.iter().filter(|item| item.id == id);
-            let block = blocks.find(|item| item.value.covers(end));
-            let block = block.map(|item| item.value.end());
-            match block.or_else(|| self.inflight_reads.end_of_read_at(id, end)) {
-                Some(next) => end = next,
-                None => return end,
+    /// Records that a reader has moved over these positions. The blocks that it has passed may be
+    /// evicted, and so may those of readers that have stopped. The blocks ahead of it are kept.
+    pub(crate) fn advance_read_ahead(&mut self, id: SegmentId, read: Range<u64>, now: Monotonic) {
+        for item in &mut self.blocks.items {
+            let block = &mut item.value;
+            let Some(kept_until) = block.kept_until else {
+                continue;
+            };
+
+            let is_for_reader = item.id == id
+                && block.end() > read.start
+                && block.position < read.end + KEPT_AHEAD_BYTES;
+            if is_for_reader && block.end() > read.end {
+                block.kept_until = Some(now + READ_AHEAD_LIFETIME);
+            } else if is_for_reader || kept_until <= now {
+                block.kept_until = None;
             }
         }
     }
 
-    /// Chooses the next range to read ahead of a reader at `position`, and registers it as in
-    /// flight.
+    /// Returns the end of the contiguous bytes from the start of `range` on that are cached or
+    /// being read. It looks no further than the block with the end of `range`.
+    pub(crate) fn buffered_end(&self, id: SegmentId, range: Range<u64>) -> u64 {
+        let mut end = range.start;
+        while end < range.end {
+            let mut blocks = self.blocks.items.iter();
+            let block = blocks.rfind(|item| item.id == id && item.value.covers(end));
+            let block = block.map(|item| item.value.end());
+            match block.or_else(|| self.inflight_reads.end_of_read_at(id, end)) {
+                Some(next) => end = next,
+                None => break,
+            }
+        }
+        end
+    }
+
+    /// Chooses the next range of `wanted` to read ahead of a reader, and registers it as in flight.
     ///
-    /// Returns `None` if all bytes up to `target_end` are cached or in flight, or if memory is
-    /// short. Read-ahead may use half of the memory for blocks.
+    /// Returns `None` if all wanted bytes are cached or in flight, or if memory is short.
+    /// Read-ahead may use two thirds of the memory for blocks. A reader may be only as far ahead as
+    /// that budget has free bytes, so the first readers leave some to the others.
     pub(crate) fn begin_read_ahead(
         &mut self,
         id: SegmentId,
-        position: u64,
-        target_end: u64,
+        wanted: Range<u64>,
+        reader_position: u64,
         segment_bytes: u64,
     ) -> Option<Range<u64>> {
-        let from = self.buffered_end(id, position);
-        if from >= target_end.min(segment_bytes) {
+        let from = self.buffered_end(id, wanted.clone());
+        if from >= wanted.end.min(segment_bytes) {
             return None;
         }
         // Checksums cover whole chunks, so a read begins at a chunk boundary.
@@ -228,13 +265,14 @@ impl SegmentCache {
             .blocks
             .items
             .iter()
-            .filter(|item| item.value.is_read_ahead);
+            .filter(|item| item.value.kept_until.is_some());
         let unread: u64 = unread.map(|item| item.bytes).sum();
-        let budget = self.blocks.bytes_max / 2;
+        let budget = self.blocks.bytes_max / 3 * 2;
         // One read takes a quarter of the budget, within these bounds.
         let bytes = (budget / 4).clamp(CHUNK_BYTES, INFLIGHT_READ_BYTES_MAX);
         let bytes = bytes / CHUNK_BYTES * CHUNK_BYTES;
-        if unread + self.inflight_reads.bytes() + bytes > budget {
+        let ahead_bytes = from.saturating_sub(reader_position);
+        if unread + self.inflight_reads.bytes() + bytes.max(ahead_bytes) > budget {
             return None;
         }
         Some(
@@ -248,11 +286,14 @@ impl SegmentCache {
     /// A block is read again for the bytes after it, repeatedly if those are corrupt. Duplicates
     /// would otherwise fill the cache.
     pub(crate) fn put_block(&mut self, id: SegmentId, block: CachedBlock) {
+        prepare_pages_after(&block.bytes);
+
         let covers = |old: &CachedBlock| old.position >= block.position && old.end() <= block.end();
         self.blocks
             .evict_values(|segment, old| segment == id && covers(old));
         let bytes = to_u64(block.bytes.len()).max(BLOCK_BYTES_MIN);
-        self.blocks.put(id, block, bytes);
+        self.blocks
+            .put_sparing(id, block, bytes, |block| block.kept_until.is_some());
     }
 
     /// Evicts the blocks just before `position`, which a follower that catches up has passed.
@@ -360,25 +401,51 @@ mod tests {
 
     #[test]
     fn what_is_read_ahead_follows_what_is_held_and_is_bounded() {
-        // Blocks get 768 KiB, and read-ahead gets half of that.
-        let mut cache: SegmentCache = SegmentCache::new(1024 * KIB, 8);
+        // Blocks get 768 KiB, read-ahead gets 512 KiB of that, and one read has 128 KiB.
+        let cache = &mut SegmentCache::new(1024 * KIB, 8);
+        let begin = |cache: &mut SegmentCache, kib: Range<u64>| {
+            let wanted = kib.start * KIB..kib.end * KIB;
+            let read = cache.begin_read_ahead(ID, wanted, kib.start * KIB, 700 * KIB)?;
+            Some(read.start / KIB..read.end / KIB)
+        };
+
         // Ends inside a chunk, which is read again.
         cache.put_block(ID, CachedBlock::new(0, bytes(100)));
-        let mut begin = |kib| cache.begin_read_ahead(ID, 0, kib * KIB, 900 * KIB);
-        assert_eq!(begin(100), None);
-        for from in [64, 128, 192, 256, 320, 384] {
-            let flight = from * KIB..(from + 64) * KIB;
-            assert_eq!(begin(from + 50), Some(flight));
-            assert_eq!(begin(from + 64), None, "the read is in flight");
-        }
-        assert_eq!(begin(900), None, "six unused reads fill the budget");
+        assert_eq!(begin(cache, 0..100), None);
+        assert_eq!(begin(cache, 0..150), Some(64..192));
+        assert_eq!(begin(cache, 0..192), None, "the read is in flight");
+        assert_eq!(begin(cache, 0..700), Some(192..320));
+        assert_eq!(begin(cache, 0..700), None, "the rest is for other readers");
+        assert_eq!(begin(cache, 384..700), Some(384..512));
+        assert_eq!(begin(cache, 384..700), Some(512..640));
+
         cache.inflight_reads.complete(ID, 64 * KIB);
-        cache.put_block(ID, CachedBlock::read_ahead(64 * KIB, bytes(64)));
-        let begin = |cache: &mut SegmentCache| cache.begin_read_ahead(ID, 0, 900 * KIB, 500 * KIB);
-        assert_eq!(begin(&mut cache), None, "a completed read is still unused");
-        assert!(cache.block(ID, 120 * KIB).is_some());
-        assert_eq!(begin(&mut cache), Some(448 * KIB..500 * KIB));
-        assert!(cache.block(ID, 500 * KIB).is_none());
-        assert_eq!(begin(&mut cache), None, "the end");
+        cache.put_block(
+            ID,
+            CachedBlock::read_ahead(64 * KIB, bytes(128), Monotonic(0)),
+        );
+        assert_eq!(
+            begin(cache, 640..900),
+            None,
+            "a completed read still counts"
+        );
+        cache.advance_read_ahead(ID, 0..192 * KIB, Monotonic(0));
+        assert_eq!(begin(cache, 640..900), Some(640..700));
+        assert_eq!(begin(cache, 640..900), None, "the end");
+    }
+
+    #[test]
+    fn a_block_that_was_read_ahead_outlasts_newer_ones_until_its_reader_has_stopped() {
+        let survives = |time: Duration| {
+            let mut cache = SegmentCache::new(512 * KIB, 8);
+            cache.put_block(ID, CachedBlock::read_ahead(0, bytes(128), Monotonic(0)));
+            for position in (1..9).map(|mib| mib << 20) {
+                cache.put_block(ID, CachedBlock::new(position, bytes(128)));
+                cache.advance_read_ahead(ID, position..position + 1, Monotonic(0) + time);
+            }
+            cache.block(ID, 0).is_some()
+        };
+        assert!(survives(Duration::ZERO));
+        assert!(!survives(READ_AHEAD_LIFETIME));
     }
 }

@@ -68,9 +68,12 @@ impl InflightReads {
         }
     }
 
-    /// Returns the number of reads in flight for a segment.
-    pub(crate) fn count(&self, id: SegmentId) -> usize {
-        self.reads.iter().filter(|read| read.id == id).count()
+    /// Returns the number of reads in flight that overlap a range of a segment.
+    pub(crate) fn count(&self, id: SegmentId, range: Range<u64>) -> usize {
+        let overlaps = |read: &&InflightRead| {
+            read.id == id && read.range.start < range.end && range.start < read.range.end
+        };
+        self.reads.iter().filter(overlaps).count()
     }
 
     /// Returns the total size of all reads in flight.

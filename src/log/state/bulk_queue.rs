@@ -105,7 +105,7 @@ impl Core {
             queue_depth: &mut self.bulk.queue_depth,
             unwritten_from,
             bytes: journal_bytes + queued * bytes,
-            flush_cost_bytes: self.shared_disk.budget.flush_cost_bytes(),
+            flush_cost_bytes: self.shared_disk.budget.flush_cost.bytes(),
             has_producers,
         };
         // Entries that follow withheld ones wait for that run anyway.

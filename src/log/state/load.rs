@@ -10,13 +10,20 @@ use std::time::Duration;
 use corelog_base::Monotonic;
 
 use super::core::Core;
+use crate::codec::to_u64;
 use crate::scheduler::{DiskBudget, PacingDemand};
+
+/// The appends per second to a node from which its producers are *steady*. Fewer are a *trickle*.
+const STEADY_APPENDS_PER_SECOND: u16 = 8;
+/// The time per second in which producers wait for flushes, from which even few of them are steady.
+/// They may be few only because they wait.
+const STEADY_WAIT_PER_SECOND: Duration = Duration::from_millis(500);
 
 /// The kinds of work that use the disk during an interval.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct DiskUsers {
-    /// Producers wait for this node's writes.
-    pub producers: bool,
+    /// The number of producers' appends in the last second. A large one counts as several.
+    pub appends_per_second: u16,
     /// Replicas on this node receive repair traffic: records that no producer waits for.
     pub repair_in: bool,
     /// This node reads records to repair replicas on other nodes.
@@ -32,25 +39,45 @@ pub struct DiskLoad {
 }
 
 impl DiskLoad {
-    /// Packs the load into one word. Bits 0 to 2 are the users, and the higher bits are
-    /// microseconds.
+    /// Returns whether producers write more than a trickle, so that readers, repairs and compaction
+    /// must yield to them.
+    pub fn has_steady_producers(self) -> bool {
+        let appends = self.users.appends_per_second;
+        appends >= STEADY_APPENDS_PER_SECOND
+            || self.flush_p90 * u32::from(appends) >= STEADY_WAIT_PER_SECOND
+    }
+
+    /// Returns the load of two cores together, with the slower of their flush times.
+    fn merge(self, other: Self) -> Self {
+        let appends = self.users.appends_per_second;
+        Self {
+            users: DiskUsers {
+                appends_per_second: appends.saturating_add(other.users.appends_per_second),
+                repair_in: self.users.repair_in || other.users.repair_in,
+                repair_out: self.users.repair_out || other.users.repair_out,
+            },
+            flush_p90: self.flush_p90.max(other.flush_p90),
+        }
+    }
+
+    /// Packs the load into one word: 16 bits of appends, two bits for repairs, and microseconds.
     fn encode(self) -> u64 {
         let micros = u32::try_from(self.flush_p90.as_micros()).unwrap_or(u32::MAX);
-        u64::from(micros) << 3
-            | u64::from(self.users.repair_out) << 2
-            | u64::from(self.users.repair_in) << 1
-            | u64::from(self.users.producers)
+        u64::from(micros) << 18
+            | u64::from(self.users.repair_out) << 17
+            | u64::from(self.users.repair_in) << 16
+            | u64::from(self.users.appends_per_second)
     }
 
     /// Unpacks the result of [`DiskLoad::encode`].
     fn decode(word: u64) -> Self {
         Self {
             users: DiskUsers {
-                producers: word & 1 != 0,
-                repair_in: word & 2 != 0,
-                repair_out: word & 4 != 0,
+                appends_per_second: (word & 0xffff) as u16,
+                repair_in: word & 1 << 16 != 0,
+                repair_out: word & 1 << 17 != 0,
             },
-            flush_p90: Duration::from_micros(word >> 3),
+            flush_p90: Duration::from_micros(word >> 18),
         }
     }
 }
@@ -61,8 +88,8 @@ pub(crate) struct LoadExchange {
     /// The encoded [`DiskLoad`] of each core.
     per_core: Arc<[AtomicU64]>,
     core_index: usize,
-    /// The disk users of all cores at the last exchange.
-    users: DiskUsers,
+    /// The load of all cores at the last exchange.
+    node_load: DiskLoad,
 }
 
 impl LoadExchange {
@@ -72,7 +99,7 @@ impl LoadExchange {
         let loads = (0..cores).map(|core| Self {
             per_core: Arc::clone(&per_core),
             core_index: core,
-            users: DiskUsers::default(),
+            node_load: DiskLoad::default(),
         });
         loads.collect()
     }
@@ -87,28 +114,29 @@ impl LoadExchange {
             .per_core
             .iter()
             .map(|word| word.load(Ordering::Relaxed));
-        // The time is in the high bits, so the highest word has the slowest flush.
-        let (any, highest) = words.fold((0, 0), |(any, highest), word| {
-            (any | word, word.max(highest))
-        });
-        self.users = DiskLoad::decode(any).users;
-        DiskLoad {
-            users: self.users,
-            ..DiskLoad::decode(highest)
-        }
+        self.node_load = words
+            .map(DiskLoad::decode)
+            .fold(DiskLoad::default(), DiskLoad::merge);
+        self.node_load
     }
 }
 
 impl Core {
-    /// Returns whether this node receives repair traffic while producers write to it.
+    /// Returns whether this node receives repair traffic while producers write steadily.
     pub(super) fn has_repair_and_producers(&self) -> bool {
-        let users = self.shared_disk.loads.users;
-        users.producers && users.repair_in
+        let load = self.shared_disk.loads.node_load;
+        load.has_steady_producers() && load.users.repair_in
     }
 
     /// Returns whether producers write to any core of this node.
     pub(super) fn has_producers(&self) -> bool {
-        self.shared_disk.loads.users.producers
+        self.shared_disk.loads.node_load.users.appends_per_second > 0
+    }
+
+    /// Counts the node as having producers until the next exchange.
+    pub(crate) fn record_producer(&mut self) {
+        let appends = &mut self.shared_disk.loads.node_load.users.appends_per_second;
+        *appends = (*appends).max(1);
     }
 
     /// Returns the budget for background disk work, which all cores share.
@@ -120,6 +148,8 @@ impl Core {
     pub(super) fn scheduler_demand(&self) -> PacingDemand {
         PacingDemand {
             has_producers: self.has_producers(),
+            has_steady_producers: self.shared_disk.loads.node_load.has_steady_producers(),
+            core_count: to_u64(self.shared_disk.loads.per_core.len()),
             is_stopping: self.disk.is_stopping(),
             is_disk_full: self.disk.is_full(),
             is_journal_blocked: self.journal.is_blocked(),
@@ -130,7 +160,6 @@ impl Core {
             unsettled_bytes_max: self.options.unsettled_bytes_max,
             journaled_bytes: self.stats.journal_bytes_written,
             bulk_bytes: self.stats.bulk_bytes_written,
-            frame_bytes: self.journal.mean_frame_bytes(),
         }
     }
 
@@ -152,9 +181,9 @@ mod tests {
 
     #[test]
     fn each_core_sees_the_users_of_all_and_the_slowest_flush() {
-        let load = |producers, repair_in, repair_out, micros| DiskLoad {
+        let load = |appends_per_second, repair_in, repair_out, micros| DiskLoad {
             users: DiskUsers {
-                producers,
+                appends_per_second,
                 repair_in,
                 repair_out,
             },
@@ -163,8 +192,22 @@ mod tests {
         let mut cores = LoadExchange::for_cores(3);
         let mut check =
             |core: usize, local, expected| assert_eq!(cores[core].exchange(local), expected);
-        check(0, load(true, false, false, 5), load(true, false, false, 5));
-        check(2, load(false, true, false, 2), load(true, true, false, 5));
-        check(0, load(false, false, true, 0), load(false, true, true, 2));
+        check(0, load(3, false, false, 5), load(3, false, false, 5));
+        check(2, load(4, true, false, 2), load(7, true, false, 5));
+        check(0, load(0, false, true, 0), load(4, true, true, 2));
+    }
+
+    #[test]
+    fn few_producers_are_steady_if_they_mostly_wait() {
+        let is_steady = |appends_per_second, flush_ms| {
+            let users = DiskUsers {
+                appends_per_second,
+                ..DiskUsers::default()
+            };
+            let flush_p90 = Duration::from_millis(flush_ms);
+            DiskLoad { users, flush_p90 }.has_steady_producers()
+        };
+        assert!(is_steady(8, 0) && is_steady(4, 200));
+        assert!(!is_steady(7, 20) && !is_steady(0, 9_000));
     }
 }

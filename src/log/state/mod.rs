@@ -25,7 +25,7 @@ pub(crate) mod load;
 mod log_start;
 mod overtaking;
 pub(crate) mod placed;
-mod read_state;
+pub(crate) mod read_state;
 pub(crate) mod repair_state;
 mod reports;
 mod segments;

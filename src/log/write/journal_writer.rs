@@ -4,14 +4,13 @@
 use std::io;
 use std::time::Duration;
 
-use corelog_base::Monotonic;
-use corelog_rt::timeout;
+use corelog_rt::{AlignedBuf, timeout};
 
 use crate::codec::to_u64;
 use crate::journal::file_io::{create_journal_file, try_write_frame, write_zeros};
 use crate::journal::growth::GrowthStep;
 use crate::journal::state::{FrameWrite, WriterStep};
-use crate::scheduler::{Urgency, WorkKind};
+use crate::scheduler::{THIN_FRAME_BYTES, Urgency, WorkKind};
 use crate::state::core::Core;
 use crate::{Log, is_out_of_space};
 
@@ -22,7 +21,11 @@ const FULL_DISK_RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// Writes frames until the log is closed or fenced.
 pub(crate) async fn write_frames(log: Log) {
+    // Whether entries have arrived while the last frame was delayed or written. If none has, the
+    // clients send one request at a time, and a delay would gather nothing.
+    let mut has_concurrent_appends = false;
     loop {
+        let has_gathered = has_concurrent_appends && delay_thin_frame(&log).await;
         if log.with(|core| core.disk.is_fenced()) {
             wake_tasks_to_exit(&log);
             return;
@@ -45,7 +48,8 @@ pub(crate) async fn write_frames(log: Log) {
                 log.with(|core| {
                     core.flushes.running_since = frame.attachments.needs_flush.then_some(now)
                 });
-                write_frame(&log, frame, now).await;
+                write_frame(&log, frame).await;
+                has_concurrent_appends = has_gathered || log.with(|core| core.journal.has_work());
                 if log.with(|core| core.journal.needs_growth()) {
                     log.wake.grow.notify();
                 }
@@ -76,6 +80,31 @@ pub(crate) async fn write_frames(log: Log) {
             }
         }
     }
+}
+
+/// Lets a thin frame gather entries while the disk is short of operations. Returns whether any has
+/// arrived.
+async fn delay_thin_frame(log: &Log) -> bool {
+    let frame_bytes = || {
+        log.with(|core| {
+            core.fill_frame();
+            core.journal.delayable_frame_bytes()
+        })
+    };
+    let due = log.with(|core| {
+        let last_started = core.journal.last_write_started();
+        Some(last_started + core.disk_budget().frame_spacing.current(last_started)?)
+    });
+    let Some(due) = due else {
+        return false;
+    };
+
+    let initial_bytes = frame_bytes();
+    while frame_bytes().is_some_and(|bytes| bytes < THIN_FRAME_BYTES) && log.rt.now() < due {
+        // The loop checks both the time and the frame again.
+        let _ = timeout(&log.rt, due.since(log.rt.now()), log.wake.write.notified()).await;
+    }
+    frame_bytes() != initial_bytes
 }
 
 /// Wakes the journal's other tasks, so that they exit together with the writer.
@@ -120,10 +149,10 @@ async fn flush_and_abandon(log: &Log) {
 
 /// Writes one frame, and applies the result. Retries on a full disk, and fences the log after any
 /// other error.
-async fn write_frame(log: &Log, mut frame: FrameWrite, began: Monotonic) {
+async fn write_frame(log: &Log, mut frame: FrameWrite) {
     let mut buf = frame.buf.take().expect("a frame has its buffer");
     let (result, buf) = loop {
-        let (result, returned_buf) = try_write_frame(&frame, buf).await;
+        let (result, returned_buf) = write_and_measure(log, &frame, buf).await;
         match result {
             Err(error)
                 if is_out_of_space(&error)
@@ -143,11 +172,6 @@ async fn write_frame(log: &Log, mut frame: FrameWrite, began: Monotonic) {
     };
     let ended = log.rt.now();
     log.with(|core| {
-        if frame.attachments.needs_flush {
-            core.disk_budget().record_flush(began, ended);
-        } else {
-            core.disk_budget().record_frame(began, ended);
-        }
         if let Some(duration) = core.flushes.finish_flush(ended) {
             core.recent_flushes.push(duration);
         }
@@ -163,6 +187,38 @@ async fn write_frame(log: &Log, mut frame: FrameWrite, began: Monotonic) {
     if needs_settler {
         log.wake.settle.notify();
     }
+}
+
+/// Makes one attempt to write a frame, and reports its duration to the scheduler.
+async fn write_and_measure(
+    log: &Log,
+    frame: &FrameWrite,
+    buf: AlignedBuf,
+) -> (io::Result<()>, AlignedBuf) {
+    let began = log.rt.now();
+    let is_thin = to_u64(buf.len()) < THIN_FRAME_BYTES;
+    if is_thin {
+        log.with(|core| core.disk_budget().frame_spacing.begin_frame(began));
+    }
+
+    let (result, buf) = try_write_frame(frame, buf).await;
+
+    let ended = log.rt.now();
+    log.with(|core| {
+        let budget = core.disk_budget();
+        if result.is_ok() && frame.attachments.needs_flush {
+            budget.flush_cost.record_flush(ended.since(began), ended);
+        }
+        if is_thin {
+            budget
+                .frame_spacing
+                .end_frame(began, budget.flush_cost.time(), ended);
+        }
+    });
+    if result.is_ok() {
+        log.scheduler.record_frame(began..ended);
+    }
+    (result, buf)
 }
 
 /// Moves a frame to the free file, because the disk has no space to extend the current one. Returns

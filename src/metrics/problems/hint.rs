@@ -58,6 +58,8 @@ impl Hint {
     pub const DISK_FILLING: &str = "disk_filling";
     /// The kind of hint about background disk work that falls behind.
     pub const GROWING_BACKLOG: &str = "growing_backlog";
+    /// The kind of hint about a consumer that the disk keeps from catching up.
+    pub const SLOW_CATCH_UP: &str = "slow_catch_up";
     /// The kind of hint about an overloaded core, or about a partition that gets most of its
     /// topic's writes.
     pub const HOT_CORE: &str = "hot_core";

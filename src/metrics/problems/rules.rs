@@ -85,6 +85,22 @@ pub(super) fn detect_growing_backlog(input: RuleInput<'_>) -> Option<Hint> {
     })
 }
 
+/// Returns a hint if the disk keeps a lagging consumer from catching up.
+pub(super) fn detect_slow_catch_up(input: RuleInput<'_>) -> Option<Hint> {
+    if !input.backlogs.has_starved_reader() {
+        return None;
+    }
+
+    let message = format!(
+        "node {}: a consumer of old records waits for the disk and is not catching up; retention may delete records before it reads them",
+        input.node
+    );
+    Some(Hint {
+        node: Some(input.node),
+        ..Hint::new(Hint::SLOW_CATCH_UP, message)
+    })
+}
+
 /// Returns a hint if the disk is full, nearly full, or forecast to be full soon. The hint names the
 /// topic that is the likely cause.
 pub(super) fn detect_disk_filling(input: RuleInput<'_>) -> Option<Hint> {

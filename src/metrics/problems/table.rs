@@ -234,6 +234,17 @@ pub(crate) const PROBLEMS: &[ProblemSpec] = &[
         runbook_page: "troubleshoot.md#a-backlog-grows",
     },
     ProblemSpec {
+        hint_kind: Some(Hint::SLOW_CATCH_UP),
+        rule: Some(|input| Vec::from_iter(rules::detect_slow_catch_up(input))),
+        tiles: &[("Disks that hold consumers back", "count(HINT)")],
+        alert_name: "CorelogSlowCatchUp",
+        expression: "max by (job, node) (HINT)",
+        pending_scrapes: 8,
+        severity: "warning",
+        summary: "The disk of node {{ $labels.node }} keeps a lagging consumer from catching up.",
+        runbook_page: "troubleshoot.md#a-consumer-waits-for-the-disk",
+    },
+    ProblemSpec {
         hint_kind: Some(Hint::TINY_BATCHES),
         rule: Some(|input| input.metrics.clients.iter().filter_map(rules::detect_tiny_batches).collect()),
         tiles: &[("Clients with tiny batches", "count(count by (client_id) (HINT))")],

@@ -216,6 +216,7 @@ impl MetricsCollector {
             kind: kind.name(),
             backlog_bytes: samples().map(|sample| sample.backlog_bytes).sum(),
             done_bytes: samples().map(|sample| sample.done_bytes).sum(),
+            starved_reader_count: samples().map(|sample| sample.starved_reader_count).sum(),
             steps: steps.map(|steps| steps.to_histogram()).unwrap_or_default(),
         }
     }

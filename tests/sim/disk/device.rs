@@ -13,6 +13,7 @@ use corelog_rt::{DirEntry, FileSystemSpace, OpenMode};
 use super::bandwidth::Bandwidth;
 use super::content::FileContent;
 use super::image::{PAGE_BYTES, WriteData};
+use super::profile::ProfileState;
 use super::tree::{DirectoryTree, Inode};
 
 /// The faults that are currently injected into a disk. Rates are per million operations.
@@ -78,8 +79,8 @@ pub struct Disk {
     /// An upper bound on the random latency. Without it, one operation in a hundred takes up to
     /// twenty times as long as the others, which dominates a p99.
     pub latency_max: Option<Duration>,
-    /// A fixed flush latency that replaces the random latencies. See [`super::DiskProfile`].
-    pub(crate) flush_time: Option<Duration>,
+    /// The fixed speed that replaces the random latencies. See [`super::DiskProfile`].
+    pub(crate) speed: Option<ProfileState>,
     /// The time at which each I/O thread becomes free. An operation waits for the earliest one. If
     /// the list is empty, concurrency is unlimited.
     pub threads: Vec<Monotonic>,
@@ -91,6 +92,8 @@ pub struct Disk {
     pub stalled_dirs: Vec<PathBuf>,
     /// The total size of all writes submitted to this disk.
     pub written_bytes: u64,
+    /// The total size of all reads submitted to this disk.
+    pub read_bytes: u64,
     /// The direct I/O alignment in bytes for files that are opened from now on. A power of two, at
     /// least 4096.
     pub alignment: u32,
@@ -114,11 +117,12 @@ impl Default for Disk {
             faults: DiskFaults::default(),
             bandwidth: None,
             latency_max: None,
-            flush_time: None,
+            speed: None,
             threads: Vec::new(),
             is_thin: false,
             stalled_dirs: Vec::new(),
             written_bytes: 0,
+            read_bytes: 0,
             alignment: PAGE_BYTES as u32,
             write_locks: BTreeMap::new(),
             call_counts: BTreeMap::new(),

@@ -47,18 +47,21 @@ pub enum TransferScenario {
     SlowerDisk,
     /// Like `Move`, but without producers.
     NoProducers,
+    /// Like `Move`, but with one record per second to each of the two nodes.
+    Trickle,
     /// The node was cut off, and the quorum now needs it. Producers write to another topic, which
     /// only this node has.
     NeededForQuorum,
 }
 
 impl TransferScenario {
-    pub const ALL: [Self; 6] = [
+    pub const ALL: [Self; 7] = [
         Self::NewDisk,
         Self::Move,
         Self::SnapshotSegments,
         Self::SlowerDisk,
         Self::NoProducers,
+        Self::Trickle,
         Self::NeededForQuorum,
     ];
 }
@@ -66,7 +69,7 @@ impl TransferScenario {
 /// The measurements of one transfer of replicas to a node.
 #[derive(Clone, Copy, Debug)]
 pub struct TransferReport {
-    /// The produce latency before and during the transfer. `None` without producers.
+    /// The produce latency before and during the transfer. `None` without steady producers.
     pub latencies: Option<[ProduceLatency; 2]>,
     /// The rate at which the node received data, as a percentage of its disk's bandwidth.
     pub rate_percent: u64,
@@ -104,10 +107,17 @@ pub fn measure_yielding(seed: u64, scenario: TransferScenario) -> TransferReport
         let loads = [(); 2].map(|()| SteadyLoad::new(&cluster, &keys, RECORD_BYTES));
         let mut report = None;
         let work = async { report = Some(run_transfer(&cluster, scenario).await) };
-        let has_producers = scenario != TransferScenario::NoProducers;
+        let has_producers = !matches!(
+            scenario,
+            TransferScenario::NoProducers | TransferScenario::Trickle
+        );
         if has_producers {
             produce_at_double_rate(&cluster, &loads[0], cluster.rt.sleep(BASELINE_DURATION)).await;
             produce_at_double_rate(&cluster, &loads[1], work).await;
+        } else if scenario == TransferScenario::Trickle {
+            let mut trickle = SteadyLoad::new(&cluster, &keys, RECORD_BYTES);
+            trickle.interval = Duration::from_secs(1);
+            trickle.produce_during(work).await;
         } else {
             work.await;
         }
@@ -151,13 +161,15 @@ async fn prepare_topics(cluster: &SimCluster, scenario: TransferScenario) -> Vec
                 ("min.cleanable.dirty.ratio", "0"),
             ],
         ),
-        TransferScenario::Move | TransferScenario::SlowerDisk | TransferScenario::NoProducers => {
-            (&[0], &[])
-        }
+        TransferScenario::Move
+        | TransferScenario::SlowerDisk
+        | TransferScenario::NoProducers
+        | TransferScenario::Trickle => (&[0], &[]),
     };
     let filled = create_topic_on(cluster, "filled", nodes, configs).await;
     let produced = match scenario {
         TransferScenario::NewDisk => filled.clone(),
+        TransferScenario::Trickle => create_topic_on(cluster, "other", &[1, 0], &[]).await,
         _ => create_topic_on(cluster, "other", &[1], &[]).await,
     };
     if scenario == TransferScenario::NeededForQuorum {
@@ -168,7 +180,7 @@ async fn prepare_topics(cluster: &SimCluster, scenario: TransferScenario) -> Vec
     fill.has_unique_keys = true;
     // Segments transfer faster, so fill for longer: a percentile needs enough records.
     let halves = if scenario == TransferScenario::SnapshotSegments {
-        3
+        4
     } else {
         2
     };

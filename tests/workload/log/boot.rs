@@ -70,7 +70,11 @@ pub(crate) async fn boot(
     // Background work is paced in about half of the starts, so that crashes also come between its
     // pieces.
     let users = DiskUsers {
-        producers: rt.random().is_multiple_of(2),
+        appends_per_second: if rt.random().is_multiple_of(2) {
+            1_000
+        } else {
+            0
+        },
         ..DiskUsers::default()
     };
     for log in &logs {

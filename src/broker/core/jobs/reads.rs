@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use corelog_base::{GroupId, Offset, TimestampMs};
-use corelog_rt::join_all;
+use corelog_rt::{join_all, join_limited};
 
 use super::aborted_spill;
 use crate::api::items::FetchItem;
@@ -23,16 +23,24 @@ use crate::{Error, Result};
 /// Each read holds a block and its read-ahead before the size of the response is known. A request
 /// takes one turn per partition, so a request with thousands of partitions does not block others.
 pub(crate) const DISK_TURNS: u64 = 32;
+/// The most partitions that one request reads from disk at a time on a core. Their waits overlap,
+/// and most turns stay free for other requests.
+const PARTITIONS_PER_REQUEST_MAX: usize = 4;
 
 /// Reads the partitions of a fetch that need the disk, and sends the reply.
 pub(super) async fn run_fetch(core: &Rc<Core>, mut job: FetchJob) {
     let parts = std::mem::take(&mut job.parts);
-    let mut outcomes = Vec::with_capacity(parts.len());
-    for (read, part) in job.request.reads.iter().zip(parts) {
-        let outcome = complete_read(core, &job, &read.item, part).await;
-        let add_backlog = |shard: &mut Shard| fetches::with_backlog(shard, &read.item, outcome);
-        outcomes.push(core.shard.with(add_backlog));
-    }
+    let reads = job
+        .request
+        .reads
+        .iter()
+        .zip(parts)
+        .map(async |(read, part)| {
+            let outcome = complete_read(core, &job, &read.item, part).await;
+            let add_backlog = |shard: &mut Shard| fetches::with_backlog(shard, &read.item, outcome);
+            core.shard.with(add_backlog)
+        });
+    let outcomes = join_limited(reads, PARTITIONS_PER_REQUEST_MAX).await;
 
     core.deliver_reply(job.reply_to, ShardReply::Fetch(outcomes));
 }
@@ -122,18 +130,13 @@ async fn read_partition(
     }
 }
 
-/// Runs the lookups of a ListOffsets request, and sends the reply. It searches the local logs one
-/// by one, and then the bucket for all partitions at once.
+/// Runs the lookups of a ListOffsets request, and sends the reply. It searches the local logs a
+/// few at a time, and then the bucket for all partitions at once.
 pub(super) async fn run_offset_lookups(core: &Rc<Core>, job: ListOffsetsJob) {
-    let mut outcomes = Vec::new();
-    let mut searches = Vec::new();
-    for lookup in job.lookups {
+    let reply_to = job.reply_to;
+    let lookups = job.lookups.into_iter().map(async |lookup| {
         let (group, time, offsets) = match lookup {
-            OffsetLookup::Done(outcome) => {
-                outcomes.push(outcome);
-                searches.push(None);
-                continue;
-            }
+            OffsetLookup::Done(outcome) => return (outcome, None),
             OffsetLookup::AtTime {
                 group,
                 time,
@@ -141,9 +144,15 @@ pub(super) async fn run_offset_lookups(core: &Rc<Core>, job: ListOffsetsJob) {
             } => (group, Some(time), offsets),
             OffsetLookup::MaxTimestamp { group, offsets } => (group, None, offsets),
         };
-        outcomes.push(look_up_offset(core, job.reply_to, group, time, offsets.clone()).await);
-        searches.push(TimeSearch::new(core, group, time, offsets).map(Box::new));
-    }
+        let outcome = look_up_offset(core, reply_to, group, time, offsets.clone()).await;
+        (
+            outcome,
+            TimeSearch::new(core, group, time, offsets).map(Box::new),
+        )
+    });
+    let local = join_limited(lookups, PARTITIONS_PER_REQUEST_MAX).await;
+    let (mut outcomes, searches): (Vec<_>, Vec<_>) = local.into_iter().unzip();
+
     join_all(
         outcomes
             .iter_mut()
@@ -154,7 +163,7 @@ pub(super) async fn run_offset_lookups(core: &Rc<Core>, job: ListOffsetsJob) {
             }),
     )
     .await;
-    core.deliver_reply(job.reply_to, ShardReply::ListOffsets(outcomes));
+    core.deliver_reply(reply_to, ShardReply::ListOffsets(outcomes));
 }
 
 /// Searches the log for the first offset at or after a time, or for that of the largest timestamp.

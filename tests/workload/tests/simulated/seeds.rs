@@ -352,9 +352,10 @@ fn a_move_yields_no_further_than_its_floor() {
 }
 
 #[test]
-fn nothing_yields_without_producers_or_while_a_quorum_waits() {
+fn nothing_yields_without_steady_producers_or_while_a_quorum_waits() {
     for done in [
         TransferScenario::NoProducers,
+        TransferScenario::Trickle,
         TransferScenario::NeededForQuorum,
     ]
     .into_iter()

@@ -8,6 +8,7 @@ const LEADS = {
   disk_filling: "Disk filling up.",
   slow_disk: "Slow disk.",
   growing_backlog: "Growing backlog.",
+  slow_catch_up: "Slow catch-up.",
   hot_core: "Hot core.",
   tiny_batches: "Tiny batches.",
   lagging_group: "Lagging group.",

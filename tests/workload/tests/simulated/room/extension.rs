@@ -84,7 +84,7 @@ fn small_frames_are_about_as_fast_while_zeros_are_written() {
         let life = open_new(&stage, 64).await;
         stage.driver.sleep(Duration::from_secs(1)).await;
         life.log.exchange_load(DiskUsers {
-            producers: true,
+            appends_per_second: 1_000,
             ..DiskUsers::default()
         });
         let mut took = Vec::new();

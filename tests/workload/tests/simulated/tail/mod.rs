@@ -4,18 +4,28 @@
 //! Latencies are counted in flushes. A batch waits for the frame in flight and for its own, and
 //! each of the two may wait for a piece of background work. So four flushes are the aim.
 
+mod background;
 mod node;
+mod shares;
+mod thin_frames;
+mod wasted_reads;
 
 use std::time::Duration;
 
-use corelog_base::{LogStart, Offset, PartitionIndex};
-use corelog_log::{BatchRead, CompactionConfig, GroupConfig, ReadPlan, UploadReader, WorkKind};
-use corelog_record::iter_batches;
+use background::{OLD, allow_compaction, fill_old, start};
+use corelog_base::{LogStart, PartitionIndex};
+use corelog_log::{GroupConfig, JournalOptions, WorkKind};
 use corelog_sim::{DiskProfile, Simulated};
-use node::{BATCH_BYTES, MB, Node, PARTITIONS, TOPIC, group, run};
+use node::{BATCH_BYTES, MB, Node, PARTITIONS, TOPIC, group, run, run_with_journal};
 
+/// A fast disk on which even the smallest piece takes as long as a flush.
+const FAST_DISK: DiskProfile = DiskProfile {
+    read: Duration::from_micros(10),
+    bytes_per_second: 3_000_000_000,
+    ..DiskProfile::NVME
+};
 const DISKS: [DiskProfile; 3] = [
-    DiskProfile::NVME,
+    FAST_DISK,
     DiskProfile::NETWORK_VOLUME,
     DiskProfile::HARD_DISK,
 ];
@@ -24,8 +34,6 @@ const FLUSHES_MAX: f64 = 4.0;
 const LOAD: f64 = 0.125;
 /// A settler that keeps up leaves less in memory: a quarter more than a cycle per partition.
 const LEVEL_BYTES: u64 = PARTITIONS * (5 << 20);
-/// The partition that gets no load.
-const OLD: u64 = PARTITIONS;
 
 /// Produces until each partition has been settled once.
 async fn warm_up(node: &Node, load: f64) {
@@ -51,6 +59,32 @@ fn the_tail_is_flat_on_one_core() {
 #[test]
 fn the_tail_is_flat_on_sixteen_cores() {
     check_steady_load(16);
+}
+
+#[test]
+fn the_tail_is_flat_from_the_first_batch_on_and_after_a_quiet_hour() {
+    for (disk, cores) in [
+        (DiskProfile::NVME, 2),
+        (DiskProfile::NVME, 8),
+        (DiskProfile::NETWORK_VOLUME, 2),
+        (DiskProfile::HARD_DISK, 2),
+    ] {
+        run_with_journal(disk, cores, JournalOptions::default(), async |node| {
+            assert!(node.produce(120 * MB, LOAD).await <= FLUSHES_MAX);
+
+            node.set_producers(false);
+            node.rt.sleep(Duration::from_secs(3_600)).await;
+
+            // The broker reports the number of appends only at its next tick.
+            node.logs.iter().for_each(|log| log.record_producer());
+            let reporter = node.clone();
+            node.rt.spawn(async move {
+                reporter.rt.sleep(Duration::from_millis(100)).await;
+                reporter.set_producers(true);
+            });
+            assert!(node.produce(60 * MB, LOAD).await <= FLUSHES_MAX);
+        });
+    }
 }
 
 /// This also shows that the other tests can fail.
@@ -112,81 +146,15 @@ fn settling_keeps_up_near_the_limit_of_the_disk() {
     }
 }
 
-/// Writes to the partition [`OLD`] at full speed.
-async fn fill_old(node: &Node, bytes: u64) {
-    node.set_producers(false);
-    for _ in 0..bytes / BATCH_BYTES {
-        node.append(OLD);
-        node.rt
-            .sleep(node.disk.transfer_time(4 * BATCH_BYTES))
-            .await;
-    }
-    node.set_producers(true);
-}
-
-/// Reads the partition [`OLD`] as a consumer does, again and again.
-async fn read_old(node: Node) {
-    let log = node.log(OLD);
-    let mut from = Offset(0);
-    loop {
-        let read = log.read(group(OLD), from, Offset(i64::MAX), 1 << 20, true);
-        let BatchRead::Disk(plan) = read.unwrap() else {
-            from = Offset(0);
-            continue;
-        };
-        for part in plan.run_paced(log).await.unwrap() {
-            for (header, _) in iter_batches(&part).map(Result::unwrap) {
-                assert_eq!(header.base_offset, from);
-                from = header.next_offset();
-            }
-        }
-    }
-}
-
-/// Reads the partition [`OLD`] as uploads to a fast bucket do, again and again.
-async fn upload_old(node: Node) {
-    let log = node.log(OLD);
-    let reader = UploadReader::new(log, group(OLD));
-    let mut plan = ReadPlan {
-        group: group(OLD),
-        from: Offset(0),
-        end: log.settled_end(group(OLD)),
-        bytes_max: 32 << 20,
-        at_least_one: true,
-    };
-    loop {
-        for part in reader.read(plan).await.unwrap() {
-            for (header, _) in iter_batches(&part).map(Result::unwrap) {
-                assert_eq!(header.base_offset, plan.from);
-                plan.from = header.next_offset();
-            }
-        }
-        if plan.from == plan.end {
-            plan.from = Offset(0);
-        }
-    }
-}
-
 /// Checks that work which takes all that it gets leaves the producers' p99 below its double.
-fn check_beside(kind: WorkKind, start: fn(&Node)) {
+fn check_beside(kind: WorkKind) {
     for disk in DISKS {
         run(disk, 2, async move |node| {
-            let compaction = CompactionConfig {
-                lag_min: Duration::ZERO,
-                lag_max: None,
-                dirty_ppm_min: 0,
-                delete_retention: Duration::ZERO,
-            };
-            let config = GroupConfig {
-                segment_bytes_max: 32 * MB,
-                compaction: Some(compaction),
-                ..GroupConfig::default()
-            };
-            node.log(OLD).configure(group(OLD), config);
+            allow_compaction(&node);
             fill_old(&node, 140 * MB).await;
             node.produce(400 * MB, LOAD).await;
             let alone = node.produce(60 * MB, LOAD).await;
-            start(&node);
+            start(&node, kind);
             assert!(node.produce(60 * MB, LOAD).await <= 2.0 * alone);
             let disk_share = LOAD * node.take_done_bytes(kind) as f64 / (60 * MB) as f64;
             println!("{kind:?} has {disk_share:.2} of the disk");
@@ -200,16 +168,12 @@ fn check_beside(kind: WorkKind, start: fn(&Node)) {
 
 #[test]
 fn a_reader_of_old_records_gets_much_of_the_disk_and_is_hardly_felt() {
-    check_beside(WorkKind::ColdRead, |node| {
-        node.rt.spawn(read_old(node.clone()))
-    });
+    check_beside(WorkKind::ColdRead);
 }
 
 #[test]
 fn uploads_get_much_of_the_disk_and_are_hardly_felt() {
-    check_beside(WorkKind::Upload, |node| {
-        node.rt.spawn(upload_old(node.clone()))
-    });
+    check_beside(WorkKind::Upload);
 }
 
 /// Each byte is written twice and read once, so a third of the disk's rate is the limit.
@@ -220,8 +184,8 @@ fn uploads_keep_up_with_the_inflow_on_a_busy_disk() {
             fill_old(&node, 80 * MB).await;
             node.produce(400 * MB, LOAD).await;
             node.logs[0].start_scrubber();
-            node.rt.spawn(read_old(node.clone()));
-            node.rt.spawn(upload_old(node.clone()));
+            start(&node, WorkKind::ColdRead);
+            start(&node, WorkKind::Upload);
             node.produce(400 * MB, 2.0 * LOAD).await;
             let read_bytes = node.take_done_bytes(WorkKind::Upload);
             println!("uploads have read {} MB", read_bytes / MB);
@@ -232,20 +196,7 @@ fn uploads_keep_up_with_the_inflow_on_a_busy_disk() {
 
 #[test]
 fn a_compaction_gets_much_of_the_disk_and_is_hardly_felt() {
-    check_beside(WorkKind::Compaction, |node| {
-        let (node, rt) = (node.clone(), &node.rt);
-        rt.spawn(async move {
-            let log = node.log(OLD);
-            loop {
-                if let Some(start) =
-                    log.request_compaction(group(OLD), node.rt.wall(), Offset(i64::MAX))
-                {
-                    log.advance_log_start(group(OLD), start);
-                }
-                node.rt.sleep(10 * node.disk.flush).await;
-            }
-        });
-    });
+    check_beside(WorkKind::Compaction);
 }
 
 #[test]
@@ -253,7 +204,7 @@ fn a_reader_gains_on_fast_producers_and_the_scrubber_ends_its_pass() {
     run(DiskProfile::NETWORK_VOLUME, 1, async |node| {
         fill_old(&node, 80 * MB).await;
         node.logs[0].start_scrubber();
-        node.rt.spawn(read_old(node.clone()));
+        start(&node, WorkKind::ColdRead);
         node.produce(1_000 * MB, 2.0 * LOAD).await;
         assert!(node.take_done_bytes(WorkKind::ColdRead) > 1_200 * MB);
         assert_eq!(node.logs[0].core_stats().scrub.passes, 1);
@@ -308,7 +259,7 @@ fn a_removed_partition_is_gone_at_once_and_frees_its_space_in_pieces() {
 /// The same pipeline is worth a second flush on a fast disk, and not on a slow one.
 #[test]
 fn the_choice_between_journal_and_run_follows_the_disk() {
-    for (disk, expects_runs) in [(DiskProfile::NVME, true), (DiskProfile::HARD_DISK, false)] {
+    for (disk, expects_runs) in [(FAST_DISK, true), (DiskProfile::HARD_DISK, false)] {
         run(disk, 1, async move |node| {
             warm_up(&node, LOAD).await;
             for _ in 0..50 {

@@ -28,6 +28,8 @@ pub(super) struct Node {
     pub(super) rt: Runtime,
     pub(super) disk: DiskProfile,
     pub(super) logs: Vec<Log>,
+    /// The bytes that consumers have received.
+    pub(super) consumed_bytes: Shared<u64>,
     producer: Shared<Producer>,
 }
 
@@ -39,7 +41,27 @@ struct Producer {
 }
 
 /// Runs a scenario on a new node. The partition with the index [`PARTITIONS`] gets no load.
-pub(super) fn run(disk: DiskProfile, cores: u16, scenario: impl AsyncFnOnce(Node) + 'static) {
+pub(super) fn run<T: 'static>(
+    disk: DiskProfile,
+    cores: u16,
+    scenario: impl AsyncFnOnce(Node) -> T + 'static,
+) -> T {
+    let file_bytes = JOURNAL_FILES_BYTES / u64::from(cores);
+    let journal = JournalOptions {
+        file_bytes,
+        prewrite_bytes: file_bytes / 8,
+        ..JournalOptions::default()
+    };
+    run_with_journal(disk, cores, journal, scenario)
+}
+
+/// Runs a scenario like [`run`], with journals of another size.
+pub(super) fn run_with_journal<T: 'static>(
+    disk: DiskProfile,
+    cores: u16,
+    journal: JournalOptions,
+    scenario: impl AsyncFnOnce(Node) -> T + 'static,
+) -> T {
     let options = corelog_sim::SimOptions {
         stalls_ppm: 0,
         ..corelog_sim::SimOptions::default()
@@ -48,10 +70,11 @@ pub(super) fn run(disk: DiskProfile, cores: u16, scenario: impl AsyncFnOnce(Node
     let host = sim.add_host();
     host.disk(|simulated| simulated.set_profile(disk));
     let rt = host.runtime(CoreId(0));
-    sim.block_on(&host, async move {
-        scenario(Node::start(rt, disk, cores).await).await;
+    let outcome = sim.block_on(&host, async move {
+        scenario(Node::start(rt, disk, cores, journal).await).await
     });
     sim.shut_down();
+    outcome
 }
 
 pub(super) fn group(partition: u64) -> GroupId {
@@ -59,15 +82,10 @@ pub(super) fn group(partition: u64) -> GroupId {
 }
 
 impl Node {
-    async fn start(rt: Runtime, disk: DiskProfile, cores: u16) -> Self {
-        let file_bytes = JOURNAL_FILES_BYTES / u64::from(cores);
+    async fn start(rt: Runtime, disk: DiskProfile, cores: u16, journal: JournalOptions) -> Self {
         let options = LogOptions {
             dir: "/data".into(),
-            journal: JournalOptions {
-                file_bytes,
-                prewrite_bytes: file_bytes / 8,
-                ..JournalOptions::default()
-            },
+            journal,
             tail_cache_bytes_max: 0,
             ..LogOptions::default()
         };
@@ -77,6 +95,7 @@ impl Node {
             rt,
             disk,
             logs: Vec::new(),
+            consumed_bytes: Shared::new(0),
             producer: Shared::new(Producer::default()),
         };
         for (core, share) in (0..).zip(found.split_by_core(&journals, 1, |_| CoreId(0))) {
@@ -107,15 +126,39 @@ impl Node {
         &self.logs[partition as usize % self.logs.len()]
     }
 
-    /// Reports to the logs whether producers write, as the broker does.
+    /// Reports to the logs whether producers write steadily, or not at all.
     pub(super) fn set_producers(&self, producers: bool) {
+        self.report_appends(if producers { 1_000 } else { 0 });
+    }
+
+    /// Reports the node's appends per second to the logs, as the broker does.
+    fn report_appends(&self, count: u16) {
         // The second round shows each core what the others have reported.
-        for log in self.logs.iter().chain(&self.logs) {
-            log.exchange_load(DiskUsers {
-                producers,
-                ..DiskUsers::default()
-            });
+        for _ in 0..2 {
+            for (core, log) in self.logs.iter().enumerate() {
+                log.exchange_load(DiskUsers {
+                    appends_per_second: if core == 0 { count } else { 0 },
+                    ..DiskUsers::default()
+                });
+            }
         }
+    }
+
+    /// Starts a producer of small batches, which runs until the scenario ends.
+    pub(super) fn start_light_load(&self, batches_per_second: u16) {
+        self.report_appends(batches_per_second);
+        let Some(interval) = Duration::from_secs(1).checked_div(batches_per_second.into()) else {
+            return;
+        };
+
+        let node = self.clone();
+        self.rt.spawn(async move {
+            loop {
+                node.append_value(0, &[0; 20]);
+                node.rt.sleep(interval).await;
+                node.report_appends(batches_per_second);
+            }
+        });
     }
 
     async fn commit_what_is_durable(self, log: Log) {
@@ -135,20 +178,30 @@ impl Node {
         }
     }
 
-    /// Appends one batch, whose key no other batch of the partition has.
+    /// Appends one batch of [`BATCH_BYTES`].
+    pub(super) fn append(&self, partition: u64) {
+        self.append_value(partition, &[0; BATCH_BYTES as usize]);
+    }
+
+    /// Appends one record, whose key no other record of the partition has. Its timestamp equals its
+    /// offset.
     ///
     /// # Panics
     /// If a producer would have to wait for memory.
-    pub(super) fn append(&self, partition: u64) {
+    pub(super) fn append_value(&self, partition: u64, value: &[u8]) {
         let log = self.log(partition);
         let group = group(partition);
         let last = log.last_position(group).unwrap();
         let mut batch = BatchBuilder::new(Codec::None);
         batch.stamp(last.next_offset, LeaderEpoch(1));
         let key = last.index.0.to_le_bytes();
-        let value = [0; BATCH_BYTES as usize];
         batch
-            .push(TimestampMs(1), Some(&key), Some(&value), &[])
+            .push(
+                TimestampMs(last.next_offset.0),
+                Some(&key),
+                Some(value),
+                &[],
+            )
             .unwrap();
         let entry = LogEntry {
             index: last.index.next(),
@@ -166,7 +219,7 @@ impl Node {
         let sent = (entry.index, self.rt.now());
         self.producer
             .with(|p| p.in_flight.entry(group).or_default().push_back(sent));
-        log.admit(group, BATCH_BYTES).unwrap();
+        log.admit(group, value.len() as u64).unwrap();
         log.append(group, vec![entry], vote).unwrap();
     }
 
@@ -183,16 +236,21 @@ impl Node {
                 self.rt.sleep(due.since(self.rt.now())).await;
             }
         }
-        let mut latencies = self.producer.with(|p| std::mem::take(&mut p.latencies));
-        latencies.sort_unstable();
-        let p99 = latencies[latencies.len() * 99 / 100];
+        let p99 = self.take_p99();
         let flushes = p99.div_duration_f64(self.disk.flush + transfer);
         let cores = self.logs.len();
         println!(
-            "{:?}, {cores} cores, {disk_share}: p99 {p99:?}, {flushes:.1} flushes",
-            self.disk
+            "flush {:?}, {cores} cores, {disk_share}: p99 {p99:?}, {flushes:.1} flushes",
+            self.disk.flush
         );
         flushes
+    }
+
+    /// Returns the p99 of the batches that have become durable since the last call.
+    pub(super) fn take_p99(&self) -> Duration {
+        let mut latencies = self.producer.with(|p| std::mem::take(&mut p.latencies));
+        latencies.sort_unstable();
+        latencies[latencies.len() * 99 / 100]
     }
 
     pub(super) fn unsettled_bytes(&self) -> u64 {
