@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use corelog_base::{GroupId, Offset, TimestampMs};
+use corelog_log::ErrorKind as LogErrorKind;
 use corelog_rt::{join_all, join_limited};
 
 use super::aborted_spill;
@@ -115,6 +116,13 @@ async fn read_partition(
                         .with(|shard| map_read_error(shard, item.group, from, &error))
                 })?;
                 fetched = fetched.with_batches(batches, plan.end, plan.at_least_one);
+                // A plan also ends before corrupt records. The next fetch must then read again and
+                // get their error, and not wait as at the partition's end.
+                let next = core
+                    .log
+                    .read(item.group, plan.end, plan.end.plus(1), 0, false);
+                fetched.has_more |= next.is_err_and(|error| error.kind == LogErrorKind::Corrupt);
+
                 let bytes = fetched.bytes();
                 core.shard
                     .with(|shard| shard.counters_mut().fetched_bytes += bytes);
