@@ -354,6 +354,19 @@ fn fixed_latency(disk: &Disk, request: &DiskRequest) -> Option<Duration> {
     }
 }
 
+/// Draws the further latency of a request that is an outlier of the disk's profile.
+fn outlier_delay(world: &mut World, host: usize) -> Duration {
+    let speed = world.host(host).disk.speed.as_ref();
+    let Some(profile) = speed.map(|speed| speed.profile) else {
+        return Duration::ZERO;
+    };
+    if profile.outliers_per_mille == 0 || !world.random.chance(profile.outliers_per_mille) {
+        return Duration::ZERO;
+    }
+
+    Duration::from_nanos(world.random.below(10 * profile.flush.as_nanos() as u64))
+}
+
 /// Returns the name under which a request appears in a [`DiskCallSite`].
 fn operation_name(request: &DiskRequest) -> &'static str {
     match request {
@@ -412,9 +425,10 @@ impl SimRuntime {
                 let slowness = world.host(rt.host).disk.faults.slowness.max(1);
                 let now = world.now;
                 let latency = random_latency(world, &request);
+                let outlier_delay = outlier_delay(world, rt.host);
                 let disk = &mut world.host(rt.host).disk;
                 let latency = disk.latency_max.map_or(latency, |max| latency.min(max));
-                let latency = fixed_latency(disk, &request).unwrap_or(latency);
+                let latency = fixed_latency(disk, &request).unwrap_or(latency) + outlier_delay;
                 let service_time = queue_transfer(disk, now, &request) + latency * slowness;
                 let delay = disk.occupy_thread(now, service_time);
                 world.last_io_id += 1;

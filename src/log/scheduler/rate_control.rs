@@ -15,6 +15,11 @@ use super::work::{PIECE_BYTES_MAX, PIECE_BYTES_MIN};
 /// The mean time of a frame at which the rate is stable, in baselines. On the simulated disks, the
 /// producers' p99 then less than doubles.
 const TOLERATED_BASELINES: f64 = 1.35;
+/// The delay that is tolerated on a noisy disk, in mean deviations of the baseline's samples. Less
+/// can't be told from the noise, which dominates the producers' p99 anyway.
+const TOLERATED_DEVIATIONS: f64 = 2.0;
+/// The number of samples over which that deviation is averaged.
+const DEVIATION_SAMPLES: f64 = 32.0;
 /// The idle time of all journals from which a frame may take longer still. Few producers are then
 /// affected, and on a disk with a write cache, one flush pays for all writes of that time.
 const SPARSE_FRAME_GAP: Duration = Duration::from_millis(10);
@@ -63,6 +68,8 @@ pub(super) struct RateController {
     baseline_seconds: AtomicFloat,
     /// The number of samples for which the baseline stands. It decays with time.
     baseline_weight: AtomicFloat,
+    /// The mean deviation of the samples from the baseline, as a share of the baseline.
+    baseline_deviation: AtomicFloat,
     baseline_sampled_at: AtomicTime,
     last_frame_began: AtomicTime,
     last_frame_ended: AtomicTime,
@@ -98,6 +105,7 @@ impl Default for RateController {
             bytes_per_second: AtomicFloat::default(),
             baseline_seconds: AtomicFloat::new(INITIAL_BASELINE_SECONDS),
             baseline_weight: AtomicFloat::default(),
+            baseline_deviation: AtomicFloat::default(),
             baseline_sampled_at: AtomicTime::default(),
             last_frame_began: AtomicTime::default(),
             last_frame_ended: AtomicTime::default(),
@@ -156,10 +164,8 @@ impl RateController {
     pub(super) fn adjust(&self, frame: OverlappedFrame) -> Backoff {
         let OverlappedFrame { span, previous } = frame;
         let elapsed = span.end.since(span.start);
-        let baseline = self.baseline();
         let sparse_gap = span.start.since(previous.end + SPARSE_FRAME_GAP);
-        let tolerated =
-            baseline.mul_f64(TOLERATED_BASELINES) + sparse_gap.mul_f64(SPARSE_DELAY_SHARE);
+        let tolerated = self.tolerated_time() + sparse_gap.mul_f64(SPARSE_DELAY_SHARE);
         let excess = elapsed.div_duration_f64(tolerated).min(SAMPLE_FACTOR_MAX) - 1.0;
 
         // A frame stands for the time since the previous one, so the number of cores doesn't
@@ -194,6 +200,13 @@ impl RateController {
         }
     }
 
+    /// Returns the mean time of a busy journal's frames at which the rate is stable.
+    fn tolerated_time(&self) -> Duration {
+        let within_noise = 1.0 + TOLERATED_DEVIATIONS * self.baseline_deviation.get();
+        self.baseline()
+            .mul_f64(TOLERATED_BASELINES.max(within_noise))
+    }
+
     /// Adds a frame to the mean, in which earlier frames count less with their age.
     fn add_to_baseline(&self, span: Range<Monotonic>) {
         let age = (span.start).since(self.baseline_sampled_at.advance_to(span.start));
@@ -202,9 +215,14 @@ impl RateController {
         self.baseline_weight.set(weight);
 
         let mean = self.baseline_seconds.get();
-        let sample_max = mean * TOLERATED_BASELINES * SAMPLE_FACTOR_MAX;
+        let sample_max = self.tolerated_time().as_secs_f64() * SAMPLE_FACTOR_MAX;
         let sample = span.end.since(span.start).as_secs_f64();
         let sample = sample.min(sample_max).max(BASELINE_SECONDS_MIN);
         self.baseline_seconds.set(mean + (sample - mean) / weight);
+
+        let deviation = self.baseline_deviation.get();
+        let change = (sample / mean - 1.0).abs().min(SAMPLE_FACTOR_MAX) - deviation;
+        self.baseline_deviation
+            .set(deviation + change / DEVIATION_SAMPLES);
     }
 }

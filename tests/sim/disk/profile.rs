@@ -7,7 +7,7 @@ use corelog_base::Monotonic;
 use super::bandwidth::Bandwidth;
 use super::device::Disk;
 
-/// The speed of a disk without latency outliers.
+/// The speed of a disk.
 ///
 /// A request waits for the cap on operations, then for the transfers ahead of it, and then for a
 /// fixed latency. The queue is deep: any number of requests spend their latencies at the same time.
@@ -23,6 +23,9 @@ pub struct DiskProfile {
     /// The rate at which a flush empties the write cache, if the disk has one. The cache keeps the
     /// written bytes of all files until the next flush of any file.
     pub write_back_bytes_per_second: Option<u64>,
+    /// The share of the requests that take up to ten flushes longer, whatever the load is. Other
+    /// tenants of a disk or of its CPUs cause that.
+    pub outliers_per_mille: u64,
 }
 
 impl DiskProfile {
@@ -39,6 +42,7 @@ impl DiskProfile {
         bytes_per_second: 250_000_000,
         operations_per_second_max: None,
         write_back_bytes_per_second: None,
+        outliers_per_mille: 0,
     };
     /// A network volume with the IOPS of a cloud's cheapest offer.
     pub const CAPPED_VOLUME: Self = Self {

@@ -126,6 +126,31 @@ fn three_lagging_groups_get_most_of_what_producers_leave_of_an_nvme_disk() {
     });
 }
 
+/// The disk is an NVMe disk that is slowed 140 times, so the baseline has few samples.
+#[test]
+fn slow_flushes_that_readers_do_not_cause_do_not_slow_them() {
+    let rates = [0, 20, 100, 300].map(|outliers_per_mille| {
+        let disk = DiskProfile {
+            flush: 140 * DiskProfile::NVME.flush,
+            read: 140 * DiskProfile::NVME.read,
+            bytes_per_second: 50 * MB,
+            outliers_per_mille,
+            ..DiskProfile::NVME
+        };
+        run(disk, 1, async |node| {
+            fill_old(&node, 240 * MB).await;
+            node.produce(10 * MB, 0.06).await;
+            for megabytes in [0, 80, 160] {
+                let from = Offset((megabytes * MB / BATCH_BYTES) as i64);
+                node.rt.spawn(consume_old(node.clone(), from));
+            }
+            rate_during(&node, WorkKind::ColdRead, node.produce(60 * MB, 0.06)).await
+        })
+    });
+
+    assert!(rates.iter().all(|rate| *rate >= 0.7 * rates[0]));
+}
+
 /// Checks that a reader beside 50 batches per second has most of the disk 5 s after `event`.
 fn check_recovers(disk: DiskProfile, event: impl AsyncFnOnce(&mut Node) + 'static) {
     run(disk, 1, async move |mut node| {
