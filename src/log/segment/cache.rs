@@ -1,6 +1,6 @@
 //! A core's caches of segment maps, open segment files and segment data.
 
-use std::collections::VecDeque;
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,19 +22,21 @@ pub(crate) const READ_AHEAD_LIFETIME: Duration = Duration::from_secs(3);
 /// The distance ahead of a reader within which its progress keeps blocks.
 const KEPT_AHEAD_BYTES: u64 = 16 << 20;
 
-/// A cached value, with the segment that it belongs to.
+/// A cached value with its cost.
 struct LruEntry<V> {
-    id: SegmentId,
     value: V,
     /// The value's cost against the cache's budget.
     bytes: u64,
 }
 
-/// A cache of values per segment that evicts the least recently used. It is searched linearly,
-/// because its budget keeps it short.
+/// A cache of values per segment that evicts the least recently used.
+///
+/// Each use of a value has a number, which is higher than those of all other values' last uses.
 struct LruCache<V> {
-    /// The entries, with the most recently used last.
-    items: VecDeque<LruEntry<V>>,
+    /// The entries, by their segment and their last use.
+    entries: BTreeMap<(SegmentId, u64), LruEntry<V>>,
+    /// The segment of each entry, by the entry's last use.
+    uses: BTreeMap<u64, SegmentId>,
     /// The total cost of the entries.
     bytes: u64,
     bytes_max: u64,
@@ -43,58 +45,80 @@ struct LruCache<V> {
 impl<V: Clone> LruCache<V> {
     fn new(bytes_max: u64) -> Self {
         Self {
-            items: VecDeque::new(),
+            entries: BTreeMap::new(),
+            uses: BTreeMap::new(),
             bytes: 0,
             bytes_max,
         }
     }
 
-    /// Returns the most recently used value of a segment that `matches`, and marks it as used.
-    fn find(&mut self, id: SegmentId, matches: impl Fn(&V) -> bool) -> Option<&mut V> {
-        let item_index = self
-            .items
-            .iter()
-            .rposition(|item| item.id == id && matches(&item.value))?;
-        let item = self.items.remove(item_index)?;
-        self.items.push_back(item);
-        self.items.back_mut().map(|item| &mut item.value)
+    /// Returns a segment's values with their last uses, the most recent first.
+    fn values_of(&self, id: SegmentId) -> impl Iterator<Item = (u64, &V)> {
+        let entries = self.entries.range((id, 0)..=(id, u64::MAX)).rev();
+        entries.map(|((_, last_use), entry)| (*last_use, &entry.value))
     }
 
-    /// Inserts a value that costs `bytes`, and evicts the oldest values until the budget is met.
-    fn put(&mut self, id: SegmentId, value: V, bytes: u64) {
+    /// Returns the most recently used value of a segment that `matches`, and marks it as used.
+    fn find(&mut self, id: SegmentId, matches: impl Fn(&V) -> bool) -> Option<V> {
+        let (last_use, value) = self.values_of(id).find(|(_, value)| matches(value))?;
+        let value = value.clone();
+
+        let entry = self.remove(id, last_use);
+        self.insert(id, entry);
+        Some(value)
+    }
+
+    /// Replaces a segment's values by one that costs `bytes`, and evicts the oldest values until
+    /// the budget is met.
+    fn replace(&mut self, id: SegmentId, value: V, bytes: u64) {
+        self.evict_values(id, |_| true);
         self.put_sparing(id, value, bytes, |_| false);
     }
 
-    /// Inserts a value like [`Self::put`], but evicts the values that `is_spared` selects last.
+    /// Adds a value that costs `bytes`, and evicts the oldest values until the budget is met. The
+    /// values that `is_spared` selects go last.
     fn put_sparing(&mut self, id: SegmentId, value: V, bytes: u64, is_spared: impl Fn(&V) -> bool) {
-        self.bytes += bytes;
-        self.items.push_back(LruEntry { id, value, bytes });
+        self.insert(id, LruEntry { value, bytes });
 
         while self.bytes > self.bytes_max {
-            let index = self.items.iter().position(|item| !is_spared(&item.value));
-            let oldest = self
-                .items
-                .remove(index.unwrap_or(0))
-                .expect("only entries have a cost");
-            self.bytes -= oldest.bytes;
+            let mut keys = self.uses.iter().map(|(last_use, id)| (*id, *last_use));
+            let unspared = keys
+                .clone()
+                .find(|key| !is_spared(&self.entries[key].value));
+            let (id, last_use) = unspared.or(keys.next()).expect("only entries have a cost");
+            self.remove(id, last_use);
         }
     }
 
     /// Removes all values of the segments that `should_evict` selects.
     fn evict_segments(&mut self, should_evict: impl Fn(SegmentId) -> bool) {
-        self.evict_values(|id, _| should_evict(id));
+        let keys = self.entries.keys().filter(|(id, _)| should_evict(*id));
+        for (id, last_use) in Vec::from_iter(keys.copied()) {
+            self.remove(id, last_use);
+        }
     }
 
-    /// Removes the values that `should_evict` selects.
-    fn evict_values(&mut self, should_evict: impl Fn(SegmentId, &V) -> bool) {
-        let bytes = &mut self.bytes;
-        self.items.retain(|item| {
-            let is_evicted = should_evict(item.id, &item.value);
-            if is_evicted {
-                *bytes -= item.bytes;
-            }
-            !is_evicted
-        });
+    /// Removes the values of a segment that `should_evict` selects.
+    fn evict_values(&mut self, id: SegmentId, should_evict: impl Fn(&V) -> bool) {
+        let values = self.values_of(id).filter(|(_, value)| should_evict(value));
+        for last_use in Vec::from_iter(values.map(|(last_use, _)| last_use)) {
+            self.remove(id, last_use);
+        }
+    }
+
+    fn insert(&mut self, id: SegmentId, entry: LruEntry<V>) {
+        let next_use = self.uses.last_key_value().map_or(0, |(last, _)| last + 1);
+        self.bytes += entry.bytes;
+        self.uses.insert(next_use, id);
+        self.entries.insert((id, next_use), entry);
+    }
+
+    fn remove(&mut self, id: SegmentId, last_use: u64) -> LruEntry<V> {
+        let entry = self.entries.remove(&(id, last_use));
+        let entry = entry.expect("the key is that of an entry");
+        self.uses.remove(&last_use);
+        self.bytes -= entry.bytes;
+        entry
     }
 }
 
@@ -181,42 +205,38 @@ impl SegmentCache {
 
     /// Returns a segment's map, if it is cached.
     pub(crate) fn map(&mut self, id: SegmentId) -> Option<Arc<SegmentMap>> {
-        self.maps.find(id, |_| true).cloned()
+        self.maps.find(id, |_| true)
     }
 
     pub(crate) fn put_map(&mut self, id: SegmentId, map: Arc<SegmentMap>) {
         let bytes = map.memory_bytes();
-        self.maps.evict_segments(|other| other == id);
-        self.maps.put(id, map, bytes);
+        self.maps.replace(id, map, bytes);
     }
 
     /// Returns a segment's file, if it is open for reading.
     pub(crate) fn file(&mut self, id: SegmentId) -> Option<File> {
-        self.read_files.find(id, |_| true).cloned()
+        self.read_files.find(id, |_| true)
     }
 
     pub(crate) fn put_file(&mut self, id: SegmentId, file: File) {
-        self.read_files.evict_segments(|other| other == id);
-        self.read_files.put(id, file, 1);
+        self.read_files.replace(id, file, 1);
     }
 
     /// Returns the cached block that contains `position`, and marks it as used by a reader.
     pub(crate) fn block(&mut self, id: SegmentId, position: u64) -> Option<CachedBlock> {
-        self.blocks
-            .find(id, |block| block.covers(position))
-            .cloned()
+        self.blocks.find(id, |block| block.covers(position))
     }
 
     /// Records that a reader has moved over these positions. The blocks that it has passed may be
     /// evicted, and so may those of readers that have stopped. The blocks ahead of it are kept.
     pub(crate) fn advance_read_ahead(&mut self, id: SegmentId, read: Range<u64>, now: Monotonic) {
-        for item in &mut self.blocks.items {
-            let block = &mut item.value;
+        for ((segment, _), entry) in &mut self.blocks.entries {
+            let block = &mut entry.value;
             let Some(kept_until) = block.kept_until else {
                 continue;
             };
 
-            let is_for_reader = item.id == id
+            let is_for_reader = *segment == id
                 && block.end() > read.start
                 && block.position < read.end + KEPT_AHEAD_BYTES;
             if is_for_reader && block.end() > read.end {
@@ -232,9 +252,8 @@ impl SegmentCache {
     pub(crate) fn buffered_end(&self, id: SegmentId, range: Range<u64>) -> u64 {
         let mut end = range.start;
         while end < range.end {
-            let mut blocks = self.blocks.items.iter();
-            let block = blocks.rfind(|item| item.id == id && item.value.covers(end));
-            let block = block.map(|item| item.value.end());
+            let mut blocks = self.blocks.values_of(id).map(|(_, block)| block);
+            let block = blocks.find(|block| block.covers(end)).map(CachedBlock::end);
             match block.or_else(|| self.inflight_reads.end_of_read_at(id, end)) {
                 Some(next) => end = next,
                 None => break,
@@ -263,8 +282,8 @@ impl SegmentCache {
         let from = from / CHUNK_BYTES * CHUNK_BYTES;
         let unread = self
             .blocks
-            .items
-            .iter()
+            .entries
+            .values()
             .filter(|item| item.value.kept_until.is_some());
         let unread: u64 = unread.map(|item| item.bytes).sum();
         let budget = self.blocks.bytes_max / 3 * 2;
@@ -289,8 +308,7 @@ impl SegmentCache {
         prepare_pages_after(&block.bytes);
 
         let covers = |old: &CachedBlock| old.position >= block.position && old.end() <= block.end();
-        self.blocks
-            .evict_values(|segment, old| segment == id && covers(old));
+        self.blocks.evict_values(id, covers);
         let bytes = to_u64(block.bytes.len()).max(BLOCK_BYTES_MIN);
         self.blocks
             .put_sparing(id, block, bytes, |block| block.kept_until.is_some());
@@ -303,7 +321,7 @@ impl SegmentCache {
     pub(crate) fn evict_passed_blocks(&mut self, id: SegmentId, position: u64) {
         let passed = position.saturating_sub(INFLIGHT_READ_BYTES_MAX)..=position;
         self.blocks
-            .evict_values(|segment, block| segment == id && passed.contains(&block.end()));
+            .evict_values(id, |block| passed.contains(&block.end()));
     }
 
     /// Returns the total cost of the cached blocks.

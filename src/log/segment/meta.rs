@@ -6,7 +6,7 @@ use super::map::SegmentMap;
 use crate::LogPosition;
 
 /// Identifies one file of a segment. Compaction gives the segment a new generation.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub(crate) struct SegmentId {
     pub group: GroupId,
     pub base_offset: Offset,
