@@ -212,6 +212,14 @@ impl FetchedPartition {
         self.location == RecordLocation::Downloading
     }
 
+    /// Returns the offset after the last record that a consumer may read.
+    pub(crate) fn read_end(&self, isolation: Isolation) -> Offset {
+        match isolation {
+            Isolation::Uncommitted => self.high_watermark,
+            Isolation::Committed => self.last_stable,
+        }
+    }
+
     /// Sets the batches that a read returned, and records whether more exist below `read_end`.
     ///
     /// `at_least_one_batch` means that the read would have returned a first batch of any size. An

@@ -108,10 +108,7 @@ impl ReplicaReader<'_> {
                 ..fetched
             })));
         }
-        let read_end = match options.isolation {
-            Isolation::Uncommitted => end,
-            Isolation::Committed => fetched.last_stable,
-        };
+        let read_end = fetched.read_end(options.isolation);
         if item.offset >= read_end {
             if read_end < end {
                 // On a failed replica, the open transaction will never end. Report the failure

@@ -67,15 +67,11 @@ pub(super) fn read_tiered(
             next,
             range,
         } => {
-            let read_end = match options.isolation {
-                Isolation::Uncommitted => fetched.high_watermark,
-                Isolation::Committed => fetched.last_stable,
-            };
             if options.isolation == Isolation::Committed && !batches.is_empty() {
                 fetched.aborted = range.aborted_within(&(item.offset..next));
             }
             fetched.batches = batches;
-            fetched.has_more = next < read_end;
+            fetched.has_more = next < fetched.read_end(options.isolation);
             fetched.location = RecordLocation::Bucket;
         }
         CacheRead::ContinuesLocally => {

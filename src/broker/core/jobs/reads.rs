@@ -4,7 +4,6 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use corelog_base::{GroupId, Offset, TimestampMs};
-use corelog_log::ErrorKind as LogErrorKind;
 use corelog_rt::{join_all, join_limited};
 
 use super::aborted_spill;
@@ -115,13 +114,10 @@ async fn read_partition(
                     core.shard
                         .with(|shard| map_read_error(shard, item.group, from, &error))
                 })?;
-                fetched = fetched.with_batches(batches, plan.end, plan.at_least_one);
-                // A plan also ends before corrupt records. The next fetch must then read again and
-                // get their error, and not wait as at the partition's end.
-                let next = core
-                    .log
-                    .read(item.group, plan.end, plan.end.plus(1), 0, false);
-                fetched.has_more |= next.is_err_and(|error| error.kind == LogErrorKind::Corrupt);
+                // The plan may end earlier, before corrupt records. The next fetch must then get
+                // their error, and not wait as at the partition's end.
+                let read_end = fetched.read_end(isolation);
+                fetched = fetched.with_batches(batches, read_end, plan.at_least_one);
 
                 let bytes = fetched.bytes();
                 core.shard

@@ -2,6 +2,7 @@
 //! links one.
 
 mod call_sites;
+mod corrupt_reads;
 mod degraded;
 mod log_reads;
 mod permits;
