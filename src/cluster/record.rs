@@ -93,7 +93,7 @@ pub const LEVEL_FEATURE: &str = "corelog.version";
 ///
 /// Level 1 supported only single nodes. From level 3 on, nodes join and leave, and partitions move.
 /// Level 4 is the first that an operator has to finalize. Level 5 came with version 0.2.0.
-pub const FEATURE_LEVEL_MAX: u16 = 7;
+pub const FEATURE_LEVEL_MAX: u16 = 8;
 
 /// The feature level from which nodes can join and leave, and partitions can move.
 pub(crate) const LEVEL_OF_MOVES: u16 = 3;
@@ -133,6 +133,10 @@ pub const LEVEL_OF_MIRROR_FACTS: u16 = 7;
 
 /// The feature level from which topics can keep their records in a bucket.
 pub const LEVEL_OF_TIERING: u16 = 7;
+
+/// The feature level from which a partition stores its losses in the bucket, and an object shows
+/// that its upload was checked.
+pub const LEVEL_OF_BUCKET_CHECKS: u16 = 8;
 
 /// The feature levels at which this version can be part of a cluster with several nodes. A new
 /// cluster is formed at the lowest one.

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use corelog_base::{BucketAddressing, BucketLocation};
+use corelog_base::{BucketAddressing, BucketLocation, TimestampMs};
 use corelog_tier::{
-    ByteRange, Error, ErrorKind, ListDepth, ListPage, ListRequest, ObjectPart, Result,
+    ByteRange, Error, ErrorKind, ListDepth, ListPage, ListRequest, ListedObject, ObjectPart, Result,
 };
 use object_store::aws::{AmazonS3, AmazonS3Builder, AwsCredential};
 use object_store::list::{PaginatedListOptions, PaginatedListStore};
@@ -195,12 +195,16 @@ impl SignedSession {
             let name = path.as_ref().strip_prefix(&directory)?;
             Some(format!("{}{name}", request.directory))
         };
-        let objects = page.result.objects.iter();
+        let objects = page.result.objects.iter().filter_map(|object| {
+            Some(ListedObject {
+                key: relative(&object.location)?,
+                bytes: object.size,
+                stored_at: TimestampMs(object.last_modified.timestamp_millis()),
+            })
+        });
         let directories = page.result.common_prefixes.iter().filter_map(relative);
         Ok(ListPage {
-            keys: objects
-                .filter_map(|object| relative(&object.location))
-                .collect(),
+            objects: objects.collect(),
             directories: directories.map(|name| name + "/").collect(),
             continuation: page.page_token.filter(|token| !token.is_empty()),
         })

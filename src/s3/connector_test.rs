@@ -89,7 +89,11 @@ async fn each_operation_is_one_signed_request_below_the_prefix() {
     let rest = "<CommonPrefixes><Prefix>p/d/e/</Prefix></CommonPrefixes><NextContinuationToken>two</NextContinuationToken>";
     server.respond(200, &[], &listing(&["p/d/", "p/d/k", "p2/d/k"], rest));
     let expected = ListPage {
-        keys: vec!["d/k".into()],
+        objects: vec![corelog_tier::ListedObject {
+            key: "d/k".into(),
+            bytes: 1,
+            stored_at: corelog_base::TimestampMs(1_577_836_800_000),
+        }],
         directories: vec!["d/e/".into()],
         continuation: Some("two".into()),
     };

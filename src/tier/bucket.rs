@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use corelog_base::BucketLocation;
+use corelog_base::{BucketLocation, TimestampMs};
 
 use crate::Result;
 
@@ -76,9 +76,25 @@ pub enum ListDepth {
 /// One page of a listing. It may be empty although more pages follow.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct ListPage {
-    pub keys: Vec<String>,
+    pub objects: Vec<ListedObject>,
     /// The subdirectories, relative to the bucket's prefix. Each ends with a slash.
     pub directories: Vec<String>,
     /// The token that requests the next page, or `None` on the last one.
     pub continuation: Option<String>,
+}
+
+/// An object as a listing describes it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ListedObject {
+    pub key: String,
+    pub bytes: u64,
+    /// The time of the upload, by the store's clock. A copied object has the time of the copy.
+    pub stored_at: TimestampMs,
+}
+
+impl ListPage {
+    /// Returns the keys of the objects.
+    pub fn into_keys(self) -> impl Iterator<Item = String> {
+        self.objects.into_iter().map(|object| object.key)
+    }
 }

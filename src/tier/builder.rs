@@ -5,8 +5,8 @@ use corelog_base::{LeaderEpoch, Offset, TimestampMs, crc32c_append};
 use corelog_record::BatchHeader;
 
 use crate::{
-    AbortedSpan, DataBlock, DataFooter, EpochStart, Error, ErrorKind, ObjectKind, ObjectName,
-    ObjectRow, PartitionPrefix, Result, TierState, TopicSummary,
+    AbortedSpan, DataBlock, DataFooter, EpochStart, Error, ErrorKind, FooterFormat, ObjectKind,
+    ObjectName, ObjectRow, PartitionPrefix, Result, TierState, TopicSummary,
 };
 
 /// The size above which a block has only one batch.
@@ -20,6 +20,7 @@ pub struct DataObjectBuilder {
     end: Offset,
     object_bytes_max: u64,
     is_full: bool,
+    has_transactions: bool,
     parts: Vec<Bytes>,
     blocks: Vec<DataBlock>,
     epochs: Vec<EpochStart>,
@@ -27,6 +28,7 @@ pub struct DataObjectBuilder {
 
 /// The parts of a data object's name and footer that its batches don't show.
 pub struct DataObjectFacts {
+    pub format: FooterFormat,
     pub prefix: PartitionPrefix,
     /// The uploader's leader epoch.
     pub epoch: LeaderEpoch,
@@ -57,6 +59,7 @@ impl DataObjectBuilder {
             end: start,
             object_bytes_max,
             is_full: false,
+            has_transactions: false,
             parts: Vec::new(),
             blocks: Vec::new(),
             epochs: Vec::new(),
@@ -144,6 +147,8 @@ impl DataObjectBuilder {
             .aborted
             .retain(|span| span.overlaps(&(row.start..row.end)));
         let footer = DataFooter {
+            format: facts.format,
+            may_have_transactions: self.has_transactions,
             prefix: facts.prefix,
             row,
             blocks: self.blocks,
@@ -194,6 +199,8 @@ impl DataObjectBuilder {
 
     /// Adds a batch to the last block if it fits, or else begins a block with it.
     fn add_to_block(&mut self, header: &BatchHeader) {
+        self.has_transactions |= header.attributes.is_transactional();
+
         let bytes_max = BLOCK_BYTES_MAX.min(self.object_bytes_max / BLOCKS_PER_OBJECT_MIN);
         match self.blocks.last_mut() {
             Some(block) if u64::from(block.bytes) + u64::from(header.batch_bytes) <= bytes_max => {

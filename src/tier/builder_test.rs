@@ -32,6 +32,7 @@ fn store(
     aborted: Vec<AbortedSpan>,
 ) -> (DataFooter, Vec<u8>) {
     let object = builder.finish(DataObjectFacts {
+        format: crate::FooterFormat::Checked,
         prefix: PREFIX,
         epoch: LeaderEpoch(9),
         random: 1,

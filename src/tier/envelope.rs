@@ -6,10 +6,10 @@ use corelog_base::{PartitionIndex, TopicId, crc32c};
 
 use crate::codec::{FieldReader, put_count};
 use crate::{
-    Bucket, ByteRange, Error, ErrorKind, ObjectName, ObjectPart, ObjectRow, PartitionPrefix, Result,
+    Bucket, ByteRange, Error, ErrorKind, FooterFormat, ObjectName, ObjectPart, ObjectRow,
+    PartitionPrefix, Result,
 };
 
-const VERSION: u8 = 1;
 /// The size of the length and the CRC with which an object ends.
 const TRAILER_BYTES: usize = 8;
 /// The size of the first read of a footer. It is enough for about 2,000 aborted transactions.
@@ -17,11 +17,12 @@ const FIRST_READ_BYTES: u64 = 64 << 10;
 
 /// Encodes a footer whose content `put_content` writes.
 pub(crate) fn encode_footer(
+    format: FooterFormat,
     prefix: PartitionPrefix,
     row: &ObjectRow,
     put_content: impl FnOnce(&mut Vec<u8>),
 ) -> Bytes {
-    let mut out = vec![VERSION];
+    let mut out = vec![format as u8];
     out.put_slice(&prefix.topic_id.0);
     out.put_i32_le(prefix.partition.0);
     row.encode_into(&mut out);
@@ -33,26 +34,32 @@ pub(crate) fn encode_footer(
 }
 
 /// Checks the footer with which `tail` ends, and decodes its content with `read_content`. That also
-/// receives the object's own row.
+/// receives the format and the object's own row.
 pub(crate) fn parse_footer<T>(
     prefix: PartitionPrefix,
     name: ObjectName,
     tail: &[u8],
-    read_content: impl FnOnce(ObjectRow, &mut FieldReader<'_>) -> Option<T>,
+    read_content: impl FnOnce(FooterFormat, ObjectRow, &mut FieldReader<'_>) -> Option<T>,
 ) -> Result<T> {
     let corrupt = |cause| corrupt_object(prefix, name, cause);
     let mut input =
         verified_fields(tail).ok_or_else(|| corrupt("its footer fails its checksum"))?;
-    if input.u8() != Some(VERSION) {
-        // The object is intact, so no caller may take it for lost.
-        let key = prefix.key(name);
-        let message = format!("object {key} has the format of a later release: upgrade corelog");
-        return Err(Error::new(ErrorKind::Misconfigured, message));
-    }
+    let format = match input.u8() {
+        Some(1) => FooterFormat::Unchecked,
+        Some(2) => FooterFormat::Checked,
+        _ => {
+            // The object is intact, so no caller may take it for lost.
+            let key = prefix.key(name);
+            let message =
+                format!("object {key} has the format of a later release: upgrade corelog");
+            return Err(Error::new(ErrorKind::Misconfigured, message));
+        }
+    };
+
     let row = read_own_row(&mut input, prefix)
         .filter(|row| row.name == name && !row.is_cut())
         .ok_or_else(|| corrupt("it was stored under another key"))?;
-    read_content(row, &mut input)
+    read_content(format, row, &mut input)
         .filter(|_| input.is_at_end())
         .ok_or_else(|| corrupt("its footer is malformed"))
 }

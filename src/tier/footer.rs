@@ -10,6 +10,9 @@ use crate::{Bucket, ObjectName, ObjectRow, PartitionPrefix, Result, TierState};
 /// The description of a data object, which follows its batches.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DataFooter {
+    pub format: FooterFormat,
+    /// Whether a batch or a marker of a transaction may be among the object's batches.
+    pub may_have_transactions: bool,
     pub prefix: PartitionPrefix,
     /// The row that names this object, before any cut. A reader must stay within the row that has
     /// led it here.
@@ -23,6 +26,15 @@ pub struct DataFooter {
     pub topic: TopicSummary,
     /// The uploader's state before this object. Its newest objects may not have been stored.
     pub state: TierState,
+}
+
+/// The version of a footer's layout, which also shows how its object was uploaded.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum FooterFormat {
+    /// The layout of feature level 7. The upload may have had no checksum.
+    Unchecked = 1,
+    /// The layout from feature level 8 on. The store has checked the upload, or it was read back.
+    Checked = 2,
 }
 
 /// Whole batches with one checksum: at most 1 MiB, or one larger batch.

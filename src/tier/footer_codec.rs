@@ -7,8 +7,8 @@ use corelog_base::{LeaderEpoch, ProducerId};
 use crate::codec::{FieldReader, put_count, put_string};
 use crate::envelope::{encode_footer, parse_footer};
 use crate::{
-    AbortedSpan, DataBlock, DataFooter, EpochStart, ObjectName, ObjectRow, PartitionPrefix, Result,
-    TierState, TopicSummary,
+    AbortedSpan, DataBlock, DataFooter, EpochStart, FooterFormat, ObjectName, ObjectRow,
+    PartitionPrefix, Result, TierState, TopicSummary,
 };
 
 impl DataFooter {
@@ -18,8 +18,10 @@ impl DataFooter {
     /// # Errors
     /// `Corrupt`, or `Misconfigured` for the format of a later release.
     pub fn parse(prefix: PartitionPrefix, name: ObjectName, tail: &[u8]) -> Result<Self> {
-        parse_footer(prefix, name, tail, |row, input| {
+        parse_footer(prefix, name, tail, |format, row, input| {
             let footer = Self {
+                format,
+                may_have_transactions: format == FooterFormat::Unchecked || input.u8()? != 0,
                 prefix,
                 row,
                 blocks: read_blocks(input, &row)?,
@@ -33,7 +35,10 @@ impl DataFooter {
     }
 
     pub(crate) fn encode(&self) -> Bytes {
-        encode_footer(self.prefix, &self.row, |out| {
+        encode_footer(self.format, self.prefix, &self.row, |out| {
+            if self.format == FooterFormat::Checked {
+                out.put_u8(self.may_have_transactions.into());
+            }
             put_count(out, self.blocks.len());
             for block in &self.blocks {
                 out.put_i64_le(block.start.0);

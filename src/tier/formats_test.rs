@@ -51,6 +51,8 @@ fn sample_footer() -> DataFooter {
     state.push_row(data_row(5, 10)).unwrap();
     state.advance_topic_start(Offset(6));
     DataFooter {
+        format: crate::FooterFormat::Unchecked,
+        may_have_transactions: true,
         prefix: PREFIX,
         row: data_row(10, 20),
         blocks: vec![DataBlock {

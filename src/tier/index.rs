@@ -5,7 +5,7 @@ use corelog_base::LeaderEpoch;
 
 use crate::envelope::{download_tail, encode_footer, parse_footer};
 use crate::row::{put_rows, read_rows, sum_retained_bytes};
-use crate::{Bucket, ObjectKind, ObjectName, ObjectRow, PartitionPrefix, Result};
+use crate::{Bucket, FooterFormat, ObjectKind, ObjectName, ObjectRow, PartitionPrefix, Result};
 
 /// An object that has adjacent rows of one level, and no batches.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -56,7 +56,9 @@ impl IndexObject {
 
     /// Returns the bytes to store.
     pub fn encode(&self) -> Bytes {
-        encode_footer(self.prefix, &self.row, |out| put_rows(out, &self.rows))
+        encode_footer(FooterFormat::Unchecked, self.prefix, &self.row, |out| {
+            put_rows(out, &self.rows)
+        })
     }
 
     /// Decodes the object that is stored under this prefix and name.
@@ -64,7 +66,7 @@ impl IndexObject {
     /// # Errors
     /// `Corrupt`, or `Misconfigured` for the format of a later release.
     pub fn parse(prefix: PartitionPrefix, name: ObjectName, bytes: &[u8]) -> Result<Self> {
-        parse_footer(prefix, name, bytes, |row, input| {
+        parse_footer(prefix, name, bytes, |_, row, input| {
             let rows = read_rows(input)?;
             (summarize_rows(&rows, name.epoch, name.random)? == row).then_some(Self {
                 prefix,

@@ -28,11 +28,14 @@ mod state_test;
 mod walk;
 
 pub use bucket::{
-    Bucket, BucketConnector, BucketFuture, ByteRange, ListDepth, ListPage, ListRequest, ObjectPart,
+    Bucket, BucketConnector, BucketFuture, ByteRange, ListDepth, ListPage, ListRequest,
+    ListedObject, ObjectPart,
 };
 pub use builder::{DataObject, DataObjectBuilder, DataObjectFacts};
 pub use error::{Error, ErrorKind, Result};
-pub use footer::{AbortedSpan, DataBlock, DataFooter, EpochStart, TopicSummary, read_footer};
+pub use footer::{
+    AbortedSpan, DataBlock, DataFooter, EpochStart, FooterFormat, TopicSummary, read_footer,
+};
 pub use index::{IndexObject, read_index};
 pub use key::{
     OWNER_DIRECTORY, ObjectKind, ObjectName, PartitionPrefix, owner_key, parse_object_key,

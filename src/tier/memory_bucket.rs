@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use std::future::ready;
 
 use bytes::Bytes;
+use corelog_base::TimestampMs;
 
 use crate::{
     Bucket, BucketFuture, ByteRange, Error, ErrorKind, ListDepth, ListPage, ListRequest,
-    ObjectPart, Result,
+    ListedObject, ObjectPart, Result,
 };
 
 /// The entries of one page of a listing. They are few, so that small tests need several pages.
@@ -60,24 +61,30 @@ impl Bucket for MemoryBucket {
     fn list(&self, request: ListRequest) -> BucketFuture<ListPage> {
         let mut page = ListPage::default();
         let mut last_entry = request.continuation.unwrap_or_default();
-        for key in self.objects.borrow().keys() {
+        for (key, content) in self.objects.borrow().iter() {
             let Some(rest) = key.strip_prefix(&request.directory) else {
                 continue;
             };
-            if page.keys.len() + page.directories.len() == PAGE_ENTRIES_MAX {
+            if page.objects.len() + page.directories.len() == PAGE_ENTRIES_MAX {
                 page.continuation = Some(last_entry);
                 break;
             }
-            let (entry, entries) = match rest.split_once('/') {
-                Some((child, _)) if request.depth == ListDepth::Children => (
-                    format!("{}{child}/", request.directory),
-                    &mut page.directories,
-                ),
-                _ => (key.clone(), &mut page.keys),
-            };
-            if entry > last_entry {
-                entries.push(entry.clone());
-                last_entry = entry;
+
+            if request.depth == ListDepth::Children
+                && let Some((child, _)) = rest.split_once('/')
+            {
+                let directory = format!("{}{child}/", request.directory);
+                if directory > last_entry {
+                    page.directories.push(directory.clone());
+                    last_entry = directory;
+                }
+            } else if *key > last_entry {
+                page.objects.push(ListedObject {
+                    key: key.clone(),
+                    bytes: content.len() as u64,
+                    stored_at: TimestampMs::NONE,
+                });
+                last_entry.clone_from(key);
             }
         }
         self.respond(Ok(page))

@@ -64,7 +64,7 @@ pub(super) async fn find_topic(
 async fn first_footer(bucket: &SourceBucket, id: TopicId) -> Result<Option<DataFooter>, Error> {
     let mut listing = Listing::new(topic_directory(id), ListDepth::Recursive);
     while let Some(page) = listing.next_page(bucket).await? {
-        for (prefix, name) in page.keys.iter().filter_map(|key| parse_object_key(key)) {
+        for (prefix, name) in page.into_keys().filter_map(|key| parse_object_key(&key)) {
             if name.kind == ObjectKind::Data
                 && let Some(footer) = bucket.intact_footer(prefix, name).await?
             {

@@ -188,7 +188,7 @@ async fn list_data_objects(
     let mut listing = Listing::new(prefix.directory(), ListDepth::Recursive);
     let mut names = Vec::new();
     while let Some(page) = listing.next_page(bucket).await? {
-        names.extend(page.keys.iter().filter_map(|key| prefix.parse_key(key)));
+        names.extend(page.into_keys().filter_map(|key| prefix.parse_key(&key)));
     }
     names.retain(|name| name.kind == ObjectKind::Data);
     names.cold_sort_by_key(recency);

@@ -1,11 +1,12 @@
 //! The pages of a simulated bucket's listings.
 
-use corelog_tier::{ListDepth, ListPage, ListRequest};
+use corelog_tier::{ListDepth, ListPage, ListRequest, ListedObject};
 
 /// Returns the page that `request` selects from the ascending `keys`. A continuation is the last
 /// entry of all earlier pages.
 pub(super) fn list_page<'a>(
     keys: impl Iterator<Item = &'a str>,
+    describe: impl Fn(&str) -> ListedObject,
     request: &ListRequest,
     entries_max: usize,
 ) -> ListPage {
@@ -22,13 +23,13 @@ pub(super) fn list_page<'a>(
         if entry <= last {
             continue;
         }
-        if page.keys.len() + page.directories.len() == entries_max {
+        if page.objects.len() + page.directories.len() == entries_max {
             page.continuation = Some(last.into());
             break;
         }
         match slash {
             Some(_) => page.directories.push(entry.into()),
-            None => page.keys.push(entry.into()),
+            None => page.objects.push(describe(entry)),
         }
         last = entry;
     }

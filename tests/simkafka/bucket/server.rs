@@ -5,10 +5,12 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use corelog_base::{BucketAddressing, BucketLocation, Monotonic, Random};
+use corelog_base::{BucketAddressing, BucketLocation, Monotonic, Random, TimestampMs};
 use corelog_rt::{Runtime, Shared, WeakShared, oneshot, timeout};
 use corelog_sim::Host;
-use corelog_tier::{BucketConnector, Error, ErrorKind, ListPage, ListRequest, Result};
+use corelog_tier::{
+    BucketConnector, Error, ErrorKind, ListPage, ListRequest, ListedObject, Result,
+};
 
 use super::client::SimBucketClient;
 use super::faults::{BucketFaults, RequestFate};
@@ -70,6 +72,8 @@ struct BucketState {
     objects: BTreeMap<String, Bytes>,
     /// The first content of each key that was ever stored.
     first_contents: BTreeMap<String, Bytes>,
+    /// The time at which each key was last stored.
+    stored_at: BTreeMap<String, TimestampMs>,
     requests: Vec<BucketRequest>,
     faults: BucketFaults,
     holds: Vec<WeakShared<HoldState>>,
@@ -99,6 +103,7 @@ impl SimBucket {
         let state = BucketState {
             objects: BTreeMap::new(),
             first_contents: BTreeMap::new(),
+            stored_at: BTreeMap::new(),
             requests: Vec::new(),
             faults: BucketFaults::default(),
             holds: Vec::new(),
@@ -185,6 +190,7 @@ impl SimBucket {
     pub fn store(&self, key: &str, content: Bytes) {
         let is_same = self.state.with(|state| {
             state.objects.insert(key.into(), content.clone());
+            state.stored_at.insert(key.into(), self.rt.wall());
             let first = state.first_contents.entry(key.into());
             *first.or_insert_with(|| content.clone()) == content
         });
@@ -233,7 +239,15 @@ impl SimBucket {
                 .objects
                 .keys()
                 .filter_map(|key| key.strip_prefix(prefix));
-            list_page(keys, request, entries_max)
+            let describe = |key: &str| {
+                let full_key = format!("{prefix}{key}");
+                ListedObject {
+                    key: key.into(),
+                    bytes: state.objects[&full_key].len() as u64,
+                    stored_at: state.stored_at[&full_key],
+                }
+            };
+            list_page(keys, describe, request, entries_max)
         })
     }
 

@@ -112,9 +112,8 @@ impl<'a> ClusterPrefix<'a> {
             && let Some(page) = listing.next_page().await?
         {
             tokens.extend(
-                page.keys
-                    .iter()
-                    .filter_map(|key| parse_owner_key(key))
+                page.into_keys()
+                    .filter_map(|key| parse_owner_key(&key))
                     .map(OwnerToken),
             );
         }

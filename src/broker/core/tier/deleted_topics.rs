@@ -149,18 +149,19 @@ fn is_of_unknown_topic(core: &Core, directory: &str) -> bool {
 async fn empty_directory(prefix: &ClusterPrefix<'_>, topic: TopicId) -> PrefixResult<bool> {
     let mut listing = prefix.list(&topic_directory(topic), ListDepth::Recursive);
     let mut had_objects = false;
-    while let Some(mut page) = listing.next_page().await? {
-        page.keys.retain(|key| {
+    while let Some(page) = listing.next_page().await? {
+        let mut keys = Vec::from_iter(page.into_keys());
+        keys.retain(|key| {
             parse_object_key(key).is_some_and(|(partition, _)| partition.topic_id == topic)
         });
-        if page.keys.is_empty() {
+        if keys.is_empty() {
             continue;
         }
         had_objects = true;
         if !may_delete_objects(prefix.core, &prefix.bucket).await {
             break;
         }
-        delete_keys(prefix.core, &*prefix.bucket, &page.keys).await?;
+        delete_keys(prefix.core, &*prefix.bucket, &keys).await?;
     }
     Ok(had_objects)
 }

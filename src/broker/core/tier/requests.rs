@@ -55,7 +55,7 @@ impl<'a> BucketListing<'a> {
         predicate: impl Fn(&str) -> bool,
     ) -> Result<Option<String>> {
         while let Some(page) = self.next_page().await? {
-            if let Some(key) = page.keys.into_iter().find(|key| predicate(key)) {
+            if let Some(key) = page.into_keys().find(|key| predicate(key)) {
                 return Ok(Some(key));
             }
         }

@@ -38,7 +38,7 @@ async fn sweep_partition(core: &Rc<Core>, group: GroupId) -> Option<DeletableObj
         && let Some(page) = listing.next_page().await.inspect_err(log_failure).ok()?
     {
         let mut obsolete = Vec::new();
-        for key in page.keys {
+        for key in page.into_keys() {
             match prefix.parse_key(&key) {
                 Some(name) if name.next > bounds.topic_start => {
                     has_passed_start = true;

@@ -4,11 +4,12 @@ use std::ops::Range;
 use std::time::Duration;
 
 use corelog_base::{LeaderEpoch, Monotonic, Offset};
+use corelog_cluster::LEVEL_OF_BUCKET_CHECKS;
 use corelog_log::Log;
 use corelog_rt::Runtime;
 use corelog_tier::{
-    AbortedSpan, DataObject, DataObjectBuilder, DataObjectFacts, IndexObject, ObjectName,
-    PartitionPrefix, TierOptions, TierState, TopicSummary,
+    AbortedSpan, DataObject, DataObjectBuilder, DataObjectFacts, FooterFormat, IndexObject,
+    ObjectName, PartitionPrefix, TierOptions, TierState, TopicSummary,
 };
 
 use super::arrivals::ArrivalTimes;
@@ -209,6 +210,7 @@ impl UploadingLeader<'_, '_> {
         let topic = self.cx.image.topic(self.replica.assignment.key.topic)?;
         let timestamp_max = builder.timestamp_max();
         let facts = DataObjectFacts {
+            format: self.footer_format(),
             prefix: self.prefix(),
             epoch: self.uploads.epoch,
             random: claim.id,
@@ -345,6 +347,15 @@ impl UploadingLeader<'_, '_> {
         uploads.arrivals.forget_below(waiting.start);
         if !waiting.is_empty() {
             uploads.arrivals.observe(waiting.end, objects_end, self.now);
+        }
+    }
+
+    /// Returns the newest format that all nodes can read.
+    fn footer_format(&self) -> FooterFormat {
+        if self.cx.image.feature_level() >= LEVEL_OF_BUCKET_CHECKS {
+            FooterFormat::Checked
+        } else {
+            FooterFormat::Unchecked
         }
     }
 

@@ -81,6 +81,7 @@ impl ScriptedUploader {
             ("segment.ms", "300"),
         ];
         let object = builder.finish(DataObjectFacts {
+            format: corelog_tier::FooterFormat::Checked,
             prefix: self.prefix,
             epoch: LeaderEpoch(self.epoch),
             random: 0,
