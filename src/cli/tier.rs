@@ -8,8 +8,10 @@ use serde_json::json;
 
 use super::common::{self, CommandError, CommonArgs, print, print_json};
 use super::terminal::pluralize;
+use super::tier_give_up::GiveUpArgs;
 use super::tier_restore::RestoreArgs;
 use super::tier_status::{TierStatusArgs, location_to_json};
+use super::tier_verify::VerifyArgs;
 
 /// Keep the old records of topics in an S3 bucket (tiered storage).
 #[derive(Args)]
@@ -25,6 +27,11 @@ enum TierCommand {
     Init(InitTierArgs),
     /// Show the bucket, and the size, upload lag and problems of each tiered topic.
     Status(TierStatusArgs),
+    /// Check that the bucket has all uploaded records, and rebuild lost indexes. Exits with 1 if
+    /// objects are missing or corrupt.
+    Verify(VerifyArgs),
+    /// Let consumers, mirrors and restores pass offsets whose objects are lost. All other records stay.
+    GiveUp(GiveUpArgs),
     /// Make this cluster the owner of its prefix, such as after a restore from a backup. Only the
     /// owner deletes objects.
     Claim(ClaimTierArgs),
@@ -39,6 +46,13 @@ pub(crate) struct LocationArgs {
     /// The bucket, and the prefix of the cluster's objects in it.
     #[arg(value_name = "s3://BUCKET/PREFIX")]
     url: String,
+    #[command(flatten)]
+    server: ServerArgs,
+}
+
+/// The arguments that name a bucket's server.
+#[derive(Args)]
+pub(super) struct ServerArgs {
     /// The bucket's region. Amazon S3 needs it. Default with --endpoint: us-east-1.
     #[arg(long)]
     region: Option<String>,
@@ -84,6 +98,8 @@ impl TierArgs {
         match self.command {
             TierCommand::Init(init) => common::run(init.run()),
             TierCommand::Status(status) => common::run(status.run()),
+            TierCommand::Verify(verify) => common::run(verify.run()),
+            TierCommand::GiveUp(give_up) => common::run(give_up.run()),
             TierCommand::Claim(claim) => common::run(claim.run()),
             TierCommand::Restore(restore) => common::run(restore.run()),
         }
@@ -93,12 +109,24 @@ impl TierArgs {
 impl LocationArgs {
     /// Validates the arguments, and fills in the defaults.
     pub(crate) fn location(&self) -> Result<BucketLocation, CommandError> {
+        self.server.locate(&self.url)
+    }
+}
+
+impl ServerArgs {
+    /// Returns whether any of the flags is set.
+    pub(super) fn is_given(&self) -> bool {
+        self.region.is_some() || self.endpoint.is_some() || self.addressing.is_some()
+    }
+
+    /// Returns the location of `s3://BUCKET/PREFIX` on this server.
+    pub(super) fn locate(&self, url: &str) -> Result<BucketLocation, CommandError> {
         let addressing = self.addressing.map(|addressing| match addressing {
             AddressingArg::Path => BucketAddressing::Path,
             AddressingArg::Virtual => BucketAddressing::Virtual,
         });
         corelog_tier::parse_location(
-            &self.url,
+            url,
             self.region.as_deref(),
             self.endpoint.as_deref(),
             addressing,

@@ -42,8 +42,8 @@ pub use admin::{
     ListedGroup, ListedOffset, ListedTransaction, LogDir, NewTopic, NodeHealth,
     OfflinePartitionReport, OffsetAndMetadata, OffsetSpec, OutOfSyncReplicaInfo, PartitionMove,
     PartitionOutcomes, PartitionProducer, QuotaEntity, QuotaValues, ReplicaSize, ScramUserInfo,
-    StopObstacle, TierDescription, TierNodeInfo, TieredPartitionInfo, TieredTopicInfo,
-    UncleanElectionStatus, UnhealthyPartitionInfo,
+    StopObstacle, TierCheckKind, TierCheckReport, TierDescription, TierNodeInfo,
+    TieredPartitionInfo, TieredTopicInfo, UncleanElectionStatus, UnhealthyPartitionInfo,
 };
 pub use connection::{
     AnyRequest, BrokerApiVersions, ConnectFuture, Connection, Network, Reply, Socket,

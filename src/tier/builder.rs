@@ -6,7 +6,7 @@ use corelog_record::BatchHeader;
 
 use crate::{
     AbortedSpan, DataBlock, DataFooter, EpochStart, Error, ErrorKind, FooterFormat, ObjectKind,
-    ObjectName, ObjectRow, PartitionPrefix, Result, TierState, TopicSummary,
+    ObjectName, ObjectRow, PartitionPrefix, Result, TierState, TopicSummary, is_loss_filler,
 };
 
 /// The size above which a block has only one batch.
@@ -16,6 +16,7 @@ const BLOCKS_PER_OBJECT_MIN: u64 = 8;
 
 /// A data object that is being filled.
 pub struct DataObjectBuilder {
+    kind: ObjectKind,
     start: Offset,
     end: Offset,
     object_bytes_max: u64,
@@ -55,6 +56,7 @@ impl DataObjectBuilder {
     /// Begins an object whose row starts at `start`, which may lie inside the first batch.
     pub fn new(start: Offset, object_bytes_max: u64) -> Self {
         Self {
+            kind: ObjectKind::Data,
             start,
             end: start,
             object_bytes_max,
@@ -64,6 +66,19 @@ impl DataObjectBuilder {
             blocks: Vec::new(),
             epochs: Vec::new(),
         }
+    }
+
+    /// Begins a patch object, which has no limit on its size.
+    pub(crate) fn for_patch(start: Offset) -> Self {
+        Self {
+            kind: ObjectKind::Patch,
+            ..Self::new(start, u64::MAX)
+        }
+    }
+
+    /// Extends the object's offsets to `end`, without a batch.
+    pub(crate) fn skip_to(&mut self, end: Offset) {
+        self.end = self.end.max(end);
     }
 
     /// Returns the offset at which the next read continues.
@@ -105,7 +120,7 @@ impl DataObjectBuilder {
         while added_bytes < batches.len() && !self.is_full {
             let (header, batch) = self.next_batch(&batches[added_bytes..])?;
             let object_bytes = self.bytes() + u64::from(header.batch_bytes);
-            if header.is_filler() {
+            if header.is_filler() && !(self.kind == ObjectKind::Patch && is_loss_filler(&header)) {
                 self.advance_past(&header);
                 self.add_part(batches.slice(..added_bytes));
                 batches = batches.slice(added_bytes + batch.len()..);
@@ -133,7 +148,7 @@ impl DataObjectBuilder {
                 next: self.end,
                 epoch: facts.epoch,
                 random: facts.random,
-                kind: ObjectKind::Data,
+                kind: self.kind,
             },
             start: self.start,
             end: self.end,

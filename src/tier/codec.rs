@@ -17,6 +17,10 @@ impl FieldReader<'_> {
         self.array().map(u8::from_le_bytes)
     }
 
+    pub(crate) fn bool(&mut self) -> Option<bool> {
+        self.u8().filter(|byte| *byte <= 1).map(|byte| byte == 1)
+    }
+
     pub(crate) fn u32(&mut self) -> Option<u32> {
         self.array().map(u32::from_le_bytes)
     }

@@ -90,6 +90,11 @@ pub(crate) fn corrupt_object(prefix: PartitionPrefix, name: ObjectName, cause: &
     )
 }
 
+/// Returns whether `tail` ends with the footer of any object.
+pub(crate) fn has_intact_footer(tail: &[u8]) -> bool {
+    verified_fields(tail).is_some()
+}
+
 /// Returns the footer without its trailer, if its CRC is right.
 fn verified_fields(tail: &[u8]) -> Option<FieldReader<'_>> {
     let length = usize::try_from(footer_bytes(tail)?).ok()?;

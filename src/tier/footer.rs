@@ -5,7 +5,7 @@ use std::ops::Range;
 use corelog_base::{LeaderEpoch, Offset, ProducerId, TimestampMs, crc32c};
 
 use crate::envelope::{corrupt_object, download_tail, footer_bytes};
-use crate::{Bucket, ObjectName, ObjectRow, PartitionPrefix, Result, TierState};
+use crate::{Bucket, ObjectName, ObjectRow, PartitionPrefix, Result, TierState, apply_patches};
 
 /// The description of a data object, which follows its batches.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -148,6 +148,11 @@ impl DataFooter {
 
     /// Returns the rows of the partition up to this object, which is the last of them.
     pub fn history(&self) -> Vec<ObjectRow> {
+        apply_patches(&self.unpatched_history(), self.state.findings().patches())
+    }
+
+    /// Returns the rows of [`Self::history`] as they were uploaded and merged.
+    pub(crate) fn unpatched_history(&self) -> Vec<ObjectRow> {
         let older = self
             .state
             .rows()
@@ -168,6 +173,7 @@ impl DataFooter {
             + size_of_val(self.aborted.as_slice())
             + size_of_val(self.epochs.as_slice())
             + size_of_val(self.state.rows())
+            + size_of_val(self.state.findings().patches())
             + size_of_val(settings)
             + text_bytes
             + self.topic.name.len()

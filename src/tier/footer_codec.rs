@@ -21,7 +21,7 @@ impl DataFooter {
         parse_footer(prefix, name, tail, |format, row, input| {
             let footer = Self {
                 format,
-                may_have_transactions: format == FooterFormat::Unchecked || input.u8()? != 0,
+                may_have_transactions: format == FooterFormat::Unchecked || input.bool()?,
                 prefix,
                 row,
                 blocks: read_blocks(input, &row)?,

@@ -111,6 +111,28 @@ fn each_format_has_its_golden_bytes() {
 }
 
 #[test]
+fn a_footer_with_findings_has_its_golden_bytes() {
+    let mut footer = sample_footer();
+    footer.format = crate::FooterFormat::Checked;
+    let mut patch = data_row(7, 8);
+    patch.name.kind = ObjectKind::Patch;
+    footer.state.add_patch(patch);
+    let lost = crate::LostRange {
+        offsets: Offset(9)..Offset(10),
+        error: crate::Error::new(ErrorKind::Corrupt, "bad"),
+    };
+    footer.state.record_findings(vec![lost], 77);
+
+    println!("checked-footer {}", corelog_fuzz::hex(&footer.encode()));
+    let bytes = golden("checked-footer").bytes;
+    assert_eq!(footer.encode(), bytes);
+    assert_eq!(
+        DataFooter::parse(PREFIX, footer.row.name, &bytes),
+        Ok(footer)
+    );
+}
+
+#[test]
 fn a_key_has_one_spelling() {
     let key = "07070707-0707-0707-0707-070707070707/2/00000000000000000020-3-00000000000000ab";
     assert_eq!(sample_footer().key(), key);
@@ -168,7 +190,7 @@ fn any_flipped_bit_truncation_or_other_key_is_corrupt() {
 #[test]
 fn an_object_of_a_later_release_is_not_lost() {
     let mut bytes = golden("footer").bytes;
-    bytes[0] = 2;
+    bytes[0] = 3;
     let parsed = DataFooter::parse(PREFIX, sample_footer().row.name, &reseal(&bytes));
     assert!(!parsed.unwrap_err().is_object_lost());
 }
@@ -184,9 +206,13 @@ fn fuzz_decoders_accept_only_what_they_encode() {
         let index = IndexObject::parse(PREFIX, sample_index().row.name, &input);
         assert!(index.ok().is_none_or(|index| index.encode() == input));
     });
-    fuzz.run("footer", &[golden("footer")], |input| {
-        let input = reseal(input);
-        let footer = DataFooter::parse(PREFIX, data_row(10, 20).name, &input);
-        assert!(footer.ok().is_none_or(|footer| footer.encode() == input));
-    });
+    fuzz.run(
+        "footer",
+        &[golden("footer"), golden("checked-footer")],
+        |input| {
+            let input = reseal(input);
+            let footer = DataFooter::parse(PREFIX, data_row(10, 20).name, &input);
+            assert!(footer.ok().is_none_or(|footer| footer.encode() == input));
+        },
+    );
 }

@@ -36,6 +36,14 @@ impl IndexObject {
         }
     }
 
+    /// Returns the random bits for the name of the index object of `rows`.
+    ///
+    /// They follow from those of the last row. So an index's row identifies its last data object
+    /// among those of all histories, even if the index object is lost.
+    pub fn random_after(rows: &[ObjectRow]) -> u64 {
+        rows.last().map_or(0, |row| row.name.random.wrapping_add(1))
+    }
+
     pub fn key(&self) -> String {
         self.prefix.key(self.row.name)
     }
@@ -45,7 +53,7 @@ impl IndexObject {
     pub fn rows_within(&self, parent: &ObjectRow) -> Vec<ObjectRow> {
         self.rows
             .iter()
-            .filter_map(|row| row.cut_at(parent.end))
+            .filter_map(|row| row.within(parent.start..parent.end))
             .collect()
     }
 

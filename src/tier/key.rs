@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `TOPIC_ID/PARTITION/NEXT-EPOCH-RANDOM` | a data object |
 //! | `TOPIC_ID/PARTITION/NEXT-EPOCH-RANDOM.index` | an index object |
+//! | `TOPIC_ID/PARTITION/NEXT-EPOCH-RANDOM.patch` | a patch object |
 //! | `owner/TOKEN` | an owner token |
 //!
 //! The parsers accept only the spelling that is written, so no foreign key passes for one of these.
@@ -15,6 +16,7 @@ use corelog_base::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 /// The directory of the owner tokens.
 pub const OWNER_DIRECTORY: &str = "owner/";
 const INDEX_SUFFIX: &str = ".index";
+const PATCH_SUFFIX: &str = ".patch";
 
 /// The content of an object of a partition.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -23,6 +25,8 @@ pub enum ObjectKind {
     Data,
     /// The rows of other objects.
     Index,
+    /// The batches that stand in for lost ones, in the format of a data object.
+    Patch,
 }
 
 /// The last part of an object's key. A listing returns a partition's objects by ascending `next`.
@@ -50,6 +54,7 @@ impl fmt::Display for ObjectName {
         match self.kind {
             ObjectKind::Data => Ok(()),
             ObjectKind::Index => f.write_str(INDEX_SUFFIX),
+            ObjectKind::Patch => f.write_str(PATCH_SUFFIX),
         }
     }
 }
@@ -81,14 +86,17 @@ impl PartitionPrefix {
     }
 }
 
-/// Parses the key of a data object or an index object.
+/// Parses the key of an object of a partition.
 pub fn parse_object_key(key: &str) -> Option<(PartitionPrefix, ObjectName)> {
     let (directory, text) = key.split_at_checked(key.rfind('/')? + 1)?;
     let prefix = PartitionPrefix::parse_directory(directory)?;
-    let (stem, kind) = match text.strip_suffix(INDEX_SUFFIX) {
-        Some(stem) => (stem, ObjectKind::Index),
-        None => (text, ObjectKind::Data),
+    let (stem, suffix) = text.split_at(text.find('.').unwrap_or(text.len()));
+    let kind = match suffix {
+        INDEX_SUFFIX => ObjectKind::Index,
+        PATCH_SUFFIX => ObjectKind::Patch,
+        _ => ObjectKind::Data,
     };
+
     let mut fields = stem.split('-');
     let name = ObjectName {
         next: Offset(fields.next()?.parse().ok()?),

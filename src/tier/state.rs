@@ -5,7 +5,9 @@ use corelog_base::Offset;
 
 use crate::codec::FieldReader;
 use crate::row::{put_rows, read_rows, sum_retained_bytes};
-use crate::{IndexObject, ObjectRow, ROWS_PER_INDEX, row_at};
+use crate::{
+    BucketFindings, IndexObject, LostRange, ObjectRow, ROWS_PER_INDEX, apply_patches, row_at,
+};
 
 /// The most rows of a state, which take 31 KB. Only a state whose merges are overdue gets there.
 pub const STATE_ROWS_MAX: usize = 512;
@@ -25,6 +27,7 @@ pub struct TierState {
     uploaded_end: Offset,
     origin: Offset,
     rows: Vec<ObjectRow>,
+    findings: BucketFindings,
 }
 
 /// The reason why a state refuses a row, and stays unchanged.
@@ -44,6 +47,7 @@ impl TierState {
             uploaded_end: local_start,
             origin: local_start,
             rows: Vec::new(),
+            findings: BucketFindings::default(),
         }
     }
 
@@ -66,6 +70,33 @@ impl TierState {
     /// Returns the rows, oldest first. The first one may begin below the topic start.
     pub fn rows(&self) -> &[ObjectRow] {
         &self.rows
+    }
+
+    /// Returns the rows that readers follow, with the patches in place of the given-up offsets.
+    pub fn patched_rows(&self) -> Vec<ObjectRow> {
+        apply_patches(&self.rows, &self.findings.patches)
+    }
+
+    pub fn findings(&self) -> &BucketFindings {
+        &self.findings
+    }
+
+    /// Takes over the findings of another state of the same partition.
+    pub fn copy_findings(&mut self, other: &Self) {
+        self.findings.clone_from(&other.findings);
+    }
+
+    /// Replaces the recorded losses, and the size of the leftover objects.
+    pub fn record_findings(&mut self, losses: Vec<LostRange>, leftover_bytes: u64) {
+        self.findings.losses = losses;
+        self.findings.leftover_bytes = leftover_bytes;
+    }
+
+    /// Makes a patch object stand in for its offsets, also where an earlier patch did.
+    pub fn add_patch(&mut self, patch: ObjectRow) {
+        self.skip_to(patch.end);
+        self.findings.patches = apply_patches(&self.findings.patches, &[patch]);
+        self.findings.trim(self.topic_start);
     }
 
     /// Returns the row that contains `offset`, unless that lies below the topic start.
@@ -135,6 +166,7 @@ impl TierState {
         self.topic_start = self.topic_start.max(start);
         self.uploaded_end = self.uploaded_end.max(start);
         self.rows.retain(|row| row.end > start);
+        self.findings.trim(start);
     }
 
     /// Raises the origin to at least `origin`, but not above the topic start.
@@ -153,6 +185,9 @@ impl TierState {
         self.uploaded_end = end.clamp(self.topic_start, self.uploaded_end);
         let kept = self.rows.iter().filter_map(|row| row.cut_at(end));
         self.rows = kept.filter(|row| row.end > self.topic_start).collect();
+
+        self.findings.cut(end);
+        self.findings.trim(self.topic_start);
     }
 
     /// Drops all rows, and sets the topic start and the uploaded end to the local start.
@@ -161,7 +196,7 @@ impl TierState {
         self.cut(self.topic_start);
     }
 
-    /// Encodes the state for a control entry or a checkpoint: 28 bytes, and 61 per row.
+    /// Encodes the state for a control entry or a checkpoint: 28 bytes, 61 per row, and findings.
     pub fn encode(&self) -> Bytes {
         let mut out = Vec::new();
         self.encode_into(&mut out);
@@ -180,6 +215,7 @@ impl TierState {
         out.put_i64_le(self.uploaded_end.0);
         out.put_i64_le(self.origin.0);
         put_rows(out, &self.rows);
+        self.findings.encode_into(out);
     }
 
     pub(crate) fn read(input: &mut FieldReader<'_>) -> Option<Self> {
@@ -188,6 +224,7 @@ impl TierState {
             uploaded_end: input.offset()?,
             origin: input.offset()?,
             rows: read_rows(input)?,
+            findings: BucketFindings::read(input)?,
         };
         let is_within =
             |row: &ObjectRow| state.topic_start < row.end && row.end <= state.uploaded_end;

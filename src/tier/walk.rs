@@ -5,7 +5,11 @@ use std::ops::Range;
 use corelog_base::Offset;
 
 use crate::envelope::corrupt_object;
-use crate::{Bucket, Error, ErrorKind, ObjectRow, PartitionPrefix, Result, read_index};
+use crate::index_recovery::IndexRecovery;
+use crate::{
+    Bucket, Error, ErrorKind, IndexObject, LostRange, ObjectName, ObjectRow, PartitionListing,
+    PartitionPrefix, Result, read_index,
+};
 
 /// A walk over the data objects of a range of offsets, oldest first. Its steps account for every
 /// offset of the range. It reads each index object once, and holds at most 16 rows per level.
@@ -15,6 +19,10 @@ pub struct DataRowWalk {
     remaining: Range<Offset>,
     /// The rows still to visit, newest first.
     pending: Vec<ObjectRow>,
+    /// The index objects into which the walk has tried to descend.
+    pub(crate) opened_indexes: Vec<ObjectName>,
+    /// The lost ones among them that it has rebuilt in memory.
+    pub(crate) recovered_indexes: Vec<(IndexObject, LostRange)>,
 }
 
 /// The place of the next offsets of a walk.
@@ -36,6 +44,8 @@ impl DataRowWalk {
             prefix,
             remaining: offsets,
             pending: rows.iter().rev().copied().collect(),
+            opened_indexes: Vec::new(),
+            recovered_indexes: Vec::new(),
         }
     }
 
@@ -44,6 +54,18 @@ impl DataRowWalk {
     /// # Errors
     /// If the bucket is unavailable or misconfigured. The call can then be repeated.
     pub async fn next(&mut self, bucket: &dyn Bucket) -> Result<Option<WalkStep>> {
+        self.next_recovering(bucket, &PartitionListing::new()).await
+    }
+
+    /// Returns the [next](Self::next) step, and rebuilds lost index objects from the listed ones.
+    ///
+    /// # Errors
+    /// If the bucket is unavailable or misconfigured.
+    pub async fn next_recovering(
+        &mut self,
+        bucket: &dyn Bucket,
+        listing: &PartitionListing,
+    ) -> Result<Option<WalkStep>> {
         while !self.remaining.is_empty() {
             let Some(&row) = self.pending.last() else {
                 return Ok(Some(self.pass_gap(self.remaining.end)));
@@ -55,7 +77,7 @@ impl DataRowWalk {
             } else if !row.is_index() {
                 self.advance_to(row.end);
                 return Ok(Some(WalkStep::Data(row)));
-            } else if let Err(error) = self.descend(bucket, row).await {
+            } else if let Err(error) = self.descend(bucket, listing, row).await {
                 if !error.is_object_lost() {
                     return Err(error);
                 }
@@ -67,8 +89,32 @@ impl DataRowWalk {
     }
 
     /// Replaces the next pending row, which is `parent`, with the rows of its index object.
-    async fn descend(&mut self, bucket: &dyn Bucket, parent: ObjectRow) -> Result<()> {
-        let index = read_index(bucket, self.prefix, parent.name).await?;
+    async fn descend(
+        &mut self,
+        bucket: &dyn Bucket,
+        listing: &PartitionListing,
+        parent: ObjectRow,
+    ) -> Result<()> {
+        self.opened_indexes.push(parent.name);
+        let index = match read_index(bucket, self.prefix, parent.name).await {
+            Err(error) if error.is_object_lost() => {
+                let recovery = IndexRecovery {
+                    bucket,
+                    prefix: self.prefix,
+                    listing,
+                    lost: parent,
+                };
+                let Some(index) = recovery.run().await? else {
+                    return Err(error);
+                };
+                let offsets = parent.start..parent.end;
+                self.recovered_indexes
+                    .push((index.clone(), LostRange { offsets, error }));
+                index
+            }
+            index => index?,
+        };
+
         // Falling levels end the descent, even if an object names itself.
         if index.row.level != parent.level {
             return Err(corrupt_object(

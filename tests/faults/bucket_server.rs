@@ -69,6 +69,11 @@ impl BucketServer {
         names.cloned().collect()
     }
 
+    /// Removes an object, as a lifecycle rule does.
+    pub fn remove(&self, name: &str) {
+        self.objects().remove(name);
+    }
+
     fn objects(&self) -> MutexGuard<'_, Objects> {
         self.objects.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -113,6 +113,8 @@ static ADMIN_APIS: &[ApiSpec] = api_rows! {
         RequiredAcls::on_cluster(Alter) => refusals::alter_tier;
     DescribeTier 0..=0, MemoryEstimate::Handler, caught_up!(handlers::describe_tier::handle),
         RequiredAcls::on_cluster(Describe).and_topic(Describe) => refusals::describe_tier;
+    CheckTier 0..=0, MemoryEstimate::Frames(4), caught_up!(handlers::check_tier::handle),
+        RequiredAcls::on_cluster(Alter) => refusals::check_tier;
 };
 
 /// Waits until this node has applied every metadata change that any node has acknowledged. Without

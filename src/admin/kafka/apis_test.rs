@@ -5,7 +5,7 @@ use corelog_front::{ApiId, api_name};
 use super::KAFKA_APIS;
 
 /// The key, minimum version and maximum version of each API that ApiVersions must list.
-const ADVERTISED_VERSIONS: [(i16, i16, i16); 71] = [
+const ADVERTISED_VERSIONS: [(i16, i16, i16); 72] = [
     (0, 0, 13),
     (1, 4, 18),
     (2, 1, 11),
@@ -77,6 +77,7 @@ const ADVERTISED_VERSIONS: [(i16, i16, i16); 71] = [
     (20_003, 0, 0),
     (20_004, 0, 0),
     (20_005, 0, 0),
+    (20_006, 0, 0),
 ];
 
 #[test]

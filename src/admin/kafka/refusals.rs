@@ -39,6 +39,7 @@ top_level_denials! {
     mirror_pair: MirrorPairRequest => MirrorPairResponse error_message;
     alter_tier: AlterTierRequest => AlterTierResponse error_message;
     describe_tier: DescribeTierRequest => DescribeTierResponse error_message;
+    check_tier: CheckTierRequest => CheckTierResponse error_message;
     describe_acls: DescribeAclsRequest => DescribeAclsResponse error_message;
     describe_log_dirs: DescribeLogDirsRequest => DescribeLogDirsResponse;
     list_reassignments: ListPartitionReassignmentsRequest

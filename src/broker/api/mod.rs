@@ -4,6 +4,7 @@
 
 pub(crate) mod admin;
 pub(crate) mod items;
+pub(crate) mod tier_check;
 pub(crate) mod tier_command;
 mod types;
 

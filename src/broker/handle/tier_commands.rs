@@ -1,12 +1,14 @@
-//! The commands that name the cluster's bucket, and claim its prefix.
+//! The commands that name the cluster's bucket, claim its prefix, and check its objects.
 
 use std::rc::Rc;
 
 use corelog_base::BucketLocation;
 use corelog_rt::BoxFuture;
 
+use crate::core::SCATTER_WAIT_MAX;
 use crate::core::tier::{init, owner};
-use crate::{Broker, TierCommandError};
+use crate::step::message::{ShardReply, ShardRequest};
+use crate::{Broker, TierCheck, TierCheckProgress, TierCommandError};
 
 impl Broker {
     /// Probes a location with this node's credentials, and makes it the cluster's. The first
@@ -19,6 +21,24 @@ impl Broker {
     ) -> BoxFuture<'static, Result<(), TierCommandError>> {
         let core = Rc::clone(&self.0);
         Box::pin(async move { init::init_location(&core, location).await })
+    }
+
+    /// Starts or polls a check of a partition that this node leads, and waits up to a second for its
+    /// end. After `NotLeader`, the caller must start a new check.
+    pub fn check_tier(
+        &self,
+        check: TierCheck,
+    ) -> BoxFuture<'static, Result<TierCheckProgress, TierCommandError>> {
+        let core = Rc::clone(&self.0);
+        Box::pin(async move {
+            let group = core.view(|view| view.group_of(check.key))?;
+            let owner = corelog_cluster::core_of(group, core.core_count);
+            let request = ShardRequest::TierCheck(Box::new(check));
+            match core.call(owner, request, SCATTER_WAIT_MAX).await? {
+                ShardReply::TierCheck(progress) => *progress,
+                _ => unreachable!("a check is answered by its progress"),
+            }
+        })
     }
 
     /// Deletes the owner tokens of other clusters from the bucket, and returns their number. A

@@ -16,6 +16,7 @@ mod settings;
 mod sources;
 mod stop;
 pub(crate) mod tier;
+mod tier_objects;
 mod verdict;
 
 pub(crate) use sources::core_findings;

@@ -11,7 +11,8 @@ use corelog_metrics::humanize::{format_bytes, format_quantity, format_seconds};
 use corelog_metrics::{Hint, TierHealth};
 use corelog_tier::{TierOptions, TierState};
 
-use crate::replica::{LostObject, Replica, TierProgress, UploadObstacle};
+use super::tier_objects::{leftover_finding, lost_object_finding};
+use crate::replica::{Replica, TierProgress, UploadObstacle};
 use crate::status::findings::{
     FindingKind, FindingSubject, FindingSummary, Findings, merge_summaries,
 };
@@ -20,8 +21,6 @@ use crate::status::tier_owner::{OwnerStatus, Ownership};
 use crate::step::message::METADATA_CORE;
 use crate::view::View;
 
-/// The problem that records are neither on the disk nor in the bucket.
-const OBJECT_LOST: FindingKind = FindingKind::problem(Hint::TIER_OBJECT_LOST);
 /// The warning that a partition's uploads have stopped or are late.
 const UPLOADS_BEHIND: FindingKind = FindingKind::warning(Hint::TIER_UPLOADS_BEHIND);
 /// The warning that a node's requests to the bucket fail.
@@ -48,7 +47,10 @@ pub(crate) fn partition_status(
     let topic = view.image.topic(key.topic)?;
     let settings = topic.settings().tiering;
     let state = partition.tier_state();
-    if !settings.is_enabled && state.is_none_or(|state| state.rows().is_empty()) {
+    if !settings.is_enabled
+        && state.is_none_or(|state| state.rows().is_empty())
+        && replica.leftover_bytes() == 0
+    {
         return None;
     }
     let no_progress = TierProgress::default();
@@ -74,10 +76,13 @@ pub(crate) fn partition_status(
             .findings
             .extend(upload_finding(&topic.name, &status, progress, replica));
     }
-    if let Some(finding) = lost_object_finding(&topic.name, &status, &progress.lost_objects) {
+    if let Some(finding) = lost_object_finding(&topic.name, &status, replica) {
         status.health = TierHealth::ObjectLost;
         status.findings.insert(0, finding);
     }
+    status
+        .findings
+        .extend(leftover_finding(&topic.name, &status, replica));
     Some(status)
 }
 
@@ -216,33 +221,4 @@ fn unrepairable_end(replica: &Replica) -> Option<Offset> {
     let corrupt = replica.maintenance.corrupt_above(partition.local_start())?;
     let end = corrupt.end.min(partition.high_watermark());
     replica.assignment.is_sole_replica().then_some(end)
-}
-
-/// Returns the problem about the oldest lost object that has offsets between the two starts, and
-/// about those that adjoin it. The leader uploads local records again by itself.
-fn lost_object_finding(
-    topic: &str,
-    status: &TieredPartition,
-    lost: &[LostObject],
-) -> Option<TierFinding> {
-    lost.iter().find_map(|object| {
-        let start = object.offsets.start.max(status.start);
-        let mut end = object.offsets.end;
-        for other in lost {
-            if other.offsets.contains(&end) {
-                end = other.offsets.end;
-            }
-        }
-        let end = end.min(status.local_start);
-        (start < end).then(|| TierFinding {
-            kind: OBJECT_LOST,
-            message: format!(
-                "offsets {start} to {} can't be read from the bucket: {}. Check its lifecycle rules. Put the object \
-                 back, or give up these and all older records",
-                end.0 - 1,
-                object.error
-            ),
-            command: Some(format!("corelog topic trim {topic} -p {} -o {end}", status.key.partition.0)),
-        })
-    })
 }

@@ -49,14 +49,11 @@ pub(super) fn may_fill_gap(view: &View<'_>, group: GroupId, end: LogEnd) -> bool
     };
     let start = partition.topic_start();
     let mut intact_end = start;
-    while let Some(row) = state.row_at(intact_end) {
+    let rows = state.patched_rows();
+    while let Some(row) = corelog_tier::row_at(&rows, intact_end) {
         intact_end = row.end;
     }
-    for lost in replica
-        .tier_progress()
-        .iter()
-        .flat_map(|progress| &progress.lost_objects)
-    {
+    for lost in replica.bucket_losses() {
         if lost.offsets.end > start {
             intact_end = intact_end.min(lost.offsets.start.max(start));
         }

@@ -75,7 +75,7 @@ pub(crate) use retention_reads::{
     RetentionReadOutcome, RetentionReadRequest, begin_retention_reads, finish_retention_reads,
     needs_retention_reads,
 };
-pub(crate) use tier_progress::{LostObject, TierProgress, UploadObstacle};
+pub(crate) use tier_progress::{TierProgress, UploadObstacle};
 pub(crate) use tier_retention::{local_retention_demand, row_retention_time};
 pub(crate) use tier_state::{may_propose_tier_state, propose_tier_state};
 pub(crate) use transactional_offsets::check_transactional_offsets;

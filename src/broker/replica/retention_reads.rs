@@ -205,6 +205,20 @@ pub(crate) fn finish_retention_reads(
     }
 }
 
+/// Has the local records from a loss on uploaded again, and keeps them until then.
+pub(super) fn upload_again(
+    replica: &mut Replica,
+    lost: &corelog_tier::LostRange,
+    cx: &mut ReplicaContext<'_>,
+) {
+    if let Some(retention) = &mut replica.maintenance.tier_retention {
+        retention.reads.discard_verification();
+    }
+    if may_propose(replica) {
+        cut_for_new_upload(replica, Some(lost.offsets.start), &lost.error, cx);
+    }
+}
+
 /// Proposes a state without the rows of the local records after `verified_end`.
 fn cut_for_new_upload(
     replica: &mut Replica,

@@ -1,14 +1,14 @@
 //! How far a leader's uploads are behind, and why.
 
-use std::ops::Range;
 use std::time::Duration;
 
 use corelog_base::{Monotonic, Offset};
+use corelog_tier::{LostRange, TierState};
 
 use super::replica::Replica;
 
-/// The most lost objects that are recorded and logged per partition.
-const LOST_OBJECTS_MAX: usize = 16;
+/// The most losses that are recorded and logged per partition.
+const LOSSES_MAX: usize = 16;
 
 /// The status of a tiered partition at its leader, for health and metrics. The core's uploader
 /// refreshes it every few seconds.
@@ -20,8 +20,13 @@ pub(crate) struct TierProgress {
     pub(crate) waiting_for: Duration,
     /// The reason why records that are due aren't uploaded, and since when it has applied.
     pub(crate) obstacle: Option<(UploadObstacle, Monotonic)>,
-    /// The objects above the topic start that were found missing or corrupt, by ascending offset.
-    pub(crate) lost_objects: Vec<LostObject>,
+    /// The offsets between the two starts that were found lost, in ascending order. This and the
+    /// next field begin as in the tier state, to which the leader writes their changes.
+    pub(super) losses: Vec<LostRange>,
+    /// The size of the objects that no row names, and that no sweep will delete.
+    pub(super) leftover_bytes: u64,
+    /// Whether a read has found a loss for which no audit is planned yet.
+    pub(super) has_unaudited_loss: bool,
 }
 
 /// A reason why a leader's uploads don't advance.
@@ -39,14 +44,67 @@ pub(crate) enum UploadObstacle {
     CopyDisabled,
 }
 
-/// An object that the tier state names, and that is missing or corrupt.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct LostObject {
-    pub(crate) offsets: Range<Offset>,
-    pub(crate) error: corelog_tier::Error,
-}
-
 impl TierProgress {
+    /// Creates the status of a new leader.
+    pub(super) fn new(state: &TierState) -> Self {
+        Self {
+            losses: state.findings().losses.clone(),
+            leftover_bytes: state.findings().leftover_bytes,
+            ..Self::default()
+        }
+    }
+
+    /// Adds and logs a loss, unless it is known.
+    pub(super) fn record_failed_read(&mut self, lost: LostRange, partition: &str) {
+        if self.insert_loss(lost.clone()) {
+            log_loss(&lost, partition);
+            self.has_unaudited_loss = true;
+        }
+    }
+
+    /// Replaces the losses that were known before an audit with those that it has `found`.
+    pub(super) fn replace_losses(
+        &mut self,
+        audited: &[LostRange],
+        found: impl Iterator<Item = LostRange>,
+        partition: &str,
+    ) {
+        let known = std::mem::take(&mut self.losses);
+        for lost in found {
+            // An unchanged loss keeps its message, and so needs no new entry in the log.
+            let same = known
+                .iter()
+                .find(|old| old.offsets == lost.offsets && old.error.kind == lost.error.kind);
+            let is_new = !known.iter().any(|old| old.overlaps(&lost.offsets));
+            if self.insert_loss(same.unwrap_or(&lost).clone()) && is_new {
+                log_loss(&lost, partition);
+            }
+        }
+
+        // Reads have found these during the audit.
+        for lost in known.into_iter().filter(|lost| !audited.contains(lost)) {
+            self.has_unaudited_loss |= self.insert_loss(lost);
+        }
+    }
+
+    /// Returns whether the loss was added. It is not if it overlaps another, or if too many are older.
+    fn insert_loss(&mut self, lost: LostRange) -> bool {
+        if self
+            .losses
+            .iter()
+            .any(|known| known.overlaps(&lost.offsets))
+        {
+            return false;
+        }
+
+        let index = self
+            .losses
+            .partition_point(|known| known.offsets.start < lost.offsets.start);
+        self.losses.insert(index, lost);
+        self.losses.truncate(LOSSES_MAX);
+        index < LOSSES_MAX
+    }
+
     /// Replaces the obstacle. Its time stays while the cause does, such as with another error of
     /// the bucket.
     pub(super) fn set_obstacle(&mut self, obstacle: Option<UploadObstacle>, now: Monotonic) {
@@ -66,15 +124,32 @@ impl Replica {
         self.tier_progress.as_deref()
     }
 
-    /// Adds a lost object to the status. Returns whether it was added, and is not known yet.
-    pub(crate) fn record_lost_object(&mut self, lost: LostObject) -> bool {
-        let known = &mut self.tier_progress.get_or_insert_default().lost_objects;
-        match known.binary_search_by_key(&lost.offsets.end, |known| known.offsets.end) {
-            Err(index) if known.len() < LOST_OBJECTS_MAX => {
-                known.insert(index, lost);
-                true
-            }
-            _ => false,
-        }
+    /// Returns the losses that this replica has found as leader, and those in its tier state.
+    pub(crate) fn bucket_losses(&self) -> impl Iterator<Item = &LostRange> {
+        let found = self.tier_progress().map(|progress| &progress.losses);
+        let stored = self
+            .partition
+            .tier_state()
+            .map(|state| &state.findings().losses);
+        found.into_iter().chain(stored).flatten()
     }
+
+    /// Returns the size of the objects that no row names, and that no sweep will delete.
+    pub(crate) fn leftover_bytes(&self) -> u64 {
+        let found = self.tier_progress().map(|progress| progress.leftover_bytes);
+        let stored = self
+            .partition
+            .tier_state()
+            .map(|state| state.findings().leftover_bytes);
+        found.or(stored).unwrap_or(0)
+    }
+}
+
+fn log_loss(LostRange { offsets, error }: &LostRange, partition: &str) {
+    let first = offsets.start;
+    let last = offsets.end.plus(-1);
+    tracing::error!(
+        partition,
+        "offsets {first} to {last} can't be read from the bucket: {error}"
+    );
 }

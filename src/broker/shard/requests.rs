@@ -85,6 +85,9 @@ pub(crate) fn handle_request(
         ShardRequest::PartitionSizes => ShardReply::PartitionSizes(partition_sizes(shard)),
         ShardRequest::Health => return effects.jobs.push(Job::ReportHealth(reply_to)),
         ShardRequest::TierStatus => return effects.jobs.push(Job::ReportTierStatus(reply_to)),
+        ShardRequest::TierCheck(check) => {
+            return effects.jobs.push(Job::CheckTier(check, reply_to));
+        }
         ShardRequest::Quorum => ShardReply::Quorum(shard.describe_quorum()),
         ShardRequest::TierOwnership(check) => tier_ownership(shard, check.as_deref()),
         ShardRequest::RemainingReplica(group) => ShardReply::RemainingReplica(

@@ -60,6 +60,8 @@ pub(crate) enum Job {
     ReportHealth(ReplyTo),
     /// Collects the core's status of tiered storage, and replies with it.
     ReportTierStatus(ReplyTo),
+    /// Starts or polls a check of a partition's objects, and replies with its progress.
+    CheckTier(Box<crate::TierCheck>, ReplyTo),
 }
 
 /// Checks that this replica has on disk all records of a log that ends at `end`. The requester

@@ -163,6 +163,8 @@ pub(crate) enum ShardRequest {
     Health,
     /// Requests the core's status of tiered storage.
     TierStatus,
+    /// Starts or polls a check of a partition's objects.
+    TierCheck(Box<crate::TierCheck>),
     /// Queries the state of the controller quorum. Only the metadata core handles it.
     Quorum,
     /// Records a check of the owner tokens, if any, and queries the node's ownership. Only the
@@ -245,6 +247,7 @@ pub(crate) enum ShardReply {
     /// The health report of one core.
     Health(Box<HealthReport>),
     TierStatus(Result<Box<TierStatus>>),
+    TierCheck(Box<std::result::Result<crate::TierCheckProgress, crate::TierCommandError>>),
     Quorum(Result<QuorumStatus>),
     TierOwnership(Ownership),
     Admin(Result<AdminReply>),

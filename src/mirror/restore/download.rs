@@ -5,7 +5,9 @@ use std::ops::Range;
 use bytes::Bytes;
 use corelog_base::Offset;
 use corelog_record::iter_batches;
-use corelog_tier::{Bucket, ByteRange, ObjectRow, PartitionPrefix, Result, read_footer};
+use corelog_tier::{
+    Bucket, ByteRange, ObjectKind, ObjectRow, PartitionPrefix, Result, is_loss_filler, read_footer,
+};
 use tokio::sync::mpsc;
 
 use super::source::SourceBucket;
@@ -43,16 +45,22 @@ async fn download_object(
     row: &ObjectRow,
 ) -> Result<ObjectChunks> {
     let footer = read_footer(bucket, prefix, row.name).await?;
-    let blocks = &footer.blocks[..footer.blocks.partition_point(|block| block.start < row.end)];
+    let blocks = footer.blocks_within(row);
     let mut chunks = Vec::new();
     let mut start = row.start;
     if let Some(last) = blocks.last() {
         let range = ByteRange::Positions(0..last.positions().end);
         let object = bucket.get(&footer.key(), range).await?.bytes;
         for block in blocks {
-            let end = block.end.min(row.end);
+            let mut end = block.end.min(row.end);
             chunks.push(footer.verify_block(block, 0, &object).map(|place| {
                 let mut batches = object.slice(place);
+                let loss = iter_batches(&batches)
+                    .flatten()
+                    .find(|(header, _)| is_loss_filler(header));
+                if let Some((filler, _)) = loss {
+                    end = filler.base_offset.clamp(start, end);
+                }
                 batches.truncate(bytes_before(&batches, end));
                 BatchChunk {
                     offsets: start..end,
@@ -62,10 +70,15 @@ async fn download_object(
             start = end;
         }
     }
-    // The log had fillers here.
-    if start < row.end {
+    // The log had fillers here, or these offsets were given up.
+    // A patch's last offsets may belong to the first batch of the next object.
+    let end = match row.name.kind {
+        ObjectKind::Patch => blocks.last().map_or(start, |last| last.end.min(row.end)),
+        ObjectKind::Data | ObjectKind::Index => row.end,
+    };
+    if start < end {
         chunks.push(Ok(BatchChunk {
-            offsets: start..row.end,
+            offsets: start..end,
             batches: Bytes::new(),
         }));
     }

@@ -8,6 +8,7 @@ use bytes::{Bytes, BytesMut};
 use corelog_base::{LeaderEpoch, Offset, ProducerEpoch};
 use corelog_client::{PartitionProducer, RawPartitionData};
 use corelog_record::{EndMarker, filler_batch, iter_batches, stamp};
+use corelog_tier::is_loss_filler;
 
 use super::history::{first_header, lacks_records};
 use super::stop::StopReason;
@@ -85,6 +86,13 @@ pub fn plan_append(
             run = batch_end..batch_end;
             continue;
         }
+        if is_loss_filler(&header) {
+            // The mirror's producers are known only at its end, so a loss needs its own append.
+            if plan.end == position.end {
+                plan.skip_loss(position, header.next_offset())?;
+            }
+            break;
+        }
         if header.base_offset != plan.end {
             plan.push(fetched.batches.slice(run.clone()));
             run.start = run.end;
@@ -133,9 +141,17 @@ pub fn plan_last_gap(
     Ok(plan)
 }
 
-/// Returns whether the source has deleted the batch that follows the mirror's `end`. A log that
-/// starts within that batch still delivers all of it.
+/// Returns whether the source has deleted or given up the batch that follows the mirror's `end`. A
+/// log that starts within that batch still delivers all of it.
 pub(crate) fn is_overtaken(end: Offset, fetched: &RawPartitionData) -> bool {
+    let mut headers = iter_batches(&fetched.batches)
+        .flatten()
+        .map(|(header, _)| header);
+    let next = headers.find(|header| header.next_offset() > end);
+    if next.is_some_and(|header| is_loss_filler(&header)) {
+        return true;
+    }
+
     fetched.log_start > end
         && first_header(&fetched.batches)
             .is_none_or(|first| first.base_offset > end || first.is_filler())
@@ -219,12 +235,6 @@ impl AppendPlan {
         if gap_end <= self.end {
             return Ok(());
         }
-        if gap_end.0 - position.end.0 > PLAN_OFFSETS_MAX {
-            return Err(StopReason::Unreadable(
-                gap_end,
-                "the gap before it is too large".to_owned(),
-            ));
-        }
         // A gap above the log start shows compaction, even if the policy has changed since.
         if position.compaction.is_enabled || gap_end > fetched.log_start {
             position.check_tombstones(fetched)?;
@@ -232,10 +242,34 @@ impl AppendPlan {
         if self.end == position.end && fetched.log_start > position.end && !position.is_new() {
             self.skipped = Some(position.end..gap_end.min(fetched.log_start));
             self.abort_open_transactions(position);
-            if self.end > gap_end {
-                return Err(StopReason::OpenTransactions(position.end..self.end));
-            }
         }
+        self.push_fillers(position, gap_end)
+    }
+
+    /// Passes offsets that the source has given up. It has ended the transactions that were open
+    /// before them. The outcome of any that the mirror has begun among them is lost.
+    fn skip_loss(&mut self, position: &MirrorPosition, end: Offset) -> Result<(), StopReason> {
+        self.skipped = Some(position.end..end);
+        self.abort_open_transactions(position);
+        self.push_fillers(position, end)
+    }
+
+    /// Adds fillers between the markers, if any, and `gap_end`.
+    fn push_fillers(
+        &mut self,
+        position: &MirrorPosition,
+        gap_end: Offset,
+    ) -> Result<(), StopReason> {
+        if self.end > gap_end {
+            return Err(StopReason::OpenTransactions(position.end..self.end));
+        }
+        if gap_end.0 - position.end.0 > PLAN_OFFSETS_MAX {
+            return Err(StopReason::Unreadable(
+                gap_end,
+                "the gap before it is too large".to_owned(),
+            ));
+        }
+
         let mut fillers = BytesMut::new();
         while self.end < gap_end {
             let count = u32::try_from(gap_end.0 - self.end.0)

@@ -121,6 +121,28 @@ fn a_later_start_deletes_only_if_that_was_requested() {
 }
 
 #[test]
+fn even_a_late_mirror_passes_given_up_offsets_and_leaves_no_transaction_open() {
+    let loss = corelog_tier::loss_filler(Offset(4), 5);
+    let fetched = response(0..10, &[batch(2, 2), loss.into(), batch(9, 1)]);
+    assert!(!is_overtaken(Offset(2), &fetched) && is_overtaken(Offset(4), &fetched));
+    check(&compacted(2, 99), &fetched, "r2");
+    assert_eq!(
+        check(&compacted(4, 99), &fetched, "f5").skipped,
+        Some(Offset(4)..Offset(9))
+    );
+
+    let mut inside = compacted(6, 99);
+    inside.producers.push(PartitionProducer {
+        producer: ProducerId(1),
+        epoch: 0,
+        coordinator_epoch: -1,
+        last_timestamp: TimestampMs(1),
+        transaction_start: Some(Offset(5)),
+    });
+    check(&inside, &fetched, "m1 f2");
+}
+
+#[test]
 fn overtaken_transactions_are_aborted_within_the_gap() {
     let producer = |id, open_from| PartitionProducer {
         producer: ProducerId(id),

@@ -80,6 +80,7 @@ macro_rules! with_apis {
             MirrorPair = 20_003, 0..=0, flexible 0, MirrorPairRequest<'a>, MirrorPairResponse<'a>;
             AlterTier = 20_004, 0..=0, flexible 0, AlterTierRequest<'a>, AlterTierResponse<'a>;
             DescribeTier = 20_005, 0..=0, flexible 0, DescribeTierRequest<'a>, DescribeTierResponse<'a>;
+            CheckTier = 20_006, 0..=0, flexible 0, CheckTierRequest<'a>, CheckTierResponse<'a>;
         }
     };
 }

@@ -108,6 +108,7 @@ macro_rules! known {
     (MirrorOffsets, $($then:tt)*) => {};
     (MirrorPair, $($then:tt)*) => {};
     (AlterTier, $($then:tt)*) => {};
+    (CheckTier, $($then:tt)*) => {};
     (DescribeTier, $($then:tt)*) => {};
     ($name:ident, $($then:tt)*) => { $($then)* };
 }

@@ -53,7 +53,9 @@ async fn claim(call: &KafkaCall) -> Result<u32, ApiError> {
 
 /// Applies the rules of the command line, so that no client gets a secret into the metadata or a
 /// log.
-fn validate_location(requested: &TierLocationData<'_>) -> Result<BucketLocation, ApiError> {
+pub(super) fn validate_location(
+    requested: &TierLocationData<'_>,
+) -> Result<BucketLocation, ApiError> {
     let invalid = |message: &str| ApiError::new(ErrorCode::INVALID_REQUEST, message);
     let location = requested
         .to_location()
@@ -69,14 +71,20 @@ fn validate_location(requested: &TierLocationData<'_>) -> Result<BucketLocation,
 
 /// Runs a command, and writes it to the node's log and the audit log. A failed command is logged as
 /// unconfirmed, because it may have sent signed requests to the endpoint, or deleted some tokens.
-async fn run_logged<T>(
+pub(super) async fn run_logged<T>(
     call: &KafkaCall,
     description: String,
     command: impl Future<Output = Result<T, TierCommandError>>,
 ) -> Result<T, ApiError> {
     let authorizer = call.authorizer();
     let pending = PendingChangeLog::new(&authorizer, vec![description]);
-    let output = command.await.map_err(|error| match error {
+    let output = command.await.map_err(|error| to_api_error(call, error))?;
+    pending.log_outcomes(&vec![Ok::<(), Error>(())]);
+    Ok(output)
+}
+
+pub(super) fn to_api_error(call: &KafkaCall, error: TierCommandError) -> ApiError {
+    match error {
         TierCommandError::Broker(error) => error.into(),
         // Clients don't retry this code, so the operator gets the server's error at once.
         TierCommandError::Bucket(error) => ApiError::new(
@@ -84,7 +92,5 @@ async fn run_logged<T>(
             format!("node {}: {error}", call.context.broker.node()),
         ),
         TierCommandError::Refused(message) => ApiError::new(ErrorCode::INVALID_REQUEST, message),
-    })?;
-    pending.log_outcomes(&vec![Ok::<(), Error>(())]);
-    Ok(output)
+    }
 }

@@ -9,6 +9,7 @@ pub(super) mod alter_configs;
 pub(super) mod alter_mirror;
 pub(super) mod alter_replica_log_dirs;
 pub(super) mod alter_tier;
+pub(super) mod check_tier;
 pub(super) mod client_quotas;
 pub(super) mod consumer_group_describe;
 pub(super) mod create_partitions;

@@ -9,6 +9,7 @@ use super::{aborted_spill, dead_letters, load, markers, reads, rescue};
 use crate::core::controller::catch_up_metadata;
 use crate::core::core::Core;
 use crate::core::health;
+use crate::core::tier::checks::reply_to_check;
 use crate::core::tier::status::report_status;
 use crate::repair::{batches, blocks, kept_logs, scrub, segments, snapshot};
 use crate::replica::handle_producer_ids_result;
@@ -51,6 +52,7 @@ pub(crate) fn spawn(core: &Rc<Core>, job: Job) {
             Job::RepairBlocks(group) => blocks::run_repair(&task_core, group).await,
             Job::RepairBatches(job) => batches::run_repair(&task_core, &job).await,
             Job::ReportTierStatus(reply_to) => report_status(&task_core, reply_to).await,
+            Job::CheckTier(check, reply_to) => reply_to_check(&task_core, *check, reply_to).await,
             Job::ReportHealth(reply_to) => health::report_core_health(&task_core, reply_to).await,
         }
         drop(gate_guard);
@@ -84,6 +86,10 @@ fn refuse_job(core: &Core, job: Job) {
             ),
         },
         Job::ReportTierStatus(reply_to) => (reply_to, ShardReply::TierStatus(Err(Error::Stopping))),
+        Job::CheckTier(_, reply_to) => (
+            reply_to,
+            ShardReply::TierCheck(Box::new(Err(Error::Stopping.into()))),
+        ),
         Job::ReportHealth(reply_to) => (reply_to, health::shutdown_report()),
         _ => return,
     };

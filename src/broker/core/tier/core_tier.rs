@@ -7,6 +7,7 @@ use corelog_base::{BucketLocation, Monotonic};
 use corelog_rt::{Credits, Runtime, Shared};
 use corelog_tier::{Bucket, BucketConnector, Error, TierOptions};
 
+use super::checks::RunningChecks;
 use super::footer_cache::FooterCache;
 use super::leader_polls::ChoreQueues;
 use super::metered_bucket::{BucketCounters, MeteredBucket};
@@ -28,6 +29,7 @@ pub(crate) struct CoreTier {
     failures: Shared<RecentFailures>,
     shutdown: ShutdownSignal,
     pub(super) chores: ChoreQueues,
+    pub(super) checks: RunningChecks,
     /// Whether the background loops were spawned.
     pub(super) has_started: Cell<bool>,
 }
@@ -45,6 +47,7 @@ impl CoreTier {
             failures: Shared::new(RecentFailures::default()),
             shutdown: ShutdownSignal::new(),
             chores: ChoreQueues::new(),
+            checks: Shared::new(Default::default()),
             has_started: Cell::new(false),
         }
     }

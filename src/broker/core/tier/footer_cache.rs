@@ -119,7 +119,9 @@ async fn download_footer(core: Rc<Core>, id: ObjectId) {
     let outcome = read_with_retries(&core, async |bucket| {
         let _request = cache.requests.take(1).await;
         Ok(match name.kind {
-            ObjectKind::Data => Footer::Data(Rc::new(read_footer(bucket, prefix, name).await?)),
+            ObjectKind::Data | ObjectKind::Patch => {
+                Footer::Data(Rc::new(read_footer(bucket, prefix, name).await?))
+            }
             ObjectKind::Index => Footer::Index(Rc::new(read_index(bucket, prefix, name).await?)),
         })
     })

@@ -1,30 +1,26 @@
-//! Records the objects that a leader has found missing or corrupt, for health.
+//! Records the objects that a read has found missing or corrupt, for health.
 
 use std::ops::Range;
 use std::rc::Rc;
 
 use corelog_base::{GroupId, Offset};
+use corelog_tier::LostRange;
 
+use super::leader_polls::{poll_leader, with_leader};
 use crate::core::core::Core;
-use crate::replica::LostObject;
 
-/// Records that the object with `offsets` is missing or corrupt, and logs it the first time.
+/// Records that the object with `offsets` is missing or corrupt. The first time, this also logs it
+/// and starts an audit.
 pub(crate) fn report_lost_object(
     core: &Rc<Core>,
     group: GroupId,
     offsets: Range<Offset>,
     error: &corelog_tier::Error,
 ) {
-    let Range { start, end } = offsets;
-    let error = error.clone();
-    let message = format!("offsets {start} to {end} can't be read from the bucket: {error}");
-    let is_new = core.run(|shard, effects| {
-        shard.with_replica(group, effects, |replica, _| {
-            replica.record_lost_object(LostObject { offsets, error })
-        })
-    });
-    if is_new == Some(true) {
-        let partition = core.view(|view| view.label(group));
-        tracing::error!(partition, "{message}");
-    }
+    let lost = LostRange {
+        offsets,
+        error: error.clone(),
+    };
+    with_leader(core, group, |leader| leader.record_failed_read(&lost));
+    poll_leader(core, group);
 }

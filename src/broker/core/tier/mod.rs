@@ -6,11 +6,13 @@
 
 mod audits;
 mod background;
+pub(crate) mod checks;
 mod cluster_prefix;
 mod core_tier;
 mod deleted_topics;
 mod downloads;
 mod footer_cache;
+mod give_up;
 pub(crate) mod init;
 mod leader_polls;
 pub(super) mod log_confirmation;
@@ -22,6 +24,7 @@ mod recent_failures;
 mod requests;
 mod retention;
 mod retries;
+mod retrying_bucket;
 mod setup;
 mod shutdown;
 pub(crate) mod status;

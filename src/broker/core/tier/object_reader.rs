@@ -40,7 +40,7 @@ impl ObjectReader {
             let partition = replica.partition();
             let key = replica.assignment.key;
             Some(Self {
-                rows: partition.tier_state()?.rows().to_vec(),
+                rows: partition.tier_state()?.patched_rows(),
                 core: Rc::clone(core),
                 group,
                 prefix: PartitionPrefix {

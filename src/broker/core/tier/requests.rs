@@ -3,7 +3,9 @@
 use std::cell::OnceCell;
 
 use corelog_rt::join_all;
-use corelog_tier::{Bucket, ListDepth, ListPage, ListRequest, Result};
+use corelog_tier::{
+    Bucket, ListDepth, ListPage, ListRequest, PartitionListing, PartitionPrefix, Result,
+};
 
 use super::retries::with_retries;
 use crate::core::core::Core;
@@ -61,6 +63,27 @@ impl<'a> BucketListing<'a> {
         }
         Ok(None)
     }
+}
+
+/// Lists all objects of a partition.
+pub(super) async fn list_partition(
+    core: &Core,
+    bucket: &dyn Bucket,
+    prefix: PartitionPrefix,
+) -> Result<PartitionListing> {
+    let mut pages = BucketListing::new(core, bucket, &prefix.directory(), ListDepth::Recursive);
+    let mut listing = PartitionListing::new();
+    while let Some(page) = pages.next_page().await? {
+        for object in page.objects {
+            listing.extend(
+                prefix
+                    .parse_key(&object.key)
+                    .map(|name| (name, object.bytes)),
+            );
+            core.rt.yield_now().await;
+        }
+    }
+    Ok(listing)
 }
 
 /// Reads one page of a listing.

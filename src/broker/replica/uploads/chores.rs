@@ -1,6 +1,6 @@
 //! When a leader deletes and checks its objects, and which ones it may delete.
 
-use corelog_base::{LeaderEpoch, Monotonic, Offset};
+use corelog_base::{BucketLocation, LeaderEpoch, Monotonic, Offset};
 use corelog_tier::{ObjectName, TierOptions, TierState};
 
 /// A kind of work for which the leaders of a core take turns.
@@ -10,7 +10,7 @@ pub(crate) enum Chore {
     Upload,
     /// Deletes the objects below the topic start.
     Sweep,
-    /// Reads the oldest footer.
+    /// Compares the objects with the rows.
     Audit,
 }
 
@@ -45,6 +45,10 @@ pub(super) struct ChoreSchedule {
     sweep_at: Monotonic,
     /// The time of the next audit, if one is planned before the next daily round.
     audit_at: Option<Monotonic>,
+    /// The cluster's bucket at the last poll.
+    location: Option<BucketLocation>,
+    /// Whether the topic had tiering enabled at the last poll.
+    was_enabled: bool,
 }
 
 impl ChoreSchedule {
@@ -56,13 +60,16 @@ impl ChoreSchedule {
             swept_start: Offset(0),
             sweep_at: Monotonic::default(),
             audit_at: None,
+            location: None,
+            was_enabled: false,
         }
     }
 
     /// Makes both chores due, if the time of the daily round has come.
     pub(super) fn advance(&mut self, now: Monotonic, options: &TierOptions) {
         if now >= self.daily_at {
-            *self = Self::new(now + options.audit_interval());
+            self.daily_at = now + options.audit_interval();
+            self.finish_sweep(Offset(0), now);
             self.plan_audit(now);
         }
     }
@@ -77,9 +84,28 @@ impl ChoreSchedule {
         self.sweep_at = next_at;
     }
 
-    /// Plans an audit, unless one is planned.
+    /// Plans an audit if the cluster has moved to another bucket, which may lack objects.
+    pub(super) fn follow_location(&mut self, location: Option<&BucketLocation>, time: Monotonic) {
+        if self.location.as_ref() == location {
+            return;
+        }
+        if self.location.is_some() {
+            self.plan_audit(time);
+        }
+        self.location = location.cloned();
+    }
+
+    /// Plans an audit if tiering was turned off, which may leave objects over.
+    pub(super) fn follow_tiering(&mut self, is_enabled: bool, time: Monotonic) {
+        if self.was_enabled && !is_enabled {
+            self.plan_audit(time);
+        }
+        self.was_enabled = is_enabled;
+    }
+
+    /// Plans an audit, unless an earlier one is planned.
     pub(super) fn plan_audit(&mut self, time: Monotonic) {
-        self.audit_at.get_or_insert(time);
+        self.audit_at = Some(self.audit_at.unwrap_or(time).min(time));
     }
 
     pub(super) fn is_audit_due(&self, now: Monotonic) -> bool {

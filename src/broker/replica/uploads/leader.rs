@@ -16,7 +16,7 @@ use super::arrivals::ArrivalTimes;
 use super::chores::{Chore, ChoreSchedule, DeletableObjects};
 use super::pipeline::UploadPipeline;
 use crate::replica::{
-    LostObject, Replica, ReplicaContext, UploadObstacle, local_retention_demand,
+    Replica, ReplicaContext, TierProgress, UploadObstacle, local_retention_demand,
     may_propose_tier_state, propose_tier_state, row_retention_time,
 };
 
@@ -26,7 +26,7 @@ const DELAY_JITTER_DIVISOR: u32 = 8;
 
 /// The state of one term's work with the bucket.
 pub(crate) struct LeaderUploads {
-    epoch: LeaderEpoch,
+    pub(super) epoch: LeaderEpoch,
     began_at: Monotonic,
     /// The end of the records that are due at once, because their age is unknown. So no election
     /// and no restart postpones an upload.
@@ -44,7 +44,7 @@ pub(crate) struct LeaderUploads {
     put_error: Option<corelog_tier::Error>,
     /// The earliest time of the next proposal.
     propose_at: Monotonic,
-    schedule: ChoreSchedule,
+    pub(super) schedule: ChoreSchedule,
 }
 
 /// The right to read the batches of a partition's next data object.
@@ -65,13 +65,13 @@ pub(crate) enum ReadFailure {
 
 /// A ready leader with a tier state, during one step.
 pub(crate) struct UploadingLeader<'a, 'b> {
-    replica: &'a mut Replica,
-    cx: &'a mut ReplicaContext<'b>,
-    uploads: &'a mut LeaderUploads,
-    rt: &'a Runtime,
+    pub(super) replica: &'a mut Replica,
+    pub(super) cx: &'a mut ReplicaContext<'b>,
+    pub(super) uploads: &'a mut LeaderUploads,
+    pub(super) rt: &'a Runtime,
     log: &'a Log,
-    options: &'a TierOptions,
-    now: Monotonic,
+    pub(super) options: &'a TierOptions,
+    pub(super) now: Monotonic,
 }
 
 impl LeaderUploads {
@@ -117,6 +117,10 @@ impl Replica {
             self.tier_progress = None;
         }
         let epoch = epoch?;
+        if self.uploads.is_none() {
+            self.tier_progress = Some(Box::new(TierProgress::new(committed_state(self))));
+        }
+
         let begin = || {
             Box::new(LeaderUploads::new(
                 epoch,
@@ -146,6 +150,7 @@ impl UploadingLeader<'_, '_> {
     /// Proposes the stored objects if it is time, and refreshes the status. Returns the chores that
     /// are due.
     pub(crate) fn poll(&mut self) -> [Option<Chore>; Chore::ALL.len()] {
+        self.refresh_findings();
         self.propose_if_due();
         self.refresh_progress();
         self.uploads.schedule.advance(self.now, self.options);
@@ -207,13 +212,31 @@ impl UploadingLeader<'_, '_> {
         if !(is_next && self.may_upload() && self.pipeline_mut().has_capacity()) {
             return None;
         }
+
+        let state = self.pipeline_mut().planned_state();
+        let object = self.finish_object(builder, aborted, claim.id, state)?;
+        self.pipeline_mut().push(object.row);
+        Some(object)
+    }
+
+    /// Gives an object its name and its footer. Returns `None` if the topic was deleted.
+    pub(super) fn finish_object(
+        &self,
+        builder: DataObjectBuilder,
+        aborted: Vec<AbortedSpan>,
+        random: u64,
+        mut state: TierState,
+    ) -> Option<DataObject> {
+        // A restore needs only the patches.
+        state.record_findings(Vec::new(), 0);
+
         let topic = self.cx.image.topic(self.replica.assignment.key.topic)?;
         let timestamp_max = builder.timestamp_max();
         let facts = DataObjectFacts {
             format: self.footer_format(),
             prefix: self.prefix(),
             epoch: self.uploads.epoch,
-            random: claim.id,
+            random,
             retention_time: row_retention_time(
                 self.replica,
                 builder.end(),
@@ -226,11 +249,9 @@ impl UploadingLeader<'_, '_> {
                 partition_count: topic.partition_count(),
                 settings: Vec::from_iter(topic.configs().clone()),
             },
-            state: self.pipeline_mut().planned_state(),
+            state,
         };
-        let object = builder.finish(facts);
-        self.pipeline_mut().push(object.row);
-        Some(object)
+        Some(builder.finish(facts))
     }
 
     /// Ends a read without an object. The same offset is read again only after a pause.
@@ -248,9 +269,9 @@ impl UploadingLeader<'_, '_> {
         }
         let prefix = self.prefix();
         let epoch = self.uploads.epoch;
-        let random = self.rt.random();
         let pipeline = self.pipeline_mut();
-        let index = IndexObject::new(prefix, pipeline.rows_to_merge()?, epoch, random);
+        let rows = pipeline.rows_to_merge()?;
+        let index = IndexObject::new(prefix, rows, epoch, IndexObject::random_after(rows));
         pipeline.begin_merge(&index);
         Some(index)
     }
@@ -304,22 +325,8 @@ impl UploadingLeader<'_, '_> {
         }
     }
 
-    /// Returns the offsets that only the bucket has.
-    pub(crate) fn remote_offsets(&self) -> Range<Offset> {
-        self.state().topic_start()..self.replica.partition.local_start()
-    }
-
-    /// Returns the objects that the status reports as lost.
-    pub(crate) fn lost_objects_mut(&mut self) -> &mut Vec<LostObject> {
-        &mut self
-            .replica
-            .tier_progress
-            .get_or_insert_default()
-            .lost_objects
-    }
-
-    pub(crate) fn finish_audit(&mut self) {
-        self.uploads.schedule.finish_audit();
+    pub(super) fn progress_mut(&mut self) -> &mut TierProgress {
+        self.replica.tier_progress.get_or_insert_default()
     }
 
     /// Adapts to the records, the tier state and the settings that have committed since the last
@@ -351,7 +358,7 @@ impl UploadingLeader<'_, '_> {
     }
 
     /// Returns the newest format that all nodes can read.
-    fn footer_format(&self) -> FooterFormat {
+    pub(super) fn footer_format(&self) -> FooterFormat {
         if self.cx.image.feature_level() >= LEVEL_OF_BUCKET_CHECKS {
             FooterFormat::Checked
         } else {
@@ -359,7 +366,7 @@ impl UploadingLeader<'_, '_> {
         }
     }
 
-    fn may_upload(&self) -> bool {
+    pub(super) fn may_upload(&self) -> bool {
         self.replica.assignment.settings.tiering.allows_uploads()
             && !self.options.is_read_only
             && self.replica.accepts_appends()
@@ -436,18 +443,10 @@ impl UploadingLeader<'_, '_> {
     fn refresh_progress(&mut self) {
         let (waiting_bytes, waiting_for) = self.measure_backlog();
         let obstacle = self.find_obstacle();
-        let named = self.state().topic_start()..self.waiting_offsets().start;
         let progress = self.replica.tier_progress.get_or_insert_default();
         progress.waiting_bytes = waiting_bytes;
         progress.waiting_for = waiting_for;
         progress.set_obstacle(obstacle, self.now);
-        let lost = &mut progress.lost_objects;
-        if !lost.is_empty() {
-            lost.retain(|lost| lost.offsets.end > named.start && lost.offsets.start < named.end);
-            // An operator may put the objects back, or trim the topic up to further lost ones.
-            let audit_at = self.now + self.options.owner_interval();
-            self.uploads.schedule.plan_audit(audit_at);
-        }
     }
 
     /// Returns the size of the waiting records, and the age of the oldest.

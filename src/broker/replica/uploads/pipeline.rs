@@ -42,8 +42,8 @@ impl UploadPipeline {
         }
     }
 
-    /// Adapts to the committed state. A higher topic start keeps the uploads above it. Any other
-    /// foreign change, such as a cut, abandons them all.
+    /// Adapts to the committed state. A higher topic start keeps the uploads above it. So do new
+    /// findings. Any other foreign change, such as a cut, abandons them all.
     ///
     /// `is_settled` means that no entry with a state is in flight.
     pub(super) fn rebase(&mut self, committed: &TierState, is_settled: bool) {
@@ -56,6 +56,12 @@ impl UploadPipeline {
             self.pending.retain(|object| object.row.end > start);
             self.merging.take_if(|name| name.next <= start);
             self.collect_stored();
+        }
+        if committed.findings() != self.base.findings() {
+            let states = [&mut self.base, &mut self.stored].into_iter();
+            for state in states.chain(&mut self.proposed) {
+                state.copy_findings(committed);
+            }
         }
         if let Some(proposed) = self.proposed.take_if(|proposed| proposed == committed) {
             self.base = proposed;

@@ -1,4 +1,4 @@
-//! AlterTier and DescribeTier, the requests of `corelog tier`. Only corelog has them.
+//! AlterTier, DescribeTier and CheckTier, the requests of `corelog tier`. Only corelog has them.
 
 use corelog_base::{BucketAddressing, BucketLocation};
 
@@ -103,6 +103,69 @@ message! {
         /// The problems and their remedies. Empty if there is none.
         message: &'a str [0..],
     }
+}
+
+message! {
+    request CheckTier => CheckTierResponse<'a>;
+
+    /// Starts or polls a check of one partition's objects, at its leader.
+    CheckTierRequest<'a> {
+        topic: &'a str [0..],
+        partition_index: i32 [0..],
+        /// The id in the previous response, or 0 to start a check.
+        check_id: i64 [0..],
+        /// [`CheckTierRequest::VERIFY`] or one of the constants beside it.
+        operation: i8 [0..],
+        /// The copy of the prefix to verify. Empty for the cluster's own.
+        location: TierLocationData<'a> [0..],
+        /// The first offset that may be given up, and the end (exclusive).
+        start_offset: i64 [0..],
+        end_offset: i64 [0..],
+    }
+}
+
+message! {
+    response CheckTier;
+
+    CheckTierResponse<'a> {
+        throttle_time_ms: i32 [0..],
+        /// `NOT_LEADER_OR_FOLLOWER` if the check must be started again.
+        error_code: ErrorCode [0..],
+        error_message: Option<&'a str> [0..] nullable [0..],
+        check_id: i64 [0..],
+        /// The offsets that the bucket should have, and the end of those that are checked.
+        start_offset: i64 [0..],
+        end_offset: i64 [0..],
+        checked_end_offset: i64 [0..],
+        /// Whether the check has ended. Only then do the fields below have values.
+        is_done: bool [0..],
+        object_count: i64 [0..],
+        object_bytes: i64 [0..],
+        losses: Array<'a, CheckTierLoss<'a>> [0..],
+        /// The size of the objects that no sweep will delete, and the first of their keys.
+        leftover_bytes: i64 [0..],
+        leftover_keys: Array<'a, &'a str> [0..],
+        /// Further facts, as sentences for the operator.
+        notes: Array<'a, &'a str> [0..],
+    }
+
+    /// Offsets that are lost or given up, and the cause. The end is exclusive.
+    CheckTierLoss<'a> {
+        start_offset: i64 [0..],
+        end_offset: i64 [0..],
+        message: &'a str [0..],
+    }
+}
+
+impl CheckTierRequest<'_> {
+    /// The operation that compares a listing with the partition's rows.
+    pub const VERIFY: i8 = 1;
+    /// The operation that also reads all objects.
+    pub const VERIFY_EVERY_BYTE: i8 = 2;
+    /// The operation that finds what [`Self::GIVE_UP`] would do.
+    pub const PREVIEW_GIVE_UP: i8 = 3;
+    /// The operation that lets readers pass lost offsets.
+    pub const GIVE_UP: i8 = 4;
 }
 
 impl AlterTierRequest<'_> {

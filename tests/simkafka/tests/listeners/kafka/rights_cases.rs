@@ -268,4 +268,5 @@ cases! {
     0.. => [cluster(Describe), topic(DescribeConfigs, t.name)], { MirrorPairRequest topics: vec![t.name].into() }
     0.. => [cluster(Alter)], { AlterTierRequest operation: wire::AlterTierRequest::CLAIM }
     0.. => [cluster(Describe), topic(Describe, t.name)], { DescribeTierRequest topics: vec![t.name].into() }
+    0.. => [cluster(Alter)], { CheckTierRequest topic: t.name, operation: wire::CheckTierRequest::VERIFY }
 }

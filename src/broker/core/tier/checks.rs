@@ -1,0 +1,200 @@
+//! Runs the checks of `corelog tier verify` and `corelog tier give-up`, which may take hours.
+//!
+//! A client starts a check, and then polls it by its id. A check ends when the polls do.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::rc::Rc;
+use std::time::Duration;
+
+use corelog_base::{GroupId, Monotonic, Offset};
+use corelog_rt::Shared;
+use corelog_tier::{AuditReport, PartitionPrefix, PatchPlan};
+use futures_lite::future::or;
+
+use super::audits::{audit_copy, audit_partition, outdated_error, view_with_bucket};
+use super::give_up::{apply_plan, plan_patches};
+use crate::core::core::Core;
+use crate::step::message::{ReplyTo, ShardReply};
+use crate::{TierCheck, TierCheckAction, TierCheckOutcome, TierCheckProgress, TierCommandError};
+
+/// The most unfinished checks of one core. Each holds a listing and a download.
+const RUNNING_CHECKS_MAX: usize = 16;
+/// The time without a poll after which a check and its outcome are dropped.
+const UNPOLLED_TIME_MAX: Duration = Duration::from_secs(15);
+/// The longest time for which a poll waits for the outcome, and the steps of that wait.
+const POLL_WAIT_MAX: Duration = Duration::from_secs(1);
+const POLL_WAIT_STEP: Duration = Duration::from_millis(10);
+/// The most keys of leftover objects in one outcome.
+const LEFTOVER_KEYS_MAX: usize = 1000;
+
+/// One core's checks, by their ids.
+pub(super) type RunningChecks = Shared<BTreeMap<u64, Rc<RunningCheck>>>;
+
+/// The state that a check's task shares with its polls.
+pub(super) struct RunningCheck {
+    offsets: Range<Offset>,
+    checked_end: Cell<Offset>,
+    polled_at: Cell<Monotonic>,
+    outcome: RefCell<Option<Result<TierCheckOutcome, TierCommandError>>>,
+}
+
+/// Starts or polls a check, and replies with its progress.
+pub(crate) async fn reply_to_check(core: &Rc<Core>, request: TierCheck, reply_to: ReplyTo) {
+    let progress = poll_check(core, request).await;
+    core.deliver_reply(reply_to, ShardReply::TierCheck(Box::new(progress)));
+}
+
+async fn poll_check(
+    core: &Rc<Core>,
+    request: TierCheck,
+) -> Result<TierCheckProgress, TierCommandError> {
+    let group = core.view(|view| view.group_of(request.key))?;
+    let id = match request.id {
+        Some(id) => id,
+        None => start_check(core, group, request.action)?,
+    };
+    let check = core.tier.checks.with(|checks| checks.get(&id).cloned());
+    let check = check.ok_or_else(|| outdated_error(core, group))?;
+
+    check.polled_at.set(core.rt.now());
+    let deadline = core.rt.now() + POLL_WAIT_MAX;
+    while check.outcome.borrow().is_none() && core.rt.now() < deadline {
+        core.rt.sleep(POLL_WAIT_STEP).await;
+    }
+
+    let outcome = check.outcome.borrow().clone().transpose()?;
+    Ok(TierCheckProgress {
+        id,
+        offsets: check.offsets.clone(),
+        checked_end: check.checked_end.get(),
+        outcome,
+    })
+}
+
+/// Spawns the task of a new check, and returns its id.
+fn start_check(
+    core: &Rc<Core>,
+    group: GroupId,
+    action: TierCheckAction,
+) -> Result<u64, TierCommandError> {
+    let is_running = |check: &&Rc<RunningCheck>| check.outcome.borrow().is_none();
+    if core
+        .tier
+        .checks
+        .with(|checks| checks.values().filter(is_running).count())
+        >= RUNNING_CHECKS_MAX
+    {
+        let message =
+            "too many checks of the bucket are running: repeat this one when they have ended";
+        return Err(TierCommandError::Refused(message.into()));
+    }
+
+    let (view, _) = view_with_bucket(core, group)?;
+    let id = core.rt.random().max(1);
+    let check = Rc::new(RunningCheck {
+        offsets: view.offsets(),
+        checked_end: Cell::new(view.offsets().start),
+        polled_at: Cell::new(core.rt.now()),
+        outcome: RefCell::new(None),
+    });
+    core.tier
+        .checks
+        .with(|checks| checks.insert(id, Rc::clone(&check)));
+
+    let task_core = Rc::clone(core);
+    core.spawn_tier_task(async move {
+        let core = task_core;
+        let work = async {
+            let on_progress = |end| check.checked_end.set(end);
+            let outcome = run_check(&core, group, view.prefix, action, &on_progress).await;
+            check.outcome.replace(Some(outcome));
+            std::future::pending().await
+        };
+        let abandoned = async {
+            while core.rt.now().since(check.polled_at.get()) < UNPOLLED_TIME_MAX {
+                core.rt.sleep(POLL_WAIT_MAX).await;
+            }
+        };
+        or(work, abandoned).await;
+        core.tier.checks.with(|checks| checks.remove(&id));
+    });
+    Ok(id)
+}
+
+async fn run_check(
+    core: &Rc<Core>,
+    group: GroupId,
+    prefix: PartitionPrefix,
+    action: TierCheckAction,
+    on_progress: &dyn Fn(Offset),
+) -> Result<TierCheckOutcome, TierCommandError> {
+    Ok(match action {
+        TierCheckAction::Verify(depth) => describe_audit(
+            prefix,
+            audit_partition(core, group, depth, on_progress).await?,
+        ),
+        TierCheckAction::VerifyCopy(location, depth) => {
+            let copy = core.tier.open_bucket(&location);
+            describe_audit(
+                prefix,
+                audit_copy(core, group, copy, depth, on_progress).await?,
+            )
+        }
+        TierCheckAction::PreviewGiveUp(offsets) => {
+            let (_, plan) = plan_patches(core, group, offsets, on_progress).await?;
+            describe_plan(prefix, plan)
+        }
+        TierCheckAction::GiveUp(offsets) => {
+            let (view, mut plan) = plan_patches(core, group, offsets, on_progress).await?;
+            apply_plan(core, group, &view, &mut plan).await?;
+            describe_plan(prefix, plan)
+        }
+    })
+}
+
+fn describe_audit(prefix: PartitionPrefix, report: AuditReport) -> TierCheckOutcome {
+    let leftovers = report.unnamed.keys().take(LEFTOVER_KEYS_MAX);
+    let rebuilt = report.recovered_indexes.iter();
+    TierCheckOutcome {
+        object_count: report.object_count,
+        object_bytes: report.object_bytes,
+        losses: report.losses,
+        leftover_bytes: report.unnamed.values().sum(),
+        leftover_keys: leftovers.map(|name| prefix.key(*name)).collect(),
+        notes: rebuilt
+            .map(|(index, _)| format!("rebuilt the lost index {}", index.key()))
+            .collect(),
+    }
+}
+
+fn describe_plan(prefix: PartitionPrefix, plan: PatchPlan) -> TierCheckOutcome {
+    let mut notes = Vec::new();
+    if plan.marker_count > 0 {
+        notes.push(format!(
+            "open transactions that get a marker with their real outcome: {}",
+            plan.marker_count
+        ));
+    }
+    if plan.saved_offset_count > 0 {
+        notes.push(format!(
+            "offsets that are saved from corrupt objects: {}",
+            plan.saved_offset_count
+        ));
+    }
+    if let Some(last) = plan.unproven.last() {
+        notes.push(format!(
+            "objects at these offsets that may be intact: {}. Their index is lost, so they can't be \
+             told from another history's. They stay in the bucket, and 'corelog tier restore' with \
+             --as NAME --from {} reads them",
+            plan.unproven.len(),
+            prefix.key(*last)
+        ));
+    }
+    TierCheckOutcome {
+        losses: plan.given_up,
+        notes,
+        ..TierCheckOutcome::default()
+    }
+}

@@ -1,0 +1,68 @@
+//! Findings about a partition's objects: those that are lost, and those that are left over.
+
+use corelog_metrics::Hint;
+use corelog_metrics::humanize::format_bytes;
+
+use crate::replica::Replica;
+use crate::status::findings::FindingKind;
+use crate::status::tier::{TierFinding, TieredPartition};
+
+/// The problem that records are neither on the disk nor in the bucket.
+const OBJECT_LOST: FindingKind = FindingKind::problem(Hint::TIER_OBJECT_LOST);
+/// The warning that the bucket has objects that no row names, and that no sweep will delete.
+const LEFTOVER_OBJECTS: FindingKind = FindingKind::warning("tier_leftover_objects");
+
+/// The divisor of a partition's size in the bucket below which leftovers cause no warning. Any
+/// election may leave a few orphans, which stay if the retention is unlimited.
+const LEFTOVER_DIVISOR: u64 = 100;
+
+/// Returns the problem about the oldest loss between the two starts.
+pub(super) fn lost_object_finding(
+    topic: &str,
+    status: &TieredPartition,
+    replica: &Replica,
+) -> Option<TierFinding> {
+    let remote = status.start..status.local_start;
+    let losses = replica
+        .bucket_losses()
+        .filter_map(|lost| lost.within(&remote));
+    let lost = losses.min_by_key(|lost| lost.offsets.start)?;
+
+    let first = lost.offsets.start;
+    let last = lost.offsets.end.plus(-1);
+    let index = status.key.partition;
+    Some(TierFinding {
+        kind: OBJECT_LOST,
+        message: format!(
+            "offsets {first} to {last} can't be read from the bucket: {}. Check its lifecycle rules. \
+             Put the objects back and run 'corelog tier verify {topic}', or give up only these offsets",
+            lost.error
+        ),
+        command: Some(format!(
+            "corelog tier give-up {topic} -p {index} --first {first} --last {last}"
+        )),
+    })
+}
+
+/// Returns the warning about a partition's leftover objects, unless they are negligible.
+pub(super) fn leftover_finding(
+    topic: &str,
+    status: &TieredPartition,
+    replica: &Replica,
+) -> Option<TierFinding> {
+    let bytes = replica.leftover_bytes();
+    if bytes <= status.remote_bytes / LEFTOVER_DIVISOR {
+        return None;
+    }
+
+    Some(TierFinding {
+        kind: LEFTOVER_OBJECTS,
+        message: format!(
+            "the bucket has {} of objects that this partition doesn't use, and that stay until the \
+             topic is deleted. They may have records that a recovery gave up, or that compaction has \
+             removed. Restore those that you need, and then delete the listed keys with the store's tools",
+            format_bytes(bytes)
+        ),
+        command: Some(format!("corelog tier verify {topic}")),
+    })
+}

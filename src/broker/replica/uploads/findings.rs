@@ -1,0 +1,201 @@
+//! The steps by which a leader records the results of audits, and the patches for given-up offsets.
+
+use std::ops::Range;
+
+use corelog_base::{BucketLocation, LeaderEpoch, Offset};
+use corelog_tier::{
+    AbortedSpan, AuditReport, DataObject, DataObjectBuilder, FooterFormat, LostRange, ObjectKind,
+    ObjectName, ObjectRow, PartitionPrefix, TierState,
+};
+
+use super::leader::UploadingLeader;
+use crate::replica::retention_reads::upload_again;
+use crate::replica::uncommitted::partition_label;
+use crate::replica::{may_propose_tier_state, propose_tier_state};
+
+/// The objects that a leader expected in the bucket when an audit or a plan began.
+pub(crate) struct BucketView {
+    epoch: LeaderEpoch,
+    location: Option<BucketLocation>,
+    pub(crate) prefix: PartitionPrefix,
+    pub(crate) state: TierState,
+    pub(crate) local_start: Offset,
+    pub(crate) losses: Vec<LostRange>,
+}
+
+impl BucketView {
+    /// Returns the offsets that the bucket should have.
+    pub(crate) fn offsets(&self) -> Range<Offset> {
+        self.state.topic_start()..self.state.uploaded_end().max(self.local_start)
+    }
+}
+
+impl UploadingLeader<'_, '_> {
+    pub(crate) fn bucket_view(&mut self) -> BucketView {
+        BucketView {
+            epoch: self.uploads.epoch,
+            location: self.cx.image.tier_location().cloned(),
+            prefix: self.prefix(),
+            state: self.state().clone(),
+            local_start: self.replica.partition.local_start(),
+            losses: self.progress_mut().losses.clone(),
+        }
+    }
+
+    /// Records a loss that a read has found, as far as it concerns records that aren't local.
+    pub(crate) fn record_failed_read(&mut self, lost: &LostRange) {
+        let remote = self.state().topic_start()..self.replica.partition.local_start();
+        let Some(lost) = lost.within(&remote) else {
+            return;
+        };
+
+        let partition = partition_label(self.replica, self.cx);
+        self.progress_mut().record_failed_read(lost, &partition);
+    }
+
+    /// Records the result of an audit, and narrows the report to what still matters. Returns `None`
+    /// if the audit is outdated.
+    pub(crate) fn finish_audit(
+        &mut self,
+        view: &BucketView,
+        report: &mut AuditReport,
+    ) -> Option<()> {
+        self.check_current(view)?;
+        self.uploads.schedule.finish_audit();
+
+        // A sweep may have deleted the oldest objects meanwhile.
+        let retained = self.state().topic_start()..view.offsets().end;
+        report.losses = Vec::from_iter(
+            report
+                .losses
+                .iter()
+                .filter_map(|lost| lost.within(&retained)),
+        );
+        report
+            .unnamed
+            .retain(|name, _| self.is_leftover(*name, view));
+        self.progress_mut().leftover_bytes = report.unnamed.values().sum();
+
+        let remote = retained.start..view.local_start;
+        let found = report.losses.iter().filter_map(|lost| lost.within(&remote));
+        let partition = partition_label(self.replica, self.cx);
+        self.progress_mut()
+            .replace_losses(&view.losses, found, &partition);
+
+        let local = view.local_start..retained.end;
+        if let Some(lost) = report.losses.iter().find_map(|lost| lost.within(&local)) {
+            if self.may_upload() {
+                upload_again(self.replica, &lost, self.cx);
+            }
+            // Local retention may have dropped these records during the audit.
+            self.uploads
+                .schedule
+                .plan_audit(self.now + self.options.owner_interval());
+        }
+        for lost in &mut report.losses {
+            if lost.overlaps(&local) {
+                let start = lost.offsets.start.max(local.start);
+                lost.error.message +=
+                    &format!(". The disks still have the offsets from {start} on");
+            }
+        }
+        Some(())
+    }
+
+    /// Completes a patch object. Returns `None` if its plan is outdated.
+    pub(crate) fn finish_patch(
+        &mut self,
+        view: &BucketView,
+        builder: DataObjectBuilder,
+        aborted: Vec<AbortedSpan>,
+    ) -> Option<DataObject> {
+        self.check_current(view)?;
+        self.finish_object(builder, aborted, self.rt.random(), view.state.clone())
+    }
+
+    /// Proposes stored patches unless they are proposed. Returns whether they have committed, or
+    /// `None` if their plan is outdated.
+    pub(crate) fn commit_patches(
+        &mut self,
+        view: &BucketView,
+        patches: &[ObjectRow],
+    ) -> Option<bool> {
+        let mut state = self.state().clone();
+        for patch in patches {
+            state.add_patch(*patch);
+        }
+        if state == *self.state() {
+            return Some(true);
+        }
+
+        self.check_current(view)?;
+        if may_propose_tier_state(self.replica) {
+            propose_tier_state(self.replica, state, self.cx);
+        }
+        Some(false)
+    }
+
+    /// Plans the audits that new losses and changed settings call for, and proposes the findings
+    /// that the tier state lacks.
+    pub(super) fn refresh_findings(&mut self) {
+        let location = self.cx.image.tier_location();
+        let is_enabled = self.replica.assignment.settings.tiering.is_enabled;
+        let soon = self.now + self.options.owner_interval();
+        let schedule = &mut self.uploads.schedule;
+        schedule.follow_location(location, self.now);
+        schedule.follow_tiering(is_enabled, soon);
+
+        let remote = self.state().topic_start()..self.replica.partition.local_start();
+        let progress = self.replica.tier_progress.get_or_insert_default();
+        progress.losses.retain(|lost| lost.overlaps(&remote));
+        if std::mem::take(&mut progress.has_unaudited_loss) {
+            // The audit finds the loss's extent, and may rebuild an index.
+            self.uploads.schedule.plan_audit(self.now);
+        } else if !progress.losses.is_empty() {
+            // An operator may put the objects back.
+            self.uploads.schedule.plan_audit(soon);
+        }
+
+        let losses = progress.losses.clone();
+        let leftover_bytes = progress.leftover_bytes;
+        let stored = self.state().findings();
+        let has_changed = stored.losses != losses || stored.leftover_bytes != leftover_bytes;
+        if has_changed
+            && self.footer_format() == FooterFormat::Checked
+            && may_propose_tier_state(self.replica)
+        {
+            let mut state = self.state().clone();
+            state.record_findings(losses, leftover_bytes);
+            propose_tier_state(self.replica, state, self.cx);
+        }
+    }
+
+    /// Returns `None` after an election, a move to another bucket, or a new patch.
+    fn check_current(&self, view: &BucketView) -> Option<()> {
+        let mut patches = self.state().findings().patches().iter();
+        let is_current = view.epoch == self.uploads.epoch
+            && view.location.as_ref() == self.cx.image.tier_location()
+            && patches.all(|patch| view.state.findings().patches().contains(patch));
+        is_current.then_some(())
+    }
+
+    /// Returns whether an object that no row of `view` names will neither get a row nor be swept.
+    fn is_leftover(&self, name: ObjectName, view: &BucketView) -> bool {
+        let settings = &self.replica.assignment.settings;
+        let end = self.replica.partition.high_watermark();
+
+        // This leader may be storing the object, also for records that it uploads again.
+        let is_recent = name.kind != ObjectKind::Data || name.next > view.local_start;
+        if settings.tiering.is_enabled && name.epoch == view.epoch && is_recent && name.next <= end
+        {
+            return false;
+        }
+
+        let mut deletable = self.deletable_objects();
+        let has_limit = settings.retention_age.is_some() || settings.retention_bytes.is_some();
+        if settings.cleanup.delete && has_limit {
+            deletable.topic_start = end;
+        }
+        !deletable.contains(name)
+    }
+}

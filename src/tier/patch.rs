@@ -1,0 +1,367 @@
+//! Plans the *patch objects* that stand in for lost offsets.
+//!
+//! A patch has one marker for each open transaction, and then a *loss filler*. Only decided
+//! transactions are uploaded, so the footers before a loss have each marker's outcome. A
+//! transaction that goes on after the loss gets the same outcome again from its own marker.
+//!
+//! The intact batches of an object whose footer is corrupt go into a patch of their own.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use bytes::Bytes;
+use corelog_base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};
+use corelog_record::{
+    BatchHeader, BatchProducer, EndMarker, filler_batch, iter_batches, stamp, stamp_producer,
+    verify_batch,
+};
+
+use crate::envelope::has_intact_footer;
+use crate::{
+    AbortedSpan, ByteRange, DataFooter, DataObjectBuilder, DataRowWalk, Error, ErrorKind,
+    LostRange, ObjectKind, ObjectName, ObjectRow, Result, StoredPartition, WalkStep, read_footer,
+};
+
+/// The base sequence that tells a loss filler from others. No producer has it.
+const LOSS_SEQUENCE: i32 = -2;
+/// The most offsets of one filler.
+const FILLER_OFFSETS_MAX: i64 = 1 << 31;
+/// The size of saved batches above which a plan takes no further ones into memory.
+const SAVED_BYTES_MAX: u64 = 64 << 20;
+
+/// Returns whether a batch stands for offsets that an operator has given up.
+pub fn is_loss_filler(header: &BatchHeader) -> bool {
+    header.is_filler() && header.base_sequence == LOSS_SEQUENCE
+}
+
+/// The patches for the losses in a range of offsets.
+#[derive(Default)]
+pub struct PatchPlan {
+    /// The batches and the aborted transactions of each patch, oldest first.
+    pub patches: Vec<(DataObjectBuilder, Vec<AbortedSpan>)>,
+    /// The offsets whose records the patches lack.
+    pub given_up: Vec<LostRange>,
+    pub marker_count: u32,
+    /// The offsets that the patches keep from objects without a readable footer.
+    pub saved_offset_count: u64,
+    /// The listed data objects among the given-up offsets. They may be intact, but their index is
+    /// lost, and nothing proves that they belong to this history.
+    pub unproven: Vec<ObjectName>,
+    /// The reason why the plan must not be carried out, with its remedy.
+    pub refusal: Option<String>,
+}
+
+/// The beginning of a partition's local records.
+#[derive(Clone, Copy)]
+pub struct LocalStart {
+    pub offset: Offset,
+    /// The base offset of the batch with that offset, which readers get whole.
+    pub batch_start: Offset,
+}
+
+/// A transaction whose marker has not been read yet.
+struct OpenTransaction {
+    epoch: ProducerEpoch,
+    first_offset: Offset,
+    timestamp: TimestampMs,
+    /// Whether it was committed. `None` if it began in an object without a readable footer.
+    is_committed: Option<bool>,
+}
+
+/// The state of one pass from the topic start to the end of the offsets to give up.
+struct PatchPlanner {
+    /// The offsets that only the bucket has.
+    remote: Range<Offset>,
+    wanted: Range<Offset>,
+    /// The offset after the last intact batch so far.
+    intact_end: Offset,
+    open: BTreeMap<ProducerId, OpenTransaction>,
+    /// The loss that has no patch yet, because it may continue.
+    pending: Option<LostRange>,
+    plan: PatchPlan,
+}
+
+impl StoredPartition<'_> {
+    /// Plans patches for those of the `wanted` offsets that are lost. This reads all older footers,
+    /// and all older objects that may have transactions.
+    ///
+    /// # Errors
+    /// If the bucket is unavailable or misconfigured.
+    pub async fn plan_patches(
+        &self,
+        wanted: Range<Offset>,
+        local: LocalStart,
+    ) -> Result<PatchPlan> {
+        let remote = self.state.topic_start()..local.offset;
+        let wanted = wanted.start..wanted.end.min(remote.end);
+        // The batch after the last offset shows where the loss ends.
+        let walked = remote.start..wanted.end.plus(1).min(remote.end);
+        let mut walk = DataRowWalk::new(self.prefix, &self.state.patched_rows(), walked);
+        let mut planner = PatchPlanner {
+            intact_end: remote.start,
+            remote,
+            wanted,
+            open: BTreeMap::new(),
+            pending: None,
+            plan: PatchPlan::default(),
+        };
+
+        while planner.plan.refusal.is_none()
+            && let Some(step) = walk.next_recovering(self.bucket, self.listing).await?
+        {
+            match step {
+                WalkStep::Data(row) => {
+                    self.plan_row(&row, &mut planner).await?;
+                    (self.on_progress)(row.end);
+                }
+                WalkStep::Lost { offsets, error } => {
+                    let unproven = self.listing.keys().filter(|name| {
+                        name.kind == ObjectKind::Data && offsets.contains(&name.next.plus(-1))
+                    });
+                    planner.plan.unproven.extend(unproven);
+                    planner.lose(&LostRange { offsets, error });
+                }
+            }
+        }
+        planner.patch_pending_loss(local.batch_start);
+        Ok(planner.plan)
+    }
+
+    /// Passes the batches and the losses of one object to the planner.
+    async fn plan_row(&self, row: &ObjectRow, planner: &mut PatchPlanner) -> Result<()> {
+        let is_near = row.end >= planner.wanted.start;
+        let error = match read_footer(self.bucket, self.prefix, row.name).await {
+            Ok(footer) if is_near || footer.may_have_transactions => {
+                let visit = |block: std::result::Result<Bytes, _>| match block {
+                    Ok(batches) => planner.observe_block(&batches, row, &footer),
+                    Err(lost) => planner.lose(&lost),
+                };
+                return footer.read_blocks(self.bucket, row, visit).await;
+            }
+            Ok(_) => return Ok(()),
+            Err(error) if error.is_object_lost() => error,
+            Err(error) => return Err(error),
+        };
+
+        let mut offsets = row.start..row.end;
+        let is_wanted = row.within(planner.wanted.clone()).is_some();
+        if is_wanted && error.kind == ErrorKind::Corrupt {
+            let batches = self.read_without_footer(row).await?;
+            offsets.start = planner.save_batches(&batches, row, &self.prefix.key(row.name))?;
+        }
+        planner.lose(&LostRange { offsets, error });
+        Ok(())
+    }
+
+    /// Downloads an object whose footer is corrupt. Returns no bytes if it is another object.
+    async fn read_without_footer(&self, row: &ObjectRow) -> Result<Bytes> {
+        // The further mebibyte is for the footer.
+        let range = ByteRange::Positions(0..row.bytes + (1 << 20));
+        match self.bucket.get(&self.prefix.key(row.name), range).await {
+            Ok(part) if part.bytes.len() as u64 != part.object_bytes => Ok(Bytes::new()),
+            Ok(part) if has_intact_footer(&part.bytes) => Ok(Bytes::new()),
+            Ok(part) => Ok(part.bytes),
+            Err(error) if error.is_object_lost() => Ok(Bytes::new()),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+impl PatchPlanner {
+    /// Follows the transactions through an intact block.
+    fn observe_block(&mut self, batches: &[u8], row: &ObjectRow, footer: &DataFooter) {
+        for (header, batch) in iter_batches(batches).flatten() {
+            if header.next_offset() <= row.start || header.base_offset >= row.end {
+                continue;
+            }
+            self.observe_batch(&header, batch);
+
+            if let Some(open) = self.open.get_mut(&header.producer_id) {
+                let offsets = header.base_offset..header.next_offset();
+                let mut aborted = footer.aborted.iter();
+                let is_aborted = aborted
+                    .any(|span| span.producer == header.producer_id && span.overlaps(&offsets));
+                open.is_committed = Some(!is_aborted);
+            }
+        }
+    }
+
+    /// Opens or ends a transaction. Returns its offsets if this batch aborts it.
+    fn observe_batch(&mut self, header: &BatchHeader, batch: &[u8]) -> Option<AbortedSpan> {
+        self.patch_pending_loss(header.base_offset);
+        self.intact_end = header.next_offset();
+
+        let producer = header.producer_id;
+        if header.attributes.is_control() {
+            let marker = EndMarker::parse(header, batch).ok()??;
+            let open = self.open.remove(&producer)?;
+            return (!marker.committed).then_some(open.span(producer, header.base_offset));
+        }
+
+        if header.attributes.is_transactional() {
+            self.open.entry(producer).or_insert(OpenTransaction {
+                epoch: header.producer_epoch,
+                first_offset: header.base_offset,
+                timestamp: header.max_timestamp,
+                is_committed: None,
+            });
+        }
+        None
+    }
+
+    /// Adds a patch with the leading intact batches of an object. Returns the offset after them.
+    fn save_batches(&mut self, object: &Bytes, row: &ObjectRow, key: &str) -> Result<Offset> {
+        let is_intact = |(header, batch): &(BatchHeader, &[u8])| {
+            header.next_offset() <= row.name.next && verify_batch(batch).is_ok()
+        };
+        let mut builder = DataObjectBuilder::for_patch(row.start);
+        let mut aborted = Vec::new();
+        for (header, batch) in iter_batches(object).flatten().take_while(is_intact) {
+            if header.next_offset() > row.start && header.base_offset < row.end {
+                builder.push(object.slice_ref(batch)).map_err(|_| {
+                    let message =
+                        format!("the batches of object {key} are out of order: delete it");
+                    Error::new(ErrorKind::Corrupt, message)
+                })?;
+                aborted.extend(self.observe_batch(&header, batch));
+            }
+        }
+        if builder.is_empty() {
+            return Ok(row.start);
+        }
+
+        let end = builder.end().min(row.end);
+        let count = end.0.abs_diff(row.start.0);
+        for (producer, open) in &self.open {
+            if open.is_committed == Some(false) {
+                aborted.push(open.span(*producer, builder.end()));
+            }
+        }
+        if self.open.values().any(|open| open.is_committed.is_none()) {
+            self.refuse(format!(
+                "object {key} still has {count} intact offsets, but only its corrupt footer had the \
+                 outcome of a transaction among them. To give these up too, delete that object, and \
+                 repeat the command"
+            ));
+        }
+        let saved_bytes: u64 = self
+            .plan
+            .patches
+            .iter()
+            .map(|(patch, _)| patch.bytes())
+            .sum();
+        if saved_bytes > SAVED_BYTES_MAX {
+            let last = row.start.plus(-1);
+            self.refuse(format!(
+                "too many objects are corrupt for one run: first give up the offsets up to {last}"
+            ));
+        }
+
+        self.plan.saved_offset_count += count;
+        self.plan.patches.push((builder, aborted));
+        Ok(end)
+    }
+
+    /// Adds lost offsets to the pending loss.
+    fn lose(&mut self, lost: &LostRange) {
+        let Some(lost) = lost.within(&self.remote) else {
+            return;
+        };
+        if lost.offsets.start >= self.wanted.end {
+            return;
+        }
+        if lost.offsets.end > self.wanted.end {
+            return self.refuse(format!("the loss at offset {} reaches further: give up all of it, as 'corelog tier verify' shows it", lost.offsets.start));
+        }
+        if lost.offsets.start < self.wanted.start {
+            return self.refuse(format!(
+                "an earlier loss begins at offset {}, so the open transactions are unknown ({}). Put \
+                 that object back, or give up the offsets from there on",
+                lost.offsets.start, lost.error
+            ));
+        }
+
+        // No batch lies between the two, because it would have ended the pending loss.
+        let end = lost.offsets.end;
+        self.pending.get_or_insert(lost).offsets.end = end;
+    }
+
+    /// Adds the patch with the markers and the filler of the pending loss, if there is one.
+    fn patch_pending_loss(&mut self, next_batch_start: Offset) {
+        let Some(mut lost) = self.pending.take() else {
+            return;
+        };
+
+        // A row may begin or end inside a batch, which its intact neighbour has whole.
+        let patched = lost.offsets.clone();
+        let start = self.intact_end.clamp(patched.start, patched.end);
+        let end = next_batch_start.clamp(start, patched.end);
+        if start.plus(self.open.len() as i64) > end {
+            return self.refuse(format!(
+                "{} transactions are open at offset {start}, and the loss has too few offsets for \
+                 their markers. Put the object back, or wait until retention has passed it",
+                self.open.len()
+            ));
+        }
+
+        let mut builder = DataObjectBuilder::for_patch(patched.start);
+        builder.skip_to(start);
+        let mut aborted = Vec::new();
+        for (producer, open) in std::mem::take(&mut self.open) {
+            let committed = open.is_committed == Some(true);
+            if !committed {
+                aborted.push(open.span(producer, builder.end()));
+            }
+            let marker = EndMarker {
+                committed,
+                coordinator_epoch: 0,
+            };
+            let mut batch = marker.to_batch(producer, open.epoch, open.timestamp);
+            stamp(&mut batch, builder.end(), LeaderEpoch::UNKNOWN);
+            builder
+                .push(batch.freeze())
+                .expect("the marker continues the patch");
+            self.plan.marker_count += 1;
+        }
+
+        while builder.end() < end {
+            let count = (end.0 - builder.end().0).min(FILLER_OFFSETS_MAX);
+            let filler = loss_filler(builder.end(), count as u32);
+            builder
+                .push(filler)
+                .expect("the filler continues the patch");
+        }
+        builder.skip_to(patched.end);
+        self.plan.patches.push((builder, aborted));
+
+        lost.offsets = start..end;
+        if start < end {
+            self.plan.given_up.push(lost);
+        }
+    }
+
+    fn refuse(&mut self, reason: String) {
+        self.plan.refusal.get_or_insert(reason);
+    }
+}
+
+impl OpenTransaction {
+    fn span(&self, producer: ProducerId, marker_offset: Offset) -> AbortedSpan {
+        AbortedSpan {
+            producer,
+            first_offset: self.first_offset,
+            marker_offset,
+        }
+    }
+}
+
+/// Builds the batch that stands for `count` given-up offsets from `base` on.
+pub fn loss_filler(base: Offset, count: u32) -> Bytes {
+    let mut filler = filler_batch(base, count);
+    let producer = BatchProducer {
+        base_sequence: LOSS_SEQUENCE,
+        ..BatchProducer::NONE
+    };
+    stamp_producer(&mut filler, producer);
+    filler.freeze()
+}
