@@ -299,8 +299,10 @@ impl PatchPlanner {
         if start.plus(self.open.len() as i64) > end {
             return self.refuse(format!(
                 "{} transactions are open at offset {start}, and the loss has too few offsets for \
-                 their markers. Put the object back, or wait until retention has passed it",
-                self.open.len()
+                 their markers. Put the object back, or run 'corelog topic trim' with -o {end}, \
+                 which also deletes the {} older offsets",
+                self.open.len(),
+                start.0 - self.remote.start.0
             ));
         }
 

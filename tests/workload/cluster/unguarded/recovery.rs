@@ -115,14 +115,16 @@ impl HealthAdvice {
         node_id.is_some()
     }
 
-    /// Runs only the suggested trims of `topic`. Returns whether there were any.
+    /// Runs only the suggested commands that give up records of `topic`. Returns whether there were
+    /// any.
     pub(super) async fn run_suggested_trims(
         mut self,
         scenario: &UnguardedScenario,
         topic: WorkloadTopic,
     ) -> bool {
-        let prefix = format!("corelog topic trim {} ", topic.name());
-        let is_trim = |command: &String| command.starts_with(&prefix);
+        let prefixes =
+            ["topic trim", "tier give-up"].map(|verb| format!("corelog {verb} {} ", topic.name()));
+        let is_trim = |command: &String| prefixes.iter().any(|prefix| command.starts_with(prefix));
         self.problems
             .retain(|finding| finding.command.as_ref().is_some_and(is_trim));
         self.run_commands_of_problems(scenario).await;
@@ -179,6 +181,26 @@ impl HealthAdvice {
                 ["topic", "trim", topic, "-p", "0", "-o", before] => {
                     let before = Offset(before.parse().expect("an offset"));
                     retention::trim_before(scenario, WorkloadTopic::from_name(topic), before).await;
+                }
+                [
+                    "tier",
+                    "give-up",
+                    topic,
+                    "-p",
+                    "0",
+                    "--first",
+                    first,
+                    "--last",
+                    last,
+                ] => {
+                    let [first, last] =
+                        [first, last].map(|text| Offset(text.parse().expect("an offset")));
+                    tiering::give_up(
+                        scenario,
+                        WorkloadTopic::from_name(topic),
+                        first..last.plus(1),
+                    )
+                    .await;
                 }
                 ["tier", "claim"] => tiering::claim_prefix(scenario).await,
                 _ => panic!("health names a command that the operator doesn't know: {command}"),

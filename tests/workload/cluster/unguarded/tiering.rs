@@ -2,9 +2,10 @@
 //! them.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
-use corelog_base::{Offset, TopicId};
+use corelog_base::{Offset, PartitionIndex, TopicId};
 use corelog_rt::Shared;
 use corelog_simkafka::{BucketFaults, BucketOperation, NewTopic, OperatorCommand, SimBucket};
 use corelog_tier::{TierOptions, topic_directory};
@@ -161,7 +162,8 @@ impl TieringWorkload {
             return;
         };
         let content = self.bucket.object(&key).expect("the key was just listed");
-        let records = marks::find_in_object(&self.bucket, &key, &content);
+        // An index object has no records, and its loss must cost none.
+        let records = marks::find_in_bytes(&content);
         scenario.ledger.with(|ledger| {
             ledger.partition_mut(topic).has_lost_object = true;
             for id in records {
@@ -247,6 +249,47 @@ pub(super) fn configure_new_topic(
 pub(super) async fn enable_uploads(scenario: &UnguardedScenario, topic: WorkloadTopic) -> bool {
     let configs = enabling_configs(scenario, topic);
     operator::run_command(scenario, OperatorCommand::AlterTopic(topic.name(), configs)).await
+}
+
+/// Runs `tier give-up`, and follows the advice of a refusal.
+pub(super) async fn give_up(
+    scenario: &UnguardedScenario,
+    topic: WorkloadTopic,
+    offsets: Range<Offset>,
+) {
+    let Some(node) = scenario.random_serving_node() else {
+        return;
+    };
+    let run = async |offsets: Range<Offset>| {
+        let partition = TopicPartition::new(topic.name(), PartitionIndex(0));
+        let kind = TierCheckKind::GiveUp {
+            offsets: offsets.clone(),
+            is_preview: false,
+        };
+        let outcome = operator::terminal(scenario, &node)
+            .execute(async move |client| client.check_tier(&partition, &kind, |_| {}).await)
+            .await;
+        scenario.log_step(format!("give up {offsets:?} of {topic:?}: {outcome:?}"));
+        outcome.err().unwrap_or_default()
+    };
+
+    let mut refusal = run(offsets.clone()).await;
+    if refusal.contains("an earlier loss") || refusal.contains("reaches further") {
+        refusal = run(Offset(0)..Offset(i64::MAX)).await;
+    }
+
+    if refusal.contains("topic trim") {
+        super::retention::trim_before(scenario, topic, offsets.end).await;
+    } else if refusal.contains("delete that object") {
+        let bucket = &scenario
+            .tiering
+            .as_ref()
+            .expect("the seed has a bucket")
+            .bucket;
+        for key in bucket.keys("").iter().filter(|key| refusal.contains(*key)) {
+            bucket.lose(key);
+        }
+    }
 }
 
 /// Runs `tier claim` on a random node.

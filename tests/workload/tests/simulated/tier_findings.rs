@@ -140,8 +140,11 @@ fn a_lost_object_is_a_problem_until_it_is_back_or_trimmed() {
             // Nobody reads the topic, so the daily audit must find the loss.
             cluster.sleep_ms(100_000).await;
             let finding = wait_for_finding(cluster, "tier_object_lost", "offsets 0 to").await;
-            let trim = format!("corelog topic trim orders -p 0 -o {}", row.end);
-            assert_eq!(finding.command, Some(trim));
+            let give_up = format!(
+                "corelog tier give-up orders -p 0 --first 0 --last {}",
+                row.end.plus(-1)
+            );
+            assert_eq!(finding.command, Some(give_up));
             assert!(!is_healthy(cluster).await);
             if is_put_back {
                 cluster.bucket.store(&key, content);

@@ -110,28 +110,39 @@ fn check_lost_objects_return(steps: [(usize, Option<usize>); 3]) {
     run_tiered(3, TieredOptions::new(1), async move |cluster| {
         let topic = cluster.create_topic("orders", &[]).await;
         topic.produce_until_dropped(topic.produce(40).await).await;
-        let trim_command = async || {
+        let advised_command = async || {
             let findings = cluster.call(0, async |broker| broker.cluster_findings().await);
             let findings = findings.await.unwrap().into_iter();
             findings
                 .filter_map(|finding| finding.command)
-                .find(|command| command.contains("topic trim"))
+                .find(|command| command.contains("tier give-up"))
         };
-        assert_eq!(trim_command().await, None);
+        assert_eq!(advised_command().await, None);
         let rows = topic.state().unwrap().rows()[..3].to_vec();
         let keys = Vec::from_iter(rows.iter().map(|row| topic.prefix().key(row.name)));
         let contents = Vec::from_iter(keys.iter().map(|key| cluster.bucket.lose(key)));
         wait_a_day(cluster).await;
-        let command = trim_command().await.expect("health reports the loss");
-        assert!(command.contains(&format!(" {}", rows[2].end)), "{command}");
+        let command = advised_command().await.expect("health reports the loss");
+        assert!(
+            command.contains(&format!(" {}", rows[2].end.plus(-1))),
+            "{command}"
+        );
 
-        for (index, last_trimmed) in steps {
+        for (index, last_lost) in steps {
             cluster.bucket.store(&keys[index], contents[index].clone());
             let interval = cluster.options.tier.owner_interval();
             cluster.rt.sleep(2 * interval).await;
-            let end = last_trimmed.map(|last| rows[last].end);
-            let expected = end.map(|end| format!("corelog topic trim orders -p 0 -o {end}"));
-            assert_eq!(trim_command().await, expected);
+            let first = keys
+                .iter()
+                .position(|key| cluster.bucket.object(key).is_none());
+            let expected = first.zip(last_lost).map(|(first, last)| {
+                format!(
+                    "corelog tier give-up orders -p 0 --first {} --last {}",
+                    rows[first].start,
+                    rows[last].end.plus(-1)
+                )
+            });
+            assert_eq!(advised_command().await, expected);
         }
     });
 }
