@@ -123,7 +123,6 @@ fn a_footer_with_findings_has_its_golden_bytes() {
     };
     footer.state.record_findings(vec![lost], 77);
 
-    println!("checked-footer {}", corelog_fuzz::hex(&footer.encode()));
     let bytes = golden("checked-footer").bytes;
     assert_eq!(footer.encode(), bytes);
     assert_eq!(

@@ -2,6 +2,7 @@
 
 use corelog_faults::BucketServer;
 
+use super::formation::Node;
 use super::*;
 
 const BATCH_COUNT: usize = 6;

@@ -6,6 +6,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use corelog_base::{Offset, PartitionIndex, TopicId};
+use corelog_client::{TierCheckKind, TopicPartition};
 use corelog_rt::Shared;
 use corelog_simkafka::{BucketFaults, BucketOperation, NewTopic, OperatorCommand, SimBucket};
 use corelog_tier::{TierOptions, topic_directory};

@@ -105,7 +105,7 @@ fn a_foreign_token_that_appears_during_the_listing_stops_the_deletion() {
 }
 
 /// Loses the three oldest objects, and puts them back. Each step has the object that returns, and
-/// the last one that health then advises to trim.
+/// the last one that health then advises to give up.
 fn check_lost_objects_return(steps: [(usize, Option<usize>); 3]) {
     run_tiered(3, TieredOptions::new(1), async move |cluster| {
         let topic = cluster.create_topic("orders", &[]).await;
