@@ -75,6 +75,7 @@ impl RestoreArgs {
                     .map_err(|reason| CommandError::usage(format!("--credentials: {reason}")))?,
             ),
             ca_file: self.ca_file.clone(),
+            ..S3Settings::default()
         });
         print_conversion_notes(&self.configs);
         let destination = self.common.connect().await?;

@@ -1,13 +1,14 @@
 //! The four operations on a bucket, as calls of `object_store`.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use corelog_base::{BucketAddressing, BucketLocation, TimestampMs};
 use corelog_tier::{
     ByteRange, Error, ErrorKind, ListDepth, ListPage, ListRequest, ListedObject, ObjectPart, Result,
 };
+use hyper::HeaderMap;
 use object_store::aws::{AmazonS3, AmazonS3Builder, AwsCredential};
 use object_store::list::{PaginatedListOptions, PaginatedListStore};
 use object_store::path::Path;
@@ -22,6 +23,7 @@ use crate::dialer::{AddressPolicy, Dialer};
 use crate::failure::HttpFailure;
 use crate::settings::S3Settings;
 use crate::transport::HttpTransport;
+use crate::upload_window::UploadWindow;
 
 /// The media type of all objects. Given none or `application/octet-stream`, SeaweedFS compresses
 /// them, and inflates whole chunks for each range that is read.
@@ -29,12 +31,16 @@ const CONTENT_TYPE: &str = "application/vnd.corelog.tier";
 /// The bytes that one request reads of an object that is compared with its upload. No memory budget
 /// counts them, so they are few.
 const COMPARED_BYTES_MAX: usize = 1 << 20;
+/// The deadline of a request that keeps making progress. A stalled one fails much earlier.
+const REQUEST_TIME_MAX: Duration = Duration::from_secs(600);
 
 /// The connections and credentials that all requests of a process share.
 pub(crate) struct S3Client {
     transport: HttpTransport,
     credentials: Credentials,
     checksum_refusal: ChecksumRefusal,
+    encryption_headers: HeaderMap,
+    upload_window: Arc<UploadWindow>,
 }
 
 impl S3Client {
@@ -45,20 +51,57 @@ impl S3Client {
             transport: HttpTransport::new(dialer),
             credentials: Credentials::new(settings, variables),
             checksum_refusal: ChecksumRefusal::default(),
+            encryption_headers: settings.encryption.headers(),
+            upload_window: Arc::default(),
         }
     }
 
-    /// Prepares one operation on `location`, with the current keys.
-    pub(crate) async fn session(
+    /// Runs an operation that uploads `upload_bytes`. If it is refused, and the source of the keys
+    /// has other ones by then, runs it once more.
+    pub(crate) async fn run<T, F: Future<Output = Result<T>>>(
         self: Arc<Self>,
         location: Arc<BucketLocation>,
+        upload_bytes: usize,
+        operation: impl FnOnce(SignedSession) -> F + Clone,
+    ) -> Result<T> {
+        // The deadline excludes this wait. Otherwise a long queue would leave no upload its time.
+        let turn = self.upload_window.admit(upload_bytes).await;
+        let transport = self.transport.with_upload_turn(turn);
+
+        let attempts = async {
+            let keys = self.credentials.keys(&location.region).await?;
+            let session = self.session(&transport, &location, &keys)?;
+            let refusal = match operation.clone()(session).await {
+                Err(error) if error.kind == ErrorKind::Misconfigured => error,
+                result => return result,
+            };
+
+            let new_keys = self.credentials.keys(&location.region).await?;
+            if new_keys == keys {
+                return Err(refusal);
+            }
+            operation(self.session(&transport, &location, &new_keys)?).await
+        };
+        let finished = tokio::time::timeout(REQUEST_TIME_MAX, attempts).await;
+        finished.unwrap_or_else(|_| {
+            let message =
+                format!("the bucket is too slow: a request took more than {REQUEST_TIME_MAX:?}");
+            Err(Error::new(ErrorKind::Unavailable, message))
+        })
+    }
+
+    /// Prepares one attempt of an operation.
+    fn session(
+        self: &Arc<Self>,
+        transport: &HttpTransport,
+        location: &Arc<BucketLocation>,
+        keys: &Arc<AwsCredential>,
     ) -> Result<SignedSession> {
-        let keys = self.credentials.keys(&location.region).await?;
-        let endpoint = endpoint_url(&location);
-        let mut builder = self
-            .transport
+        let endpoint = endpoint_url(location);
+        let mut builder = transport
             .store_builder()
-            .with_bucket_name(&location.bucket)
+            // A signature covers the escaped path, and the library escapes only the key.
+            .with_bucket_name(location.bucket.replace(':', "%3A"))
             .with_region(&location.region)
             .with_endpoint(&endpoint)
             .with_virtual_hosted_style_request(location.addressing == BucketAddressing::Virtual)
@@ -72,12 +115,12 @@ impl S3Client {
         let store = builder
             .clone()
             .build()
-            .map_err(|error| invalid_location(&location, &error))?;
+            .map_err(|error| invalid_location(location, &error))?;
         Ok(SignedSession {
-            client: self,
-            location,
+            client: Arc::clone(self),
+            location: Arc::clone(location),
             endpoint,
-            keys,
+            keys: Arc::clone(keys),
             builder,
             store,
         })
@@ -115,9 +158,7 @@ impl SignedSession {
             });
         }
 
-        let options = ClientOptions::new().with_default_headers(checksum_header(&parts).await);
-        let store = self.builder.clone().with_client_options(options).build();
-        let store = store.map_err(|error| invalid_location(&self.location, &error))?;
+        let store = self.store_for_upload(checksum_header(&parts).await)?;
         let Err(error) = put_object(&store, &path, &parts).await else {
             return Ok(());
         };
@@ -169,6 +210,11 @@ impl SignedSession {
             Some(failure) if failure.is_no_such_key() => {
                 Err(self.confirm_missing(key, &path).await)
             }
+            Some(failure) if failure.is_access_denied() => {
+                self.confirm_denied_as_missing(S3Action::Get, &path, &error)
+                    .await?;
+                Err(self.missing_error(key))
+            }
             Some(HttpFailure::RangeNotServed) => match self.store.head(&path).await {
                 Ok(object) if object.e_tag.is_some() && object.size <= start => Ok(ObjectPart {
                     bytes: Bytes::new(),
@@ -190,7 +236,7 @@ impl SignedSession {
         };
         let page = self.store.list_paginated(Some(&directory), options).await;
         let page = page.map_err(|error| self.handle_error(S3Action::List, &error))?;
-        // This also drops the empty object with which a web console marks the directory itself.
+
         let relative = |path: &Path| {
             let name = path.as_ref().strip_prefix(&directory)?;
             Some(format!("{}{name}", request.directory))
@@ -211,17 +257,33 @@ impl SignedSession {
     }
 
     pub(crate) async fn delete(&self, key: &str) -> Result<()> {
-        match self.store.delete(&self.path(key)?).await {
-            Err(error) if !HttpFailure::find(&error).is_some_and(HttpFailure::is_no_such_key) => {
-                Err(self.handle_error(S3Action::Delete, &error))
+        let path = self.path(key)?;
+        let Err(error) = self.store.delete(&path).await else {
+            return Ok(());
+        };
+
+        match HttpFailure::find(&error) {
+            Some(failure) if failure.is_no_such_key() => Ok(()),
+            Some(failure) if failure.is_access_denied() => {
+                self.confirm_denied_as_missing(S3Action::Delete, &path, &error)
+                    .await
             }
-            _ => Ok(()),
+            _ => Err(self.handle_error(S3Action::Delete, &error)),
         }
+    }
+
+    /// Returns a store whose requests have `headers`, and those for encryption.
+    fn store_for_upload(&self, mut headers: HeaderMap) -> Result<AmazonS3> {
+        headers.extend(self.client.encryption_headers.clone());
+        let options = ClientOptions::new().with_default_headers(headers);
+        let store = self.builder.clone().with_client_options(options).build();
+        store.map_err(|error| invalid_location(&self.location, &error))
     }
 
     /// Uploads an object without a checksum, reads it back, and fails unless all bytes are equal.
     async fn put_and_compare(&self, path: &Path, parts: &[Bytes]) -> Result<()> {
-        if let Err(error) = put_object(&self.store, path, parts).await {
+        let store = self.store_for_upload(HeaderMap::new())?;
+        if let Err(error) = put_object(&store, path, parts).await {
             return Err(self.explain_failed_put(path, &error).await);
         }
 
@@ -253,8 +315,7 @@ impl SignedSession {
         // read, and some deny access to a bucket that doesn't exist. A listing shows the reason.
         let is_unexplained = match HttpFailure::find(error) {
             Some(HttpFailure::Interrupted(_)) => true,
-            Some(HttpFailure::Status(response)) => response.code == "AccessDenied",
-            _ => false,
+            failure => failure.is_some_and(HttpFailure::is_access_denied),
         };
         if is_unexplained
             && let Err(reason) = self.is_listed(path).await
@@ -270,7 +331,11 @@ impl SignedSession {
             range: Some(range),
             ..GetOptions::default()
         };
-        let response = self.store.get_opts(path, options).await?;
+        let response = match self.store.get_opts(path, options).await {
+            Ok(response) => response,
+            Err(error) => return self.accept_whole_object(path, error).await,
+        };
+
         let object_bytes = response.meta.size;
         // The body is in memory, so only its length can be wrong. Without a Content-Length, a
         // broken connection looks like its end.
@@ -287,15 +352,51 @@ impl SignedSession {
         })
     }
 
+    /// Returns the body with which status 200 has answered a range, if a listing confirms its size.
+    /// A web page would otherwise count as a corrupt object. Passes on any other `error`.
+    async fn accept_whole_object(
+        &self,
+        path: &Path,
+        error: object_store::Error,
+    ) -> object_store::Result<ObjectPart> {
+        if let Some(HttpFailure::WholeBody(bytes)) = HttpFailure::find(&error)
+            && let Some(object_bytes) = self.listed_bytes(path).await?
+            && object_bytes == bytes.len() as u64
+        {
+            return Ok(ObjectPart {
+                bytes: bytes.clone(),
+                object_bytes,
+            });
+        }
+        Err(error)
+    }
+
+    /// Succeeds if a listing lacks the object to which access was denied. Stores answer so for a
+    /// missing object if the permission to list is limited to a prefix.
+    async fn confirm_denied_as_missing(
+        &self,
+        action: S3Action,
+        path: &Path,
+        denial: &object_store::Error,
+    ) -> Result<()> {
+        match self.is_listed(path).await {
+            Ok(false) => Ok(()),
+            Err(error) if error.kind == ErrorKind::Unavailable => Err(error),
+            _ => Err(self.handle_error(action, denial)),
+        }
+    }
+
+    fn missing_error(&self, key: &str) -> Error {
+        let message = format!("the object {}/{key} is missing", self.location);
+        Error::new(ErrorKind::Missing, message)
+    }
+
     /// Returns the error for a read that was answered with `NoSuchKey`. Callers treat a missing
     /// object as lost records, so a listing must confirm that the bucket exists and lacks the key.
     async fn confirm_missing(&self, key: &str, path: &Path) -> Error {
         let location = &self.location;
         match self.is_listed(path).await {
-            Ok(false) => Error::new(
-                ErrorKind::Missing,
-                format!("the object {location}/{key} is missing"),
-            ),
+            Ok(false) => self.missing_error(key),
             Ok(true) => Error::new(
                 ErrorKind::Unavailable,
                 format!(
@@ -308,6 +409,14 @@ impl SignedSession {
     }
 
     async fn is_listed(&self, path: &Path) -> Result<bool> {
+        match self.listed_bytes(path).await {
+            Ok(bytes) => Ok(bytes.is_some()),
+            Err(error) => Err(self.handle_error(S3Action::List, &error)),
+        }
+    }
+
+    /// Returns the size that a listing shows for an object, or `None` if it lacks the object.
+    async fn listed_bytes(&self, path: &Path) -> object_store::Result<Option<u64>> {
         let options = PaginatedListOptions {
             max_keys: Some(1),
             ..PaginatedListOptions::default()
@@ -315,13 +424,12 @@ impl SignedSession {
         let page = self
             .store
             .list_paginated(Some(path.as_ref()), options)
-            .await;
-        let page = page.map_err(|error| self.handle_error(S3Action::List, &error))?;
-        Ok(page
-            .result
-            .objects
-            .iter()
-            .any(|object| object.location == *path))
+            .await?;
+
+        let mut objects = page.result.objects.into_iter();
+        Ok(objects
+            .find(|object| object.location == *path)
+            .map(|object| object.size))
     }
 
     /// Returns `key` with the location's prefix.
@@ -387,10 +495,12 @@ fn invalid_location(location: &BucketLocation, error: &dyn std::error::Error) ->
 fn endpoint_url(location: &BucketLocation) -> String {
     let amazon = || amazon_url("s3", &location.region);
     let url = location.endpoint.clone().unwrap_or_else(amazon);
-    match location.addressing {
+    let url = match location.addressing {
         BucketAddressing::Path => url,
         BucketAddressing::Virtual => url.replacen("://", &format!("://{}.", location.bucket), 1),
-    }
+    };
+    // The library signs the host name in lower case, and hyper sends it as it is.
+    url.to_ascii_lowercase()
 }
 
 #[cfg(test)]
@@ -402,6 +512,7 @@ mod tests {
         use BucketAddressing::{Path, Virtual};
         for (endpoint, region, addressing, expected) in [
             (Some("http://a.test:9"), "r", Path, "http://a.test:9"),
+            (Some("http://A.Test"), "r", Path, "http://a.test"),
             (Some("https://a.test"), "r", Virtual, "https://b.a.test"),
             (
                 None,

@@ -4,7 +4,6 @@ use std::io;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
-use std::time::Duration;
 
 use bytes::Bytes;
 use corelog_base::BucketLocation;
@@ -23,8 +22,6 @@ use crate::settings::S3Settings;
 const WORKER_THREADS: usize = 2;
 /// The most additional threads, which resolve host names and end when they are idle.
 const RESOLVER_THREADS_MAX: usize = 4;
-/// The deadline of a request that keeps making progress. A stalled one fails much earlier.
-const REQUEST_TIME_MAX: Duration = Duration::from_secs(600);
 
 /// A function that runs a job on the thread whose priority and CPUs the client's threads inherit.
 pub type ThreadLauncher =
@@ -90,6 +87,16 @@ impl BucketConnector for S3Connector {
         Rc::new(S3Bucket {
             connector: self.clone(),
             location: Arc::new(location.clone()),
+            own_client: None,
+        })
+    }
+
+    fn open_isolated(&self, location: &BucketLocation) -> Rc<dyn Bucket> {
+        let client = S3Client::new(&self.settings, AwsVariables::from_process());
+        Rc::new(S3Bucket {
+            connector: self.clone(),
+            location: Arc::new(location.clone()),
+            own_client: Some(Arc::new(client)),
         })
     }
 }
@@ -135,20 +142,24 @@ impl Drop for ClientThreads {
 struct S3Bucket {
     connector: S3Connector,
     location: Arc<BucketLocation>,
+    /// The client of an isolated handle. Other handles share that of the connector.
+    own_client: Option<Arc<S3Client>>,
 }
 
 impl S3Bucket {
     /// Runs `request` on the client's threads.
     fn spawn<T, F>(
         &self,
-        request: impl FnOnce(SignedSession) -> F + Send + 'static,
+        upload_bytes: usize,
+        request: impl FnOnce(SignedSession) -> F + Clone + Send + 'static,
     ) -> BucketFuture<T>
     where
         T: Send + 'static,
-        F: Future<Output = Result<T>> + Send,
+        F: Future<Output = Result<T>> + Send + 'static,
     {
         let connector = self.connector.clone();
         let location = Arc::clone(&self.location);
+        let own_client = self.own_client.clone();
         let unavailable = |message: &str| Error::new(ErrorKind::Unavailable, message);
         Box::pin(async move {
             let (threads, client) = connector.started().await.map_err(|error| {
@@ -156,19 +167,13 @@ impl S3Bucket {
                     "cannot start the threads of the S3 client: {error}"
                 ))
             })?;
-            let client = Arc::clone(client);
-            let work = async move { request(client.session(location).await?).await };
+            let client = own_client.unwrap_or_else(|| Arc::clone(client));
+
             // Unlike a plain handle, the set cancels its task when it is dropped.
             let mut task = JoinSet::new();
-            task.spawn_on(
-                async { tokio::time::timeout(REQUEST_TIME_MAX, work).await },
-                threads,
-            );
+            task.spawn_on(client.run(location, upload_bytes, request), threads);
             match task.join_next().await {
-                Some(Ok(Ok(result))) => result,
-                Some(Ok(Err(_))) => Err(unavailable(&format!(
-                    "the bucket is too slow: a request took more than {REQUEST_TIME_MAX:?}"
-                ))),
+                Some(Ok(result)) => result,
                 Some(Err(_)) | None => Err(unavailable("the S3 client has stopped")),
             }
         })
@@ -178,21 +183,25 @@ impl S3Bucket {
 impl Bucket for S3Bucket {
     fn put(&self, key: &str, parts: Vec<Bytes>) -> BucketFuture<()> {
         let key = key.to_owned();
-        self.spawn(|session| async move { session.put(&key, parts).await })
+        let bytes = parts.iter().map(Bytes::len).sum();
+        self.spawn(
+            bytes,
+            |session| async move { session.put(&key, parts).await },
+        )
     }
 
     fn get(&self, key: &str, range: ByteRange) -> BucketFuture<ObjectPart> {
         let key = key.to_owned();
-        self.spawn(|session| async move { session.get(&key, range).await })
+        self.spawn(0, |session| async move { session.get(&key, range).await })
     }
 
     fn list(&self, request: ListRequest) -> BucketFuture<ListPage> {
-        self.spawn(|session| async move { session.list(request).await })
+        self.spawn(0, |session| async move { session.list(request).await })
     }
 
     fn delete(&self, key: &str) -> BucketFuture<()> {
         let key = key.to_owned();
-        self.spawn(|session| async move { session.delete(&key).await })
+        self.spawn(0, |session| async move { session.delete(&key).await })
     }
 }
 

@@ -1,3 +1,5 @@
+use std::time::Duration;
+
 use corelog_base::BucketAddressing;
 use corelog_tier::ErrorKind::{Misconfigured, Missing, Unavailable};
 use corelog_tier::ListDepth;
@@ -7,6 +9,7 @@ use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpSocket};
 
 use super::*;
+use crate::ServerSideEncryption;
 use crate::mock_server::{MockServer, assert_contains};
 use crate::settings::CredentialSource;
 
@@ -17,6 +20,14 @@ const ETAG: &str = "etag: \"1\"";
 
 /// Opens `s3://b/p`. The directory has the file `keys`, and is the place of `ca.pem`.
 fn open(endpoint: &str) -> (Rc<dyn Bucket>, TempDir) {
+    open_with(endpoint, "b", ServerSideEncryption::default())
+}
+
+fn open_with(
+    endpoint: &str,
+    bucket: &str,
+    encryption: ServerSideEncryption,
+) -> (Rc<dyn Bucket>, TempDir) {
     let dir = TempDir::new().unwrap();
     let keys = dir.path().join("keys");
     std::fs::write(
@@ -27,9 +38,10 @@ fn open(endpoint: &str) -> (Rc<dyn Bucket>, TempDir) {
     let connector = S3Connector::new(S3Settings {
         credentials: Some(CredentialSource::File(keys)),
         ca_file: Some(dir.path().join("ca.pem")),
+        encryption,
     });
     let bucket = connector.open(&BucketLocation {
-        bucket: "b".into(),
+        bucket: bucket.into(),
         prefix: "p".into(),
         region: "north".into(),
         endpoint: Some(endpoint.into()),
@@ -154,6 +166,14 @@ async fn a_refusal_names_its_cause_and_no_secret() {
             "the region north",
         ),
         (404, "", Misconfigured, "check --endpoint"),
+        (413, "", Misconfigured, "limits the size"),
+        (400, "EntityTooLarge", Misconfigured, "limits the size"),
+        (
+            400,
+            "KMS.NotFoundException",
+            Misconfigured,
+            "tier.encryption",
+        ),
         (400, TOKEN, Misconfigured, "refuses s3:"),
         (
             503,
@@ -319,14 +339,25 @@ async fn a_part_is_short_only_if_its_object_is() {
 }
 
 #[tokio::test]
-async fn the_key_file_is_read_again_after_a_refusal() {
+async fn a_refused_request_is_repeated_if_the_key_file_has_changed() {
     let (server, bucket, dir) = start().await;
-    for (status, key_id) in [(204, KEY_ID), (403, KEY_ID), (204, "Credential=new/")] {
-        server.respond(status, &[], "");
-        assert_eq!(bucket.delete("k").await.is_ok(), status == 204);
-        assert_contains(&server.take_requests()[0], &[key_id]);
+    for _ in 0..2 {
+        server.respond(204, &[], "");
+        bucket.delete("k").await.unwrap();
+        assert_contains(&server.take_requests()[0], &[KEY_ID]);
         std::fs::write(dir.path().join("keys"), "access_key=new\nsecret_key=other").unwrap();
     }
+
+    server.refuse(400, "ExpiredToken", "");
+    server.respond(204, &[], "");
+    bucket.delete("k").await.unwrap();
+    let [refused, repeated] = &server.take_requests().try_into().unwrap();
+    assert_contains(refused, &[KEY_ID]);
+    assert_contains(repeated, &["Credential=new/"]);
+
+    server.refuse(400, "ExpiredToken", "");
+    assert_fails(bucket.delete("k").await, Misconfigured, "renew it");
+    assert_eq!(take_methods(&server), "DELETE");
 }
 
 #[tokio::test]
@@ -560,4 +591,106 @@ async fn an_object_is_compared_to_its_last_byte() {
         let uploaded = bucket.put("k", parts.clone()).await;
         assert_eq!(uploaded.is_ok(), is_intact, "{uploaded:?}");
     }
+}
+
+#[tokio::test]
+async fn a_denied_object_is_missing_if_a_listing_lacks_it() {
+    let (server, bucket, _dir) = start().await;
+    for (status, body, kind, expected) in [
+        (200, listing(&[], ""), Missing, "is missing"),
+        (200, listing(&["p/k"], ""), Misconfigured, "s3:GetObject"),
+        (403, String::new(), Misconfigured, "s3:GetObject"),
+        (503, String::new(), Unavailable, "s3:ListBucket"),
+    ] {
+        for _ in 0..2 {
+            server.refuse(403, "AccessDenied", "");
+            server.respond(status, &[], &body);
+        }
+
+        assert_fails(bucket.get("k", ByteRange::Suffix(1)).await, kind, expected);
+        assert_eq!(bucket.delete("k").await.is_ok(), kind == Missing);
+    }
+}
+
+#[tokio::test]
+async fn a_whole_object_may_answer_a_range_that_covers_it() {
+    let (server, bucket, _dir) = start().await;
+    for range in [ByteRange::Suffix(99), ByteRange::Positions(0..99)] {
+        server.respond(200, &[ETAG], "a");
+        server.respond(200, &[], &listing(&["p/k"], ""));
+        let part = bucket.get("k", range.clone()).await.unwrap();
+        assert_eq!((&part.bytes[..], part.object_bytes), (&b"a"[..], 1));
+
+        server.respond(200, &[ETAG], "<html>Back soon</html>");
+        server.respond(200, &[], &listing(&["p/k"], ""));
+        assert_fails(bucket.get("k", range).await, Misconfigured, "S3 server");
+    }
+}
+
+#[tokio::test]
+async fn a_listing_passes_over_keys_that_no_request_can_name() {
+    let (server, bucket, _dir) = start().await;
+    let keys = [
+        "/p/d/a",
+        "p/d//b",
+        "p/d/../c",
+        "p/d/&#x1;",
+        "p/d/e\tf",
+        "p/d/g/",
+        "p/d/k",
+    ];
+    let folders = ["p/d//", "p/d/./", "p/d/h/"]
+        .map(|name| format!("<CommonPrefixes><Prefix>{name}</Prefix></CommonPrefixes>"));
+    server.respond(200, &[], &listing(&keys, &folders.concat()));
+
+    let page = bucket.list(children()).await.unwrap();
+
+    assert_eq!(page.directories, ["d/h/"]);
+    assert_eq!(Vec::from_iter(page.into_keys()), ["d/k"]);
+}
+
+#[tokio::test]
+async fn a_denied_upload_names_the_setting_for_encryption() {
+    let (server, bucket, _dir) = start().await;
+    server.refuse(403, "AccessDenied", "");
+    server.respond(200, &[], &listing(&[], ""));
+
+    assert_fails(put_abc(&bucket).await, Misconfigured, "tier.encryption");
+}
+
+#[tokio::test]
+async fn each_upload_requests_the_encryption_and_no_read_does() {
+    let server = MockServer::start(None).await;
+    let mut encryption = ServerSideEncryption::default();
+    encryption.set_algorithm("sse-kms").unwrap();
+    encryption.set_kms_key_id("alias/a").unwrap();
+    let (bucket, _dir) = open_with(&server.url, "b", encryption);
+    server.refuse(501, "NotImplemented", "");
+    accept_and_return(&server, "abc");
+
+    put_abc(&bucket).await.unwrap();
+
+    let [with_checksum, without, get] = &server.take_requests().try_into().unwrap();
+    for put in [with_checksum, without] {
+        assert_contains(
+            put,
+            &[
+                "encryption: aws:kms",
+                "key-id: alias/a",
+                ";x-amz-server-side-encryption;",
+            ],
+        );
+    }
+    assert!(!get.contains("encryption"), "{get}");
+}
+
+#[tokio::test]
+async fn the_colon_after_a_tenant_is_escaped() {
+    let server = MockServer::start(None).await;
+    let (bucket, _dir) = open_with(&server.url, "team:b", ServerSideEncryption::default());
+    server.respond(204, &[], "");
+
+    bucket.delete("k").await.unwrap();
+
+    assert_contains(&server.take_requests()[0], &["DELETE /team%3Ab/p/k "]);
 }

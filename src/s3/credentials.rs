@@ -7,9 +7,14 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use async_trait::async_trait;
 use corelog_tier::{Error, ErrorKind};
-use object_store::StaticCredentialProvider;
+use hyper::header::{AUTHORIZATION, HeaderValue};
 use object_store::aws::{AmazonS3ConfigKey as ConfigKey, AwsCredential, AwsCredentialProvider};
+use object_store::client::{
+    HttpClient, HttpConnector, HttpError, HttpRequest, HttpResponse, HttpService,
+};
+use object_store::{ClientOptions, StaticCredentialProvider};
 use secrecy::{ExposeSecret, SecretString};
 use tokio::time::timeout;
 
@@ -148,6 +153,11 @@ impl Credentials {
         for (key, value) in config {
             builder = builder.with_config(key, value);
         }
+        if *source == CredentialSource::Container {
+            let token = variables.container_token()?;
+            builder = builder.with_http_connector(AgentTransport { transport, token });
+        }
+
         let store = builder.build().map_err(|error| error.to_string())?;
         Ok(Arc::clone(store.credentials()))
     }
@@ -160,6 +170,34 @@ impl Credentials {
                 self.source_name()
             ),
         )
+    }
+}
+
+/// The connection to a container's agent. The library supports only a token in a file.
+#[derive(Clone, Debug)]
+struct AgentTransport {
+    transport: HttpTransport,
+    /// The token that is sent if no file has one.
+    token: Option<HeaderValue>,
+}
+
+impl HttpConnector for AgentTransport {
+    fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
+        Ok(HttpClient::new(self.clone()))
+    }
+}
+
+#[async_trait]
+impl HttpService for AgentTransport {
+    async fn call(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let headers = request.headers_mut();
+        let from_file = headers
+            .remove(AUTHORIZATION)
+            .filter(|token| !token.is_empty());
+        if let Some(token) = from_file.or_else(|| self.token.clone()) {
+            headers.insert(AUTHORIZATION, token);
+        }
+        self.transport.call(request).await
     }
 }
 
@@ -204,7 +242,9 @@ impl AwsVariables {
         Ok(AwsCredential {
             key_id: self.require("AWS_ACCESS_KEY_ID")?,
             secret_key: self.require("AWS_SECRET_ACCESS_KEY")?,
-            token: self.get("AWS_SESSION_TOKEN"),
+            token: self
+                .get("AWS_SESSION_TOKEN")
+                .or_else(|| self.get("AWS_SECURITY_TOKEN")),
         })
     }
 
@@ -241,6 +281,7 @@ impl AwsVariables {
 
     fn container_config(&self) -> Result<ProviderConfig, String> {
         const RELATIVE_URI: &str = "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI";
+        const TOKEN_FILE: &str = "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE";
         if let Some(path) = self.get(RELATIVE_URI) {
             // The library appends this to the agent's address.
             let path = format!("/{}", path.trim_start_matches('/'));
@@ -248,13 +289,28 @@ impl AwsVariables {
         }
         let url = self.require("AWS_CONTAINER_CREDENTIALS_FULL_URI");
         let url = url.map_err(|reason| format!("{reason}, nor is {RELATIVE_URI}"))?;
+
+        let token_file = match self.get(TOKEN_FILE) {
+            Some(_) => self.require_file(TOKEN_FILE)?,
+            // Without a file, the library would use the metadata service.
+            None => "/dev/null".into(),
+        };
         Ok(vec![
             (ConfigKey::ContainerCredentialsFullUri, url),
-            (
-                ConfigKey::ContainerAuthorizationTokenFile,
-                self.require_file("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE")?,
-            ),
+            (ConfigKey::ContainerAuthorizationTokenFile, token_file),
         ])
+    }
+
+    fn container_token(&self) -> Result<Option<HeaderValue>, String> {
+        const TOKEN: &str = "AWS_CONTAINER_AUTHORIZATION_TOKEN";
+        let Some(text) = self.get(TOKEN) else {
+            return Ok(None);
+        };
+
+        let mut token =
+            HeaderValue::try_from(text).map_err(|_| format!("{TOKEN} has invalid characters"))?;
+        token.set_sensitive(true);
+        Ok(Some(token))
     }
 
     fn instance_config(&self) -> ProviderConfig {

@@ -9,7 +9,7 @@ const FAR_FUTURE: &str = "2200-01-01T00:00:00Z";
 fn credentials(source: &str, variables: &[(&str, &str)]) -> Credentials {
     let settings = S3Settings {
         credentials: source.parse().ok(),
-        ca_file: None,
+        ..S3Settings::default()
     };
     let variables = variables
         .iter()
@@ -101,6 +101,26 @@ async fn the_keys_of_a_container_are_renewed_when_they_expire() {
     assert_contains(&requests[1], &["authorization: pod"]);
 }
 
+#[tokio::test]
+async fn a_container_needs_no_token_file() {
+    let agent = MockServer::start(None).await;
+    for token in [None, Some("Basic pod")] {
+        let variables = [
+            ("CONTAINER_CREDENTIALS_FULL_URI", &*agent.url),
+            ("CONTAINER_AUTHORIZATION_TOKEN", token.unwrap_or_default()),
+        ];
+        agent.respond(200, &[], &keys_json(FAR_FUTURE));
+
+        assert_has_keys(&credentials("container", &variables)).await;
+
+        let request = agent.take_requests().remove(0);
+        let sent = request
+            .lines()
+            .find_map(|line| line.strip_prefix("authorization:"));
+        assert_eq!(sent.map(str::trim), token);
+    }
+}
+
 // The agent of ECS has a fixed address, so no mock can stand in for it.
 #[test]
 fn ecs_gets_its_path() {
@@ -168,7 +188,10 @@ fn an_incomplete_source_is_an_error_and_no_reason_to_use_another() {
     check("container", &keys, "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI");
     check(
         "container",
-        &[("CONTAINER_CREDENTIALS_FULL_URI", "http://127.0.0.1")],
+        &[
+            ("CONTAINER_CREDENTIALS_FULL_URI", "http://127.0.0.1"),
+            ("CONTAINER_AUTHORIZATION_TOKEN_FILE", "/nonexistent"),
+        ],
         "TOKEN_FILE",
     );
     assert!(

@@ -108,6 +108,30 @@ impl FailedRequest<'_> {
                     "an object in {location} is archived: restore it, and remove the bucket's lifecycle rule"
                 )
             }
+            _ => self.cause_in_rules(response, &key),
+        }
+    }
+
+    /// Describes an error response that may come from the rules of the bucket or of a proxy. `key`
+    /// describes the access key.
+    fn cause_in_rules(&self, response: &ErrorResponse, key: &str) -> String {
+        let Self {
+            endpoint, location, ..
+        } = self;
+        let permission = self.action.permission();
+        match response.code.as_str() {
+            code if code == "EntityTooLarge" || response.status == 413 => format!(
+                "the endpoint {endpoint} limits the size of uploads: raise that limit \
+                 (client_max_body_size in nginx) to twice tier.object_bytes_max"
+            ),
+            _ if response.concerns_encryption() => format!(
+                "the endpoint {endpoint} refuses {permission} because of encryption: check \
+                 tier.encryption, tier.kms_key_id and the permissions for that key"
+            ),
+            "AccessDenied" if matches!(self.action, S3Action::Put) => format!(
+                "{key} lacks the permission {permission} on {location}, or the bucket's policy \
+                 requires another encryption: check that policy and tier.encryption"
+            ),
             "AccessDenied" => format!(
                 "{key} lacks the permission {permission} on {location}: check the bucket's name and policy"
             ),

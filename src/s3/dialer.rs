@@ -5,9 +5,9 @@ use std::net::{IpAddr, Shutdown, SocketAddr};
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Context, Poll};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use corelog_tls::rustls::ClientConfig;
 use corelog_tls::{Connector, StoreOptions, TlsClientOptions};
@@ -21,6 +21,7 @@ use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
+use crate::address_book::AddressBook;
 use crate::failure::HttpFailure;
 
 /// The time after which the next address of a host is tried. It covers two lost SYN packets.
@@ -55,6 +56,10 @@ pub(crate) struct Dialer {
     ca_file: Option<PathBuf>,
     /// Loaded on first use and after a refused handshake, so a new authority needs no restart.
     tls_config: Arc<Mutex<Option<Arc<ClientConfig>>>>,
+    address_book: Arc<Mutex<AddressBook>>,
+    /// Addresses that each host has beside its own.
+    #[cfg(test)]
+    pub(crate) further_addresses: Vec<SocketAddr>,
 }
 
 impl Dialer {
@@ -63,7 +68,21 @@ impl Dialer {
             policy,
             ca_file,
             tls_config: Arc::default(),
+            address_book: Arc::default(),
+            #[cfg(test)]
+            further_addresses: Vec::new(),
         }
+    }
+
+    /// Makes new connections prefer the other addresses of a host for a while.
+    pub(crate) fn avoid(&self, address: SocketAddr) {
+        self.address_book().record_failure(address, Instant::now());
+    }
+
+    fn address_book(&self) -> MutexGuard<'_, AddressBook> {
+        self.address_book
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     async fn dial(self, url: Uri) -> Result<PooledStream, HttpFailure> {
@@ -76,8 +95,11 @@ impl Dialer {
             "a test must stay on loopback, even if it fails"
         );
         let resolved = lookup_host((host, port)).await;
-        let addresses: Vec<SocketAddr> =
+        let mut addresses: Vec<SocketAddr> =
             resolved.map_err(|error| unreachable_by(&error))?.collect();
+        #[cfg(test)]
+        addresses.extend(&self.further_addresses);
+
         // The checked addresses are the ones that are used, so a name can't change in between.
         if !addresses
             .iter()
@@ -85,14 +107,40 @@ impl Dialer {
         {
             return Err(HttpFailure::MetadataAddress);
         }
-        let socket = connect_to_any(&addresses)
+
+        self.address_book().arrange(&mut addresses, Instant::now());
+        let mut last_failure = HttpFailure::Unreachable("its host name has no address".into());
+        for &address in &addresses {
+            let server = ServerAddress {
+                address,
+                has_alternatives: addresses.len() > 1,
+            };
+            match self.connect(server, has_tls.then_some(host)).await {
+                Ok(stream) => return Ok(stream),
+                // A refused handshake explains more than an address at which nothing listens.
+                Err(_) if matches!(last_failure, HttpFailure::Tls(_)) => {}
+                Err(failure) => last_failure = failure,
+            }
+            self.avoid(address);
+        }
+        Err(last_failure)
+    }
+
+    /// Connects to one address. With a `tls_host`, its certificate must have that name.
+    async fn connect(
+        &self,
+        server: ServerAddress,
+        tls_host: Option<&str>,
+    ) -> Result<PooledStream, HttpFailure> {
+        let socket = open_socket(server.address)
             .await
             .map_err(|error| unreachable_by(&error))?;
         let duplicate = socket
             .as_fd()
             .try_clone_to_owned()
             .map_err(|error| unreachable_by(&error))?;
-        let stream = if has_tls {
+
+        let stream = if let Some(host) = tls_host {
             self.handshake(host, socket).await?
         } else {
             Box::new(socket)
@@ -100,6 +148,7 @@ impl Dialer {
         Ok(PooledStream {
             stream: TokioIo::new(stream),
             socket: Arc::new(duplicate.into()),
+            server,
         })
     }
 
@@ -186,17 +235,26 @@ fn unreachable_by(error: &io::Error) -> HttpFailure {
     HttpFailure::Unreachable(error.to_string())
 }
 
-/// Connects to the first address that accepts.
-async fn connect_to_any(addresses: &[SocketAddr]) -> io::Result<TcpStream> {
-    let mut last_error = io::Error::other("its host name has no address");
-    for address in addresses {
-        match timeout(CONNECT_TIME_MAX, TcpStream::connect(address)).await {
-            Ok(Ok(socket)) => return socket.set_nodelay(true).map(|()| socket),
-            Ok(Err(error)) => last_error = error,
-            Err(elapsed) => last_error = elapsed.into(),
-        }
+async fn open_socket(address: SocketAddr) -> io::Result<TcpStream> {
+    let socket = timeout(CONNECT_TIME_MAX, TcpStream::connect(address)).await??;
+    socket.set_nodelay(true)?;
+    Ok(socket)
+}
+
+/// The other end of a connection.
+#[derive(Clone, Copy)]
+pub(crate) struct ServerAddress {
+    pub(crate) address: SocketAddr,
+    /// Whether the host has further addresses.
+    pub(crate) has_alternatives: bool,
+}
+
+impl ServerAddress {
+    pub(crate) fn from_connection(connection: &Connected) -> Option<Self> {
+        let mut extras = Extensions::new();
+        connection.get_extras(&mut extras);
+        extras.remove()
     }
-    Err(last_error)
 }
 
 /// A socket with or without TLS.
@@ -209,6 +267,7 @@ pub(crate) struct PooledStream {
     stream: TokioIo<Box<dyn ByteStream>>,
     /// A second descriptor of the socket, for [`abort_connection`].
     socket: Arc<std::net::TcpStream>,
+    server: ServerAddress,
 }
 
 /// Shuts down the socket of a connection, which ends its task.
@@ -225,7 +284,9 @@ pub(crate) fn abort_connection(connection: &Connected) {
 
 impl Connection for PooledStream {
     fn connected(&self) -> Connected {
-        Connected::new().extra(Arc::downgrade(&self.socket))
+        Connected::new()
+            .extra(Arc::downgrade(&self.socket))
+            .extra(self.server)
     }
 }
 

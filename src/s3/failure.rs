@@ -4,6 +4,7 @@ use std::error::Error;
 use std::fmt;
 use std::time::Duration;
 
+use bytes::Bytes;
 use corelog_tier::ErrorKind;
 use hyper::{HeaderMap, StatusCode};
 
@@ -29,6 +30,9 @@ pub(crate) enum HttpFailure {
     Malformed(&'static str),
     /// The range is outside the object, or the server ignores ranges.
     RangeNotServed,
+    /// Status 200 has answered a range that covers this body. HTTP allows that for a whole object,
+    /// but the body may also be a proxy's web page.
+    WholeBody(Bytes),
     Status(Box<ErrorResponse>),
 }
 
@@ -65,6 +69,10 @@ impl HttpFailure {
         matches!(self, Self::Status(response) if response.status == 404 && response.code == "NoSuchKey")
     }
 
+    pub(crate) fn is_access_denied(&self) -> bool {
+        matches!(self, Self::Status(response) if response.code == "AccessDenied")
+    }
+
     /// Returns whether other keys might succeed. Amazon answers an expired token with 400.
     pub(crate) fn may_need_new_keys(&self) -> bool {
         matches!(self, Self::Status(response) if matches!(response.status.as_u16(), 400 | 401 | 403))
@@ -82,7 +90,7 @@ impl fmt::Display for HttpFailure {
             Self::Interrupted(reason) => write!(f, "has closed the connection: {reason}"),
             Self::Stalled(time) => write!(f, "has not responded for {time:?}"),
             Self::Malformed(reason) => f.write_str(reason),
-            Self::RangeNotServed => {
+            Self::RangeNotServed | Self::WholeBody(_) => {
                 f.write_str("does not return ranges of objects: check that it is an S3 server")
             }
             Self::Status(response) => write!(f, "answers {}", response.status),
@@ -135,7 +143,7 @@ impl ErrorResponse {
         if self.mentions(&["md5"]) {
             return true;
         }
-        if self.is_transient() {
+        if self.is_transient() || self.concerns_encryption() {
             return false;
         }
 
@@ -150,6 +158,11 @@ impl ErrorResponse {
             501 => true,
             _ => false,
         }
+    }
+
+    /// Returns whether the response names server-side encryption, or the service for its keys.
+    pub(crate) fn concerns_encryption(&self) -> bool {
+        self.mentions(&["encryption", "kms:", "kms.", "kms "])
     }
 
     /// Returns whether the code or the message has one of `words`, which must be in lower case.

@@ -4,6 +4,8 @@ use std::fmt;
 use std::path::PathBuf;
 use std::str::FromStr;
 
+use crate::ServerSideEncryption;
+
 /// The settings with which one process accesses buckets. They hold no secret.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct S3Settings {
@@ -11,6 +13,7 @@ pub struct S3Settings {
     pub credentials: Option<CredentialSource>,
     /// The certificate authorities to trust in place of the host's.
     pub ca_file: Option<PathBuf>,
+    pub encryption: ServerSideEncryption,
 }
 
 /// The origin of the keys that sign requests.

@@ -14,8 +14,8 @@ pub type BucketFuture<T> = Pin<Box<dyn Future<Output = Result<T>>>>;
 
 /// The objects below one prefix of a bucket. All keys are relative to that prefix.
 ///
-/// No request is retried. A request that has failed or was dropped may still take effect, at any
-/// later time and more than once.
+/// The caller retries during an outage. A request that has failed or was dropped may still take
+/// effect, at any later time and more than once.
 pub trait Bucket {
     /// Stores the concatenation of `parts` as one object, completely or not at all. Fails if the
     /// store reports or returns other bytes. The caller repairs that by repeating the request.
@@ -36,6 +36,12 @@ pub trait BucketConnector {
     /// Returns the handle of a location. This neither blocks nor fails: missing credentials fail
     /// each request.
     fn open(&self, location: &BucketLocation) -> Rc<dyn Bucket>;
+
+    /// Returns a handle that loads its credentials and authorities anew, as after a restart. It
+    /// neither waits for the requests of other handles, nor affects them.
+    fn open_isolated(&self, location: &BucketLocation) -> Rc<dyn Bucket> {
+        self.open(location)
+    }
 }
 
 /// The bytes of an object that one request reads.

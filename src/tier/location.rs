@@ -28,7 +28,8 @@ pub fn parse_location(
     endpoint: Option<&str>,
     addressing: Option<BucketAddressing>,
 ) -> Result<BucketLocation> {
-    let (bucket, prefix) = split_bucket_url(url)?;
+    let (bucket, prefix) = split_bucket_url(url.trim())?;
+    let region = region.map(str::trim);
     let region = region.or(endpoint.map(|_| DEFAULT_REGION)).ok_or_else(|| {
         invalid_location("Amazon S3 needs the bucket's region, such as `--region eu-west-1`; another server needs `--endpoint`")
     })?;
@@ -43,6 +44,12 @@ pub fn parse_location(
     } else {
         BucketAddressing::Virtual
     });
+    if bucket.contains(':') && (endpoint.is_none() || addressing == BucketAddressing::Virtual) {
+        return Err(invalid_location(
+            "a bucket of the form TENANT:BUCKET needs `--endpoint` and `--addressing path`",
+        ));
+    }
+
     Ok(BucketLocation {
         bucket: bucket.to_owned(),
         prefix: prefix.to_owned(),
@@ -56,7 +63,7 @@ pub fn parse_location(
 
 /// Returns the bucket and the prefix of `s3://BUCKET/PREFIX`.
 fn split_bucket_url(url: &str) -> Result<(&str, &str)> {
-    let path = url.strip_prefix("s3://").ok_or_else(|| {
+    let path = url.strip_prefix("s3://").or(url.strip_prefix("S3://")).ok_or_else(|| {
         invalid_location(
             "a location has the form s3://BUCKET/PREFIX; a server's URL belongs in `--endpoint`",
         )
@@ -64,7 +71,7 @@ fn split_bucket_url(url: &str) -> Result<(&str, &str)> {
     refuse_credentials(path)?;
     let path = path.trim_end_matches('/');
     let (bucket, prefix) = path.split_once('/').unwrap_or((path, ""));
-    if !(3..=LABEL_BYTES_MAX).contains(&bucket.len()) || !is_word(bucket, "-._") {
+    if !is_bucket_name(bucket) {
         return Err(invalid_location(
             "a bucket's name has 3 to 63 letters, digits, dots and hyphens",
         ));
@@ -84,7 +91,19 @@ fn split_bucket_url(url: &str) -> Result<(&str, &str)> {
     Ok((bucket, prefix))
 }
 
-/// Checks a server's URL, and returns it without a trailing slash.
+/// Returns whether `text` is the name of a bucket, or Ceph's `TENANT:BUCKET`.
+fn is_bucket_name(text: &str) -> bool {
+    let is_name = |name: &str| (3..=LABEL_BYTES_MAX).contains(&name.len()) && is_word(name, "-._");
+    let Some((tenant, name)) = text.split_once(':') else {
+        return is_name(text);
+    };
+
+    // This refuses `HOST:PORT`, and most pairs of keys.
+    let is_lower_case = name.contains(char::is_lowercase) && !name.contains(char::is_uppercase);
+    tenant.len() <= LABEL_BYTES_MAX && is_word(tenant, "_") && is_name(name) && is_lower_case
+}
+
+/// Checks a server's URL, and returns it in lower case and without a trailing slash.
 fn parse_endpoint(url: &str, addressing: BucketAddressing) -> Result<String> {
     refuse_credentials(url)?;
     let malformed = || {
@@ -92,7 +111,7 @@ fn parse_endpoint(url: &str, addressing: BucketAddressing) -> Result<String> {
             "an endpoint has the form https://HOST or https://HOST:PORT, or http:// for no TLS, without the bucket or a path",
         )
     };
-    let url = url.trim_end_matches('/');
+    let url = url.trim().trim_end_matches('/').to_ascii_lowercase();
     let authority = url
         .strip_prefix("https://")
         .or(url.strip_prefix("http://"))
@@ -115,7 +134,7 @@ fn parse_endpoint(url: &str, addressing: BucketAddressing) -> Result<String> {
             "virtual addressing needs a host name in the endpoint: use `--addressing path` with an IP address",
         ));
     }
-    Ok(url.to_owned())
+    Ok(url)
 }
 
 /// Refuses a URL with a user or a query, because a location is stored and printed.

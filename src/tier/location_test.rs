@@ -29,11 +29,30 @@ fn a_location_is_normalized_and_gets_its_defaults() {
 }
 
 #[test]
+fn a_location_is_read_as_people_type_it() {
+    let typed = parse_location(
+        " S3://team_a:logs/P\r",
+        Some("r "),
+        Some(" HTTPS://Store.Invalid/\n"),
+        None,
+    )
+    .unwrap();
+    assert_eq!(
+        (&*typed.bucket, &*typed.prefix, &*typed.region),
+        ("team_a:logs", "P", "r")
+    );
+    assert_eq!(typed.endpoint.as_deref(), Some("https://store.invalid"));
+}
+
+#[test]
 fn a_refusal_names_the_remedy_and_no_secret() {
     for (url, endpoint, expected) in [
         ("logs/a", None, "s3://BUCKET/PREFIX"),
         ("s3://", None, "a bucket's name"),
         ("s3://logs", None, "--region"),
+        ("s3://host:9000/logs", None, "a bucket's name"),
+        ("s3://key:SECRET", None, "a bucket's name"),
+        ("s3://team:logs", Some("http://host"), "--addressing path"),
         ("s3://logs/a//b", None, "a prefix"),
         ("s3://logs/../b", None, "a prefix"),
         ("s3://logs--usw2-az1--x-s3", None, "directory bucket"),

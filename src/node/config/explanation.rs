@@ -121,7 +121,8 @@ fn default_value(key: &SettingKey, settings: &NodeSettings) -> Option<String> {
         name if parse_tls_key(name).is_some() => None,
         "runtime" => Some(settings.runtime().to_string()),
         "acl.enforce" => Some(settings.enforces_acls().to_string()),
-        "acl.super_users" | "audit.file" | "tier.credentials" | "tier.ca_file" => None,
+        "acl.super_users" | "audit.file" | "tier.credentials" | "tier.ca_file"
+        | "tier.kms_key_id" => None,
         "node_id" => is_alone.then(|| key.default().to_owned()),
         "kafka.listen" | "kafka.advertise" => {
             is_address_known.then(|| format_addresses(settings.kafka_listen_addresses()))

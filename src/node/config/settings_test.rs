@@ -37,9 +37,11 @@ const ACCESS_VALUES: [(&str, &str); 15] = [
 ];
 
 /// Sample values for the settings of tiered storage.
-const TIER_VALUES: [(&str, &str); 6] = [
+const TIER_VALUES: [(&str, &str); 8] = [
     ("tier.credentials", "file:/x"),
     ("tier.ca_file", "/x"),
+    ("tier.encryption", "AES256"),
+    ("tier.kms_key_id", "alias/a"),
     ("tier.read_only", "true"),
     ("tier.memory_bytes", "64MiB"),
     ("tier.object_bytes_max", "1MiB"),

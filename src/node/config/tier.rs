@@ -28,7 +28,7 @@ impl TierSettings {
         credentials.map_or(0, |_| self.options.memory_bytes + CONNECTION_BUFFER_BYTES)
     }
 
-    /// Checks that an object fits into one request, and into the memory for uploads.
+    /// Checks the encryption, and that an object fits into one request and the memory for uploads.
     pub(crate) fn check(&self) -> Result<(), String> {
         let TierOptions {
             memory_bytes,
@@ -44,7 +44,7 @@ impl TierSettings {
                  {object_bytes_max}: raise the one or lower the other"
             ));
         }
-        Ok(())
+        self.client.encryption.check()
     }
 
     /// Returns a warning if each request to the bucket would fail. The node starts anyway, because

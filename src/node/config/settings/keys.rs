@@ -515,6 +515,16 @@ pub const SETTING_KEYS: &[SettingKey] = &[
         },
     ),
     key(
+        "tier.encryption",
+        "the server-side encryption that uploads request: AES256, aws:kms, aws:kms:dsse, or none for the bucket's default (none)",
+        |s, v| s.tier.client.encryption.set_algorithm(v),
+    ),
+    key(
+        "tier.kms_key_id",
+        "the key for tier.encryption=aws:kms or aws:kms:dsse (the store's default key)",
+        |s, v| s.tier.client.encryption.set_kms_key_id(v),
+    ),
+    key(
         "tier.read_only",
         "neither write to the bucket nor drop local records early, for a broker that runs on a backup (false)",
         |s, v| {
