@@ -61,7 +61,7 @@ pub use api::{
 };
 pub use core::{
     BrokerSetup, BrokerTransport, BucketCounters, BucketRequestCounters, FramePriority,
-    MeshEndpoint, NoPeers, OpenedBroker, TierSetup, build_mesh,
+    MeshEndpoint, NoPeers, OpenedBroker, TierSetup, TierThrottles, build_mesh,
 };
 pub use error::{Error, MirrorRefusal, Result};
 pub use handle::{

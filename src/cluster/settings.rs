@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use crate::config::{
-    BALANCE_ENABLE, ConfigLayers, Configs, ConnectionLimits, RACK_AWARE_SELECTOR,
-    broker_definition, topic_definition,
+    BALANCE_ENABLE, ConfigLayers, Configs, ConnectionLimits, RACK_AWARE_SELECTOR, REMOTE_COPY_RATE,
+    REMOTE_FETCH_RATE, broker_definition, topic_definition,
 };
 use crate::throttle::{self, ThrottledReplicas};
 use crate::{GroupSettings, TieringSettings};
@@ -121,6 +121,10 @@ pub struct BrokerSettings {
     /// The bytes per second that this broker may send to replicas that are catching up. `None`
     /// means no limit.
     pub leader_throttle_rate: Option<u64>,
+    /// The bytes per second that this broker may upload to the bucket. `None` means no limit.
+    pub remote_copy_rate: Option<u64>,
+    /// The bytes per second that this broker may download for consumers. `None` means no limit.
+    pub remote_fetch_rate: Option<u64>,
     /// Whether consumers that set `client.rack` fetch from a replica in their rack.
     pub rack_aware_fetch: bool,
     /// The largest request, in bytes.
@@ -261,6 +265,8 @@ impl BrokerSettings {
             replication_default: replication("default.replication.factor"),
             replica_lag_time_max: millis(long("replica.lag.time.max.ms")),
             leader_throttle_rate: throttle::rate_limit(long("leader.replication.throttled.rate")),
+            remote_copy_rate: throttle::rate_limit(long(REMOTE_COPY_RATE)),
+            remote_fetch_rate: throttle::rate_limit(long(REMOTE_FETCH_RATE)),
             rack_aware_fetch: text("replica.selector.class") == RACK_AWARE_SELECTOR,
             request_bytes_max: u32::try_from(long("socket.request.max.bytes")).unwrap_or(0),
             connection_idle_max: optional_millis(long("connections.max.idle.ms")),

@@ -579,6 +579,7 @@ fn plan_from_settings(
         local_config: local,
         log_options: log_options(settings),
         tier_options: settings.tier.options,
+        tier_throttles: Arc::default(),
         listener_options,
         tls: settings.tls_listeners()?,
         logins: LoginConfig::default(),

@@ -1,5 +1,7 @@
 //! A node's S3 client: its threads and its settings.
 
+use corelog_faults::BucketServer;
+
 use super::*;
 
 const KEY_FILE: &str = "AWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=secret\n";
@@ -71,6 +73,8 @@ fn a_wrong_setting_is_named_and_a_pasted_key_is_not_repeated() {
             0,
             "file:/nonexistent: cannot read",
         ),
+        ("tier.encryption=yes", 2, "AES256"),
+        ("tier.kms_key_id=alias/a", 2, "needs tier.encryption"),
         ("tier.memory_bytes=32MiB", 2, "twice tier.object_bytes_max"),
         ("tier.object_bytes_max=2GiB", 2, "at most 1 GiB"),
         ("tier.upload_delay_ms_max=60", 2, "from 1s to 24h"),
@@ -99,4 +103,60 @@ fn a_restore_takes_no_wrong_endpoint_for_an_outage() {
     );
     assert!(code == 3 && error.contains("is unreachable"), "{error}");
     assert!(!error.contains("Repeat"), "{error}");
+}
+
+/// Starts a store, and a broker that reads its keys from the file `keys`.
+fn start_with_store(keys: &std::path::Path) -> (Broker, BucketServer) {
+    fs::write(keys, KEY_FILE).unwrap();
+    let source = format!("tier.credentials=file:{}", keys.display());
+    let broker = Broker::start_with(&["-s", &source, "-s", "tier.object_bytes_max=2MiB"]);
+    (broker, BucketServer::start(0).unwrap())
+}
+
+#[test]
+fn init_finds_a_limit_that_full_objects_exceed_and_leaves_no_probe() {
+    let dir = scratch_dir();
+    let (broker, store) = start_with_store(&dir.path().join("keys"));
+    let init = [
+        "tier",
+        "init",
+        "s3://bucket/p",
+        "--endpoint",
+        store.endpoint(),
+    ];
+
+    store.limit_bodies(2 << 20);
+    let (code, _, error) = broker.run(&init, "");
+    assert!(code != 0 && error.contains("limits the size"), "{error}");
+    assert!(store.names("").is_empty());
+
+    store.limit_bodies(3 << 20);
+    assert_eq!(broker.run(&init, "").0, 0);
+    assert!(store.names("bucket/p/corelog").is_empty());
+}
+
+#[test]
+fn init_tests_the_key_file_and_leaves_the_keys_in_use_alone() {
+    let dir = scratch_dir();
+    let keys = dir.path().join("keys");
+    let (broker, store) = start_with_store(&keys);
+    let init = [
+        "tier",
+        "init",
+        "s3://bucket/p",
+        "--endpoint",
+        store.endpoint(),
+    ];
+    let claim = ["tier", "claim", "--yes"];
+    assert_eq!(broker.run(&init, "").0, 0);
+    assert_eq!(broker.run(&claim, "").0, 0);
+
+    fs::write(&keys, "AWS_ACCESS_KEY_ID=id").unwrap();
+
+    let (code, _, error) = broker.run(&init, "");
+    assert!(
+        code != 0 && error.contains("aws_secret_access_key"),
+        "{error}"
+    );
+    assert_eq!(broker.run(&claim, "").0, 0);
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::{fs, thread};
 
@@ -16,6 +17,7 @@ type Objects = BTreeMap<String, Vec<u8>>;
 pub struct BucketServer {
     endpoint: String,
     objects: Arc<Mutex<Objects>>,
+    body_bytes_max: Arc<AtomicUsize>,
 }
 
 impl BucketServer {
@@ -28,6 +30,7 @@ impl BucketServer {
         let server = Self {
             endpoint: format!("http://{}", listener.local_addr()?),
             objects: Arc::default(),
+            body_bytes_max: Arc::new(usize::MAX.into()),
         };
 
         let acceptor = server.clone();
@@ -43,6 +46,11 @@ impl BucketServer {
     /// Returns the server's URL.
     pub fn endpoint(&self) -> &str {
         &self.endpoint
+    }
+
+    /// Makes the server refuse larger uploads, as a proxy does.
+    pub fn limit_bodies(&self, bytes_max: usize) {
+        self.body_bytes_max.store(bytes_max, Ordering::Relaxed);
     }
 
     /// Adds each file below the folder `name` in `dir` as an object. Its path in `dir` is its name.
@@ -80,7 +88,11 @@ impl BucketServer {
         loop {
             let request = Request::read(&mut reader)?;
             let has_body = request.method != "HEAD";
-            let response = request.apply(&mut self.objects());
+            let response = if request.body.len() > self.body_bytes_max.load(Ordering::Relaxed) {
+                Response::new(413, "")
+            } else {
+                request.apply(&mut self.objects())
+            };
 
             let head = format!(
                 "HTTP/1.1 {} X\r\netag: \"1\"\r\ncontent-length: {}\r\n{}\r\n",

@@ -56,6 +56,6 @@ pub(crate) use scatter::{
     SCATTER_WAIT_MAX, remote_leader, route, scatter, store_outcomes, write_markers,
 };
 pub use start::{BrokerSetup, MeshEndpoint, OpenedBroker, build_mesh};
-pub use tier::{BucketCounters, BucketRequestCounters, TierSetup};
+pub use tier::{BucketCounters, BucketRequestCounters, TierSetup, TierThrottles};
 pub use transport::{BrokerTransport, FramePriority, NoPeers};
 pub(crate) use watches::change_watches;

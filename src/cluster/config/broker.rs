@@ -65,6 +65,10 @@ pub(crate) const RACK_AWARE_SELECTOR: &str =
 /// The config that stops a broker from getting new replicas. It can only be set dynamically, for
 /// one broker, because the controller doesn't read the files of other nodes.
 pub(crate) const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
+/// The config that limits a node's uploads to the bucket.
+pub(crate) const REMOTE_COPY_RATE: &str = "remote.log.manager.copy.max.bytes.per.second";
+/// The config that limits a node's downloads for consumers.
+pub(crate) const REMOTE_FETCH_RATE: &str = "remote.log.manager.fetch.max.bytes.per.second";
 /// The accepted values of `replica.selector.class`.
 const REPLICA_SELECTORS: &[&str] = &[
     "",
@@ -931,6 +935,22 @@ static DEFINITIONS: &[ConfigDefinition] = &[
         Int,
         Some("500"),
         "Requests are bounded by memory.",
+    ),
+    row(
+        REMOTE_COPY_RATE,
+        Long,
+        Some("9223372036854775807"),
+        ConfigValidator::Range(1, LONG_MAX),
+        Dynamic,
+        "The bytes per second that this broker may upload to the bucket of tiered storage.",
+    ),
+    row(
+        REMOTE_FETCH_RATE,
+        Long,
+        Some("9223372036854775807"),
+        ConfigValidator::Range(1, LONG_MAX),
+        Dynamic,
+        "The bytes per second that this broker may read from the bucket of tiered storage for consumers.",
     ),
     row(
         "replica.alter.log.dirs.io.max.bytes.per.second",

@@ -13,7 +13,9 @@ mod topic;
 mod types;
 
 pub use broker::broker_definitions;
-pub(crate) use broker::{CORDONED_LOG_DIRS, RACK_AWARE_SELECTOR, broker_definition};
+pub(crate) use broker::{
+    CORDONED_LOG_DIRS, RACK_AWARE_SELECTOR, REMOTE_COPY_RATE, REMOTE_FETCH_RATE, broker_definition,
+};
 pub(crate) use cluster_wide::{CLUSTER_WIDE_SETTINGS, ClusterWideSetting, is_cluster_wide};
 pub use connections::ConnectionLimits;
 pub(crate) use constraints::Contradiction;

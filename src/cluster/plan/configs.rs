@@ -10,11 +10,12 @@ use super::pins::plan_unpin;
 use super::tier_configs::prepare_changed_tiering;
 use crate::config::{
     BALANCE_ENABLE, CORDONED_LOG_DIRS, ConfigAccess, ConfigDefinition, ConfigLayers, ConfigType,
-    Contradiction, DEAD_LETTER_TOPIC, broker_definition, find_group_definition,
-    find_topic_definition, group_definitions, nearest_name,
+    Contradiction, DEAD_LETTER_TOPIC, REMOTE_COPY_RATE, REMOTE_FETCH_RATE, broker_definition,
+    find_group_definition, find_topic_definition, group_definitions, nearest_name,
 };
 use crate::record::{
-    ConfigScope, ConfigsChanged, LEVEL_OF_MIRROR_FACTS, LEVEL_OF_SAFETY_RULES, MetadataRecord,
+    ConfigScope, ConfigsChanged, LEVEL_OF_BUCKET_CHECKS, LEVEL_OF_MIRROR_FACTS,
+    LEVEL_OF_SAFETY_RULES, MetadataRecord,
 };
 use crate::{Durability, Error, ErrorKind, MetadataImage, broker_definitions, topic_definitions};
 
@@ -222,17 +223,18 @@ fn check_value_in_context(
     name: &str,
     value: &str,
 ) -> Result<(), Error> {
+    // A node with an older release would ignore these values.
+    let level_min = match name {
+        DEAD_LETTER_TOPIC | CORDONED_LOG_DIRS => LEVEL_OF_SAFETY_RULES,
+        "mirror.hold.ms" => LEVEL_OF_MIRROR_FACTS,
+        REMOTE_COPY_RATE | REMOTE_FETCH_RATE => LEVEL_OF_BUCKET_CHECKS,
+        _ => 0,
+    };
+
     let (kind, message) = match name {
         _ if value.is_empty() => return Ok(()),
-        // A node with an older release would ignore these values.
-        DEAD_LETTER_TOPIC | CORDONED_LOG_DIRS if image.feature_level() < LEVEL_OF_SAFETY_RULES => {
-            let message =
-                format!("needs feature level {LEVEL_OF_SAFETY_RULES}: finalize the upgrade first");
-            (ErrorKind::InvalidConfig, message)
-        }
-        "mirror.hold.ms" if image.feature_level() < LEVEL_OF_MIRROR_FACTS => {
-            let message =
-                format!("needs feature level {LEVEL_OF_MIRROR_FACTS}: finalize the upgrade first");
+        _ if image.feature_level() < level_min => {
+            let message = format!("needs feature level {level_min}: finalize the upgrade first");
             (ErrorKind::InvalidConfig, message)
         }
         DEAD_LETTER_TOPIC if value.starts_with("__") => {

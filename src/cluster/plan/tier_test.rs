@@ -106,6 +106,22 @@ fn alter_brokers(image: &mut MetadataImage, text: &str) {
     commit(image, &records.unwrap());
 }
 
+#[test]
+fn a_rate_limit_is_stored_only_once_all_nodes_apply_it() {
+    let changes = parse_changes("remote.log.manager.copy.max.bytes.per.second=5");
+    let plan = |level| {
+        plan_configs(
+            &cluster_at_level(level),
+            &ConfigResource::Brokers,
+            &changes,
+            false,
+        )
+    };
+
+    assert!(plan(LEVEL_OF_TIERING).is_err());
+    assert!(plan(crate::LEVEL_OF_BUCKET_CHECKS).is_ok());
+}
+
 /// Creates a topic with the first of the `steps`, which `|` separates, and alters it with each
 /// other one. Only the last may fail.
 fn run_steps(steps: &str) -> Result<MetadataImage, Error> {

@@ -80,8 +80,8 @@ pub(super) fn translate_setting(name: &str, value: &str) -> Translation {
             Translation::Redundant
         };
     }
-    // Versions before 0.4.0 started with any value of these configs.
-    if name.starts_with("log.local.retention.")
+    // Earlier versions started with any value of these configs.
+    if (name.starts_with("log.local.retention.") || name.starts_with("remote.log.manager."))
         && let Some(Err(message)) = definition.map(|definition| definition.parse(value))
     {
         return Translation::Ignored(message);

@@ -62,6 +62,7 @@ const REASON_PUSH_REPLICATION: &str = "leaders send to followers by themselves";
 const HINT_METRICS_ENDPOINT: &str = "metrics are at /metrics";
 const HINT_USE_DURABILITY: &str = "use corelog.durability";
 const HINT_USE_TIER_INIT: &str = "use corelog tier init, and the settings tier.*";
+const REASON_TIER_BURST: &str = "the limit allows a burst of one second and one request";
 const REASON_FIXED_FORMATS: &str = "formats follow corelog's version";
 const HINT_USE_COMPACTION_BYTES: &str = "use log.compaction_bytes";
 const REASON_COMPRESSION_LEVEL: &str = "corelog chooses the compression level itself";
@@ -227,6 +228,8 @@ pub(super) static RULES: &[UnsupportedSettingRule] = &[
         "a quota allows a burst of 10 seconds, as with Kafka's defaults",
     ),
     ignored("remote.", HINT_USE_TIER_INIT),
+    ignored("remote.log.manager.copy.quota.", REASON_TIER_BURST),
+    ignored("remote.log.manager.fetch.quota.", REASON_TIER_BURST),
     unless(
         "false",
         ignored("remote.log.storage.system.enable", HINT_USE_TIER_INIT),

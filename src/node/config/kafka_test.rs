@@ -173,3 +173,13 @@ fn variables_of_the_images() {
     // Kubernetes sets this for a service named kafka.
     check("KAFKA_PORT_9092_TCP_ADDR", None);
 }
+
+#[test]
+fn a_rate_limit_of_tiering_applies_and_an_invalid_one_prevents_no_start() {
+    let name = "remote.log.manager.copy.max.bytes.per.second";
+    assert_eq!(translate_setting(name, "5"), Translation::Applied);
+    assert!(matches!(
+        translate_setting(name, "0"),
+        Translation::Ignored(_)
+    ));
+}

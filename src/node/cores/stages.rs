@@ -492,6 +492,7 @@ fn broker_setup(
         tier: corelog_broker::TierSetup {
             connector: Rc::clone(buckets),
             options: plan.tier_options,
+            throttles: Arc::clone(&plan.tier_throttles),
         },
     }
 }

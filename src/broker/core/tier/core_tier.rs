@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use corelog_base::{BucketLocation, Monotonic};
 use corelog_rt::{Credits, Runtime, Shared};
@@ -13,12 +14,14 @@ use super::metered_bucket::{BucketCounters, MeteredBucket};
 use super::recent_failures::RecentFailures;
 use super::setup::TierSetup;
 use super::shutdown::ShutdownSignal;
+use super::throttles::TierThrottles;
 use crate::core::core::Core;
 
 /// The state that a core's tasks for tiered storage share.
 pub(crate) struct CoreTier {
     pub(crate) options: TierOptions,
     connector: Rc<dyn BucketConnector>,
+    pub(super) throttles: Arc<TierThrottles>,
     pub(super) footers: FooterCache,
     /// The memory for the blocks that searches by time download.
     pub(super) search_memory: Credits,
@@ -37,6 +40,7 @@ impl CoreTier {
         Self {
             options: setup.options,
             connector: setup.connector,
+            throttles: setup.throttles,
             // Each gets a sixteenth of the half that is for downloads.
             footers: FooterCache::new(setup.options.memory_bytes / 32),
             search_memory: Credits::new(setup.options.memory_bytes / 32),
@@ -49,20 +53,20 @@ impl CoreTier {
         }
     }
 
-    /// Returns a handle for any location. It behaves like that of [`Core::bucket`], but leaves
-    /// [`Self::recent_error`] alone.
+    /// Returns a handle for any location. It behaves like that of [`Core::bucket`], but loads the
+    /// credentials anew, and leaves [`Self::recent_error`] alone.
     pub(crate) fn open_bucket(&self, location: &BucketLocation) -> Rc<dyn Bucket> {
-        self.open_metered(location, None)
+        self.metered(self.connector.open_isolated(location), None)
     }
 
-    fn open_metered(
+    fn metered(
         &self,
-        location: &BucketLocation,
+        inner: Rc<dyn Bucket>,
         failures: Option<(Shared<RecentFailures>, Runtime)>,
     ) -> Rc<dyn Bucket> {
         Rc::new(MeteredBucket {
             failures,
-            inner: self.connector.open(location),
+            inner,
             counters: self.counters.clone(),
             is_read_only: self.options.is_read_only,
             shutdown: self.shutdown.clone(),
@@ -100,10 +104,8 @@ impl Core {
                 opened.take_if(|(current, _)| current != location);
                 let open = || {
                     let failures = (self.tier.failures.clone(), self.rt.clone());
-                    (
-                        location.clone(),
-                        self.tier.open_metered(location, Some(failures)),
-                    )
+                    let bucket = self.tier.connector.open(location);
+                    (location.clone(), self.tier.metered(bucket, Some(failures)))
                 };
                 Some(Rc::clone(&opened.get_or_insert_with(open).1))
             })

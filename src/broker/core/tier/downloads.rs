@@ -9,6 +9,7 @@ use corelog_tier::{DataBlock, DataFooter, ObjectRow};
 use futures_lite::future::or;
 
 use super::object_reader::ObjectReader;
+use super::throttles::throttle_download;
 use crate::core::core::Core;
 use crate::tier_cache::{Download, DownloadPlan, DownloadedRange, TierCache};
 use crate::{Error, Result};
@@ -99,6 +100,7 @@ async fn download_blocks(
     let Some((first, last)) = blocks.first().zip(blocks.last()) else {
         return (offsets.end, Ok(range));
     };
+    throttle_download(core, last.positions().end - first.position).await;
     let bytes = match reader
         .download(row, first.position..last.positions().end)
         .await

@@ -1,32 +1,35 @@
 //! The broker's side of `corelog tier init`.
 //!
-//! The location is committed last. An interrupted command leaves at most the probe and a token that
+//! The location is committed last. An interrupted command leaves at most probes and a token that
 //! the metadata already has, and a repeat takes neither for a sign of another cluster.
 
 use std::rc::Rc;
 
-use bytes::Bytes;
 use corelog_base::BucketLocation;
-use corelog_cluster::{OwnerToken, TierChange, check_tier_level};
-use corelog_tier::{
-    ByteRange, ListDepth, ListRequest, OWNER_DIRECTORY, owner_key, parse_owner_key,
-};
+use corelog_cluster::{LEVEL_OF_BUCKET_CHECKS, OwnerToken, TierChange, check_tier_level};
+use corelog_tier::{ListDepth, ListRequest, OWNER_DIRECTORY, owner_key, parse_owner_key};
 
 use super::cluster_prefix::{ClusterPrefix, PrefixResult};
-use super::retries::with_retries;
+use super::probe::{PROBE_KEY, probe};
 use crate::core::core::Core;
 use crate::core::permit::wait_for_permit;
 use crate::{Error, TierCommandError};
-
-/// The key of the object that tests the bucket and the node's permissions.
-const PROBE_KEY: &str = "corelog-probe";
-const PROBE_CONTENT: &[u8] = b"written by corelog tier init";
 
 /// Makes `location` the cluster's: see [`crate::Broker::init_tier`].
 pub(crate) async fn init_location(core: &Rc<Core>, location: BucketLocation) -> PrefixResult<()> {
     wait_for_permit(core).await?;
     core.view(|view| check_tier_level(view.image))
         .map_err(Error::Cluster)?;
+
+    // A node of 0.4.0 would sign such a name wrongly.
+    if location.bucket.contains(':')
+        && core.view(|view| view.image.feature_level()) < LEVEL_OF_BUCKET_CHECKS
+    {
+        return Err(TierCommandError::Refused(format!(
+            "a tenant's bucket needs feature level {LEVEL_OF_BUCKET_CHECKS}: finalize the upgrade first"
+        )));
+    }
+
     let prefix = ClusterPrefix::candidate(core, location);
     prefix.require_writable()?;
     // This request has no retries, so that a wrong endpoint is reported quickly.
@@ -55,37 +58,12 @@ pub(crate) async fn init_location(core: &Rc<Core>, location: BucketLocation) -> 
     Ok(())
 }
 
-/// Stores an object, reads it in both ways in which readers do, and deletes it.
-async fn probe(prefix: &ClusterPrefix<'_>) -> PrefixResult<()> {
-    let ClusterPrefix { core, bucket, .. } = prefix;
-    with_retries(core, || {
-        bucket.put(PROBE_KEY, vec![Bytes::from_static(PROBE_CONTENT)])
-    })
-    .await?;
-    for (range, expected) in [
-        (ByteRange::Positions(8..10), "by"),
-        (ByteRange::Suffix(4), "init"),
-    ] {
-        if with_retries(core, || bucket.get(PROBE_KEY, range.clone()))
-            .await?
-            .bytes
-            != expected
-        {
-            return Err(TierCommandError::Refused(format!(
-                "{} returns wrong bytes for a part of an object: use a store that supports ranges",
-                prefix.location
-            )));
-        }
-    }
-    Ok(with_retries(core, || bucket.delete(PROBE_KEY)).await?)
-}
-
 /// Refuses a prefix with any object that is not from an earlier attempt of this cluster.
 async fn require_unused(prefix: &ClusterPrefix<'_>) -> PrefixResult<()> {
     let is_foreign = |key: &str| match parse_owner_key(key) {
         Some(token) => !prefix.own_tokens().contains(&OwnerToken(token)),
         // Consoles create a folder as an empty object.
-        None => !["", OWNER_DIRECTORY, PROBE_KEY].contains(&key),
+        None => !(["", OWNER_DIRECTORY].contains(&key) || key.starts_with(PROBE_KEY)),
     };
     match prefix
         .list("", ListDepth::Recursive)

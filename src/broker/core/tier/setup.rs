@@ -2,6 +2,7 @@
 
 use std::future::ready;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use corelog_base::BucketLocation;
@@ -10,11 +11,15 @@ use corelog_tier::{
     ObjectPart, TierOptions,
 };
 
+use super::throttles::TierThrottles;
+
 /// One core's client for buckets, and its node's settings for tiered storage. The default client
 /// fails every request.
 pub struct TierSetup {
     pub connector: Rc<dyn BucketConnector>,
     pub options: TierOptions,
+    /// The same for all cores of a node.
+    pub throttles: Arc<TierThrottles>,
 }
 
 impl Default for TierSetup {
@@ -22,6 +27,7 @@ impl Default for TierSetup {
         Self {
             connector: Rc::new(NoBucket),
             options: TierOptions::default(),
+            throttles: Arc::default(),
         }
     }
 }

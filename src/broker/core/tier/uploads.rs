@@ -17,6 +17,7 @@ use corelog_tier::{Bucket, ObjectKind, ObjectName, PartitionPrefix, read_index};
 use futures_lite::future::or;
 
 use super::leader_polls::{mark_busy, next_leader, poll_interval, poll_leader, with_leader};
+use super::throttles::throttle_upload;
 use super::upload_reads::read_object;
 use crate::core::core::Core;
 use crate::replica::uploads::Chore;
@@ -137,6 +138,13 @@ async fn store_while_awaited(
     let stored = async {
         let mut pause = interval / RETRY_PAUSE_FACTOR;
         while is_awaited() {
+            if name.kind != ObjectKind::Index {
+                throttle_upload(core, parts.iter().map(|part| part.len() as u64).sum()).await;
+                if !is_awaited() {
+                    break;
+                }
+            }
+
             if let Some(bucket) = core.bucket() {
                 let Err(error) = store_once(&*bucket, prefix, name, parts.clone()).await else {
                     return Some(());

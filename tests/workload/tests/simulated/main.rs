@@ -19,6 +19,7 @@ mod tier_kept_logs;
 mod tier_lifecycle;
 mod tier_offsets;
 mod tier_owner;
+mod tier_rate_limits;
 mod tier_reads;
 mod tier_recovery;
 mod tier_replicas;

@@ -292,7 +292,7 @@ fn init_can_be_repeated_after_a_kill_at_each_of_its_requests() {
                 })
                 .await;
             if is_done() {
-                assert_eq!((outcome.with(Option::take), kill_count), (Some(Ok(())), 8));
+                assert_eq!((outcome.with(Option::take), kill_count), (Some(Ok(())), 17));
                 break;
             }
             cluster.node(0).kill();

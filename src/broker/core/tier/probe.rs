@@ -1,0 +1,142 @@
+//! Tests a location with the kinds and the sizes of requests that tiering sends.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use corelog_base::Random;
+use corelog_tier::{ByteRange, ErrorKind};
+
+use super::cluster_prefix::{ClusterPrefix, PrefixResult};
+use super::retries::with_retries;
+use crate::TierCommandError;
+
+/// The start of the probes' keys. Their size follows, so that no key ever gets other bytes.
+pub(super) const PROBE_KEY: &str = "corelog-probe";
+/// The size of the pattern that a probe repeats. It is a prime, so a shifted range differs.
+const PATTERN_BYTES: usize = 65_521;
+/// About the size of an index object.
+const SMALL_OBJECT_BYTES: u64 = 1000;
+/// The size of the first read of a footer. It exceeds a small object.
+const FOOTER_READ_BYTES: u64 = 64 << 10;
+/// The largest range that is read. No memory budget counts it.
+const RANGE_BYTES_MAX: u64 = 8 << 20;
+
+/// Stores, reads and deletes objects as large as an owner token, an index and a full data object.
+/// Then checks that the store reports a missing object as such.
+pub(super) async fn probe(prefix: &ClusterPrefix<'_>) -> PrefixResult<()> {
+    let ClusterPrefix { core, bucket, .. } = prefix;
+    let mut pattern = vec![0; PATTERN_BYTES];
+    Random::new(0).fill(&mut pattern);
+    let pattern = Bytes::from(pattern);
+
+    let full_bytes = core.tier.options.object_bytes_max + FOOTER_READ_BYTES;
+    for bytes in [0, SMALL_OBJECT_BYTES, full_bytes] {
+        let object = ProbeObject {
+            prefix,
+            key: format!("{PROBE_KEY}-{bytes}"),
+            bytes,
+            pattern: &pattern,
+        };
+        object.store().await?;
+
+        let verified = object.verify().await;
+        let deleted = with_retries(core, || bucket.delete(&object.key)).await;
+        verified?;
+        deleted?;
+    }
+
+    let key = format!("{PROBE_KEY}-absent");
+    match with_retries(core, || {
+        bucket.get(&key, ByteRange::Suffix(FOOTER_READ_BYTES))
+    })
+    .await
+    {
+        Err(error) if error.kind == ErrorKind::Missing => Ok(()),
+        Err(mut error) => {
+            error
+                .message
+                .insert_str(0, "cannot recognize a missing object: ");
+            Err(error.into())
+        }
+        Ok(_) => Err(TierCommandError::Refused(format!(
+            "{} returns an object that was never stored: check any proxy",
+            prefix.location
+        ))),
+    }
+}
+
+/// An object that repeats `pattern`, so that its upload needs little memory.
+struct ProbeObject<'a> {
+    prefix: &'a ClusterPrefix<'a>,
+    key: String,
+    bytes: u64,
+    pattern: &'a Bytes,
+}
+
+impl ProbeObject<'_> {
+    async fn store(&self) -> corelog_tier::Result<()> {
+        let ClusterPrefix { core, bucket, .. } = self.prefix;
+        let mut stored =
+            with_retries(core, || bucket.put(&self.key, self.content(0..self.bytes))).await;
+
+        if let Err(error) = &mut stored
+            && self.bytes > SMALL_OBJECT_BYTES
+        {
+            error.message = format!(
+                "small objects can be stored, but not one of full size ({} bytes): {}",
+                self.bytes, error.message
+            );
+        }
+        stored
+    }
+
+    /// Reads the object's end, its start and a later range, as for a footer and for blocks.
+    async fn verify(&self) -> PrefixResult<()> {
+        let ClusterPrefix {
+            core,
+            bucket,
+            location,
+            ..
+        } = self.prefix;
+        if self.bytes == 0 {
+            return Ok(());
+        }
+
+        let end = self.bytes.saturating_sub(FOOTER_READ_BYTES)..self.bytes;
+        let start = 0..self.bytes.min(FOOTER_READ_BYTES);
+        let range_bytes = RANGE_BYTES_MAX.min(self.bytes / 4);
+        let middle = range_bytes..2 * range_bytes;
+        for (range, positions) in [
+            (ByteRange::Suffix(FOOTER_READ_BYTES), end),
+            (ByteRange::Positions(start.clone()), start),
+            (ByteRange::Positions(middle.clone()), middle),
+        ] {
+            let part = with_retries(core, || bucket.get(&self.key, range.clone())).await?;
+
+            let mut expected = self.content(positions).into_iter();
+            let rest =
+                expected.try_fold(&part.bytes[..], |rest, piece| rest.strip_prefix(&piece[..]));
+            if part.object_bytes != self.bytes || rest != Some(&[]) {
+                return Err(TierCommandError::Refused(format!(
+                    "{location} returns wrong bytes for a part of an object: use a store that \
+                     supports ranges"
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the object's bytes at `positions`, as slices of the pattern.
+    fn content(&self, mut positions: Range<u64>) -> Vec<Bytes> {
+        let mut pieces = Vec::new();
+        while !positions.is_empty() {
+            let mut piece = self
+                .pattern
+                .slice(positions.start as usize % PATTERN_BYTES..);
+            piece.truncate((positions.end - positions.start) as usize);
+            positions.start += piece.len() as u64;
+            pieces.push(piece);
+        }
+        pieces
+    }
+}
