@@ -59,7 +59,7 @@ differential *ARGUMENTS: _release
 mirror *ARGUMENTS: _release
     BINARY={{release}} tests/compat/mirror/run {{ARGUMENTS}}
 
-# Tiered storage against SeaweedFS, with real clients, kills and a restore. Needs micromamba
+# Tiered storage against SeaweedFS, with real clients, kills and a restore. With --minio, against MinIO. Needs micromamba
 tier *ARGUMENTS: _release
     BINARY={{release}} tests/compat/tier/run {{ARGUMENTS}}
 

@@ -1,4 +1,4 @@
-"""A faulty proxy in front of an S3 server on loopback: it changes one bit in the first large upload."""
+"""A faulty proxy in front of an S3 server on loopback: it changes one bit in the first large upload of records."""
 
 import contextlib
 import re
@@ -16,7 +16,7 @@ class FaultyProxy(socketserver.ThreadingTCPServer):
 
     def __init__(self, port, store_port):
         super().__init__(("127.0.0.1", port), Relay)
-        self.endpoint, self.store_port = f"http://127.0.0.1:{port}", store_port
+        self.store_port = store_port
         self.has_changed = threading.Lock()
         self.answer = b""
         threading.Thread(target=self.serve_forever, daemon=True).start()
@@ -35,10 +35,11 @@ class Relay(socketserver.StreamRequestHandler):
         with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", self.server.store_port)) as store:
             threading.Thread(target=self.pass_responses, args=[store], daemon=True).start()
             while head := self.read_head():
-                length = re.search(rb"content-length: (\d+)", head)
+                length = re.search(rb"content-length: (\d+)", head.lower())
                 body = bytearray(self.rfile.read(int(length[1]) if length else 0))
 
-                self.is_changed = len(body) >= UPLOAD_BYTES_MIN and self.server.has_changed.acquire(blocking=False)
+                has_records = len(body) >= UPLOAD_BYTES_MIN and b"corelog-probe" not in head
+                self.is_changed = has_records and self.server.has_changed.acquire(blocking=False)
                 if self.is_changed:
                     body[len(body) // 2] ^= 1
                 store.sendall(head + body)

@@ -1,4 +1,4 @@
-"""The life of a tiered topic on three nodes and SeaweedFS: wrong settings, kills, deletions, and the loss of all disks."""
+"""The life of a tiered topic on three nodes and a real store: wrong settings, kills, deletions, and the loss of all disks."""
 
 import argparse
 import contextlib
@@ -12,6 +12,7 @@ import time
 import urllib.request
 from pathlib import Path
 
+from minio_store import MinioStore
 from proxy import FaultyProxy
 from records import CLIENTS, TOPIC, WAIT_SECONDS, Reader, Writer
 from store import REGION, Store
@@ -21,7 +22,6 @@ from cluster import Cluster, corelog_nodes
 # Distances from the first port. The nodes have the first thirty.
 STORE_PORT = 40
 UNUSED_PORT = 50
-PROXY_PORT = 51
 WRONG_SECRET = "a-wrong-secret-is-secret-too"
 NODE_SETTINGS = [
     "tier.object_bytes_max=128KiB",
@@ -45,11 +45,11 @@ def as_flags(flag, settings):
 class Scenario:
     """The store, the cluster and its clients. `cleanup` ends their processes."""
 
-    def __init__(self, folder, port, binary, cleanup):
+    def __init__(self, folder, port, binary, store_class, cleanup):
         self.folder, self.port, self.binary, self.cleanup = folder, port, binary, cleanup
-        self.store = cleanup.enter_context(Store(folder / "store", port + STORE_PORT))
+        self.store = cleanup.enter_context(store_class(folder / "store", port + STORE_PORT))
         self.credentials = f"file:{self.store.key_file}"
-        self.node_flags = as_flags("-s", [*NODE_SETTINGS, f"tier.credentials={self.credentials}"])
+        self.node_flags = as_flags("-s", [*NODE_SETTINGS, *self.store.node_settings, f"tier.credentials={self.credentials}"])
         # The output of all commands, for the search for secrets.
         self.outputs = []
         self.writer = None
@@ -66,6 +66,8 @@ class Scenario:
     def attempt(self, *arguments, **variables):
         environment = {**os.environ, "CORELOG_BOOTSTRAP": self.cluster.bootstrap, **variables}
         command = [self.binary, *arguments]
+        if arguments[:2] == ("tier", "restore"):
+            command += self.store.restore_flags
         done = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=WAIT_SECONDS, check=False)
         self.outputs.append(done.stdout + done.stderr)
         return done
@@ -131,7 +133,6 @@ class Scenario:
 
     def wrong_settings_are_named(self):
         store, init = self.store, ["tier", "init"]
-        # Each node reads its key file again after a refusal.
         store.write_key_file("NOBODY", store.secret)
         self.expect_refusal(f"the access key from {self.credentials} is unknown", *init, *self.location())
         store.write_key_file(store.secret, store.key_id)
@@ -143,13 +144,13 @@ class Scenario:
         for expected, endpoint in [
             ("is unreachable", f"http://127.0.0.1:{self.port + UNUSED_PORT}"),
             ("does not answer as an S3 server", f"http://127.0.0.1:{self.port + 1}"),
-            ("cannot be used with TLS", store.endpoint.replace("http:", "https:")),
+            ("cannot be used with TLS", f"https://127.0.0.1:{store.port}"),
         ]:
             self.expect_refusal(f"{endpoint} {expected}", *init, *self.location(endpoint=endpoint))
         libraries = glob.glob("/usr/lib*/faketime/libfaketimeMT.so.1") + glob.glob("/usr/lib/*/faketime/libfaketimeMT.so.1")
         if libraries:
             restore = ["tier", "restore", *self.location(), TOPIC, "--credentials", self.credentials]
-            self.expect_refusal("clock", *restore, LD_PRELOAD=libraries[0], FAKETIME="-2h", DONT_FAKE_MONOTONIC="1")
+            self.expect_refusal("clock", *restore, LD_PRELOAD=libraries[0], FAKETIME="+2h", DONT_FAKE_MONOTONIC="1")
         else:
             print("SKIPPED: a wrong clock needs libfaketime")
 
@@ -164,7 +165,7 @@ class Scenario:
         self.store.kill()
         self.cluster.start()
         self.writer.write_transactions(4)
-        cause = f"{self.store.endpoint} is unreachable"
+        cause = f"{self.store.endpoint} {self.store.outage}"
         self.wait_until("the status names the outage", lambda: cause in self.attempt("tier", "status").stdout)
         self.wait_until("health names the outage", lambda: cause in self.attempt("cluster", "health").stdout)
         self.store.start()
@@ -172,10 +173,20 @@ class Scenario:
         self.wait_until_tiered()
         assert any(key.endswith(".index") for key in self.store.keys("first/")), "no index object was stored"
 
+    def the_rules_of_proxy_and_bucket_are_met(self) -> None:
+        store, init = self.store, ["tier", "init"]
+        self.expect_refusal("limits the size", *init, *self.location(endpoint=store.limited_endpoint))
+        self.run(*init, *self.location(endpoint=store.endpoint.replace("127.0.0.1", "LocalHost")))
+        self.run(*init, *self.location())
+
+        # Owner tokens are replaced meanwhile.
+        keys = [key for key in store.keys("first/") if "/owner/" not in key]
+        assert keys and all(map(store.is_encrypted_and_locked, keys))
+
     def the_store_refuses_a_changed_upload(self):
-        proxy = FaultyProxy(self.port + PROXY_PORT, self.store.port)
+        proxy = FaultyProxy(self.store.relay_port, self.store.port)
         self.cleanup.callback(proxy.close)
-        self.run("tier", "init", *self.location(endpoint=proxy.endpoint))
+        self.run("tier", "init", *self.location(endpoint=self.store.relayed_endpoint))
 
         self.writer.write_transactions(4)
         self.wait_until_tiered()
@@ -300,14 +311,16 @@ def main():
     parser.add_argument("--build", required=True, type=Path, help="the folder for data and logs")
     parser.add_argument("--binary", required=True, help="the broker to test")
     parser.add_argument("--port", type=int, default=30700, help="the first of a hundred ports")
+    parser.add_argument("--minio", action="store_true", help="use MinIO behind nginx with TLS, and not SeaweedFS")
     arguments = parser.parse_args()
     folder = arguments.build.absolute() / f"port-{arguments.port}"
     shutil.rmtree(folder, ignore_errors=True)
     with contextlib.ExitStack() as cleanup:
-        scenario = Scenario(folder, arguments.port, arguments.binary, cleanup)
+        scenario = Scenario(folder, arguments.port, arguments.binary, MinioStore if arguments.minio else Store, cleanup)
         for step in [
             scenario.wrong_settings_are_named,
             scenario.uploads_survive_kills,
+            *([scenario.the_rules_of_proxy_and_bucket_are_met] if arguments.minio else []),
             scenario.the_store_refuses_a_changed_upload,
             scenario.consumers_cross_the_boundary_under_kills,
             scenario.consumers_start_by_time_without_a_node,
