@@ -90,7 +90,7 @@ impl GiveUpArgs {
             .map(|(offsets, _)| offsets.end.0.abs_diff(offsets.start.0));
         let offsets = pluralize(lengths.sum::<u64>() as usize, "offset");
         if report.losses.is_empty() {
-            print("No record of these offsets needs to be given up.\n")
+            print("These offsets are intact, or were given up before.\n")
         } else if self.yes {
             print(&format!(
                 "Gave up {offsets}. Consumers, mirrors and restores now pass them.\n"

@@ -43,6 +43,8 @@ pub struct AuditReport {
     pub recovered_indexes: Vec<(IndexObject, LostRange)>,
     /// The objects that no row names. Those that a lost or patched row may name are left out.
     pub unnamed: PartitionListing,
+    /// Whether the caller has withheld unnamed objects, because they may be another cluster's.
+    pub has_withheld_objects: bool,
 }
 
 impl StoredPartition<'_> {

@@ -6,7 +6,7 @@ use corelog_record::BatchHeader;
 
 use crate::{
     AbortedSpan, DataBlock, DataFooter, EpochStart, Error, ErrorKind, FooterFormat, ObjectKind,
-    ObjectName, ObjectRow, PartitionPrefix, Result, TierState, TopicSummary, is_loss_filler,
+    ObjectName, ObjectRow, PartitionPrefix, Result, TierState, TopicSummary, loss_start,
 };
 
 /// The size above which a block has only one batch.
@@ -120,7 +120,9 @@ impl DataObjectBuilder {
         while added_bytes < batches.len() && !self.is_full {
             let (header, batch) = self.next_batch(&batches[added_bytes..])?;
             let object_bytes = self.bytes() + u64::from(header.batch_bytes);
-            if header.is_filler() && !(self.kind == ObjectKind::Patch && is_loss_filler(&header)) {
+            if header.is_filler()
+                && !(self.kind == ObjectKind::Patch && loss_start(&header).is_some())
+            {
                 self.advance_past(&header);
                 self.add_part(batches.slice(..added_bytes));
                 batches = batches.slice(added_bytes + batch.len()..);

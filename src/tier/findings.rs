@@ -70,7 +70,11 @@ impl BucketFindings {
 
     /// Drops the losses and the patches from `end` on.
     pub(crate) fn cut(&mut self, end: Offset) {
-        self.losses.retain(|lost| lost.offsets.start < end);
+        self.losses = Vec::from_iter(
+            self.losses
+                .iter()
+                .filter_map(|lost| lost.within(&(Offset(0)..end))),
+        );
         self.patches = Vec::from_iter(self.patches.iter().filter_map(|patch| patch.cut_at(end)));
     }
 

@@ -25,6 +25,7 @@ mod key;
 mod location;
 #[cfg(test)]
 mod location_test;
+mod loss_batches;
 mod memory_bucket;
 mod options;
 mod patch;
@@ -52,9 +53,10 @@ pub use key::{
     parse_owner_key, parse_topic_directory, topic_directory,
 };
 pub use location::parse_location;
+pub use loss_batches::{loss_start, to_loss_batch};
 pub use memory_bucket::MemoryBucket;
 pub use options::TierOptions;
-pub use patch::{LocalStart, PatchPlan, is_loss_filler, loss_filler};
+pub use patch::{LocalStart, PatchPlan};
 pub use row::{ObjectRow, ROWS_PER_INDEX, apply_patches, row_at};
 pub use state::{RowRefusal, STATE_ROWS_MAX, TierState};
 pub use walk::{DataRowWalk, WalkStep};

@@ -1,6 +1,6 @@
 //! Plans the *patch objects* that stand in for lost offsets.
 //!
-//! A patch has one marker for each open transaction, and then a *loss filler*. Only decided
+//! A patch has a filler, and then one marker for each open transaction. Only decided
 //! transactions are uploaded, so the footers before a loss have each marker's outcome. A
 //! transaction that goes on after the loss gets the same outcome again from its own marker.
 //!
@@ -10,29 +10,20 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
-use corelog_base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};
-use corelog_record::{
-    BatchHeader, BatchProducer, EndMarker, filler_batch, iter_batches, stamp, stamp_producer,
-    verify_batch,
-};
+use corelog_base::{Offset, ProducerEpoch, ProducerId, TimestampMs};
+use corelog_record::{BatchHeader, EndMarker, filler_batch, iter_batches, verify_batch};
 
 use crate::envelope::has_intact_footer;
 use crate::{
     AbortedSpan, ByteRange, DataFooter, DataObjectBuilder, DataRowWalk, Error, ErrorKind,
     LostRange, ObjectKind, ObjectName, ObjectRow, Result, StoredPartition, WalkStep, read_footer,
+    to_loss_batch,
 };
 
-/// The base sequence that tells a loss filler from others. No producer has it.
-const LOSS_SEQUENCE: i32 = -2;
 /// The most offsets of one filler.
 const FILLER_OFFSETS_MAX: i64 = 1 << 31;
 /// The size of saved batches above which a plan takes no further ones into memory.
 const SAVED_BYTES_MAX: u64 = 64 << 20;
-
-/// Returns whether a batch stands for offsets that an operator has given up.
-pub fn is_loss_filler(header: &BatchHeader) -> bool {
-    header.is_filler() && header.base_sequence == LOSS_SEQUENCE
-}
 
 /// The patches for the losses in a range of offsets.
 #[derive(Default)]
@@ -145,12 +136,29 @@ impl StoredPartition<'_> {
 
         let mut offsets = row.start..row.end;
         let is_wanted = row.within(planner.wanted.clone()).is_some();
-        if is_wanted && error.kind == ErrorKind::Corrupt {
-            let batches = self.read_without_footer(row).await?;
-            offsets.start = planner.save_batches(&batches, row, &self.prefix.key(row.name))?;
+        if is_wanted && let Some(original) = self.original_row(row).await? {
+            let batches = self.read_without_footer(&original).await?;
+            offsets.start = planner.save_batches(&batches, row, &self.prefix.key(original.name))?;
         }
         planner.lose(&LostRange { offsets, error });
         Ok(())
+    }
+
+    /// Returns the listed data object that was uploaded for a row's first offset. A lost patch may
+    /// have had its batches from there.
+    async fn original_row(&self, row: &ObjectRow) -> Result<Option<ObjectRow>> {
+        let mut original = *row;
+        if row.name.kind == ObjectKind::Patch {
+            let mut walk = DataRowWalk::new(self.prefix, self.state.rows(), row.start..row.end);
+            match walk.next(self.bucket).await? {
+                Some(WalkStep::Data(hidden)) => original = hidden,
+                Some(WalkStep::Lost { .. }) | None => return Ok(None),
+            }
+        }
+        Ok(self
+            .listing
+            .contains_key(&original.name)
+            .then_some(original))
     }
 
     /// Downloads an object whose footer is corrupt. Returns no bytes if it is another object.
@@ -296,7 +304,8 @@ impl PatchPlanner {
         let patched = lost.offsets.clone();
         let start = self.intact_end.clamp(patched.start, patched.end);
         let end = next_batch_start.clamp(start, patched.end);
-        if start.plus(self.open.len() as i64) > end {
+        let markers_start = end.plus(-(self.open.len() as i64));
+        if markers_start < start {
             return self.refuse(format!(
                 "{} transactions are open at offset {start}, and the loss has too few offsets for \
                  their markers. Put the object back, or run 'corelog topic trim' with -o {end}, \
@@ -308,6 +317,15 @@ impl PatchPlanner {
 
         let mut builder = DataObjectBuilder::for_patch(patched.start);
         builder.skip_to(start);
+        while builder.end() < markers_start {
+            let count = (markers_start.0 - builder.end().0).min(FILLER_OFFSETS_MAX);
+            let filler = filler_batch(builder.end(), count as u32);
+            builder
+                .push(to_loss_batch(filler, builder.end(), start))
+                .expect("the filler continues the patch");
+        }
+
+        // The markers come last, so that a mirror which has stopped inside the loss gets them too.
         let mut aborted = Vec::new();
         for (producer, open) in std::mem::take(&mut self.open) {
             let committed = open.is_committed == Some(true);
@@ -318,21 +336,13 @@ impl PatchPlanner {
                 committed,
                 coordinator_epoch: 0,
             };
-            let mut batch = marker.to_batch(producer, open.epoch, open.timestamp);
-            stamp(&mut batch, builder.end(), LeaderEpoch::UNKNOWN);
+            let batch = marker.to_batch(producer, open.epoch, open.timestamp);
             builder
-                .push(batch.freeze())
+                .push(to_loss_batch(batch, builder.end(), start))
                 .expect("the marker continues the patch");
             self.plan.marker_count += 1;
         }
 
-        while builder.end() < end {
-            let count = (end.0 - builder.end().0).min(FILLER_OFFSETS_MAX);
-            let filler = loss_filler(builder.end(), count as u32);
-            builder
-                .push(filler)
-                .expect("the filler continues the patch");
-        }
         builder.skip_to(patched.end);
         self.plan.patches.push((builder, aborted));
 
@@ -355,15 +365,4 @@ impl OpenTransaction {
             marker_offset,
         }
     }
-}
-
-/// Builds the batch that stands for `count` given-up offsets from `base` on.
-pub fn loss_filler(base: Offset, count: u32) -> Bytes {
-    let mut filler = filler_batch(base, count);
-    let producer = BatchProducer {
-        base_sequence: LOSS_SEQUENCE,
-        ..BatchProducer::NONE
-    };
-    stamp_producer(&mut filler, producer);
-    filler.freeze()
 }

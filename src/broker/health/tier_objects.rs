@@ -34,7 +34,8 @@ pub(super) fn lost_object_finding(
     Some(TierFinding {
         kind: OBJECT_LOST,
         message: format!(
-            "offsets {first} to {last} can't be read from the bucket: {}. Check its lifecycle rules. \
+            "offsets {first} to {last} can't be read from the bucket: {}. Check its lifecycle rules, \
+             and after a move the old prefix. \
              Put the objects back and run 'corelog tier verify {topic}', or give up only these offsets",
             lost.error
         ),

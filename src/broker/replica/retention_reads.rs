@@ -214,9 +214,7 @@ pub(super) fn upload_again(
     if let Some(retention) = &mut replica.maintenance.tier_retention {
         retention.reads.discard_verification();
     }
-    if may_propose(replica) {
-        cut_for_new_upload(replica, Some(lost.offsets.start), &lost.error, cx);
-    }
+    cut_for_new_upload(replica, Some(lost.offsets.start), &lost.error, cx);
 }
 
 /// Proposes a state without the rows of the local records after `verified_end`.

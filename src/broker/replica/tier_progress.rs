@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use corelog_base::{Monotonic, Offset};
-use corelog_tier::{LostRange, TierState};
+use corelog_tier::{ErrorKind, LostRange, TierState};
 
 use super::replica::Replica;
 
 /// The most losses that are recorded and logged per partition.
-const LOSSES_MAX: usize = 16;
+const LOSSES_MAX: usize = 64;
 
 /// The status of a tiered partition at its leader, for health and metrics. The core's uploader
 /// refreshes it every few seconds.
@@ -20,7 +20,7 @@ pub(crate) struct TierProgress {
     pub(crate) waiting_for: Duration,
     /// The reason why records that are due aren't uploaded, and since when it has applied.
     pub(crate) obstacle: Option<(UploadObstacle, Monotonic)>,
-    /// The offsets between the two starts that were found lost, in ascending order. This and the
+    /// The uploaded offsets that were found lost, in ascending order. This and the
     /// next field begin as in the tier state, to which the leader writes their changes.
     pub(super) losses: Vec<LostRange>,
     /// The size of the objects that no row names, and that no sweep will delete.
@@ -101,7 +101,16 @@ impl TierProgress {
             .losses
             .partition_point(|known| known.offsets.start < lost.offsets.start);
         self.losses.insert(index, lost);
-        self.losses.truncate(LOSSES_MAX);
+
+        // A listing finds missing objects again, but corrupt ones must be read again.
+        if self.losses.len() > LOSSES_MAX
+            && let Some(dropped) = self.losses.pop()
+            && dropped.error.kind == ErrorKind::Corrupt
+        {
+            let last = &mut self.losses[LOSSES_MAX - 1];
+            last.offsets.end = dropped.offsets.end;
+            last.error.kind = ErrorKind::Corrupt;
+        }
         index < LOSSES_MAX
     }
 
@@ -152,4 +161,24 @@ fn log_loss(LostRange { offsets, error }: &LostRange, partition: &str) {
         partition,
         "offsets {first} to {last} can't be read from the bucket: {error}"
     );
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn corrupt_offsets_beyond_the_limit_are_not_forgotten() {
+        let mut progress = TierProgress::default();
+        for start in (0..200).step_by(2).map(Offset) {
+            let error = corelog_tier::Error::new(ErrorKind::Corrupt, "");
+            progress.insert_loss(LostRange {
+                offsets: start..start.plus(1),
+                error,
+            });
+        }
+
+        assert_eq!(progress.losses.len(), LOSSES_MAX);
+        assert_eq!(progress.losses[LOSSES_MAX - 1].offsets.end, Offset(199));
+    }
 }

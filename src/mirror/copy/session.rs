@@ -220,6 +220,9 @@ impl MirrorSession<'_> {
             if let Some(bytes_max) = self.request_bytes_max {
                 rules::cut_to_fit(&mut raw, self.position.end, bytes_max)?;
             }
+            if rules::cut_before_loss(&mut raw, self.position.end) {
+                Box::pin(self.load_producers()).await?;
+            }
             let plan = self.plan_append(&raw, requested_at).await?;
             let mut progress = self.tracker.lock();
             if progress.claim != ClaimState::Held {
@@ -383,7 +386,7 @@ impl MirrorSession<'_> {
             // The next session has no append in flight, so the leader's producers are then
             // complete.
             return Err(SessionError::Retry(
-                "retention at the source has overtaken the mirror".to_owned(),
+                "retention or a loss at the source has overtaken the mirror".to_owned(),
             ));
         }
         // The last stable offset is never below the log start, so it hides the open transactions of

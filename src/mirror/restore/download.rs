@@ -6,7 +6,7 @@ use bytes::Bytes;
 use corelog_base::Offset;
 use corelog_record::iter_batches;
 use corelog_tier::{
-    Bucket, ByteRange, ObjectKind, ObjectRow, PartitionPrefix, Result, is_loss_filler, read_footer,
+    Bucket, ByteRange, ObjectKind, ObjectRow, PartitionPrefix, Result, read_footer,
 };
 use tokio::sync::mpsc;
 
@@ -52,15 +52,9 @@ async fn download_object(
         let range = ByteRange::Positions(0..last.positions().end);
         let object = bucket.get(&footer.key(), range).await?.bytes;
         for block in blocks {
-            let mut end = block.end.min(row.end);
+            let end = block.end.min(row.end);
             chunks.push(footer.verify_block(block, 0, &object).map(|place| {
                 let mut batches = object.slice(place);
-                let loss = iter_batches(&batches)
-                    .flatten()
-                    .find(|(header, _)| is_loss_filler(header));
-                if let Some((filler, _)) = loss {
-                    end = filler.base_offset.clamp(start, end);
-                }
                 batches.truncate(bytes_before(&batches, end));
                 BatchChunk {
                     offsets: start..end,
@@ -70,15 +64,11 @@ async fn download_object(
             start = end;
         }
     }
-    // The log had fillers here, or these offsets were given up.
-    // A patch's last offsets may belong to the first batch of the next object.
-    let end = match row.name.kind {
-        ObjectKind::Patch => blocks.last().map_or(start, |last| last.end.min(row.end)),
-        ObjectKind::Data | ObjectKind::Index => row.end,
-    };
-    if start < end {
+    // The log had fillers here.
+    // A patch's last offsets, however, belong to the first batch of the next object.
+    if start < row.end && row.name.kind == ObjectKind::Data {
         chunks.push(Ok(BatchChunk {
-            offsets: start..end,
+            offsets: start..row.end,
             batches: Bytes::new(),
         }));
     }

@@ -7,8 +7,8 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use corelog_base::{LeaderEpoch, Offset, ProducerEpoch};
 use corelog_client::{PartitionProducer, RawPartitionData};
-use corelog_record::{EndMarker, filler_batch, iter_batches, stamp};
-use corelog_tier::is_loss_filler;
+use corelog_record::{BatchHeader, EndMarker, filler_batch, iter_batches, stamp};
+use corelog_tier::loss_start;
 
 use super::history::{first_header, lacks_records};
 use super::stop::StopReason;
@@ -37,7 +37,7 @@ pub struct MirrorPosition {
     pub log_start: Offset,
     /// The mirror's log end offset (exclusive).
     pub end: Offset,
-    /// The mirror's producers at `end`. They are needed only if the source's log starts beyond it.
+    /// The mirror's producers at `end`. They are needed only if the source lacks the next batch.
     pub producers: Vec<PartitionProducer>,
     /// The time since the mirror last had all records of the source. `Duration::MAX` if it never
     /// had.
@@ -86,12 +86,15 @@ pub fn plan_append(
             run = batch_end..batch_end;
             continue;
         }
-        if is_loss_filler(&header) {
-            // The mirror's producers are known only at its end, so a loss needs its own append.
-            if plan.end == position.end {
-                plan.skip_loss(position, header.next_offset())?;
+        if let Some(start) = loss_start(&header)
+            && plan.end == position.end
+        {
+            if header.is_filler() {
+                plan.skip_loss(position, fetched.log_start..start, header.next_offset())?;
+                run = batch_end..batch_end;
+                continue;
             }
-            break;
+            position.check_loss_marker(&header, start)?;
         }
         if header.base_offset != plan.end {
             plan.push(fetched.batches.slice(run.clone()));
@@ -141,17 +144,27 @@ pub fn plan_last_gap(
     Ok(plan)
 }
 
-/// Returns whether the source has deleted or given up the batch that follows the mirror's `end`. A
-/// log that starts within that batch still delivers all of it.
-pub(crate) fn is_overtaken(end: Offset, fetched: &RawPartitionData) -> bool {
-    let mut headers = iter_batches(&fetched.batches)
-        .flatten()
-        .map(|(header, _)| header);
-    let next = headers.find(|header| header.next_offset() > end);
-    if next.is_some_and(|header| is_loss_filler(&header)) {
-        return true;
+/// Ends a response before given-up offsets, unless it continues the mirror's `end` with them.
+/// Returns whether it does. The plan then needs the mirror's producers.
+pub(crate) fn cut_before_loss(fetched: &mut RawPartitionData, end: Offset) -> bool {
+    let mut kept_bytes = 0;
+    let mut first_loss = None;
+    for (header, batch) in iter_batches(&fetched.batches).flatten() {
+        if header.next_offset() > end {
+            let loss = loss_start(&header);
+            if *first_loss.get_or_insert(loss) != loss {
+                fetched.batches = fetched.batches.slice(..kept_bytes);
+                break;
+            }
+        }
+        kept_bytes += batch.len();
     }
+    first_loss.flatten().is_some()
+}
 
+/// Returns whether the source has deleted the batch that follows the mirror's `end`. A log that
+/// starts within that batch still delivers all of it.
+pub(crate) fn is_overtaken(end: Offset, fetched: &RawPartitionData) -> bool {
     fetched.log_start > end
         && first_header(&fetched.batches)
             .is_none_or(|first| first.base_offset > end || first.is_filler())
@@ -193,6 +206,25 @@ impl MirrorPosition {
     /// Returns whether nothing has been mirrored yet.
     fn is_new(&self) -> bool {
         self.end == Offset(0)
+    }
+
+    /// Fails if the mirror ends among the markers of a loss, and the remaining ones don't end
+    /// exactly its open transactions. It then has original batches at the earlier offsets.
+    fn check_loss_marker(
+        &self,
+        marker: &BatchHeader,
+        loss_start: Offset,
+    ) -> Result<(), StopReason> {
+        let lacks_marker = |open: &PartitionProducer| {
+            open.transaction_start
+                .is_some_and(|start| start >= loss_start || open.producer < marker.producer_id)
+        };
+        if self.producers.iter().any(lacks_marker) {
+            return Err(StopReason::OpenTransactions(
+                self.end..self.end.plus(self.producers.len() as i64),
+            ));
+        }
+        Ok(())
     }
 
     /// Fails if the mirror was behind for longer than the source keeps tombstones. A missed
@@ -241,16 +273,21 @@ impl AppendPlan {
         }
         if self.end == position.end && fetched.log_start > position.end && !position.is_new() {
             self.skipped = Some(position.end..gap_end.min(fetched.log_start));
-            self.abort_open_transactions(position);
+            self.abort_open_transactions(position, |_| true);
         }
         self.push_fillers(position, gap_end)
     }
 
-    /// Passes offsets that the source has given up. It has ended the transactions that were open
-    /// before them. The outcome of any that the mirror has begun among them is lost.
-    fn skip_loss(&mut self, position: &MirrorPosition, end: Offset) -> Result<(), StopReason> {
+    /// Passes offsets that the source has given up. Markers follow for the transactions that began
+    /// at the `intact` offsets before them. The outcome of any other is lost.
+    fn skip_loss(
+        &mut self,
+        position: &MirrorPosition,
+        intact: Range<Offset>,
+        end: Offset,
+    ) -> Result<(), StopReason> {
         self.skipped = Some(position.end..end);
-        self.abort_open_transactions(position);
+        self.abort_open_transactions(position, |start| !intact.contains(&start));
         self.push_fillers(position, end)
     }
 
@@ -282,12 +319,16 @@ impl AppendPlan {
         Ok(())
     }
 
-    /// Adds an abort marker for each open transaction, whose own marker may have been in the gap.
-    fn abort_open_transactions(&mut self, position: &MirrorPosition) {
+    /// Adds an abort marker for each open transaction whose own marker is lost, by its first offset.
+    fn abort_open_transactions(
+        &mut self,
+        position: &MirrorPosition,
+        is_lost: impl Fn(Offset) -> bool,
+    ) {
         for open in position
             .producers
             .iter()
-            .filter(|producer| producer.transaction_start.is_some())
+            .filter(|producer| producer.transaction_start.is_some_and(&is_lost))
         {
             let marker = EndMarker {
                 committed: false,

@@ -36,7 +36,9 @@ pub fn first_header(batches: &[u8]) -> Option<BatchHeader> {
 /// # Errors
 /// `Diverged` if the source has a different batch.
 pub fn check_same_batch(mirrored: &BatchHeader, original: &BatchHeader) -> Result<(), StopReason> {
-    let is_gone = original.base_offset >= mirrored.next_offset() || original.is_filler();
+    let is_gone = original.base_offset >= mirrored.next_offset()
+        || original.is_filler()
+        || corelog_tier::loss_start(original).is_some();
     let identity = |header: &BatchHeader| {
         (
             header.base_offset,

@@ -122,24 +122,49 @@ fn a_later_start_deletes_only_if_that_was_requested() {
 
 #[test]
 fn even_a_late_mirror_passes_given_up_offsets_and_leaves_no_transaction_open() {
-    let loss = corelog_tier::loss_filler(Offset(4), 5);
-    let fetched = response(0..10, &[batch(2, 2), loss.into(), batch(9, 1)]);
-    assert!(!is_overtaken(Offset(2), &fetched) && is_overtaken(Offset(4), &fetched));
-    check(&compacted(2, 99), &fetched, "r2");
+    let commit = corelog_record::EndMarker {
+        committed: true,
+        coordinator_epoch: 0,
+    };
+    let commit = commit.to_batch(
+        ProducerId(1),
+        corelog_base::ProducerEpoch(0),
+        TimestampMs(1),
+    );
+    let lost = |batch, base| corelog_tier::to_loss_batch(batch, Offset(base), Offset(4)).into();
+    let fetched = response(
+        0..10,
+        &[
+            batch(2, 2),
+            lost(filler_batch(Offset(4), 4), 4),
+            lost(commit, 8),
+        ],
+    );
+    let mirror = |end, open_from| MirrorPosition {
+        producers: vec![PartitionProducer {
+            producer: ProducerId(1),
+            epoch: 0,
+            coordinator_epoch: -1,
+            last_timestamp: TimestampMs(1),
+            transaction_start: Some(Offset(open_from)),
+        }],
+        ..compacted(end, 99)
+    };
+
+    let mut before = fetched.clone();
+    assert!(!cut_before_loss(&mut before, Offset(2)));
+    check(&mirror(2, 1), &before, "r2");
+    assert!(cut_before_loss(&mut fetched.clone(), Offset(4)));
     assert_eq!(
-        check(&compacted(4, 99), &fetched, "f5").skipped,
-        Some(Offset(4)..Offset(9))
+        check(&mirror(4, 1), &fetched, "f4 m1").skipped,
+        Some(Offset(4)..Offset(8))
     );
 
-    let mut inside = compacted(6, 99);
-    inside.producers.push(PartitionProducer {
-        producer: ProducerId(1),
-        epoch: 0,
-        coordinator_epoch: -1,
-        last_timestamp: TimestampMs(1),
-        transaction_start: Some(Offset(5)),
-    });
-    check(&inside, &fetched, "m1 f2");
+    // The commit is for a transaction from before the loss, and must not reach a later one.
+    check(&mirror(6, 1), &fetched, "f2 m1");
+    check(&mirror(6, 5), &fetched, "m1 f1 m1");
+    check(&mirror(8, 1), &fetched, "m1");
+    assert!(plan_append(&mirror(8, 5), &fetched).is_err());
 }
 
 #[test]

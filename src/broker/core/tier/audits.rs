@@ -6,9 +6,10 @@
 use std::rc::Rc;
 
 use corelog_base::{ColdSort, GroupId, Offset};
-use corelog_tier::{AuditDepth, AuditReport, Bucket, StoredPartition};
+use corelog_tier::{AuditDepth, AuditReport, Bucket, PartitionListing, StoredPartition};
 
 use super::leader_polls::{next_leader, poll_leader, with_leader};
+use super::owner::may_delete_objects;
 use super::requests::list_partition;
 use super::retrying_bucket::RetryingBucket;
 use crate::core::core::Core;
@@ -35,7 +36,8 @@ pub(super) async fn audit_partition(
     on_progress: &dyn Fn(Offset),
 ) -> Result<AuditReport, TierCommandError> {
     let (view, bucket) = view_with_bucket(core, group)?;
-    let mut report = compare(core, &bucket, &view, depth, on_progress).await?;
+    let listing = list_partition(core, &bucket, view.prefix).await?;
+    let mut report = compare(&bucket, &listing, &view, depth, on_progress).await?;
 
     for (index, mut lost) in std::mem::take(&mut report.recovered_indexes) {
         if let Err(error) = bucket.put(&index.key(), vec![index.encode()]).await {
@@ -49,8 +51,9 @@ pub(super) async fn audit_partition(
     }
     report.losses.cold_sort_by_key(|lost| lost.offsets.start);
 
+    let is_owner = !report.unnamed.is_empty() && may_delete_objects(core, &bucket.inner).await;
     let recorded = with_leader(core, group, |leader| {
-        leader.finish_audit(&view, &mut report)
+        leader.finish_audit(&view, &mut report, is_owner)
     });
     recorded
         .flatten()
@@ -67,9 +70,20 @@ pub(super) async fn audit_copy(
     depth: AuditDepth,
     on_progress: &dyn Fn(Offset),
 ) -> Result<AuditReport, TierCommandError> {
-    let (view, _) = view_with_bucket(core, group)?;
+    let (view, original) = view_with_bucket(core, group)?;
     let copy = RetryingBucket::new(core, copy);
-    let mut report = compare(core, &copy, &view, depth, on_progress).await?;
+    let mut listing = list_partition(core, &copy, view.prefix).await?;
+
+    // An object that counts as empty has its footer read. The original may be gone already.
+    let originals = list_partition(core, &original, view.prefix).await;
+    for (name, original_bytes) in originals.unwrap_or_default() {
+        if let Some(bytes) = listing.get_mut(&name)
+            && *bytes != original_bytes
+        {
+            *bytes = 0;
+        }
+    }
+    let mut report = compare(&copy, &listing, &view, depth, on_progress).await?;
 
     report.unnamed.clear();
     report
@@ -97,8 +111,8 @@ pub(super) fn outdated_error(core: &Core, group: GroupId) -> Error {
 }
 
 async fn compare(
-    core: &Core,
     bucket: &dyn Bucket,
+    listing: &PartitionListing,
     view: &BucketView,
     depth: AuditDepth,
     on_progress: &dyn Fn(Offset),
@@ -107,7 +121,7 @@ async fn compare(
         bucket,
         prefix: view.prefix,
         state: &view.state,
-        listing: &list_partition(core, bucket, view.prefix).await?,
+        listing,
         on_progress,
     };
     partition.audit(view.offsets(), depth, &view.losses).await

@@ -157,15 +157,22 @@ async fn run_check(
 fn describe_audit(prefix: PartitionPrefix, report: AuditReport) -> TierCheckOutcome {
     let leftovers = report.unnamed.keys().take(LEFTOVER_KEYS_MAX);
     let rebuilt = report.recovered_indexes.iter();
+    let mut notes =
+        Vec::from_iter(rebuilt.map(|(index, _)| format!("rebuilt the lost index {}", index.key())));
+    if report.has_withheld_objects {
+        notes.push(
+            "unused objects are listed only once 'corelog tier status' shows the leader as owner"
+                .into(),
+        );
+    }
+
     TierCheckOutcome {
         object_count: report.object_count,
         object_bytes: report.object_bytes,
         losses: report.losses,
         leftover_bytes: report.unnamed.values().sum(),
         leftover_keys: leftovers.map(|name| prefix.key(*name)).collect(),
-        notes: rebuilt
-            .map(|(index, _)| format!("rebuilt the lost index {}", index.key()))
-            .collect(),
+        notes,
     }
 }
 

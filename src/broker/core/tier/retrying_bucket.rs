@@ -11,7 +11,7 @@ use crate::core::core::Core;
 /// A bucket that repeats each request a few times while the store is unavailable.
 pub(super) struct RetryingBucket {
     core: Rc<Core>,
-    inner: Rc<dyn Bucket>,
+    pub(super) inner: Rc<dyn Bucket>,
 }
 
 impl RetryingBucket {

@@ -59,6 +59,7 @@ impl UploadingLeader<'_, '_> {
         &mut self,
         view: &BucketView,
         report: &mut AuditReport,
+        is_owner: bool,
     ) -> Option<()> {
         self.check_current(view)?;
         self.uploads.schedule.finish_audit();
@@ -74,24 +75,23 @@ impl UploadingLeader<'_, '_> {
         report
             .unnamed
             .retain(|name, _| self.is_leftover(*name, view));
-        self.progress_mut().leftover_bytes = report.unnamed.values().sum();
+        if is_owner || report.unnamed.is_empty() {
+            self.progress_mut().leftover_bytes = report.unnamed.values().sum();
+        } else {
+            // To a clone, the original's newer objects look unused.
+            report.unnamed.clear();
+            report.has_withheld_objects = true;
+            self.uploads
+                .schedule
+                .plan_audit(self.now + self.options.upload_delay_max);
+        }
 
-        let remote = retained.start..view.local_start;
-        let found = report.losses.iter().filter_map(|lost| lost.within(&remote));
         let partition = partition_label(self.replica, self.cx);
+        let found = report.losses.iter().cloned();
         self.progress_mut()
             .replace_losses(&view.losses, found, &partition);
 
-        let local = view.local_start..retained.end;
-        if let Some(lost) = report.losses.iter().find_map(|lost| lost.within(&local)) {
-            if self.may_upload() {
-                upload_again(self.replica, &lost, self.cx);
-            }
-            // Local retention may have dropped these records during the audit.
-            self.uploads
-                .schedule
-                .plan_audit(self.now + self.options.owner_interval());
-        }
+        let local = self.replica.partition.local_start()..retained.end;
         for lost in &mut report.losses {
             if lost.overlaps(&local) {
                 let start = lost.offsets.start.max(local.start);
@@ -135,8 +135,8 @@ impl UploadingLeader<'_, '_> {
         Some(false)
     }
 
-    /// Plans the audits that new losses and changed settings call for, and proposes the findings
-    /// that the tier state lacks.
+    /// Plans the audits that new losses and changed settings call for. Proposes to upload lost local
+    /// records again, or else the findings that the tier state lacks.
     pub(super) fn refresh_findings(&mut self) {
         let location = self.cx.image.tier_location();
         let is_enabled = self.replica.assignment.settings.tiering.is_enabled;
@@ -145,9 +145,15 @@ impl UploadingLeader<'_, '_> {
         schedule.follow_location(location, self.now);
         schedule.follow_tiering(is_enabled, soon);
 
-        let remote = self.state().topic_start()..self.replica.partition.local_start();
+        let local = self.replica.partition.local_start()..self.state().uploaded_end();
+        let uploaded = self.state().topic_start()..local.end.max(local.start);
         let progress = self.replica.tier_progress.get_or_insert_default();
-        progress.losses.retain(|lost| lost.overlaps(&remote));
+        progress.losses = Vec::from_iter(
+            progress
+                .losses
+                .iter()
+                .filter_map(|lost| lost.within(&uploaded)),
+        );
         if std::mem::take(&mut progress.has_unaudited_loss) {
             // The audit finds the loss's extent, and may rebuild an index.
             self.uploads.schedule.plan_audit(self.now);
@@ -158,6 +164,13 @@ impl UploadingLeader<'_, '_> {
 
         let losses = progress.losses.clone();
         let leftover_bytes = progress.leftover_bytes;
+        if self.may_upload()
+            && may_propose_tier_state(self.replica)
+            && let Some(lost) = losses.iter().find_map(|lost| lost.within(&local))
+        {
+            upload_again(self.replica, &lost, self.cx);
+        }
+
         let stored = self.state().findings();
         let has_changed = stored.losses != losses || stored.leftover_bytes != leftover_bytes;
         if has_changed

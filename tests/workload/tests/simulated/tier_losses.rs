@@ -291,6 +291,11 @@ fn corrupt_objects_lose_only_their_corrupt_blocks() {
 
         let report = give_up(cluster, ALL_OFFSETS).await.unwrap();
         assert_eq!(lost_offsets(&report), [block]);
+
+        // The saved batches are still in the corrupt object.
+        let saved = topic.state().unwrap().findings().patches()[1];
+        cluster.bucket.lose(&topic.prefix().key(saved.name));
+        assert_eq!(give_up(cluster, ALL_OFFSETS).await.unwrap().losses, []);
         check_survivors(cluster, &topic, &report).await;
     });
 }
@@ -340,6 +345,10 @@ fn objects_that_no_sweep_will_delete_are_reported_until_they_are_gone() {
         restart_all(cluster).await;
         assert!(has_finding(cluster, "tier_leftover_objects").await);
 
+        cluster
+            .rt
+            .sleep(2 * cluster.options.tier.owner_probation())
+            .await;
         let report = verify(cluster, false).await;
         assert_eq!(report.leftover_keys.len(), topic.object_keys().len());
         let deleted = report
@@ -349,5 +358,44 @@ fn objects_that_no_sweep_will_delete_are_reported_until_they_are_gone() {
         assert_eq!(report.leftover_bytes, deleted.sum::<u64>());
         verify(cluster, false).await;
         assert!(!has_finding(cluster, "tier_leftover_objects").await);
+    });
+}
+
+#[test]
+fn a_clone_calls_no_object_of_its_original_a_leftover() {
+    run_tiered(10, TieredOptions::new(1), async |cluster| {
+        let topic = topic_in_bucket(cluster, "orders", 20).await;
+        let mut options = cluster.options.tier;
+        options.is_read_only = true;
+        let clone = cluster.add_cloned_cluster(options).await;
+        topic.wait_until_uploaded(topic.produce(40).await).await;
+
+        assert_eq!(verify(&clone, false).await.leftover_bytes, 0);
+        assert!(!has_finding(&clone, "tier_leftover_objects").await);
+    });
+}
+
+#[test]
+fn local_records_stay_until_their_corrupt_object_is_replaced() {
+    run_tiered(11, TieredOptions::new(1), async |cluster| {
+        let topic = cluster
+            .create_topic("orders", &[("local.retention.ms", "-2")])
+            .await;
+        let end = topic.produce(40).await;
+        topic.wait_until_uploaded(end).await;
+        topic.alter(&[("remote.log.copy.disable", "true")]).await;
+        cluster.bucket.corrupt(&row_and_key(&topic, 2).1, 100);
+        assert_eq!(verify(cluster, true).await.losses.len(), 1);
+        assert!(!has_finding(cluster, "tier_object_lost").await);
+
+        restart_all(cluster).await;
+        topic
+            .alter(&[
+                ("remote.log.copy.disable", "false"),
+                ("local.retention.ms", "500"),
+            ])
+            .await;
+        topic.produce_until_dropped(end).await;
+        topic.verify_from(Offset(0)).await;
     });
 }
