@@ -8,6 +8,9 @@ use crate::settings::parse_validated_number;
 pub(crate) const REMOTE_STORAGE_ENABLE: &str = "remote.storage.enable";
 pub(crate) const REMOTE_COPY_DISABLE: &str = "remote.log.copy.disable";
 pub(crate) const REMOTE_DELETE_ON_DISABLE: &str = "remote.log.delete.on.disable";
+/// The key that keeps the request to delete once a client has removed [`REMOTE_DELETE_ON_DISABLE`]
+/// from a topic that was turned off. It has no definition, so clients can neither see nor set it.
+pub(crate) const DELETION_REQUESTED: &str = "corelog.tier.deletion.requested";
 
 /// The limits on the age of records.
 pub(crate) const RETENTION_BY_AGE: RetentionKeys = RetentionKeys {
@@ -33,7 +36,7 @@ pub struct TieringSettings {
     pub is_enabled: bool,
     /// The value of `remote.log.copy.disable`.
     pub is_copy_disabled: bool,
-    /// The value of `remote.log.delete.on.disable`.
+    /// The value of `remote.log.delete.on.disable`. Once tiering is turned off, it stays true.
     pub deletes_on_disable: bool,
     /// The time for which uploaded records stay on the replicas' disks. `None` means no limit.
     pub local_retention_age: Option<Duration>,
@@ -58,7 +61,8 @@ impl TieringSettings {
         let flags = Self {
             is_enabled: is_flag_set(configs, REMOTE_STORAGE_ENABLE),
             is_copy_disabled: is_flag_set(configs, REMOTE_COPY_DISABLE),
-            deletes_on_disable: is_flag_set(configs, REMOTE_DELETE_ON_DISABLE),
+            deletes_on_disable: is_flag_set(configs, REMOTE_DELETE_ON_DISABLE)
+                || is_flag_set(configs, DELETION_REQUESTED),
             ..Self::default()
         };
         let local_limit = |keys: RetentionKeys| {

@@ -6,6 +6,9 @@ use super::{
     ConfigAccess, ConfigDefinition, StaticBrokerConfig, broker_definition, is_cluster_wide,
 };
 
+/// The configs for which a tiered topic takes the built-in default in place of the brokers'.
+pub(crate) const PINNED_BY_TIERING: [&str; 2] = ["cleanup.policy", "durability"];
+
 /// A map from config names to their values.
 pub(crate) type Configs = BTreeMap<String, String>;
 
@@ -141,7 +144,11 @@ impl<'a> ConfigLayers<'a> {
                 raw_value: value.clone(),
                 value,
             });
-        let layers = *self;
+        let layers = if is_pinned_by_tiering(configs, definition.name) {
+            Self::default()
+        } else {
+            *self
+        };
         let inherited = definition.synonyms.iter().flat_map(move |(name, factor)| {
             let synonym = broker_definition(name).expect("the config is in the table");
             layers
@@ -174,6 +181,14 @@ pub(crate) struct LayerValue {
     pub(crate) value: String,
     /// The value in the unit of `name`.
     pub(crate) raw_value: String,
+}
+
+/// Returns whether tiering keeps a topic with these `configs` from inheriting the config `name`.
+fn is_pinned_by_tiering(configs: &Configs, name: &str) -> bool {
+    PINNED_BY_TIERING.contains(&name)
+        && configs
+            .get("remote.storage.enable")
+            .is_some_and(|value| value == "true")
 }
 
 /// Multiplies a numeric value by `factor`, for example from hours to milliseconds. Other text and

@@ -21,7 +21,7 @@ pub use group::DEAD_LETTER_TOPIC;
 pub use group::group_definitions;
 pub(crate) use group::{find_group_definition, group_definition};
 pub use layers::ConfigSource;
-pub(crate) use layers::{ConfigLayers, Configs};
+pub(crate) use layers::{ConfigLayers, Configs, PINNED_BY_TIERING};
 pub use local::StaticBrokerConfig;
 pub use share_start::ShareOffsetReset;
 pub use topic::topic_definitions;

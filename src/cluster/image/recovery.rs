@@ -8,7 +8,9 @@ use crate::config::is_cluster_wide;
 use crate::record::{
     FEATURE_LEVEL_MAX, LEVEL_FEATURE, MetadataRecord, MetadataSnapshot, NodeState,
 };
-use crate::tiering_settings::{REMOTE_DELETE_ON_DISABLE, REMOTE_STORAGE_ENABLE, is_flag_set};
+use crate::tiering_settings::{
+    DELETION_REQUESTED, REMOTE_DELETE_ON_DISABLE, REMOTE_STORAGE_ENABLE, is_flag_set,
+};
 
 /// The number of producer ids that a recovery skips, because the lost nodes may have allocated ids
 /// that the survivor has no record of. To exceed it, they would have needed a thousand blocks.
@@ -83,6 +85,7 @@ fn protect_objects(snapshot: &mut MetadataSnapshot) {
         // The survivor may have missed the record that enabled tiering.
         if !is_flag_set(&topic.configs, REMOTE_STORAGE_ENABLE) {
             topic.configs.remove(REMOTE_DELETE_ON_DISABLE);
+            topic.configs.remove(DELETION_REQUESTED);
         }
     }
 }

@@ -5,12 +5,14 @@
 use corelog_base::MirrorRole;
 
 use super::configs::ConfigChange;
-use crate::config::{Configs, topic_definition};
+use crate::config::{Configs, PINNED_BY_TIERING, topic_definition};
 use crate::tiering_settings::{
-    REMOTE_COPY_DISABLE, REMOTE_DELETE_ON_DISABLE, REMOTE_STORAGE_ENABLE, RETENTION_BY_AGE,
-    RETENTION_BY_SIZE, RetentionKeys, is_flag_set, numeric_value,
+    DELETION_REQUESTED, REMOTE_COPY_DISABLE, REMOTE_DELETE_ON_DISABLE, REMOTE_STORAGE_ENABLE,
+    RETENTION_BY_AGE, RETENTION_BY_SIZE, RetentionKeys, is_flag_set, numeric_value,
 };
-use crate::{Durability, Error, ErrorKind, MetadataImage, TopicImage, is_internal};
+use crate::{
+    Durability, Error, ErrorKind, LEVEL_OF_BUCKET_CHECKS, MetadataImage, TopicImage, is_internal,
+};
 
 /// Validates the tiering of a new topic, and adds the configs that it implies.
 pub(super) fn prepare_new_tiering(
@@ -21,6 +23,8 @@ pub(super) fn prepare_new_tiering(
     if !is_flag_set(configs, REMOTE_STORAGE_ENABLE) {
         return Ok(());
     }
+
+    keep_inherited_policy(image, configs);
     require_tierable(image, name, configs)?;
     check_local_retention(image, configs, RETENTION_BY_AGE)?;
     check_local_retention(image, configs, RETENTION_BY_SIZE)
@@ -34,20 +38,75 @@ pub(super) fn prepare_changed_tiering(
     changes: &[ConfigChange],
     desired: &mut Configs,
 ) -> Result<(), Error> {
-    if !topic.settings().tiering.is_enabled {
-        // A value from before this request is no consent to delete the objects that follow it.
-        let is_consent_renewed = changes
-            .iter()
-            .any(|change| change.name == REMOTE_DELETE_ON_DISABLE);
-        if is_flag_set(desired, REMOTE_STORAGE_ENABLE) && !is_consent_renewed {
-            desired.remove(REMOTE_DELETE_ON_DISABLE);
+    let was_enabled = topic.settings().tiering.is_enabled;
+    match (was_enabled, is_flag_set(desired, REMOTE_STORAGE_ENABLE)) {
+        (false, false) => {
+            keep_deletion_request(image, topic, desired);
+            Ok(())
         }
-        return prepare_new_tiering(image, &topic.name, desired);
+        (false, true) => {
+            // A value from before this request is no consent to delete the objects that follow it.
+            desired.remove(DELETION_REQUESTED);
+            if !is_named(changes, REMOTE_DELETE_ON_DISABLE) {
+                desired.remove(REMOTE_DELETE_ON_DISABLE);
+            }
+            prepare_new_tiering(image, &topic.name, desired)
+        }
+        (true, false) => {
+            keep_pinned_values(image, topic, changes, desired);
+            check_disabling(&topic.name, desired)
+        }
+        (true, true) => prepare_continued_tiering(image, topic, desired),
     }
-    if !is_flag_set(desired, REMOTE_STORAGE_ENABLE) {
-        return check_disabling(&topic.name, desired);
+}
+
+/// Keeps the request to delete the objects of a topic that was turned off. Its leaders act on it
+/// later, and the controller doesn't learn when all of them are done.
+fn keep_deletion_request(image: &MetadataImage, topic: &TopicImage, desired: &mut Configs) {
+    let is_requested =
+        image.was_ever_tiered(topic.id) && topic.settings().tiering.requests_deletion();
+    if !is_requested || is_flag_set(desired, REMOTE_DELETE_ON_DISABLE) {
+        return;
+    }
+
+    // Nodes of version 0.4.0 act only on the flag itself.
+    let key = if image.feature_level() >= LEVEL_OF_BUCKET_CHECKS {
+        DELETION_REQUESTED
+    } else {
+        REMOTE_DELETE_ON_DISABLE
+    };
+    desired.insert(key.to_owned(), "true".to_owned());
+}
+
+/// Stores each pinned value that a topic would lose by turning tiering off, unless the request
+/// changes that config. Otherwise a broker default could begin to compact the topic.
+fn keep_pinned_values(
+    image: &MetadataImage,
+    topic: &TopicImage,
+    changes: &[ConfigChange],
+    desired: &mut Configs,
+) {
+    let layers = image.layers();
+    for name in PINNED_BY_TIERING {
+        let definition = topic_definition(name);
+        let pinned = layers.resource_value(topic.configs(), definition);
+        if !is_named(changes, name) && layers.resource_value(desired, definition) != pinned {
+            desired.insert(name.to_owned(), pinned);
+        }
+    }
+}
+
+/// Validates the `desired` configs of a topic that stays tiered.
+fn prepare_continued_tiering(
+    image: &MetadataImage,
+    topic: &TopicImage,
+    desired: &mut Configs,
+) -> Result<(), Error> {
+    if !topic.settings().cleanup.delete {
+        keep_inherited_policy(image, desired);
     }
     require_tierable(image, &topic.name, desired)?;
+
     let is_changed = |name: &str| topic.configs().get(name) != desired.get(name);
     // A standby takes its total limits from a cluster that knows nothing of its local ones.
     let is_standby = topic
@@ -65,8 +124,18 @@ pub(super) fn prepare_changed_tiering(
     Ok(())
 }
 
-/// Checks that the topic can be tiered. Sets its cleanup policy and `durability=disk` in `configs`,
-/// so that no broker default can change them.
+/// Stores an inherited cleanup policy other than `delete`. Tiering would replace it by `delete`,
+/// which removes records that it keeps.
+fn keep_inherited_policy(image: &MetadataImage, configs: &mut Configs) {
+    let policy = topic_definition("cleanup.policy");
+    let inherited = image.layers().resource_value(&Configs::new(), policy);
+    if inherited != "delete" {
+        configs.entry(policy.name.to_owned()).or_insert(inherited);
+    }
+}
+
+/// Checks that the topic can be tiered. While nodes of version 0.4.0 may run, it also stores the
+/// pinned values in `configs`, because those nodes would apply the brokers' defaults.
 fn require_tierable(image: &MetadataImage, name: &str, configs: &mut Configs) -> Result<(), Error> {
     if is_internal(name) {
         return refuse(format!(
@@ -79,26 +148,30 @@ fn require_tierable(image: &MetadataImage, name: &str, configs: &mut Configs) ->
              `corelog tier init s3://BUCKET/PREFIX` first"
         ));
     }
-    // An inherited policy is never replaced by `delete`, which would remove records that it keeps.
-    let definition = topic_definition("cleanup.policy");
-    let policy = image.layers().resource_value(configs, definition);
+
+    let values = PINNED_BY_TIERING.map(|key| {
+        image
+            .layers()
+            .resource_value(configs, topic_definition(key))
+    });
+    let [policy, durability] = &values;
     if policy.contains("compact") {
         return refuse(format!(
             "a topic with {REMOTE_STORAGE_ENABLE}=true can't be compacted, so topic {name} can't \
              have both that and cleanup.policy={policy}"
         ));
     }
-    configs.insert(definition.name.to_owned(), policy);
     // Only the partition's log names its objects, so that log must lose nothing.
     let disk = Durability::Disk.name();
-    let durability = configs
-        .entry("durability".to_owned())
-        .or_insert_with(|| disk.to_owned());
     if durability != disk {
         return refuse(format!(
             "a topic with {REMOTE_STORAGE_ENABLE}=true needs durability={disk}, so topic {name} \
              can't have {durability}"
         ));
+    }
+
+    if image.feature_level() < LEVEL_OF_BUCKET_CHECKS {
+        configs.extend(PINNED_BY_TIERING.map(str::to_owned).into_iter().zip(values));
     }
     Ok(())
 }
@@ -137,6 +210,10 @@ fn check_local_retention(
         ));
     }
     Ok(())
+}
+
+fn is_named(changes: &[ConfigChange], name: &str) -> bool {
+    changes.iter().any(|change| change.name == name)
 }
 
 fn refuse(message: String) -> Result<(), Error> {

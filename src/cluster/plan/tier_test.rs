@@ -7,9 +7,9 @@ use corelog_base::{BucketAddressing, MirrorRole, MirrorTarget};
 use super::*;
 use crate::testing::{apply, cluster, id, set, spec, voter};
 use crate::{
-    ClusterId, ConfigChange, ConfigOperation, ConfigResource, Durability, LEVEL_FEATURE,
-    ObservedState, OwnerToken, TieringSettings, TopicSpec, decode, encode, plan_configs,
-    plan_create_topic, plan_delete_topic,
+    ClusterId, ConfigChange, ConfigOperation, ConfigResource, ConfigSource, Durability,
+    LEVEL_FEATURE, LEVEL_OF_BUCKET_CHECKS, ObservedState, OwnerToken, TieringSettings, TopicSpec,
+    decode, encode, plan_configs, plan_create_topic, plan_delete_topic,
 };
 
 fn location(prefix: &str) -> BucketLocation {
@@ -55,7 +55,7 @@ fn cluster_at_level(level: u16) -> MetadataImage {
 }
 
 fn cluster_with_bucket() -> MetadataImage {
-    let mut image = cluster_at_level(LEVEL_OF_TIERING);
+    let mut image = cluster_at_level(LEVEL_OF_BUCKET_CHECKS);
     change_tier(&mut image, TierChange::SetLocation(location("a")));
     image
 }
@@ -197,6 +197,8 @@ fn enabling_never_replaces_an_inherited_policy_by_delete() {
     alter_brokers(&mut image, "log.cleanup.policy=");
     alter(&mut image, "ON").unwrap();
     assert!(!image.topic_settings(id(1)).cleanup.delete);
+    alter(&mut image, "cleanup.policy").unwrap();
+    assert!(!image.topic_settings(id(1)).cleanup.delete);
 }
 
 #[test]
@@ -293,5 +295,92 @@ fn a_deleted_topic_leaves_its_id_if_it_was_ever_tiered() {
         assert_eq!(image.is_deleted_tiered_topic(id(1)), is_left, "{steps}");
         change_tier(&mut image, TierChange::ForgetDeletedTopic(id(1)));
         assert_eq!(image.deleted_tiered_topics().count(), 0);
+    }
+}
+
+/// Returns the names of the configs that are reported as the topic's own, apart from the switch.
+fn own_configs(image: &MetadataImage) -> Vec<&'static str> {
+    let mut configs = image.describe_topic(image.topic(id(1)).unwrap());
+    configs.retain(|config| {
+        config.source == ConfigSource::DynamicTopic && config.name != "remote.storage.enable"
+    });
+    configs.iter().map(|config| config.name).collect()
+}
+
+#[test]
+fn a_topic_has_only_the_configs_that_a_client_has_set() {
+    for (steps, expected) in [
+        ("ON", ""),
+        ("| ON", ""),
+        ("ON cleanup.policy=delete", "cleanup.policy"),
+        ("ON durability=disk | durability", ""),
+        ("ON | OFF DELETE | remote.log.delete.on.disable", ""),
+    ] {
+        assert_eq!(
+            own_configs(&run_steps(steps).unwrap()).concat(),
+            expected,
+            "{steps}"
+        );
+    }
+}
+
+#[test]
+fn the_configs_that_older_nodes_need_can_be_removed_once_the_upgrade_is_finalized() {
+    for (step, stored) in [
+        ("", "cleanup.policy durability"),
+        (
+            "OFF DELETE cleanup.policy durability",
+            "remote.log.delete.on.disable",
+        ),
+    ] {
+        let mut image = cluster_at_level(LEVEL_OF_TIERING);
+        change_tier(&mut image, TierChange::SetLocation(location("a")));
+        create(&mut image, "orders", "ON").unwrap();
+        alter(&mut image, step).unwrap();
+        alter(&mut image, stored).unwrap();
+        assert_eq!(own_configs(&image).join(" "), stored);
+        let settings = image.topic_settings(id(1));
+
+        let _ = image.apply(&MetadataRecord::Feature {
+            name: LEVEL_FEATURE.into(),
+            level: LEVEL_OF_BUCKET_CHECKS,
+        });
+        alter(&mut image, stored).unwrap();
+        assert_eq!(own_configs(&image), [""; 0]);
+        assert_eq!(image.topic_settings(id(1)), settings);
+    }
+}
+
+#[test]
+fn turning_off_changes_neither_the_policy_nor_the_durability() {
+    let mut image = run_steps("ON").unwrap();
+    alter_brokers(
+        &mut image,
+        "log.cleanup.policy=compact corelog.durability=memory",
+    );
+    alter(&mut image, "OFF DELETE").unwrap();
+
+    let settings = image.topic_settings(id(1));
+    assert!(settings.cleanup.delete && !settings.cleanup.compact);
+    assert_eq!(settings.durability, Durability::Disk);
+}
+
+#[test]
+fn a_request_to_delete_outlasts_its_flag_until_enabling_or_a_recovery() {
+    for removal in [
+        "remote.log.delete.on.disable",
+        "remote.log.delete.on.disable=false",
+    ] {
+        let steps = format!("ON | OFF DELETE | {removal}");
+        let mut image = run_steps(&format!("{steps} | cleanup.policy=compact")).unwrap();
+        assert!(tiering(&image).requests_deletion());
+
+        let recovered = image.single_node_snapshot(ClusterId([6; 16]), voter(0), 0, |_| None);
+        commit(&mut image, &[recovered]);
+        assert!(!tiering(&image).requests_deletion());
+
+        for steps in [format!("{steps} | ON"), format!("DELETE | {removal}")] {
+            assert!(!tiering(&run_steps(&steps).unwrap()).deletes_on_disable);
+        }
     }
 }
