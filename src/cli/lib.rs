@@ -65,6 +65,7 @@ mod template;
 mod terminal;
 mod tier;
 mod tier_restore;
+mod tier_restore_output;
 mod tier_status;
 mod timestamps;
 mod top;

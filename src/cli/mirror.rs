@@ -23,6 +23,7 @@ use super::mirror_switch::{FailbackArgs, FailoverArgs, PromoteArgs, failback, fa
 use super::quantity::parse_size;
 use super::stop_signals::StopSignals;
 use super::terminal::escape_line;
+use super::tier_restore_output::format_histories;
 
 /// The prefix of the environment variables of `mirror run`.
 const ENV_PREFIX: &str = "CORELOG_MIRROR_";
@@ -173,6 +174,10 @@ impl From<Error> for CommandError {
                     ..Self::refused(message)
                 }
             }
+            ErrorKind::AmbiguousHistory(histories) => Self {
+                hint: Some(format_histories(histories).trim_end().to_owned()),
+                ..Self::refused(message)
+            },
             ErrorKind::Refused | ErrorKind::TimedOut | ErrorKind::Bucket(_) => {
                 Self::refused(message)
             }

@@ -28,7 +28,7 @@ enum TierCommand {
     /// Make this cluster the owner of its prefix, such as after a restore from a backup. Only the
     /// owner deletes objects.
     Claim(ClaimTierArgs),
-    /// Create a topic from its records in a bucket, at their old offsets. This only reads the
+    /// Create topics from their records in a bucket, at their old offsets. This only reads the
     /// bucket. If it is interrupted, repeat it.
     Restore(Box<RestoreArgs>),
 }

@@ -1,22 +1,27 @@
-//! `corelog tier restore`: copies a topic from a bucket into a cluster.
+//! `corelog tier restore`: copies topics from a bucket into a cluster.
 
 use std::collections::BTreeSet;
-use std::ops::Range;
 use std::path::PathBuf;
+use std::rc::Rc;
 
-use clap::{Args, value_parser};
-use corelog_base::{BucketAddressing, BucketLocation, Offset, TopicId};
-use corelog_metrics::humanize::format_bytes;
+use clap::{Args, ValueEnum, value_parser};
+use corelog_base::{BucketAddressing, BucketLocation, TopicId};
+use corelog_metrics::humanize::{escape_control_chars, format_bytes};
+use corelog_mirror::TopicSelection;
 use corelog_mirror::restore::{
-    RestoreOptions, RestorePlan, RestoreProgress, RestoredPartition, TierRestore,
+    HistoryRule, PrefixContents, RestoreOptions, RestorePlan, RestoredPartition, TierRestore,
 };
 use corelog_s3::{CredentialSource, S3Connector, S3Settings};
 use corelog_tier::{Bucket, BucketConnector, ListDepth, ListRequest, OWNER_DIRECTORY};
 use serde_json::json;
 
-use super::common::{CommandError, CommonArgs, print, print_json, print_stderr};
+use super::common::{CommandError, CommonArgs, EXIT_REFUSED, print, print_json, print_stderr};
 use super::mirror::parse_byte_rate;
 use super::tier::LocationArgs;
+use super::tier_restore_output::{
+    contents_to_json, format_contents, format_histories, format_partition, outcome_to_json,
+    print_progress,
+};
 use super::topic::{TopicSettingArg, key_value_pairs, parse_setting, print_conversion_notes};
 
 /// The arguments of `corelog tier restore`.
@@ -24,8 +29,12 @@ use super::topic::{TopicSettingArg, key_value_pairs, parse_setting, print_conver
 pub(crate) struct RestoreArgs {
     #[command(flatten)]
     location: LocationArgs,
-    /// The name that the topic had.
-    topic: String,
+    /// The names that the topics had. `*` stands for any characters, and `?` for one.
+    #[arg(value_name = "TOPIC", required_unless_present = "list")]
+    topics: Vec<String>,
+    /// Only list the topics of the prefix. This needs no cluster.
+    #[arg(long, conflicts_with = "topics")]
+    list: bool,
     /// The source of the bucket's credentials: `file:PATH`, `environment`, `web-identity`,
     /// `container` or `instance`. They need to list and get objects.
     #[arg(long, value_name = "SOURCE")]
@@ -33,16 +42,20 @@ pub(crate) struct RestoreArgs {
     /// A PEM file with the certificate authorities of the bucket's server. Default: the host's.
     #[arg(long, value_name = "FILE")]
     ca_file: Option<PathBuf>,
-    /// Restore the topic under this name.
+    /// Restore a single topic under this name.
     #[arg(long = "as", value_name = "NAME")]
     new_name: Option<String>,
-    /// The topic's old id, if several topics had its name. The command lists them.
+    /// A topic's old id, if several topics had its name; may be repeated. The command lists them.
     #[arg(long, value_name = "ID", value_parser = parse_topic_id)]
-    topic_id: Option<TopicId>,
-    /// The object with which a partition ends, in place of its newest one; may be repeated. The
-    /// command prints such keys if the bucket has several histories.
+    topic_id: Vec<TopicId>,
+    /// The last object of the history to restore; may be repeated, once per partition. If a
+    /// partition has several histories, the command refuses, and prints their keys.
     #[arg(long, value_name = "KEY")]
     from: Vec<String>,
+    /// The rule for all partitions that have several histories and no --from. Each choice is
+    /// printed.
+    #[arg(long, value_name = "RULE", value_enum)]
+    history: Option<HistoryRuleArg>,
     /// Continue after missing or corrupt objects. Transactions that are open there are aborted.
     #[arg(long)]
     skip_gaps: bool,
@@ -57,15 +70,32 @@ pub(crate) struct RestoreArgs {
     /// local.retention.ms.
     #[arg(long, value_name = "BYTES", value_parser = parse_byte_rate)]
     rate: Option<u64>,
-    /// Only show the topic's size, its gaps and its other histories.
+    /// Only show each topic's size, its gaps and its other histories.
     #[arg(short, long, alias = "dry-run")]
     dry: bool,
     #[command(flatten)]
     common: CommonArgs,
 }
 
+/// The values of `--history`.
+#[derive(Clone, Copy, ValueEnum)]
+enum HistoryRuleArg {
+    /// The history that was uploaded last. Copying a prefix changes these times.
+    LatestUpload,
+    /// The history with the largest timestamp of a record.
+    NewestRecord,
+    /// The history that reaches the highest offset.
+    HighestOffset,
+}
+
 impl RestoreArgs {
     pub(crate) async fn run(self) -> Result<(), CommandError> {
+        if self.new_name.is_some() && self.single_topic().is_none() {
+            return Err(CommandError::usage(
+                "--as needs a single topic, without wildcards",
+            ));
+        }
+
         let location = self.location.location()?;
         // Clap would repeat an invalid value, which may be a secret.
         let credentials = self.credentials.parse::<CredentialSource>();
@@ -76,36 +106,128 @@ impl RestoreArgs {
             ),
             ca_file: self.ca_file.clone(),
         });
+        let bucket = connector.open(&location);
+        if self.list {
+            return self.list_topics(bucket).await;
+        }
+
         print_conversion_notes(&self.configs);
         let destination = self.common.connect().await?;
-        let bucket = connector.open(&location);
         check_access(&*bucket).await?;
         let restore = TierRestore::new(bucket, destination);
-        let plan = restore
-            .plan(&self.options(&location))
-            .await
-            .map_err(explain_failure)?;
+        let plans = Box::pin(self.plan_topics(&restore, &location)).await?;
+
+        let mut outcomes = Vec::new();
+        for plan in &plans {
+            let partitions = if self.dry {
+                plan.expected_partitions()
+            } else {
+                Box::pin(restore.run(plan, &print_progress))
+                    .await
+                    .map_err(explain_failure)?
+            };
+            if self.common.is_json() {
+                outcomes.push(outcome_to_json(plan, &partitions));
+            } else {
+                self.print_outcome(plan, &partitions)?;
+            }
+        }
+
+        match &outcomes[..] {
+            [] if self.dry => print("Nothing was changed.\n"),
+            [] => Ok(()),
+            [only] if self.single_topic().is_some() => print_json(only),
+            _ => print_json(&json!({"topics": outcomes})),
+        }
+    }
+
+    /// Returns the topic's name if the arguments can mean only one topic.
+    fn single_topic(&self) -> Option<&str> {
+        match &self.topics[..] {
+            [name] if !name.contains(['*', '?']) && self.topic_id.len() <= 1 => Some(name),
+            _ => None,
+        }
+    }
+
+    async fn list_topics(&self, bucket: Rc<dyn Bucket>) -> Result<(), CommandError> {
+        check_access(&*bucket).await?;
+        let contents = PrefixContents::read(bucket).await?;
+        for warning in &contents.warnings {
+            print_stderr(&format!("warning: {warning}"));
+        }
+
+        if self.common.is_json() {
+            return print_json(&contents_to_json(&contents));
+        }
+        print(&format_contents(&contents))
+    }
+
+    /// Plans all topics before any is created, so that one run shows every refusal.
+    async fn plan_topics(
+        &self,
+        restore: &TierRestore,
+        location: &BucketLocation,
+    ) -> Result<Vec<RestorePlan>, CommandError> {
+        let mut options = self.options(location);
+        if let Some(name) = self.single_topic() {
+            name.clone_into(&mut options.topic);
+            options.topic_id = self.topic_id.first().copied();
+            return Ok(vec![self.plan_topic(restore, &options, location).await?]);
+        }
+
+        let selection = TopicSelection::parse(&self.topics)?;
+        let mut plans = Vec::new();
+        let mut refused = Vec::new();
+        for options in restore.select(&selection, &self.topic_id, &options).await? {
+            match self.plan_topic(restore, &options, location).await {
+                Ok(plan) => plans.push(plan),
+                Err(error) if error.code != EXIT_REFUSED => return Err(error),
+                Err(error) => {
+                    let _ = error.report();
+                    refused.push(options.topic);
+                }
+            }
+        }
+
+        if !refused.is_empty() {
+            let names = refused.join(", ");
+            return Err(CommandError::refused(format!(
+                "nothing was changed, because these topics were refused: {names}"
+            )));
+        }
+        Ok(plans)
+    }
+
+    /// Plans one topic, and prints its size, the chosen histories and the warnings.
+    async fn plan_topic(
+        &self,
+        restore: &TierRestore,
+        options: &RestoreOptions,
+        location: &BucketLocation,
+    ) -> Result<RestorePlan, CommandError> {
+        let plan = restore.plan(options).await.map_err(explain_failure)?;
+
         if !self.common.is_json() {
             let size = format_bytes(plan.bytes());
             print(&format!(
                 "Topic '{}' with the id {} has {size} in {location}.\n",
-                self.topic, plan.topic_id
+                escape_control_chars(&options.topic),
+                plan.topic_id
             ))?;
+            if !plan.choices.is_empty() {
+                print("Chosen among several histories:\n")?;
+                print(&format_histories(&plan.choices))?;
+            }
         }
         for warning in &plan.warnings {
             print_stderr(&format!("warning: {warning}"));
         }
+
         plan.check_gaps()?;
-        let partitions = if self.dry {
-            plan.expected_partitions()
-        } else {
-            Box::pin(restore.run(&plan, &print_progress))
-                .await
-                .map_err(explain_failure)?
-        };
-        self.print_outcome(&plan, &partitions)
+        Ok(plan)
     }
 
+    /// Returns the options that all topics have in common.
     fn options(&self, location: &BucketLocation) -> RestoreOptions {
         // Other tools list keys with the prefix.
         let prefix = format!("{}/", location.prefix);
@@ -114,14 +236,18 @@ impl RestoreArgs {
             .iter()
             .map(|key| key.strip_prefix(&prefix).unwrap_or(key));
         RestoreOptions {
-            topic: self.topic.clone(),
-            topic_id: self.topic_id,
             new_name: self.new_name.clone(),
             settings: key_value_pairs(&self.configs).collect(),
             replicas: self.replicas,
             from: keys.map(str::to_owned).collect(),
             skips_gaps: self.skip_gaps,
             rate: self.rate,
+            history_rule: self.history.map(|rule| match rule {
+                HistoryRuleArg::LatestUpload => HistoryRule::LatestUpload,
+                HistoryRuleArg::NewestRecord => HistoryRule::NewestRecord,
+                HistoryRuleArg::HighestOffset => HistoryRule::HighestOffset,
+            }),
+            ..RestoreOptions::default()
         }
     }
 
@@ -130,20 +256,15 @@ impl RestoreArgs {
         plan: &RestorePlan,
         partitions: &[RestoredPartition],
     ) -> Result<(), CommandError> {
-        let name = &plan.new_topic.name;
-        if self.common.is_json() {
-            return print_json(&json!({
-                "topic": name,
-                "source_topic_id": plan.topic_id.to_string(),
-                "bytes": plan.bytes(),
-                "warnings": plan.warnings,
-                "partitions": Vec::from_iter(partitions.iter().map(partition_to_json)),
-            }));
+        let name = escape_control_chars(&plan.new_topic.name);
+        if self.single_topic().is_none() {
+            print(&format!("\nTopic '{name}':\n"))?;
         }
         print(&String::from_iter(partitions.iter().map(format_partition)))?;
         if self.dry {
-            return print("Nothing was changed.\n");
+            return Ok(());
         }
+
         print(&format!(
             "Topic '{name}' is restored and writable. Groups' offsets and ACLs are not restored.\n\
              Its retention is unlimited, unless -c has set it: corelog topic alter {name} -s retention.ms=TIME\n"
@@ -219,52 +340,6 @@ fn explain_failure(error: corelog_mirror::Error) -> CommandError {
     }
 }
 
-fn print_progress(progress: RestoreProgress) {
-    print_stderr(&format!(
-        "restored {} of {}",
-        format_bytes(progress.restored_bytes),
-        format_bytes(progress.total_bytes)
-    ));
-}
-
-/// Formats a partition's offsets, with one further line per gap and warning.
-fn format_partition(restored: &RestoredPartition) -> String {
-    let describe =
-        |offsets: &Range<Offset>| format!("offsets {} to {}", offsets.start, offsets.end.plus(-1));
-    let mut text = if restored.offsets.is_empty() {
-        format!("partition {}: no records\n", restored.partition)
-    } else {
-        format!(
-            "partition {}: {}\n",
-            restored.partition,
-            describe(&restored.offsets)
-        )
-    };
-    text.extend(
-        restored
-            .gaps
-            .iter()
-            .map(|gap| format!("  without {}\n", describe(gap))),
-    );
-    text.extend(
-        restored
-            .warnings
-            .iter()
-            .map(|warning| format!("  warning: {warning}\n")),
-    );
-    text
-}
-
-fn partition_to_json(restored: &RestoredPartition) -> serde_json::Value {
-    json!({
-        "partition": restored.partition.0,
-        "start_offset": restored.offsets.start.0,
-        "end_offset": restored.offsets.end.0,
-        "gaps": Vec::from_iter(restored.gaps.iter().map(|gap| [gap.start.0, gap.end.0])),
-        "warnings": restored.warnings,
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use clap::{Command, FromArgMatches};
@@ -296,7 +371,7 @@ mod tests {
                 RestoreArgs::augment_args(Command::new("restore")).try_get_matches_from(words);
             let arguments = RestoreArgs::from_arg_matches(&matches.unwrap()).unwrap();
             assert_eq!(arguments.location.location().unwrap(), location);
-            assert_eq!(arguments.topic, "orders");
+            assert_eq!(arguments.topics, ["orders"]);
         }
     }
 }

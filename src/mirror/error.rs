@@ -1,8 +1,9 @@
 //! The error type of this crate.
 
 use std::fmt;
+use std::ops::Range;
 
-use corelog_base::{TimestampMs, TopicId};
+use corelog_base::{Offset, PartitionIndex, TimestampMs, TopicId};
 
 /// The category of a mirror error.
 #[derive(Clone, Debug)]
@@ -20,6 +21,23 @@ pub enum ErrorKind {
     /// Several topics in the bucket have the name to restore. These are their ids, each with the
     /// time of an early object, oldest first.
     AmbiguousTopic(Vec<(TopicId, TimestampMs)>),
+    /// Some partitions to restore have several histories. These are all of them, by partition.
+    AmbiguousHistory(Vec<HistorySummary>),
+}
+
+/// The facts by which an operator recognizes one of a partition's histories in a bucket.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct HistorySummary {
+    pub partition: PartitionIndex,
+    /// The key of the last object, which `--from` takes.
+    pub key: String,
+    pub offsets: Range<Offset>,
+    /// The start of the first object that no other history has.
+    pub own_objects_start: Option<Offset>,
+    pub bytes: u64,
+    pub newest_record: TimestampMs,
+    /// The time of the last upload, by the store's clock.
+    pub stored_at: TimestampMs,
 }
 
 /// A failure of the mirror process or of a mirror command.

@@ -33,7 +33,7 @@ mod wait;
 
 pub use cluster_pair::ClusterPair;
 pub use difference::{Difference, DifferenceKind, Severity};
-pub use error::{Error, ErrorKind};
+pub use error::{Error, ErrorKind, HistorySummary};
 pub use note::{SwitchStep, TopicNote};
 pub use run::{RunOptions, run};
 pub use selection::TopicSelection;

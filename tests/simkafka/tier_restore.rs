@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 
 use corelog_client::ClientOptions;
 use corelog_mirror::restore::{RestoreOptions, RestorePlan, RestoredPartition, TierRestore};
+use corelog_mirror::{Error, ErrorKind};
 use corelog_rt::Runtime;
 use corelog_sim::Simulated;
 
@@ -31,8 +32,19 @@ pub fn restore_topic(
             .connect_client(&[bootstrap], ClientOptions::default())
             .await?;
         let command = TierRestore::new(bucket, client);
-        let plan = command.plan(&options).await?;
+        let plan = command.plan(&options).await.map_err(describe_refusal)?;
         let partitions = command.run(&plan, &|_| {}).await?;
         Ok(RestoreOutput { plan, partitions })
     })
+}
+
+/// Returns an error's message. As on the command line, the key of each history follows on a line.
+fn describe_refusal(error: Error) -> String {
+    let mut message = error.to_string();
+    if let ErrorKind::AmbiguousHistory(histories) = error.kind {
+        for history in histories {
+            message += &format!("\n{:?}: {}", history.offsets, history.key);
+        }
+    }
+    message
 }

@@ -4,10 +4,12 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use corelog_base::{CollectTree, MirrorRole, MirrorTarget, PartitionIndex};
+use corelog_base::{CollectTree, MirrorRole, MirrorTarget, PartitionIndex, TopicId};
 use corelog_client::{Client, TopicFilter};
-use corelog_tier::Bucket;
+use corelog_tier::{Bucket, parse_object_key};
+use tokio::sync::OnceCell;
 
+use super::discovery::TopicCatalog;
 use super::partition::restore_partition;
 use super::progress::RunningRestore;
 use super::source::SourceBucket;
@@ -16,7 +18,7 @@ use crate::cluster::ClusterClient;
 use crate::switch::Failover;
 use crate::topic_record::TopicRecord;
 use crate::wait::{Poller, join_bounded};
-use crate::{Error, ErrorKind, TopicNote};
+use crate::{Error, ErrorKind, TopicNote, TopicSelection};
 
 /// The source cluster in a restored topic's note. No cluster has this id, so no mirror process
 /// takes the topic for its own.
@@ -30,6 +32,8 @@ const DOWNLOADS_MAX: usize = 8;
 pub struct TierRestore {
     bucket: SourceBucket,
     destination: Client,
+    /// The topics of the prefix, once a plan has needed them.
+    catalog: OnceCell<TopicCatalog>,
 }
 
 impl TierRestore {
@@ -37,17 +41,74 @@ impl TierRestore {
         Self {
             bucket: SourceBucket(bucket),
             destination,
+            catalog: OnceCell::new(),
         }
+    }
+
+    /// Returns the options for each topic of the prefix that the patterns match. Each topic gets
+    /// those of the `ids`, and of the keys in `common`, that are its own.
+    ///
+    /// # Errors
+    /// If a request fails, or a pattern, an id or a key belongs to no topic.
+    pub async fn select(
+        &self,
+        selection: &TopicSelection,
+        ids: &[TopicId],
+        common: &RestoreOptions,
+    ) -> Result<Vec<RestoreOptions>, Error> {
+        let catalog = self.catalog().await?;
+        let mut names = Vec::from_iter(catalog.topics.iter().map(|topic| topic.name.as_str()));
+        names.retain(|name| selection.matches(name));
+        names.dedup();
+        if let Some(pattern) = selection.unmatched(&names).first() {
+            return Err(catalog.absence_error(pattern));
+        }
+
+        let mut selected = Vec::from_iter(names.iter().map(|name| RestoreOptions {
+            topic: (*name).to_owned(),
+            from: Vec::new(),
+            ..common.clone()
+        }));
+        let index_of = |id: Option<TopicId>, argument: String| {
+            let topic = catalog.topics.iter().find(|topic| Some(topic.id) == id);
+            let index = topic.and_then(|topic| names.iter().position(|name| *name == topic.name));
+            let message = format!("{argument} belongs to none of these topics");
+            index.ok_or_else(|| Error::new(ErrorKind::Invalid, message))
+        };
+
+        for &id in ids {
+            let options = &mut selected[index_of(Some(id), format!("--topic-id {id}"))?];
+            if *options.topic_id.get_or_insert(id) != id {
+                let message = format!("give only one --topic-id for topic '{}'", options.topic);
+                return Err(Error::new(ErrorKind::Invalid, message));
+            }
+        }
+        for key in &common.from {
+            let id = parse_object_key(key).map(|(prefix, _)| prefix.topic_id);
+            let options = &mut selected[index_of(id, format!("--from {key}"))?];
+            options.from.push(key.clone());
+        }
+        Ok(selected)
     }
 
     /// Finds the topic and the objects of its partitions. This changes nothing.
     ///
     /// # Errors
     /// If a request fails, the bucket has no such topic or several, or the name is taken.
+    /// `AmbiguousHistory` if the options leave a choice between histories.
     pub async fn plan(&self, options: &RestoreOptions) -> Result<RestorePlan, Error> {
         let existing = self.find_restored_topic(options.restored_name()).await?;
         let resumed_id = existing.as_ref().map(|record| record.topic.target.source);
-        let mut plan = RestorePlan::read(&self.bucket, options, resumed_id).await?;
+        let chosen_id = options.named_topic_id()?.or(resumed_id);
+        let catalog = if chosen_id.is_some() && !self.catalog.initialized() {
+            &TopicCatalog::read(&self.bucket, chosen_id).await?
+        } else {
+            self.catalog().await?
+        };
+        let topic_id = catalog.find_topic(&options.topic, chosen_id)?;
+
+        let mut plan = RestorePlan::read(&self.bucket, options, topic_id).await?;
+        plan.warnings.extend(catalog.warnings());
         if let Some(record) = existing {
             check_resumable(&record, &plan)?;
             let consequence = match record.role() {
@@ -157,6 +218,11 @@ impl TierRestore {
             .map_err(|error| Error::from_client(error, "begin the restore"))?;
         let created = self.find_restored_topic(&plan.new_topic.name).await?;
         created.ok_or_else(|| Error::new(ErrorKind::Refused, "the new topic was deleted at once"))
+    }
+
+    async fn catalog(&self) -> Result<&TopicCatalog, Error> {
+        let read = || TopicCatalog::read(&self.bucket, None);
+        self.catalog.get_or_try_init(read).await
     }
 
     fn cluster(&self) -> ClusterClient<'_> {

@@ -3,16 +3,21 @@
 //! The topic is a mirror whose source is the bucket, until a failover makes it writable. A restore
 //! only reads the bucket. Its position is the mirror's log end, so it can be killed and repeated.
 
+mod choice;
 mod command;
+mod coverage;
 mod discovery;
 mod download;
 mod history;
+mod history_search;
 mod partition;
 mod plan;
 mod progress;
 mod source;
 
+pub use choice::HistoryRule;
 pub use command::TierRestore;
+pub use discovery::{PrefixContents, StoredTopic};
 pub use partition::RestoredPartition;
 pub use plan::{RestoreOptions, RestorePlan};
 pub use progress::RestoreProgress;

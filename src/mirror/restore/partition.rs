@@ -319,7 +319,7 @@ impl<'a> RestoreSession<'a> {
     fn stop_error(&self, reason: &StopReason) -> Error {
         let text = match reason {
             StopReason::Diverged(offset) => format!(
-                "offset {offset} was restored from another history. Repeat the earlier --from, or restore under another name with --as"
+                "offset {offset} was restored from another history. Repeat the earlier --from or --history, or restore under another name with --as"
             ),
             _ => reason.describe("bucket"),
         };

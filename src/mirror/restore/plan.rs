@@ -9,11 +9,12 @@ use corelog_tier::{
 };
 
 use super::RestoredPartition;
-use super::discovery::find_topic;
-use super::history::PartitionHistory;
+use super::choice::{HistoryChoices, HistoryRule};
+use super::history::{PartitionHistory, PartitionObjects};
+use super::history_search::find_histories;
 use super::source::SourceBucket;
 use crate::wait::join_bounded;
-use crate::{Error, ErrorKind};
+use crate::{Error, ErrorKind, HistorySummary};
 
 /// The settings that replace the old ones. Retention would delete old records as they arrive.
 const REPLACED_SETTINGS: [(&str, &str); 3] = [
@@ -37,6 +38,8 @@ pub struct RestoreOptions {
     pub replicas: Option<i16>,
     /// The keys of the objects with which some partitions end, relative to the prefix.
     pub from: Vec<String>,
+    /// The rule for the other partitions that have several histories.
+    pub history_rule: Option<HistoryRule>,
     /// Whether the restore continues after offsets that are missing between two objects.
     pub skips_gaps: bool,
     /// The limit in bytes per second.
@@ -51,6 +54,8 @@ pub struct RestorePlan {
     pub new_topic: NewTopic,
     /// The records that are left out, and how to restore them instead.
     pub warnings: Vec<String>,
+    /// The history that the options choose, for each partition that has several.
+    pub choices: Vec<HistorySummary>,
     pub(super) options: RestoreOptions,
     /// The partitions that have objects, in ascending order.
     pub(super) histories: Vec<PartitionHistory>,
@@ -60,6 +65,12 @@ impl RestoreOptions {
     /// Returns the name of the topic that the restore creates.
     pub(super) fn restored_name(&self) -> &str {
         self.new_name.as_ref().unwrap_or(&self.topic)
+    }
+
+    /// Returns the topic's old id, if `topic_id` or `from` names it.
+    pub(super) fn named_topic_id(&self) -> Result<Option<TopicId>, Error> {
+        let first = self.last_objects()?.into_keys().next();
+        Ok(self.topic_id.or(first.map(|prefix| prefix.topic_id)))
     }
 
     /// Parses the keys of `from`, which must be data objects of different partitions of one topic.
@@ -85,6 +96,10 @@ impl RestoreOptions {
     /// Returns the settings of the restored topic.
     fn restored_settings(&self, old: &TopicSummary) -> Vec<(String, String)> {
         let mut settings: BTreeMap<_, _> = old.settings.iter().cloned().collect_tree();
+        // Tiering has implied this policy, and the new cluster's default may be to compact.
+        settings
+            .entry("cleanup.policy".to_owned())
+            .or_insert_with(|| "delete".to_owned());
         settings.extend(REPLACED_SETTINGS.map(|(name, value)| (name.to_owned(), value.to_owned())));
         settings.extend(self.settings.iter().cloned());
         settings.into_iter().collect()
@@ -94,8 +109,10 @@ impl RestoreOptions {
 impl RestorePlan {
     /// Returns the size of the batches in all objects to restore.
     pub fn bytes(&self) -> u64 {
-        let rows = self.histories.iter().flat_map(|history| &history.rows);
-        rows.map(|row| row.bytes).fold(0, u64::saturating_add)
+        self.histories
+            .iter()
+            .map(PartitionHistory::bytes)
+            .fold(0, u64::saturating_add)
     }
 
     /// Returns the outcome for each partition with objects, if all of those are intact.
@@ -119,30 +136,31 @@ impl RestorePlan {
             .map_or(Ok(()), Err)
     }
 
-    /// Plans a restore. `resumed_id` is the topic that an earlier run has chosen.
+    /// Plans the restore of the topic with this old id.
     pub(super) async fn read(
         bucket: &SourceBucket,
         options: &RestoreOptions,
-        resumed_id: Option<TopicId>,
+        topic_id: TopicId,
     ) -> Result<Self, Error> {
-        let last_objects = options.last_objects()?;
-        let id_in_keys = last_objects.keys().next().map(|prefix| prefix.topic_id);
-        let topic_id = find_topic(
-            bucket,
-            &options.topic,
-            options.topic_id.or(id_in_keys).or(resumed_id),
-        )
-        .await?;
-        let directories = bucket.directories(topic_directory(topic_id)).await?;
-        let listed = directories
-            .iter()
-            .filter_map(|directory| PartitionPrefix::parse_directory(directory));
-        let prefixes: BTreeSet<_> = listed.chain(last_objects.keys().copied()).collect_tree();
-        let reads = prefixes.into_iter().map(|prefix| {
-            PartitionHistory::read(bucket, prefix, last_objects.get(&prefix).copied())
-        });
-        let mut histories = Vec::from_iter(join_bounded(reads).await?.into_iter().flatten());
-        histories.cold_sort_by_key(|history| history.prefix);
+        let HistoryChoices {
+            histories,
+            chosen,
+            undecided,
+        } = read_partitions(bucket, options, topic_id).await?;
+        if !undecided.is_empty() {
+            let remedy = match options.history_rule {
+                Some(_) => {
+                    "--history does not decide between these: name one per partition with --from"
+                }
+                None => "Name one per partition with --from, or state a rule with --history",
+            };
+            let message = format!(
+                "the bucket has several histories of topic '{}', with different records. {remedy}",
+                options.topic
+            );
+            return Err(Error::new(ErrorKind::AmbiguousHistory(undecided), message));
+        }
+
         // Partitions are only ever added, so their count orders footers better than a clock does.
         let newest = histories
             .iter()
@@ -167,6 +185,7 @@ impl RestorePlan {
                 configs: options.restored_settings(&newest.topic),
             },
             warnings: collect_warnings(&histories, newest.topic.partition_count),
+            choices: chosen,
             options: options.clone(),
             histories,
         })
@@ -179,6 +198,34 @@ impl RestorePlan {
             .binary_search_by_key(&partition, |history| history.prefix.partition);
         self.histories.get(index.ok()?)
     }
+}
+
+/// Finds the histories of each partition of a topic, and applies the operator's choices.
+async fn read_partitions(
+    bucket: &SourceBucket,
+    options: &RestoreOptions,
+    topic_id: TopicId,
+) -> Result<HistoryChoices, Error> {
+    let last_objects = options.last_objects()?;
+    let directories = bucket.directories(topic_directory(topic_id)).await?;
+    let listed = directories
+        .iter()
+        .filter_map(|directory| PartitionPrefix::parse_directory(directory));
+    let prefixes: BTreeSet<_> = listed.chain(last_objects.keys().copied()).collect_tree();
+
+    let reads = prefixes.into_iter().map(async |prefix| {
+        let from = last_objects.get(&prefix).copied();
+        let objects = PartitionObjects::list(bucket, prefix).await?;
+        Ok((prefix, from, find_histories(bucket, &objects, from).await?))
+    });
+    let mut partitions = join_bounded(reads).await?;
+    partitions.cold_sort_by_key(|(prefix, ..)| *prefix);
+
+    let mut choices = HistoryChoices::default();
+    for (_, from, histories) in partitions {
+        choices.add_partition(histories, from, options.history_rule);
+    }
+    Ok(choices)
 }
 
 /// Returns the warnings of all partitions.

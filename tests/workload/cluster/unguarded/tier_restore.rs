@@ -2,7 +2,8 @@
 //! cluster.
 //!
 //! Properties: once a partition is served, its uploads catch up. The restored topic has each owed
-//! record below the uploaded end at its offset, no aborted record, and no open transaction.
+//! record below the uploaded end at its offset, no aborted record, and no open transaction. The
+//! restore demands a choice only if the partition can have two histories.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -56,7 +57,7 @@ pub(super) async fn check_restore(scenario: &UnguardedScenario, tiering: &Tierin
         node.cancel_pending_restart();
         node.kill();
     }
-    // Among several histories, the operator chooses the one that the cluster served last.
+    // After a refusal, the operator chooses the history that the cluster served last.
     let from = partition
         .may_have_two_histories
         .then(|| newest_data_key(&tiering.bucket, prefix, &state));
@@ -155,7 +156,8 @@ fn newest_data_key(bucket: &SimBucket, prefix: PartitionPrefix, state: &TierStat
     prefix.key(row.name)
 }
 
-/// Starts a cluster of one node, restores a topic into it, and reads that topic.
+/// Starts a cluster of one node, restores a topic into it, and reads that topic. `from` is the
+/// operator's choice, if the partition can have two histories.
 async fn restore_into_new_cluster(
     scenario: &UnguardedScenario,
     tiering: &TieringWorkload,
@@ -168,15 +170,22 @@ async fn restore_into_new_cluster(
     node.restart(rt);
     let is_serving = scenario.wait_until(10 * REQUEST_TIMEOUT, || node.is_serving());
     assert!(is_serving.await, "the new cluster does not form");
-    let options = RestoreOptions {
+    let mut options = RestoreOptions {
         topic: topic.name().into(),
         // Only this name may belong to several topics.
         topic_id: (topic == WorkloadTopic::Renewed).then(|| scenario.partition_key(topic).topic),
         settings: vec![("remote.storage.enable".into(), "false".into())],
-        from: from.into_iter().collect(),
         ..RestoreOptions::default()
     };
-    let output = restore_topic(rt, &tiering.bucket, node.address(), options).await;
+
+    let mut output = restore_topic(rt, &tiering.bucket, node.address(), options.clone()).await;
+    if let (Err(refusal), Some(key)) = (&output, from)
+        && refusal.contains("--from")
+    {
+        scenario.log_step(format!("refused: {refusal}"));
+        options.from = vec![key];
+        output = restore_topic(rt, &tiering.bucket, node.address(), options).await;
+    }
     let output = output.unwrap_or_else(|error| panic!("restored: the command fails: {error}"));
     scenario.log_step(format!(
         "{:?}, {:?}",

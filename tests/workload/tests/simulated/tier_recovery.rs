@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use corelog_base::Offset;
 use corelog_broker::{Error, Isolation, OffsetQuery};
-use corelog_mirror::restore::RestoreOptions;
+use corelog_mirror::restore::{HistoryRule, RestoreOptions};
 use corelog_workload::cluster::Fault;
 use corelog_workload::cluster::tiered::{TieredCluster, TieredOptions, TieredTopic, run_tiered};
 
@@ -68,10 +68,14 @@ async fn check_both_histories(
     let mut new_records = topic.read(Offset(0)..gap.start).await;
     new_records.extend(topic.read(gap.end..new_end).await);
 
+    let refusal = cluster.restore(restore_as("new")).await.unwrap_err();
+    assert!(refusal.contains("several histories"), "{refusal}");
+
     let skips_gaps = !gap.is_empty();
     let output = cluster
         .restore(RestoreOptions {
             skips_gaps,
+            history_rule: Some(HistoryRule::LatestUpload),
             ..restore_as("new")
         })
         .await

@@ -7,7 +7,7 @@ use corelog_base::{
     LeaderEpoch, Offset, PartitionIndex, ProducerEpoch, ProducerId, TimestampMs, TopicId,
 };
 use corelog_broker::OffsetQuery;
-use corelog_mirror::restore::RestoreOptions;
+use corelog_mirror::restore::{HistoryRule, RestoreOptions};
 use corelog_record::{BatchBuilder, BatchProducer, Codec, EndMarker, filler_batch, stamp};
 use corelog_rt::timeout;
 use corelog_simkafka::{BucketOperation, SimBucket};
@@ -21,6 +21,10 @@ struct ScriptedUploader {
     prefix: PartitionPrefix,
     partition_count: u32,
     epoch: i32,
+    /// The random part of the keys.
+    random: u64,
+    /// The time that the footers give for their newest records.
+    time: TimestampMs,
     state: TierState,
 }
 
@@ -34,7 +38,18 @@ impl ScriptedUploader {
             },
             partition_count: 1,
             epoch: 1,
+            random: 0,
+            time: TimestampMs(1),
             state: TierState::new(Offset(0)),
+        }
+    }
+
+    /// Returns an uploader that continues from the same state at a later time, with other keys.
+    fn fork(&self) -> Self {
+        Self {
+            random: self.random + 1,
+            time: TimestampMs(self.time.0 + 1),
+            ..self.clone()
         }
     }
 
@@ -84,8 +99,8 @@ impl ScriptedUploader {
             format: corelog_tier::FooterFormat::Checked,
             prefix: self.prefix,
             epoch: LeaderEpoch(self.epoch),
-            random: 0,
-            retention_time: TimestampMs(1),
+            random: self.random,
+            retention_time: self.time,
             aborted: Vec::new(),
             topic: TopicSummary {
                 name: "orders".into(),
@@ -119,16 +134,20 @@ fn skipping_gaps(name: &str) -> RestoreOptions {
     }
 }
 
-/// Returns the options with the `--from` that a message suggests.
-pub(crate) fn following_advice(name: &str, message: &str) -> RestoreOptions {
-    let key = message
-        .split(' ')
-        .skip_while(|word| *word != "--from")
-        .nth(1);
+fn ending_with(name: &str, key: &str) -> RestoreOptions {
     RestoreOptions {
-        from: vec![key.expect(message).into()],
+        from: vec![key.into()],
         ..restore_as(name)
     }
+}
+
+/// Returns the options with the first `--from` that a message suggests.
+pub(crate) fn following_advice(name: &str, message: &str) -> RestoreOptions {
+    let key = message
+        .split_whitespace()
+        .skip_while(|word| *word != "--from")
+        .nth(1);
+    ending_with(name, key.expect(message))
 }
 
 /// Returns what a `read_committed` consumer reads from a scripted partition, with one character per
@@ -354,15 +373,16 @@ fn a_corrupt_block_is_a_gap_that_grows_until_its_abort_markers_fit() {
 }
 
 #[test]
-fn the_highest_epoch_wins_and_histories_never_mix() {
+fn the_operator_names_a_history_and_histories_never_mix() {
     run_tiered(1, TieredOptions::new(1), async |cluster| {
         let mut uploader = ScriptedUploader::new(cluster);
         let old_keys = ["111", "222", "333"].map(|object| uploader.upload(object));
         uploader.epoch = 2;
         uploader.state.cut(Offset(4));
-        uploader.upload("777");
+        let new_key = uploader.upload("777");
+        expect_refusal(cluster, restore_as("new"), "several histories").await;
         let warnings = cluster
-            .restore(restore_as("new"))
+            .restore(ending_with("new", &new_key))
             .await
             .unwrap()
             .plan
@@ -377,16 +397,16 @@ fn the_highest_epoch_wins_and_histories_never_mix() {
         kill_restore_at(cluster, old.clone(), &old_keys[2]).await;
         expect_refusal(
             cluster,
-            restore_as("old"),
+            ending_with("old", &new_key),
             "offset 5 was restored from another history",
         )
         .await;
         cluster.restore(old).await.unwrap();
         assert_eq!(consume(cluster, "old", 0).await, "111222333");
 
-        uploader.upload("888");
+        let later_key = uploader.upload("888");
         let warnings = cluster
-            .restore(restore_as("later"))
+            .restore(ending_with("later", &later_key))
             .await
             .unwrap()
             .plan
@@ -433,5 +453,146 @@ fn the_operator_chooses_among_topics_of_one_name_and_no_other_topic_is_touched()
 
         cluster.create_topic("other", &[]).await;
         expect_refusal(cluster, with_id("other", 1), "exists already").await;
+    });
+}
+
+#[test]
+fn other_records_are_a_second_history_whatever_their_epoch_and_place() {
+    // Each case has the abandoned history's epoch and topic start, and the objects of both.
+    for (epoch, start, abandoned, live) in [
+        (1, 0, "222 333", "77"),
+        (1, 0, "222", "272"),
+        (1, 0, "22 23", "722 3"),
+        (9, 0, "2", "777 888"),
+        (1, 6, "222 333", "77"),
+    ] {
+        run_tiered(1, TieredOptions::new(1), async move |cluster| {
+            let mut original = ScriptedUploader::new(cluster);
+            original.upload("111");
+            let mut backup = original.fork();
+            original.epoch = epoch;
+            let mut last_keys = [String::new(), String::new()];
+            for object in abandoned.split(' ') {
+                last_keys[0] = original.upload(object);
+                original.state.advance_topic_start(Offset(start));
+            }
+            cluster.sleep_ms(1000).await;
+            for object in live.split(' ') {
+                last_keys[1] = backup.upload(object);
+            }
+
+            let refusal = expect_refusal(cluster, restore_as("orders"), "several histories").await;
+            assert_eq!(refusal.matches(&original.prefix.directory()).count(), 2);
+            assert!(
+                last_keys.iter().all(|key| refusal.contains(key)),
+                "{refusal}"
+            );
+
+            cluster
+                .restore(ending_with("orders", &last_keys[1]))
+                .await
+                .unwrap();
+            assert_eq!(
+                consume(cluster, "orders", 0).await,
+                format!("111{live}").replace(' ', "")
+            );
+        });
+    }
+}
+
+#[test]
+fn orphans_with_equal_batches_are_no_second_history_and_may_reach_further() {
+    for (orphans, successors) in [("23 4", "2 345"), ("234 5", "23"), ("2345", "2345")] {
+        run_tiered(1, TieredOptions::new(1), async move |cluster| {
+            let mut deposed = ScriptedUploader::new(cluster);
+            deposed.upload("1");
+            let mut leader = deposed.fork();
+            leader.epoch = 2;
+            for (mut uploader, objects) in [(deposed, orphans), (leader, successors)] {
+                for object in objects.split(' ') {
+                    uploader.upload(object);
+                }
+            }
+
+            let output = cluster.restore(restore_as("orders")).await.unwrap();
+            assert_eq!(output.plan.warnings, [""; 0]);
+            assert_eq!(consume(cluster, "orders", 0).await, "12345");
+        });
+    }
+}
+
+#[test]
+fn the_objects_of_a_lost_index_are_no_second_history() {
+    run_tiered(1, TieredOptions::new(1), async |cluster| {
+        let topic = cluster.create_topic("orders", &[]).await;
+        let end = topic.produce(160).await;
+        topic.wait_until_uploaded(end).await;
+        let index = topic.state().unwrap().rows()[0];
+        assert!(index.is_index());
+        cluster.bucket.lose(&topic.prefix().key(index.name));
+
+        let output = cluster.restore(restore_as("again")).await.unwrap();
+        assert_eq!(output.partitions[0].offsets.end, end);
+    });
+}
+
+#[test]
+fn an_unreadable_topic_stops_only_its_own_restore() {
+    run_tiered(1, TieredOptions::new(1), async |cluster| {
+        let mut other = ScriptedUploader::new(cluster);
+        other.prefix.topic_id = TopicId([2; 16]);
+        let key = other.upload("2");
+        let _hold = cluster.bucket.hold(move |request| request.key == key);
+        let id = other.prefix.topic_id.to_string();
+        expect_refusal(cluster, restore_as("orders"), &id).await;
+
+        ScriptedUploader::new(cluster).upload("1");
+        let output = cluster.restore(restore_as("orders")).await.unwrap();
+        assert!(output.plan.warnings[0].contains(&id));
+        assert_eq!(consume(cluster, "orders", 0).await, "1");
+    });
+}
+
+#[test]
+fn a_rule_chooses_in_each_partition_without_a_key_unless_there_is_a_tie() {
+    run_tiered(1, TieredOptions::new(1), async |cluster| {
+        let mut old_keys = Vec::new();
+        for (partition, object) in (0..).zip(["222", "22"]) {
+            let mut original = ScriptedUploader::new(cluster);
+            original.prefix.partition = PartitionIndex(partition);
+            original.partition_count = 2;
+            let mut backup = original.fork();
+            original.time = TimestampMs(9);
+            old_keys.push(original.upload(object));
+            cluster.sleep_ms(1000).await;
+            backup.upload("77");
+        }
+        let with_rule = |name, rule, from: &[String]| RestoreOptions {
+            history_rule: Some(rule),
+            from: from.to_vec(),
+            ..restore_as(name)
+        };
+
+        let tie = with_rule("tie", HistoryRule::HighestOffset, &[]);
+        let refusal = expect_refusal(cluster, tie, "does not decide").await;
+        assert!(!refusal.contains(&old_keys[0]) && refusal.contains(&old_keys[1]));
+
+        for (name, rule, from, expected) in [
+            ("a", HistoryRule::LatestUpload, &[][..], ["77", "77"]),
+            ("b", HistoryRule::LatestUpload, &old_keys[1..], ["77", "22"]),
+            ("c", HistoryRule::NewestRecord, &[], ["222", "22"]),
+            (
+                "d",
+                HistoryRule::HighestOffset,
+                &old_keys[1..],
+                ["222", "22"],
+            ),
+        ] {
+            let output = cluster.restore(with_rule(name, rule, from)).await.unwrap();
+            assert_eq!(output.plan.choices.len(), 2);
+            for (partition, records) in (0..).zip(expected) {
+                assert_eq!(consume(cluster, name, partition).await, records);
+            }
+        }
     });
 }
