@@ -1,6 +1,7 @@
 //! Which topics belong to a pair of clusters, and which settings they have after a switch.
 
 use super::mirror_setup::{ClusterPair, MirrorProcess, committed_records, run_ok};
+use super::tier_restore::LocalBucket;
 use super::until::{WAIT_MAX, until_json, until_output};
 use super::*;
 
@@ -278,4 +279,42 @@ fn the_variables_of_the_service_are_read_as_people_write_them() {
         said.contains("did you mean CORELOG_MIRROR_FOLLOW_DELETES?"),
         "{said}"
     );
+}
+
+#[test]
+fn tiering_in_one_cluster_is_a_difference_and_a_raised_retention_is_logged() {
+    let bucket = LocalBucket::start();
+    let pair = ClusterPair::new(bucket.start_broker("source"), Broker::start());
+    must(&pair.source, "topic create t -p 1 -c retention.ms=1d");
+    let mirror = pair.start_mirror(&["--topics", "t"]);
+    pair.until_caught_up("t");
+
+    must(
+        &pair.source,
+        "topic alter t -s remote.storage.enable=true -s retention.ms=90d",
+    );
+    let difference = "is tiered at the source, but not at the destination";
+    until_said(&pair.destination, "mirror status", difference);
+    mirror.until_logged("at the destination, where it is not tiered");
+    for line in ["promote t --reverse", "failback t --dry-run"] {
+        let output = command(&pair, line, 0);
+        assert!(output.contains(difference), "{output}");
+    }
+}
+
+#[test]
+fn tiering_at_the_standby_of_a_compacted_topic_stops_a_switch_before_the_fence() {
+    let bucket = LocalBucket::start();
+    let pair = ClusterPair::new(Broker::start(), bucket.start_broker("standby"));
+    must(&pair.source, "topic create t -p 1");
+    let _mirror = pair.start_mirror(&["--topics", "t"]);
+    pair.until_caught_up("t");
+    must(
+        &pair.destination,
+        "topic alter t -s remote.storage.enable=true",
+    );
+    must(&pair.source, "topic alter t -s cleanup.policy=compact");
+
+    assert_refused(&pair, "promote t --dry-run", "a tiered topic can't follow");
+    command(&pair, "promote t --accept settings", 0);
 }

@@ -1,6 +1,6 @@
 //! Follows the settings and partition counts of the topics that one direction serves.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use corelog_base::{LastCaughtUp, MirrorRole};
@@ -24,6 +24,16 @@ const CAUGHT_UP_AGE_MAX: Duration = Duration::from_secs(10);
 /// An error, with the cluster that it came from.
 pub(super) type SideError<'a> = (&'a NamedClient, Error);
 
+/// The summary of each topic's settings, by name.
+type SettingsSummaries<'a> = BTreeMap<String, Result<SettingsSummary, SideError<'a>>>;
+
+/// The changes that a mirror needs, with the settings from which they follow.
+struct DueAlignment {
+    source: ObservedSettings,
+    mirror: ObservedSettings,
+    alignment: SettingsAlignment,
+}
+
 /// One round that compares and updates the topic settings of both clusters.
 pub(super) struct SettingsRound<'a> {
     pub(super) engine: &'a MirrorEngine,
@@ -38,7 +48,7 @@ impl<'a> SettingsRound<'a> {
     pub(super) async fn align_mirrors(
         &self,
         topics: &[&MirroredTopic],
-    ) -> Result<BTreeMap<String, Result<SettingsSummary, SideError<'a>>>, SideError<'a>> {
+    ) -> Result<SettingsSummaries<'a>, SideError<'a>> {
         let sender = &self.engine.sender.side;
         let receiver = &self.engine.receiver.side;
         let names = Vec::from_iter(topics.iter().map(|topic| topic.name.as_str()));
@@ -57,10 +67,17 @@ impl<'a> SettingsRound<'a> {
         let mut due = Vec::new();
         for &topic in topics {
             let summary = match (sources.remove(&topic.name), mirrors.remove(&topic.name)) {
-                (Some(Ok(source)), Some(Ok(mirror))) => {
-                    let (mut summary, alignment) = self.plan_alignment(source, &mirror);
+                (Some(Ok(mut source)), Some(Ok(mirror))) => {
+                    let (mut summary, alignment) = self.plan_alignment(&mut source, &mirror);
                     if mirror.is_changed_by(&alignment) && !self.is_switching(topic) {
-                        due.push((topic, (mirror, alignment)));
+                        due.push((
+                            topic,
+                            DueAlignment {
+                                source,
+                                mirror,
+                                alignment,
+                            },
+                        ));
                     }
                     if let Err(error) = self.add_partitions(topic).await {
                         add_remark(&mut summary, &receiver.describe_error(&error));
@@ -76,12 +93,31 @@ impl<'a> SettingsRound<'a> {
         for name in self.remove_recreated(&mut due).await? {
             summaries.remove(&name);
         }
+        self.apply_alignments(due, &mut summaries).await?;
+        Ok(summaries)
+    }
+
+    /// Changes the settings of mirrors, logs the changes, and adds each refusal to its summary.
+    async fn apply_alignments(
+        &self,
+        due: Vec<(&MirroredTopic, DueAlignment)>,
+        summaries: &mut SettingsSummaries<'a>,
+    ) -> Result<(), SideError<'a>> {
+        let receiver = &self.engine.receiver.side;
         let mut writes = SettingsWrites::default();
         let mut changed = BTreeMap::new();
-        for (topic, (mirror, alignment)) in due {
-            changed.insert(&topic.name, alignment.set.clone());
-            writes.align(topic, &mirror, alignment);
+        let mut growing = BTreeSet::new();
+        for (topic, due) in due {
+            if due
+                .mirror
+                .retains_more_on_disk(&due.source, &due.alignment.set)
+            {
+                growing.insert(&topic.name);
+            }
+            changed.insert(&topic.name, due.alignment.set.clone());
+            writes.align(topic, &due.mirror, due.alignment);
         }
+
         for (name, outcome) in writes
             .send(&receiver.client)
             .await
@@ -92,6 +128,9 @@ impl<'a> SettingsRound<'a> {
                     for (key, value) in changed.get(&name).into_iter().flatten() {
                         tracing::info!("topic '{name}' now has {key}={value}");
                     }
+                    if growing.contains(&name) {
+                        warn_of_untiered_retention(&name, receiver);
+                    }
                 }
                 // A command has changed the topic's target. The next round has the new revision.
                 (Err(error), _) if error.code() == Some(ErrorCode::INVALID_UPDATE_VERSION) => {}
@@ -101,7 +140,7 @@ impl<'a> SettingsRound<'a> {
                 (Err(_), _) => {}
             }
         }
-        Ok(summaries)
+        Ok(())
     }
 
     /// Raises the retention and limits of a source without mirror roles, so that it accepts and
@@ -125,6 +164,7 @@ impl<'a> SettingsRound<'a> {
         let mut destinations = (read_settings_with_source(&destination.client, &names).await)
             .map_err(|error| (destination, error))?;
         let mut due = Vec::new();
+        let mut growing = BTreeSet::new();
         for topic in reversed {
             // Without stored settings, any value may be a safeguard.
             if let Some(Ok(at_source)) = sources.get(&topic.name)
@@ -135,10 +175,11 @@ impl<'a> SettingsRound<'a> {
                     .is_some_and(|stored| !stored.is_empty())
             {
                 at_destination.take_safeguards();
-                due.push((
-                    topic,
-                    rules::raised_limits(&at_destination.values, &at_source.values),
-                ));
+                let raised = rules::raised_limits(&at_destination.values, &at_source.values);
+                if at_source.retains_more_on_disk(at_destination, &raised) {
+                    growing.insert(&topic.name);
+                }
+                due.push((topic, raised));
             }
         }
         due.retain(|(_, values)| !values.is_empty());
@@ -154,6 +195,9 @@ impl<'a> SettingsRound<'a> {
         {
             outcome.map_err(|error| (source, error))?;
             tracing::info!("raised the limits of topic '{name}' at the source");
+            if growing.contains(&name) {
+                warn_of_untiered_retention(&name, source);
+            }
         }
         Ok(())
     }
@@ -204,7 +248,7 @@ impl<'a> SettingsRound<'a> {
     /// Returns the summary of a topic's settings, and the changes that its mirror needs.
     fn plan_alignment(
         &self,
-        mut source: ObservedSettings,
+        source: &mut ObservedSettings,
         mirror: &ObservedSettings,
     ) -> (SettingsSummary, SettingsAlignment) {
         let mut summary = SettingsSummary {
@@ -294,6 +338,16 @@ fn followed_delete_retention(mirror: &ObservedSettings) -> Option<Duration> {
         last_seen.insert(key.clone(), setting.value.clone());
     }
     rules::compaction_policy(&last_seen).delete_retention
+}
+
+/// Logs that a standby without tiering has followed the raised retention of a tiered topic.
+/// Withholding that value would delete records which a failover needs.
+fn warn_of_untiered_retention(topic: &str, standby: &NamedClient) {
+    tracing::warn!(
+        "raised the retention of topic '{topic}' at the {}, where it is not tiered: those disks \
+         must hold what the other cluster has in its bucket. See 'corelog mirror status'",
+        standby.name
+    );
 }
 
 /// Appends a message to the summary's remark.

@@ -5,13 +5,15 @@
 
 use std::collections::BTreeMap;
 
-use corelog_base::{MirrorRole, MirrorSettingsUpdate, PairChange, SourceSettings};
+use corelog_base::{MirrorRole, MirrorSettingsUpdate, PairChange, SourceSetting, SourceSettings};
 use corelog_client::{Client, Error as ClientError, MirroredTopic};
 use corelog_wire::kafka::ErrorCode;
 
 use crate::cluster::ClusterClient;
 use crate::difference::{ComparisonScope, SwitchDirection};
-use crate::rules::settings::{self as rules, MIRRORED_SETTINGS, SettingValues, SettingsAlignment};
+use crate::rules::settings::{
+    self as rules, MIRRORED_SETTINGS, REMOTE_STORAGE_ENABLE, SettingValues, SettingsAlignment,
+};
 use crate::{Difference, DifferenceKind, Error, ErrorKind, Severity};
 
 /// The sentence that remedies add for a setting which a failover handles differently.
@@ -24,6 +26,8 @@ pub(crate) type PerTopic<T> = BTreeMap<String, Result<T, ClientError>>;
 pub(crate) struct ObservedSettings {
     /// The effective values of the mirrored settings.
     pub values: SettingValues,
+    /// Whether the topic has tiered storage, which no mirror follows.
+    pub is_tiered: bool,
     /// The source's settings, as stored while the topic was a mirror. `None` if they are not
     /// stored, or were not read.
     pub source_settings: Option<SourceSettings>,
@@ -32,8 +36,8 @@ pub(crate) struct ObservedSettings {
 /// The settings of one topic at the old and the new primary.
 struct SettingsComparison {
     name: String,
-    /// The old primary's values, without its safeguards.
-    old_primary: SettingValues,
+    /// The old primary's settings, without its safeguards.
+    old_primary: ObservedSettings,
     /// The values that the old primary has kept from its time as a standby.
     safeguards: SettingValues,
     new_primary: ObservedSettings,
@@ -54,8 +58,10 @@ pub(crate) async fn differences(scope: &ComparisonScope<'_>) -> Result<Vec<Diffe
         {
             let mut values = topic.alignment.set.clone();
             // Such a mirror lets only the switch enable compaction, and would refuse it in this
-            // request. Sending the current policy still tests the permission.
+            // request. Sending the current policy still tests the permission. A tiered mirror
+            // refuses compaction in the switch too.
             if topic.new_primary.source_settings.is_some()
+                && !topic.new_primary.is_tiered
                 && let Some(policy) = values.get_mut("cleanup.policy")
             {
                 policy.clone_from(&topic.new_primary.values["cleanup.policy"]);
@@ -76,6 +82,7 @@ pub(crate) async fn differences(scope: &ComparisonScope<'_>) -> Result<Vec<Diffe
         for key in topic.alignment.set.keys() {
             differences.push(topic.difference(key, scope.direction, refusal.as_ref()));
         }
+        differences.extend(topic.tiering_difference(scope.direction));
         for (key, kept) in &topic.safeguards {
             differences.push(safeguard_warning(&topic.name, key, kept));
         }
@@ -143,6 +150,7 @@ pub(super) async fn stored_safeguards(destination: &Client) -> Result<Vec<Differ
         let Some(Ok(ObservedSettings {
             values,
             source_settings: Some(source_settings),
+            ..
         })) = settings.get(name)
         else {
             continue;
@@ -170,12 +178,16 @@ pub(crate) async fn read_settings(
     client: &Client,
     names: &[&str],
 ) -> Result<PerTopic<ObservedSettings>, ClientError> {
-    let to_settings = |values| ObservedSettings {
+    let to_settings = |values: SettingValues| ObservedSettings {
+        is_tiered: rules::is_tiered(&values),
         values: rules::normalize_settings(values),
         source_settings: None,
     };
     let responses = client
-        .topics_settings(names, MIRRORED_SETTINGS)
+        .topics_settings(
+            names,
+            &[MIRRORED_SETTINGS, &[REMOTE_STORAGE_ENABLE]].concat(),
+        )
         .await?
         .into_iter();
     Ok(responses
@@ -212,6 +224,18 @@ impl ObservedSettings {
         );
         self.values.retain(|key, _| !kept.contains_key(key));
         kept
+    }
+
+    /// Returns whether `changes` make this topic's disks keep more of the records that its
+    /// `primary` has in a bucket.
+    pub(crate) fn retains_more_on_disk(&self, primary: &Self, changes: &SettingValues) -> bool {
+        let is_raised = |key: &str| {
+            let values = self.values.get(key).zip(changes.get(key));
+            values.is_some_and(|(old, new)| rules::keeps_less(key, old, new))
+        };
+        primary.is_tiered
+            && !self.is_tiered
+            && SourceSetting::RETENTION_KEYS.into_iter().any(is_raised)
     }
 
     /// Returns whether the alignment changes this topic's settings, or the stored settings of its
@@ -306,20 +330,20 @@ async fn compare_settings(
     for name in names {
         match (sources.remove(name), destinations.remove(name)) {
             (Some(Ok(source)), Some(Ok(destination))) if is_promotion => {
-                compared.push(SettingsComparison::new(name, source.values, destination));
+                compared.push(SettingsComparison::new(name, source, destination));
             }
             (Some(Ok(source)), Some(Ok(mut destination))) => {
                 let mut safeguards = destination.take_safeguards();
                 // Without a stored source value, this may not be a safeguard. Warn only if it
                 // differs from the source's current value.
-                let stored = destination.source_settings.unwrap_or_default();
+                let stored = destination.source_settings.take().unwrap_or_default();
                 safeguards.retain(|key, kept| {
                     stored.contains_key(key)
                         || source.values.get(key).is_some_and(|value| value != kept)
                 });
                 compared.push(SettingsComparison {
                     safeguards,
-                    ..SettingsComparison::new(name, destination.values, source)
+                    ..SettingsComparison::new(name, destination, source)
                 });
             }
             (Some(Err(error)), _) => unread.push(unreadable_difference(name, "source", &error)),
@@ -336,14 +360,53 @@ async fn compare_settings(
 }
 
 impl SettingsComparison {
-    fn new(name: &str, old_primary: SettingValues, new_primary: ObservedSettings) -> Self {
+    fn new(name: &str, old_primary: ObservedSettings, new_primary: ObservedSettings) -> Self {
         Self {
             name: name.to_owned(),
-            alignment: SettingsAlignment::exact(&old_primary, &new_primary.values),
+            alignment: SettingsAlignment::exact(&old_primary.values, &new_primary.values),
             old_primary,
             safeguards: SettingValues::new(),
             new_primary,
         }
+    }
+
+    /// Returns the difference for a topic that is tiered in only one of the clusters.
+    fn tiering_difference(&self, direction: SwitchDirection) -> Option<Difference> {
+        if self.old_primary.is_tiered == self.new_primary.is_tiered {
+            return None;
+        }
+
+        let name = &self.name;
+        let (mut tiered, mut untiered) = direction.side_names();
+        if self.new_primary.is_tiered {
+            std::mem::swap(&mut tiered, &mut untiered);
+        }
+        let message =
+            format!("topic '{name}' is tiered at the {tiered}, but not at the {untiered}");
+
+        let needs_compaction = rules::compaction_policy(&self.alignment.set).is_enabled;
+        let (severity, remedy) = if self.new_primary.is_tiered && needs_compaction {
+            let remedy = format!(
+                "The {untiered} compacts it, which a tiered topic can't follow. End the compaction \
+                 there, or turn tiering off at the {tiered}, which deletes the records that only \
+                 its bucket has."
+            );
+            (Severity::Blocking, remedy)
+        } else {
+            let limits = SourceSetting::RETENTION_KEYS
+                .into_iter()
+                .filter_map(|key| Some(format!("{key}={}", self.old_primary.values.get(key)?)));
+            let remedy = format!(
+                "Retention is mirrored and tiering is not, so the {untiered}'s disks must hold the \
+                 whole retention ({}). Check their space, or set {REMOTE_STORAGE_ENABLE}=true and \
+                 a local retention there too.",
+                Vec::from_iter(limits).join(", ")
+            );
+            (Severity::Warning, remedy)
+        };
+
+        let difference = Difference::new(DifferenceKind::Settings, severity, message);
+        Some(difference.with_topic(name).with_remedy(remedy))
     }
 
     /// Returns the difference for one key of the alignment. `refusal` is the error with which the
@@ -354,7 +417,7 @@ impl SettingsComparison {
         direction: SwitchDirection,
         refusal: Option<&ClientError>,
     ) -> Difference {
-        let desired = &self.old_primary[key];
+        let desired = &self.old_primary.values[key];
         let current = &self.new_primary.values[key];
         let (old_side, new_side) = direction.side_names();
         let (at_source, at_destination) = match direction {

@@ -11,7 +11,7 @@ use super::gaps::CompactionPolicy;
 pub(crate) type SettingValues = BTreeMap<String, String>;
 
 const CLEANUP_POLICY: &str = "cleanup.policy";
-const REMOTE_STORAGE_ENABLE: &str = "remote.storage.enable";
+pub(crate) const REMOTE_STORAGE_ENABLE: &str = "remote.storage.enable";
 const DIRTY_RATIO: &str = "min.cleanable.dirty.ratio";
 const TIMESTAMP_AFTER: &str = "message.timestamp.after.max.ms";
 const TIMESTAMP_BEFORE: &str = "message.timestamp.before.max.ms";
@@ -189,13 +189,18 @@ pub(crate) fn normalize_settings(mut source: SettingValues) -> SettingValues {
 
 /// Returns the settings with which the mirror of a topic with the `source` settings is created.
 pub(crate) fn initial_settings(source: SettingValues) -> SettingValues {
-    let is_tiered = source
-        .get(REMOTE_STORAGE_ENABLE)
-        .is_some_and(|value| value.eq_ignore_ascii_case("true"));
+    let is_tiered = is_tiered(&source);
     let mut settings = source.clone();
     settings.retain(|key, _| is_tiered && TIERING_SETTINGS.contains(&key.as_str()));
     settings.extend(normalize_settings(source));
     settings
+}
+
+/// Returns whether a topic with these settings has tiered storage.
+pub(crate) fn is_tiered(values: &SettingValues) -> bool {
+    values
+        .get(REMOTE_STORAGE_ENABLE)
+        .is_some_and(|value| value.eq_ignore_ascii_case("true"))
 }
 
 /// Extracts the settings that determine how the topic's tombstones are removed.
