@@ -66,6 +66,7 @@ mod terminal;
 mod tier;
 mod tier_give_up;
 mod tier_restore;
+mod tier_restore_output;
 mod tier_status;
 mod tier_verify;
 mod timestamps;

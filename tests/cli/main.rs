@@ -60,6 +60,7 @@ mod throttled;
 mod tier_client;
 mod tier_commands;
 mod tier_losses;
+mod tier_restore;
 mod tls;
 mod tune;
 mod turning_secure;
