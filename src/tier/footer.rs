@@ -152,7 +152,7 @@ impl DataFooter {
     }
 
     /// Returns the rows of [`Self::history`] as they were uploaded and merged.
-    pub(crate) fn unpatched_history(&self) -> Vec<ObjectRow> {
+    pub fn unpatched_history(&self) -> Vec<ObjectRow> {
         let older = self
             .state
             .rows()

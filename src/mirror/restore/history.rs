@@ -5,10 +5,11 @@ use std::ops::Range;
 
 use corelog_base::{ColdSort, Offset, TimestampMs};
 use corelog_tier::{
-    DataFooter, DataRowWalk, ListDepth, ObjectKind, ObjectName, ObjectRow, PartitionPrefix,
-    TopicSummary, WalkStep, row_at,
+    DataFooter, DataRowWalk, ListDepth, ObjectKind, ObjectName, ObjectRow, PartitionListing,
+    PartitionPrefix, TopicSummary, WalkStep, row_at,
 };
 
+use super::patches::patched_history;
 use super::source::{Listing, SourceBucket};
 use crate::comparison::format_offset_range;
 use crate::{Error, ErrorKind};
@@ -16,6 +17,7 @@ use crate::{Error, ErrorKind};
 /// The listed objects of one partition.
 pub(super) struct PartitionObjects {
     pub(super) prefix: PartitionPrefix,
+    pub(super) sizes: PartitionListing,
     /// The time of each object's upload, by the store's clock.
     pub(super) stored_at: BTreeMap<ObjectName, TimestampMs>,
 }
@@ -48,15 +50,21 @@ impl PartitionObjects {
         prefix: PartitionPrefix,
     ) -> Result<Self, Error> {
         let mut listing = Listing::new(prefix.directory(), ListDepth::Recursive);
+        let mut sizes = PartitionListing::new();
         let mut stored_at = BTreeMap::new();
         while let Some(page) = listing.next_page(bucket).await? {
             for object in page.objects {
                 if let Some(name) = prefix.parse_key(&object.key) {
+                    sizes.insert(name, object.bytes);
                     stored_at.insert(name, object.stored_at);
                 }
             }
         }
-        Ok(Self { prefix, stored_at })
+        Ok(Self {
+            prefix,
+            sizes,
+            stored_at,
+        })
     }
 
     /// Returns the data objects by descending epoch, offset and time of upload. So each one
@@ -90,6 +98,14 @@ impl PartitionHistory {
             .first()
             .map_or(last.row.end, |first| first.start.max(topic_start));
         let left_out = format_offset_range(topic_start, start);
+        let mut warnings =
+            Vec::from_iter(left_out.map(|offsets| format!("{offsets} have expired or are lost")));
+        for patch in rows.iter().filter(|row| row.name.kind == ObjectKind::Patch) {
+            let offsets = format_offset_range(patch.start, patch.end);
+            warnings.extend(offsets.map(|offsets| {
+                format!("{offsets} have only the records that 'corelog tier give-up' could save")
+            }));
+        }
         let times = rows.iter().map(|row| row.retention_time);
 
         Ok(Some(Self {
@@ -101,9 +117,7 @@ impl PartitionHistory {
             trimmed: last.state.origin()..topic_start,
             offsets: start..last.row.end,
             rows,
-            warnings: Vec::from_iter(
-                left_out.map(|offsets| format!("{offsets} have expired or are lost")),
-            ),
+            warnings,
         }))
     }
 
@@ -134,7 +148,9 @@ impl PartitionHistory {
             gap.start,
             gap.end.plus(-1)
         );
-        if let Some(before) = row_at(&self.rows, gap.start.plus(-1)) {
+        if let Some(before) = row_at(&self.rows, gap.start.plus(-1))
+            && before.name.kind == ObjectKind::Data
+        {
             message += &format!(
                 ", and --from {} only those up to that object",
                 self.prefix.key(before.name)
@@ -151,9 +167,10 @@ async fn read_rows(
     last: &DataFooter,
     offsets: Range<Offset>,
 ) -> Result<Vec<ObjectRow>, Error> {
-    let mut walk = DataRowWalk::new(last.prefix, &last.history(), offsets);
+    let history = patched_history(bucket, objects, last).await?;
+    let mut walk = DataRowWalk::new(last.prefix, &history, offsets);
     let mut rows = Vec::new();
-    while let Some(step) = walk.next(bucket).await? {
+    while let Some(step) = walk.next_recovering(bucket, &objects.sizes).await? {
         if let WalkStep::Data(row) = step
             && objects.stored_at.contains_key(&row.name)
         {

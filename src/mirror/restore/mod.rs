@@ -11,6 +11,7 @@ mod download;
 mod history;
 mod history_search;
 mod partition;
+mod patches;
 mod plan;
 mod progress;
 mod source;

@@ -294,6 +294,7 @@ impl<'a> RestoreSession<'a> {
         };
         let results = self.connection.mirror_append(RESTORE_HOLDER, &[part]).await;
         only_result(&self.partition, results.map_err(request_error)?.into_iter())?;
+        self.position.producers.clear();
         self.position.end = plan.end;
         self.position.log_start = plan.log_start.unwrap_or(self.position.log_start);
         self.restore.record_end(self.partition.partition, plan.end);
