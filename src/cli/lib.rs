@@ -70,6 +70,7 @@ mod timestamps;
 mod top;
 mod top_text;
 mod topic;
+mod topic_bucket_preview;
 mod topic_details;
 mod topic_list;
 mod topic_trim;

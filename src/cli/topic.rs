@@ -17,6 +17,7 @@ use super::names::parse_list_item;
 use super::quantity::parse_with_unit;
 use super::selection::TopicNamesArgs;
 use super::terminal::{escape_line, pluralize};
+use super::topic_bucket_preview::{preview_alter, preview_delete};
 use super::topic_details::describe_topics;
 use super::topic_list::{print_topic_list, replication_factor};
 use super::topic_trim::TrimTopicArgs;
@@ -432,6 +433,9 @@ impl AlterTopicsArgs {
             if !changes.is_empty() {
                 altered = client.alter_configs(&resource, &changes, self.dry).await;
             }
+            if self.dry && altered.is_ok() {
+                preview_alter(&client, name, &changes).await;
+            }
             if let (Ok(()), Some(replicas)) = (&altered, self.replicas) {
                 altered = client.set_replication_factor(name, replicas).await;
                 if altered.is_ok() && replicas == 2 {
@@ -512,6 +516,9 @@ impl DeleteTopicsArgs {
         if self.dry {
             for name in names {
                 let lookup = fetch_topics(&client, std::slice::from_ref(&name)).await;
+                if lookup.is_ok() {
+                    preview_delete(&client, &name).await;
+                }
                 outcomes.push((name, lookup.map(drop)));
             }
         } else {

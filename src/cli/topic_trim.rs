@@ -10,6 +10,7 @@ use super::common::{
 };
 use super::offsets::{OFFSET_HELP, OffsetArg, ResolvedOffset, parse_offset_arg};
 use super::selection::PartitionFilterArgs;
+use super::topic_bucket_preview;
 
 /// The arguments of `corelog topic trim`.
 #[derive(Args)]
@@ -43,7 +44,14 @@ impl TrimTopicArgs {
             .offset
             .resolve(&client, &partitions, Isolation::Uncommitted);
         let starts = if self.dry {
-            preview_trim(targets.await?)?
+            let targets = targets.await?;
+            let new_starts = targets
+                .iter()
+                .map(|target| (target.partition.partition, target.offset))
+                .collect();
+            let starts = preview_trim(targets)?;
+            topic_bucket_preview::preview_trim(&client, &self.topic, &new_starts).await;
+            starts
         } else {
             trim_partitions(&client, targets.await?).await
         };

@@ -59,6 +59,7 @@ mod tenants;
 mod throttled;
 mod tier_client;
 mod tier_commands;
+mod tier_previews;
 mod tls;
 mod tune;
 mod turning_secure;
