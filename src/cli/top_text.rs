@@ -14,6 +14,8 @@ use super::terminal::{escape_line, format_table};
 
 /// The minimum width to which a name is shortened.
 const NAME_COLUMNS_MIN: usize = 12;
+/// The number of findings and hints that are shown however few rows the tables have.
+const SENTENCES_MIN: usize = 3;
 
 /// The space that is available for the output of `top`.
 #[derive(Clone, Copy)]
@@ -29,13 +31,7 @@ pub(super) struct TopLayout {
 /// and moves.
 pub(super) fn format_status(status: &ClusterOverview, layout: TopLayout) -> String {
     let wrap = |sentence: String| wrap_sentence(&escape_line(&sentence), layout.columns);
-    let hints = status
-        .hints
-        .iter()
-        .map(|hint| format!("hint: {}", hint.message));
-    let (problems, warnings): (Vec<_>, Vec<_>) = status.findings.iter().partition(|f| f.is_problem);
-    let sentences = problems.into_iter().map(format_finding).chain(hints);
-    let sentences = sentences.chain(warnings.into_iter().map(format_finding));
+    let sentences = finding_lines(status, layout.rows.max(SENTENCES_MIN)).into_iter();
     let nodes = [
         "NODE",
         "STATE",
@@ -95,6 +91,27 @@ pub(super) fn format_status(status: &ClusterOverview, layout: TopLayout) -> Stri
     ];
     let sections: Vec<String> = sections.into_iter().filter(|s| !s.is_empty()).collect();
     sections.join("\n")
+}
+
+/// Returns the problems, the hints that repeat no finding, and the warnings. Those beyond
+/// `count_max` are only counted, which leaves room for the tables.
+fn finding_lines(status: &ClusterOverview, count_max: usize) -> Vec<String> {
+    let findings = &status.findings;
+    let (problems, warnings): (Vec<_>, Vec<_>) = findings.iter().partition(|f| f.is_problem);
+    let hints = status
+        .hints
+        .iter()
+        .filter(|hint| !findings.iter().any(|f| hint.is_covered_by(&f.kind)));
+
+    let mut lines = Vec::from_iter(problems.into_iter().map(format_finding));
+    lines.extend(hints.map(|hint| format!("hint: {}", hint.message)));
+    lines.extend(warnings.into_iter().map(format_finding));
+
+    if lines.len() > count_max {
+        let omitted = lines.split_off(count_max).len();
+        lines.push(format!("and {omitted} more: see 'corelog cluster health'"));
+    }
+    lines
 }
 
 /// Returns the opening lines: health, throughput, and the phases of the slowest produce requests.
@@ -372,6 +389,15 @@ c                 producer_byte_rate  User:a
             format_status(&status, TopLayout { columns, rows }),
             expected
         );
+    }
+
+    #[test]
+    fn a_cause_is_shown_once_and_many_leave_room_for_the_tables() {
+        let json = r#"{"hints": [{"kind": "tier_bucket_failing"}, {"message": "h"}, {}, {}],
+            "findings": [{"kind": "tier_records_unreadable", "is_problem": true, "message": "p"}]}"#;
+        let status = ClusterOverview::from_json(json.as_bytes()).unwrap();
+        let more = "and 2 more: see 'corelog cluster health'";
+        assert_eq!(finding_lines(&status, 2), ["problem: p", "hint: h", more]);
     }
 
     #[test]

@@ -62,7 +62,7 @@ pub use repair::kept_logs::{KeptLog, LogEnd, has_unconfirmed_logs};
 pub use repair::placed::CorruptBatch;
 pub use repair::segment_copy::{SegmentCopy, SegmentFile};
 pub use scheduler::{Urgency, WorkKind, WorkSample};
-pub use settle::retention::{LocalRetention, RetentionTimes, TieredRetention};
+pub use settle::retention::{DatedSegment, LocalRetention, RetentionTimes, TieredRetention};
 pub use state::disk_status::DiskFill;
 pub use state::flush_times::FlushTimes;
 pub use state::handle::Log;

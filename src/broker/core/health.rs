@@ -16,7 +16,8 @@ use super::core::Core;
 use super::tier::status::collect_status;
 use super::{controller, peers};
 use crate::health::{
-    HealthVerdict, NodeReports, StopVerdict, check_may_stop, cluster, local_groups, tier,
+    HealthVerdict, NodeReports, StopVerdict, bucket_failures, check_may_stop, cluster,
+    local_groups, low_disk, tier,
 };
 use crate::remote::{Call, PeerRequest, PeerResponse};
 use crate::status::findings::{
@@ -75,7 +76,7 @@ pub(crate) async fn check_cluster(core: &Rc<Core>) -> HealthVerdict {
         .concat();
         HealthVerdict {
             partitions: responses.cluster_health(|group| view.leadership(group)),
-            findings: merge_summaries(reported.chain(derived)),
+            findings: bucket_failures::report_once(merge_summaries(reported.chain(derived))),
         }
     })
 }
@@ -244,6 +245,9 @@ pub(super) async fn report_core_health(core: &Core, reply_to: ReplyTo) {
     report
         .findings
         .extend(core.view(|view| tier::summarize(view, tier_status)));
+    report
+        .findings
+        .extend(core.view(|view| low_disk::summarize(view, &core.log)));
     core.deliver_reply(reply_to, ShardReply::Health(Box::new(report)));
 }
 

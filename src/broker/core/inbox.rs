@@ -7,12 +7,14 @@ use corelog_base::{CoreId, GroupId, NodeId};
 use corelog_consensus::{ConsensusInput, PeerMessage};
 
 use super::core::Core;
+use super::tier::read_probes;
 use super::{health, status_exchange, watches, witness};
 use crate::api::{OffsetQuery, TransactionVerification};
 use crate::remote::{ForwardedRequest, Frame, PeerRequest, PeerResponse};
 use crate::replication::follower;
 use crate::shard::full_disk;
 use crate::shard::lifecycle::{apply_metadata, handle_update_applied};
+use crate::shard::low_disk::request_early_drops;
 use crate::shard::requests::handle_request;
 use crate::status::cluster::NodeReachability;
 use crate::status::leaders::LeaderAnnouncement;
@@ -115,6 +117,9 @@ pub(crate) fn handle_peer_frame(core: &Rc<Core>, from: NodeId, bytes: Bytes) {
         Ok(Frame::Disk(report)) => core
             .shard
             .with(|shard| shard.update_disk_usage(from, &report)),
+        Ok(Frame::EarlyDrop(ends)) => {
+            core.run(|shard, effects| request_early_drops(shard, from, &ends, effects));
+        }
         Ok(Frame::Leaders(updates)) => handle_leader_updates(core, from, &updates),
         Ok(Frame::Isr(updates)) => {
             // Forward all updates, not only those that are new to this core. Another core may have
@@ -145,6 +150,7 @@ fn handle_peer_request(core: &Rc<Core>, reply_to: ReplyTo, request: PeerRequest)
         PeerRequest::Witness(nodes) => {
             return witness::handle_witness_request(core, reply_to, &nodes);
         }
+        PeerRequest::ProbeObject(key) => return read_probes::probe_for_peer(core, reply_to, key),
         PeerRequest::Status => return status_exchange::handle_status_request(core, reply_to),
         PeerRequest::StatusLookup(query) => {
             return status_exchange::handle_lookup_request(core, reply_to, query);

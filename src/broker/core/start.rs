@@ -120,6 +120,7 @@ impl OpenedBroker {
             dir,
             disk_reserve_bytes,
             tier_options: setup.tier.options,
+            prefix_use: Default::default(),
         };
         let image = MetadataImage::new(Arc::clone(&setup.local));
         let lost = DirectoryLoss {

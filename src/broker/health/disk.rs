@@ -5,6 +5,8 @@ use std::ops::Range;
 use corelog_base::{GroupId, Offset};
 use corelog_cluster::MetadataImage;
 use corelog_log::CoreStats;
+use corelog_metrics::humanize::{format_count, format_quantity};
+use corelog_tier::TierState;
 
 use crate::repair::RepairState;
 use crate::replica::Replica;
@@ -153,7 +155,8 @@ fn check_only_replica(view: &View<'_>, group: GroupId, replica: &Replica) -> Opt
     // A topic that is only compacted can't be trimmed.
     Some(if replica.assignment.settings.cleanup.delete {
         Finding::new(format!(
-            "{message}. Copy the intact records, then give up all records below {end}"
+            "{message}. Copy the intact records, then give up all records below {end}. {}",
+            describe_trim(replica, end)
         ))
         .with_command(format!(
             "corelog topic trim {{topic}} -p {{partition}} -o {end}"
@@ -161,4 +164,26 @@ fn check_only_replica(view: &View<'_>, group: GroupId, replica: &Replica) -> Opt
     } else {
         Finding::new(format!("{message}. Copy the intact records to a new topic"))
     })
+}
+
+/// Returns a sentence with the number of intact offsets that a trim to `end` deletes.
+pub(super) fn describe_trim(replica: &Replica, end: Offset) -> String {
+    let partition = replica.partition();
+    let start = partition.visible_start().min(end);
+    let uploaded_end = partition
+        .tier_state()
+        .map_or(start, TierState::uploaded_end)
+        .clamp(start, end);
+
+    // An uploaded record is intact, whatever has happened to it on the disk.
+    let corrupt_count = replica.maintenance.corrupt_count(uploaded_end..end);
+    let intact = format_quantity(end.0.abs_diff(start.0) - corrupt_count, "intact offset");
+    match uploaded_end.0.abs_diff(start.0) {
+        0 => format!("The trim deletes {intact}"),
+        count => format!(
+            "The trim deletes {intact}, {} of them from the bucket: first save those with \
+             `corelog tier restore --as NAME`",
+            format_count(count)
+        ),
+    }
 }

@@ -4,11 +4,13 @@
 //! the cluster is healthy (`verdict`), and whether a node may stop (`stop`).
 
 mod acls;
+pub(crate) mod bucket_failures;
 pub(crate) mod cluster;
 mod controller;
 mod disk;
 pub(crate) mod drains;
 pub(crate) mod local_groups;
+pub(crate) mod low_disk;
 pub(crate) mod outages;
 mod reassignments;
 mod replicas;

@@ -1,7 +1,7 @@
 //! Findings about tiered storage: late uploads, lost objects, a failing bucket, and its owner.
 //!
-//! Only lost records make the cluster unhealthy. The rest are warnings, because the records are
-//! safe on the disks, and a rolling restart may be the remedy.
+//! Only records that clients lack make the cluster unhealthy. The rest are warnings, because the
+//! records are safe on the disks, and a rolling restart may be the remedy.
 
 use std::time::Duration;
 
@@ -11,11 +11,13 @@ use corelog_metrics::humanize::{format_bytes, format_quantity, format_seconds};
 use corelog_metrics::{Hint, TierHealth};
 use corelog_tier::{TierOptions, TierState};
 
+use super::bucket_failures::{BucketFailures, unreadable_finding};
+use super::disk::describe_trim;
 use crate::replica::{LostObject, Replica, TierProgress, UploadObstacle};
 use crate::status::findings::{
     FindingKind, FindingSubject, FindingSummary, Findings, merge_summaries,
 };
-use crate::status::tier::{TierFinding, TierStatus, TieredPartition};
+use crate::status::tier::{BUCKET_FAILING, TierFinding, TierStatus, TieredPartition};
 use crate::status::tier_owner::{OwnerStatus, Ownership};
 use crate::step::message::METADATA_CORE;
 use crate::view::View;
@@ -24,8 +26,6 @@ use crate::view::View;
 const OBJECT_LOST: FindingKind = FindingKind::problem(Hint::TIER_OBJECT_LOST);
 /// The warning that a partition's uploads have stopped or are late.
 const UPLOADS_BEHIND: FindingKind = FindingKind::warning(Hint::TIER_UPLOADS_BEHIND);
-/// The warning that a node's requests to the bucket fail.
-const BUCKET_FAILING: FindingKind = FindingKind::warning(Hint::TIER_BUCKET_FAILING);
 /// The warning that the bucket has owner tokens of another cluster.
 const OWNER_CONFLICT: FindingKind = FindingKind::warning(Hint::TIER_OWNER_CONFLICT);
 /// The warning that the bucket has directories that belong to no topic.
@@ -40,6 +40,7 @@ pub(crate) fn partition_status(
     log: &Log,
     options: &TierOptions,
     group: GroupId,
+    failures: BucketFailures<'_>,
 ) -> Option<TieredPartition> {
     let replica = view.replicas.get(&group)?;
     let partition = replica.partition();
@@ -70,9 +71,16 @@ pub(crate) fn partition_status(
     };
     if settings.allows_uploads() {
         status.health = upload_health(view, options, progress);
-        status
-            .findings
-            .extend(upload_finding(&topic.name, &status, progress, replica));
+        if status.health == TierHealth::Behind && failures.upload_error.is_some() {
+            status.health = TierHealth::BucketError;
+        }
+        let finding = upload_finding(&topic.name, &status, progress, replica, &failures);
+        status.findings.extend(finding);
+    }
+    if let Some(unreadable) = &failures.unreadable {
+        status.health = status.health.max(TierHealth::BucketError);
+        let finding = unreadable_finding(view, &status, unreadable);
+        status.findings.insert(0, finding);
     }
     if let Some(finding) = lost_object_finding(&topic.name, &status, &progress.lost_objects) {
         status.health = TierHealth::ObjectLost;
@@ -180,27 +188,37 @@ fn upload_finding(
     status: &TieredPartition,
     progress: &TierProgress,
     replica: &Replica,
+    failures: &BucketFailures<'_>,
 ) -> Option<TierFinding> {
     let index = status.key.partition.0;
     let (cause, command) = match (status.health, progress.obstacle.as_ref().map(|(obstacle, _)| obstacle)) {
         (TierHealth::Ok, _) => return None,
         (_, Some(UploadObstacle::Bucket(error))) => (error.to_string(), None),
+        (TierHealth::BucketError, _) => (failures.upload_error?.to_owned(), None),
         (_, Some(UploadObstacle::ReadOnly)) => ("the leader's node has tier.read_only".to_owned(), None),
-        (_, Some(UploadObstacle::CorruptRecords { offset, reason })) => (
-            format!(
-                "offset {offset} can't be read from the disk ({reason}). If no other replica repairs it, only a trim \
-                 beyond the corrupt records helps, which also deletes all older ones from the bucket"
-            ),
-            unrepairable_end(replica).map(|end| format!("corelog topic trim {topic} -p {index} -o {end}")),
-        ),
+        (_, Some(UploadObstacle::CorruptRecords { offset, reason })) => {
+            let cause = format!("offset {offset} can't be read from the disk ({reason})");
+            match unrepairable_end(replica) {
+                Some(end) => (
+                    format!("{cause}. Only a trim helps. {}", describe_trim(replica, end)),
+                    Some(format!("corelog topic trim {topic} -p {index} -o {end}")),
+                ),
+                None => (format!("{cause}. Uploads resume once it is repaired"), None),
+            }
+        }
         (TierHealth::OpenTransaction, Some(UploadObstacle::OpenTransaction(start))) => (
             format!("the transaction at offset {start} is still open. Abort it if 'corelog txn list --hanging' shows it"),
             Some(format!("corelog txn abort --topic {topic} --partition {index} --start {start}")),
         ),
         _ => ("no upload has failed. If the lag doesn't shrink, check the speed of the bucket and the network".to_owned(), None),
     };
+
+    let kind = match status.health {
+        TierHealth::BucketError => BUCKET_FAILING,
+        _ => UPLOADS_BEHIND,
+    };
     Some(TierFinding {
-        kind: UPLOADS_BEHIND,
+        kind,
         message: format!(
             "uploads are behind by {} and {}: {cause}",
             format_bytes(status.pending_bytes),

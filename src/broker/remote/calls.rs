@@ -11,13 +11,13 @@
 //! A new call is one row, its variants of [`PeerRequest`] and [`PeerResponse`], and their codecs.
 //! The compiler rejects a variant that has no row. Released kinds and codecs never change.
 
-use corelog_cluster::{LEVEL_OF_LOOKUPS, MirrorRequest};
+use corelog_cluster::{LEVEL_OF_BUCKET_CHECKS, LEVEL_OF_LOOKUPS, MirrorRequest};
 
 use super::codecs::{
-    AdmittedV2, DiskCodec, EnvelopeCodec, FileReportV1, ForwardedV1, HealthCodec, InspectV1,
-    InspectedV1, IsrCodec, LeadersCodec, LookupCodec, MirrorCodec, PolicyCodec, RaftCodec,
-    RecordsV1, RequestV1, RequestV2, RequestV3, ResponseV1, ResponseV3, Rkyv, StatusCodec,
-    TierCodec, WitnessCodec,
+    AdmittedV2, DiskCodec, EarlyDropCodec, EnvelopeCodec, FileReportV1, ForwardedV1, HealthCodec,
+    InspectV1, InspectedV1, IsrCodec, LeadersCodec, LookupCodec, MirrorCodec, ObjectProbeCodec,
+    PolicyCodec, RaftCodec, RecordsV1, RequestV1, RequestV2, RequestV3, ResponseV1, ResponseV3,
+    Rkyv, StatusCodec, TierCodec, WitnessCodec,
 };
 use super::define_calls::define_calls;
 use super::frame::{ForwardedRequest, Frame, PeerRequest, PeerResponse};
@@ -44,6 +44,11 @@ define_calls! {
         ReportDisk {
             kind: 12, level: 5, codec: DiskCodec,
             frame: Frame::Disk(_),
+        }
+        /// Requests leaders to drop uploaded records, because the sender's disk is low.
+        RequestEarlyDrop {
+            kind: 13, level: LEVEL_OF_BUCKET_CHECKS, codec: EarlyDropCodec,
+            frame: Frame::EarlyDrop(_),
         }
     }
 
@@ -193,6 +198,12 @@ define_calls! {
             kind: 40, level: 5, codec: WitnessCodec,
             request: PeerRequest::Witness(_),
             response: PeerResponse::Witness(_) => { kind: 41, codec: WitnessCodec },
+        }
+        /// Tests whether the receiver can read an object that the sender can't.
+        ProbeObject {
+            kind: 42, level: LEVEL_OF_BUCKET_CHECKS, codec: ObjectProbeCodec,
+            request: PeerRequest::ProbeObject(_),
+            response: PeerResponse::ObjectProbed { .. } => { kind: 43, codec: ObjectProbeCodec },
         }
         /// Reads batches from a partition's leader.
         ForwardRead {

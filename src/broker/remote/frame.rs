@@ -44,6 +44,8 @@ pub(crate) enum Frame {
     Isr(IsrUpdates),
     /// The sender's free disk space and replica sizes, for the controller.
     Disk(DiskReport),
+    /// The ends of the records that the sender's low disk needs dropped, for their leaders.
+    EarlyDrop(Vec<(GroupId, Offset)>),
 }
 
 /// A request from one broker to another.
@@ -75,6 +77,8 @@ pub(crate) enum PeerRequest {
     Health,
     /// Requests the receiver's view of these nodes, which the sender can't reach.
     Witness(Vec<NodeId>),
+    /// Tests whether the receiver can read the object with this key from the bucket.
+    ProbeObject(String),
     /// Requests the metrics that the receiver has published for the status page.
     Status,
     /// Requests details for the status page. The query is opaque to the broker.
@@ -125,6 +129,9 @@ pub(crate) enum PeerResponse {
     Health(Box<HealthReport>),
     /// The sender's view of the nodes that the requester can't reach.
     Witness(WitnessReport),
+    ObjectProbed {
+        is_readable: bool,
+    },
     /// Metrics or a lookup's result for the status page. The bytes are opaque to the broker.
     Status(Bytes),
 }

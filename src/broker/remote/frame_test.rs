@@ -13,7 +13,9 @@ use crate::api::MarkerEpochRule;
 use crate::remote::calls::KINDS;
 use crate::remote::header::HEADER_BYTES;
 use crate::remote::samples::parts::NamedSamples;
-use crate::remote::samples::{errors, level_4, level_4_responses, level_5, level_6, level_7};
+use crate::remote::samples::{
+    errors, level_4, level_4_responses, level_5, level_6, level_7, level_8,
+};
 use crate::status::findings::Severity;
 
 /// Collects a part of each value that matches a pattern.
@@ -37,6 +39,7 @@ fn named_frames() -> NamedSamples<Frame> {
         level_5::frames(),
         level_6::frames(),
         level_7::frames(),
+        level_8::frames(),
     ];
     levels.into_iter().flatten().collect()
 }
@@ -102,6 +105,7 @@ fn each_frame_has_a_sample() {
             Frame::Leaders(_),
             Frame::Isr(_),
             Frame::Disk(_),
+            Frame::EarlyDrop(_),
         ]
     );
     let findings =
@@ -135,6 +139,7 @@ fn each_request_has_a_sample() {
             PeerRequest::Segment(_, SegmentRequest::Records { .. }),
             PeerRequest::Health,
             PeerRequest::Witness(_),
+            PeerRequest::ProbeObject(_),
             PeerRequest::Status,
             PeerRequest::StatusLookup(_),
         ]
@@ -345,6 +350,7 @@ fn each_response_has_a_sample() {
             PeerResponse::Segment(Err(_)),
             PeerResponse::Health(_),
             PeerResponse::Witness(_),
+            PeerResponse::ObjectProbed { .. },
             PeerResponse::Status(_),
         ]
     );

@@ -13,6 +13,7 @@ use corelog_rt::Runtime;
 use corelog_tier::TierOptions;
 
 use crate::replica::{ReadRange, ReplicaEnv, SteadyClock};
+use crate::status::tier_owner::PrefixUse;
 
 /// The runtime, clocks and log of one core, with the fixed properties of its node.
 pub(crate) struct CoreEnv {
@@ -28,6 +29,8 @@ pub(crate) struct CoreEnv {
     /// The disk space that new records must leave free in the data directory's file system.
     pub(crate) disk_reserve_bytes: u64,
     pub(crate) tier_options: TierOptions,
+    /// A copy of the metadata core's conclusion, which is renewed every second.
+    pub(crate) prefix_use: PrefixUse,
 }
 
 impl CoreEnv {
@@ -121,6 +124,10 @@ impl ReplicaEnv for CoreEnv {
 
     fn tier_options(&self) -> TierOptions {
         self.tier_options
+    }
+
+    fn prefix_use(&self) -> PrefixUse {
+        self.prefix_use
     }
 
     fn compact(&self, group: GroupId, now: TimestampMs, end: Offset) -> Option<LogStart> {

@@ -14,6 +14,7 @@ use corelog_tier::TierOptions;
 
 use super::{Appender, LogStartBounds};
 use crate::api::{ProducedBatch, ShardCounters};
+use crate::status::tier_owner::PrefixUse;
 use crate::step::effects::Effects;
 use crate::step::open_requests::RequestItemId;
 use crate::{Error, Result};
@@ -57,6 +58,8 @@ pub(crate) trait ReplicaEnv {
     /// Returns a time by which all records below `end` were written, if the segments show one.
     fn written_before(&self, group: GroupId, end: Offset) -> Option<TimestampMs>;
     fn tier_options(&self) -> TierOptions;
+    /// Returns whether another cluster uses the prefix in the bucket.
+    fn prefix_use(&self) -> PrefixUse;
     /// Compacts the records below `end` in the background, if a pass is due. If this returns a log
     /// start, the caller must set that start first and call again later.
     fn compact(&self, group: GroupId, now: TimestampMs, end: Offset) -> Option<LogStart>;

@@ -14,6 +14,7 @@ use super::append::{Appender, BatchAppend};
 use super::commit::truncate_log_prefix;
 use super::cx::ReplicaContext;
 use super::deletion::{self, DeletionPlan};
+use super::early_drop::EarlyDrops;
 use super::log_start_delay::{CompactionDelay, LogStartDelay};
 use super::mirror_role::advance_mirror_role;
 use super::replica::Replica;
@@ -59,6 +60,7 @@ pub(crate) struct MaintenanceState {
     pub(super) start_proposals: StartProposals,
     /// The progress of retention, while this replica leads a tiered partition.
     pub(super) tier_retention: Option<Box<TierRetention>>,
+    pub(super) early_drops: Option<Box<EarlyDrops>>,
 }
 
 impl MaintenanceState {
@@ -84,6 +86,20 @@ impl MaintenanceState {
             .filter(|(_, end)| **end > log_start);
         let ranges = ranges.map(|(start, end)| log_start.max(*start)..*end);
         ranges.reduce(|span, next| span.start..span.end.max(next.end))
+    }
+
+    /// Returns how many of these offsets are known to be corrupt.
+    pub(crate) fn corrupt_count(&self, offsets: Range<Offset>) -> u64 {
+        let mut count = 0;
+        let mut counted_end = offsets.start;
+        for (start, end) in &self.corrupt_ranges {
+            let uncounted = counted_end.max(*start)..offsets.end.min(*end);
+            if !uncounted.is_empty() {
+                count += uncounted.end.0.abs_diff(uncounted.start.0);
+                counted_end = uncounted.end;
+            }
+        }
+        count
     }
 
     /// Records and logs corruption that a read has found in a segment. Only reads of these offsets

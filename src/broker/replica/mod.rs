@@ -13,6 +13,7 @@ mod commit;
 pub(crate) mod condition;
 mod cx;
 mod deletion;
+mod early_drop;
 mod leadership;
 mod log_start_delay;
 mod mirror;
@@ -58,6 +59,7 @@ pub(crate) use commit::{
 };
 pub(crate) use cx::{ReadRange, ReplicaContext, ReplicaEnv, ReplicaEvent};
 pub(crate) use deletion::{DeletionPermit, DeletionPlan, execute_deletion};
+pub(crate) use early_drop::EarlyDropObstacle;
 pub(crate) use leadership::suspend_appends;
 pub(crate) use log_start_delay::{LogStartBounds, LogStartDelay};
 pub(crate) use maintenance_schedule::MaintenanceSchedule;

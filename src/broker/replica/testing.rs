@@ -23,6 +23,7 @@ use super::{
     ReplicaEvent, RestoredPartition,
 };
 use crate::api::{Leadership, PartitionKey, ShardCounters};
+use crate::status::tier_owner::PrefixUse;
 use crate::step::effects::Effects;
 use crate::step::open_requests::RequestItemId;
 
@@ -116,6 +117,10 @@ impl ReplicaEnv for MockEnv {
 
     fn written_before(&self, _group: GroupId, _end: Offset) -> Option<TimestampMs> {
         None
+    }
+
+    fn prefix_use(&self) -> PrefixUse {
+        PrefixUse::Exclusive
     }
 
     fn tier_options(&self) -> TierOptions {

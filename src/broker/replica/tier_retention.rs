@@ -5,6 +5,7 @@
 //! |---|---|---|
 //! | the topic start | `retention.ms`, `retention.bytes` | the mirror hold |
 //! | the local start | `local.retention.*` | verified objects, the last record |
+//! | the local start | a low disk (`early_drop.rs`) | verified objects |
 //! | the topic start | `remote.log.delete.on.disable` | the local start, reverse mirroring |
 
 use corelog_base::{Monotonic, Offset, TimestampMs};
@@ -28,8 +29,10 @@ const IDLE_MOVES_MAX: u32 = 256;
 /// The state that the leader of a tiered partition keeps between rounds of retention.
 #[derive(Default)]
 pub(super) struct TierRetention {
-    /// The end of the records that exceed the local limits, whether or not they are uploaded.
+    /// The end of the records that should leave the disks, whether or not they are uploaded.
     demand: Option<Offset>,
+    /// The part of `demand` that the local limits alone call for.
+    limits_end: Option<Offset>,
     /// The time at which retention last proposed a topic start, and the uploaded end then.
     last_topic_start_move: Option<(Monotonic, Offset)>,
     pub(super) reads: RetentionReads,
@@ -193,7 +196,7 @@ pub(super) fn execute_tier_deletion(
         TierDeletion::LocalRecords(bound, times) => {
             let start = local_retention_start(replica, &RetentionTimes { now, ..times }, cx);
             if let Some(start) = start.filter(|_| bound > latest_local_start(replica)) {
-                propose_local_start(replica, start.min(bound), cx);
+                drop_local_records(replica, start.min(bound), cx);
             }
         }
         TierDeletion::UploadedRecords(bound) => {
@@ -204,8 +207,17 @@ pub(super) fn execute_tier_deletion(
     }
 }
 
-/// Returns the new local start that the local limits and the verified objects allow. Also requests
-/// the uploads and the verification that a further move needs.
+/// Proposes the local start `start`, and records whether that is ahead of the local limits.
+fn drop_local_records(replica: &mut Replica, start: Offset, cx: &mut ReplicaContext<'_>) {
+    let retention = replica.maintenance.tier_retention.get_or_insert_default();
+    if retention.limits_end < Some(start) {
+        replica.record_early_drop();
+    }
+    propose_local_start(replica, start, cx);
+}
+
+/// Returns the new local start that the local limits or a low disk call for, as far as verified
+/// objects allow. Also requests the uploads and the verification that a further move needs.
 fn local_retention_start(
     replica: &mut Replica,
     times: &RetentionTimes,
@@ -215,15 +227,21 @@ fn local_retention_start(
     let uploaded_end = committed_end.min(latest_state(replica)?.uploaded_end());
     let applies =
         replica.assignment.settings.tiering.allows_uploads() && !cx.env.tier_options().is_read_only;
-    let demand = check_segments(replica, times, cx)?
+    let limits_end = check_segments(replica, times, cx)?
         .local_end
         .filter(|_| applies);
-    // A mirror process compares the last batch, and must not get the empty response of a download.
+    let early_end = replica.early_drop_end(cx.env);
+
+    // A mirror process compares the last batch, and should not depend on the bucket for that. Only
+    // a low disk takes it: once that is full, no further record would come to release the segment.
     let last_record = replica.partition.high_watermark().plus(-1);
+    let wanted_end = limits_end.map(|end| end.min(last_record)).max(early_end);
     let start = latest_local_start(replica);
-    let end = demand.map_or(start, |end| end.min(uploaded_end).min(last_record));
+    let end = wanted_end.map_or(start, |end| end.min(uploaded_end));
+
     let retention = replica.maintenance.tier_retention.get_or_insert_default();
-    retention.demand = demand;
+    retention.limits_end = limits_end;
+    retention.demand = limits_end.max(early_end);
     retention
         .reads
         .verified_end(start..end, cx.image.tier_location(), cx.env.now())

@@ -59,7 +59,8 @@ impl WriteTimes {
             self.samples.pop_front();
         }
         let last_write_time = match self.last_end {
-            Some((last_end, since)) if last_end == end => since,
+            // The clock may have been ahead at that time.
+            Some((last_end, since)) if last_end == end => since.min(timestamp),
             _ => timestamp,
         };
         self.last_end = Some((end, last_write_time));

@@ -24,6 +24,7 @@ pub(crate) mod fetches;
 pub(crate) mod full_disk;
 pub(crate) mod lifecycle;
 mod log_events;
+pub(crate) mod low_disk;
 mod outputs;
 mod raft;
 mod removal;

@@ -7,10 +7,12 @@ use corelog_coordinator::{CoordinatorRequest, ProducerIdAndEpoch, groups};
 use corelog_partition::AppendOrigin;
 
 use super::fetches::handle_fetch;
+use super::low_disk::handle_low_disk;
 use super::repairs::run_repair_step;
 use super::shard::Shard;
 use crate::api::items::{ListOffsetItem, MarkerItem, TrimItem};
 use crate::api::{Acks, PartitionSize, ProducedBatch};
+use crate::remote::SegmentRequest;
 use crate::repair::{force, scrub};
 use crate::replica::{
     Appender, BatchAppend, ReplicaEvent, ReplicaReader, check_transactional_offsets,
@@ -45,13 +47,7 @@ pub(crate) fn handle_request(
             return shard.handle_admin_request(reply_to, request, effects);
         }
         ShardRequest::Coordinate(visit) => return coordinate(shard, reply_to, visit, effects),
-        ShardRequest::Segment(group, part) => {
-            return effects.jobs.push(Job::ServeSegment(ServeSegmentJob {
-                reply_to,
-                group,
-                request: part,
-            }));
-        }
+        ShardRequest::Segment(group, part) => return serve_segment(reply_to, group, part, effects),
         ShardRequest::AwaitMetadata(index, deadline) => {
             return await_metadata(shard, reply_to, index, deadline, effects);
         }
@@ -82,6 +78,7 @@ pub(crate) fn handle_request(
         ShardRequest::Witness(lost) => {
             ShardReply::Witness(build_witness_report(&shard.view(), &lost))
         }
+        ShardRequest::LowDisk(request) => handle_low_disk(shard, request, effects),
         ShardRequest::PartitionSizes => ShardReply::PartitionSizes(partition_sizes(shard)),
         ShardRequest::Health => return effects.jobs.push(Job::ReportHealth(reply_to)),
         ShardRequest::TierStatus => return effects.jobs.push(Job::ReportTierStatus(reply_to)),
@@ -97,6 +94,20 @@ pub(crate) fn handle_request(
         }
     };
     effects.reply(reply_to, reply);
+}
+
+/// Starts the job that reads a part of a replica's files, and sends the reply.
+fn serve_segment(
+    reply_to: ReplyTo,
+    group: GroupId,
+    request: SegmentRequest,
+    effects: &mut Effects,
+) {
+    effects.jobs.push(Job::ServeSegment(ServeSegmentJob {
+        reply_to,
+        group,
+        request,
+    }));
 }
 
 /// Records a check of the owner tokens, if any, and returns the node's ownership after it.

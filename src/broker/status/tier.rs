@@ -2,12 +2,18 @@
 
 use std::fmt;
 
-use corelog_base::{GroupId, LeaderEpoch, Offset};
-use corelog_metrics::TierHealth;
+use corelog_base::{GroupId, LeaderEpoch, NodeId, Offset};
+use corelog_metrics::{Hint, TierHealth};
 
 use super::findings::{Finding, FindingKind};
 use super::tier_owner::Ownership;
 use crate::api::PartitionKey;
+
+/// The warning that a node's requests to the bucket fail.
+pub(crate) const BUCKET_FAILING: FindingKind = FindingKind::warning(Hint::TIER_BUCKET_FAILING);
+/// The problem that clients lack records, because their leader's requests to the bucket fail.
+pub(crate) const RECORDS_UNREADABLE: FindingKind =
+    FindingKind::problem(Hint::TIER_RECORDS_UNREADABLE);
 
 /// The status of tiered storage on one core, or on all cores of a node.
 #[derive(Clone, Default, Debug)]
@@ -54,6 +60,21 @@ pub struct TierFinding {
     pub message: String,
     /// The command that resolves the problem.
     pub command: Option<String>,
+}
+
+/// The lasting failure of a leader to read records that only the bucket has.
+#[derive(Clone, Debug)]
+pub(crate) struct UnreadableRecords {
+    pub(crate) error: String,
+    /// A node that has read the same object meanwhile.
+    pub(crate) other_reader: Option<NodeId>,
+}
+
+impl TierFinding {
+    /// Returns whether the cause is that the node's requests to the bucket fail.
+    pub fn is_bucket_failure(&self) -> bool {
+        [BUCKET_FAILING, RECORDS_UNREADABLE].contains(&self.kind)
+    }
 }
 
 impl TierStatus {

@@ -25,6 +25,15 @@ pub enum Ownership {
     Disputed { foreign_tokens: u32 },
 }
 
+/// The result of the last check of the owner tokens that has reached the bucket.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) enum PrefixUse {
+    #[default]
+    Unknown,
+    Exclusive,
+    Disputed,
+}
+
 /// The result of one comparison of the bucket's tokens with those in the metadata.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum OwnerCheck {

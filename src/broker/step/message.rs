@@ -17,6 +17,7 @@ use corelog_base::{
 use corelog_cluster::{MetadataChange, MetadataImage, NodeRegistration};
 use corelog_consensus::PeerMessage;
 
+use super::low_disk::{LowDiskRequest, SpaceReport};
 use crate::api::admin::{AdminReply, AdminRequest};
 use crate::api::items::{
     EpochLookupItem, FetchItem, ListOffsetItem, MarkerItem, ProduceItem, RequestTiming, SmallList,
@@ -159,6 +160,8 @@ pub(crate) enum ShardRequest {
     MirrorStatuses(Vec<GroupId>),
     /// Queries the disk usage of the shard's partitions.
     PartitionSizes,
+    /// Lists or drops uploaded records for a disk that is low.
+    LowDisk(LowDiskRequest),
     /// Requests the core's health report.
     Health,
     /// Requests the core's status of tiered storage.
@@ -242,6 +245,7 @@ pub(crate) enum ShardReply {
     TransactionStatuses(Outcomes<ProducerTransactionStatus>),
     MirrorStatuses(Outcomes<MirrorPartitionStatus>),
     PartitionSizes(Vec<PartitionSize>),
+    LowDisk(Box<SpaceReport>),
     /// The health report of one core.
     Health(Box<HealthReport>),
     TierStatus(Result<Box<TierStatus>>),

@@ -7,7 +7,7 @@ use crate::read::group_reader::GroupReader;
 use crate::segment::meta::SegmentMeta;
 use crate::settle::retention::RetentionPolicy;
 use crate::settle::rollover::{roll_if_due, roll_within_limits};
-use crate::{LocalRetention, Log, RetentionTimes, TieredRetention};
+use crate::{DatedSegment, LocalRetention, Log, RetentionTimes, TieredRetention};
 
 impl Log {
     /// Advances the log start, after its `LogStart` entry has committed.
@@ -111,6 +111,33 @@ impl Log {
         now: TimestampMs,
     ) {
         roll_within_limits(self, group, limits, now);
+    }
+
+    /// Returns the oldest segments that together have at least `bytes`, or else all. Segments whose
+    /// maps are unread appear only in a later call.
+    pub fn oldest_segments(&self, group: GroupId, bytes: u64) -> Vec<DatedSegment> {
+        let now = self.timestamp_now();
+        let Some((mut newest_first, has_unknown_ends)) = self.with(|core| {
+            let state = core.groups.get(&group)?;
+            let segments = Vec::from_iter(RetentionPolicy::new(state).dated_segments(now));
+            Some((segments, state.has_unknown_ends()))
+        }) else {
+            return Vec::new();
+        };
+        if has_unknown_ends {
+            GroupReader::new(self, group).load_ends_in_background();
+        }
+        newest_first.retain(|segment| segment.bytes > 0);
+
+        let mut oldest = Vec::new();
+        let mut total_bytes = 0;
+        while total_bytes < bytes
+            && let Some(segment) = newest_first.pop()
+        {
+            total_bytes += segment.bytes;
+            oldest.push(segment);
+        }
+        oldest
     }
 
     /// Returns a time by which all records below `end` were written: the creation of the next

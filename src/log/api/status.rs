@@ -43,6 +43,17 @@ impl Log {
         self.with(|core| core.disk.is_short_of_space())
     }
 
+    /// Returns how many bytes must be freed for a safe margin above the reserve: 15% of the file
+    /// system, and at least a second reserve.
+    pub fn space_shortfall_bytes(&self) -> u64 {
+        self.with(|core| core.space_shortfall_bytes())
+    }
+
+    /// Returns the space that this core's running deletions have yet to free.
+    pub fn deletion_backlog_bytes(&self) -> u64 {
+        self.scheduler.backlog_bytes(WorkKind::Deletion)
+    }
+
     /// Returns how full the disk is.
     pub fn disk_fill(&self) -> DiskFill {
         self.with(|core| core.disk.fill())

@@ -133,6 +133,11 @@ impl DiskScheduler {
         self.state.with(|state| state.pacer.job_count(kind))
     }
 
+    /// Returns the bytes that the jobs of a kind have yet to process.
+    pub(crate) fn backlog_bytes(&self, kind: WorkKind) -> u64 {
+        self.state.with(|state| state.pacer.backlog_bytes(kind))
+    }
+
     /// Returns how many jobs of a kind should use the disk at a time, or `None` if the kind is not
     /// paced.
     pub(crate) fn jobs_max(&self, kind: WorkKind) -> Option<u32> {

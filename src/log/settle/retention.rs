@@ -41,6 +41,15 @@ pub struct TieredRetention {
     pub bytes_after_uploaded: u64,
 }
 
+/// The end, the size and the age of a segment.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct DatedSegment {
+    pub end: Offset,
+    pub bytes: u64,
+    /// A time by which all its records were written. No later segment has an earlier one.
+    pub written_by: TimestampMs,
+}
+
 /// Applies a group's limits on size and age to its segments.
 pub(crate) struct RetentionPolicy<'a> {
     state: &'a GroupState,
@@ -97,13 +106,37 @@ impl<'a> RetentionPolicy<'a> {
     /// Returns the end of the leading segments that were last written more than `age` ago.
     fn written_longer_ago(&self, age: Duration, times: &RetentionTimes) -> Option<Offset> {
         let cutoff = time_before(times.now, age);
-        let segments = self.state.segments.list().iter().enumerate();
-        let ends = segments.map_while(|(segment_index, segment)| {
-            let end = segment.summary?.last.next_offset;
-            let is_old = self.last_write_bound(segment_index, times) < cutoff;
-            (is_old && end <= times.recent_from).then_some(end)
-        });
-        ends.last()
+        self.dated_segments(times.idle_since)
+            .find(|segment| segment.written_by < cutoff && segment.end <= times.recent_from)
+            .map(|segment| segment.end)
+    }
+
+    /// Returns the segments whose ends are known, newest first. Nothing was written after
+    /// `idle_since`.
+    ///
+    /// Each is dated by the earliest creation of any later segment, because a clock that was ahead
+    /// may have stamped the next one.
+    pub(crate) fn dated_segments(
+        &self,
+        idle_since: TimestampMs,
+    ) -> impl Iterator<Item = DatedSegment> {
+        let mut earliest = idle_since;
+        self.state
+            .segments
+            .list()
+            .iter()
+            .rev()
+            .filter_map(move |segment| {
+                let summary = segment.summary?;
+                let written_by = earliest;
+                earliest = earliest.min(summary.created_at);
+
+                Some(DatedSegment {
+                    end: summary.last.next_offset,
+                    bytes: segment.bytes,
+                    written_by,
+                })
+            })
     }
 
     /// Returns the end of the last segment that can be deleted while `retention_bytes` remain. The

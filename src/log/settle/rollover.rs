@@ -18,6 +18,8 @@ const RETENTION_ROLL_BYTES_MIN: u64 = 1 << 20;
 /// Groups that were created together become due together. While settling is paced, the scheduler
 /// spreads their rolls instead.
 const QUEUED_GROUPS_MAX: usize = 128;
+/// How far a segment's creation may lie in the future before its age counts as unknown.
+const CREATION_AHEAD_MAX: Duration = Duration::from_secs(60);
 
 /// Requests the settler to seal the newest segment and begin the next one, if that is due.
 pub(crate) fn roll_if_due(log: &Log, group: GroupId, now: TimestampMs) {
@@ -31,12 +33,15 @@ pub(crate) fn roll_within_limits(
     limits: LocalRetention,
     now: TimestampMs,
 ) {
+    let timestamp = log.timestamp_now();
     let is_queued = log.with(|core| {
         // A held group is rolled too: under a steady load, a paced job may hold it nearly always.
         let is_busy = core.settle_queue_len() >= QUEUED_GROUPS_MAX
             && !log.scheduler.is_paced(WorkKind::Settling);
         let state = core.groups.get_mut(&group).filter(|_| !is_busy);
-        let Some(state) = state.filter(|state| is_due_to_roll(state, group, limits, now)) else {
+        let Some(state) =
+            state.filter(|state| is_due_to_roll(state, group, limits, now, timestamp))
+        else {
             return false;
         };
         state.segments.request_roll();
@@ -51,12 +56,14 @@ pub(crate) fn roll_within_limits(
 /// Whether the newest segment has reached its maximum age, `retention.bytes`, or a local limit.
 ///
 /// Unsettled entries count as part of the segment. A sealed segment can be due too, because it
-/// stays the newest until another one begins.
+/// stays the newest until another one begins. Ages count up to `now`, and a new segment would be
+/// stamped with `timestamp`.
 fn is_due_to_roll(
     state: &GroupState,
     group: GroupId,
     limits: LocalRetention,
     now: TimestampMs,
+    timestamp: TimestampMs,
 ) -> bool {
     let is_eligible = SegmentFraming::for_group(group) == SegmentFraming::Kafka
         && state.corruption.is_empty()
@@ -83,6 +90,10 @@ fn is_due_to_roll(
         ages_max.fold(state.config.segment_age_max, Duration::min),
     );
     match state.segments.newest_map() {
+        // A clock that was ahead has stamped this segment, which would stay open that much longer.
+        Some(map) if time_before(map.created_at, CREATION_AHEAD_MAX) > timestamp.max(now) => {
+            map.settled_bytes > 0 || first_unsettled_timestamp(state, group).is_some()
+        }
         Some(map) if map.settled_bytes > 0 => map.created_at <= cutoff,
         // Late records with old timestamps must not roll a segment at every check.
         Some(map) if map.created_at > cutoff => false,

@@ -22,6 +22,9 @@ const RECHECK_BYTES_MIN: u64 = 128 << 10;
 
 /// Space is short when less than the file system's size divided by this is free.
 const SHORT_SPACE_DIVISOR: u64 = 5;
+/// The share of the file system that should stay free above the reserve. It is larger than the
+/// tenth at which a disk is reported as nearly full.
+const WANTED_MARGIN_PERCENT: u64 = 15;
 
 /// The degree to which a disk is full. Each level accepts fewer kinds of writes than the one
 /// before.
@@ -354,6 +357,25 @@ impl Core {
                 .saturating_sub(self.options.disk_reserve_bytes / 2),
             None => u64::MAX,
         }
+    }
+
+    /// Returns the bytes that the disk lacks. See [`crate::Log::space_shortfall_bytes`].
+    pub(crate) fn space_shortfall_bytes(&self) -> u64 {
+        let Some((space, estimate)) = self.disk.space.zip(self.disk.estimate) else {
+            return 0;
+        };
+
+        let reserve_bytes = self.options.disk_reserve_bytes;
+        let usable_bytes = space.total_bytes.saturating_sub(space.reserved_bytes);
+        let margin_bytes = reserve_bytes.max(usable_bytes / 100 * WANTED_MARGIN_PERCENT);
+        let wanted_bytes = reserve_bytes.saturating_add(margin_bytes);
+        let shortfall_bytes = wanted_bytes.saturating_sub(estimate.unclaimed_bytes);
+
+        // Under a quota, the reported free space means nothing.
+        if self.disk.is_exhausted() {
+            return shortfall_bytes.max(reserve_bytes).max(1);
+        }
+        shortfall_bytes
     }
 
     /// Returns the size of the test write for an exhausted disk, which is that of a new journal

@@ -76,6 +76,8 @@ impl Hint {
     pub const TIER_OBJECT_LOST: &str = "tier_object_lost";
     /// The kind of hint about a node whose requests to the bucket fail.
     pub const TIER_BUCKET_FAILING: &str = "tier_bucket_failing";
+    /// The kind of finding that replaces [`Self::TIER_BUCKET_FAILING`] once clients lack records.
+    pub const TIER_RECORDS_UNREADABLE: &str = "tier_records_unreadable";
     /// The kind of hint about another cluster's owner tokens in the bucket.
     pub const TIER_OWNER_CONFLICT: &str = "tier_owner_conflict";
 
@@ -94,6 +96,14 @@ impl Hint {
     /// such a hint. In other hints, the topic is only a cause and may change.
     pub fn repeats_finding(&self) -> bool {
         self.kind.starts_with("mirror_") || self.kind.starts_with("tier_")
+    }
+
+    /// Returns whether a health finding of this kind reports the same as the hint.
+    pub fn is_covered_by(&self, finding_kind: &str) -> bool {
+        if finding_kind == Self::TIER_RECORDS_UNREADABLE {
+            return self.kind == Self::TIER_BUCKET_FAILING;
+        }
+        self.repeats_finding() && self.kind == finding_kind
     }
 
     pub(crate) fn new(kind: &str, message: String) -> Self {

@@ -36,7 +36,12 @@ impl TierAggregator {
             let Some(topic) = image.topic(partition.key.topic) else {
                 continue;
             };
-            for finding in &partition.findings {
+            // The node's own problem covers all partitions that its failing requests affect.
+            for finding in partition
+                .findings
+                .iter()
+                .filter(|finding| !finding.is_bucket_failure())
+            {
                 let entry = problems.entry((finding.kind, Some(topic.id)));
                 entry.or_insert_with(|| {
                     to_problem(finding, Some((&topic.name, partition.key.partition.0)))

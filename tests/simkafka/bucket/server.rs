@@ -207,6 +207,11 @@ impl SimBucket {
     pub fn corrupt(&self, key: &str, position: usize) {
         let mut content = self.lose(key).to_vec();
         content[position] ^= 0x10;
+        self.replace(key, content);
+    }
+
+    /// Gives an object other bytes, which no request may do.
+    pub fn replace(&self, key: &str, content: Vec<u8>) {
         self.state
             .with(|state| state.objects.insert(key.into(), content.into()));
     }

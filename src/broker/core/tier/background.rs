@@ -2,7 +2,10 @@
 
 use std::rc::Rc;
 
-use super::{audits, deleted_topics, downloads, leader_polls, owner, retention, sweeps, uploads};
+use super::{
+    audits, deleted_topics, downloads, leader_polls, low_disk, owner, read_probes, retention,
+    sweeps, uploads,
+};
 use crate::core::core::Core;
 use crate::step::message::METADATA_CORE;
 
@@ -25,8 +28,10 @@ fn spawn_loops(core: &Rc<Core>) {
     if core.rt.core() == METADATA_CORE {
         core.spawn_tier_task(owner::renew_token_loop(Rc::clone(core)));
         core.spawn_tier_task(owner::check_tokens_loop(Rc::clone(core)));
+        core.spawn_tier_task(low_disk::run(Rc::clone(core)));
         core.spawn_tier_task(deleted_topics::deleted_topics_loop(Rc::clone(core)));
     }
     core.spawn_tier_task(downloads::run(Rc::clone(core)));
+    core.spawn_tier_task(read_probes::run(Rc::clone(core)));
     core.spawn_tier_task(retention::retention_read_loop(Rc::clone(core)));
 }

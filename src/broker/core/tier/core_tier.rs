@@ -10,6 +10,7 @@ use corelog_tier::{Bucket, BucketConnector, Error, TierOptions};
 use super::footer_cache::FooterCache;
 use super::leader_polls::ChoreQueues;
 use super::metered_bucket::{BucketCounters, MeteredBucket};
+use super::read_probes::FailedReads;
 use super::recent_failures::RecentFailures;
 use super::setup::TierSetup;
 use super::shutdown::ShutdownSignal;
@@ -20,7 +21,8 @@ pub(crate) struct CoreTier {
     pub(crate) options: TierOptions,
     connector: Rc<dyn BucketConnector>,
     pub(super) footers: FooterCache,
-    /// The memory for the blocks that searches by time download.
+    pub(super) failed_reads: FailedReads,
+    /// The memory for the blocks that searches by time and local retention download.
     pub(super) search_memory: Credits,
     /// The location that the metadata had at the last request, and its handle.
     opened: Shared<Option<(BucketLocation, Rc<dyn Bucket>)>>,
@@ -37,6 +39,7 @@ impl CoreTier {
         Self {
             options: setup.options,
             connector: setup.connector,
+            failed_reads: FailedReads::new(),
             // Each gets a sixteenth of the half that is for downloads.
             footers: FooterCache::new(setup.options.memory_bytes / 32),
             search_memory: Credits::new(setup.options.memory_bytes / 32),

@@ -20,7 +20,7 @@ use crate::{Error, Result};
 pub(super) struct ObjectReader {
     core: Rc<Core>,
     group: GroupId,
-    prefix: PartitionPrefix,
+    pub(super) prefix: PartitionPrefix,
     pub(super) rows: Vec<ObjectRow>,
     /// The offsets that only the bucket has: from the topic start to the local start.
     pub(super) offsets: Range<Offset>,
@@ -110,6 +110,10 @@ impl ObjectReader {
             let replica = view.replicas.get(&self.group);
             replica.is_some_and(|replica| replica.partition().topic_start() < offsets.end)
         });
+        self.core
+            .tier
+            .failed_reads
+            .record(self.group, offsets.start, error);
         if !is_needed || !error.is_object_lost() {
             return Error::OffsetNotAvailable;
         }

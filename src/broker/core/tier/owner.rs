@@ -1,5 +1,5 @@
 //! The owner of the prefix: the controller renews the cluster's token, and each node checks for
-//! foreign ones. Only the deletion of objects depends on the result, so a dispute fills no disk.
+//! foreign ones. A dispute stops the deletion of objects and early drops, but no local retention.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -14,6 +14,8 @@ use crate::step::message::{METADATA_CORE, ShardReply, ShardRequest};
 
 /// How often a task looks whether this node has become the controller, or has ceased to be.
 const CONTROLLER_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The longest pause after a failed check of the tokens.
+const CHECK_RETRY_INTERVAL: Duration = Duration::from_secs(30);
 /// How long the metadata core may take to report the ownership, which it has in memory.
 const STATUS_WAIT_MAX: Duration = Duration::from_secs(5);
 
@@ -29,6 +31,13 @@ pub(crate) async fn may_delete_objects(core: &Rc<Core>, bucket: &Rc<dyn Bucket>)
 /// Returns whether [`may_delete_objects`] can succeed, without a request to the bucket.
 pub(crate) async fn is_probation_over(core: &Rc<Core>) -> bool {
     !core.tier.options.is_read_only && exchange_ownership(core, None).await
+}
+
+/// Returns whether the node's last check of the tokens has failed, or none has ended yet.
+pub(super) async fn has_failed_check(core: &Rc<Core>) -> bool {
+    let request = ShardRequest::TierOwnership(None);
+    let reply = core.call(METADATA_CORE, request, STATUS_WAIT_MAX).await;
+    matches!(reply, Ok(ShardReply::TierOwnership(Ownership::Unchecked)))
 }
 
 /// Deletes the foreign tokens: see [`crate::Broker::claim_tier`].
@@ -50,15 +59,21 @@ pub(crate) async fn claim_prefix(core: &Rc<Core>) -> PrefixResult<u32> {
     Ok(foreign_tokens)
 }
 
-/// Checks the tokens once per interval. Runs on the metadata core.
+/// Checks the tokens once per interval, and sooner after a failure. Runs on the metadata core.
 pub(super) async fn check_tokens_loop(core: Rc<Core>) {
     let options = core.tier.options;
     loop {
         let check = check_tokens(&core).await;
+        // A low disk waits for a result. A failure restarts the probation, so this shortens none.
+        let pause = match check {
+            OwnerCheck::Failed(_) => options.owner_interval().min(CHECK_RETRY_INTERVAL),
+            _ => options.owner_interval(),
+        };
+
         update_status(&core, |status| {
             status.record_periodic_check(check, &options)
         });
-        core.rt.sleep(options.owner_interval()).await;
+        core.rt.sleep(pause).await;
     }
 }
 

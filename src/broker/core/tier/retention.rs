@@ -1,13 +1,18 @@
 //! Reads the objects that retention needs: footers before their local records are dropped, and the
 //! index objects above the oldest rows. `replica/retention_reads.rs` requests and uses them.
+//!
+//! An object that was uploaded without a checksum may have changed on its way, so its blocks are
+//! verified too.
 
+use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
 use corelog_base::{GroupId, Offset};
 use corelog_rt::Credits;
 use corelog_tier::{
-    Bucket, DataRowWalk, ObjectRow, PartitionPrefix, WalkStep, read_footer, read_index,
+    Bucket, ByteRange, DataFooter, DataRowWalk, FooterFormat, ObjectRow, PartitionPrefix, WalkStep,
+    read_footer, read_index,
 };
 
 use super::lost_objects::report_lost_object;
@@ -23,6 +28,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const PARTITIONS_MAX: u64 = 8;
 /// How long one partition verifies footers, before it drops those records and others get a turn.
 const TURN_MAX: Duration = Duration::from_secs(5);
+/// The number of blocks, of about 1 MiB each, that one request downloads for verification.
+const BLOCKS_PER_REQUEST: usize = 4;
 
 /// Serves the requests of this core's leaders in turn, for ever.
 pub(super) async fn retention_read_loop(core: Rc<Core>) {
@@ -68,7 +75,8 @@ async fn read_for_partition(core: &Rc<Core>, group: GroupId) {
     let mut outcome = RetentionReadOutcome::default();
     if let Some(row) = index {
         let read = read_index(&*bucket, prefix, row.name).await;
-        outcome.index = Some(read.inspect_err(|error| report_if_lost(core, group, &row, error)));
+        outcome.index =
+            Some(read.inspect_err(|error| report_if_lost(core, group, row.start..row.end, error)));
     }
     if let Some(walk) = footers {
         let verifying = verify_footers(
@@ -105,17 +113,55 @@ async fn verify_footers(
             None => break,
         };
         let footer = read_footer(bucket, prefix, row.name).await;
-        footer.inspect_err(|error| report_if_lost(core, group, &row, error))?;
+        let footer =
+            footer.inspect_err(|error| report_if_lost(core, group, row.start..row.end, error))?;
+        if footer.format == FooterFormat::Unchecked {
+            verify_blocks(core, group, bucket, &row, &footer).await?;
+        }
         *verified_end = Some(row.end);
     }
     Ok(())
 }
 
+/// Downloads the blocks of a row whose records are still local, and checks their CRCs.
+async fn verify_blocks(
+    core: &Rc<Core>,
+    group: GroupId,
+    bucket: &dyn Bucket,
+    row: &ObjectRow,
+    footer: &DataFooter,
+) -> corelog_tier::Result<()> {
+    let local_start = core.view(|view| Some(view.replicas.get(&group)?.partition().local_start()));
+    let mut blocks = footer.blocks.clone();
+    blocks.retain(|block| Some(block.end) > local_start && block.start < row.end);
+
+    let memory = &core.tier.search_memory;
+    for chunk in blocks.chunks(BLOCKS_PER_REQUEST) {
+        let position = chunk[0].position;
+        let bytes: u64 = chunk.iter().map(|block| u64::from(block.bytes)).sum();
+        let _memory = memory.take(memory.total().min(bytes)).await;
+        let range = ByteRange::Positions(position..position + bytes);
+        let part = bucket.get(&footer.key(), range).await?;
+
+        for block in chunk {
+            footer
+                .verify_block(block, position, &part.bytes)
+                .inspect_err(|error| report_if_lost(core, group, block.start..block.end, error))?;
+        }
+    }
+    Ok(())
+}
+
 /// Reports a missing or corrupt object, as far as it had the only copy of retained records.
-fn report_if_lost(core: &Rc<Core>, group: GroupId, row: &ObjectRow, error: &corelog_tier::Error) {
+fn report_if_lost(
+    core: &Rc<Core>,
+    group: GroupId,
+    lost: Range<Offset>,
+    error: &corelog_tier::Error,
+) {
     let offsets = core.view(|view| {
         let partition = view.replicas.get(&group)?.partition();
-        Some(row.start.max(partition.topic_start())..row.end.min(partition.local_start()))
+        Some(lost.start.max(partition.topic_start())..lost.end.min(partition.local_start()))
     });
     if let Some(offsets) = offsets.filter(|offsets| error.is_object_lost() && !offsets.is_empty()) {
         report_lost_object(core, group, offsets, error);

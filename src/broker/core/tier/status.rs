@@ -1,6 +1,7 @@
 //! Collects a core's status of tiered storage.
 
 use crate::core::core::Core;
+use crate::health::bucket_failures::{BucketFailures, upload_error};
 use crate::health::tier::{core_status, partition_status};
 use crate::sample::YieldCounter;
 use crate::status::tier::TierStatus;
@@ -19,14 +20,22 @@ pub(crate) async fn collect_status(core: &Core) -> TierStatus {
         return TierStatus::default();
     }
     let options = &core.tier.options;
-    let bucket_error = core
-        .tier
-        .recent_error(core.rt.now())
-        .map(|error| error.message);
+    let upload_error = core.view(upload_error);
+    let recent_error = core.tier.recent_error(core.rt.now());
+    let bucket_error = recent_error
+        .map(|error| error.message)
+        .or_else(|| upload_error.clone())
+        .or_else(|| core.tier.failed_reads.lasting_error());
     let mut status = core.view(|view| core_status(view, options, bucket_error));
+
     let mut slices = YieldCounter::default();
     for group in core.view(|view| Vec::from_iter(view.replicas.keys().copied())) {
-        let partition = core.view(|view| partition_status(view, &core.log, options, group));
+        let failures = BucketFailures {
+            upload_error: upload_error.as_deref(),
+            unreadable: core.tier.failed_reads.unreadable(group),
+        };
+        let partition =
+            core.view(|view| partition_status(view, &core.log, options, group, failures));
         status.partitions.extend(partition);
         slices.step(&core.rt, 1).await;
     }

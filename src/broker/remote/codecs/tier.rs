@@ -1,12 +1,14 @@
-//! The encoding of requests that change the metadata of tiered storage.
+//! The encodings of the messages about tiered storage.
 
-use corelog_base::GatheredBytes;
+use bytes::Bytes;
+use corelog_base::{GatheredBytes, GroupId, Offset};
 use corelog_cluster::{MetadataRecord, TierChange, TierRequest, decode, encode};
 
-use super::traits::{RequestCodec, wrong_codec};
+use super::archive::WireType;
+use super::traits::{NotificationCodec, RequestCodec, ResponseCodec, wrong_codec};
 use crate::api::admin::AdminRequest;
-use crate::remote::frame::{Frame, FrameError, PeerRequest};
-use crate::remote::header::RequestHeader;
+use crate::remote::frame::{Frame, FrameError, PeerRequest, PeerResponse};
+use crate::remote::header::{RawHeader, RequestHeader, ResponseHeader};
 
 /// The codec of [`AdminRequest::Tier`]. The body has metadata records: one that sets the expected
 /// location if there is one, and then the change.
@@ -40,5 +42,55 @@ impl RequestCodec for TierCodec {
             change,
         });
         Ok(header.into_frame(PeerRequest::Admin(AdminRequest::Tier(request))))
+    }
+}
+
+/// The codec of [`Frame::EarlyDrop`]. The body is an archived list of groups and offsets.
+pub(in crate::remote) struct EarlyDropCodec;
+
+impl NotificationCodec for EarlyDropCodec {
+    fn encode_notification(header: RawHeader, frame: &Frame) -> GatheredBytes {
+        let Frame::EarlyDrop(ends) = frame else {
+            wrong_codec()
+        };
+        let ends: Vec<(u64, i64)> = ends.iter().map(|(group, end)| (group.0, end.0)).collect();
+        header.encode_with([ends.to_archive()])
+    }
+
+    fn decode_notification(body: Bytes) -> Result<Frame, FrameError> {
+        let ends = Vec::<(u64, i64)>::from_archive(&body)?.into_iter();
+        let ends = ends.map(|(group, end)| (GroupId(group), Offset(end)));
+        Ok(Frame::EarlyDrop(ends.collect()))
+    }
+}
+
+/// The codec of [`PeerRequest::ProbeObject`], whose body is the key. The response is one byte.
+pub(in crate::remote) struct ObjectProbeCodec;
+
+impl RequestCodec for ObjectProbeCodec {
+    fn encode_request(header: RequestHeader, request: &PeerRequest) -> GatheredBytes {
+        let PeerRequest::ProbeObject(key) = request else {
+            wrong_codec()
+        };
+        header.encode_with([Bytes::from(key.clone())])
+    }
+
+    fn decode_request(header: RequestHeader, body: &[u8]) -> Result<Frame, FrameError> {
+        let key = String::from_utf8(body.to_vec()).map_err(|_| FrameError)?;
+        Ok(header.into_frame(PeerRequest::ProbeObject(key)))
+    }
+}
+
+impl ResponseCodec for ObjectProbeCodec {
+    fn encode_response(header: ResponseHeader, response: &PeerResponse) -> GatheredBytes {
+        let PeerResponse::ObjectProbed { is_readable } = response else {
+            wrong_codec()
+        };
+        header.encode_with([is_readable.to_archive()])
+    }
+
+    fn decode_response(header: ResponseHeader, body: &[u8]) -> Result<Frame, FrameError> {
+        let is_readable = bool::from_archive(body)?;
+        Ok(header.into_frame(PeerResponse::ObjectProbed { is_readable }))
     }
 }

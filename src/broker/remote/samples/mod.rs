@@ -10,4 +10,5 @@ pub(super) mod level_4_responses;
 pub(super) mod level_5;
 pub(super) mod level_6;
 pub(super) mod level_7;
+pub(super) mod level_8;
 pub(super) mod parts;

@@ -17,6 +17,7 @@ mod tier_clients;
 mod tier_findings;
 mod tier_kept_logs;
 mod tier_lifecycle;
+mod tier_low_disk;
 mod tier_offsets;
 mod tier_owner;
 mod tier_reads;

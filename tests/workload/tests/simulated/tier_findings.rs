@@ -2,8 +2,11 @@
 
 use bytes::Bytes;
 use corelog_base::{NodeId, Offset, PartitionIndex, TopicId};
-use corelog_client::{Client, Error, Finding, TierDescription, TieredPartitionInfo};
-use corelog_simkafka::SimBucket;
+use corelog_broker::Isolation;
+use corelog_client::{
+    Client, DesiredNodeState, Error, Finding, TierDescription, TieredPartitionInfo,
+};
+use corelog_simkafka::{OperatorCommand, SimBucket};
 use corelog_tier::{owner_key, topic_directory};
 use corelog_workload::cluster::tiered::{TieredCluster, TieredOptions, run_tiered};
 
@@ -41,7 +44,7 @@ async fn wait_for_findings<T>(
 }
 
 /// Waits for a finding of this kind whose message contains `words`.
-async fn wait_for_finding(cluster: &TieredCluster, kind: &str, words: &str) -> Finding {
+pub(super) async fn wait_for_finding(cluster: &TieredCluster, kind: &str, words: &str) -> Finding {
     let matches = |finding: &&Finding| finding.kind == kind && finding.message.contains(words);
     wait_for_findings(cluster, |findings| findings.iter().find(matches).cloned()).await
 }
@@ -64,9 +67,8 @@ fn an_outage_is_a_warning_that_blocks_no_restart_and_ends_by_itself() {
         let topic = cluster.create_topic("orders", &[]).await;
         cluster.bucket.faults(|faults| faults.is_away = true);
         let end = topic.produce(20).await;
-        let finding = wait_for_finding(cluster, "tier_uploads_behind", "kB").await;
+        let finding = wait_for_finding(cluster, "tier_bucket_failing", "kB").await;
         assert_eq!(finding.partitions, [("orders".to_owned(), 0)]);
-        wait_for_finding(cluster, "tier_bucket_failing", "").await;
         let stalled = describe_orders(cluster).await;
         assert_eq!(stalled.metrics.state.name(), "bucket_error");
         assert_eq!(
@@ -88,6 +90,80 @@ fn an_outage_is_a_warning_that_blocks_no_restart_and_ends_by_itself() {
             ("ok", Offset(0))
         );
         assert!(caught_up.local_start >= end && caught_up.metrics.remote_bytes > 10_000);
+    });
+}
+
+#[test]
+fn an_outage_is_one_finding_and_the_cause_for_partitions_that_wait_for_a_slot() {
+    run_tiered(9, TieredOptions::new(3), async |cluster| {
+        cluster.bucket.faults(|faults| faults.is_away = true);
+        for name in ["a", "b", "c", "d", "e", "f"] {
+            cluster.create_topic(name, &[]).await.produce(1).await;
+        }
+        cluster.sleep_ms(20_000).await;
+
+        for (name, topic) in describe(cluster).await.topics {
+            assert_eq!(topic.total().state.name(), "bucket_error", "{name}");
+        }
+        let findings = wait_for_findings(cluster, |findings| Some(findings.to_vec())).await;
+        assert_eq!(findings.len(), 1, "{findings:?}");
+        assert_eq!(findings[0].partition_count, 6);
+    });
+}
+
+#[test]
+fn a_leader_that_cannot_reach_the_bucket_is_a_problem_until_it_is_drained() {
+    let options = TieredOptions {
+        cores: 2,
+        ..TieredOptions::new(3)
+    };
+    run_tiered(10, options, async |cluster| {
+        let topic = cluster.create_topic("orders", &[]).await;
+        topic.produce_until_dropped(topic.produce(20).await).await;
+        let _hold = cluster.bucket.hold(|request| request.host == 0);
+
+        // Nobody reads the topic.
+        let finding = wait_for_finding(cluster, "tier_records_unreadable", "").await;
+        assert_eq!(finding.command.as_deref(), Some("corelog cluster drain 0"));
+        assert!(!is_healthy(cluster).await);
+        for node in [0, 1].map(NodeId) {
+            assert_eq!(cluster.terminal().may_stop(node).await, Ok(Some(true)));
+        }
+
+        cluster
+            .run(OperatorCommand::SetNode(
+                NodeId(0),
+                DesiredNodeState::Drained,
+            ))
+            .await;
+        topic.verify_from(Offset(0)).await;
+        cluster.stop(0).await;
+        cluster.start(0);
+        cluster.sleep_ms(60_000).await;
+        assert_ne!(topic.leader(), Some(0));
+        assert!(is_healthy(cluster).await);
+    });
+}
+
+#[test]
+fn an_object_that_no_node_can_read_is_a_problem_without_a_drain() {
+    run_tiered(11, TieredOptions::new(3), async |cluster| {
+        let topic = cluster.create_topic("orders", &[]).await;
+        topic.produce_until_dropped(topic.produce(20).await).await;
+        let row = topic.state().unwrap().rows()[1];
+        let key = topic.prefix().key(row.name);
+        let hold = cluster.bucket.hold(move |request| request.key == key);
+        let _ = topic.fetch(row.start, Isolation::Committed).await;
+
+        // The problem outlasts its consumer, and successful reads of other objects.
+        wait_for_finding(cluster, "tier_records_unreadable", "").await;
+        topic.produce_until_dropped(topic.produce(20).await).await;
+        let finding = wait_for_finding(cluster, "tier_records_unreadable", "").await;
+        assert_eq!(finding.command, None);
+        assert_ne!(describe(cluster).await.nodes[&NodeId(0)].message, "");
+
+        drop(hold);
+        wait_for_no_finding(cluster).await;
     });
 }
 

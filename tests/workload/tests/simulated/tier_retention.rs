@@ -1,8 +1,9 @@
 //! How a tiered partition gives up records: by retention, by trims, and when tiering is turned off.
 
-use corelog_base::Offset;
+use corelog_base::{Offset, crc32c};
 use corelog_broker::{Error, Isolation, OffsetQuery};
-use corelog_tier::ObjectRow;
+use corelog_simkafka::BucketOperation;
+use corelog_tier::{DataFooter, FooterFormat, ObjectRow};
 use corelog_workload::cluster::tiered::{TieredCluster, TieredOptions, TieredTopic, run_tiered};
 
 const DAY_MS: i64 = 86_400_000;
@@ -115,6 +116,81 @@ fn a_leader_whose_clock_jumps_deletes_nothing_early() {
             wait_for_starts(cluster, &topic, 25, 25).await;
         });
     }
+}
+
+#[test]
+fn local_retention_goes_on_after_a_clock_was_ahead() {
+    run_tiered(7, tiny_objects(3), async |cluster| {
+        let topic = cluster.create_topic("orders", &[]).await;
+        let leader = cluster.node(topic.wait_for_leader().await);
+        for skew_ms in [0, 30 * DAY_MS, 0] {
+            leader.host.set_wall_skew(skew_ms);
+            for _ in 0..4 {
+                produce_objects(cluster, &topic, 1).await;
+                cluster.sleep_ms(1000).await;
+            }
+        }
+
+        // The topic is never idle, so its segments must also roll again.
+        let deadline = cluster.rt.now() + std::time::Duration::from_secs(20);
+        while topic.offsets().await.local_start < Offset(12) {
+            assert!(cluster.rt.now() < deadline, "local retention stands still");
+            topic.try_produce(0).await.unwrap();
+            cluster.sleep_ms(200).await;
+        }
+    });
+}
+
+/// Gives a row's object the footer that an upload without a checksum has.
+fn mark_unchecked(cluster: &TieredCluster, topic: &TieredTopic, row: &ObjectRow) {
+    let key = topic.prefix().key(row.name);
+    let object = cluster.bucket.object(&key).unwrap();
+    let parse = |bytes: &[u8]| DataFooter::parse(topic.prefix(), row.name, bytes);
+    let expected = Ok(DataFooter {
+        format: FooterFormat::Unchecked,
+        may_have_transactions: true,
+        ..parse(&object).unwrap()
+    });
+
+    // The older layout lacks one byte. Both end with their length and their CRC.
+    let (batches, fields) = object[..object.len() - 8].split_at(row.bytes as usize);
+    let mut candidates = (1..fields.len()).map(|position| {
+        let mut footer = fields.to_vec();
+        footer[0] = FooterFormat::Unchecked as u8;
+        footer.remove(position);
+        footer.extend((footer.len() as u32 + 8).to_le_bytes());
+        footer.extend(crc32c(&footer).to_le_bytes());
+        [batches, &footer].concat()
+    });
+    let rewritten = candidates.find(|bytes| parse(bytes) == expected);
+    cluster.bucket.replace(&key, rewritten.unwrap());
+}
+
+#[test]
+fn only_objects_without_a_checksum_are_read_whole_before_their_records_are_dropped() {
+    run_tiered(8, tiny_objects(1), async |cluster| {
+        let topic = cluster
+            .create_topic("orders", &[("local.retention.ms", "-2")])
+            .await;
+        produce_objects(cluster, &topic, 10).await;
+        topic.wait_until_uploaded(Offset(10)).await;
+
+        let rows = topic.state().unwrap().rows().to_vec();
+        mark_unchecked(cluster, &topic, &rows[2]);
+        mark_unchecked(cluster, &topic, &rows[4]);
+        cluster
+            .bucket
+            .corrupt(&topic.prefix().key(rows[4].name), 500);
+
+        let downloads = cluster.bucket.count(BucketOperation::GetRange);
+        topic.alter(&[("local.retention.ms", "500")]).await;
+        wait_for_starts(cluster, &topic, 0, 9).await;
+        assert_eq!(
+            cluster.bucket.count(BucketOperation::GetRange),
+            downloads + 2
+        );
+        topic.verify_from(Offset(0)).await;
+    });
 }
 
 #[test]

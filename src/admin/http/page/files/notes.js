@@ -40,7 +40,6 @@ export function hintNotes(status, isWanted) {
 export function notes(status) {
   // The hint says the same.
   const isTold = (finding) => (finding.kind === "controller_quorum_lost" && blames(status, "quorum_lost", "node", null)) ||
-    (finding.kind === "tier_bucket_failing" && blames(status, finding.kind, "node", finding.node)) ||
     (finding.kind === "tier_owner_conflict" && blames(status, finding.kind, "topic", null)) ||
     (finding.partition && blames(status, finding.kind, "topic", finding.partition[0]));
   const findings = status.findings.filter((finding) => !isTold(finding)).map((finding) => {
@@ -51,6 +50,9 @@ export function notes(status) {
   });
   const isAlone = !status.is_upgrade_finalized && status.nodes.length > 1;
   const alone = isAlone && note(false, "Upgrade not finalized.", `Until it is, these are the figures of node ${status.answered_by} only.`);
-  const all = [...hintNotes(status, () => true), ...findings].sort((a, b) => b.matches(".grave") - a.matches(".grave"));
+  // One finding covers the hints of all nodes whose requests to the bucket fail.
+  const hasOutage = status.findings.some((finding) => ["tier_bucket_failing", "tier_records_unreadable"].includes(finding.kind));
+  const hints = hintNotes(status, (hint) => !(hasOutage && hint.kind === "tier_bucket_failing"));
+  const all = [...hints, ...findings].sort((a, b) => b.matches(".grave") - a.matches(".grave"));
   return withProperties(el("div", all, alone), { id: "notes" });
 }

@@ -1,0 +1,24 @@
+//! Samples of the frames that nodes send from feature level 8 on.
+
+use corelog_base::{GroupId, Offset};
+
+use super::parts::{NamedSamples, request_frame, response_frame};
+use crate::remote::{Frame, PeerRequest, PeerResponse};
+
+/// Returns the sample frames that feature level 8 added.
+pub(in crate::remote) fn frames() -> NamedSamples<Frame> {
+    vec![
+        (
+            "tier/early-drop",
+            Frame::EarlyDrop(vec![(GroupId(5), Offset(6))]),
+        ),
+        (
+            "tier/probe",
+            request_frame(PeerRequest::ProbeObject("key".into())),
+        ),
+        (
+            "tier/probed",
+            response_frame(PeerResponse::ObjectProbed { is_readable: true }),
+        ),
+    ]
+}
