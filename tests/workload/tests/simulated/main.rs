@@ -18,6 +18,7 @@ mod tier_findings;
 mod tier_kept_logs;
 mod tier_lifecycle;
 mod tier_losses;
+mod tier_low_disk;
 mod tier_offsets;
 mod tier_owner;
 mod tier_rate_limits;
