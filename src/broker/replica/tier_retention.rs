@@ -237,7 +237,14 @@ fn local_retention_start(
     let last_record = replica.partition.high_watermark().plus(-1);
     let wanted_end = limits_end.map(|end| end.min(last_record)).max(early_end);
     let start = latest_local_start(replica);
-    let end = wanted_end.map_or(start, |end| end.min(uploaded_end));
+    let mut end = wanted_end.map_or(start, |end| end.min(uploaded_end));
+
+    // An intact footer doesn't outweigh the corrupt block that an audit has found.
+    for lost in replica.bucket_losses() {
+        if lost.overlaps(&(start..end)) {
+            end = lost.offsets.start.max(start);
+        }
+    }
 
     let retention = replica.maintenance.tier_retention.get_or_insert_default();
     retention.limits_end = limits_end;

@@ -11,8 +11,8 @@ use std::time::Duration;
 use corelog_base::{GroupId, Offset};
 use corelog_rt::Credits;
 use corelog_tier::{
-    Bucket, ByteRange, DataFooter, DataRowWalk, FooterFormat, ObjectRow, PartitionPrefix, WalkStep,
-    read_footer, read_index,
+    Bucket, DataFooter, DataRowWalk, FooterFormat, ObjectRow, PartitionPrefix, WalkStep,
+    read_footer, read_index, row_at,
 };
 
 use super::lost_objects::report_lost_object;
@@ -28,8 +28,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const PARTITIONS_MAX: u64 = 8;
 /// How long one partition verifies footers, before it drops those records and others get a turn.
 const TURN_MAX: Duration = Duration::from_secs(5);
-/// The number of blocks, of about 1 MiB each, that one request downloads for verification.
-const BLOCKS_PER_REQUEST: usize = 4;
 
 /// Serves the requests of this core's leaders in turn, for ever.
 pub(super) async fn retention_read_loop(core: Rc<Core>) {
@@ -132,24 +130,19 @@ async fn verify_blocks(
     footer: &DataFooter,
 ) -> corelog_tier::Result<()> {
     let local_start = core.view(|view| Some(view.replicas.get(&group)?.partition().local_start()));
-    let mut blocks = footer.blocks.clone();
-    blocks.retain(|block| Some(block.end) > local_start && block.start < row.end);
+    let Some(local) = row.within(local_start.unwrap_or_default()..row.end) else {
+        return Ok(());
+    };
 
     let memory = &core.tier.search_memory;
-    for chunk in blocks.chunks(BLOCKS_PER_REQUEST) {
-        let position = chunk[0].position;
-        let bytes: u64 = chunk.iter().map(|block| u64::from(block.bytes)).sum();
-        let _memory = memory.take(memory.total().min(bytes)).await;
-        let range = ByteRange::Positions(position..position + bytes);
-        let part = bucket.get(&footer.key(), range).await?;
-
-        for block in chunk {
-            footer
-                .verify_block(block, position, &part.bytes)
-                .inspect_err(|error| report_if_lost(core, group, block.start..block.end, error))?;
-        }
-    }
-    Ok(())
+    let _memory = memory.take(memory.total().min(row.bytes)).await;
+    let mut first_loss = None;
+    footer
+        .read_blocks(bucket, &local, |block| {
+            first_loss = first_loss.take().or(block.err())
+        })
+        .await?;
+    first_loss.map_or(Ok(()), |lost| Err(lost.error))
 }
 
 /// Reports a missing or corrupt object, as far as it had the only copy of retained records.
@@ -161,7 +154,10 @@ fn report_if_lost(
 ) {
     let offsets = core.view(|view| {
         let partition = view.replicas.get(&group)?.partition();
-        Some(lost.start.max(partition.topic_start())..lost.end.min(partition.local_start()))
+        let remote = lost.start.max(partition.topic_start())..lost.end.min(partition.local_start());
+        let is_given_up =
+            row_at(partition.tier_state()?.findings().patches(), remote.start).is_some();
+        (!is_given_up).then_some(remote)
     });
     if let Some(offsets) = offsets.filter(|offsets| error.is_object_lost() && !offsets.is_empty()) {
         report_lost_object(core, group, offsets, error);
