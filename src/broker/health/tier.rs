@@ -215,7 +215,7 @@ fn upload_finding(
             format!("the transaction at offset {start} is still open. Abort it if 'corelog txn list --hanging' shows it"),
             Some(format!("corelog txn abort --topic {topic} --partition {index} --start {start}")),
         ),
-        _ => ("no upload has failed. If the lag doesn't shrink, check the speed of the bucket and the network".to_owned(), None),
+        _ => ("no upload has failed. If the lag doesn't shrink, check the speed of the bucket and the network, and remote.log.manager.copy.max.bytes.per.second".to_owned(), None),
     };
 
     let kind = match status.health {
