@@ -38,7 +38,7 @@ async fn change_leader(cluster: &TieredCluster, topic: &TieredTopic) {
 }
 
 #[test]
-fn an_object_is_cut_by_its_size_or_its_age_and_an_idle_partition_sends_no_request() {
+fn an_object_is_cut_by_its_size_or_its_age_and_an_idle_partition_is_only_audited() {
     run_tiered(1, TieredOptions::new(1), async |cluster| {
         let tier = cluster.options.tier;
         let topic = create_idle_topic(cluster, "orders").await;
@@ -63,8 +63,14 @@ fn an_object_is_cut_by_its_size_or_its_age_and_an_idle_partition_sends_no_reques
             .await;
         assert_eq!(topic.state().unwrap().uploaded_end(), end);
         cluster.rt.sleep(3 * tier.upload_delay_max).await;
-        let requests = cluster.bucket.requests().into_iter();
-        assert_eq!(requests.filter(BucketRequest::is_for_partition).count(), 6);
+        let mut requests = cluster.bucket.requests();
+        requests.retain(BucketRequest::is_for_partition);
+        let (audit, uploads) = requests.split_last().unwrap();
+        assert!(
+            uploads.len() == 6 && uploads.iter().all(is_upload),
+            "{requests:?}"
+        );
+        assert_eq!(audit.operation, BucketOperation::List);
     });
 }
 
