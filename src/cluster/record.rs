@@ -138,6 +138,9 @@ pub const LEVEL_OF_TIERING: u16 = 7;
 /// that its upload was checked.
 pub const LEVEL_OF_BUCKET_CHECKS: u16 = 8;
 
+/// The feature level that a node must support to learn of an operator's preferred leader election.
+pub const LEVEL_OF_REQUESTED_ELECTIONS: u16 = 8;
+
 /// The feature levels at which this version can be part of a cluster with several nodes. A new
 /// cluster is formed at the lowest one.
 pub const SUPPORTED_FEATURE_LEVELS: RangeInclusive<u16> = 2..=FEATURE_LEVEL_MAX;

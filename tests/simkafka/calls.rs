@@ -25,6 +25,7 @@ const DELETE_RECORDS_VERSION: i16 = 2;
 const INIT_PRODUCER_ID_VERSION: i16 = 5;
 const FIND_COORDINATOR_VERSION: i16 = 4;
 const OFFSET_COMMIT_VERSION: i16 = 9;
+const ELECT_LEADERS_VERSION: i16 = 2;
 const OFFSET_FETCH_VERSION: i16 = 9;
 
 /// The ListOffsets timestamp that requests the log start offset.
@@ -43,6 +44,29 @@ const WELL_FORMED: &str = "the broker's response is well-formed";
 const HAS_ALL_ITEMS: &str = "the response covers every requested item";
 
 impl Connection {
+    /// Requests a preferred leader election, and returns the code of each partition that needs one.
+    pub fn elect_preferred_leaders(&self, timeout: Duration) -> ResponseFuture<Vec<ErrorCode>> {
+        let request = wire::ElectLeadersRequest {
+            timeout_ms: i32::try_from(timeout.as_millis()).expect("the timeout is short"),
+            ..Default::default()
+        };
+
+        self.call(ELECT_LEADERS_VERSION, &request, |body| {
+            let response =
+                wire::ElectLeadersResponse::decode(ELECT_LEADERS_VERSION, body).expect(WELL_FORMED);
+            let mut codes = Vec::new();
+            for topic in response.replica_election_results.iter() {
+                codes.extend(
+                    topic
+                        .partition_result
+                        .iter()
+                        .map(|result| result.error_code),
+                );
+            }
+            codes
+        })
+    }
+
     /// Requests the addresses of all brokers, and the leader of `partition`.
     pub fn metadata(&self, partition: Partition) -> ResponseFuture<LeaderMetadata> {
         let topic = wire::MetadataRequestTopic {

@@ -8,7 +8,7 @@ use corelog_consensus::{ConsensusInput, PeerMessage};
 
 use super::core::Core;
 use super::tier::read_probes;
-use super::{health, status_exchange, watches, witness};
+use super::{health, preferred_election, status_exchange, watches, witness};
 use crate::api::{OffsetQuery, TransactionVerification};
 use crate::remote::{ForwardedRequest, Frame, PeerRequest, PeerResponse};
 use crate::replication::follower;
@@ -63,6 +63,9 @@ pub(super) fn handle_mesh_messages(core: &Rc<Core>, from: CoreId, messages: Vec<
             MeshMessage::WitnessReports(witnessed) => core
                 .shard
                 .with(|shard| shard.leaders_mut().set_witness_reports(witnessed)),
+            MeshMessage::ElectPreferred(node) => {
+                preferred_election::end_backoff_on_core(core, node)
+            }
             MeshMessage::Raft(message) => step_raft(core, message),
         }
     }
@@ -120,6 +123,7 @@ pub(crate) fn handle_peer_frame(core: &Rc<Core>, from: NodeId, bytes: Bytes) {
         Ok(Frame::EarlyDrop(ends)) => {
             core.run(|shard, effects| request_early_drops(shard, from, &ends, effects));
         }
+        Ok(Frame::ElectPreferred(node)) => preferred_election::end_backoff_on_node(core, node),
         Ok(Frame::Leaders(updates)) => handle_leader_updates(core, from, &updates),
         Ok(Frame::Isr(updates)) => {
             // Forward all updates, not only those that are new to this core. Another core may have

@@ -33,6 +33,7 @@ mod mesh_test;
 pub(crate) mod peers;
 mod pending;
 mod permit;
+pub(crate) mod preferred_election;
 #[cfg(test)]
 mod reads_test;
 pub(crate) mod sampling;

@@ -8,7 +8,7 @@ use corelog_rt::timeout;
 
 use crate::Broker;
 use crate::api::PartitionKey;
-use crate::core::witness;
+use crate::core::{preferred_election, witness};
 use crate::replication::transfer;
 use crate::view::routing;
 
@@ -44,6 +44,12 @@ impl Broker {
             Some((group, Some(voter.id)))
         });
         transfer::run(&self.0, Vec::from_iter(target)).await
+    }
+
+    /// Requests all leaders to return partitions to their preferred replicas on `node`, even if
+    /// earlier transfers to that node have failed. The request may be lost, so repeat it.
+    pub fn request_preferred_election(&self, node: NodeId) {
+        preferred_election::end_backoff_in_cluster(&self.0, node);
     }
 
     /// Returns the nodes that have become unreachable within the last `window`.

@@ -11,13 +11,15 @@
 //! A new call is one row, its variants of [`PeerRequest`] and [`PeerResponse`], and their codecs.
 //! The compiler rejects a variant that has no row. Released kinds and codecs never change.
 
-use corelog_cluster::{LEVEL_OF_BUCKET_CHECKS, LEVEL_OF_LOOKUPS, MirrorRequest};
+use corelog_cluster::{
+    LEVEL_OF_BUCKET_CHECKS, LEVEL_OF_LOOKUPS, LEVEL_OF_REQUESTED_ELECTIONS, MirrorRequest,
+};
 
 use super::codecs::{
-    AdmittedV2, DiskCodec, EarlyDropCodec, EnvelopeCodec, FileReportV1, ForwardedV1, HealthCodec,
-    InspectV1, InspectedV1, IsrCodec, LeadersCodec, LookupCodec, MirrorCodec, ObjectProbeCodec,
-    PolicyCodec, RaftCodec, RecordsV1, RequestV1, RequestV2, RequestV3, ResponseV1, ResponseV3,
-    Rkyv, StatusCodec, TierCodec, WitnessCodec,
+    AdmittedV2, DiskCodec, EarlyDropCodec, ElectPreferredCodec, EnvelopeCodec, FileReportV1,
+    ForwardedV1, HealthCodec, InspectV1, InspectedV1, IsrCodec, LeadersCodec, LookupCodec,
+    MirrorCodec, ObjectProbeCodec, PolicyCodec, RaftCodec, RecordsV1, RequestV1, RequestV2,
+    RequestV3, ResponseV1, ResponseV3, Rkyv, StatusCodec, TierCodec, WitnessCodec,
 };
 use super::define_calls::define_calls;
 use super::frame::{ForwardedRequest, Frame, PeerRequest, PeerResponse};
@@ -49,6 +51,11 @@ define_calls! {
         RequestEarlyDrop {
             kind: 13, level: LEVEL_OF_BUCKET_CHECKS, codec: EarlyDropCodec,
             frame: Frame::EarlyDrop(_),
+        }
+        /// Ends the backoff of leader transfers to a node.
+        ElectPreferred {
+            kind: 14, level: LEVEL_OF_REQUESTED_ELECTIONS, codec: ElectPreferredCodec,
+            frame: Frame::ElectPreferred(_),
         }
     }
 

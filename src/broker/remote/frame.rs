@@ -46,6 +46,8 @@ pub(crate) enum Frame {
     Disk(DiskReport),
     /// The ends of the records that the sender's low disk needs dropped, for their leaders.
     EarlyDrop(Vec<(GroupId, Offset)>),
+    /// A node that an operator wants to lead the partitions whose preferred replica it has.
+    ElectPreferred(NodeId),
 }
 
 /// A request from one broker to another.

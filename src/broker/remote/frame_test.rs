@@ -106,6 +106,7 @@ fn each_frame_has_a_sample() {
             Frame::Isr(_),
             Frame::Disk(_),
             Frame::EarlyDrop(_),
+            Frame::ElectPreferred(_),
         ]
     );
     let findings =

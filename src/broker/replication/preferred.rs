@@ -50,6 +50,13 @@ struct TransferHistory {
 }
 
 impl PreferredLeaderBalancer {
+    /// Ends the current pause of the transfers to `node`. Another failure still doubles the pause.
+    pub(super) fn end_backoff(&mut self, node: NodeId, now: Monotonic) {
+        if let Some(history) = self.0.get_mut(&node) {
+            history.backoff_until = history.backoff_until.min(now);
+        }
+    }
+
     /// Returns those `candidates` that should take over now. A candidate is the in-sync preferred
     /// replica of a partition that this core leads. Must be called once per second.
     pub(super) fn due_transfers(

@@ -1,6 +1,6 @@
 //! The state that replication owns on one core.
 
-use corelog_base::GroupId;
+use corelog_base::{GroupId, Monotonic, NodeId};
 use corelog_cluster::LEVEL_OF_SAFETY_RULES;
 use corelog_consensus::{PeerMessage, ProducerLoad};
 use corelog_log::Log;
@@ -86,6 +86,11 @@ impl ReplicationState {
         due.into_iter()
             .map(|(group, member)| (group, Some(member.id)))
             .collect()
+    }
+
+    /// Lets leader transfers to `node` go on, although earlier ones have failed.
+    pub(crate) fn end_transfer_backoff(&mut self, node: NodeId, now: Monotonic) {
+        self.preferred.end_backoff(node, now);
     }
 
     /// Returns the reports of completed reassignments to send to the controller now.

@@ -98,6 +98,8 @@ pub(crate) enum MeshMessage {
     /// Reports that a node no longer leads these groups. If dropped, the receiver's status is
     /// stale.
     Resigned(NodeId, Vec<GroupId>),
+    /// Ends the backoff of leader transfers to a node. If dropped, the sender repeats it.
+    ElectPreferred(NodeId),
     /// Reports whether a node is reachable. If dropped, the receiver's status is stale.
     Reachability(NodeId, NodeReachability),
     /// Delivers other nodes' reports about unreachable nodes. If dropped, the receiver's status is

@@ -1,7 +1,8 @@
 //! ElectLeaders.
 //!
-//! Leadership returns to the preferred replica automatically, so a preferred election only waits
-//! for that. An unclean election abandons the lost replicas of a partition that has no quorum.
+//! Leadership returns to the preferred replica automatically, so a preferred election only ends
+//! any backoff and waits. An unclean election abandons the lost replicas of a partition that has no
+//! quorum.
 
 use std::time::Duration;
 
@@ -30,6 +31,11 @@ const START_EMPTY: i8 = 101;
 const REQUEST_TIMEOUT_MAX: Duration = Duration::from_secs(30);
 /// The pause between two checks of an election's progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The pause between two requests to the leaders during a preferred election.
+const PREFERRED_REQUEST_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a preferred election waits for a reachable replica that is listed as out of sync.
+/// Leaders announce the ISR only once per second, so the replica may have caught up already.
+const ISR_WAIT_MAX: Duration = Duration::from_secs(3);
 /// The time that each step of an unclean election gets even if the request's timeout is shorter.
 /// Such an election can't be cancelled once it has started.
 const UNCLEAN_STEP_TIMEOUT_MIN: Duration = Duration::from_secs(3);
@@ -41,6 +47,8 @@ struct ElectionDeadlines {
     leader_elected: Monotonic,
     /// The deadline for old leaders to notice that they have lost their majority.
     quorum_loss_noticed: Monotonic,
+    /// The deadline for leaders to announce that a replica is in sync.
+    isr_announced: Monotonic,
 }
 
 /// The result of the election of one partition.
@@ -83,6 +91,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
     let now = call.context.broker.runtime().now();
     let deadlines = ElectionDeadlines {
         leader_elected: now + limit,
+        isr_announced: now + ISR_WAIT_MAX,
         quorum_loss_noticed: now + UNCLEAN_STEP_TIMEOUT_MIN,
     };
     let mut outcomes_by_topic: Vec<(String, Vec<(i32, ElectionOutcome)>)> = Vec::new();
@@ -186,14 +195,23 @@ async fn elect_partition(
         return error.into();
     }
     let is_out_of_sync = || {
+        if broker.runtime().now() < deadlines.isr_announced {
+            return preferred != broker.node() && !broker.can_reach(preferred);
+        }
         broker
             .out_of_sync_replicas(key)
             .iter()
             .any(|replica| replica.node == preferred)
     };
+
+    let mut next_request_at = broker.runtime().now();
     while broker.runtime().now() < deadlines.leader_elected && !is_out_of_sync() {
         if broker.leadership(key).leader == Some(preferred) {
             return ElectionOutcome::from(ErrorCode::NONE);
+        }
+        if broker.runtime().now() >= next_request_at {
+            broker.request_preferred_election(preferred);
+            next_request_at = broker.runtime().now() + PREFERRED_REQUEST_INTERVAL;
         }
         broker.runtime().sleep(POLL_INTERVAL).await;
     }

@@ -1,7 +1,7 @@
-//! The encodings of Raft messages, and of the announcements of leaders and ISRs.
+//! The encodings of Raft messages, and of the notifications about leaders and ISRs.
 
 use bytes::Bytes;
-use corelog_base::GatheredBytes;
+use corelog_base::{GatheredBytes, NodeId};
 use corelog_consensus::PeerMessage;
 
 use super::archive::WireType;
@@ -61,5 +61,21 @@ impl NotificationCodec for IsrCodec {
     fn decode_notification(body: Bytes) -> Result<Frame, FrameError> {
         let updates = Vec::<IsrUpdateV1>::from_archive(&body)?;
         Ok(Frame::Isr(updates.into_iter().map(Into::into).collect()))
+    }
+}
+
+/// The codec of [`Frame::ElectPreferred`]. The body is an archived node id.
+pub(in crate::remote) struct ElectPreferredCodec;
+
+impl NotificationCodec for ElectPreferredCodec {
+    fn encode_notification(header: RawHeader, frame: &Frame) -> GatheredBytes {
+        let Frame::ElectPreferred(node) = frame else {
+            wrong_codec()
+        };
+        header.encode_with([node.0.to_archive()])
+    }
+
+    fn decode_notification(body: Bytes) -> Result<Frame, FrameError> {
+        Ok(Frame::ElectPreferred(NodeId(i32::from_archive(&body)?)))
     }
 }

@@ -1,6 +1,6 @@
 //! Samples of the frames that nodes send from feature level 8 on.
 
-use corelog_base::{GroupId, Offset};
+use corelog_base::{GroupId, NodeId, Offset};
 
 use super::parts::{NamedSamples, request_frame, response_frame};
 use crate::remote::{Frame, PeerRequest, PeerResponse};
@@ -20,5 +20,6 @@ pub(in crate::remote) fn frames() -> NamedSamples<Frame> {
             "tier/probed",
             response_frame(PeerResponse::ObjectProbed { is_readable: true }),
         ),
+        ("elect-preferred", Frame::ElectPreferred(NodeId(5))),
     ]
 }

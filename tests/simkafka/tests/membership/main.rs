@@ -10,6 +10,7 @@ mod large_batches;
 mod large_server;
 mod lost_journals;
 mod offsets;
+mod preferred_leaders;
 mod replacing;
 mod restoring;
 mod rivals;
