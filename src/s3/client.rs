@@ -417,19 +417,27 @@ impl SignedSession {
 
     /// Returns the size that a listing shows for an object, or `None` if it lacks the object.
     async fn listed_bytes(&self, path: &Path) -> object_store::Result<Option<u64>> {
-        let options = PaginatedListOptions {
-            max_keys: Some(1),
-            ..PaginatedListOptions::default()
-        };
-        let page = self
-            .store
-            .list_paginated(Some(path.as_ref()), options)
-            .await?;
+        let mut page_token = None;
+        // A page may be empty although more follow. `REQUEST_TIME_MAX` ends an endless listing.
+        loop {
+            let options = PaginatedListOptions {
+                max_keys: Some(1),
+                page_token,
+                ..PaginatedListOptions::default()
+            };
+            let page = self
+                .store
+                .list_paginated(Some(path.as_ref()), options)
+                .await?;
+            page_token = page.page_token.filter(|token| !token.is_empty());
 
-        let mut objects = page.result.objects.into_iter();
-        Ok(objects
-            .find(|object| object.location == *path)
-            .map(|object| object.size))
+            // A key precedes all others that start with it.
+            let objects = page.result.objects;
+            if !objects.is_empty() || page_token.is_none() {
+                let object = objects.iter().find(|object| object.location == *path);
+                return Ok(object.map(|object| object.size));
+            }
+        }
     }
 
     /// Returns `key` with the location's prefix.

@@ -279,6 +279,23 @@ async fn an_object_is_missing_only_if_a_listing_confirms_it() {
 }
 
 #[tokio::test]
+async fn an_empty_page_with_a_token_does_not_show_that_an_object_is_missing() {
+    let (server, bucket, _dir) = start().await;
+    let token = "<NextContinuationToken>two</NextContinuationToken>";
+    for (key, kind, expected) in [
+        ("p/k", Unavailable, "does not return it"),
+        ("p/k2", Missing, "is missing"),
+    ] {
+        server.refuse(404, "NoSuchKey", "");
+        server.respond(200, &[], &listing(&[], token));
+        server.respond(200, &[], &listing(&[key], token));
+
+        assert_fails(bucket.get("k", ByteRange::Suffix(1)).await, kind, expected);
+        assert_contains(&server.take_requests()[2], &["continuation-token=two"]);
+    }
+}
+
+#[tokio::test]
 async fn a_web_page_is_no_success() {
     let (server, bucket, _dir) = start().await;
     for _ in 0..4 {
