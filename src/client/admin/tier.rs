@@ -14,8 +14,9 @@ use crate::error::check_code;
 use crate::protocol::ANY_VERSION;
 use crate::{Client, Error, ErrorKind, TopicFilter};
 
-/// How long a node may take for the requests to the bucket that a change needs.
-const BUCKET_WAIT_MAX: Duration = Duration::from_secs(120);
+/// How long a node may take for the requests to the bucket that a change needs. It exceeds the
+/// five minutes after which a node ends its probe, so that the node can report the cause.
+const BUCKET_WAIT_MAX: Duration = Duration::from_secs(420);
 
 /// The state of a cluster's tiered storage, merged from the responses of its nodes.
 #[derive(Clone, Default, Debug)]

@@ -1,9 +1,11 @@
 //! Tests a location with the kinds and the sizes of requests that tiering sends.
 
 use std::ops::Range;
+use std::time::Duration;
 
 use bytes::Bytes;
 use corelog_base::Random;
+use corelog_rt::timeout;
 use corelog_tier::{ByteRange, ErrorKind};
 
 use super::cluster_prefix::{ClusterPrefix, PrefixResult};
@@ -20,10 +22,29 @@ const SMALL_OBJECT_BYTES: u64 = 1000;
 const FOOTER_READ_BYTES: u64 = 64 << 10;
 /// The largest range that is read. No memory budget counts it.
 const RANGE_BYTES_MAX: u64 = 8 << 20;
+/// The time limit of all requests. The three attempts of a slow upload wait 30, 60 and 120 s.
+const PROBE_TIME_MAX: Duration = Duration::from_secs(300);
+
+/// Tests a location, and ends while the client still waits for the outcome.
+pub(super) async fn probe(prefix: &ClusterPrefix<'_>) -> PrefixResult<()> {
+    let outcome = timeout(
+        &prefix.core.rt,
+        PROBE_TIME_MAX,
+        Box::pin(send_probes(prefix)),
+    )
+    .await;
+    outcome.map_err(|_| {
+        TierCommandError::Refused(format!(
+            "{} is too slow: storing and reading three objects took more than {PROBE_TIME_MAX:?}. \
+             Check the store and the network, or lower tier.object_bytes_max",
+            prefix.location
+        ))
+    })?
+}
 
 /// Stores, reads and deletes objects as large as an owner token, an index and a full data object.
 /// Then checks that the store reports a missing object as such.
-pub(super) async fn probe(prefix: &ClusterPrefix<'_>) -> PrefixResult<()> {
+async fn send_probes(prefix: &ClusterPrefix<'_>) -> PrefixResult<()> {
     let ClusterPrefix { core, bucket, .. } = prefix;
     let mut pattern = vec![0; PATTERN_BYTES];
     Random::new(0).fill(&mut pattern);

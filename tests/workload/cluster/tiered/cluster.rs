@@ -212,10 +212,18 @@ impl TieredCluster {
         index: usize,
         request: impl AsyncFnOnce(Broker) -> T + 'static,
     ) -> Option<T> {
+        self.call_within(index, REQUEST_TIMEOUT, request).await
+    }
+
+    /// Like [`TieredCluster::call`], with another time limit.
+    pub async fn call_within<T: 'static>(
+        &self,
+        index: usize,
+        wait: Duration,
+        request: impl AsyncFnOnce(Broker) -> T + 'static,
+    ) -> Option<T> {
         let request = |broker| async move { request(broker).await };
-        self.nodes[index]
-            .call(&self.rt, REQUEST_TIMEOUT, request)
-            .await
+        self.nodes[index].call(&self.rt, wait, request).await
     }
 
     /// Repeats [`TieredCluster::call`] until the request succeeds.

@@ -68,6 +68,30 @@ fn assert_refused<T: std::fmt::Debug>(outcome: Option<Result<T, TierCommandError
 }
 
 #[test]
+fn init_waits_for_a_slow_store_and_names_one_that_is_too_slow() {
+    run_tiered(1, without_init(1), async |cluster| {
+        let run_init = async || {
+            let request = |broker: Broker| broker.init_tier(location(""));
+            let wait = Duration::from_secs(420);
+            cluster.call_within(0, wait, request).await
+        };
+        cluster
+            .bucket
+            .faults(|faults| faults.latency = Duration::from_secs(9));
+
+        // Only the third attempt of each request succeeds.
+        let count = Cell::new(0);
+        let hold = cluster.bucket.hold(move |request| {
+            request.key.contains("probe") && count.replace(count.get() + 1) % 3 != 2
+        });
+        assert_refused(run_init().await, "is too slow");
+
+        drop(hold);
+        assert_eq!(run_init().await, Some(Ok(())));
+    });
+}
+
+#[test]
 fn a_clone_that_claims_and_deletes_the_topic_deletes_no_object_while_the_original_runs() {
     run_tiered(1, TieredOptions::new(1), async |original| {
         let topic = original.create_topic("orders", &[]).await;
