@@ -97,7 +97,9 @@ impl GiveUpArgs {
             ))
         } else {
             print(&format!(
-                "This would give up {offsets}, and delete no object.\n"
+                "This would give up {offsets}, and delete no object.\n\
+                 Upgrade mirrors first: with a 'corelog mirror run' before 0.5, the other cluster \
+                 may commit aborted records.\n"
             ))
         }
     }

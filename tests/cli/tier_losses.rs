@@ -83,7 +83,8 @@ fn the_command_of_health_gives_up_only_the_lost_batches() {
         .unwrap()
         .strip_prefix("corelog ")
         .unwrap();
-    assert!(run_expecting(&address, command, 2).contains("would give up"));
+    let preview = run_expecting(&address, command, 2);
+    assert!(preview.contains("would give up") && preview.contains("Upgrade mirrors first"));
 
     let outcome = run_expecting(&address, &format!("{command} --yes --format json"), 0);
     let lost = &serde_json::from_str::<Value>(&outcome).unwrap()["losses"][0];
