@@ -135,11 +135,16 @@ impl RestoreArgs {
         }
 
         match &outcomes[..] {
-            [] if self.dry => print("Nothing was changed.\n"),
-            [] => Ok(()),
-            [only] if self.single_topic().is_some() => print_json(only),
-            _ => print_json(&json!({"topics": outcomes})),
+            [] if self.dry => print("Nothing was changed.\n")?,
+            [] => {}
+            [only] if self.single_topic().is_some() => print_json(only)?,
+            _ => print_json(&json!({"topics": outcomes}))?,
         }
+
+        if self.topics.iter().any(|name| name.contains(['*', '?'])) {
+            restore.check_all_readable().await?;
+        }
+        Ok(())
     }
 
     /// Returns the topic's name if the arguments can mean only one topic.

@@ -90,4 +90,15 @@ fn the_topics_of_a_prefix_are_listed_and_restored_together() {
     for topic in ["a1", "a2", "b"] {
         assert_eq!(committed_records(&new, topic), [format!("0/0 {topic}")]);
     }
+
+    // A topic without an intact footer has no known name, so any wildcard may match it.
+    let dir = scratch_dir();
+    let file = dir.path().join(&key);
+    fs::create_dir_all(file.parent().unwrap()).unwrap();
+    fs::write(file, [0; 99]).unwrap();
+    bucket.server.load(dir.path(), "bucket").unwrap();
+    let (code, output, error) = new.run(&bucket.restore("a*"), "");
+    assert!(code == 1 && error.contains(id), "{error}");
+    assert!(output.contains("'a2' is restored"), "{output}");
+    run_ok(&new, &bucket.restore("a1 a2"), "");
 }

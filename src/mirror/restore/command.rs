@@ -91,6 +91,20 @@ impl TierRestore {
         Ok(selected)
     }
 
+    /// Checks that the names of all topics are known, so that a wildcard has missed none.
+    ///
+    /// # Errors
+    /// `Refused`, with the topics that can't be read.
+    pub async fn check_all_readable(&self) -> Result<(), Error> {
+        let reasons = self.catalog().await?.warnings().join("; ");
+        if reasons.is_empty() {
+            return Ok(());
+        }
+
+        let message = format!("topics that may match are left out: {reasons}");
+        Err(Error::new(ErrorKind::Refused, message))
+    }
+
     /// Finds the topic and the objects of its partitions. This changes nothing.
     ///
     /// # Errors
@@ -108,6 +122,10 @@ impl TierRestore {
         let topic_id = catalog.find_topic(&options.topic, chosen_id)?;
 
         let mut plan = RestorePlan::read(&self.bucket, options, topic_id).await?;
+        if chosen_id.is_none() {
+            catalog.check_no_successor(&self.bucket, &plan).await?;
+        }
+
         plan.warnings.extend(catalog.warnings());
         if let Some(record) = existing {
             check_resumable(&record, &plan)?;

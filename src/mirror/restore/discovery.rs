@@ -6,9 +6,10 @@ use std::rc::Rc;
 use corelog_base::{ColdSort, TimestampMs, TopicId, nearest_name};
 use corelog_tier::{
     Bucket, DataFooter, ListDepth, ObjectKind, parse_object_key, parse_topic_directory,
-    topic_directory,
+    read_footer, topic_directory,
 };
 
+use super::RestorePlan;
 use super::source::{Listing, SourceBucket};
 use crate::wait::join_bounded;
 use crate::{Error, ErrorKind};
@@ -20,8 +21,8 @@ const LISTED_NAMES_MAX: usize = 20;
 pub(super) struct TopicCatalog {
     /// The topics by name, and then by age.
     pub(super) topics: Vec<CatalogEntry>,
-    /// An error for each topic whose name can't be read.
-    unreadable: Vec<Error>,
+    /// The id and the error of each topic whose name can't be read.
+    unreadable: Vec<(TopicId, Error)>,
     directories: Vec<String>,
 }
 
@@ -104,13 +105,13 @@ impl TopicCatalog {
                 })),
                 Err(error) => {
                     let message = format!("the topic with the id {id} can't be read: {error}");
-                    unreadable.push(Error::new(ErrorKind::Bucket(error.kind), message));
+                    unreadable.push((id, Error::new(ErrorKind::Bucket(error.kind), message)));
                 }
             }
         }
 
         topics.cold_sort();
-        unreadable.cold_sort_by(|left, right| left.context.cmp(&right.context));
+        unreadable.cold_sort_by_key(|(id, _)| *id);
         Ok(Self {
             topics,
             unreadable,
@@ -148,14 +149,39 @@ impl TopicCatalog {
         }
     }
 
+    /// Refuses a topic that was found by its name, if an unreadable one may have taken that name.
+    /// Two topics can't have one name at a time, so all uploads of such a successor are later.
+    pub(super) async fn check_no_successor(
+        &self,
+        bucket: &SourceBucket,
+        plan: &RestorePlan,
+    ) -> Result<(), Error> {
+        let last_upload = plan.histories.iter().map(|history| history.stored_at).max();
+        for (id, error) in &self.unreadable {
+            let first = first_upload(bucket, *id).await;
+            if !first.is_ok_and(|first| first <= last_upload) {
+                let message = format!(
+                    "topic '{}' may have been deleted and created again, and {error}. To restore \
+                     the readable topic, pass --topic-id {}",
+                    plan.options.topic, plan.topic_id
+                );
+                return Err(Error::new(ErrorKind::Refused, message));
+            }
+        }
+        Ok(())
+    }
+
     /// Returns a message for each unreadable topic, which may have any name.
     pub(super) fn warnings(&self) -> Vec<String> {
-        self.unreadable.iter().map(Error::to_string).collect()
+        self.unreadable
+            .iter()
+            .map(|(_, error)| error.to_string())
+            .collect()
     }
 
     /// Returns the error for a name or a pattern that matches no topic.
     pub(super) fn absence_error(&self, name: &str) -> Error {
-        if let Some(error) = self.unreadable.first() {
+        if let Some((_, error)) = self.unreadable.first() {
             let message = format!("no readable topic matches '{name}', and {error}");
             return Error::new(error.kind.clone(), message);
         }
@@ -167,17 +193,19 @@ impl TopicCatalog {
 
 /// Reads the first intact footer of a topic. Any will do, because a topic keeps its name. After a
 /// failed request it tries only the latest upload, because lifecycle rules archive by age.
+/// Returns `None` only if the topic has no objects left.
 async fn any_footer(
     bucket: &SourceBucket,
     id: TopicId,
 ) -> corelog_tier::Result<Option<DataFooter>> {
     let mut listing = Listing::new(topic_directory(id), ListDepth::Recursive);
     let mut failure = None;
+    let mut corruption = None;
     let mut latest = None;
     while let Some(page) = listing.next_page(bucket).await? {
         for object in page.objects {
             let parsed = parse_object_key(&object.key);
-            let Some((prefix, name)) = parsed.filter(|(_, name)| name.kind == ObjectKind::Data)
+            let Some((prefix, name)) = parsed.filter(|(_, name)| name.kind != ObjectKind::Index)
             else {
                 continue;
             };
@@ -186,9 +214,13 @@ async fn any_footer(
                 latest = latest.max(Some((object.stored_at, prefix, name)));
                 continue;
             }
-            match bucket.intact_footer(prefix, name).await {
-                Ok(Some(footer)) => return Ok(Some(footer)),
-                result => failure = result.err(),
+            match read_footer(bucket, prefix, name).await {
+                Ok(footer) => return Ok(Some(footer)),
+                Err(error) => match error.kind {
+                    corelog_tier::ErrorKind::Missing => {}
+                    corelog_tier::ErrorKind::Corrupt => corruption = Some(error),
+                    _ => failure = Some(error),
+                },
             }
         }
     }
@@ -198,7 +230,18 @@ async fn any_footer(
     {
         return Ok(Some(footer));
     }
-    failure.map_or(Ok(None), Err)
+    failure.or(corruption).map_or(Ok(None), Err)
+}
+
+/// Returns the time of a topic's earliest upload, by the store's clock.
+async fn first_upload(bucket: &SourceBucket, id: TopicId) -> Result<Option<TimestampMs>, Error> {
+    let mut first = None;
+    let mut listing = Listing::new(topic_directory(id), ListDepth::Recursive);
+    while let Some(page) = listing.next_page(bucket).await? {
+        let times = page.objects.iter().map(|object| object.stored_at);
+        first = times.chain(first).min();
+    }
+    Ok(first)
 }
 
 /// Adds up the listing of a topic's objects.

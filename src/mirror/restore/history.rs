@@ -5,8 +5,8 @@ use std::ops::Range;
 
 use corelog_base::{ColdSort, Offset, TimestampMs};
 use corelog_tier::{
-    DataFooter, DataRowWalk, ListDepth, ObjectKind, ObjectName, ObjectRow, PartitionListing,
-    PartitionPrefix, TopicSummary, WalkStep, row_at,
+    DataRowWalk, ListDepth, ObjectKind, ObjectName, ObjectRow, PartitionListing, PartitionPrefix,
+    TopicSummary, WalkStep, row_at,
 };
 
 use super::patches::patched_history;
@@ -68,11 +68,14 @@ impl PartitionObjects {
     }
 
     /// Returns the data objects by descending epoch, offset and time of upload. So each one
-    /// precedes the objects that its footer names.
+    /// precedes the objects that its footer names. The patches follow in the same order.
     pub(super) fn newest_first(&self) -> Vec<ObjectName> {
         let mut names = Vec::from_iter(self.stored_at.keys().copied());
-        names.retain(|name| name.kind == ObjectKind::Data);
-        names.cold_sort_by_key(|name| (name.epoch, name.next, self.stored_at[name]));
+        names.retain(|name| name.kind != ObjectKind::Index);
+        names.cold_sort_by_key(|name| {
+            let is_data = name.kind == ObjectKind::Data;
+            (is_data, name.epoch, name.next, self.stored_at[name])
+        });
         names.reverse();
         names
     }
@@ -93,10 +96,11 @@ impl PartitionHistory {
         };
 
         let topic_start = last.state.topic_start().min(last.row.end);
-        let rows = read_rows(bucket, objects, &last, topic_start..last.row.end).await?;
+        let (history, end) = patched_history(bucket, objects, &last).await?;
+        let rows = read_rows(bucket, objects, &history, topic_start..end).await?;
         let start = rows
             .first()
-            .map_or(last.row.end, |first| first.start.max(topic_start));
+            .map_or(end, |first| first.start.max(topic_start));
         let left_out = format_offset_range(topic_start, start);
         let mut warnings =
             Vec::from_iter(left_out.map(|offsets| format!("{offsets} have expired or are lost")));
@@ -115,7 +119,7 @@ impl PartitionHistory {
             newest_record: times.fold(last.row.retention_time, Ord::max),
             topic: last.topic,
             trimmed: last.state.origin()..topic_start,
-            offsets: start..last.row.end,
+            offsets: start..end,
             rows,
             warnings,
         }))
@@ -160,15 +164,14 @@ impl PartitionHistory {
     }
 }
 
-/// Collects the rows that the footer `last` names for `offsets`, as far as their objects exist.
+/// Collects the data rows that `history` names for `offsets`, as far as their objects exist.
 async fn read_rows(
     bucket: &SourceBucket,
     objects: &PartitionObjects,
-    last: &DataFooter,
+    history: &[ObjectRow],
     offsets: Range<Offset>,
 ) -> Result<Vec<ObjectRow>, Error> {
-    let history = patched_history(bucket, objects, last).await?;
-    let mut walk = DataRowWalk::new(last.prefix, &history, offsets);
+    let mut walk = DataRowWalk::new(objects.prefix, history, offsets);
     let mut rows = Vec::new();
     while let Some(step) = walk.next_recovering(bucket, &objects.sizes).await? {
         if let WalkStep::Data(row) = step

@@ -7,12 +7,12 @@
 //! |---|---|
 //! | equal batches | an orphan |
 //! | other batches, or has never had any | part of another history |
-//! | deleted or lost its batches | part of another history if it is newer than all of this one |
+//! | deleted or lost its batches | part of another history if it was written after this one |
 
 use std::collections::BTreeMap;
 
 use corelog_base::{LeaderEpoch, Offset};
-use corelog_tier::{DataFooter, ObjectName, row_at};
+use corelog_tier::{DataFooter, ObjectKind, ObjectName, ObjectRow, row_at};
 
 use super::coverage::{Coverage, CoverageCheck};
 use super::history::{PartitionHistory, PartitionObjects};
@@ -23,6 +23,8 @@ use crate::{Error, ErrorKind};
 pub(super) const HISTORIES_MAX: usize = 16;
 /// The most objects per partition that are reported because they could not be compared.
 const UNCOMPARED_OBJECTS_MAX: usize = 10;
+/// The time by which an upload may take effect after a later one of the same history.
+const LATE_UPLOAD_MS_MAX: i64 = 60_000;
 
 /// The search through one partition's objects.
 struct HistorySearch<'a> {
@@ -78,7 +80,7 @@ pub(super) async fn find_histories(
     }
 
     for history in &mut search.histories {
-        warn_of_uncompared(history, &search.uncompared);
+        warn_of_uncompared(history, objects, &search.uncompared);
     }
     Ok(search.histories)
 }
@@ -90,7 +92,10 @@ impl HistorySearch<'_> {
         let is_known = |history: &PartitionHistory| {
             let awaits_deletion = history.trimmed.contains(&last_offset)
                 && self.objects.stored_at[&name] < history.stored_at;
-            awaits_deletion || history.includes(name)
+            // Each history has found its own patches, unless it has no intact data object left.
+            let is_passed_patch =
+                name.kind == ObjectKind::Patch && name.next <= history.offsets.end;
+            awaits_deletion || is_passed_patch || history.includes(name)
         };
         if self.histories.iter().any(is_known) {
             return Ok(());
@@ -105,14 +110,14 @@ impl HistorySearch<'_> {
 
         match self.best_coverage(&footer).await? {
             Coverage::Lacking => return self.add_history_of(name).await,
-            Coverage::Lost => {
+            Coverage::Deleted | Coverage::Lost => {
                 let warning = format!(
                     "an object has records that have expired or are lost in this history, up to \
                      offset {last_offset}. To restore up to that object, pass --from {key}"
                 );
                 self.uncompared.push((name, warning));
             }
-            Coverage::Equal | Coverage::Deleted => {}
+            Coverage::Equal => {}
         }
 
         let run_end = self.run_ends.remove(&name.next).unwrap_or(name);
@@ -127,15 +132,28 @@ impl HistorySearch<'_> {
         for history in &self.histories {
             let mut check = CoverageCheck::new(self.bucket, history);
             let coverage = check.check_object(footer, row.start..row.end).await?;
-
-            // Either time alone misleads: a PUT can arrive late, and producers choose timestamps.
-            let is_newer = self.objects.stored_at[&row.name] >= history.stored_at
-                && row.retention_time > history.newest_record;
-            if coverage == Coverage::Equal || !is_newer {
+            if coverage == Coverage::Equal || !self.is_written_after(&row, history) {
                 best = best.min(coverage);
             }
         }
         Ok(best)
+    }
+
+    /// Returns whether an object is too new to be one that a history has deleted or lost.
+    fn is_written_after(&self, row: &ObjectRow, history: &PartitionHistory) -> bool {
+        let delay_ms = self.objects.stored_at[&row.name]
+            .0
+            .saturating_sub(history.stored_at.0);
+        if row.retention_time > history.newest_record {
+            return delay_ms >= 0;
+        }
+
+        // Producers choose timestamps, so old ones prove nothing. But an operator may have put
+        // back an object that was given up.
+        let is_given_up = history.rows.iter().any(|own| {
+            own.name.kind == ObjectKind::Patch && own.within(row.start..row.end).is_some()
+        });
+        delay_ms > LATE_UPLOAD_MS_MAX && !is_given_up
     }
 
     /// Adds the history that an object is part of, in place of those that it merely continues.
@@ -165,11 +183,17 @@ impl HistorySearch<'_> {
 }
 
 /// Adds the warning of each epoch's last uncompared object in each range that has no rows.
-fn warn_of_uncompared(history: &mut PartitionHistory, uncompared: &[(ObjectName, String)]) {
+fn warn_of_uncompared(
+    history: &mut PartitionHistory,
+    objects: &PartitionObjects,
+    uncompared: &[(ObjectName, String)],
+) {
     let mut reported: Vec<(LeaderEpoch, usize)> = Vec::new();
     for (name, warning) in uncompared {
         let last_offset = name.next.plus(-1);
-        if row_at(&history.rows, last_offset).is_some() || history.trimmed.contains(&last_offset) {
+        let awaits_deletion =
+            history.trimmed.contains(&last_offset) && objects.stored_at[name] <= history.stored_at;
+        if awaits_deletion || row_at(&history.rows, last_offset).is_some() {
             continue;
         }
 

@@ -5,8 +5,11 @@ use std::time::Duration;
 
 use bytes::Buf;
 use corelog_base::{ColdSort, MirrorRole, Offset, PartitionIndex};
-use corelog_client::{Connection, Isolation, MirrorAppend, RawPartitionData, TopicPartition};
+use corelog_client::{
+    Connection, Isolation, MirrorAppend, PartitionProducer, RawPartitionData, TopicPartition,
+};
 use corelog_record::{BatchHeader, iter_batches};
+use corelog_tier::loss_start;
 use corelog_wire::kafka::ErrorCode;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
@@ -181,10 +184,11 @@ impl<'a> RestoreSession<'a> {
 
     /// Appends the intact chunks of an object. A lost one becomes a gap only if another follows.
     async fn append_object(&mut self, chunks: ObjectChunks) -> Result<(), Error> {
+        let markers = loss_markers(&chunks);
         for chunk in chunks {
             match chunk {
                 Ok(chunk) if chunk.offsets.end <= self.history.offsets.start => {}
-                Ok(chunk) => self.append_chunk(chunk).await?,
+                Ok(chunk) => self.append_chunk(chunk, &markers).await?,
                 Err(error) if !error.is_object_lost() => return Err(error.into()),
                 Err(error) if self.outcome.warnings.contains(&error.message) => {}
                 Err(error) => self.outcome.warnings.push(error.message),
@@ -193,8 +197,12 @@ impl<'a> RestoreSession<'a> {
         Ok(())
     }
 
-    /// Appends the batches of a chunk that the mirror lacks.
-    async fn append_chunk(&mut self, chunk: BatchChunk) -> Result<(), Error> {
+    /// Appends the batches of a chunk that the mirror lacks. `markers` are its [`loss_markers`].
+    async fn append_chunk(
+        &mut self,
+        chunk: BatchChunk,
+        markers: &[BatchHeader],
+    ) -> Result<(), Error> {
         self.compare_last_batch(&chunk)?;
         let mut fetched = RawPartitionData {
             batches: chunk.batches,
@@ -210,9 +218,16 @@ impl<'a> RestoreSession<'a> {
             if fetched.batches.is_empty() {
                 return Ok(());
             }
+        } else if let Some(start) = rules::first_header(&fetched.batches)
+            .as_ref()
+            .and_then(loss_start)
+        {
+            self.prepare_loss(start, markers).await?;
         }
+
         let plan = rules::plan_last_gap(&self.position, &fetched)
             .map_err(|reason| self.stop_error(&reason))?;
+        self.position.producers.clear();
         if plan.is_empty() {
             return Ok(());
         }
@@ -245,16 +260,7 @@ impl<'a> RestoreSession<'a> {
         if !self.restore.plan.options.skips_gaps {
             return Err(self.history.gap_error(&(start..fetched.log_start)));
         }
-        let producers = self
-            .restore
-            .client
-            .describe_producers(vec![self.partition.clone()])
-            .await;
-        let mut producers = only_result(
-            &self.partition,
-            producers.into_iter().map(|(_, result)| result),
-        )?;
-        producers.retain(|producer| producer.transaction_start.is_some());
+        let producers = self.open_transactions().await?;
         let displaced_bytes = bytes_before(&fetched.batches, start.plus(producers.len() as i64));
         fetched.batches.advance(displaced_bytes);
         self.position.producers = producers;
@@ -262,6 +268,43 @@ impl<'a> RestoreSession<'a> {
             .map_or(fetched.high_watermark, |first| first.base_offset);
         self.outcome.add_gap(start..end);
         Ok(())
+    }
+
+    /// Loads the transactions to abort at the loss that begins at `start`: those that none of its
+    /// `markers` ends. They began inside the loss, or before the records that the leader had.
+    async fn prepare_loss(&mut self, start: Offset, markers: &[BatchHeader]) -> Result<(), Error> {
+        let mut producers = self.open_transactions().await?;
+        producers.retain(|open| {
+            let has_marker = markers.iter().any(|marker| {
+                marker.producer_id == open.producer && marker.base_offset >= self.position.end
+            });
+            !has_marker || open.transaction_start >= Some(start)
+        });
+
+        // Only the filler before the markers has room for further ones.
+        let end = self.position.end;
+        if !producers.is_empty() && markers.iter().any(|marker| marker.base_offset == end) {
+            let needed = end..end.plus(producers.len() as i64);
+            return Err(self.stop_error(&StopReason::OpenTransactions(needed)));
+        }
+
+        self.position.producers = producers;
+        Ok(())
+    }
+
+    /// Returns the mirror's producers that have an open transaction.
+    async fn open_transactions(&self) -> Result<Vec<PartitionProducer>, Error> {
+        let results = self
+            .restore
+            .client
+            .describe_producers(vec![self.partition.clone()])
+            .await;
+        let mut producers = only_result(
+            &self.partition,
+            results.into_iter().map(|(_, result)| result),
+        )?;
+        producers.retain(|producer| producer.transaction_start.is_some());
+        Ok(producers)
     }
 
     /// Raises the log start, which is still 0 if the first append was interrupted. Older batches
@@ -294,7 +337,6 @@ impl<'a> RestoreSession<'a> {
         };
         let results = self.connection.mirror_append(RESTORE_HOLDER, &[part]).await;
         only_result(&self.partition, results.map_err(request_error)?.into_iter())?;
-        self.position.producers.clear();
         self.position.end = plan.end;
         self.position.log_start = plan.log_start.unwrap_or(self.position.log_start);
         self.restore.record_end(self.partition.partition, plan.end);
@@ -351,6 +393,18 @@ impl RestoredPartition {
             touches
         });
     }
+}
+
+/// Returns the markers of an object that stands for given-up offsets, and none for any other.
+fn loss_markers(chunks: &[corelog_tier::Result<BatchChunk>]) -> Vec<BatchHeader> {
+    chunks
+        .iter()
+        .flatten()
+        .flat_map(|chunk| iter_batches(&chunk.batches).flatten())
+        .map(|(header, _)| header)
+        .take_while(|header| loss_start(header).is_some())
+        .filter(|header| header.attributes.is_control())
+        .collect()
 }
 
 /// Returns the result of a request for one partition.

@@ -1,20 +1,35 @@
 //! Finds the patches that were stored after a history's last footer, which thus can't name them.
+//!
+//! Such a patch may never have been committed. So it stands in only for offsets of which no batch
+//! can be read.
 
+use std::ops::Range;
+
+use bytes::Bytes;
 use corelog_base::{ColdSort, Offset};
+use corelog_record::iter_batches;
 use corelog_tier::{
     DataFooter, DataRowWalk, ObjectKind, ObjectName, ObjectRow, Result, WalkStep, apply_patches,
+    loss_start,
 };
 
 use super::history::PartitionObjects;
 use super::source::SourceBucket;
 
-/// Returns the rows of the history that ends with `last`, with all of its patches.
+/// Returns the rows of the history that `last` names, with all of its patches, and the history's
+/// end. Patches that directly follow `last` extend the history.
 pub(super) async fn patched_history(
     bucket: &SourceBucket,
     objects: &PartitionObjects,
     last: &DataFooter,
-) -> Result<Vec<ObjectRow>> {
+) -> Result<(Vec<ObjectRow>, Offset)> {
     let mut rows = last.history();
+    let mut end = last.row.end;
+    let mut uploaded = last.unpatched_history();
+    if last.row.name.kind == ObjectKind::Patch {
+        rows = apply_patches(&rows, &[last.row]);
+        uploaded = last.state.rows().to_vec();
+    }
 
     // A patch of an earlier leader that the footer doesn't name was never committed.
     let is_later_patch = |name: &ObjectName| {
@@ -23,21 +38,64 @@ pub(super) async fn patched_history(
             && rows.iter().all(|row| row.name != *name)
     };
     let mut names = Vec::from_iter(objects.sizes.keys().copied().filter(is_later_patch));
-    names.cold_sort_by_key(|name| objects.stored_at[name]);
+    names.cold_sort_by_key(|name| (name.next, objects.stored_at[name]));
 
     for name in names {
         let Some(patch) = bucket.intact_footer(objects.prefix, name).await? else {
             continue;
         };
+        if patch.row.start > end {
+            continue;
+        }
 
         // Two states are of one history if they have the same object where the shorter one ends.
         let offset = patch.state.uploaded_end().min(last.row.end).plus(-1);
-        let own = object_at(bucket, objects, &last.unpatched_history(), offset).await?;
-        if own.is_some() && own == object_at(bucket, objects, patch.state.rows(), offset).await? {
-            rows = apply_patches(&rows, patch.row.within(Offset(0)..last.row.end).as_slice());
+        let own = object_at(bucket, objects, &uploaded, offset).await?;
+        if own.is_none() || own != object_at(bucket, objects, patch.state.rows(), offset).await? {
+            continue;
+        }
+
+        // Beyond the end, only the patch's own state names the objects that it replaces.
+        let hides_batches =
+            has_intact_batch(bucket, objects, &rows, patch.row.start..patch.row.end).await?
+                || has_intact_batch(bucket, objects, patch.state.rows(), end..patch.row.end)
+                    .await?;
+        if !hides_batches {
+            rows = apply_patches(&rows, &[patch.row]);
+            end = end.max(patch.row.end);
         }
     }
-    Ok(rows)
+    Ok((rows, end))
+}
+
+/// Returns whether the objects of `rows` have a readable original batch within `offsets`.
+async fn has_intact_batch(
+    bucket: &SourceBucket,
+    objects: &PartitionObjects,
+    rows: &[ObjectRow],
+    offsets: Range<Offset>,
+) -> Result<bool> {
+    let has_original = |batches: Bytes| {
+        iter_batches(&batches).flatten().any(|(header, _)| {
+            offsets.contains(&header.last_offset()) && loss_start(&header).is_none()
+        })
+    };
+
+    let mut walk = DataRowWalk::new(objects.prefix, rows, offsets.clone());
+    let mut is_found = false;
+    while !is_found && let Some(step) = walk.next_recovering(bucket, &objects.sizes).await? {
+        if let WalkStep::Data(row) = step
+            && let Some(row) = row.within(offsets.clone())
+            && let Some(footer) = bucket.intact_footer(objects.prefix, row.name).await?
+        {
+            footer
+                .read_blocks(bucket, &row, |block| {
+                    is_found |= block.is_ok_and(has_original)
+                })
+                .await?;
+        }
+    }
+    Ok(is_found)
 }
 
 /// Returns the data object that `rows` name for an offset, whether or not it exists.

@@ -73,7 +73,7 @@ impl RestoreOptions {
         Ok(self.topic_id.or(first.map(|prefix| prefix.topic_id)))
     }
 
-    /// Parses the keys of `from`, which must be data objects of different partitions of one topic.
+    /// Parses the keys of `from`, which must be of different partitions of one topic.
     fn last_objects(&self) -> Result<BTreeMap<PartitionPrefix, ObjectName>, Error> {
         let mut objects = BTreeMap::new();
         let mut topic_id = self.topic_id;
@@ -81,7 +81,7 @@ impl RestoreOptions {
             let invalid =
                 |reason| Error::new(ErrorKind::Invalid, format!("--from {key}: {reason}"));
             let (prefix, name) = parse_object_key(key)
-                .filter(|(_, name)| name.kind == ObjectKind::Data)
+                .filter(|(_, name)| name.kind != ObjectKind::Index)
                 .ok_or_else(|| invalid("give a data object's key without the prefix: TOPIC_ID/PARTITION/NEXT-EPOCH-RANDOM"))?;
             if *topic_id.get_or_insert(prefix.topic_id) != prefix.topic_id {
                 return Err(invalid("another argument names a different topic id"));

@@ -319,7 +319,7 @@ impl AppendPlan {
         Ok(())
     }
 
-    /// Adds an abort marker for each open transaction whose own marker is lost, by its first offset.
+    /// Adds an abort marker per open transaction whose own marker is lost, by its first offset.
     fn abort_open_transactions(
         &mut self,
         position: &MirrorPosition,

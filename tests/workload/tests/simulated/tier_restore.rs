@@ -10,8 +10,12 @@ use corelog_broker::OffsetQuery;
 use corelog_mirror::restore::{HistoryRule, RestoreOptions};
 use corelog_record::{BatchBuilder, BatchProducer, Codec, EndMarker, filler_batch, stamp};
 use corelog_rt::timeout;
+use corelog_sim::Simulated;
 use corelog_simkafka::{BucketOperation, SimBucket};
-use corelog_tier::{DataObjectBuilder, DataObjectFacts, PartitionPrefix, TierState, TopicSummary};
+use corelog_tier::{
+    DataObjectBuilder, DataObjectFacts, LocalStart, ObjectRow, PartitionListing, PartitionPrefix,
+    StoredPartition, TierState, TopicSummary,
+};
 use corelog_workload::cluster::tiered::{TieredCluster, TieredOptions, run_tiered};
 
 /// A former leader of the topic "orders", whose objects a test spells out.
@@ -90,6 +94,41 @@ impl ScriptedUploader {
             stamp(&mut batch, builder.end(), LeaderEpoch(self.epoch));
             assert!(builder.push(batch.freeze()).unwrap().is_empty());
         }
+
+        let row = self.store(builder);
+        self.state.push_row(row).unwrap();
+        self.prefix.key(row.name)
+    }
+
+    /// Stores the patches for all losses, as `tier give-up` does before it commits them.
+    async fn store_patches(&self, cluster: &TieredCluster) {
+        let mut listing = PartitionListing::new();
+        for key in self.bucket.keys(&self.prefix.directory()) {
+            let bytes = self.bucket.object(&key).unwrap().len() as u64;
+            listing.insert(self.prefix.parse_key(&key).unwrap(), bytes);
+        }
+        let connector = self.bucket.connector(&cluster.rt.host());
+        let partition = StoredPartition {
+            bucket: &*connector.open(&SimBucket::location()),
+            prefix: self.prefix,
+            state: &self.state,
+            listing: &listing,
+            on_progress: &|_| {},
+        };
+
+        let end = self.state.uploaded_end();
+        let local = LocalStart {
+            offset: end,
+            batch_start: end,
+        };
+        let plan = partition.plan_patches(Offset(0)..end, local).await.unwrap();
+        assert_eq!(plan.refusal, None);
+        for (builder, _) in plan.patches {
+            self.store(builder);
+        }
+    }
+
+    fn store(&self, builder: DataObjectBuilder) -> ObjectRow {
         let settings = [
             ("retention.ms", "1"),
             ("retention.bytes", "1"),
@@ -111,10 +150,9 @@ impl ScriptedUploader {
             },
             state: self.state.clone(),
         });
-        self.state.push_row(object.row).unwrap();
         let key = self.prefix.key(object.row.name);
         self.bucket.store(&key, object.parts.concat().into());
-        key
+        object.row
     }
 }
 
@@ -594,5 +632,118 @@ fn a_rule_chooses_in_each_partition_without_a_key_unless_there_is_a_tie() {
                 assert_eq!(consume(cluster, name, partition).await, records);
             }
         }
+    });
+}
+
+#[test]
+fn later_uploads_at_trimmed_offsets_are_reported_whatever_their_timestamps() {
+    run_tiered(1, TieredOptions::new(1), async |cluster| {
+        let mut original = ScriptedUploader::new(cluster);
+        original.upload("111");
+        let mut backup = original.fork();
+        original.time = TimestampMs(9);
+        original.upload("222");
+        original.state.advance_topic_start(Offset(6));
+        original.upload("333");
+
+        // This one may be a request that has arrived late.
+        cluster.sleep_ms(1000).await;
+        let key = backup.upload("7");
+        let output = cluster.restore(restore_as("early")).await.unwrap();
+
+        cluster.sleep_ms(61_000).await;
+        backup.upload("8");
+        let options = RestoreOptions {
+            history_rule: Some(HistoryRule::LatestUpload),
+            ..restore_as("orders")
+        };
+        expect_refusal(cluster, restore_as("orders"), "several histories").await;
+        cluster.restore(options).await.unwrap();
+        assert_eq!(consume(cluster, "orders", 0).await, "11178");
+        assert!(output.plan.warnings[0].ends_with(&key));
+    });
+}
+
+#[test]
+fn a_topic_needs_its_id_if_an_unreadable_one_may_have_replaced_it() {
+    run_tiered(1, TieredOptions::new(1), async |cluster| {
+        ScriptedUploader::new(cluster).upload("1");
+        cluster.sleep_ms(1000).await;
+        let mut successor = ScriptedUploader::new(cluster);
+        successor.prefix.topic_id = TopicId([2; 16]);
+        cluster.bucket.replace(&successor.upload("2"), vec![0; 99]);
+
+        expect_refusal(cluster, restore_as("orders"), "--topic-id").await;
+        let options = RestoreOptions {
+            topic_id: Some(TopicId([1; 16])),
+            ..restore_as("orders")
+        };
+        cluster.restore(options).await.unwrap();
+    });
+}
+
+#[test]
+fn a_patch_that_no_footer_names_hides_no_intact_record() {
+    run_tiered(1, TieredOptions::new(1), async |cluster| {
+        let mut uploader = ScriptedUploader::new(cluster);
+        let keys = ["11", "22", "33", "44"].map(|object| uploader.upload(object));
+        let contents = [1, 2].map(|index| cluster.bucket.lose(&keys[index]));
+        uploader.store_patches(cluster).await;
+
+        cluster.bucket.store(&keys[1], contents[0].clone());
+        cluster.restore(skipping_gaps("part")).await.unwrap();
+        assert_eq!(consume(cluster, "part", 0).await, "1122..44");
+
+        cluster.bucket.store(&keys[2], contents[1].clone());
+        cluster.restore(restore_as("all")).await.unwrap();
+        assert_eq!(consume(cluster, "all", 0).await, "11223344");
+    });
+}
+
+#[test]
+fn patches_replace_the_last_objects_or_all() {
+    for first_corrupt in [2, 1, 0] {
+        run_tiered(1, TieredOptions::new(1), async move |cluster| {
+            let mut uploader = ScriptedUploader::new(cluster);
+            let keys = ["11", "22", "33"].map(|object| uploader.upload(object));
+            for key in &keys[first_corrupt..] {
+                let bytes = cluster.bucket.object(key).unwrap().len();
+                cluster.bucket.corrupt(key, bytes - 30);
+            }
+            uploader.store_patches(cluster).await;
+
+            cluster.restore(restore_as("orders")).await.unwrap();
+            assert_eq!(consume(cluster, "orders", 0).await, "112233");
+        });
+    }
+}
+
+#[test]
+fn a_restore_that_resumes_inside_a_loss_aborts_the_transactions_that_began_there() {
+    run_tiered(1, TieredOptions::new(1), async |cluster| {
+        let mut uploader = ScriptedUploader::new(cluster);
+        let keys = ["ab", "Bbc", "ABC11", "bcBC"].map(|object| uploader.upload(object));
+        kill_restore_at(cluster, restore_as("orders"), &keys[2]).await;
+        cluster.bucket.lose(&keys[1]);
+        cluster.bucket.lose(&keys[2]);
+        uploader.store_patches(cluster).await;
+
+        cluster.restore(restore_as("orders")).await.unwrap();
+        assert_eq!(consume(cluster, "orders", 0).await, "ab........bc..");
+    });
+}
+
+#[test]
+fn a_transaction_is_aborted_at_a_patch_that_lacks_its_marker() {
+    run_tiered(1, TieredOptions::new(1), async |cluster| {
+        let mut uploader = ScriptedUploader::new(cluster);
+        let keys = ["a1", "b2", "AB3", "aA"].map(|object| uploader.upload(object));
+        // No data object shows this trim, so the restore begins before it.
+        uploader.state.advance_topic_start(Offset(2));
+        cluster.bucket.lose(&keys[2]);
+        uploader.store_patches(cluster).await;
+
+        cluster.restore(restore_as("orders")).await.unwrap();
+        assert_eq!(consume(cluster, "orders", 0).await, ".1b2...a.");
     });
 }
