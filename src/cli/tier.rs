@@ -30,7 +30,8 @@ enum TierCommand {
     /// Check that the bucket has all uploaded records, and rebuild lost indexes. Exits with 1 if
     /// objects are missing or corrupt.
     Verify(VerifyArgs),
-    /// Let consumers, mirrors and restores pass offsets whose objects are lost. All other records stay.
+    /// Let consumers, mirrors and restores pass offsets whose objects are lost. All other records
+    /// stay.
     GiveUp(GiveUpArgs),
     /// Make this cluster the owner of its prefix, such as after a restore from a backup. Only the
     /// owner deletes objects.
@@ -153,7 +154,8 @@ impl ClaimTierArgs {
     async fn run(self) -> Result<(), CommandError> {
         if !self.yes {
             let hint = "The owner deletes objects by its own retention and topics, even if a stopped cluster still \
-                        needs them. If every other cluster that used the prefix is gone for good, repeat with --yes.";
+                        needs them. First restore what only the other cluster has uploaded, with 'corelog tier restore' \
+                        and --as NAME. If every other cluster that used the prefix is gone for good, repeat with --yes.";
             return Err(CommandError {
                 hint: Some(hint.to_owned()),
                 ..CommandError::usage("nothing was changed")
@@ -164,7 +166,8 @@ impl ClaimTierArgs {
             return print_json(&json!({"deleted_tokens": count}));
         }
         print(&format!(
-            "Deleted {} of other clusters. A node deletes objects once 'corelog tier status' shows it as owner.\n",
+            "Deleted {} of other clusters. A node deletes objects once 'corelog tier status' shows it as owner.\n\
+             That includes the other clusters' uploads: restore those that you need now, with 'corelog tier restore' and --as NAME.\n",
             pluralize(count as usize, "owner token")
         ))
     }

@@ -31,10 +31,10 @@ pub(super) struct VerifyArgs {
     /// Topics, by name. Default: all tiered topics.
     #[arg(value_name = "TOPIC", value_delimiter = ',', value_parser = parse_list_item)]
     topics: Vec<String>,
-    /// Download every byte, and check it against its checksum. Default: only list the objects.
+    /// Download every byte, and check it against its checksum. Default: only read the footers.
     #[arg(long)]
     read_all: bool,
-    /// Check this copy of the cluster's prefix instead, as before a move. Without further flags, it
+    /// Check this copied prefix instead, as before a move. Without further flags, it
     /// is on the cluster's server.
     #[arg(long, value_name = "s3://BUCKET/PREFIX")]
     copy: Option<String>,
@@ -120,7 +120,7 @@ impl VerifyArgs {
         }
 
         let hint = if self.copy.is_some() {
-            "Copy these objects too, and repeat. The newest ones may have been uploaded after the copy."
+            "Copy these objects too, and repeat. The newest ones may have been uploaded since the copying."
         } else {
             "Put the objects back, and repeat. Leaders upload the records that the disks still have again. \
              For the others, 'corelog cluster health' prints the command that gives them up."
@@ -220,7 +220,8 @@ fn format_reports(
         if !report.leftover_keys.is_empty() {
             let size = format_bytes(report.leftover_bytes);
             text += &format!(
-                "{partition}: {size} are unused, and no retention deletes them. At most 1,000 keys follow\n"
+                "{partition}: {size} are unused. Retention or a trim may delete them, so restore \
+                 those that you need now. At most 1,000 keys follow\n"
             );
         }
         for key in &report.leftover_keys {

@@ -40,7 +40,14 @@ enum Precision {
 pub(super) async fn preview_delete(client: &Client, name: &str) {
     if let Some(mut preview) = BucketPreview::fetch(client, name).await {
         preview.raise_starts(Precision::Exact, |partition| partition.high_watermark);
-        preview.print();
+        preview.print_used_objects();
+
+        // Only an owner's audit counts leftovers, so there may be more.
+        let amount = match preview.leftover_bytes() {
+            0 => "any".to_owned(),
+            bytes => format!("at least {} of", format_bytes(bytes)),
+        };
+        preview.print_leftovers(&format!("would also lose {amount}"));
     }
 }
 
@@ -169,7 +176,30 @@ impl<'a> BucketPreview<'a> {
         }
     }
 
+    /// Prints the effects of the new starts. A sweep also deletes leftovers below them.
     fn print(&self) {
+        self.print_used_objects();
+
+        let bytes = self.leftover_bytes();
+        if bytes > 0 {
+            self.print_leftovers(&format!("may also lose its {} of", format_bytes(bytes)));
+        }
+    }
+
+    fn leftover_bytes(&self) -> u64 {
+        let partitions = self.topic.partitions.values();
+        partitions.map(|partition| partition.leftover_bytes).sum()
+    }
+
+    fn print_leftovers(&self, loss: &str) {
+        let name = self.name;
+        print_stderr(&format!(
+            "Topic {name} {loss} leftover objects, which may be all that is left of another history's \
+             records. 'corelog tier verify {name}' lists them."
+        ));
+    }
+
+    fn print_used_objects(&self) {
         print_stderr(&format!(
             "Topic {} would lose {}",
             self.name,
@@ -201,7 +231,7 @@ impl<'a> BucketPreview<'a> {
             frees_disk |= start > partition.local_start;
         }
         if count == 0 {
-            return "nothing in the bucket now.".to_owned();
+            return "nothing in the bucket that it uses now.".to_owned();
         }
 
         let qualifier = match self.precision {

@@ -28,6 +28,8 @@ pub struct StoredPartition<'a> {
 pub enum AuditDepth {
     /// The index objects, and only those data objects that are in doubt.
     Listing,
+    /// Also each data object's footer. A listing doesn't show whether an object is readable.
+    Footers,
     EveryByte,
 }
 
@@ -110,10 +112,11 @@ impl StoredPartition<'_> {
         let was_lost = known.clone().next().is_some();
         let was_corrupt = known.any(|lost| lost.error.kind == ErrorKind::Corrupt);
         let reads_blocks = was_corrupt || depth == AuditDepth::EveryByte;
+        let trusts_listing = !was_lost && depth == AuditDepth::Listing;
 
         // A listing may lag, so only a read establishes a new loss.
         let footer = match self.listing.get(&row.name) {
-            Some(bytes) if *bytes > row.bytes && !was_lost && !reads_blocks => return Ok(()),
+            Some(bytes) if *bytes > row.bytes && trusts_listing => return Ok(()),
             None if was_lost && !reads_blocks => {
                 let message = format!("object {} is missing", self.prefix.key(row.name));
                 Err(Error::new(ErrorKind::Missing, message))
@@ -132,7 +135,10 @@ impl StoredPartition<'_> {
             }
             Ok(_) => {}
             Err(error) if error.is_object_lost() => report.add_loss(LostRange { offsets, error }),
-            Err(error) => return Err(error),
+            Err(error) => {
+                let message = format!("read object {}: {error}", self.prefix.key(row.name));
+                return Err(Error::new(error.kind, message));
+            }
         }
         Ok(())
     }

@@ -25,7 +25,7 @@ pub struct LostRange {
 pub struct BucketFindings {
     /// The losses that no operator has given up, by ascending offset.
     pub losses: Vec<LostRange>,
-    /// The size of the objects that no row names, and that no sweep will delete.
+    /// The size of the objects that no row names, and that no sweep is due to delete.
     pub leftover_bytes: u64,
     /// The rows of the patch objects, which ascend without overlap. They hide all other rows.
     pub(crate) patches: Vec<ObjectRow>,

@@ -221,7 +221,9 @@ fn a_corrupt_only_replica_is_a_problem_until_its_command_has_run() {
     let (code, found, _) = until_corrupt(&broker, "corrupt_only_replica");
     assert_eq!(code, 1);
     let message = found["message"].as_str().unwrap();
-    assert!(message.contains("deletes 0 intact offsets"), "{message}");
+    for words in ["deletes at least 0 intact offsets", "corelog log salvage"] {
+        assert!(message.contains(words), "{message}");
+    }
     let command: Vec<&str> = found["command"].as_str().unwrap().split(' ').collect();
     assert_eq!(run(&broker, &command[1..], "").0, 0);
     super::failover::until_healthy(&broker);

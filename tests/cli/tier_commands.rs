@@ -28,7 +28,7 @@ fn only_an_administrator_names_an_endpoint_and_each_attempt_is_audited() {
         node.files_containing(&endpoint).contains("audit.log")
     });
     assert_eq!(node.json("tier status")["location"], Value::Null);
-    node.assert_fails("tier claim", 2, &["--yes"]);
+    node.assert_fails("tier claim", 2, &["--yes", "First restore"]);
     node.assert_fails("tier claim --yes", 1, &["tier init"]);
     node.assert_fails("tier status orders", 1, &["no tiered topic 'orders'"]);
 

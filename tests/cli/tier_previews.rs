@@ -2,21 +2,26 @@
 
 use super::*;
 
-#[test]
-fn each_preview_names_what_goes_from_the_bucket() {
-    let bucket = corelog_faults::BucketServer::start(0).unwrap();
-    let dir = scratch_dir();
-    let keys = dir.path().join("keys");
+/// Starts a broker that uploads within seconds, and has its keys in `dir`.
+fn start_broker(dir: &std::path::Path) -> Broker {
+    let keys = dir.join("keys");
     fs::write(&keys, "access_key=id\nsecret_key=secret").unwrap();
     let credentials = format!("tier.credentials=file:{}", keys.display());
-    let broker = Broker::start_with(&[
+    Broker::start_with(&[
         "-s",
         &credentials,
         "-s",
         "tier.upload_delay_ms_max=6s",
         "-s",
         "broker.log.retention.check.interval.ms=500",
-    ]);
+    ])
+}
+
+#[test]
+fn each_preview_names_what_goes_from_the_bucket() {
+    let bucket = corelog_faults::BucketServer::start(0).unwrap();
+    let dir = scratch_dir();
+    let broker = start_broker(dir.path());
     let stderr_of = |command: &str| {
         let (code, _, error) = broker.run(&Vec::from_iter(command.split(' ')), "");
         assert_eq!(code, 0, "{command}: {error}");
@@ -41,6 +46,7 @@ fn each_preview_names_what_goes_from_the_bucket() {
     for (command, expected) in [
         ("delete t", "lose 10 offsets in the bucket"),
         ("delete t", "Only the bucket has 9 of them."),
+        ("delete t", "any leftover objects"),
         ("trim t -o 4", "lose 4 offsets in the bucket"),
         ("trim t -o 4", "frees no disk space"),
         ("alter t -s retention.ms=1", "lose 10 offsets"),
@@ -56,4 +62,17 @@ fn each_preview_names_what_goes_from_the_bucket() {
         assert_eq!(stderr_of(&format!("topic {command} --dry")), "");
     }
     assert_eq!(partition()["start_offset"], 0);
+
+    // The objects of records that are still local stay when tiering is turned off.
+    stderr_of("topic create off -p 1 -c remote.storage.enable=true -c retention.ms=-1");
+    assert_eq!(broker.run(&["produce", "off"], "a\n").0, 0);
+    let wait_for_note = |words: &str| {
+        while !stderr_of("topic delete off --dry").contains(words) {
+            assert!(Instant::now() < deadline, "no preview has '{words}'");
+            poll_pause();
+        }
+    };
+    wait_for_note("lose 1 offset");
+    stderr_of(&format!("topic {}", turn_off.replace(" t ", " off ")));
+    wait_for_note("B of leftover objects");
 }

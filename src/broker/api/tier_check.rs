@@ -48,7 +48,7 @@ pub struct TierCheckOutcome {
     pub object_bytes: u64,
     /// The offsets that were found lost, or that are given up.
     pub losses: Vec<LostRange>,
-    /// The size of the objects that no sweep will delete, and the first of their keys.
+    /// The size of the objects that no sweep is due to delete, and the first of their keys.
     pub leftover_bytes: u64,
     pub leftover_keys: Vec<String>,
     /// Further facts, as sentences for the operator.

@@ -23,8 +23,8 @@ impl Broker {
         Box::pin(async move { init::init_location(&core, location).await })
     }
 
-    /// Starts or polls a check of a partition that this node leads, and waits up to a second for its
-    /// end. After `NotLeader`, the caller must start a new check.
+    /// Starts or polls a check of a partition that this node leads, and waits up to a second for
+    /// its end. After `NotLeader`, the caller must start a new check.
     pub fn check_tier(
         &self,
         check: TierCheck,

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::replica::UploadObstacle;
-use crate::status::findings::{FindingSummary, merge_summaries};
+use crate::status::findings::{FindingSummary, merge_summaries, merge_summaries_by};
 use crate::status::tier::{
     BUCKET_FAILING, RECORDS_UNREADABLE, TierFinding, TieredPartition, UnreadableRecords,
 };
@@ -82,15 +82,17 @@ pub(crate) fn report_once(lines: Vec<FindingSummary>) -> Vec<FindingSummary> {
         suffix = format!(". Requests fail on nodes {ids}: `corelog tier status` has each error");
     }
 
-    // Without a node, the lines about partitions merge into one.
+    // Without a node, the lines about partitions merge into one, whatever their errors are.
+    let mut gravest_lines = Vec::new();
     for line in &failures {
         if line == gravest || rank(line) == rank(gravest) && !line.partitions.is_empty() {
-            kept.push(FindingSummary {
+            gravest_lines.push(FindingSummary {
                 node: if nodes.len() > 1 { None } else { line.node },
                 message: format!("{}{suffix}", line.message),
                 ..line.clone()
             });
         }
     }
+    kept.extend(merge_summaries_by(gravest_lines, |_| String::new()));
     merge_summaries(kept)
 }

@@ -64,7 +64,7 @@ pub(super) fn add_findings(
                 CORRUPT_ONLY_REPLICA,
                 format!(
                     "the only replica is corrupt, so the partition is read only{failure}: copy the uploaded records with \
-                     `corelog tier restore --as NAME`, and the intact local ones. Then delete the topic, which deletes \
+                     `corelog tier restore` and --as NAME, and the intact local ones. Then delete the topic, which deletes \
                      its objects too"
                 ),
             ),
@@ -166,7 +166,9 @@ fn check_only_replica(view: &View<'_>, group: GroupId, replica: &Replica) -> Opt
     })
 }
 
-/// Returns a sentence with the number of intact offsets that a trim to `end` deletes.
+/// Returns sentences with the intact offsets that a trim to `end` deletes, and how to save them.
+///
+/// The count is a lower bound. A corrupt range spans whole blocks, which may have intact batches.
 pub(super) fn describe_trim(replica: &Replica, end: Offset) -> String {
     let partition = replica.partition();
     let start = partition.visible_start().min(end);
@@ -178,12 +180,16 @@ pub(super) fn describe_trim(replica: &Replica, end: Offset) -> String {
     // An uploaded record is intact, whatever has happened to it on the disk.
     let corrupt_count = replica.maintenance.corrupt_count(uploaded_end..end);
     let intact = format_quantity(end.0.abs_diff(start.0) - corrupt_count, "intact offset");
-    match uploaded_end.0.abs_diff(start.0) {
-        0 => format!("The trim deletes {intact}"),
-        count => format!(
-            "The trim deletes {intact}, {} of them from the bucket: first save those with \
-             `corelog tier restore --as NAME`",
-            format_count(count)
-        ),
+
+    let mut text = format!(
+        "The trim deletes at least {intact}. The corrupt range may have more: first save the local \
+         ones with `corelog log salvage`, while the node is stopped"
+    );
+    if uploaded_end > start {
+        text += &format!(
+            ". Save the {} in the bucket with `corelog tier restore` and --as NAME",
+            format_count(uploaded_end.0.abs_diff(start.0))
+        );
     }
+    text
 }

@@ -33,7 +33,7 @@ pub(crate) fn summarize(view: &View<'_>, log: &Log) -> Vec<FindingSummary> {
         if let Some(node) = replica.recent_early_drop(view.now()) {
             let finding = Finding::new(
                 "its disk was low in the last hour, so records left all replicas ahead of their \
-                 local retention. None is lost: consumers read them from the bucket. Add disk \
+                 local retention. Consumers read them from the bucket. Add disk \
                  space, or lower local.retention.ms",
             );
             by_node
@@ -60,7 +60,7 @@ pub(crate) fn summarize(view: &View<'_>, log: &Log) -> Vec<FindingSummary> {
     merge_summaries(reported.map(FindingSummary::from))
 }
 
-/// Returns the finding with the remedy for an obstacle on `node`. No remedy loses a record.
+/// Returns the finding with the remedy for an obstacle on `node`.
 fn obstacle_finding(node: NodeId, replica: &Replica, obstacle: EarlyDropObstacle) -> Finding {
     let because = |cause: &str| {
         Finding::new(format!(
@@ -77,8 +77,8 @@ fn obstacle_finding(node: NodeId, replica: &Replica, obstacle: EarlyDropObstacle
 
     match obstacle {
         EarlyDropObstacle::ReadOnly => because(&format!(
-            "node {node} has tier.read_only. Add disk space. Restart it without that setting only \
-             if this cluster is no clone"
+            "node {node} has tier.read_only. Add disk space. Restart it without that setting, \
+             unless it is a clone"
         )),
         EarlyDropObstacle::OwnerConflict => because(
             "another cluster has used the prefix, and may delete their objects. Add disk space, or \
@@ -86,11 +86,12 @@ fn obstacle_finding(node: NodeId, replica: &Replica, obstacle: EarlyDropObstacle
         ),
         EarlyDropObstacle::CopyDisabled => because(
             "the topic has remote.log.copy.disable. Add disk space, or resume the uploads with a \
-             local retention, which loses no record",
+             local retention. `corelog tier verify {topic} --read-all` first checks the objects",
         )
         .with_command(format!("{alter} -s remote.log.copy.disable=false")),
         EarlyDropObstacle::WholeRetention => because(
-            "the topic's local retention is its whole retention. A shorter one loses no record",
+            "the topic's local retention is its whole retention. With a shorter one, the bucket \
+             serves them. `corelog tier verify {topic} --read-all` first checks their objects",
         )
         .with_command(alter),
     }

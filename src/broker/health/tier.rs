@@ -66,6 +66,7 @@ pub(crate) fn partition_status(
         high_watermark: partition.high_watermark(),
         local_bytes: log.group_stats(group).unwrap_or_default().bytes,
         remote_bytes: state.map_or(0, TierState::retained_bytes),
+        leftover_bytes: replica.leftover_bytes(),
         pending_bytes: progress.waiting_bytes,
         pending_seconds: progress.waiting_for.as_secs(),
         health: TierHealth::CopyDisabled,
@@ -90,7 +91,7 @@ pub(crate) fn partition_status(
     }
     status
         .findings
-        .extend(leftover_finding(&topic.name, &status, replica));
+        .extend(leftover_finding(&topic.name, &status));
     Some(status)
 }
 
@@ -125,7 +126,9 @@ fn node_findings(owner: Option<&OwnerStatus>, bucket_error: Option<String>) -> V
         findings.push(TierFinding {
             kind: OWNER_CONFLICT,
             message: "another cluster has used this prefix of the bucket, so no object is deleted. If this cluster is a \
-                      clone, set tier.read_only. Claim the prefix only if the other cluster is gone for good"
+                      clone, set tier.read_only. Claim the prefix only if the other cluster is gone for good. \
+                      First restore what only that cluster has uploaded, with `corelog tier restore` and --as NAME: \
+                      after a claim, this cluster may delete those objects"
                 .to_owned(),
             command: Some("corelog tier claim".to_owned()),
         });
@@ -200,7 +203,11 @@ fn upload_finding(
         (TierHealth::Ok, _) => return None,
         (_, Some(UploadObstacle::Bucket(error))) => (error.to_string(), None),
         (TierHealth::BucketError, _) => (failures.upload_error?.to_owned(), None),
-        (_, Some(UploadObstacle::ReadOnly)) => ("the leader's node has tier.read_only".to_owned(), None),
+        (_, Some(UploadObstacle::ReadOnly)) => (
+            "the leader's node has tier.read_only. Restart it without that setting, unless it is a \
+             clone: that could delete its original's objects".to_owned(),
+            None,
+        ),
         (_, Some(UploadObstacle::CorruptRecords { offset, reason })) => {
             let cause = format!("offset {offset} can't be read from the disk ({reason})");
             match unrepairable_end(replica) {
@@ -212,8 +219,9 @@ fn upload_finding(
             }
         }
         (TierHealth::OpenTransaction, Some(UploadObstacle::OpenTransaction(start))) => (
-            format!("the transaction at offset {start} is still open. Abort it if 'corelog txn list --hanging' shows it"),
-            Some(format!("corelog txn abort --topic {topic} --partition {index} --start {start}")),
+            format!("the transaction at offset {start} is still open. Its producer or its timeout ends it, unless it is hanging"),
+            // An abort by offset would also take records from a transaction that then commits.
+            Some("corelog txn abort --hanging".to_owned()),
         ),
         _ => ("no upload has failed. If the lag doesn't shrink, check the speed of the bucket and the network, and remote.log.manager.copy.max.bytes.per.second".to_owned(), None),
     };

@@ -9,7 +9,7 @@ use crate::status::tier::{TierFinding, TieredPartition};
 
 /// The problem that records are neither on the disk nor in the bucket.
 const OBJECT_LOST: FindingKind = FindingKind::problem(Hint::TIER_OBJECT_LOST);
-/// The warning that the bucket has objects that no row names, and that no sweep will delete.
+/// The warning that the bucket has objects that no row names, and that no sweep is due to delete.
 const LEFTOVER_OBJECTS: FindingKind = FindingKind::warning("tier_leftover_objects");
 
 /// The divisor of a partition's size in the bucket below which leftovers cause no warning. Any
@@ -46,12 +46,8 @@ pub(super) fn lost_object_finding(
 }
 
 /// Returns the warning about a partition's leftover objects, unless they are negligible.
-pub(super) fn leftover_finding(
-    topic: &str,
-    status: &TieredPartition,
-    replica: &Replica,
-) -> Option<TierFinding> {
-    let bytes = replica.leftover_bytes();
+pub(super) fn leftover_finding(topic: &str, status: &TieredPartition) -> Option<TierFinding> {
+    let bytes = status.leftover_bytes;
     if bytes <= status.remote_bytes / LEFTOVER_DIVISOR {
         return None;
     }
@@ -59,9 +55,11 @@ pub(super) fn leftover_finding(
     Some(TierFinding {
         kind: LEFTOVER_OBJECTS,
         message: format!(
-            "the bucket has {} of objects that this partition doesn't use, and that stay until the \
-             topic is deleted. They may have records that a recovery gave up, or that compaction has \
-             removed. Restore those that you need, and then delete the listed keys with the store's tools",
+            "the bucket has {} of objects that this partition doesn't use. They may be all that \
+             is left of another history's records, as after a recovery or a claim, or have records that \
+             compaction has removed. Retention or a trim may delete them once it passes their \
+             offsets, so restore those that you need now. Then delete the listed keys with the \
+             store's tools",
             format_bytes(bytes)
         ),
         command: Some(format!("corelog tier verify {topic}")),

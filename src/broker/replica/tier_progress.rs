@@ -23,7 +23,7 @@ pub(crate) struct TierProgress {
     /// The uploaded offsets that were found lost, in ascending order. This and the
     /// next field begin as in the tier state, to which the leader writes their changes.
     pub(super) losses: Vec<LostRange>,
-    /// The size of the objects that no row names, and that no sweep will delete.
+    /// The size of the objects that no row names, and that no sweep is due to delete.
     pub(super) leftover_bytes: u64,
     /// Whether a read has found a loss for which no audit is planned yet.
     pub(super) has_unaudited_loss: bool,
@@ -87,7 +87,8 @@ impl TierProgress {
         }
     }
 
-    /// Returns whether the loss was added. It is not if it overlaps another, or if too many are older.
+    /// Returns whether the loss was added. It is not if it overlaps another, or if too many are
+    /// older.
     fn insert_loss(&mut self, lost: LostRange) -> bool {
         if self
             .losses
@@ -143,7 +144,7 @@ impl Replica {
         found.into_iter().chain(stored).flatten()
     }
 
-    /// Returns the size of the objects that no row names, and that no sweep will delete.
+    /// Returns the size of the objects that no row names, and that no sweep is due to delete.
     pub(crate) fn leftover_bytes(&self) -> u64 {
         let found = self.tier_progress().map(|progress| progress.leftover_bytes);
         let stored = self

@@ -83,7 +83,7 @@ pub struct ReportedFinding {
 }
 
 /// One line of the health output: a single finding, or all of one node's findings of one kind about
-/// partitions.
+/// partitions that have the same cause and remedy.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FindingSummary {
     /// The reporting node, or `None` if the finding concerns the entire cluster.
@@ -262,6 +262,34 @@ impl FindingSummary {
             self.command = None;
         }
     }
+
+    /// Returns the texts without the words that differ between partitions with one cause: the
+    /// topic, words with digits, and the unit after a number. Other nodes send only filled-in
+    /// texts. A summary that is not about partitions keeps its whole message.
+    fn wording(&self) -> String {
+        let Some((topic, _)) = self.partitions.first() else {
+            return self.message.clone();
+        };
+        let text = format!(
+            "{} {}",
+            self.message,
+            self.command.as_deref().unwrap_or_default()
+        );
+
+        let mut wording = String::new();
+        let mut is_unit = false;
+        for word in text.split_whitespace() {
+            let bare = word.trim_matches(['\'', '`', '(', ')', ',', '.', ':']);
+            let has_digit = bare.contains(|character: char| character.is_ascii_digit());
+            if bare != topic && !has_digit && !is_unit {
+                wording += word;
+            }
+            is_unit = bare != topic
+                && word.starts_with(char::is_numeric)
+                && word.ends_with(char::is_numeric);
+        }
+        wording
+    }
 }
 
 impl From<ReportedFinding> for FindingSummary {
@@ -296,8 +324,19 @@ pub(crate) fn partition_sort_key(
 
 /// Combines the summaries that belong on one line, and sorts problems before warnings. The result
 /// can be merged again.
+///
+/// A line shows only its first partition's remedy, which may destroy records of a partition with
+/// another cause. So only summaries with the same wording share a line.
 pub(crate) fn merge_summaries(
     summaries: impl IntoIterator<Item = FindingSummary>,
+) -> Vec<FindingSummary> {
+    merge_summaries_by(summaries, FindingSummary::wording)
+}
+
+/// Combines and sorts the summaries that have the same node, kind and `cause`.
+pub(crate) fn merge_summaries_by(
+    summaries: impl IntoIterator<Item = FindingSummary>,
+    cause: fn(&FindingSummary) -> String,
 ) -> Vec<FindingSummary> {
     fn first_partition_key(summary: &FindingSummary) -> Option<(bool, &str, PartitionIndex)> {
         let first = summary.partitions.first();
@@ -309,12 +348,13 @@ pub(crate) fn merge_summaries(
         .cold_sort_by(|left, right| first_partition_key(left).cmp(&first_partition_key(right)));
     let mut lines: BTreeMap<_, FindingSummary> = BTreeMap::new();
     for summary in summaries {
-        // Findings that are not about partitions share a line only if their messages are equal.
-        let distinct_message = summary
-            .partitions
-            .is_empty()
-            .then(|| summary.message.clone());
-        let key = (summary.node, summary.kind.clone(), distinct_message);
+        let is_general = summary.partitions.is_empty();
+        let key = (
+            summary.node,
+            summary.kind.clone(),
+            is_general,
+            cause(&summary),
+        );
         if let Some(line) = lines.get_mut(&key) {
             line.partition_count = line.partition_count.saturating_add(summary.partition_count);
             line.partitions.extend(summary.partitions);

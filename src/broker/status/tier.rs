@@ -44,6 +44,8 @@ pub struct TieredPartition {
     pub local_bytes: u64,
     /// The size of the objects that the tier state names.
     pub remote_bytes: u64,
+    /// The size of the leftover objects that the last audit has found.
+    pub leftover_bytes: u64,
     /// An estimate of the bytes above the uploaded end.
     pub pending_bytes: u64,
     /// How long the oldest record has waited for its upload.

@@ -60,6 +60,8 @@ pub struct TieredPartitionInfo {
     /// The offset after the last uploaded record.
     pub uploaded_end: Offset,
     pub high_watermark: Offset,
+    /// The size of the leftover objects that the last audit has found. Version 0.4.0 reports none.
+    pub leftover_bytes: u64,
     /// The state, sizes and lag of this partition alone, without the topic's name.
     pub metrics: TieredTopicMetrics,
     /// The partition's problems and their remedies. Empty if it has none.
@@ -206,6 +208,7 @@ fn partition_from_wire(
         local_start: Offset(partition.local_start_offset),
         uploaded_end: Offset(partition.uploaded_end_offset),
         high_watermark: Offset(partition.end_offset),
+        leftover_bytes: unsigned(partition.leftover_bytes),
         metrics: TieredTopicMetrics {
             topic: String::new(),
             partitions: 1,

@@ -39,7 +39,7 @@ pub struct TierCheckReport {
     pub object_bytes: u64,
     /// The offsets that are lost or given up, each with its cause.
     pub losses: Vec<(Range<Offset>, String)>,
-    /// The size of the objects that corelog neither uses nor deletes, and up to 1,000 of their keys.
+    /// The size of the leftover objects, and up to 1,000 of their keys.
     pub leftover_bytes: u64,
     pub leftover_keys: Vec<String>,
     /// Further facts, as sentences for the operator.

@@ -88,8 +88,11 @@ impl Bucket for SimBucketClient {
                 ByteRange::Suffix(bytes) => object_bytes.saturating_sub(*bytes)..object_bytes,
             };
             let clamp = |position: u64| position.min(object_bytes) as usize;
+            let bytes = object.slice(clamp(positions.start)..clamp(positions.end));
+
+            bucket.check_read_limit(&request.key, bytes.len())?;
             Ok(ObjectPart {
-                bytes: object.slice(clamp(positions.start)..clamp(positions.end)),
+                bytes,
                 object_bytes,
             })
         })

@@ -74,6 +74,8 @@ struct BucketState {
     first_contents: BTreeMap<String, Bytes>,
     /// The time at which each key was last stored.
     stored_at: BTreeMap<String, TimestampMs>,
+    /// The most bytes that one request can read, for the keys that have a limit.
+    read_limits: BTreeMap<String, usize>,
     requests: Vec<BucketRequest>,
     faults: BucketFaults,
     holds: Vec<WeakShared<HoldState>>,
@@ -104,6 +106,7 @@ impl SimBucket {
             objects: BTreeMap::new(),
             first_contents: BTreeMap::new(),
             stored_at: BTreeMap::new(),
+            read_limits: BTreeMap::new(),
             requests: Vec::new(),
             faults: BucketFaults::default(),
             holds: Vec::new(),
@@ -214,6 +217,21 @@ impl SimBucket {
     pub fn replace(&self, key: &str, content: Vec<u8>) {
         self.state
             .with(|state| state.objects.insert(key.into(), content.into()));
+    }
+
+    /// Refuses larger reads of an object, as a proxy may. With 0, the object is as if archived.
+    pub fn limit_reads(&self, key: &str, bytes_max: usize) {
+        self.state
+            .with(|state| state.read_limits.insert(key.into(), bytes_max));
+    }
+
+    /// Fails if a read of this size exceeds the object's limit.
+    pub(super) fn check_read_limit(&self, key: &str, bytes: usize) -> Result<()> {
+        let limit = self.state.with(|state| state.read_limits.get(key).copied());
+        if limit.is_some_and(|bytes_max| bytes > bytes_max) {
+            return Err(Error::new(ErrorKind::Misconfigured, "the read is refused"));
+        }
+        Ok(())
     }
 
     /// Sets or removes the callback for each deletion of an existing object.

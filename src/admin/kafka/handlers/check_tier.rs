@@ -83,7 +83,7 @@ async fn start_or_poll(
 fn parse_action(request: &CheckTierRequest<'_>) -> Result<TierCheckAction, ApiError> {
     let offsets = Offset(request.start_offset)..Offset(request.end_offset);
     let depth = match request.operation {
-        CheckTierRequest::VERIFY => AuditDepth::Listing,
+        CheckTierRequest::VERIFY => AuditDepth::Footers,
         CheckTierRequest::VERIFY_EVERY_BYTE => AuditDepth::EveryByte,
         CheckTierRequest::PREVIEW_GIVE_UP => return Ok(TierCheckAction::PreviewGiveUp(offsets)),
         CheckTierRequest::GIVE_UP => return Ok(TierCheckAction::GiveUp(offsets)),

@@ -144,6 +144,7 @@ fn topic_to_wire<'a>(topic: &'a DescribedTopic<'_>) -> DescribeTierTopic<'a> {
             pending_seconds: saturating_i64(partition.pending_seconds),
             state: partition.health.name(),
             message,
+            leftover_bytes: saturating_i64(partition.leftover_bytes),
         });
     DescribeTierTopic {
         name: &topic.name,

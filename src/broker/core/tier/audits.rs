@@ -3,6 +3,7 @@
 //! An audit repairs what it can. It stores lost index objects again, and has records that are still
 //! local uploaded again. The other losses go into the tier state.
 
+use std::cell::Cell;
 use std::rc::Rc;
 
 use corelog_base::{ColdSort, GroupId, Offset};
@@ -10,6 +11,7 @@ use corelog_tier::{AuditDepth, AuditReport, Bucket, PartitionListing, StoredPart
 
 use super::leader_polls::{next_leader, poll_leader, with_leader};
 use super::owner::may_delete_objects;
+use super::read_probes::probe_oldest_object;
 use super::requests::list_partition;
 use super::retrying_bucket::RetryingBucket;
 use crate::core::core::Core;
@@ -23,12 +25,14 @@ pub(super) async fn run(core: Rc<Core>) {
         if let Err(error) = audit_partition(&core, group, AuditDepth::Listing, &|_| {}).await {
             tracing::debug!("compare the objects with the rows: {error}");
             core.rt.sleep(core.tier.options.commit_interval()).await;
+        } else {
+            probe_oldest_object(&core, group).await;
         }
     }
 }
 
 /// Audits a partition in the cluster's bucket, and records the result. The report has the index
-/// objects that were stored again, and only those unnamed objects that no sweep will delete.
+/// objects that were stored again, and only those unnamed objects that no sweep is due to delete.
 pub(super) async fn audit_partition(
     core: &Rc<Core>,
     group: GroupId,
@@ -37,7 +41,21 @@ pub(super) async fn audit_partition(
 ) -> Result<AuditReport, TierCommandError> {
     let (view, bucket) = view_with_bucket(core, group)?;
     let listing = list_partition(core, &bucket, view.prefix).await?;
-    let mut report = compare(&bucket, &listing, &view, depth, on_progress).await?;
+
+    let checked_end = Cell::new(view.offsets().start);
+    let track_progress = |end| {
+        checked_end.set(end);
+        on_progress(end);
+    };
+    let compared = compare(&bucket, &listing, &view, depth, &track_progress).await;
+    let mut report = compared.inspect_err(|error| {
+        // Consumers would fail at the same object.
+        if checked_end.get() < view.local_start {
+            core.tier
+                .failed_reads
+                .record(group, checked_end.get(), error);
+        }
+    })?;
 
     for (index, mut lost) in std::mem::take(&mut report.recovered_indexes) {
         if let Err(error) = bucket.put(&index.key(), vec![index.encode()]).await {
@@ -70,19 +88,9 @@ pub(super) async fn audit_copy(
     depth: AuditDepth,
     on_progress: &dyn Fn(Offset),
 ) -> Result<AuditReport, TierCommandError> {
-    let (view, original) = view_with_bucket(core, group)?;
+    let (view, _) = view_with_bucket(core, group)?;
     let copy = RetryingBucket::new(core, copy);
-    let mut listing = list_partition(core, &copy, view.prefix).await?;
-
-    // An object that counts as empty has its footer read. The original may be gone already.
-    let originals = list_partition(core, &original, view.prefix).await;
-    for (name, original_bytes) in originals.unwrap_or_default() {
-        if let Some(bytes) = listing.get_mut(&name)
-            && *bytes != original_bytes
-        {
-            *bytes = 0;
-        }
-    }
+    let listing = list_partition(core, &copy, view.prefix).await?;
     let mut report = compare(&copy, &listing, &view, depth, on_progress).await?;
 
     report.unnamed.clear();

@@ -64,7 +64,8 @@ impl<'a> ClusterPrefix<'a> {
             return Ok(());
         }
         Err(TierCommandError::Refused(format!(
-            "node {} has tier.read_only, and doesn't write to {}: restart it without that setting",
+            "node {} has tier.read_only, and doesn't write to {}: restart it without that setting, \
+             unless it is a clone",
             self.core.node, self.location
         )))
     }

@@ -92,14 +92,19 @@ impl ObjectReader {
     /// Downloads bytes of a row's data object. The caller must verify them.
     pub(super) async fn download(&self, row: &ObjectRow, positions: Range<u64>) -> Result<Bytes> {
         let key = self.prefix.key(row.name);
-        let range = ByteRange::Positions(positions);
+        let range = ByteRange::Positions(positions.clone());
         match read_with_retries(&self.core, async |bucket| {
             bucket.get(&key, range.clone()).await
         })
         .await
         {
             Ok(part) => Ok(part.bytes),
-            Err(error) => Err(self.report(row.start..row.end, &error)),
+            Err(error) => {
+                let reported = self.report(row.start..row.end, &error);
+                let failed = &self.core.tier.failed_reads;
+                failed.widen_probe(self.group, row.start, positions);
+                Err(reported)
+            }
         }
     }
 

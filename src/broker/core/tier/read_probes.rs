@@ -1,16 +1,18 @@
 //! Finds the leaders that can't serve the records which only the bucket has.
 //!
 //! A failed read, or any other failing request of the node, is only a suspicion. The leader then
-//! *probes* the object, by reading one byte, until that succeeds. So a problem neither needs a
-//! consumer, nor ends because other objects are readable. A healthy node sends no probe.
+//! *probes* the object until that succeeds: it reads one byte, and then repeats the largest failed
+//! download. So a problem neither needs a consumer, nor ends because other objects or smaller
+//! ranges are readable. A healthy node probes only after an audit.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
 use corelog_base::{ColdSort, GroupId, Monotonic, NodeId, Offset};
 use corelog_rt::{Shared, join_all};
-use corelog_tier::{ByteRange, row_at};
+use corelog_tier::{ByteRange, ObjectRow, row_at};
 
 use super::object_reader::{ObjectReader, RowContent};
 use super::owner::has_failed_check;
@@ -31,6 +33,8 @@ const CONCURRENT_PROBES_MAX: usize = 16;
 /// The most other nodes that try to read an object.
 const OTHER_NODES_MAX: usize = 3;
 const PEER_WAIT_MAX: Duration = Duration::from_secs(5);
+/// The bytes that a node reads for another. A leader's read of a footer has the same size.
+const PEER_PROBE_BYTES: u64 = 64 << 10;
 
 /// The partitions of one core in which a read from the bucket has failed, and no probe has
 /// succeeded since.
@@ -40,10 +44,21 @@ pub(super) struct FailedReads(Shared<BTreeMap<GroupId, FailedRead>>);
 struct FailedRead {
     offset: Offset,
     error: String,
-    /// The time of the last probe, and the key at which it has failed.
-    last_probe: Option<(Monotonic, String)>,
+    /// The largest download of the object that has failed. Empty if none has.
+    positions: Range<u64>,
+    /// The time of the last probe, and how it has failed.
+    last_probe: Option<(Monotonic, ProbeFailure)>,
     /// The conclusion, once two probes in a row have failed.
     unreadable: Option<UnreadableRecords>,
+}
+
+/// The step at which a probe has failed.
+#[derive(Clone)]
+enum ProbeFailure {
+    /// A small read of the object with this key.
+    SmallRead(String),
+    /// The repeated download. Another node's small read would prove nothing about it.
+    Download,
 }
 
 impl FailedReads {
@@ -61,10 +76,23 @@ impl FailedReads {
             let read = reads.entry(group).or_insert(FailedRead {
                 offset,
                 error: String::new(),
+                positions: 0..0,
                 last_probe: None,
                 unreadable: None,
             });
             read.error = error.to_string();
+        });
+    }
+
+    /// Has the probes at `offset` repeat a failed download, unless they repeat a larger one.
+    pub(super) fn widen_probe(&self, group: GroupId, offset: Offset, positions: Range<u64>) {
+        self.0.with(|reads| {
+            if let Some(read) = reads.get_mut(&group)
+                && read.offset == offset
+                && read.positions.end - read.positions.start < positions.end - positions.start
+            {
+                read.positions = positions;
+            }
         });
     }
 
@@ -125,12 +153,22 @@ pub(super) async fn run(core: Rc<Core>) {
     }
 }
 
+/// Probes a partition's oldest object, which a lifecycle rule archives first.
+pub(super) async fn probe_oldest_object(core: &Rc<Core>, group: GroupId) {
+    if core.tier.failed_reads.get(group).is_none() {
+        probe(core, group).await;
+    }
+}
+
 /// Responds to another node whether this one can read an object.
 pub(in crate::core) fn probe_for_peer(core: &Rc<Core>, reply_to: ReplyTo, key: String) {
     let task_core = Rc::clone(core);
     core.spawn_tier_task(async move {
         let is_readable = match task_core.bucket() {
-            Some(bucket) => bucket.get(&key, ByteRange::Positions(0..1)).await.is_ok(),
+            Some(bucket) => bucket
+                .get(&key, ByteRange::Suffix(PEER_PROBE_BYTES))
+                .await
+                .is_ok(),
             None => false,
         };
         task_core.respond_to_peer(reply_to, PeerResponse::ObjectProbed { is_readable });
@@ -153,17 +191,17 @@ async fn probe(core: &Rc<Core>, group: GroupId) {
     // The others read between two probes. So the end of an outage doesn't look like this node's
     // own fault.
     let other_reader = match earlier.and_then(|read| read.last_probe) {
-        Some((_, key)) => find_other_reader(core, group, &key).await,
-        None => None,
+        Some((_, ProbeFailure::SmallRead(key))) => find_other_reader(core, group, &key).await,
+        _ => None,
     };
-    let failing_key = find_failing_key(core, group, offset).await;
+    let failure = find_failure(core, group, offset).await;
 
     core.tier.failed_reads.0.with(|reads| {
-        let Some((key, read)) = failing_key.zip(reads.get_mut(&group)) else {
+        let Some((failure, read)) = failure.zip(reads.get_mut(&group)) else {
             reads.remove(&group);
             return;
         };
-        if read.last_probe.replace((core.rt.now(), key)).is_some() {
+        if read.last_probe.replace((core.rt.now(), failure)).is_some() {
             let error = read.error.clone();
             read.unreadable = Some(UnreadableRecords {
                 error,
@@ -173,8 +211,8 @@ async fn probe(core: &Rc<Core>, group: GroupId) {
     });
 }
 
-/// Descends to the data object with `offset`. Returns the key of an object that is unreachable.
-async fn find_failing_key(core: &Rc<Core>, group: GroupId, offset: Offset) -> Option<String> {
+/// Descends to the data object with `offset`, and reads it. Returns the step that has failed.
+async fn find_failure(core: &Rc<Core>, group: GroupId, offset: Offset) -> Option<ProbeFailure> {
     if !core.view(|view| serves_from_bucket(view, group)) {
         return None;
     }
@@ -186,11 +224,34 @@ async fn find_failing_key(core: &Rc<Core>, group: GroupId, offset: Offset) -> Op
         match reader.open(&row).await {
             Ok(RowContent::Rows(rows)) => row = *row_at(&rows, offset)?,
             // The footer may have come from the cache.
-            Ok(RowContent::Data(_)) => break reader.download(&row, 0..1).await.err()?,
+            Ok(RowContent::Data(_)) => match reader.download(&row, 0..1).await {
+                Ok(_) => return repeat_download(core, group, &reader, &row).await,
+                Err(error) => break error,
+            },
             Err(error) => break error,
         }
     };
-    (error == Error::OffsetNotAvailable).then(|| reader.prefix.key(row.name))
+    (error == Error::OffsetNotAvailable)
+        .then(|| ProbeFailure::SmallRead(reader.prefix.key(row.name)))
+}
+
+/// Repeats a partition's failed download, if it has one.
+async fn repeat_download(
+    core: &Core,
+    group: GroupId,
+    reader: &ObjectReader,
+    row: &ObjectRow,
+) -> Option<ProbeFailure> {
+    let positions = core.tier.failed_reads.get(group)?.positions;
+    let bytes = positions.end - positions.start;
+    if bytes <= 1 {
+        return None;
+    }
+
+    let memory = &core.tier.search_memory;
+    let _memory = memory.take(memory.total().min(bytes)).await;
+    let error = reader.download(row, positions).await.err()?;
+    (error == Error::OffsetNotAvailable).then_some(ProbeFailure::Download)
 }
 
 /// Returns a node that could take over the partition, and can read the object with this key.

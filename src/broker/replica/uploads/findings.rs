@@ -135,8 +135,8 @@ impl UploadingLeader<'_, '_> {
         Some(false)
     }
 
-    /// Plans the audits that new losses and changed settings call for. Proposes to upload lost local
-    /// records again, or else the findings that the tier state lacks.
+    /// Plans the audits that new losses and changed settings call for. Proposes to upload lost
+    /// local records again, or else the findings that the tier state lacks.
     pub(super) fn refresh_findings(&mut self) {
         let location = self.cx.image.tier_location();
         let is_enabled = self.replica.assignment.settings.tiering.is_enabled;
@@ -192,7 +192,10 @@ impl UploadingLeader<'_, '_> {
         is_current.then_some(())
     }
 
-    /// Returns whether an object that no row of `view` names will neither get a row nor be swept.
+    /// Returns whether an object that no row of `view` names needs an operator's decision.
+    ///
+    /// Any election may leave orphans below the log's end, so those are left to retention. A
+    /// leftover is not protected: a sweep deletes it too, once it is within the sweep's bounds.
     fn is_leftover(&self, name: ObjectName, view: &BucketView) -> bool {
         let settings = &self.replica.assignment.settings;
         let end = self.replica.partition.high_watermark();
@@ -204,9 +207,11 @@ impl UploadingLeader<'_, '_> {
             return false;
         }
 
+        // Another history's objects look like orphans once the log has grown past them. Their
+        // warning must not end just when retention approaches them.
         let mut deletable = self.deletable_objects();
         let has_limit = settings.retention_age.is_some() || settings.retention_bytes.is_some();
-        if settings.cleanup.delete && has_limit {
+        if settings.cleanup.delete && has_limit && self.replica.leftover_bytes() == 0 {
             deletable.topic_start = end;
         }
         !deletable.contains(name)

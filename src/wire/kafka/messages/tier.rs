@@ -102,6 +102,10 @@ message! {
         state: &'a str [0..],
         /// The problems and their remedies. Empty if there is none.
         message: &'a str [0..],
+        @tagged {
+            /// The size of the leftover objects that the last audit has found.
+            0: leftover_bytes: i64 [0..],
+        }
     }
 }
 
@@ -142,7 +146,7 @@ message! {
         object_count: i64 [0..],
         object_bytes: i64 [0..],
         losses: Array<'a, CheckTierLoss<'a>> [0..],
-        /// The size of the objects that no sweep will delete, and the first of their keys.
+        /// The size of the objects that no sweep is due to delete, and the first of their keys.
         leftover_bytes: i64 [0..],
         leftover_keys: Array<'a, &'a str> [0..],
         /// Further facts, as sentences for the operator.
@@ -158,7 +162,7 @@ message! {
 }
 
 impl CheckTierRequest<'_> {
-    /// The operation that compares a listing with the partition's rows.
+    /// The operation that compares a listing with the partition's rows, and reads the footers.
     pub const VERIFY: i8 = 1;
     /// The operation that also reads all objects.
     pub const VERIFY_EVERY_BYTE: i8 = 2;

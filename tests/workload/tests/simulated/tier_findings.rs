@@ -168,13 +168,38 @@ fn an_object_that_no_node_can_read_is_a_problem_without_a_drain() {
 }
 
 #[test]
+fn a_failed_download_is_a_problem_although_smaller_reads_succeed() {
+    run_tiered(12, TieredOptions::new(3), async |cluster| {
+        let topic = cluster.create_topic("orders", &[]).await;
+        let large = topic.produce(1).await;
+        topic.try_produce(200_000).await.unwrap();
+        topic.produce_until_dropped(topic.produce(1).await).await;
+        let limit_reads = |bytes_max| {
+            for key in topic.object_keys() {
+                cluster.bucket.limit_reads(&key, bytes_max);
+            }
+        };
+
+        limit_reads(100_000);
+        let _ = topic.fetch(large, Isolation::Committed).await;
+        cluster.sleep_ms(30_000).await;
+        assert!(!is_healthy(cluster).await);
+        let finding = wait_for_finding(cluster, "tier_records_unreadable", "").await;
+        assert_eq!(finding.command, None);
+
+        limit_reads(usize::MAX);
+        wait_for_no_finding(cluster).await;
+    });
+}
+
+#[test]
 fn a_hanging_transaction_is_named_with_its_abort() {
     run_tiered(2, TieredOptions::new(1), async |cluster| {
         let topic = cluster.create_topic("orders", &[]).await;
         topic.produce(3).await;
         let producer = topic.begin_transaction(10).await;
-        let finding = wait_for_finding(cluster, "tier_uploads_behind", "").await;
-        let abort = "corelog txn abort --topic orders --partition 0 --start 3";
+        let finding = wait_for_finding(cluster, "tier_uploads_behind", "at offset 3").await;
+        let abort = "corelog txn abort --hanging";
         assert_eq!(finding.command.as_deref(), Some(abort), "{finding:?}");
         topic.abort_transaction(producer).await;
         wait_for_no_finding(cluster).await;
@@ -239,6 +264,7 @@ fn a_clone_is_a_conflict_until_it_is_gone_and_the_prefix_is_claimed() {
         let clone = cluster.add_cloned_cluster(cluster.options.tier).await;
         let finding = wait_for_finding(cluster, "tier_owner_conflict", "").await;
         assert_eq!(finding.command.as_deref(), Some("corelog tier claim"));
+        assert!(finding.message.contains("tier restore"), "{finding:?}");
         assert_eq!(
             describe(cluster).await.nodes[&NodeId(0)].ownership,
             "disputed"
@@ -291,7 +317,11 @@ fn a_read_only_leader_names_its_setting() {
         options.is_read_only = true;
         let clone = cluster.add_cloned_cluster(options).await;
         clone.topic("orders").await.produce(10).await;
-        wait_for_finding(&clone, "tier_uploads_behind", "tier.read_only").await;
+        let finding = wait_for_finding(&clone, "tier_uploads_behind", "tier.read_only").await;
+        assert!(
+            finding.message.contains("unless it is a clone"),
+            "{finding:?}"
+        );
         assert!(describe(&clone).await.nodes[&NodeId(0)].is_read_only);
     });
 }

@@ -9,6 +9,7 @@ use corelog_simkafka::{BucketOperation, SimBucket};
 use corelog_tier::ObjectRow;
 use corelog_workload::cluster::tiered::{TieredCluster, TieredOptions, TieredTopic, run_tiered};
 
+use super::tier_findings::wait_for_finding;
 use super::tier_reads::topic_in_bucket;
 
 const ALL_OFFSETS: Range<Offset> = Offset(0)..Offset(i64::MAX);
@@ -21,7 +22,7 @@ async fn check(cluster: &TieredCluster, kind: TierCheckKind) -> Result<TierCheck
         .await
 }
 
-async fn verify(cluster: &TieredCluster, reads_every_byte: bool) -> TierCheckReport {
+pub(super) async fn verify(cluster: &TieredCluster, reads_every_byte: bool) -> TierCheckReport {
     check(
         cluster,
         TierCheckKind::Verify {
@@ -281,7 +282,10 @@ fn corrupt_objects_lose_only_their_corrupt_blocks() {
         cluster.bucket.corrupt(&key, footless.bytes as usize + 5);
 
         let block = (row.start.plus(2), row.start.plus(3));
-        assert_eq!(lost_offsets(&verify(cluster, false).await), []);
+        assert_eq!(
+            lost_offsets(&verify(cluster, false).await),
+            [(footless.start, footless.end)]
+        );
         assert_eq!(
             lost_offsets(&verify(cluster, true).await),
             [block, (footless.start, footless.end)]
@@ -397,5 +401,66 @@ fn local_records_stay_until_their_corrupt_object_is_replaced() {
             .await;
         topic.produce_until_dropped(end).await;
         topic.verify_from(Offset(0)).await;
+    });
+}
+
+#[test]
+fn another_historys_objects_are_reported_while_retention_approaches_them() {
+    run_tiered(12, TieredOptions::new(1), async |cluster| {
+        let topic = cluster
+            .create_topic("orders", &[("retention.bytes", "10000000")])
+            .await;
+        topic.wait_until_uploaded(topic.produce(10).await).await;
+        let (mut row, key) = row_and_key(&topic, 0);
+        row.name.next = Offset(20);
+        let foreign_key = topic.prefix().key(row.name);
+        cluster
+            .bucket
+            .store(&foreign_key, cluster.bucket.object(&key).unwrap());
+        restart_all(cluster).await;
+        wait_for_daily_audit(cluster).await;
+
+        // In the second round, the partition has its own records at these offsets.
+        for _ in 0..2 {
+            assert_eq!(
+                verify(cluster, false).await.leftover_keys,
+                [foreign_key.as_str()]
+            );
+            topic.wait_until_uploaded(topic.produce(20).await).await;
+        }
+        wait_for_finding(cluster, "tier_leftover_objects", "may delete them").await;
+    });
+}
+
+#[test]
+fn an_archived_object_fails_a_verification_and_becomes_a_problem() {
+    run_tiered(13, TieredOptions::new(1), async |cluster| {
+        let topic = topic_in_bucket(cluster, "orders", 40).await;
+        let (_, key) = row_and_key(&topic, 1);
+        cluster.bucket.limit_reads(&key, 0);
+
+        let kind = TierCheckKind::Verify {
+            copy: None,
+            reads_every_byte: false,
+        };
+        let error = check(cluster, kind).await.unwrap_err();
+        assert!(error.contains(&key), "{error}");
+        wait_for_finding(cluster, "tier_records_unreadable", "refused").await;
+        assert!(!has_finding(cluster, "tier_object_lost").await);
+
+        cluster.bucket.limit_reads(&key, usize::MAX);
+        assert_eq!(verify(cluster, false).await.losses, []);
+        assert!(!has_finding(cluster, "tier_records_unreadable").await);
+    });
+}
+
+#[test]
+fn the_daily_audit_finds_that_the_oldest_object_is_archived() {
+    run_tiered(14, TieredOptions::new(1), async |cluster| {
+        let topic = topic_in_bucket(cluster, "orders", 40).await;
+        cluster.bucket.limit_reads(&row_and_key(&topic, 0).1, 0);
+
+        wait_for_daily_audit(cluster).await;
+        wait_for_finding(cluster, "tier_records_unreadable", "refused").await;
     });
 }

@@ -4,6 +4,7 @@ use corelog_base::{NodeId, Offset};
 use corelog_workload::cluster::tiered::{TieredCluster, TieredOptions, TieredTopic, run_tiered};
 
 use super::tier_findings::wait_for_finding;
+use super::tier_losses::verify;
 
 const RECORD_BYTES: usize = 50_000;
 const LONG_LOCAL_RETENTION: (&str, &str) = ("local.retention.ms", "21600000");
@@ -212,4 +213,42 @@ fn a_clone_keeps_its_records() {
             assert_eq!(assert_keeps_records(&clone, cause).await, None);
         });
     }
+}
+
+#[test]
+fn only_partitions_with_the_same_remedy_share_a_line() {
+    run_tiered(7, options(1), async |cluster| {
+        for (name, is_paused) in [("logs", "false"), ("orders", "true"), ("t1", "false")] {
+            let configs = [
+                ("local.retention.ms", "-2"),
+                ("remote.log.copy.disable", is_paused),
+            ];
+            cluster.create_topic(name, &configs).await.produce(5).await;
+        }
+        leave_free(cluster, 0, RESERVE_BYTES * 3 / 2);
+        cluster.sleep_ms(10_000).await;
+
+        for (cause, count) in [("whole retention", 2), ("remote.log.copy.disable", 1)] {
+            let finding = wait_for_finding(cluster, "tier_disk_low", cause).await;
+            assert_eq!(finding.partition_count, count, "{finding:?}");
+        }
+    });
+}
+
+#[test]
+fn reading_all_objects_first_saves_the_records_of_one_that_has_changed() {
+    run_tiered(8, options(1), async |cluster| {
+        let topic = cluster
+            .create_topic("orders", &[("local.retention.ms", "-2")])
+            .await;
+        let end = produce_steadily(cluster, &topic, 10).await;
+        topic.wait_until_uploaded(end).await;
+        cluster.bucket.corrupt(&topic.object_keys()[0], 100);
+        assert_keeps_records(cluster, "tier verify orders --read-all").await;
+
+        assert_eq!(verify(cluster, true).await.losses.len(), 1);
+        topic.alter(&[LONG_LOCAL_RETENTION]).await;
+        topic.produce_until_dropped(end).await;
+        topic.verify_from(Offset(0)).await;
+    });
 }
