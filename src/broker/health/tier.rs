@@ -215,6 +215,7 @@ fn upload_finding(
                     format!("{cause}. Only a trim helps. {}", describe_trim(replica, end)),
                     Some(format!("corelog topic trim {topic} -p {index} -o {end}")),
                 ),
+                None if replica.assignment.is_sole_replica() => (format!("{cause}. No other replica can repair it"), None),
                 None => (format!("{cause}. Uploads resume once it is repaired"), None),
             }
         }

@@ -5,10 +5,9 @@ use std::ops::Range;
 
 use corelog_base::Offset;
 use corelog_record::{BatchHeader, iter_batches};
-use corelog_tier::{
-    Bucket, ByteRange, DataBlock, DataFooter, ObjectKind, ObjectRow, Result, row_at,
-};
+use corelog_tier::{DataBlock, DataFooter, ObjectKind, ObjectRow, Result, row_at};
 
+use super::download::read_intact_block;
 use super::history::PartitionHistory;
 use super::source::SourceBucket;
 use crate::rules::check_same_batch;
@@ -183,15 +182,9 @@ async fn read_headers(
     footer: &DataFooter,
     block: &DataBlock,
 ) -> Result<Vec<BatchHeader>> {
-    let range = ByteRange::Positions(block.positions());
-    let headers = bucket.get(&footer.key(), range).await.and_then(|part| {
-        let place = footer.verify_block(block, block.position, &part.bytes)?;
-        let batches = iter_batches(&part.bytes[place]).flatten();
-        Ok(batches.map(|(header, _)| header).collect())
-    });
-
-    match headers {
-        Err(error) if error.is_object_lost() => Ok(Vec::new()),
-        result => result,
-    }
+    let batches = read_intact_block(bucket, footer, block).await?;
+    Ok(iter_batches(&batches)
+        .flatten()
+        .map(|(header, _)| header)
+        .collect())
 }

@@ -40,6 +40,8 @@ pub(super) struct PartitionHistory {
     pub(super) offsets: Range<Offset>,
     /// The rows of the objects that exist, oldest first.
     pub(super) rows: Vec<ObjectRow>,
+    /// The rows of other objects that may have the same batches, such as repeated uploads.
+    pub(super) spare_rows: Vec<ObjectRow>,
     /// The records in the bucket or before it that this history leaves out.
     pub(super) warnings: Vec<String>,
 }
@@ -121,6 +123,7 @@ impl PartitionHistory {
             trimmed: last.state.origin()..topic_start,
             offsets: start..end,
             rows,
+            spare_rows: Vec::new(),
             warnings,
         }))
     }

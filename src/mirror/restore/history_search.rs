@@ -37,6 +37,8 @@ struct HistorySearch<'a> {
     run_ends: BTreeMap<Offset, ObjectName>,
     /// The objects that could not be compared, each with its warning, newest first.
     uncompared: Vec<(ObjectName, String)>,
+    /// The rows of the objects that are part of no history.
+    spare_rows: Vec<ObjectRow>,
 }
 
 /// Returns the histories of a partition. The one that ends with the object `from` is among them.
@@ -53,6 +55,7 @@ pub(super) async fn find_histories(
         histories: Vec::new(),
         run_ends: BTreeMap::new(),
         uncompared: Vec::new(),
+        spare_rows: Vec::new(),
     };
     if let Some(name) = from {
         let Some(history) = PartitionHistory::read(bucket, objects, name).await? else {
@@ -80,6 +83,7 @@ pub(super) async fn find_histories(
     }
 
     for history in &mut search.histories {
+        history.spare_rows.clone_from(&search.spare_rows);
         warn_of_uncompared(history, objects, &search.uncompared);
     }
     Ok(search.histories)
@@ -120,6 +124,7 @@ impl HistorySearch<'_> {
             Coverage::Equal => {}
         }
 
+        self.spare_rows.push(footer.row);
         let run_end = self.run_ends.remove(&name.next).unwrap_or(name);
         self.run_ends.entry(footer.row.start).or_insert(run_end);
         Ok(())
@@ -174,7 +179,9 @@ impl HistorySearch<'_> {
         for index in (0..self.histories.len()).rev() {
             let known = &self.histories[index];
             if self.from != Some(known.last_object) && check.covers_history(known).await? {
-                self.histories.remove(index);
+                let mut rows = self.histories.remove(index).rows;
+                rows.retain(|row| !found.includes(row.name));
+                self.spare_rows.extend(rows);
             }
         }
         self.histories.push(found);

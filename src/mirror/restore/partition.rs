@@ -168,7 +168,7 @@ impl<'a> RestoreSession<'a> {
             .enumerate()
             .map(async |(index, sender)| {
                 let own_rows = rows.iter().skip(index).step_by(download_count);
-                download_objects(bucket, history.prefix, own_rows, sender).await;
+                download_objects(bucket, history, own_rows, sender).await;
                 Ok(())
             });
         let appends = async {

@@ -242,8 +242,14 @@ async fn repeat_download(
     reader: &ObjectReader,
     row: &ObjectRow,
 ) -> Option<ProbeFailure> {
-    let positions = core.tier.failed_reads.get(group)?.positions;
-    let bytes = positions.end - positions.start;
+    // After a trim, the probe reads another object, which may be smaller.
+    let failed = core.tier.failed_reads.get(group)?.positions;
+    let bytes = row.bytes.min(failed.end - failed.start);
+    let positions = if failed.end <= row.bytes {
+        failed
+    } else {
+        0..bytes
+    };
     if bytes <= 1 {
         return None;
     }

@@ -747,3 +747,23 @@ fn a_transaction_is_aborted_at_a_patch_that_lacks_its_marker() {
         assert_eq!(consume(cluster, "orders", 0).await, ".1b2...a.");
     });
 }
+
+/// A leader has uploaded a corrupt object's records again, and died before it reached the end.
+#[test]
+fn a_corrupt_block_is_taken_from_another_object_with_the_same_bytes() {
+    for replacements in ["234", "2 34"] {
+        run_tiered(1, TieredOptions::new(1), async move |cluster| {
+            let mut uploader = ScriptedUploader::new(cluster);
+            uploader.upload("1");
+            let mut repairer = uploader.fork();
+            cluster.bucket.corrupt(&uploader.upload("234"), 70);
+            uploader.upload("5");
+            for object in replacements.split(' ') {
+                repairer.upload(object);
+            }
+
+            cluster.restore(restore_as("orders")).await.unwrap();
+            assert_eq!(consume(cluster, "orders", 0).await, "12345");
+        });
+    }
+}
