@@ -48,10 +48,17 @@ pub(super) async fn patched_history(
             continue;
         }
 
-        // Two states are of one history if they have the same object where the shorter one ends.
-        let offset = patch.state.uploaded_end().min(last.row.end).plus(-1);
-        let own = object_at(bucket, objects, &uploaded, offset).await?;
-        if own.is_none() || own != object_at(bucket, objects, patch.state.rows(), offset).await? {
+        // The patch is of this history if both have the same object at its end, or at a later
+        // offset. The first may be behind a lost index, and the second may have been replaced.
+        let common_end = patch.state.uploaded_end().min(last.row.end);
+        let mut is_same_history = false;
+        for compared_end in [common_end.min(patch.row.end), common_end] {
+            let offset = compared_end.plus(-1);
+            let own = object_at(bucket, objects, &uploaded, offset).await?;
+            let other = object_at(bucket, objects, patch.state.rows(), offset).await?;
+            is_same_history |= own.is_some() && own == other;
+        }
+        if !is_same_history {
             continue;
         }
 

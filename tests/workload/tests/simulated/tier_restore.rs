@@ -767,3 +767,21 @@ fn a_corrupt_block_is_taken_from_another_object_with_the_same_bytes() {
         });
     }
 }
+
+/// The leader uploads lost local records again while the patch of older ones is not yet committed.
+#[test]
+fn a_patch_applies_although_later_records_were_uploaded_again() {
+    run_tiered(1, TieredOptions::new(1), async |cluster| {
+        let mut uploader = ScriptedUploader::new(cluster);
+        let keys = ["11", "22"].map(|object| uploader.upload(object));
+        let mut repairer = uploader.fork();
+        let replaced = uploader.upload("33");
+        cluster.bucket.lose(&keys[1]);
+        uploader.store_patches(cluster).await;
+        cluster.bucket.lose(&replaced);
+        repairer.upload("33");
+
+        cluster.restore(restore_as("orders")).await.unwrap();
+        assert_eq!(consume(cluster, "orders", 0).await, "11..33");
+    });
+}
