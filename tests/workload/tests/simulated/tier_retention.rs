@@ -182,13 +182,23 @@ fn only_objects_without_a_checksum_are_read_whole_before_their_records_are_dropp
             .bucket
             .corrupt(&topic.prefix().key(rows[4].name), 500);
 
-        let downloads = cluster.bucket.count(BucketOperation::GetRange);
         topic.alter(&[("local.retention.ms", "500")]).await;
         wait_for_starts(cluster, &topic, 0, 9).await;
-        assert_eq!(
-            cluster.bucket.count(BucketOperation::GetRange),
-            downloads + 2
-        );
+
+        let mut requests = cluster.bucket.requests();
+        requests.retain(|request| request.is_for_partition());
+        let keys_of = |operation| {
+            let matching = requests.iter().filter(|sent| sent.operation == operation);
+            Vec::from_iter(matching.map(|sent| sent.key.clone()))
+        };
+        let mut downloaded = keys_of(BucketOperation::GetRange);
+        downloaded.sort();
+
+        // An audit lists the partition, and then probes one byte of its oldest object.
+        let probed = vec![0; keys_of(BucketOperation::List).len()];
+        let expected = probed.into_iter().chain([2, 4]);
+        let expected = expected.map(|index| topic.prefix().key(rows[index].name));
+        assert_eq!(downloaded, Vec::from_iter(expected));
         topic.verify_from(Offset(0)).await;
     });
 }
