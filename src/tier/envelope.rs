@@ -6,8 +6,8 @@ use corelog_base::{PartitionIndex, TopicId, crc32c};
 
 use crate::codec::{FieldReader, put_count};
 use crate::{
-    Bucket, ByteRange, Error, ErrorKind, FooterFormat, ObjectName, ObjectPart, ObjectRow,
-    PartitionPrefix, Result,
+    Bucket, ByteRange, Error, ErrorKind, FooterFormat, ObjectKind, ObjectName, ObjectPart,
+    ObjectRow, PartitionPrefix, Result,
 };
 
 /// The size of the length and the CRC with which an object ends.
@@ -46,7 +46,7 @@ pub(crate) fn parse_footer<T>(
         verified_fields(tail).ok_or_else(|| corrupt("its footer fails its checksum"))?;
     let format = match input.u8() {
         Some(1) => FooterFormat::Unchecked,
-        Some(2) => FooterFormat::Checked,
+        Some(2) if name.kind != ObjectKind::Index => FooterFormat::Checked,
         _ => {
             // The object is intact, so no caller may take it for lost.
             let key = prefix.key(name);

@@ -192,6 +192,12 @@ fn an_object_of_a_later_release_is_not_lost() {
     bytes[0] = 3;
     let parsed = DataFooter::parse(PREFIX, sample_footer().row.name, &reseal(&bytes));
     assert!(!parsed.unwrap_err().is_object_lost());
+
+    // An index object has only one format.
+    let mut bytes = golden("index").bytes;
+    bytes[0] = 2;
+    let parsed = IndexObject::parse(PREFIX, sample_index().row.name, &reseal(&bytes));
+    assert!(!parsed.unwrap_err().is_object_lost());
 }
 
 #[test]
