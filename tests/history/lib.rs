@@ -7,6 +7,7 @@ mod anomaly;
 mod check;
 #[cfg(test)]
 mod checker_test;
+pub mod excuses;
 mod facts;
 mod history;
 mod transactions;

@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
+use corelog_history::excuses::ExcuseCounts;
 use corelog_workload::cluster::{OutageKind, RepairLimit, TransferScenario};
 use corelog_workload::{cluster, compact, log, run_seeds};
 
@@ -228,6 +229,18 @@ fn run_seed(name: &str, seed: u64, add_counts: &dyn Fn(SeedCounts)) -> String {
     }
 }
 
+/// Prints how often each excuse was used, and the reports if there are only a few seeds.
+fn print_reports(reports: &[(u64, (String, ExcuseCounts))], seed_count: u64) {
+    let mut total = ExcuseCounts::default();
+    for (seed, (report, excuses)) in reports {
+        if seed_count <= PRINTED_REPORTS_MAX {
+            println!("seed {seed}: {report}");
+        }
+        total.add(excuses);
+    }
+    print!("{total}");
+}
+
 fn main() -> ExitCode {
     let Some(arguments) = parse_arguments() else {
         let names = [&CHECKED_WORKLOADS[..], &MEASURED_WORKLOADS]
@@ -274,13 +287,9 @@ fn main() -> ExitCode {
         }
     };
     let (reports, failures) = run_seeds(name, selected_seeds, arguments.failures_max, |seed| {
-        run_seed(name, seed, &add)
+        ExcuseCounts::of_run(|| run_seed(name, seed, &add))
     });
-    if arguments.seed_count <= PRINTED_REPORTS_MAX {
-        for (seed, report) in &reports {
-            println!("seed {seed}: {report}");
-        }
-    }
+    print_reports(&reports, arguments.seed_count);
     for failure in &failures {
         println!("seed {} FAILED: {}", failure.seed, failure.message);
     }

@@ -4,6 +4,7 @@
 mod call_sites;
 mod corrupt_reads;
 mod degraded;
+mod excuses;
 mod log_reads;
 mod permits;
 #[cfg(debug_assertions)]
