@@ -18,6 +18,7 @@ mod mirror;
 mod mirror_cause;
 mod mirror_hold;
 mod mirror_pair;
+mod offset_jump;
 mod principal;
 mod random;
 mod spelling;
@@ -50,6 +51,7 @@ pub use mirror_pair::{
     MirrorExclusion, MirrorSettingsUpdate, PairChange, PairPattern, SourceSetting, SourceSettings,
     UnmirroredTopic,
 };
+pub use offset_jump::{OffsetNumbering, includes_offset_jump, offset_jump_target};
 pub use principal::Principal;
 pub use random::{Random, entropy, fill_with_entropy};
 pub use spelling::nearest_name;

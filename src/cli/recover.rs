@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
+use corelog_base::OffsetNumbering;
 use corelog_client::{
     Client, ClusterHealth, ErrorKind, OfflinePartitionReport, RecoveryProspect,
     UncleanElectionStatus,
@@ -29,6 +30,10 @@ pub(super) struct RecoverArgs {
     /// none.
     #[arg(long, value_name = "NODE", value_delimiter = ',')]
     lost: Vec<i32>,
+    /// Give new records the offsets of the lost ones, for tools that count offsets. Consumers that
+    /// had read lost records then skip new ones, unless you move them back first.
+    #[arg(long)]
+    keep_offsets: bool,
     #[command(flatten)]
     common: CommonArgs,
 }
@@ -38,7 +43,13 @@ impl RecoverArgs {
     pub(super) async fn run(self) -> Result<(), CommandError> {
         let client = self.common.connect().await?;
         let health = client.health().await?;
-        let offline = client.offline_partitions().await?;
+        let mut offline = client.offline_partitions().await?;
+        if self.keep_offsets {
+            for report in &mut offline {
+                report.continues_at = None;
+            }
+        }
+
         let no_quorum = health
             .problems
             .iter()
@@ -60,6 +71,7 @@ impl RecoverArgs {
                     "partition": report.partition.partition.0,
                     "left": report.description,
                     "lost": report.lost_nodes,
+                    "continues_at": report.continues_at.map(|offset| offset.0),
                 })
             });
             print_json(&json!(offline.collect::<Vec<_>>()))?;
@@ -127,12 +139,20 @@ impl RecoverArgs {
         report: &OfflinePartitionReport,
     ) -> Result<(), String> {
         let partition = &report.partition;
+        let numbering = if self.keep_offsets {
+            OffsetNumbering::Keep
+        } else {
+            OffsetNumbering::Jump
+        };
+
         let mut report = report.clone();
         loop {
             check_losses_accepted(&self.lost, &report)?;
             let election = match report.prospect {
-                RecoveryProspect::NoReplica => client.restart_partition_empty(partition).await,
-                _ => client.elect_unclean(partition).await,
+                RecoveryProspect::NoReplica => {
+                    client.restart_partition_empty(partition, numbering).await
+                }
+                _ => client.elect_unclean(partition, numbering).await,
             };
             if election.map_err(|error| error.to_string())? == UncleanElectionStatus::Done {
                 return Ok(());
@@ -269,7 +289,11 @@ fn format_partitions(offline: &[OfflinePartitionReport]) -> String {
     let lines = offline.iter().map(|report| {
         let topic = &report.partition.topic;
         let index = report.partition.partition;
-        format!("{topic}:{index}  {}\n", report.description)
+        let jump = match report.continues_at {
+            Some(offset) => format!("; new records start at offset {offset}"),
+            None => String::new(),
+        };
+        format!("{topic}:{index}  {}{jump}\n", report.description)
     });
     lines.collect()
 }
@@ -367,6 +391,7 @@ mod tests {
             description: "node 1 has some".to_owned(),
             prospect,
             lost_nodes: lost.to_vec(),
+            continues_at: None,
         }
     }
 

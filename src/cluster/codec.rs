@@ -12,7 +12,7 @@
 //! ...  zeros up to a multiple of 8
 //! ```
 //!
-//! The pair of kind and version selects a frozen type of the modules `v1` to `v7`. A snapshot is
+//! The pair of kind and version selects a frozen type of the modules `v1` to `v8`. A snapshot is
 //! written in the version that matches the cluster's feature level, so that every node can read it.
 //! All other kinds are written in their newest version. There is no checksum here, because the log
 //! has a CRC for every entry.
@@ -25,8 +25,8 @@ use corelog_base::{NodeId, TopicId};
 
 use crate::record::{
     ConfigScope, ConfigsChanged, FEATURE_LEVEL_MAX, LEVEL_FEATURE, LEVEL_OF_MIRROR_FACTS,
-    LEVEL_OF_MIRRORS, LEVEL_OF_MOVES, LEVEL_OF_SAFETY_RULES, MetadataRecord, MetadataSnapshot,
-    NodeRegistration, TopicCreated,
+    LEVEL_OF_MIRRORS, LEVEL_OF_MOVES, LEVEL_OF_OFFSET_JUMPS, LEVEL_OF_SAFETY_RULES, MetadataRecord,
+    MetadataSnapshot, NodeRegistration, TopicCreated,
 };
 use crate::v1::{
     ClusterV1, ConfigsChangedV1, FeatureV1, NodeV1, PartitionsAddedV1, ProducerIdsV1, SnapshotV1,
@@ -38,6 +38,7 @@ use crate::v4::{NodeFileV1, SettingsV1, SnapshotV4, TopicPinnedV1};
 use crate::v5::{PolicyChangeV1, PolicyRequestV1, SnapshotV5};
 use crate::v6::{MirrorV1, SnapshotV6};
 use crate::v7::{PairChangeV1, SnapshotV7, TierChangeV1};
+use crate::v8::{OffsetFloorV1, SnapshotV8};
 use crate::{ClusterId, Error, ErrorKind, PolicyRequest};
 
 /// The version of the container layout, in the first two bytes of an entry.
@@ -70,6 +71,7 @@ mod kind {
     pub(super) const MIRROR: u16 = 21;
     pub(super) const PAIR: u16 = 22;
     pub(super) const TIER: u16 = 23;
+    pub(super) const OFFSET_FLOOR: u16 = 24;
 }
 
 /// Encodes records as the payload of one metadata log entry.
@@ -117,8 +119,7 @@ fn archive_record(record: &MetadataRecord) -> (u16, u16, AlignedVec) {
             (kind::NODE_REMOVED, 1, bytes!(&removed))
         }
         MetadataRecord::TopicCreated(topic) => {
-            let topic = TopicCreatedV1::from(topic);
-            (kind::TOPIC_CREATED, 1, bytes!(&topic))
+            (kind::TOPIC_CREATED, 1, bytes!(&TopicCreatedV1::from(topic)))
         }
         MetadataRecord::PartitionsAdded { topic, partitions } => {
             let added = PartitionsAddedV1::new(*topic, partitions);
@@ -146,9 +147,7 @@ fn archive_record(record: &MetadataRecord) -> (u16, u16, AlignedVec) {
         }
         MetadataRecord::ConfigsChanged(changed) => archive_configs(changed),
         MetadataRecord::TopicPinned { topic, is_pinned } => {
-            let topic = topic.0;
-            let is_pinned = *is_pinned;
-            let pinned = TopicPinnedV1 { topic, is_pinned };
+            let pinned = TopicPinnedV1::new(*topic, *is_pinned);
             (kind::TOPIC_PINNED, 1, bytes!(&pinned))
         }
         MetadataRecord::NodeConfigFile(file) => {
@@ -170,6 +169,9 @@ fn archive_record(record: &MetadataRecord) -> (u16, u16, AlignedVec) {
             (kind::PAIR, 1, bytes!(&PairChangeV1::from(change.clone())))
         }
         MetadataRecord::Tier(change) => (kind::TIER, 1, bytes!(&TierChangeV1::from(change))),
+        MetadataRecord::OffsetFloor(floor) => {
+            (kind::OFFSET_FLOOR, 1, bytes!(&OffsetFloorV1::from(floor)))
+        }
         MetadataRecord::Policy(change) => (kind::POLICY, 1, bytes!(&PolicyChangeV1::from(change))),
     }
 }
@@ -198,6 +200,7 @@ fn archive_configs(changed: &ConfigsChanged) -> (u16, u16, AlignedVec) {
 /// allows.
 fn archive_snapshot(snapshot: &MetadataSnapshot) -> (u16, u16, AlignedVec) {
     match snapshot.features.get(LEVEL_FEATURE).copied().unwrap_or(1) {
+        LEVEL_OF_OFFSET_JUMPS.. => (kind::SNAPSHOT, 8, bytes!(&SnapshotV8::from(snapshot))),
         LEVEL_OF_MIRROR_FACTS.. => (kind::SNAPSHOT, 7, bytes!(&SnapshotV7::from(snapshot))),
         LEVEL_OF_MIRRORS.. => (kind::SNAPSHOT, 6, bytes!(&SnapshotV6::from(snapshot))),
         LEVEL_OF_SAFETY_RULES.. => (kind::SNAPSHOT, 5, bytes!(&SnapshotV5::from(snapshot))),
@@ -314,6 +317,7 @@ fn decode_record(kind: u16, version: u16, archive: &[u8]) -> Result<MetadataReco
         (kind::SNAPSHOT, _) => decode_snapshot(version, &aligned)?,
         (kind::PAIR, 1) => MetadataRecord::Pair(value!(PairChangeV1).try_into()?),
         (kind::TIER, 1) => MetadataRecord::Tier(value!(TierChangeV1).into()),
+        (kind::OFFSET_FLOOR, 1) => MetadataRecord::OffsetFloor(value!(OffsetFloorV1).into()),
         (kind::MIRROR, 1) => value!(MirrorV1).into_record()?,
         (kind::POLICY, 1) => MetadataRecord::Policy(value!(PolicyChangeV1).try_into()?),
         _ => return Err(unknown_record_error(kind, version)),
@@ -334,6 +338,7 @@ fn decode_snapshot(version: u16, aligned: &[u8]) -> Result<MetadataRecord, Error
         5 => MetadataSnapshot::try_from(deserialize!(SnapshotV5, kind, aligned))?,
         6 => MetadataSnapshot::try_from(deserialize!(SnapshotV6, kind, aligned))?,
         7 => MetadataSnapshot::try_from(deserialize!(SnapshotV7, kind, aligned))?,
+        8 => MetadataSnapshot::try_from(deserialize!(SnapshotV8, kind, aligned))?,
         _ => return Err(unknown_record_error(kind, version)),
     };
     checked_snapshot_record(snapshot)

@@ -100,6 +100,7 @@ fn samples() -> Vec<MetadataRecord> {
         mirrors: Vec::new(),
         pairs: Vec::new(),
         tier: crate::TierMetadata::default(),
+        offset_floors: Vec::new(),
         broker_defaults: [("c".into(), "3".into())].into(),
         broker_configs: [(NodeId(1), [("d".into(), "4".into())].into())].into(),
         group_configs: [("billing".into(), [("e".into(), "5".into())].into())].into(),

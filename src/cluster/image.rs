@@ -9,6 +9,7 @@ mod dead_letters;
 mod describe;
 mod enforcement;
 mod members;
+mod offset_floors;
 mod pairs;
 mod policy;
 mod recovery;
@@ -19,7 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use corelog_base::{
-    GroupId, MirrorTarget, NodeId, PartitionIndex, RaftMember, SourceSettings, TopicId,
+    GroupId, MirrorTarget, NodeId, Offset, PartitionIndex, RaftMember, SourceSettings, TopicId,
 };
 
 pub use self::change::MetadataChange;
@@ -53,6 +54,8 @@ pub struct TopicImage {
     mirror: Option<MirrorTarget>,
     /// The settings of the source topic, as the mirror process last stored them.
     source_settings: SourceSettings,
+    /// The lowest offset for new records in each recovered partition.
+    offset_floors: BTreeMap<PartitionIndex, Offset>,
 }
 
 impl TopicImage {
@@ -442,6 +445,7 @@ impl MetadataImage {
             MetadataRecord::Mirror(topic, target) => self.set_mirror(*topic, target),
             MetadataRecord::Pair(change) => self.apply_pair_change(change),
             MetadataRecord::Tier(change) => self.apply_tier_change(change),
+            MetadataRecord::OffsetFloor(floor) => self.set_offset_floor(floor),
             MetadataRecord::NodeConfigFile(file) => self.set_config_file(file),
             MetadataRecord::ClusterSettings(values) => self.set_cluster_settings(values),
             MetadataRecord::ProducerIds { next } => {
@@ -481,6 +485,7 @@ impl MetadataImage {
             is_pinned: false,
             mirror: None,
             source_settings: SourceSettings::new(),
+            offset_floors: BTreeMap::new(),
         };
         self.track_tiered_topic(&topic);
         let previous = self

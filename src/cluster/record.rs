@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 use std::str::FromStr;
 
 use corelog_base::{
-    GroupId, MirrorTarget, NodeId, PairChange, PartitionIndex, RaftMember, TopicId,
+    GroupId, MirrorTarget, NodeId, Offset, PairChange, PartitionIndex, RaftMember, TopicId,
 };
 
 use crate::policy::{PolicyChange, SecurityPolicy};
@@ -82,6 +82,16 @@ pub enum MetadataRecord {
     Pair(PairChange),
     /// Changes the metadata of tiered storage. Needs feature level 7.
     Tier(TierChange),
+    /// Sets the offset floor of a recovered partition. Needs feature level 8.
+    OffsetFloor(OffsetFloor),
+}
+
+/// The lowest offset that a recovered partition may give to a new record.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct OffsetFloor {
+    pub topic: TopicId,
+    pub partition: PartitionIndex,
+    pub offset: Offset,
 }
 
 /// The name of the feature whose level determines which records and peer messages the cluster may
@@ -137,6 +147,9 @@ pub const LEVEL_OF_TIERING: u16 = 7;
 /// The feature level from which a partition stores its losses in the bucket, and an object shows
 /// that its upload was checked.
 pub const LEVEL_OF_BUCKET_CHECKS: u16 = 8;
+
+/// The feature level from which a recovered partition skips the offsets of its lost records.
+pub const LEVEL_OF_OFFSET_JUMPS: u16 = 8;
 
 /// The feature level that a node must support to learn of an operator's preferred leader election.
 pub const LEVEL_OF_REQUESTED_ELECTIONS: u16 = 8;
@@ -419,6 +432,7 @@ pub struct MetadataSnapshot {
     /// The changes that rebuild the mirror patterns, exclusions and source settings.
     pub pairs: Vec<PairChange>,
     pub tier: TierMetadata,
+    pub offset_floors: Vec<OffsetFloor>,
     /// The dynamic configs for all brokers.
     pub broker_defaults: BTreeMap<String, String>,
     /// The dynamic configs of individual brokers.

@@ -323,6 +323,7 @@ impl From<SnapshotV1> for MetadataSnapshot {
             mirrors: Vec::new(),
             pairs: Vec::new(),
             tier: crate::TierMetadata::default(),
+            offset_floors: Vec::new(),
             policy: SecurityPolicy::default(),
             config_files: Vec::new(),
             cluster_settings: None,

@@ -269,6 +269,7 @@ impl TryFrom<SnapshotV2> for MetadataSnapshot {
             mirrors: Vec::new(),
             pairs: Vec::new(),
             tier: crate::TierMetadata::default(),
+            offset_floors: Vec::new(),
             policy: SecurityPolicy::default(),
             config_files: Vec::new(),
             cluster_settings: None,

@@ -46,6 +46,15 @@ pub(crate) struct TopicPinnedV1 {
     pub(crate) is_pinned: bool,
 }
 
+impl TopicPinnedV1 {
+    pub(crate) fn new(topic: TopicId, is_pinned: bool) -> Self {
+        Self {
+            topic: topic.0,
+            is_pinned,
+        }
+    }
+}
+
 impl SettingsV1 {
     pub(crate) fn new(values: &Configs) -> Self {
         Self {

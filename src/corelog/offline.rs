@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
+use corelog_base::OffsetNumbering;
 use corelog_cli::{
     CommandError, OutputFormat, format_restore_advice, pluralize, print, print_json, run_command,
 };
@@ -79,6 +80,10 @@ struct RecoverArgs {
     /// The ids of all other nodes of the cluster. Records that only they have are lost.
     #[arg(long, value_name = "NODES", value_delimiter = ',')]
     lost: Option<Vec<i32>>,
+    /// Give new records the offsets of the lost ones, for tools that count offsets. Consumers that
+    /// had read lost records then skip new ones, unless you move them back first.
+    #[arg(long)]
+    keep_offsets: bool,
     /// How results are printed.
     #[arg(long, value_enum, default_value = "text")]
     format: OutputFormat,
@@ -188,7 +193,12 @@ impl RecoverArgs {
     /// Prints the node's replicas. With `--lost`, also makes the node a cluster of its own.
     fn run(self) -> Result<(), CommandError> {
         check_stopped(&self.dir)?;
-        let report = log_tools::recover(&self.dir, self.lost);
+        let numbering = if self.keep_offsets {
+            OffsetNumbering::Keep
+        } else {
+            OffsetNumbering::Jump
+        };
+        let report = log_tools::recover(&self.dir, self.lost, numbering);
         let report = report.map_err(CommandError::refused)?;
         match self.format {
             OutputFormat::Json => print_json(&recovery_json(&report)),
@@ -253,6 +263,9 @@ fn recovery_text(report: &RecoveryReport) -> String {
         if !others.is_empty() {
             text += &format!("; other replicas: nodes {}", others.join(", "));
         }
+        if let Some(offset) = partition.continues_at {
+            text += &format!("; new records start at offset {offset}");
+        }
         text += "\n";
     }
     let tiered = report
@@ -291,6 +304,7 @@ fn recovery_json(report: &RecoveryReport) -> serde_json::Value {
             "topic": partition.topic,
             "partition": partition.partition.0,
             "offsets": partition.offsets.as_ref().map(|range| [range.start.0, range.end.0]),
+            "continues_at": partition.continues_at.map(|offset| offset.0),
             "damaged": partition.is_corrupt,
             "tiered": partition.is_tiered,
             "others": partition.other_nodes.iter().map(|node| node.0).collect::<Vec<_>>(),

@@ -9,7 +9,7 @@ use std::rc::Rc;
 
 use clap::Parser;
 use corelog_admin::http::HttpState;
-use corelog_base::{CoreId, Monotonic};
+use corelog_base::{CoreId, Monotonic, OffsetNumbering};
 use corelog_broker::{Broker, PartitionKey, ReplicaOffsets, TierSetup};
 use corelog_front::ClientListener;
 use corelog_front::audit::{AuditLog, AuditReceiver};
@@ -337,9 +337,20 @@ impl SimNode {
 
     /// Runs `corelog log recover` on the stopped node. `lost` holds the ids of the nodes that are
     /// declared lost.
-    pub fn recover(&self, lost: Option<Vec<i32>>) -> Task<Result<RecoveryReport, String>> {
+    pub fn recover(
+        &self,
+        lost: Option<Vec<i32>>,
+        numbering: OffsetNumbering,
+    ) -> Task<Result<RecoveryReport, String>> {
         self.run_offline(async move |rt| {
-            corelog_node::recover(rt, DATA_DIR.as_ref(), lost.as_deref(), &Default::default()).await
+            corelog_node::recover(
+                rt,
+                DATA_DIR.as_ref(),
+                lost.as_deref(),
+                numbering,
+                &Default::default(),
+            )
+            .await
         })
     }
 

@@ -4,7 +4,9 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use corelog_base::{MirrorRole, MirrorTarget, NodeId, Offset, PartitionIndex, TopicId};
+use corelog_base::{
+    MirrorRole, MirrorTarget, NodeId, Offset, OffsetNumbering, PartitionIndex, TopicId,
+};
 use corelog_client::{
     Client, ClusterHealth, ConfigChange, ConfigResource, DesiredNodeState, Error, NewTopic,
     OfflinePartitionReport, RecoveryProspect, TopicFilter, TopicPartition, UncleanElectionStatus,
@@ -130,13 +132,19 @@ impl Terminal {
 
     /// Forces a leader for one offline partition, as `cluster recover --lost` does. Returns false
     /// if the command would have to list the partitions again and retry.
-    pub fn force_election(&self, offline: OfflinePartitionReport) -> CommandFuture<bool> {
+    pub fn force_election(
+        &self,
+        offline: OfflinePartitionReport,
+        numbering: OffsetNumbering,
+    ) -> CommandFuture<bool> {
         self.execute(async move |client| {
             let election = match offline.prospect {
                 RecoveryProspect::NoReplica => {
-                    client.restart_partition_empty(&offline.partition).await?
+                    client
+                        .restart_partition_empty(&offline.partition, numbering)
+                        .await?
                 }
-                _ => client.elect_unclean(&offline.partition).await?,
+                _ => client.elect_unclean(&offline.partition, numbering).await?,
             };
             Ok(election == UncleanElectionStatus::Done)
         })

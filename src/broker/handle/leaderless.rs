@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use corelog_base::{GroupId, RaftMember};
-use corelog_cluster::{CallerIdentity, SurvivingReplica, core_of};
+use corelog_base::{GroupId, Offset, OffsetNumbering, RaftMember};
+use corelog_cluster::{CallerIdentity, LEVEL_OF_OFFSET_JUMPS, SurvivingReplica, core_of};
 
 use crate::api::admin::{AdminReply, AdminRequest};
 use crate::api::{InspectionResult, PartitionKey, RemainingReplica, ReplicaInspection};
@@ -99,15 +99,34 @@ impl Broker {
         state.is_some_and(|state| state.is_scrubbed)
     }
 
+    /// Returns the offset to which a partition would jump if it continued with the replica
+    /// `remaining`, or empty. Returns `None` if it would not jump.
+    pub fn offset_after_recovery(
+        &self,
+        key: PartitionKey,
+        remaining: Option<&RemainingReplica>,
+        numbering: OffsetNumbering,
+    ) -> Option<Offset> {
+        self.image(|image| {
+            if numbering == OffsetNumbering::Keep || image.feature_level() < LEVEL_OF_OFFSET_JUMPS {
+                return None;
+            }
+            image
+                .topic(key.topic)?
+                .offset_floor_after_recovery(key.partition, end_of(remaining))
+        })
+    }
+
     /// Forces a partition to continue with the replica `remaining` alone, and sets all other
     /// replicas aside. Without a replica, the partition restarts empty on this node.
     ///
     /// # Errors
     /// The controller's refusal, or an error of [`Broker::admin`].
-    pub async fn force_reconfigure<'c>(
+    pub async fn force_reconfigure(
         &self,
         key: PartitionKey,
-        remaining: impl Into<Option<&'c RemainingReplica>>,
+        remaining: Option<&RemainingReplica>,
+        numbering: OffsetNumbering,
         caller: Option<CallerIdentity>,
         wait_max: Duration,
     ) -> Result<()> {
@@ -115,16 +134,23 @@ impl Broker {
             node: self.node(),
             id: SurvivingReplica::EMPTY_REPLICA_ID,
         };
+        let jumps = self
+            .offset_after_recovery(key, remaining, numbering)
+            .is_some();
         let request = AdminRequest::ForceReconfigure(SurvivingReplica {
+            jump_from: jumps.then_some(end_of(remaining)),
             topic: key.topic,
             partition: key.partition,
-            replica: remaining
-                .into()
-                .map_or(empty, |remaining| remaining.replica),
+            replica: remaining.map_or(empty, |remaining| remaining.replica),
         });
         match self.admin(request.on_behalf_of(caller), wait_max).await? {
             AdminReply::Done(outcomes) => outcomes.into_iter().next().unwrap_or(Ok(())),
             _ => unreachable!("a forced reconfiguration gets a list of outcomes"),
         }
     }
+}
+
+/// Returns the end of a remaining replica's log, or 0 if no replica is left.
+fn end_of(remaining: Option<&RemainingReplica>) -> Offset {
+    remaining.map_or(Offset(0), |remaining| remaining.offsets.end)
 }

@@ -189,6 +189,7 @@ pub(crate) fn open_replica(
         replica_count: u32::try_from(placement.replica_count(restored))
             .expect("a group has few members"),
         settings: image.topic_settings(key.topic),
+        offset_floor: image.offset_floor(key.topic, key.partition),
     };
     let config = log_config(&assignment);
     let log = &site.log;

@@ -12,14 +12,15 @@
 //! The compiler rejects a variant that has no row. Released kinds and codecs never change.
 
 use corelog_cluster::{
-    LEVEL_OF_BUCKET_CHECKS, LEVEL_OF_LOOKUPS, LEVEL_OF_REQUESTED_ELECTIONS, MirrorRequest,
+    LEVEL_OF_BUCKET_CHECKS, LEVEL_OF_LOOKUPS, LEVEL_OF_OFFSET_JUMPS, LEVEL_OF_REQUESTED_ELECTIONS,
+    MirrorRequest,
 };
 
 use super::codecs::{
     AdmittedV2, DiskCodec, EarlyDropCodec, ElectPreferredCodec, EnvelopeCodec, FileReportV1,
-    ForwardedV1, HealthCodec, InspectV1, InspectedV1, IsrCodec, LeadersCodec, LookupCodec,
-    MirrorCodec, ObjectProbeCodec, PolicyCodec, RaftCodec, RecordsV1, RequestV1, RequestV2,
-    RequestV3, ResponseV1, ResponseV3, Rkyv, StatusCodec, TierCodec, WitnessCodec,
+    ForceWithJumpV1, ForwardedV1, HealthCodec, InspectV1, InspectedV1, IsrCodec, LeadersCodec,
+    LookupCodec, MirrorCodec, ObjectProbeCodec, PolicyCodec, RaftCodec, RecordsV1, RequestV1,
+    RequestV2, RequestV3, ResponseV1, ResponseV3, Rkyv, StatusCodec, TierCodec, WitnessCodec,
 };
 use super::define_calls::define_calls;
 use super::frame::{ForwardedRequest, Frame, PeerRequest, PeerResponse};
@@ -124,6 +125,13 @@ define_calls! {
         FinalizeLevel {
             kind: 8, level: 4, codec: Rkyv<RequestV3>,
             request: PeerRequest::Admin(AdminRequest::FinalizeFeatureLevel { .. }),
+            response: PeerResponse::Admin { .. },
+        }
+        /// Makes a partition continue with one replica, and beyond its lost offsets.
+        ForceWithJump {
+            kind: 25, level: LEVEL_OF_OFFSET_JUMPS, codec: Rkyv<ForceWithJumpV1>,
+            request: PeerRequest::Admin(AdminRequest::ForceReconfigure(survivor))
+                if survivor.jump_from.is_some(),
             response: PeerResponse::Admin { .. },
         }
         /// Makes a partition continue with one replica.

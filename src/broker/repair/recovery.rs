@@ -12,9 +12,12 @@ use std::ops::Range;
 
 use corelog_base::{
     BucketLocation, CollectTree, EntryKind, GroupId, HardState, LogEntry, LogIndex, NodeId, Offset,
-    PartitionIndex, ProducerId, RaftMember, Term, TimestampMs, TopicId,
+    OffsetNumbering, PartitionIndex, ProducerId, RaftMember, Term, TimestampMs, TopicId,
 };
-use corelog_cluster::{ClusterId, MetadataImage, MetadataRecord, PartitionRegistration, core_of};
+use corelog_cluster::{
+    ClusterId, MetadataImage, MetadataRecord, OffsetFloor, PartitionRegistration, TopicImage,
+    core_of,
+};
 use corelog_consensus::Configuration;
 use corelog_log::{
     AbortedRange, Checkpoint, EntryRead, GroupConfig, JournalId, LastProducerWrite, Log,
@@ -36,6 +39,8 @@ pub struct RecoverablePartition {
     /// The offsets in the node's replica. `None` if it has no replica, so that the partition would
     /// start empty.
     pub offsets: Option<Range<Offset>>,
+    /// The offset to which the partition would jump, or `None` if it would not jump.
+    pub continues_at: Option<Offset>,
     /// Whether some records are corrupt, so that the partition would be read only. Without
     /// `offsets`, it means that the node had a replica, which may have been lost with a corrupt
     /// journal.
@@ -61,6 +66,8 @@ pub struct RecoverableNode {
     /// Whether the metadata log is a restored backup that was its own quorum. It may not list the
     /// other nodes.
     pub is_forked: bool,
+    /// The offsets with which the partitions continue. The default is to jump.
+    pub numbering: OffsetNumbering,
 }
 
 impl RecoverableNode {
@@ -104,6 +111,7 @@ impl RecoverableNode {
                 is_incomplete,
                 unsettled_bytes,
                 is_forked,
+                numbering: OffsetNumbering::Jump,
             })
         })
     }
@@ -131,6 +139,7 @@ impl RecoverableNode {
                 partition: partition.index,
                 offsets: local_log
                     .map(|restored| restored.start.offset..restored.last().next_offset),
+                continues_at: self.offset_floor(topic, partition),
                 is_corrupt: local_log
                     .map_or_else(may_be_lost, |restored| !restored.corruption.is_empty()),
                 other_nodes: nodes().filter(|node| *node != self.node).collect(),
@@ -138,6 +147,38 @@ impl RecoverableNode {
             }
         });
         recoverable.collect()
+    }
+
+    /// Returns the offset to which a partition jumps, or `None` if it doesn't.
+    fn offset_floor(
+        &self,
+        topic: &TopicImage,
+        partition: &PartitionRegistration,
+    ) -> Option<Offset> {
+        if self.numbering == OffsetNumbering::Keep {
+            return None;
+        }
+
+        let log = self.groups.get(&partition.group);
+        let end = log.map_or(Offset(0), |restored| restored.last().next_offset);
+        topic.offset_floor_after_recovery(partition.index, end)
+    }
+
+    /// Returns the offset floors of all partitions that jump.
+    fn offset_floors(&self) -> Vec<OffsetFloor> {
+        let mut floors = Vec::new();
+        for topic in self.image.topics() {
+            for partition in topic.partitions() {
+                if let Some(offset) = self.offset_floor(topic, partition) {
+                    floors.push(OffsetFloor {
+                        topic: topic.id,
+                        partition: partition.index,
+                        offset,
+                    });
+                }
+            }
+        }
+        floors
     }
 
     /// Returns the location of the cluster's tiered storage, if it has one.
@@ -208,6 +249,7 @@ impl RecoverableNode {
             cluster,
             local_member,
             epochs.max().unwrap_or(0),
+            self.offset_floors(),
             replica_of,
         );
         let mut image = MetadataImage::default();

@@ -296,7 +296,7 @@ impl Replica {
 
     /// Checks whether this replica can append a transaction marker now. A marker may use the disk's
     /// reserve, because an open transaction holds back consumers and compaction.
-    fn check_marker_capacity(
+    pub(super) fn check_marker_capacity(
         &self,
         needs_min_isr: bool,
         bytes: u64,
@@ -563,6 +563,10 @@ pub(crate) fn handle_producer_ids_result(
 
 /// Assigns offsets to a checked batch, stamps its header, and proposes it to Raft.
 fn propose_batch(replica: &mut Replica, append: BatchAppend, cx: &mut ReplicaContext<'_>) {
+    if replica.offsets_to_skip() > 0 {
+        replica.propose_offset_jump(cx);
+    }
+
     let accepted = replica.partition.accept(&append.header, append.origin);
     // A mirrored batch keeps the timestamps of its source.
     let stamps_time = replica.assignment.settings.uses_log_append_time && !append.is_mirrored();

@@ -65,6 +65,7 @@ impl Replica {
         if std::mem::take(&mut self.maintenance.has_unrecorded_tail_loss) {
             propose_tail_lost(self, cx);
         }
+        self.try_offset_jump(cx);
         // Abort markers that a crash lost come first. The held batches may include the producer's
         // next transaction, which would otherwise join the aborted one.
         let held = self.batches.take_held();

@@ -149,6 +149,7 @@ impl Replica {
             producers.limit_forgotten_ids(next_id);
         }
         if self.accepts_appends() {
+            self.try_offset_jump(cx);
             rewrite_lost_aborts(self, cx);
             advance_mirror_role(self, cx);
             begin_tier_state(self, cx);

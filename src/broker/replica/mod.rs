@@ -19,6 +19,7 @@ mod log_start_delay;
 mod mirror;
 mod mirror_facts;
 mod mirror_hold;
+mod offset_jump;
 mod read;
 mod retention_reads;
 mod row_expiry;

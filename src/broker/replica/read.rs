@@ -94,7 +94,7 @@ impl ReplicaReader<'_> {
         }
         // A consumer that comes from the source may be ahead of its mirror, and waits.
         let is_beyond_end =
-            item.offset > partition.next_offset() && !partition.role().uses_source_ids();
+            item.offset > self.replica.next_record_offset() && !partition.role().uses_source_ids();
         if item.offset < start || is_beyond_end {
             return Err(Error::OffsetOutOfRange { start, end });
         }

@@ -26,6 +26,8 @@ pub(crate) struct ReplicaAssignment {
     /// The number of the partition's replicas on all nodes.
     pub(crate) replica_count: u32,
     pub(crate) settings: TopicSettings,
+    /// The lowest offset that a new record may get. It is 0 unless the partition was recovered.
+    pub(crate) offset_floor: Offset,
 }
 
 impl ReplicaAssignment {

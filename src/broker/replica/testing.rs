@@ -197,6 +197,7 @@ impl ReplicaHarness {
             partition: PartitionIndex(0),
         };
         let assignment = ReplicaAssignment {
+            offset_floor: Offset(0),
             replica_id: 1,
             group: GroupId(7),
             key,

@@ -535,6 +535,9 @@ fn apply_topic_settings(shard: &mut Shard, topic: TopicId) {
     for (group, replica) in &mut shard.replicas {
         if replica.assignment.key.topic == topic {
             replica.assignment.settings = settings.clone();
+            replica.assignment.offset_floor = shard
+                .image
+                .offset_floor(topic, replica.assignment.key.partition);
             shard
                 .site
                 .log
@@ -546,7 +549,9 @@ fn apply_topic_settings(shard: &mut Shard, topic: TopicId) {
 /// Applies the current topic settings to every replica on this core whose settings have changed.
 fn apply_all_settings(shard: &mut Shard) {
     for (group, replica) in &mut shard.replicas {
-        let settings = shard.image.topic_settings(replica.assignment.key.topic);
+        let key = replica.assignment.key;
+        replica.assignment.offset_floor = shard.image.offset_floor(key.topic, key.partition);
+        let settings = shard.image.topic_settings(key.topic);
         if settings != replica.assignment.settings {
             replica.assignment.settings = settings;
             shard

@@ -1,6 +1,6 @@
 //! Partitions that have lost the quorum of their replicas, and unclean elections.
 
-use corelog_base::PartitionIndex;
+use corelog_base::{Offset, OffsetNumbering, PartitionIndex};
 use corelog_wire::kafka::{
     ElectLeadersPartitionResult, ElectLeadersRequest, ElectLeadersResponse,
     ElectLeadersTopicPartitions, ErrorCode, RecoveryProspect,
@@ -27,6 +27,8 @@ pub struct OfflinePartitionReport {
     pub prospect: RecoveryProspect,
     /// The ids of the nodes whose records an unclean election would give up.
     pub lost_nodes: Vec<i32>,
+    /// The offset to which a recovery would make the partition jump, unless it keeps its numbering.
+    pub continues_at: Option<Offset>,
 }
 
 /// The status of an unclean election after one request.
@@ -57,6 +59,8 @@ impl OfflinePartitionReport {
             description: description.to_owned(),
             prospect,
             lost_nodes: lost,
+            continues_at: (result.corelog_continues_at > 0)
+                .then_some(Offset(result.corelog_continues_at)),
         }
     }
 }
@@ -95,8 +99,10 @@ impl Client {
     pub async fn elect_unclean(
         &self,
         partition: &TopicPartition,
+        numbering: OffsetNumbering,
     ) -> Result<UncleanElectionStatus, Error> {
-        self.elect_leader(partition, ELECTION_TYPE_UNCLEAN).await
+        self.elect_leader(partition, ELECTION_TYPE_UNCLEAN, numbering)
+            .await
     }
 
     /// Restarts a partition that has lost all replicas, with an empty log. Does nothing if the
@@ -107,8 +113,9 @@ impl Client {
     pub async fn restart_partition_empty(
         &self,
         partition: &TopicPartition,
+        numbering: OffsetNumbering,
     ) -> Result<UncleanElectionStatus, Error> {
-        self.elect_leader(partition, ELECTION_TYPE_START_EMPTY)
+        self.elect_leader(partition, ELECTION_TYPE_START_EMPTY, numbering)
             .await
     }
 
@@ -117,6 +124,7 @@ impl Client {
         &self,
         partition: &TopicPartition,
         election_type: i8,
+        numbering: OffsetNumbering,
     ) -> Result<UncleanElectionStatus, Error> {
         let requested = ElectLeadersTopicPartitions {
             topic: &partition.topic,
@@ -124,6 +132,7 @@ impl Client {
         };
         let request = ElectLeadersRequest {
             election_type,
+            corelog_keep_offsets: numbering == OffsetNumbering::Keep,
             topic_partitions: Some(vec![requested].into()),
             timeout_ms: to_wire_ms(self.options().request_timeout),
         };

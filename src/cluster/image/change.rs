@@ -25,7 +25,7 @@ pub enum MetadataChange {
         /// The deleted partitions with their Raft groups.
         groups: Vec<(PartitionIndex, GroupId)>,
     },
-    /// A topic's configs, its mirror role or its source's settings have changed.
+    /// A topic's configs, its mirror role, its source's settings or an offset floor have changed.
     TopicConfigured {
         topic: TopicId,
     },

@@ -6,7 +6,7 @@ use super::MetadataImage;
 use crate::ClusterId;
 use crate::config::is_cluster_wide;
 use crate::record::{
-    FEATURE_LEVEL_MAX, LEVEL_FEATURE, MetadataRecord, MetadataSnapshot, NodeState,
+    FEATURE_LEVEL_MAX, LEVEL_FEATURE, MetadataRecord, MetadataSnapshot, NodeState, OffsetFloor,
 };
 use crate::tiering_settings::{
     DELETION_REQUESTED, REMOTE_DELETE_ON_DISABLE, REMOTE_STORAGE_ENABLE, is_flag_set,
@@ -22,12 +22,14 @@ impl MetadataImage {
     ///
     /// Each partition gets one replica, on the survivor. `replica_of` returns the id of an existing
     /// local replica. Without one, a new id is assigned. `epoch` must be at least the highest epoch
-    /// of a target that a member of any group has followed.
+    /// of a target that a member of any group has followed. `offset_floors` replace the stored
+    /// ones.
     pub fn single_node_snapshot(
         &self,
         cluster: ClusterId,
         survivor: RaftMember,
         epoch: u32,
+        offset_floors: Vec<OffsetFloor>,
         replica_of: impl Fn(GroupId) -> Option<u64>,
     ) -> MetadataRecord {
         let mut snapshot = self.to_snapshot();
@@ -52,6 +54,7 @@ impl MetadataImage {
             }
         }
         protect_objects(&mut snapshot);
+        snapshot.offset_floors = offset_floors;
         snapshot.admitted.clear();
         snapshot.voters = vec![survivor];
         snapshot.learners = Vec::new();
@@ -131,7 +134,7 @@ mod tests {
         };
         let _ = apply(&mut image, &[MetadataRecord::Node(leaving)]);
         // The survivor's log has an older replica id than the metadata lists for this partition.
-        let record = image.single_node_snapshot(other, survivor, 70, |queried| {
+        let record = image.single_node_snapshot(other, survivor, 70, Vec::new(), |queried| {
             (queried == group).then_some(90)
         });
         let mut alone = image.clone();

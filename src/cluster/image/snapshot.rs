@@ -37,6 +37,7 @@ impl MetadataImage {
             mirrors: self.topics().filter_map(mirror).collect(),
             pairs: self.pair_changes(),
             tier: self.tier.as_ref().clone(),
+            offset_floors: self.offset_floors(),
             broker_defaults: self.broker_defaults.clone(),
             broker_configs: self.broker_configs.clone(),
             group_configs: self.group_configs.clone(),
@@ -92,6 +93,9 @@ impl MetadataImage {
         }
         for change in &snapshot.pairs {
             let _ = image.apply_pair_change(change);
+        }
+        for floor in &snapshot.offset_floors {
+            let _ = image.set_offset_floor(floor);
         }
         for topic in &snapshot.pinned {
             let _ = image.set_pinned(*topic, true);

@@ -228,7 +228,8 @@ fn all_survives_a_snapshot_and_a_recovery_and_no_secret_prints() {
         assert!(!text.contains("171"), "{text}");
         assert!(submit(&mut image, request).unwrap() > 0);
     }
-    let recovered = image.single_node_snapshot(ClusterId([6; 16]), voter(0), 0, |_| None);
+    let recovered =
+        image.single_node_snapshot(ClusterId([6; 16]), voter(0), 0, Vec::new(), |_| None);
     for record in [image.snapshot(), recovered] {
         let mut restored = MetadataImage::default();
         let _ = apply(&mut restored, &decode(&encode(&[record])).unwrap());

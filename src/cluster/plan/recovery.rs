@@ -1,15 +1,15 @@
 //! Plans a forced reconfiguration: a partition that has lost its quorum for good continues with one
 //! of its replicas.
 
-use corelog_base::{NodeId, PartitionIndex, RaftMember, TopicId};
+use corelog_base::{NodeId, Offset, PartitionIndex, RaftMember, TopicId};
 
 use super::cluster::check_moves_supported;
 use super::layout::{PlanOrigin, PlannedLayout, ReplicaRole};
 use super::moves::move_record;
 use crate::ObservedState;
 use crate::record::{
-    LEVEL_OF_FORCED_RECONFIGURATION, MetadataRecord, MoveReason, NodeRegistration, NodeState,
-    PartitionMove, PartitionRegistration,
+    LEVEL_OF_FORCED_RECONFIGURATION, LEVEL_OF_OFFSET_JUMPS, MetadataRecord, MoveReason,
+    NodeRegistration, NodeState, OffsetFloor, PartitionMove, PartitionRegistration,
 };
 use crate::{Error, ErrorKind, MetadataImage};
 
@@ -20,6 +20,8 @@ pub struct SurvivingReplica {
     pub partition: PartitionIndex,
     /// The replica's node and its id before the recovery.
     pub replica: RaftMember,
+    /// The end of the replica's log, or `None` if new records are to follow it without a jump.
+    pub jump_from: Option<Offset>,
 }
 
 impl SurvivingReplica {
@@ -61,6 +63,7 @@ pub fn plan_force_reconfigure(
         topic,
         partition,
         replica,
+        ..
     } = *survivor;
     let stored = image.topic(topic).and_then(|t| t.partition(partition));
     let is_empty = replica.id == SurvivingReplica::EMPTY_REPLICA_ID;
@@ -99,7 +102,38 @@ pub fn plan_force_reconfigure(
         partition: partition.index,
         replicas: vec![replica],
     };
-    Ok(vec![shrink, move_record(topic, partition, moving)])
+
+    let mut records = Vec::from_iter(offset_floor_record(image, survivor));
+    records.extend([shrink, move_record(topic, partition, moving)]);
+    Ok(records)
+}
+
+/// Returns the record that sets the partition's offset floor for a recovery, if that changes.
+fn offset_floor_record(
+    image: &MetadataImage,
+    survivor: &SurvivingReplica,
+) -> Option<MetadataRecord> {
+    let SurvivingReplica {
+        topic, partition, ..
+    } = *survivor;
+    let floor = match survivor.jump_from {
+        Some(end) => image
+            .topic(topic)?
+            .offset_floor_after_recovery(partition, end),
+        None => None,
+    };
+
+    let offset = floor.unwrap_or_default();
+    if image.feature_level() < LEVEL_OF_OFFSET_JUMPS
+        || offset == image.offset_floor(topic, partition)
+    {
+        return None;
+    }
+    Some(MetadataRecord::OffsetFloor(OffsetFloor {
+        topic,
+        partition,
+        offset,
+    }))
 }
 
 /// Returns the partition's target nodes after a recovery, starting with the survivor's.
@@ -151,6 +185,7 @@ mod tests {
         let _ = create(&mut image, id(1), &new_topic);
         let partition = &image.topic(id(1)).unwrap().partitions()[0];
         let survivor = SurvivingReplica {
+            jump_from: None,
             topic: id(1),
             partition: partition.index,
             replica: partition.replicas[0],

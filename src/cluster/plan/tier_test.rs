@@ -295,7 +295,8 @@ fn the_last_16_tokens_are_kept() {
 fn a_recovery_keeps_the_bucket_but_no_token_and_no_request_to_delete() {
     let mut image = run_steps("ON | OFF DELETE").unwrap();
     change_tier(&mut image, TierChange::AddOwnerToken(OwnerToken(1)));
-    let recovered = image.single_node_snapshot(ClusterId([6; 16]), voter(0), 0, |_| None);
+    let recovered =
+        image.single_node_snapshot(ClusterId([6; 16]), voter(0), 0, Vec::new(), |_| None);
     commit(&mut image, &[recovered]);
     assert_eq!(image.tier_location(), Some(&location("a")));
     assert_eq!(image.owner_tokens(), []);
@@ -391,7 +392,8 @@ fn a_request_to_delete_outlasts_its_flag_until_enabling_or_a_recovery() {
         let mut image = run_steps(&format!("{steps} | cleanup.policy=compact")).unwrap();
         assert!(tiering(&image).requests_deletion());
 
-        let recovered = image.single_node_snapshot(ClusterId([6; 16]), voter(0), 0, |_| None);
+        let recovered =
+            image.single_node_snapshot(ClusterId([6; 16]), voter(0), 0, Vec::new(), |_| None);
         commit(&mut image, &[recovered]);
         assert!(!tiering(&image).requests_deletion());
 

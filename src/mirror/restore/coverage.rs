@@ -25,6 +25,19 @@ pub(super) enum Coverage {
     Lacking,
 }
 
+/// Returns the coverage of the first offset of a range in which a history has no batches.
+fn coverage_of_gap(gap: Range<Offset>) -> Coverage {
+    /// Half of a filler. The jump after a recovery may be divided among objects, but at least one
+    /// whole filler takes the place of the lost records.
+    const JUMP_OFFSETS_MIN: i64 = 1 << 30;
+
+    if gap.end.0 - gap.start.0 >= JUMP_OFFSETS_MIN {
+        Coverage::Lacking
+    } else {
+        Coverage::Deleted
+    }
+}
+
 /// A comparison with one history. It keeps the footer and the block that it has last read there.
 pub(super) struct CoverageCheck<'a> {
     bucket: &'a SourceBucket,
@@ -131,7 +144,7 @@ impl<'a> CoverageCheck<'a> {
             return Ok(Coverage::Lost);
         };
         let Some(block) = footer.block_at(offset).map(|index| footer.blocks[index]) else {
-            return Ok(Coverage::Deleted);
+            return Ok(coverage_of_gap(offset..row.end));
         };
 
         let headers = match self.block.take() {
@@ -141,7 +154,7 @@ impl<'a> CoverageCheck<'a> {
         let own = headers.get(headers.partition_point(|own| own.last_offset() < offset));
         let coverage = match own {
             None => Coverage::Lost,
-            Some(own) if own.base_offset > offset => Coverage::Deleted,
+            Some(own) if own.base_offset > offset => coverage_of_gap(offset..own.base_offset),
             Some(own) if check_same_batch(batch, own).is_ok() => Coverage::Equal,
             Some(_) => Coverage::Lacking,
         };

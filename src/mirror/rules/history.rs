@@ -1,6 +1,6 @@
 //! Checks that the source still has the history that was mirrored.
 
-use corelog_base::{MirrorCause, MirrorPartitionStatus, Offset};
+use corelog_base::{MirrorCause, MirrorPartitionStatus, Offset, includes_offset_jump};
 use corelog_record::BatchHeader;
 
 use super::stop::StopReason;
@@ -34,8 +34,15 @@ pub fn first_header(batches: &[u8]) -> Option<BatchHeader> {
 /// [`last_mirrored_offset`]. A batch that compaction has rewritten or removed passes.
 ///
 /// # Errors
-/// `Diverged` if the source has a different batch.
+/// `Diverged` if the source has a different batch, or may have lost this one in a recovery.
 pub fn check_same_batch(mirrored: &BatchHeader, original: &BatchHeader) -> Result<(), StopReason> {
+    // While a jump is being committed, the source ends with one of its fillers of the largest size.
+    let is_jumping = original.is_filler() && original.last_offset_delta >= i32::MAX - 1;
+    let has_jumped = includes_offset_jump(mirrored.last_offset()..original.base_offset);
+    if !mirrored.is_filler() && (is_jumping || has_jumped) {
+        return Err(StopReason::Diverged(mirrored.last_offset()));
+    }
+
     let is_gone = original.base_offset >= mirrored.next_offset()
         || original.is_filler()
         || corelog_tier::loss_start(original).is_some();

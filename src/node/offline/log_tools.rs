@@ -6,7 +6,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::mpsc;
 
-use corelog_base::{CoreId, NodeId};
+use corelog_base::{CoreId, NodeId, OffsetNumbering};
 use corelog_cluster::ClusterId;
 use corelog_log::{SalvagedLog, VerifyFinding};
 use corelog_peers::{ClusterSecret, PeerCredentials};
@@ -77,7 +77,11 @@ pub fn salvage(dir: &Path, out: &Path) -> Result<Vec<SalvagedLog>, Error> {
 ///
 /// # Errors
 /// If the recovery fails, or the directory is in use or belongs to another user.
-pub fn recover(dir: &Path, lost: Option<Vec<i32>>) -> Result<RecoveryReport, Error> {
+pub fn recover(
+    dir: &Path,
+    lost: Option<Vec<i32>>,
+    numbering: OffsetNumbering,
+) -> Result<RecoveryReport, Error> {
     // Without `lost` nothing is written, so no lock is needed.
     let _lock = lost
         .is_some()
@@ -93,7 +97,7 @@ pub fn recover(dir: &Path, lost: Option<Vec<i32>>) -> Result<RecoveryReport, Err
             ),
             tls: operator_tls(dir, member.tls_stage)?,
         };
-        recovery::recover(rt, dir, lost.as_deref(), &credentials).await
+        recovery::recover(rt, dir, lost.as_deref(), numbering, &credentials).await
     })
 }
 

@@ -11,7 +11,7 @@
 
 use std::path::Path;
 
-use corelog_base::{BucketLocation, NodeId};
+use corelog_base::{BucketLocation, NodeId, OffsetNumbering};
 use corelog_broker::{RecoverableNode, RecoverablePartition};
 use corelog_cluster::{ClusterId, FEATURE_LEVEL_MAX, core_of};
 use corelog_log::{LogOptions, scan};
@@ -59,9 +59,10 @@ pub fn recover<'a>(
     rt: &'a Runtime,
     dir: &'a Path,
     lost: Option<&'a [i32]>,
+    numbering: OffsetNumbering,
     credentials: &'a PeerCredentials,
 ) -> BoxFuture<'a, Result<RecoveryReport, Error>> {
-    Box::pin(list_or_recover(rt, dir, lost, credentials))
+    Box::pin(list_or_recover(rt, dir, lost, numbering, credentials))
 }
 
 /// Implements [`recover`]: lists the partitions, and recovers the node if `lost` is given.
@@ -69,13 +70,14 @@ async fn list_or_recover(
     rt: &Runtime,
     dir: &Path,
     lost: Option<&[i32]>,
+    numbering: OffsetNumbering,
     credentials: &PeerCredentials,
 ) -> Result<RecoveryReport, Error> {
     let (identity, mut member) = load_membership(rt, dir).await?;
     let local = member
         .local_entry()
         .ok_or("this node is no longer a member")?;
-    let mut local = local.clone();
+    let local = local.clone();
     let others = member
         .members()
         .filter(|peer| peer.replica != local.replica);
@@ -90,10 +92,11 @@ async fn list_or_recover(
         check_lost_nodes(lost, &member, &others)?;
         check_members_are_down(rt, identity, &member, &others, credentials).await?;
     }
-    let (logs, placement) = match scanned {
+    let (mut logs, placement) = match scanned {
         Some(scanned) => scanned,
         None => scan_logs(rt, dir, identity.node).await?,
     };
+    logs.numbering = numbering;
     let partitions = logs.partitions();
     let tier_location = logs.tier_location().cloned();
     let mut new_cluster = None;
@@ -106,21 +109,7 @@ async fn list_or_recover(
             .get_or_insert_with(|| new_recovered_cluster_id(rt));
         member.save(rt, dir).await?;
         force_single_member(rt, dir, logs, cluster, local.replica, placement).await?;
-        // The copy of a running node gets no peer name, because the original uses it.
-        if is_copy {
-            local.name.clear();
-            local.address = None;
-        }
-        let member = LocalMember {
-            name: member.name.filter(|_| !is_copy),
-            voters: vec![local],
-            learners: Vec::new(),
-            feature_level: FEATURE_LEVEL_MAX,
-            // No member is left that could rely on the lost directory's votes.
-            is_replacement: false,
-            recovery_target: None,
-            ..member
-        };
+        let member = sole_member(member, local, is_copy);
         let node = identity.node;
         save_recovered_membership(rt, dir, NodeIdentity { node, cluster }, &member).await?;
         new_cluster = Some(cluster.to_string());
@@ -134,6 +123,26 @@ async fn list_or_recover(
         partitions,
         tier_location,
     })
+}
+
+/// Returns the membership of a recovered node, in which `local` is the only voter.
+fn sole_member(mut member: LocalMember, mut local: ClusterMember, is_copy: bool) -> LocalMember {
+    // The copy of a running node gets no peer name, because the original uses it.
+    if is_copy {
+        member.name = None;
+        local.name.clear();
+        local.address = None;
+    }
+
+    LocalMember {
+        voters: vec![local],
+        learners: Vec::new(),
+        feature_level: FEATURE_LEVEL_MAX,
+        // No member is left that could rely on the lost directory's votes.
+        is_replacement: false,
+        recovery_target: None,
+        ..member
+    }
 }
 
 /// Loads the journal placement and reads the node's logs, without changing them.

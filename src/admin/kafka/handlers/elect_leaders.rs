@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use corelog_base::{Monotonic, NodeId, PartitionIndex, TopicId};
+use corelog_base::{Monotonic, NodeId, Offset, OffsetNumbering, PartitionIndex, TopicId};
 use corelog_broker::{Error, LeaderlessPartition, PartitionKey, RemainingReplica};
 use corelog_cluster::ErrorKind;
 use corelog_front::Reply;
@@ -40,15 +40,23 @@ const ISR_WAIT_MAX: Duration = Duration::from_secs(3);
 /// Such an election can't be cancelled once it has started.
 const UNCLEAN_STEP_TIMEOUT_MIN: Duration = Duration::from_secs(3);
 
-/// The deadlines that all partitions of an ElectLeaders request share.
+/// The choices and deadlines that all partitions of an ElectLeaders request share.
 #[derive(Clone, Copy)]
-struct ElectionDeadlines {
+struct ElectionOptions {
+    numbering: OffsetNumbering,
     /// The deadline for a leader to be elected.
-    leader_elected: Monotonic,
+    leader_elected_by: Monotonic,
     /// The deadline for old leaders to notice that they have lost their majority.
-    quorum_loss_noticed: Monotonic,
+    quorum_loss_noticed_by: Monotonic,
     /// The deadline for leaders to announce that a replica is in sync.
-    isr_announced: Monotonic,
+    isr_announced_by: Monotonic,
+}
+
+impl ElectionOptions {
+    /// Returns the deadline for a step of an unclean election that starts `now`.
+    fn unclean_step_deadline(self, now: Monotonic) -> Monotonic {
+        self.leader_elected_by.max(now + UNCLEAN_STEP_TIMEOUT_MIN)
+    }
 }
 
 /// The result of the election of one partition.
@@ -60,6 +68,8 @@ struct ElectionOutcome {
     prospect: Option<RecoveryProspect>,
     /// The nodes whose records an unclean election would abandon.
     lost_nodes: Vec<i32>,
+    /// The offset to which an unclean election would make the partition jump.
+    continues_at: Option<Offset>,
 }
 
 impl<F: Into<ApiError>> From<F> for ElectionOutcome {
@@ -68,6 +78,7 @@ impl<F: Into<ApiError>> From<F> for ElectionOutcome {
             error: error.into(),
             prospect: None,
             lost_nodes: Vec::new(),
+            continues_at: None,
         }
     }
 }
@@ -89,10 +100,15 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
     let timeout_ms = u64::try_from(request.timeout_ms).unwrap_or(0);
     let limit = Duration::from_millis(timeout_ms).min(REQUEST_TIMEOUT_MAX);
     let now = call.context.broker.runtime().now();
-    let deadlines = ElectionDeadlines {
-        leader_elected: now + limit,
-        isr_announced: now + ISR_WAIT_MAX,
-        quorum_loss_noticed: now + UNCLEAN_STEP_TIMEOUT_MIN,
+    let options = ElectionOptions {
+        numbering: if request.corelog_keep_offsets {
+            OffsetNumbering::Keep
+        } else {
+            OffsetNumbering::Jump
+        },
+        leader_elected_by: now + limit,
+        isr_announced_by: now + ISR_WAIT_MAX,
+        quorum_loss_noticed_by: now + UNCLEAN_STEP_TIMEOUT_MIN,
     };
     let mut outcomes_by_topic: Vec<(String, Vec<(i32, ElectionOutcome)>)> = Vec::new();
     match &request.topic_partitions {
@@ -101,7 +117,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
                 let mut outcomes = Vec::new();
                 for index in topic.partitions.iter() {
                     let outcome = match resolve_partition_key(call, topic.topic, index) {
-                        Ok(key) => elect_partition(call, key, election_type, deadlines).await,
+                        Ok(key) => elect_partition(call, key, election_type, options).await,
                         Err(error) => ElectionOutcome::from(error),
                     };
                     outcomes.push((index, outcome));
@@ -109,8 +125,16 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
                 outcomes_by_topic.push((topic.topic.to_owned(), outcomes));
             }
         }
-        None => outcomes_by_topic = elect_all_partitions(call, election_type, deadlines).await,
+        None => outcomes_by_topic = elect_all_partitions(call, election_type, options).await,
     }
+    Ok(election_reply(call, &outcomes_by_topic))
+}
+
+/// Builds the response from each topic's name and the outcomes of its partitions.
+fn election_reply(
+    call: &KafkaCall,
+    outcomes_by_topic: &[(String, Vec<(i32, ElectionOutcome)>)],
+) -> Reply {
     let results = outcomes_by_topic
         .iter()
         .map(|(topic, partitions)| ReplicaElectionResult {
@@ -122,14 +146,15 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
                     error_code: outcome.error.code,
                     error_message: outcome.error.message.as_deref(),
                     corelog_prospect: outcome.prospect.map_or(0, |prospect| prospect as i8),
+                    corelog_continues_at: outcome.continues_at.unwrap_or_default().0,
                     corelog_lost: outcome.lost_nodes.iter().copied().collect(),
                 })
                 .collect(),
         });
-    Ok(call.reply(&ElectLeadersResponse {
+    call.reply(&ElectLeadersResponse {
         replica_election_results: results.collect(),
         ..Default::default()
-    }))
+    })
 }
 
 /// Runs the election for every partition, and returns the outcomes by topic. As in Kafka,
@@ -137,7 +162,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
 async fn elect_all_partitions(
     call: &KafkaCall,
     election_type: i8,
-    deadlines: ElectionDeadlines,
+    options: ElectionOptions,
 ) -> Vec<(String, Vec<(i32, ElectionOutcome)>)> {
     let topics: Vec<(TopicId, String, u32)> = call.context.broker.image(|image| {
         let topics = image.topics();
@@ -153,7 +178,7 @@ async fn elect_all_partitions(
                 call,
                 PartitionKey { topic, partition },
                 election_type,
-                deadlines,
+                options,
             )
             .await;
             if outcome.error.code != ErrorCode::ELECTION_NOT_NEEDED {
@@ -173,7 +198,7 @@ async fn elect_partition(
     call: &KafkaCall,
     key: PartitionKey,
     election_type: i8,
-    deadlines: ElectionDeadlines,
+    options: ElectionOptions,
 ) -> ElectionOutcome {
     let broker = &call.context.broker;
     let preferred = broker.image(|image| {
@@ -186,7 +211,7 @@ async fn elect_partition(
     if election_type != PREFERRED {
         return match broker.available_leader(key) {
             Some(_) => election_not_needed("the partition has a leader").into(),
-            None => elect_unclean(call, key, election_type, deadlines).await,
+            None => elect_unclean(call, key, election_type, options).await,
         };
     }
     let leader = broker.leadership(key).leader;
@@ -195,7 +220,7 @@ async fn elect_partition(
         return error.into();
     }
     let is_out_of_sync = || {
-        if broker.runtime().now() < deadlines.isr_announced {
+        if broker.runtime().now() < options.isr_announced_by {
             return preferred != broker.node() && !broker.can_reach(preferred);
         }
         broker
@@ -205,7 +230,7 @@ async fn elect_partition(
     };
 
     let mut next_request_at = broker.runtime().now();
-    while broker.runtime().now() < deadlines.leader_elected && !is_out_of_sync() {
+    while broker.runtime().now() < options.leader_elected_by && !is_out_of_sync() {
         if broker.leadership(key).leader == Some(preferred) {
             return ElectionOutcome::from(ErrorCode::NONE);
         }
@@ -225,7 +250,7 @@ async fn elect_unclean(
     call: &KafkaCall,
     key: PartitionKey,
     election_type: i8,
-    deadlines: ElectionDeadlines,
+    options: ElectionOptions,
 ) -> ElectionOutcome {
     let broker = &call.context.broker;
     let old_leadership = broker.leadership(key);
@@ -252,15 +277,16 @@ async fn elect_unclean(
     if !(election_type == UNCLEAN && survivor.is_some()
         || election_type == START_EMPTY && remaining.is_empty())
     {
-        return report_without_election(&remaining);
+        let continues_at = broker.offset_after_recovery(key, survivor, options.numbering);
+        return report_without_election(&remaining, continues_at);
     }
     if let Some(survivor) = survivor
-        && let Err(outcome) = verify_survivor(call, key, &remaining, survivor, deadlines).await
+        && let Err(outcome) = verify_survivor(call, key, &remaining, survivor, options).await
     {
         return outcome;
     }
     if broker
-        .keeps_leader_until(key, deadlines.quorum_loss_noticed)
+        .keeps_leader_until(key, options.quorum_loss_noticed_by)
         .await
     {
         return election_not_needed(
@@ -268,12 +294,10 @@ async fn elect_unclean(
         )
         .into();
     }
-    if let Err(error) = force_reconfiguration(call, key, survivor, &remaining).await {
+    if let Err(error) = force_reconfiguration(call, key, &remaining, options.numbering).await {
         return ElectionOutcome::from(error);
     }
-    let deadline = deadlines
-        .leader_elected
-        .max(broker.runtime().now() + UNCLEAN_STEP_TIMEOUT_MIN);
+    let deadline = options.unclean_step_deadline(broker.runtime().now());
     // Require a new epoch, because an old leader may not have noticed yet that it has lost its
     // majority.
     let has_new_leader = || {
@@ -291,8 +315,13 @@ async fn elect_unclean(
 
 /// Builds the outcome of an election that forces no leader, and only reports the remaining
 /// replicas and the lost nodes.
-fn report_without_election(remaining: &LeaderlessPartition) -> ElectionOutcome {
+fn report_without_election(
+    remaining: &LeaderlessPartition,
+    continues_at: Option<Offset>,
+) -> ElectionOutcome {
+    let needs_recovery = remaining.survivor().is_some() || remaining.is_empty();
     ElectionOutcome {
+        continues_at: if needs_recovery { continues_at } else { None },
         error: ApiError::new(
             ErrorCode::ELIGIBLE_LEADERS_NOT_AVAILABLE,
             describe_remaining_replicas(remaining),
@@ -302,13 +331,13 @@ fn report_without_election(remaining: &LeaderlessPartition) -> ElectionOutcome {
     }
 }
 
-/// Has the controller continue the partition with `survivor` alone, or empty if there is none. Logs
-/// the change with its outcome.
+/// Has the controller continue the partition with its survivor alone, or empty if there is none.
+/// Logs the change with its outcome.
 async fn force_reconfiguration(
     call: &KafkaCall,
     key: PartitionKey,
-    survivor: Option<&RemainingReplica>,
     remaining: &LeaderlessPartition,
+    numbering: OffsetNumbering,
 ) -> Result<(), Error> {
     let broker = &call.context.broker;
     let authorizer = call.authorizer();
@@ -321,7 +350,13 @@ async fn force_reconfiguration(
     let retry_deadline = broker.runtime().now() + UNCLEAN_STEP_TIMEOUT_MIN;
     // Retry a rejection for a while: the controller checks only once per second which nodes are up.
     while let Err(error) = broker
-        .force_reconfigure(key, survivor, authorizer.caller(), UNCLEAN_STEP_TIMEOUT_MIN)
+        .force_reconfigure(
+            key,
+            remaining.survivor(),
+            numbering,
+            authorizer.caller(),
+            UNCLEAN_STEP_TIMEOUT_MIN,
+        )
         .await
     {
         let kind = match &error {
@@ -350,12 +385,10 @@ async fn verify_survivor(
     key: PartitionKey,
     remaining: &LeaderlessPartition,
     survivor: &RemainingReplica,
-    deadlines: ElectionDeadlines,
+    options: ElectionOptions,
 ) -> Result<(), ElectionOutcome> {
     let broker = &call.context.broker;
-    let deadline = deadlines
-        .leader_elected
-        .max(broker.runtime().now() + UNCLEAN_STEP_TIMEOUT_MIN);
+    let deadline = options.unclean_step_deadline(broker.runtime().now());
     while !broker.poll_scrub(key, survivor).await {
         if broker.runtime().now() >= deadline {
             let message = format!(

@@ -177,6 +177,7 @@ impl From<RequestV3> for PeerRequest {
                 node,
                 replica,
             } => Self::Admin(AdminRequest::ForceReconfigure(SurvivingReplica {
+                jump_from: None,
                 topic: TopicId(topic),
                 partition: PartitionIndex(partition),
                 replica: RaftMember {

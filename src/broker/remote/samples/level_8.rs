@@ -1,12 +1,24 @@
 //! Samples of the frames that nodes send from feature level 8 on.
 
-use corelog_base::{GroupId, NodeId, Offset};
+use corelog_base::{GroupId, NodeId, Offset, PartitionIndex, RaftMember, TopicId};
+use corelog_cluster::SurvivingReplica;
 
 use super::parts::{NamedSamples, request_frame, response_frame};
+use crate::api::admin::AdminRequest;
 use crate::remote::{Frame, PeerRequest, PeerResponse};
 
 /// Returns the sample frames that feature level 8 added.
 pub(in crate::remote) fn frames() -> NamedSamples<Frame> {
+    let survivor = SurvivingReplica {
+        topic: TopicId([1; 16]),
+        partition: PartitionIndex(2),
+        replica: RaftMember {
+            node: NodeId(3),
+            id: 4,
+        },
+        jump_from: Some(Offset(5)),
+    };
+
     vec![
         (
             "tier/early-drop",
@@ -21,5 +33,9 @@ pub(in crate::remote) fn frames() -> NamedSamples<Frame> {
             response_frame(PeerResponse::ObjectProbed { is_readable: true }),
         ),
         ("elect-preferred", Frame::ElectPreferred(NodeId(5))),
+        (
+            "force-with-jump",
+            request_frame(PeerRequest::Admin(AdminRequest::ForceReconfigure(survivor))),
+        ),
     ]
 }

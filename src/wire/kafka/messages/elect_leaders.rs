@@ -14,6 +14,11 @@ message! {
         /// The partitions to elect leaders for, or null for all.
         topic_partitions: Option<Array<'a, ElectLeadersTopicPartitions<'a>>> [0..] nullable [0..],
         timeout_ms: i32 [0..] = 60000,
+        @tagged {
+            /// Whether new records get the offsets of those that an unclean election gives up (a
+            /// corelog extension). Below feature level 8, they always do.
+            10_000: corelog_keep_offsets: bool [2..],
+        }
     }
 
     ElectLeadersTopicPartitions<'a> {
@@ -47,6 +52,8 @@ message! {
             /// The nodes whose records an unclean election would give up. It is sent with
             /// `corelog_prospect`.
             10_001: corelog_lost: Array<'a, i32> [2..],
+            /// The offset to which an unclean election would make the partition jump, or 0.
+            10_002: corelog_continues_at: i64 [2..],
         }
     }
 }

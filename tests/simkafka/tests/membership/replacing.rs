@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use corelog_base::OffsetNumbering;
+
 use crate::waits::finding;
 use crate::world::{Node, World};
 
@@ -238,7 +240,7 @@ fn a_recovery_that_cannot_ask_gives_up_no_node() {
     a.stop();
     a.host.exhaust_descriptors(true);
     let why = a
-        .wait_for(a.recover(Some(vec![2, 3])))
+        .wait_for(a.recover(Some(vec![2, 3]), OffsetNumbering::Jump))
         .unwrap()
         .unwrap_err();
     assert!(why.contains("Too many open files"), "{why}");
@@ -246,7 +248,7 @@ fn a_recovery_that_cannot_ask_gives_up_no_node() {
         .sim
         .name_server(|names| names.outage = Some(Duration::ZERO));
     let why = a
-        .wait_for(a.recover(Some(vec![2, 3])))
+        .wait_for(a.recover(Some(vec![2, 3]), OffsetNumbering::Jump))
         .unwrap()
         .unwrap_err();
     assert!(why.contains("it is a member of this cluster"), "{why}");

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use corelog_base::OffsetNumbering;
 use corelog_simkafka::OperatorCommand;
 
 use crate::world::{Node, World};
@@ -210,7 +211,7 @@ fn a_restored_single_node_waits_for_log_recover_if_the_others_are_gone() {
     }
     first.kill();
     first
-        .wait_for(first.recover(Some(vec![2, 3])))
+        .wait_for(first.recover(Some(vec![2, 3]), OffsetNumbering::Jump))
         .unwrap()
         .unwrap();
     first.start_alone();
@@ -230,7 +231,7 @@ fn a_backup_from_before_a_recovery_takes_no_writes() {
     lost.kill();
     first.kill();
     first
-        .wait_for(first.recover(Some(vec![2])))
+        .wait_for(first.recover(Some(vec![2]), OffsetNumbering::Jump))
         .unwrap()
         .unwrap();
     first.start_alone();

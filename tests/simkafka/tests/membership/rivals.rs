@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use corelog_base::{CoreId, Offset};
+use corelog_base::{CoreId, Offset, OffsetNumbering};
 use corelog_client::TopicFilter;
 use corelog_simkafka::{DATA_DIR, Partition, run_on_core};
 
@@ -170,7 +170,9 @@ fn a_recovered_cluster_goes_on_after_the_recovered_node_has_left() {
     for node in [&a, &b, &c] {
         node.kill();
     }
-    a.wait_for(a.recover(Some(vec![2, 3]))).unwrap().unwrap();
+    a.wait_for(a.recover(Some(vec![2, 3]), OffsetNumbering::Jump))
+        .unwrap()
+        .unwrap();
     a.join(&join);
     a.is_ready();
     start_blank(std::slice::from_ref(&b), &a.name());

@@ -1,6 +1,6 @@
 //! Collects the advice of `cluster health`, and runs the recovery commands that it names.
 
-use corelog_base::{NodeId, Offset};
+use corelog_base::{NodeId, Offset, OffsetNumbering};
 use corelog_simkafka::DesiredNodeState;
 use corelog_simkafka::{Finding, OperatorCommand, RecoveryProspect, RecoveryReport};
 
@@ -254,7 +254,9 @@ pub(super) async fn recover_partitions(scenario: &UnguardedScenario) -> Vec<Work
         };
         let unreachable: NodeSet = lost.iter().copied().filter(is_unreachable).collect();
         audit::give_up_replicas(scenario, topic, &lost, &unreachable);
-        let elected = terminal.force_election(candidate).await;
+        let elected = terminal
+            .force_election(candidate, OffsetNumbering::Keep)
+            .await;
         if elected.map_err(|error| scenario.log_step(format!("  not done: {error}"))) != Ok(false) {
             recovered.push(topic);
         }
@@ -271,7 +273,7 @@ pub(super) async fn recover_alone(scenario: &UnguardedScenario) -> bool {
         inject_fault(scenario, &node, Fault::Kill);
         node.cancel_pending_restart();
         heal_fault(scenario, &node, Fault::FullDisk(0, 0));
-        match node.recover(None).await {
+        match node.recover(None, OffsetNumbering::Keep).await {
             // A node that has only just joined may not have the topics yet. No operator would
             // choose it.
             Ok(retained) if retained.partitions.len() < WorkloadTopic::ALL.len() - 1 => {}
@@ -303,7 +305,10 @@ async fn restart_as_single_node(
         .iter()
         .map(|(node, _)| node.0)
         .collect();
-    let written = node.recover(Some(lost)).await.map(drop);
+    let written = node
+        .recover(Some(lost), OffsetNumbering::Keep)
+        .await
+        .map(drop);
     assert_eq!(written, Ok(()), "log recover fails on node {}", node.id);
     scenario
         .ledger

@@ -1,6 +1,6 @@
 //! The logs of former replicas, after local retention has passed their end.
 
-use corelog_base::{NodeId, Offset};
+use corelog_base::{NodeId, Offset, OffsetNumbering};
 use corelog_simkafka::OperatorCommand;
 use corelog_workload::cluster::tiered::{TieredCluster, TieredOptions, run_tiered};
 
@@ -31,7 +31,7 @@ fn a_log_that_a_recovery_has_passed_over_stays_until_the_topic_start_passes_it()
             let offline = cluster.terminal().offline_partitions().await?.pop();
             let elected = cluster
                 .terminal()
-                .force_election(offline.ok_or("not offline")?)
+                .force_election(offline.ok_or("not offline")?, OffsetNumbering::Keep)
                 .await?;
             elected.then_some(()).ok_or("not elected".to_owned())
         };

@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use bytes::Bytes;
-use corelog_base::{BucketLocation, Offset, TopicId};
+use corelog_base::{BucketLocation, Offset, OffsetNumbering, TopicId};
 use corelog_broker::{Broker, TierCommandError};
 use corelog_cluster::MetadataImage;
 use corelog_rt::Shared;
@@ -396,7 +396,11 @@ fn a_recovered_node_deletes_objects_only_after_a_claim() {
         for node in 0..3 {
             cluster.node(node).kill();
         }
-        cluster.node(0).recover(Some(vec![1, 2])).await.unwrap();
+        cluster
+            .node(0)
+            .recover(Some(vec![1, 2]), OffsetNumbering::Jump)
+            .await
+            .unwrap();
         cluster.start(0);
         cluster.run(OperatorCommand::DeleteTopic("orders")).await;
         sleep_probations(cluster, 3).await;

@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use corelog_base::Offset;
+use corelog_base::{Offset, OffsetNumbering};
 use corelog_broker::{Error, Isolation, OffsetQuery};
 use corelog_mirror::restore::{HistoryRule, RestoreOptions};
 use corelog_workload::cluster::Fault;
@@ -25,7 +25,12 @@ async fn create_topic(cluster: &TieredCluster) -> TieredTopic {
 
 /// Kills the other replicas, ends the survivor's fault, and recovers the partition. Returns the end
 /// of the survivor's log.
-async fn recover(cluster: &TieredCluster, topic: &TieredTopic, fault: Fault) -> Offset {
+async fn recover(
+    cluster: &TieredCluster,
+    topic: &TieredTopic,
+    fault: Fault,
+    numbering: OffsetNumbering,
+) -> Offset {
     LOST.iter()
         .for_each(|index| cluster.node(*index).lose_power());
     cluster.heal(SURVIVOR, fault);
@@ -33,7 +38,10 @@ async fn recover(cluster: &TieredCluster, topic: &TieredTopic, fault: Fault) -> 
     let force_election = async || {
         cluster.sleep_ms(500).await;
         for offline in cluster.terminal().offline_partitions().await? {
-            cluster.terminal().force_election(offline).await?;
+            cluster
+                .terminal()
+                .force_election(offline, numbering)
+                .await?;
         }
         topic.leader().ok_or("there is no leader".to_owned())
     };
@@ -54,7 +62,7 @@ async fn check_both_histories(
     let old_end = topic.state().unwrap().uploaded_end();
     let mut old_records = topic.committed_records();
     old_records.split_off(&old_end);
-    let reused = recover(cluster, topic, fault).await;
+    let reused = recover(cluster, topic, fault, OffsetNumbering::Keep).await;
     assert!(
         reused.plus(20) < old_end,
         "the survivor has not lagged: {reused} of {old_end}"
@@ -168,5 +176,62 @@ fn a_follower_with_a_full_disk_survives() {
             finding.map(drop).ok_or(format!("{health:?}"))
         };
         cluster.retry(reports_gap).await;
+    });
+}
+
+#[test]
+fn a_jump_passes_the_lost_offsets_and_their_objects_stay_a_second_history() {
+    run_tiered(1, TieredOptions::new(5), async |cluster| {
+        let topic = create_topic(cluster).await;
+        cluster.sleep_ms(2000).await;
+        cluster.node(SURVIVOR).kill();
+        let old_end = topic.produce(30).await;
+        topic.wait_until_uploaded(old_end).await;
+        let old_records = topic.committed_records();
+
+        recover(
+            cluster,
+            &topic,
+            Fault::SlowNetwork(0, 1),
+            OffsetNumbering::Jump,
+        )
+        .await;
+        topic.forget_from(Offset(10));
+        topic
+            .alter(&[("local.retention.ms", "500"), ("segment.ms", "300")])
+            .await;
+        let new_end = topic.produce(10).await;
+        assert_eq!(new_end, Offset(1_000_000_000_010));
+        assert_eq!(topic.read(old_end..new_end).await.len(), 10);
+
+        topic.produce_until_dropped(new_end).await;
+        assert_eq!(topic.read(old_end..new_end).await.len(), 10);
+        topic.verify_from(Offset(0)).await;
+
+        let refusal = cluster.restore(restore_as("new")).await.unwrap_err();
+        assert!(refusal.contains("several histories"), "{refusal}");
+        let latest = RestoreOptions {
+            history_rule: Some(HistoryRule::LatestUpload),
+            ..restore_as("new")
+        };
+        let output = cluster.restore(latest).await.unwrap();
+        assert_eq!(
+            cluster
+                .topic("new")
+                .await
+                .read(Offset(0)..new_end)
+                .await
+                .len(),
+            20
+        );
+
+        cluster
+            .restore(following_advice("old", &output.plan.warnings[0]))
+            .await
+            .unwrap();
+        assert_eq!(
+            cluster.topic("old").await.read(Offset(0)..old_end).await,
+            old_records
+        );
     });
 }

@@ -38,6 +38,7 @@ fn leaders_need_no_election() {
                 election_type,
                 topic_partitions: Some(topics.into()),
                 timeout_ms: 1000,
+                ..Default::default()
             };
             let body = client.call(version, &request).await;
             let response = ElectLeadersResponse::decode(version, &body).unwrap();
