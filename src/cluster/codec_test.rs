@@ -164,6 +164,7 @@ fn samples_of_level_5(mut snapshot: MetadataSnapshot) -> Vec<MetadataRecord> {
         MetadataRecord::ClusterSettings(settings),
         MetadataRecord::Snapshot(Box::new(snapshot.clone())),
     ];
+    records.extend(samples_of_level_8(snapshot.clone()));
     records.extend(samples_of_level_7(snapshot.clone()));
     records.extend(samples_of_level_6(snapshot));
     records.extend(policy_changes().into_iter().map(MetadataRecord::Policy));
@@ -198,6 +199,20 @@ fn samples_of_level_7(mut snapshot: MetadataSnapshot) -> [MetadataRecord; 3] {
     [
         MetadataRecord::Pair(change),
         MetadataRecord::Tier(token),
+        MetadataRecord::Snapshot(Box::new(snapshot)),
+    ]
+}
+
+fn samples_of_level_8(mut snapshot: MetadataSnapshot) -> [MetadataRecord; 2] {
+    let floor = crate::OffsetFloor {
+        topic: snapshot.topics[0].id,
+        partition: PartitionIndex(1),
+        offset: corelog_base::Offset(5),
+    };
+    snapshot.features = [(LEVEL_FEATURE.into(), 8)].into();
+    snapshot.offset_floors = vec![floor];
+    [
+        MetadataRecord::OffsetFloor(floor),
         MetadataRecord::Snapshot(Box::new(snapshot)),
     ]
 }

@@ -46,7 +46,8 @@ fn partitions_without_a_majority_go_on_with_what_is_left() {
     let said = until_it_says(&brokers, &recover, "orders:");
     let listed = said.lines().filter(|line| line.starts_with("orders:"));
     assert_eq!(listed.count(), there.count(), "{said}");
-    assert!(said.contains(&format!("; lost: {lost}\n")), "{said}");
+    let line_end = format!("; lost: {lost}; new records start at offset 1000000000000\n");
+    assert!(said.contains(&line_end), "{said}");
     assert!(said.ends_with(&format!("--lost {lost}\n")), "{said}");
     let other = nodes[0].identity().1.to_string();
     let (code, _, error) = run(&brokers, &["cluster", "recover", "--lost", &other], "");

@@ -148,6 +148,16 @@ fn a_fence_is_lifted_while_the_destination_is_down() {
 
 #[test]
 fn a_standby_follows_a_recovered_source_unless_that_has_lost_records() {
+    check_standby_of_recovered_source(&[], "the source has truncated its log");
+}
+
+#[test]
+fn a_standby_also_notices_lost_records_whose_offsets_are_given_again() {
+    check_standby_of_recovered_source(&["--keep-offsets"], "the source has lost offsets 1 to 1");
+}
+
+/// Recovers a source with these flags. One of its topics loses a record that the standby has.
+fn check_standby_of_recovered_source(flags: &[&str], refusal: &str) {
     let (mut nodes, join, brokers) = cluster(3);
     let standby = Broker::start();
     let dir = scratch_dir();
@@ -174,6 +184,7 @@ fn a_standby_follows_a_recovered_source_unless_that_has_lost_records() {
     let mut recover = Command::new(BINARY);
     recover
         .args(["log", "recover", "--lost", &others.join(",")])
+        .args(flags)
         .arg(nodes[0].data());
     assert!(recover.output().unwrap().status.success());
     nodes[0].join(&join);
@@ -185,7 +196,7 @@ fn a_standby_follows_a_recovered_source_unless_that_has_lost_records() {
         assert!(code == 1 && error.contains(why), "{line}: {error}");
     };
     refuses("promote kept", "reattach");
-    refuses("reattach *", "the source has lost offsets 1 to 1");
+    refuses("reattach *", refusal);
     produce(&survivor, "cut", "x\n");
     refuses("reattach cut", "has records that the source lacks");
     let reattach = with_source("reattach kept", &file);

@@ -274,7 +274,10 @@ pub(crate) async fn alone(facts: &Value, variant: &str) {
         }
         let lost = format!("{},{}", id % 3 + 1, (id + 1) % 3 + 1);
         let mut recover = Command::new(BINARY);
-        recover.args(["log", "recover", "--lost", &lost]).arg(&data);
+        // The recorded facts include the end of each partition.
+        recover
+            .args(["log", "recover", "--keep-offsets", "--lost", &lost])
+            .arg(&data);
         let ended = recover.output().unwrap();
         assert!(ended.status.success(), "{name}: {ended:?}");
         let mut process = start(facts, variant, &data, id);

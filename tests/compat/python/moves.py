@@ -5,10 +5,12 @@ import re
 import time
 
 from admin import COMMANDS, tools
-from clients import Skipped, run
+from clients import Kcat, Skipped, run
 
 MOVED_SECONDS = 60
 ELECTED_SECONDS = 30
+# The offset at which corelog continues after a first unclean election.
+JUMP_TARGET = 10**12
 RATE = 50_000_000
 
 
@@ -81,6 +83,7 @@ def leaders_are_elected_without_a_majority(context):
     describe = [f"{COMMANDS}.TopicCommand", *server, "--describe", "--topic", name]
     pairs = ",".join(f"{one}:{other}" for one, other in zip(nodes, nodes[1:] + nodes[:1]))
     check([f"{COMMANDS}.TopicCommand", *server, "--create", "--topic", name, "--replica-assignment", pairs], "Created")
+    produce_to_each(context, name)
     context.broker.kill()
     deadline = time.monotonic() + ELECTED_SECONDS
     while check(describe, "Partition: 2").count("Leader: none") < 2:
@@ -88,10 +91,26 @@ def leaders_are_elected_without_a_majority(context):
     elect = [f"{COMMANDS}.LeaderElectionCommand", *server, "--all-topic-partitions", "--election-type", "unclean"]
     check(elect, r"Successfully completed leader election \(UNCLEAN\)")
     assert "Leader: none" not in check(describe, "Partition: 2")
-    for partition in range(3):
-        run(["kcat", "-P", "-b", context.bootstrap, "-t", name, "-p", str(partition)], input=b"v\n")
+    produce_to_each(context, name)
     context.broker.start()
     context.broker.heal()
+    if not context.options.kafka:
+        read_across_the_jump(context, name)
+
+
+def produce_to_each(context, topic):
+    for partition in range(3):
+        run(["kcat", "-P", "-b", context.bootstrap, "-t", topic, "-p", str(partition)], input=b"v\n")
+
+
+def read_across_the_jump(context, topic):
+    """Each client reads a recovered partition from its start, and from an offset that a lost record could have had."""
+    ends = [Kcat().consume(context.bootstrap, topic, partition, "end", 0) for partition in range(3)]
+    partition = ends.index([f"end {JUMP_TARGET + 1}"])
+    for client in context.clients:
+        read = client.consume_all(context.bootstrap, topic, [(partition, "start", 2), (partition, "1000", 1)])
+        offsets = [[int(line.split("\t")[1]) for line in lines] for lines in read]
+        assert offsets == [[0, JUMP_TARGET], [JUMP_TARGET]], f"{client.name}: {offsets}"
 
 
 ALL = [partitions_are_moved_by_tools, leaders_are_elected_without_a_majority]
