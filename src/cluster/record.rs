@@ -86,7 +86,8 @@ pub enum MetadataRecord {
     OffsetFloor(OffsetFloor),
 }
 
-/// The lowest offset that a recovered partition may give to a new record.
+/// The lowest offset that a recovered partition may give to a new record. An open transaction that
+/// began below it may have lost its marker.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct OffsetFloor {
     pub topic: TopicId,

@@ -25,6 +25,19 @@ pub trait Coordinator {
         record: &ReplayedRecord<'_>,
     ) -> std::result::Result<(), corelog_wire::Error>;
 
+    /// Applies a record from before a recovery of the partition. Later records of its key may be
+    /// lost.
+    ///
+    /// # Errors
+    /// As [`Coordinator::replay`].
+    fn replay_recovered(
+        &mut self,
+        cx: &CoordinatorEnv<'_>,
+        record: &ReplayedRecord<'_>,
+    ) -> std::result::Result<(), corelog_wire::Error> {
+        self.replay(cx, record)
+    }
+
     /// Applies the commit or abort marker of a transaction whose records were replayed.
     fn replay_marker(&mut self, marker: &CoordinatorMarker);
 

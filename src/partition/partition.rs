@@ -21,7 +21,8 @@ pub enum AppendOrigin {
     Coordinator,
     /// The transaction coordinator, which writes a commit or abort marker.
     Marker(EndMarker, MarkerEpochRule),
-    /// The partition itself, which aborts a transaction that no coordinator will end.
+    /// The partition itself, which aborts a transaction that no coordinator will end. After a
+    /// recovery, it may also replace a lost commit marker.
     Abort(EndMarker),
     /// The mirror process. The batch has its offsets already.
     Mirror { generation: u32 },

@@ -1,6 +1,6 @@
 //! The context of a coordinator's step, and its view of the metadata and settings.
 
-use corelog_base::{GroupId, LeaderEpoch, Monotonic, PartitionIndex, TopicId};
+use corelog_base::{GroupId, LeaderEpoch, Monotonic, Offset, PartitionIndex, TopicId};
 use corelog_cluster::{
     AclOperation, GroupSettings as ConfiguredGroupSettings, LEVEL_OF_MIRROR_FACTS, MetadataImage,
     Requester, ResourceType,
@@ -23,6 +23,8 @@ pub(crate) struct CoordinatorContext<'a> {
     pub(crate) group: GroupId,
     /// The leader epoch of the coordinator's partition.
     pub(crate) epoch: LeaderEpoch,
+    /// The offset below which the partition's records date from before a recovery.
+    pub(crate) offset_floor: Offset,
     /// The time until which no other node can lead the coordinator's partition. `None` if no
     /// follower has acknowledged this leader yet.
     pub(crate) lease_end: Option<Monotonic>,

@@ -417,7 +417,12 @@ impl HostedCoordinator {
                 timestamp: record.timestamp,
                 producer,
             };
-            if let Err(error) = self.state_machine.replay(&cx.step, &replayed) {
+            let outcome = if header.base_offset < cx.offset_floor {
+                self.state_machine.replay_recovered(&cx.step, &replayed)
+            } else {
+                self.state_machine.replay(&cx.step, &replayed)
+            };
+            if let Err(error) = outcome {
                 result = Err(error.to_string());
             }
         }

@@ -48,6 +48,7 @@ fn with_cx(test: impl FnOnce(&mut CoordinatorContext<'_>)) -> Effects {
         },
         group: GroupId(7),
         epoch: LeaderEpoch(1),
+        offset_floor: corelog_base::Offset(0),
         lease_end: Some(Monotonic(1)),
         appends: Vec::new(),
         effects: &mut effects,

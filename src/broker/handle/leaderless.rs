@@ -134,11 +134,9 @@ impl Broker {
             node: self.node(),
             id: SurvivingReplica::EMPTY_REPLICA_ID,
         };
-        let jumps = self
-            .offset_after_recovery(key, remaining, numbering)
-            .is_some();
+        let has_floors = self.image(|image| image.feature_level() >= LEVEL_OF_OFFSET_JUMPS);
         let request = AdminRequest::ForceReconfigure(SurvivingReplica {
-            jump_from: jumps.then_some(end_of(remaining)),
+            log_end: has_floors.then_some((end_of(remaining), numbering)),
             topic: key.topic,
             partition: key.partition,
             replica: remaining.map_or(empty, |remaining| remaining.replica),

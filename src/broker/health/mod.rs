@@ -19,6 +19,7 @@ mod sources;
 mod stop;
 pub(crate) mod tier;
 mod tier_objects;
+mod transactions;
 mod verdict;
 
 pub(crate) use sources::core_findings;

@@ -15,12 +15,14 @@ use corelog_cluster::{
     LEVEL_OF_BUCKET_CHECKS, LEVEL_OF_LOOKUPS, LEVEL_OF_OFFSET_JUMPS, LEVEL_OF_REQUESTED_ELECTIONS,
     MirrorRequest,
 };
+use corelog_coordinator::transactions::{TxnReply, TxnRequest};
 
 use super::codecs::{
     AdmittedV2, DiskCodec, EarlyDropCodec, ElectPreferredCodec, EnvelopeCodec, FileReportV1,
     ForceWithJumpV1, ForwardedV1, HealthCodec, InspectV1, InspectedV1, IsrCodec, LeadersCodec,
     LookupCodec, MirrorCodec, ObjectProbeCodec, PolicyCodec, RaftCodec, RecordsV1, RequestV1,
-    RequestV2, RequestV3, ResponseV1, ResponseV3, Rkyv, StatusCodec, TierCodec, WitnessCodec,
+    RequestV2, RequestV3, ResolveV1, ResolvedV1, ResponseV1, ResponseV3, Rkyv, StatusCodec,
+    TierCodec, WitnessCodec,
 };
 use super::define_calls::define_calls;
 use super::frame::{ForwardedRequest, Frame, PeerRequest, PeerResponse};
@@ -90,6 +92,14 @@ define_calls! {
             request: PeerRequest::Markers(_),
             response: PeerResponse::Produced(_) => { kind: 3, codec: ResponseV1 },
         }
+        /// Gets the outcome of a transaction that is open in a recovered partition.
+        ResolveTransaction {
+            kind: 32, level: LEVEL_OF_OFFSET_JUMPS, codec: Rkyv<ResolveV1>,
+            request: PeerRequest::Transaction(_, TxnRequest::Resolve(_)),
+            response: PeerResponse::Transaction(Ok(TxnReply::Resolved(_)))
+                => { kind: 33, codec: Rkyv<ResolvedV1> },
+            response: PeerResponse::Transaction(Err(_)),
+        }
         /// Adds partitions to a transaction, or verifies that they are in it.
         Transaction {
             kind: 2, level: 2, codec: Rkyv<RequestV1>,
@@ -127,11 +137,11 @@ define_calls! {
             request: PeerRequest::Admin(AdminRequest::FinalizeFeatureLevel { .. }),
             response: PeerResponse::Admin { .. },
         }
-        /// Makes a partition continue with one replica, and beyond its lost offsets.
+        /// Makes a partition continue with one replica, and sets its offset floor.
         ForceWithJump {
             kind: 25, level: LEVEL_OF_OFFSET_JUMPS, codec: Rkyv<ForceWithJumpV1>,
             request: PeerRequest::Admin(AdminRequest::ForceReconfigure(survivor))
-                if survivor.jump_from.is_some(),
+                if survivor.log_end.is_some(),
             response: PeerResponse::Admin { .. },
         }
         /// Makes a partition continue with one replica.

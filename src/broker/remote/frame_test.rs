@@ -168,9 +168,11 @@ fn each_request_has_a_sample() {
 fn each_coordinator_request_has_a_sample() {
     use shares::AcquireLimitMode;
     use transactions::TxnProtocol;
-    use transactions::TxnRequest::{AddPartitions, Describe, End, InitProducer, List, Verify};
+    use transactions::TxnRequest::{
+        AddPartitions, Describe, End, InitProducer, List, Resolve, Verify,
+    };
     let requests = pick!(peer_requests(), PeerRequest::Transaction(_, request) => request);
-    assert_each_variant!(&requests, [AddPartitions(_), Verify(_)], never_sent: InitProducer(_) | End(_) | List(_) | Describe(_));
+    assert_each_variant!(&requests, [AddPartitions(_), Verify(_), Resolve(_)], never_sent: InitProducer(_) | End(_) | List(_) | Describe(_));
     let protocols = pick!(requests, AddPartitions(add) => add.protocol);
     assert_each_variant!(
         protocols,
@@ -323,7 +325,7 @@ fn each_policy_request_has_a_sample() {
 
 #[test]
 fn each_response_has_a_sample() {
-    use transactions::TxnReply::{Described, Done, Listed, Partitions, Producer};
+    use transactions::TxnReply::{Described, Done, Listed, Partitions, Producer, Resolved};
     assert_each_variant!(
         peer_responses(),
         [
@@ -366,7 +368,7 @@ fn each_response_has_a_sample() {
         ]
     );
     let replies = pick!(peer_responses(), PeerResponse::Transaction(Ok(reply)) => reply);
-    assert_each_variant!(replies, [Done, Partitions(_)], never_sent: Producer(_) | Listed(_) | Described(_));
+    assert_each_variant!(replies, [Done, Partitions(_), Resolved(_)], never_sent: Producer(_) | Listed(_) | Described(_));
 }
 
 fn broker_errors() -> Vec<Error> {

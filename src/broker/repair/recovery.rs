@@ -159,17 +159,23 @@ impl RecoverableNode {
             return None;
         }
 
-        let log = self.groups.get(&partition.group);
-        let end = log.map_or(Offset(0), |restored| restored.last().next_offset);
-        topic.offset_floor_after_recovery(partition.index, end)
+        topic.offset_floor_after_recovery(partition.index, self.log_end(partition))
     }
 
-    /// Returns the offset floors of all partitions that jump.
+    /// Returns the end of the node's replica of a partition, or 0 if it has none.
+    fn log_end(&self, partition: &PartitionRegistration) -> Offset {
+        let log = self.groups.get(&partition.group);
+        log.map_or(Offset(0), |restored| restored.last().next_offset)
+    }
+
+    /// Returns the offset floors of all partitions that need one.
     fn offset_floors(&self) -> Vec<OffsetFloor> {
         let mut floors = Vec::new();
         for topic in self.image.topics() {
             for partition in topic.partitions() {
-                if let Some(offset) = self.offset_floor(topic, partition) {
+                let end = self.log_end(partition);
+                let offset = topic.next_offset_floor(partition.index, end, self.numbering);
+                if offset > Offset(0) {
                     floors.push(OffsetFloor {
                         topic: topic.id,
                         partition: partition.index,

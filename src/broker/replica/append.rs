@@ -51,7 +51,7 @@ pub(crate) enum Appender {
     Marker(RequestItemId),
     /// The coordinator that the partition hosts, identified by its instance number.
     Coordinator(u64),
-    /// The replica itself, which writes abort markers. The outcome is dropped.
+    /// The replica itself, which writes markers. The outcome is dropped.
     Internal,
 }
 
@@ -379,6 +379,10 @@ fn check_and_propose(
     {
         // The coordinator was replaced. The next instance loads the log, and would miss this batch.
         return;
+    }
+    if replica.is_in_doubt(producer) && appender != Appender::Internal {
+        // Producers and transaction coordinators retry this error.
+        return refuse_append(replica, appender, Error::TimedOut, cx);
     }
     let is_unknown_id = producer.0 >= cx.image.next_producer();
     if is_unknown_id && confirmed == ConfirmedSinceArrival::LeadershipAndProducerIds {

@@ -70,6 +70,7 @@ impl Replica {
         // next transaction, which would otherwise join the aborted one.
         let held = self.batches.take_held();
         rewrite_lost_aborts(self, cx);
+        self.start_resolving_doubts(cx);
         advance_mirror_role(self, cx);
         for append in held {
             self.append(append, cx);

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use corelog_base::{Monotonic, Offset, ProducerId, TimestampMs};
+use corelog_coordinator::transactions::TxnOutcome;
 use corelog_partition::{
     AbortedSpillFile, AbortedTransaction, AppendOrigin, ProducerInfo, ProducerTransactionStatus,
 };
@@ -15,6 +16,7 @@ use super::commit::truncate_log_prefix;
 use super::cx::ReplicaContext;
 use super::deletion::{self, DeletionPlan};
 use super::early_drop::EarlyDrops;
+use super::in_doubt::DoubtResolution;
 use super::log_start_delay::{CompactionDelay, LogStartDelay};
 use super::mirror_role::advance_mirror_role;
 use super::replica::Replica;
@@ -61,6 +63,8 @@ pub(crate) struct MaintenanceState {
     /// The progress of retention, while this replica leads a tiered partition.
     pub(super) tier_retention: Option<Box<TierRetention>>,
     pub(super) early_drops: Option<Box<EarlyDrops>>,
+    /// Set once this replica has led with a transaction in doubt.
+    pub(super) doubts: Option<Box<DoubtResolution>>,
 }
 
 impl MaintenanceState {
@@ -151,6 +155,7 @@ impl Replica {
         if self.accepts_appends() {
             self.try_offset_jump(cx);
             rewrite_lost_aborts(self, cx);
+            self.start_resolving_doubts(cx);
             advance_mirror_role(self, cx);
             begin_tier_state(self, cx);
         }
@@ -237,18 +242,28 @@ pub(super) fn abort_transactions(
             == ProducerTransactionStatus::Open
     });
     for producer in producers {
-        let marker = EndMarker {
-            committed: false,
-            coordinator_epoch: producer.coordinator_epoch,
-        };
-        let batch = marker.to_batch(producer.producer, producer.epoch, cx.env.wall());
-        let append = BatchAppend {
-            appender: Appender::Internal,
-            origin: AppendOrigin::Abort(marker),
-            header: BatchHeader::parse(&batch).expect("a newly built marker has a valid header"),
-            batch,
-            needs_min_isr: false,
-        };
-        replica.append(append, cx);
+        append_local_marker(replica, &producer, TxnOutcome::Aborted, cx);
     }
+}
+
+/// Ends the open transaction of `producer` without its coordinator. An unknown outcome aborts it.
+pub(super) fn append_local_marker(
+    replica: &mut Replica,
+    producer: &ProducerInfo,
+    outcome: TxnOutcome,
+    cx: &mut ReplicaContext<'_>,
+) {
+    let marker = EndMarker {
+        committed: outcome == TxnOutcome::Committed,
+        coordinator_epoch: producer.coordinator_epoch,
+    };
+    let batch = marker.to_batch(producer.producer, producer.epoch, cx.env.wall());
+    let append = BatchAppend {
+        appender: Appender::Internal,
+        origin: AppendOrigin::Abort(marker),
+        header: BatchHeader::parse(&batch).expect("a newly built marker has a valid header"),
+        batch,
+        needs_min_isr: false,
+    };
+    replica.append(append, cx);
 }

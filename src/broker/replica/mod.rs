@@ -14,6 +14,7 @@ pub(crate) mod condition;
 mod cx;
 mod deletion;
 mod early_drop;
+mod in_doubt;
 mod leadership;
 mod log_start_delay;
 mod mirror;

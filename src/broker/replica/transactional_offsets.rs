@@ -13,7 +13,8 @@ use super::replica::Replica;
 ///
 /// # Errors
 /// `ProducerFenced`; `NotInTransaction` if the transaction has ended since it was verified;
-/// `Unavailable` while a marker of the producer waits to be proposed.
+/// `Unavailable` while a marker of the producer waits to be proposed, or its transaction is in
+/// doubt.
 pub(crate) fn check_transactional_offsets(
     replica: &Replica,
     producer: ProducerIdAndEpoch,
@@ -24,6 +25,7 @@ pub(crate) fn check_transactional_offsets(
         .transaction_status(producer.id, producer.epoch)
     {
         ProducerTransactionStatus::Fenced => Err(Error::ProducerFenced),
+        _ if replica.is_in_doubt(producer.id) => Err(Error::Unavailable),
         // The producer state doesn't include this marker yet, and the offsets would be appended
         // after it.
         _ if replica.batches.has_held_marker(producer.id) => Err(Error::Unavailable),

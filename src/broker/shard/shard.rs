@@ -299,6 +299,7 @@ impl Shard {
         let replica = self.replicas.get(&group);
         let leading_epoch = replica.and_then(|replica| replica.partition().leading_epoch());
         let epoch = leading_epoch.unwrap_or(self.leadership(group).epoch);
+        let offset_floor = replica.map(|replica| replica.assignment.offset_floor);
         self.coordinators.get_mut(group)?;
         let now = self.site.rt.now();
         let lease_end = self.leader_lease_end(group);
@@ -315,6 +316,7 @@ impl Shard {
             },
             group,
             epoch,
+            offset_floor: offset_floor.unwrap_or_default(),
             lease_end,
             appends: Vec::new(),
             effects,

@@ -35,6 +35,8 @@ pub(crate) enum Job {
     LoadCoordinator(LoadCoordinatorJob),
     /// Writes the markers that end a transaction.
     WriteMarkers(WriteMarkersJob),
+    /// Ends the transactions in doubt of a recovered partition, during one leader epoch.
+    ResolveDoubts(GroupId, LeaderEpoch),
     /// Writes records to a share group's dead-letter topic.
     DeadLetters(DeadLettersJob),
     /// Writes or removes spill files of aborted transactions.

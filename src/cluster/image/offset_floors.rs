@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use corelog_base::{MirrorRole, Offset, PartitionIndex, TopicId, offset_jump_target};
+use corelog_base::{Offset, OffsetNumbering, PartitionIndex, TopicId, offset_jump_target};
 
 use super::{MetadataChange, MetadataImage, TopicImage};
 use crate::is_internal;
 use crate::record::OffsetFloor;
 
 impl TopicImage {
-    /// Returns the offset floor that a partition needs if it is recovered from a log that ends at
+    /// Returns the offset to which a partition jumps if it is recovered from a log that ends at
     /// `end`. Returns `None` for a mirror, whose source assigns the offsets, and for an internal
     /// topic.
     pub fn offset_floor_after_recovery(
@@ -17,15 +17,32 @@ impl TopicImage {
         partition: PartitionIndex,
         end: Offset,
     ) -> Option<Offset> {
-        let is_mirror = self
-            .mirror()
-            .is_some_and(|target| target.role == MirrorRole::Mirror);
-        if is_mirror || is_internal(&self.name) {
+        if self.is_mirror() || is_internal(&self.name) {
             return None;
         }
 
         // The remaining log may lack the jump of an earlier recovery.
         Some(offset_jump_target(end.max(self.offset_floor(partition))))
+    }
+
+    /// Returns the offset floor that a recovery stores. Without a jump it is `end`, so that the
+    /// floor always separates recovered records from new ones. A mirror gets the floor 0.
+    pub fn next_offset_floor(
+        &self,
+        partition: PartitionIndex,
+        end: Offset,
+        numbering: OffsetNumbering,
+    ) -> Offset {
+        if self.is_mirror() {
+            return Offset(0);
+        }
+
+        match numbering {
+            OffsetNumbering::Jump => self
+                .offset_floor_after_recovery(partition, end)
+                .unwrap_or(end),
+            OffsetNumbering::Keep => end,
+        }
     }
 
     fn offset_floor(&self, partition: PartitionIndex) -> Offset {

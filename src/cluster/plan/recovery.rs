@@ -1,7 +1,7 @@
 //! Plans a forced reconfiguration: a partition that has lost its quorum for good continues with one
 //! of its replicas.
 
-use corelog_base::{NodeId, Offset, PartitionIndex, RaftMember, TopicId};
+use corelog_base::{NodeId, Offset, OffsetNumbering, PartitionIndex, RaftMember, TopicId};
 
 use super::cluster::check_moves_supported;
 use super::layout::{PlanOrigin, PlannedLayout, ReplicaRole};
@@ -20,8 +20,8 @@ pub struct SurvivingReplica {
     pub partition: PartitionIndex,
     /// The replica's node and its id before the recovery.
     pub replica: RaftMember,
-    /// The end of the replica's log, or `None` if new records are to follow it without a jump.
-    pub jump_from: Option<Offset>,
+    /// The end of the replica's log, and the numbering after it. `None` below feature level 8.
+    pub log_end: Option<(Offset, OffsetNumbering)>,
 }
 
 impl SurvivingReplica {
@@ -116,14 +116,11 @@ fn offset_floor_record(
     let SurvivingReplica {
         topic, partition, ..
     } = *survivor;
-    let floor = match survivor.jump_from {
-        Some(end) => image
-            .topic(topic)?
-            .offset_floor_after_recovery(partition, end),
-        None => None,
-    };
+    let (end, numbering) = survivor.log_end?;
+    let offset = image
+        .topic(topic)?
+        .next_offset_floor(partition, end, numbering);
 
-    let offset = floor.unwrap_or_default();
     if image.feature_level() < LEVEL_OF_OFFSET_JUMPS
         || offset == image.offset_floor(topic, partition)
     {
@@ -185,7 +182,7 @@ mod tests {
         let _ = create(&mut image, id(1), &new_topic);
         let partition = &image.topic(id(1)).unwrap().partitions()[0];
         let survivor = SurvivingReplica {
-            jump_from: None,
+            log_end: None,
             topic: id(1),
             partition: partition.index,
             replica: partition.replicas[0],

@@ -29,6 +29,8 @@ pub enum TxnRequest {
     End(EndTxnParams),
     List(ListTxnsFilter),
     Describe(DescribeTxnParams),
+    /// Gets the outcome of a transaction that may have lost its marker. Aborts an ongoing one.
+    Resolve(ResolveTxnParams),
 }
 
 /// The reply of a transaction coordinator to a successful request.
@@ -41,12 +43,16 @@ pub enum TxnReply {
     Partitions(Vec<Result<()>>),
     Listed(Vec<TxnOverview>),
     Described(TxnDescription),
+    Resolved(TxnResolution),
 }
 
 impl TxnRequest {
     /// Returns whether a partition's leader may send this request on behalf of a producer.
     pub fn is_sent_by_leaders(&self) -> bool {
-        matches!(self, TxnRequest::AddPartitions(_) | TxnRequest::Verify(_))
+        matches!(
+            self,
+            TxnRequest::AddPartitions(_) | TxnRequest::Verify(_) | TxnRequest::Resolve(_)
+        )
     }
 
     /// Returns whether the request never appends a record.
@@ -104,6 +110,33 @@ pub struct EndTxnParams {
 #[derive(Clone, PartialEq, Debug)]
 pub struct DescribeTxnParams {
     pub transactional_id: String,
+}
+
+/// A request for the outcome of a transaction that is open at the end of a recovered partition.
+#[derive(Clone, Copy, PartialEq, Debug)]
+pub struct ResolveTxnParams {
+    /// The producer id and the epoch of the transaction's batches.
+    pub producer: ProducerIdAndEpoch,
+    /// Whether the coordinator's own partition was ever recovered, and so may have lost decisions.
+    pub is_coordinator_recovered: bool,
+}
+
+/// The reply to a [`TxnRequest::Resolve`].
+#[derive(Clone, Default, PartialEq, Debug)]
+pub struct TxnResolution {
+    /// `None` if none of the coordinator's transactional ids has the producer id.
+    pub transactional_id: Option<String>,
+    pub outcome: TxnOutcome,
+}
+
+/// The end of one transaction, as far as its coordinator's state proves it.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub enum TxnOutcome {
+    Committed,
+    Aborted,
+    /// The transaction may have ended either way.
+    #[default]
+    Unknown,
 }
 
 /// The filters of a ListTransactions request. An empty filter matches every transactional id.

@@ -8,8 +8,8 @@ use corelog_wire::kafka::internal::{TransactionLogKey, TransactionLogValue};
 
 use super::transaction::{TxnMetadata, TxnPhase, TxnTransition};
 use super::{
-    DescribeTxnParams, InitProducerParams, ListTxnsFilter, TxnDescription, TxnOverview, TxnReply,
-    TxnRequest, WrittenMarkers, records,
+    DescribeTxnParams, InitProducerParams, ListTxnsFilter, ResolveTxnParams, TxnDescription,
+    TxnOverview, TxnReply, TxnRequest, TxnResolution, WrittenMarkers, records,
 };
 use crate::{
     Coordinator, CoordinatorEffect, CoordinatorEnv, CoordinatorEvent, CoordinatorMarker,
@@ -74,6 +74,10 @@ impl TransactionCoordinator {
                 transactional_id: id,
             }) => return push_reply(token, self.describe(id), effects),
             TxnRequest::Verify(verify) => return push_reply(token, self.verify(verify), effects),
+            TxnRequest::Resolve(params) => {
+                let resolution = self.resolve(cx, *params, effects);
+                return push_reply(token, Ok(TxnReply::Resolved(resolution)), effects);
+            }
             TxnRequest::InitProducer(init) => self.init_producer(cx, init),
             TxnRequest::AddPartitions(add) => {
                 self.with_transaction(&add.transactional_id, |transaction| {
@@ -91,7 +95,10 @@ impl TransactionCoordinator {
             }) => id.clone(),
             TxnRequest::AddPartitions(add) => add.transactional_id.clone(),
             TxnRequest::End(end) => end.transactional_id.clone(),
-            TxnRequest::List(_) | TxnRequest::Describe(_) | TxnRequest::Verify(_) => return,
+            TxnRequest::List(_)
+            | TxnRequest::Describe(_)
+            | TxnRequest::Verify(_)
+            | TxnRequest::Resolve(_) => return,
         };
         match step {
             Ok(TxnTransition::Unchanged) => {}
@@ -168,6 +175,7 @@ impl TransactionCoordinator {
             .get_mut(id)
             .expect("the transactional id exists");
         transaction.updated_at = cx.wall;
+        transaction.track_commits();
         push_append(records::encode_state(id, transaction), effects);
         self.set_timer(cx, id);
     }
@@ -264,6 +272,35 @@ impl TransactionCoordinator {
             }
         });
         Ok(TxnReply::Partitions(results.collect()))
+    }
+
+    /// Returns the outcome of a transaction that is open in a recovered partition. A transaction
+    /// that is ongoing in the same epoch is aborted first, because it may have lost records.
+    fn resolve(
+        &mut self,
+        cx: &CoordinatorEnv<'_>,
+        params: ResolveTxnParams,
+        effects: &mut Vec<CoordinatorEffect>,
+    ) -> TxnResolution {
+        let producer = params.producer;
+        let found = self.transactions.iter_mut().find(|(_, transaction)| {
+            transaction.producer.id == producer.id
+                || transaction.previous_producer_id == Some(producer.id)
+        });
+        let Some((id, transaction)) = found else {
+            return TxnResolution::default();
+        };
+        let id = id.clone();
+
+        if transaction.is_open() && transaction.producer == producer {
+            transaction.abort_and_fence();
+            self.store_and_write_markers(cx, &id, effects);
+        }
+
+        TxnResolution {
+            outcome: self.transactions[&id].proven_outcome(params),
+            transactional_id: Some(id),
+        }
     }
 
     /// Describes a transactional id for DescribeTransactions.
@@ -398,12 +435,13 @@ impl TransactionCoordinator {
 
 #[cfg(test)]
 impl TransactionCoordinator {
-    /// Returns the stored state of each transactional id, without its timer.
+    /// Returns the stored state of each transactional id, without what is only in memory.
     pub(super) fn states(&self) -> BTreeMap<String, TxnMetadata> {
         let mut states = self.transactions.clone();
-        states
-            .values_mut()
-            .for_each(|transaction| transaction.abort_at = None);
+        for transaction in states.values_mut() {
+            transaction.abort_at = None;
+            transaction.only_commits_since = None;
+        }
         states
     }
 }
@@ -439,6 +477,20 @@ impl Coordinator for TransactionCoordinator {
         match transaction {
             Some(transaction) => drop(self.transactions.insert(id.to_owned(), transaction)),
             None => drop(self.transactions.remove(id)),
+        }
+        Ok(())
+    }
+
+    fn replay_recovered(
+        &mut self,
+        cx: &CoordinatorEnv<'_>,
+        record: &ReplayedRecord<'_>,
+    ) -> std::result::Result<(), corelog_wire::Error> {
+        self.replay(cx, record)?;
+
+        let id = TransactionLogKey::decode(record.key)?.transactional_id;
+        if let Some(transaction) = self.transactions.get_mut(id) {
+            transaction.fence_after_recovery();
         }
         Ok(())
     }

@@ -2,7 +2,10 @@
 
 use corelog_base::{Monotonic, ProducerEpoch, ProducerId, TimestampMs};
 
-use super::{EndTxnParams, InitProducerParams, PendingMarkers, TxnPartitionSet, TxnProtocol};
+use super::{
+    EndTxnParams, InitProducerParams, PendingMarkers, ResolveTxnParams, TxnOutcome,
+    TxnPartitionSet, TxnProtocol,
+};
 use crate::{CoordinatorEnv, Error, ProducerIdAndEpoch, Result};
 
 /// The highest epoch that a client gets. The next one is reserved for the marker that ends its
@@ -89,6 +92,9 @@ pub(super) struct TxnMetadata {
     pub(super) updated_at: TimestampMs,
     /// The time at which the open transaction times out.
     pub(super) abort_at: Option<Monotonic>,
+    /// The producer id and the epoch from whose start on no transaction was aborted. It is not
+    /// stored, and so covers only the decisions since the coordinator was loaded.
+    pub(super) only_commits_since: Option<ProducerIdAndEpoch>,
 }
 
 impl TxnMetadata {
@@ -105,6 +111,7 @@ impl TxnMetadata {
             started_at: TimestampMs::NONE,
             updated_at: TimestampMs::NONE,
             abort_at: None,
+            only_commits_since: None,
         }
     }
 
@@ -228,6 +235,23 @@ impl TxnMetadata {
         };
         self.producer.epoch.0 = self.producer.epoch.0.saturating_add(1);
         self.phase = TxnPhase::Prepared { committed: false };
+    }
+
+    /// Fences a producer of the classic protocol whose later states may be lost.
+    ///
+    /// Its abort would miss the partitions that only those states named, and its next commit would
+    /// cover the aborted records there. Nothing needs to be stored, because each load repeats this.
+    pub(super) fn fence_after_recovery(&mut self) {
+        if self.protocol != TxnProtocol::Classic {
+            return;
+        }
+
+        if self.is_open() {
+            self.abort_and_fence();
+        } else {
+            self.last_epoch = None;
+            self.producer.epoch.0 = self.producer.epoch.0.saturating_add(1);
+        }
     }
 
     /// Adds partitions to the transaction, and opens it if needed.
@@ -389,6 +413,52 @@ impl TxnMetadata {
         self.phase = TxnPhase::Complete { committed };
         if let Some(next) = next {
             self.rotate_producer_id(next);
+        }
+    }
+
+    /// Updates `only_commits_since`. Must be called after each change of the state.
+    pub(super) fn track_commits(&mut self) {
+        let has_own_epoch = self.protocol == TxnProtocol::EpochPerTransaction;
+        let starts_epoch = self.phase == TxnPhase::Empty || self.is_open() && has_own_epoch;
+        let is_tracking = self
+            .only_commits_since
+            .is_some_and(|since| since.id == self.producer.id);
+
+        if self.phase == (TxnPhase::Prepared { committed: false }) {
+            self.only_commits_since = None;
+        } else if starts_epoch && !is_tracking {
+            self.only_commits_since = Some(self.producer);
+        }
+    }
+
+    /// Returns what this state proves about a transaction whose epoch has none ongoing.
+    ///
+    /// The latest outcome proves nothing under the classic protocol. The partition may have lost an
+    /// abort marker, and then a whole committed transaction of the same epoch.
+    pub(super) fn proven_outcome(&self, params: ResolveTxnParams) -> TxnOutcome {
+        let producer = params.producer;
+        let has_only_commits = self.only_commits_since.is_some_and(|since| {
+            since.id == producer.id && (since.epoch..=self.producer.epoch).contains(&producer.epoch)
+        });
+        let is_latest =
+            self.protocol == TxnProtocol::EpochPerTransaction && self.is_repeated_end(producer);
+        let is_commit = matches!(
+            self.phase,
+            TxnPhase::Prepared { committed: true } | TxnPhase::Complete { committed: true }
+        );
+
+        // A recovered coordinator may have lost a commit and then aborted the transaction. It may
+        // also have given the epoch again, so only a transaction that it has loaded counts.
+        if params.is_coordinator_recovered && (has_only_commits || !is_commit) {
+            return TxnOutcome::Unknown;
+        }
+
+        if has_only_commits || is_latest && is_commit {
+            TxnOutcome::Committed
+        } else if is_latest {
+            TxnOutcome::Aborted
+        } else {
+            TxnOutcome::Unknown
         }
     }
 

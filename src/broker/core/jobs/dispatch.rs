@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use corelog_rt::timeout;
 
-use super::{aborted_spill, dead_letters, load, markers, reads, rescue};
+use super::{aborted_spill, dead_letters, in_doubt, load, markers, reads, rescue};
 use crate::core::controller::catch_up_metadata;
 use crate::core::core::Core;
 use crate::core::health;
@@ -41,6 +41,7 @@ pub(crate) fn spawn(core: &Rc<Core>, job: Job) {
             Job::CatchUp(job) => catch_up::run(&task_core, job).await,
             Job::LoadCoordinator(job) => load::run(&task_core, job).await,
             Job::WriteMarkers(job) => markers::run(&task_core, job).await,
+            Job::ResolveDoubts(group, epoch) => in_doubt::run(&task_core, group, epoch).await,
             Job::DeadLetters(job) => dead_letters::run(&task_core, job).await,
             Job::SpillAborted(job) => aborted_spill::run(&task_core, job).await,
             Job::FlushAndReply(job) => flush_and_reply(&task_core, job).await,

@@ -7,6 +7,7 @@ mod aborted_spill;
 mod dead_letters;
 mod dispatch;
 mod error;
+mod in_doubt;
 mod learner_reads;
 mod load;
 pub(super) mod markers;

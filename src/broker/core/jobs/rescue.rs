@@ -264,7 +264,9 @@ pub(crate) async fn restore_rescued_records(
         core.run(|shard, effects| finish_rescue(shard, group, effects));
         return Ok(true);
     };
-    if job.until > Offset(0) {
+    // The new log of a partition that was once recovered begins with fillers up to its floor.
+    let floor = core.view(|view| Some(view.replicas.get(&group)?.assignment.offset_floor));
+    if job.until > floor.unwrap_or_default() {
         // An earlier start has appended a part of the file, so the log must be reset again. Leave
         // that to a rescue job, so that two tasks never reset the same log.
         core.run(|shard, effects| begin_rescue(shard, group, None, None, effects));

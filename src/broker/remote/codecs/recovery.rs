@@ -1,6 +1,6 @@
-//! The encoding of a forced reconfiguration whose partition skips the lost offsets.
+//! The encoding of a forced reconfiguration that sets its partition's offset floor.
 
-use corelog_base::{NodeId, Offset, PartitionIndex, RaftMember, TopicId};
+use corelog_base::{NodeId, Offset, OffsetNumbering, PartitionIndex, RaftMember, TopicId};
 use corelog_cluster::SurvivingReplica;
 use rkyv::{Archive, Deserialize, Serialize};
 
@@ -8,14 +8,15 @@ use super::traits::wrong_codec;
 use crate::api::admin::AdminRequest;
 use crate::remote::frame::PeerRequest;
 
-/// The wire type of an [`AdminRequest::ForceReconfigure`] with [`SurvivingReplica::jump_from`].
+/// The wire type of an [`AdminRequest::ForceReconfigure`] with [`SurvivingReplica::log_end`].
 #[derive(Archive, Serialize, Deserialize)]
 pub(in crate::remote) struct ForceWithJumpV1 {
     topic: [u8; 16],
     partition: i32,
     node: i32,
     replica: u64,
-    jump_from: i64,
+    log_end: i64,
+    jumps: bool,
 }
 
 impl From<&PeerRequest> for ForceWithJumpV1 {
@@ -24,7 +25,7 @@ impl From<&PeerRequest> for ForceWithJumpV1 {
             topic,
             partition,
             replica,
-            jump_from: Some(jump_from),
+            log_end: Some((log_end, numbering)),
         })) = request
         else {
             wrong_codec()
@@ -35,13 +36,20 @@ impl From<&PeerRequest> for ForceWithJumpV1 {
             partition: partition.0,
             node: replica.node.0,
             replica: replica.id,
-            jump_from: jump_from.0,
+            log_end: log_end.0,
+            jumps: *numbering == OffsetNumbering::Jump,
         }
     }
 }
 
 impl From<ForceWithJumpV1> for PeerRequest {
     fn from(request: ForceWithJumpV1) -> Self {
+        let numbering = if request.jumps {
+            OffsetNumbering::Jump
+        } else {
+            OffsetNumbering::Keep
+        };
+
         Self::Admin(AdminRequest::ForceReconfigure(SurvivingReplica {
             topic: TopicId(request.topic),
             partition: PartitionIndex(request.partition),
@@ -49,7 +57,7 @@ impl From<ForceWithJumpV1> for PeerRequest {
                 node: NodeId(request.node),
                 id: request.replica,
             },
-            jump_from: Some(Offset(request.jump_from)),
+            log_end: Some((Offset(request.log_end), numbering)),
         }))
     }
 }

@@ -177,7 +177,7 @@ impl From<RequestV3> for PeerRequest {
                 node,
                 replica,
             } => Self::Admin(AdminRequest::ForceReconfigure(SurvivingReplica {
-                jump_from: None,
+                log_end: None,
                 topic: TopicId(topic),
                 partition: PartitionIndex(partition),
                 replica: RaftMember {

@@ -256,7 +256,7 @@ fn placement_requests() -> NamedSamples<AdminRequest> {
         epoch: 8,
     };
     let force = AdminRequest::ForceReconfigure(SurvivingReplica {
-        jump_from: None,
+        log_end: None,
         topic: TOPIC,
         partition,
         replica: member(4),

@@ -1,7 +1,14 @@
 //! Samples of the frames that nodes send from feature level 8 on.
 
-use corelog_base::{GroupId, NodeId, Offset, PartitionIndex, RaftMember, TopicId};
+use corelog_base::{
+    GroupId, NodeId, Offset, OffsetNumbering, PartitionIndex, ProducerEpoch, ProducerId,
+    RaftMember, TopicId,
+};
 use corelog_cluster::SurvivingReplica;
+use corelog_coordinator::ProducerIdAndEpoch;
+use corelog_coordinator::transactions::{
+    ResolveTxnParams, TxnOutcome, TxnReply, TxnRequest, TxnResolution,
+};
 
 use super::parts::{NamedSamples, request_frame, response_frame};
 use crate::api::admin::AdminRequest;
@@ -16,8 +23,19 @@ pub(in crate::remote) fn frames() -> NamedSamples<Frame> {
             node: NodeId(3),
             id: 4,
         },
-        jump_from: Some(Offset(5)),
+        log_end: Some((Offset(5), OffsetNumbering::Jump)),
     };
+    let resolve = TxnRequest::Resolve(ResolveTxnParams {
+        producer: ProducerIdAndEpoch {
+            id: ProducerId(2),
+            epoch: ProducerEpoch(3),
+        },
+        is_coordinator_recovered: true,
+    });
+    let resolved = TxnReply::Resolved(TxnResolution {
+        transactional_id: Some("id".into()),
+        outcome: TxnOutcome::Committed,
+    });
 
     vec![
         (
@@ -36,6 +54,14 @@ pub(in crate::remote) fn frames() -> NamedSamples<Frame> {
         (
             "force-with-jump",
             request_frame(PeerRequest::Admin(AdminRequest::ForceReconfigure(survivor))),
+        ),
+        (
+            "transaction/resolve",
+            request_frame(PeerRequest::Transaction(GroupId(1), resolve)),
+        ),
+        (
+            "transaction/resolved",
+            response_frame(PeerResponse::Transaction(Ok(resolved))),
         ),
     ]
 }

@@ -11,6 +11,7 @@ mod large_server;
 mod lost_journals;
 mod offsets;
 mod preferred_leaders;
+mod recovered_transactions;
 mod replacing;
 mod restoring;
 mod rivals;

@@ -353,7 +353,7 @@ impl Node {
     }
 
     /// Sends a request to the leader that this node names.
-    fn ask_leader<T: 'static>(
+    pub(crate) fn ask_leader<T: 'static>(
         &self,
         name: &'static str,
         index: i32,
