@@ -431,10 +431,8 @@ fn check_and_propose(
         // The producer has no open transaction here, so the marker succeeds without an offset.
         Err(BatchRefusal::WrongRole) if replica.partition.role().role == MirrorRole::Fenced => {
             let end = replica.partition.high_watermark();
-            return cx.complete_append(
-                appender,
-                Ok(produce_result(replica, end, TimestampMs::NONE)),
-            );
+            let produced = produce_result(replica, end, TimestampMs::NONE);
+            return cx.complete_append(appender, Ok(produced));
         }
         Err(BatchRefusal::WrongRole) => read_only_error(replica),
         Err(BatchRefusal::ProducerFenced) => Error::ProducerFenced,

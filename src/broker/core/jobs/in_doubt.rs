@@ -4,14 +4,18 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use corelog_base::{GroupId, LeaderEpoch, Offset};
+use corelog_cluster::MetadataImage;
 use corelog_coordinator::transactions::{ResolveTxnParams, TxnReply, TxnRequest, TxnResolution};
 use corelog_coordinator::{
     CoordinatorKind, CoordinatorReply, CoordinatorRequest, ProducerIdAndEpoch,
 };
 use corelog_partition::ProducerInfo;
 
-use crate::Broker;
+use crate::api::{PartitionKey, TransactionVerification};
 use crate::core::core::Core;
+use crate::core::{peers, remote_leader, route};
+use crate::remote::{PeerRequest, PeerResponse};
+use crate::step::message::{ShardCoordinatorRequest, ShardReply, ShardRequest};
 
 /// How long to wait for one coordinator's reply.
 const REPLY_WAIT_MAX: Duration = Duration::from_secs(1);
@@ -66,26 +70,22 @@ async fn request_outcome(core: &Rc<Core>, open: &ProducerInfo) -> Option<TxnReso
         return None;
     }
 
-    let broker = Broker(Rc::clone(core));
     let mut have_all_replied = true;
-    for key in broker.coordinator_partitions(CoordinatorKind::Transactions) {
+    for key in core.view(|view| coordinator_partitions(view.image)) {
         if core.is_shutting_down() {
             return None;
         }
 
-        let floor = broker.image(|image| image.offset_floor(key.topic, key.partition));
-        let request = CoordinatorRequest::Transaction(TxnRequest::Resolve(ResolveTxnParams {
+        let floor = core.view(|view| view.image.offset_floor(key.topic, key.partition));
+        let request = TxnRequest::Resolve(ResolveTxnParams {
             producer: ProducerIdAndEpoch {
                 id: open.producer,
                 epoch: open.epoch,
             },
             is_coordinator_recovered: floor > Offset(0),
-        }));
-        match broker
-            .call_coordinator_at(key, request, REPLY_WAIT_MAX)
-            .await
-        {
-            Ok(CoordinatorReply::Transaction(TxnReply::Resolved(resolution))) => {
+        });
+        match call_coordinator(core, key, request).await {
+            Some(TxnReply::Resolved(resolution)) => {
                 if resolution.transactional_id.is_some() {
                     return Some(resolution);
                 }
@@ -95,4 +95,52 @@ async fn request_outcome(core: &Rc<Core>, open: &ProducerInfo) -> Option<TxnReso
     }
 
     have_all_replied.then(TxnResolution::default)
+}
+
+/// Returns the partitions of `__transaction_state`.
+fn coordinator_partitions(image: &MetadataImage) -> Vec<PartitionKey> {
+    let Some(topic) = image.topic_named(CoordinatorKind::Transactions.topic()) else {
+        return Vec::new();
+    };
+
+    let keys = topic.partitions().iter().map(|partition| PartitionKey {
+        topic: topic.id,
+        partition: partition.index,
+    });
+    keys.collect()
+}
+
+/// Sends a request to the coordinator of `key`, on any node. Returns `None` after any failure.
+async fn call_coordinator(
+    core: &Rc<Core>,
+    key: PartitionKey,
+    request: TxnRequest,
+) -> Option<TxnReply> {
+    let (group, owner) = route(core, key).ok()?;
+    if let Some(leader) = remote_leader(core, key) {
+        let request = PeerRequest::Transaction(group, request);
+        let call = peers::call_node(core, leader.node, leader.core, request, REPLY_WAIT_MAX);
+        return match call.await {
+            Ok(PeerResponse::Transaction(reply)) => reply.ok(),
+            _ => None,
+        };
+    }
+
+    let (result_to, result) = core.open_slot();
+    let _guard = core.guard_slot(result_to.slot);
+    let request = ShardRequest::Coordinate(ShardCoordinatorRequest {
+        group,
+        result_to,
+        request: CoordinatorRequest::Transaction(request),
+        verified: TransactionVerification::Unverified,
+    });
+    core.call(owner, request, REPLY_WAIT_MAX).await.ok()?;
+
+    match corelog_rt::timeout(&core.rt, REPLY_WAIT_MAX, result)
+        .await
+        .ok()??
+    {
+        ShardReply::CoordinatorResult(Ok(CoordinatorReply::Transaction(reply))) => Some(reply),
+        _ => None,
+    }
 }
