@@ -51,7 +51,7 @@ pub(crate) enum Appender {
     Marker(RequestItemId),
     /// The coordinator that the partition hosts, identified by its instance number.
     Coordinator(u64),
-    /// The replica itself, which writes abort markers. The outcome is dropped.
+    /// The replica itself, which writes markers. The outcome is dropped.
     Internal,
 }
 
@@ -380,6 +380,10 @@ fn check_and_propose(
         // The coordinator was replaced. The next instance loads the log, and would miss this batch.
         return;
     }
+    if replica.is_in_doubt(producer) && appender != Appender::Internal {
+        // Producers and transaction coordinators retry this error.
+        return refuse_append(replica, appender, Error::TimedOut, cx);
+    }
     let is_unknown_id = producer.0 >= cx.image.next_producer();
     if is_unknown_id && confirmed == ConfirmedSinceArrival::LeadershipAndProducerIds {
         // This cluster never allocated the id. The producer is older than the data directory, and
@@ -427,10 +431,8 @@ fn check_and_propose(
         // The producer has no open transaction here, so the marker succeeds without an offset.
         Err(BatchRefusal::WrongRole) if replica.partition.role().role == MirrorRole::Fenced => {
             let end = replica.partition.high_watermark();
-            return cx.complete_append(
-                appender,
-                Ok(produce_result(replica, end, TimestampMs::NONE)),
-            );
+            let produced = produce_result(replica, end, TimestampMs::NONE);
+            return cx.complete_append(appender, Ok(produced));
         }
         Err(BatchRefusal::WrongRole) => read_only_error(replica),
         Err(BatchRefusal::ProducerFenced) => Error::ProducerFenced,

@@ -12,6 +12,7 @@ mod lost_journals;
 mod offset_jumps;
 mod offsets;
 mod preferred_leaders;
+mod recovered_transactions;
 mod replacing;
 mod restoring;
 mod rivals;
