@@ -171,6 +171,14 @@ impl BatchHeader {
         is_set.then_some(self.base_timestamp)
     }
 
+    /// Returns this header without the flag of the delete horizon, so that compaction can set a new
+    /// one. The records' timestamps still count from the base timestamp.
+    #[must_use]
+    pub fn without_delete_horizon(mut self) -> Self {
+        self.attributes.0 &= !BatchAttributes::DELETE_HORIZON;
+        self
+    }
+
     /// Returns whether the batch has neither records nor a producer, and only occupies offsets.
     /// Both [`crate::filler_batch`] and Kafka's cleaner create such batches.
     pub fn is_filler(&self) -> bool {

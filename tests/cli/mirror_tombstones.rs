@@ -1,7 +1,12 @@
 //! A mirror that may have missed a tombstone stops.
 
+use corelog_base::{Offset, PartitionIndex};
+use corelog_client::{Isolation, TopicPartition};
+use corelog_record::BatchHeader;
+
 use super::mirror_run::{ALL, back_up, command, restart, until_state};
 use super::mirror_setup::{ClusterPair, committed_records, run_ok};
+use super::mirror_switch::{eventually, with_client};
 use super::until::{until_output, until_success};
 use super::*;
 
@@ -98,4 +103,36 @@ fn an_old_primary_that_returns_too_late_stops_and_the_new_one_keeps_its_topic() 
     });
     assert!(!health.contains("delete the mirrored topic"), "{health}");
     assert_eq!(committed_records(&pair.source, "t"), ["0/0 a"]);
+}
+
+/// The next mirror of a chain relies on that.
+#[test]
+fn a_mirrored_tombstone_gets_a_new_delete_horizon() {
+    let pair = compacted_pair(3_600_000);
+    let horizon_after_write = |broker: &Broker| {
+        // New records bring the cleaner back.
+        run_ok(&pair.source, &["produce", "t", "-k", "stays"], "b\n");
+        let partition = TopicPartition::new("t", PartitionIndex(0));
+        let fetched = with_client(broker, async |client| {
+            client
+                .fetch_raw(&partition, Offset(1), Isolation::Uncommitted, 1)
+                .await
+        });
+        BatchHeader::parse(&fetched.ok()?.batches)
+            .ok()?
+            .delete_horizon()
+    };
+    run_ok(&pair.source, &["produce", "t", "-k", "gone", "-Z"], "\n");
+    eventually(|| horizon_after_write(&pair.source).is_some());
+
+    let _mirror = pair.start_mirror(ALL);
+    pair.until_caught_up("t");
+    eventually(|| horizon_after_write(&pair.destination) > horizon_after_write(&pair.source));
+
+    let read = ["consume", "t", "-o", "1", "-n", "1", "--format", "json"];
+    let timestamp = |broker| {
+        serde_json::from_str::<Value>(&run_ok(broker, &read, "")).unwrap()["timestamp"].take()
+    };
+    assert!(!timestamp(&pair.source).is_null());
+    assert_eq!(timestamp(&pair.destination), timestamp(&pair.source));
 }

@@ -286,7 +286,15 @@ impl BatchCleaner {
         let holds_end = header.next_offset() == self.plan.end_offset
             && self.plan.end_offset > self.filter.log_start
             && (header.record_count == 0 || header.delete_horizon().is_some());
-        match self.filter_by_content(header, batch).await {
+
+        // A horizon in a dirty batch comes from a mirror's source. This pass replaces it, because
+        // the readers of this log need all of `delete.retention.ms` too.
+        let header = if header.next_offset() > self.plan.clean_offset {
+            header.without_delete_horizon()
+        } else {
+            *header
+        };
+        match self.filter_by_content(&header, batch).await {
             BatchRetention::Remove if holds_end => BatchRetention::Keep,
             retention => retention,
         }
