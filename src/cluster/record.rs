@@ -141,6 +141,9 @@ pub(crate) const LEVEL_OF_MIRRORS: u16 = 6;
 /// of offsets, the progress of mirrors in both directions, and the topics of each pair of clusters.
 pub const LEVEL_OF_MIRROR_FACTS: u16 = 7;
 
+/// The feature level from which a mirror stores how many offsets it has skipped.
+pub const LEVEL_OF_SKIPPED_OFFSETS: u16 = 8;
+
 /// The feature level from which topics can keep their records in a bucket.
 pub const LEVEL_OF_TIERING: u16 = 7;
 

@@ -16,6 +16,8 @@ const FACTS_SECTION: SectionHeader = (2, 56);
 const HIDDEN_BELOW_SECTION: SectionHeader = (3, 8);
 /// The tag of the tier state, whose length varies.
 const TIER_TAG: u8 = 4;
+/// Follows the facts, unless no offset was skipped. It needs feature level 8.
+const SKIPPED_OFFSETS_SECTION: SectionHeader = (5, 8);
 
 /// The encoding of a missing offset or time.
 const UNKNOWN: i64 = -1;
@@ -48,6 +50,10 @@ impl ControlSections {
         if let Some(facts) = &self.facts {
             put_section_header(&mut out, FACTS_SECTION);
             put_facts(&mut out, facts);
+            if facts.skipped_offsets > 0 {
+                put_section_header(&mut out, SKIPPED_OFFSETS_SECTION);
+                out.put_u64_le(facts.skipped_offsets);
+            }
         }
         if let Some(offset) = self.hidden_below {
             put_section_header(&mut out, HIDDEN_BELOW_SECTION);
@@ -72,6 +78,10 @@ impl ControlSections {
             match (input.u8()?, input.u32()?) {
                 ROLE_SECTION => sections.role = Some(read_role(&mut input)?),
                 FACTS_SECTION => sections.facts = Some(read_facts(&mut input)?),
+                SKIPPED_OFFSETS_SECTION => {
+                    let facts = sections.facts.as_mut().ok_or(RestoreError)?;
+                    facts.skipped_offsets = input.i64()?.cast_unsigned();
+                }
                 HIDDEN_BELOW_SECTION => sections.hidden_below = input.optional_offset()?,
                 (TIER_TAG, bytes) => {
                     let fields = input.0.split_off(..bytes as usize);
@@ -146,6 +156,7 @@ fn read_facts(input: &mut CheckpointReader<'_>) -> Result<MirrorFacts, RestoreEr
         source_start: input.optional_offset()?,
         reverse_end: input.optional_offset()?,
         released_below: input.optional_offset()?,
+        skipped_offsets: 0,
     })
 }
 
@@ -165,12 +176,14 @@ mod tests {
                 source_start: Some(Offset(5)),
                 reverse_end: Some(Offset(6)),
                 released_below: Some(Offset(7)),
+                skipped_offsets: 10,
             }),
             hidden_below: Some(Offset(8)),
             tier: Some(TierState::new(Offset(9))),
         };
         let mut bytes = vec![2, 56, 0, 0, 0];
         bytes.extend([1, -2, 3, -1, 5, 6, 7].map(i64::to_le_bytes).concat());
+        bytes.extend([5, 8, 0, 0, 0, 10, 0, 0, 0, 0, 0, 0, 0]);
         bytes.extend([3, 8, 0, 0, 0, 8, 0, 0, 0, 0, 0, 0, 0]);
         bytes.extend([4, 28, 0, 0, 0]);
         bytes.extend([9, 9, 9].map(i64::to_le_bytes).concat());

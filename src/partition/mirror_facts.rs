@@ -23,6 +23,9 @@ pub struct MirrorFacts {
     pub stalled_since: Option<TimestampMs>,
     /// The offset below which held records were released for deletion, for lack of disk space.
     pub released_below: Option<Offset>,
+    /// The number of offsets that the source deleted before they were mirrored. It is 0 below
+    /// feature level 8.
+    pub skipped_offsets: u64,
 }
 
 /// The latest time up to which a mirror has all records of its source: the stored form of

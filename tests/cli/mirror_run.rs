@@ -262,7 +262,7 @@ fn elections_keep_a_start_within_a_batch() {
 
 #[test]
 fn a_second_process_takes_over_and_names_what_retention_took() {
-    let pair = pair_with(&["a\n"]);
+    let mut pair = pair_with(&["a\n"]);
     let first = pair.start_mirror(ALL);
     pair.until_caught_up("t");
     let second = pair.start_mirror(ALL);
@@ -283,6 +283,15 @@ fn a_second_process_takes_over_and_names_what_retention_took() {
         committed_records(&pair.destination, "t"),
         ["0/0 a", "0/1 b", "0/2 c", "0/5 f"]
     );
+
+    // The count outlasts the process and the leader, and goes on.
+    drop(third);
+    assert!(pair.destination.stop());
+    restart(&mut pair.destination);
+    produce(&pair, "g\n");
+    trim(&pair, "7");
+    let _fourth = pair.start_mirror(ALL);
+    pair.until_status("t", |row| row["skipped_offsets"] == 3);
 }
 
 #[test]

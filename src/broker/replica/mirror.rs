@@ -111,7 +111,11 @@ impl Replica {
         if holder.id != 0 && matches_metadata && matches_log {
             apply_mirror_report(self, part.report.as_ref(), part.progress, cx);
         }
-        if let Some(report) = part.report.take().filter(|_| matches_metadata) {
+        if let Some(mut report) = part.report.take().filter(|_| matches_metadata) {
+            // A new process has yet to read the stored count.
+            report.skipped_offsets = report
+                .skipped_offsets
+                .max(latest_facts(self).skipped_offsets);
             self.mirror_session.get_or_insert_default().report = Some((report, now));
         }
         // Each batch is checked again when it is appended. But if the first one is at the wrong

@@ -12,7 +12,7 @@ use corelog_base::{
     LastCaughtUp, MirrorProgress, MirrorReport, MirrorRole, MirroringState, Monotonic, Offset,
     TimestampMs,
 };
-use corelog_cluster::LEVEL_OF_MIRROR_FACTS;
+use corelog_cluster::{LEVEL_OF_MIRROR_FACTS, LEVEL_OF_SKIPPED_OFFSETS};
 use corelog_log::DiskFill;
 use corelog_partition::{CaughtUpTime, ControlSections, MirrorFacts, Partition};
 
@@ -127,6 +127,7 @@ impl MirrorFactsTracker {
         };
         is_caught_up_time_due
             || stored.promoted_at != latest.promoted_at
+            || stored.skipped_offsets != latest.skipped_offsets
             || stored.stalled_since != latest.stalled_since
             || is_offset_due(stored.source_start, latest.source_start)
             || is_offset_due(stored.reverse_end, latest.reverse_end)
@@ -210,6 +211,12 @@ pub(super) fn apply_mirror_report(
         }
         if let Some(progress) = progress {
             tracker.record_source_progress(progress, now);
+        }
+        if let Some(report) = report
+            && cx.image.feature_level() >= LEVEL_OF_SKIPPED_OFFSETS
+        {
+            let skipped = &mut tracker.latest.skipped_offsets;
+            *skipped = report.skipped_offsets.max(*skipped);
         }
     } else if let Some(report) = report && let Some(end) = report.source_end
         && mirror_target(replica, cx.image).is_some_and(|target| target.reverse)

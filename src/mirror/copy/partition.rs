@@ -224,6 +224,13 @@ impl PartitionTask {
             .appender(&address)
             .request(self.report_part(job, report));
         claimed.response().await?;
+
+        // A new leader shows its stored count of skipped offsets only once it has a report.
+        if status.report.is_none() && status.end > status.role_offset {
+            let pending = receiver.mirror_status(&address, &job.partition);
+            let reported = pending.response().await?;
+            self.tracker.lock().inherit_skipped_offsets(&reported);
+        }
         self.tracker.lock().claim = ClaimState::Held;
         Ok(status)
     }

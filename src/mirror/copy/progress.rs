@@ -170,6 +170,7 @@ impl PartitionProgress {
                 STARTING_MESSAGE,
             )
         });
+        self.inherit_skipped_offsets(status);
         if reported_stop(status).is_some() {
             self.problem = status
                 .report
@@ -182,13 +183,19 @@ impl PartitionProgress {
             .filter(|(report, _)| report.source_end.is_some())
         {
             self.source_end = report.source_end;
-            self.skipped_offsets = report.skipped_offsets;
             if report.state == MirroringState::Stranded {
                 self.problem = Some(PartitionProblem::from_report(report));
             }
             if status.end > Offset(0) {
                 self.assume_lag(report.lag.saturating_add(*age), now);
             }
+        }
+    }
+
+    /// Continues the leader's count of skipped offsets, if that is higher.
+    pub(super) fn inherit_skipped_offsets(&mut self, status: &MirrorPartitionStatus) {
+        if let Some((report, _)) = &status.report {
+            self.skipped_offsets = self.skipped_offsets.max(report.skipped_offsets);
         }
     }
 

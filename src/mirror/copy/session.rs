@@ -242,7 +242,15 @@ impl MirrorSession<'_> {
             self.position.end = plan.end;
             self.position.log_start = plan.log_start.unwrap_or(self.position.log_start);
             self.unverified_batch = self.unverified_batch.filter(|_| plan.batches.is_empty());
+
+            // The leader stores the count before the gap, so that no crash can hide the gap.
+            let report = plan.skipped.as_ref().map(|skipped| {
+                let mut report = progress.report(self.job.remark(), Instant::now());
+                report.skipped_offsets += skipped.end.0.abs_diff(skipped.start.0);
+                report
+            });
             let part = MirrorAppend {
+                report,
                 batches: plan.batches,
                 log_start: plan.log_start,
                 ..self.job.empty_append()
