@@ -7,6 +7,7 @@ use corelog_base::MirrorRole;
 
 use super::fence::SourceFence;
 use super::gate::SwitchGate;
+use super::late_commits;
 use super::plan::{OutputLine, SwitchCommand, SwitchPlan};
 use super::quiescence::{GRACE_PERIOD, WriteBarrier};
 use super::rules::{check_not_reopened, check_owner, needs_failback, refuse_on_obstacle};
@@ -65,11 +66,14 @@ impl Failback {
         // neither finished nor rolled back.
         let unstarted = filter_records(&records, |record| record.role() == MirrorRole::Writable);
         let has_started = records.iter().any(TopicRecord::is_switching);
-        let differences = if unstarted.is_empty() && has_started {
+        let mut differences = if unstarted.is_empty() && has_started {
             Vec::new()
         } else {
             Box::pin(self.gate(patterns, &records)?.admit(&unstarted)).await?
         };
+        let demoted = filter_records(&records, |record| record.role() == MirrorRole::Mirror);
+        differences.extend(Box::pin(late_commits::differences(&self.sides, &demoted)).await);
+
         lines.extend(differences.iter().map(OutputLine::from_difference));
         if !unstarted.is_empty() {
             lines.push(OutputLine::general(self.client_instructions()));

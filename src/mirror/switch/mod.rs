@@ -10,6 +10,7 @@ mod failback;
 mod failover;
 mod fence;
 mod gate;
+mod late_commits;
 mod plan;
 mod promotion;
 mod quiescence;
