@@ -167,8 +167,32 @@ fn plan_set_target(
     if (role, next.role) == (MirrorRole::Mirror, MirrorRole::Writable) {
         records.extend(restore_retention(topic));
     }
+    if (role, next.role) == (MirrorRole::Fenced, MirrorRole::Mirror) {
+        records.extend(pin_cleanup_policy(topic));
+    }
     records.push(MetadataRecord::Mirror(topic.id, next));
     Ok(records)
+}
+
+/// Returns the record that makes an inherited `cleanup.policy` the topic's own. Otherwise a new
+/// default could compact a mirror whose source keeps all records.
+fn pin_cleanup_policy(topic: &TopicImage) -> Option<MetadataRecord> {
+    const POLICY: &str = "cleanup.policy";
+    if topic.configs().contains_key(POLICY) {
+        return None;
+    }
+
+    let cleanup = &topic.settings().cleanup;
+    let policy = match (cleanup.compact, cleanup.delete) {
+        (true, true) => "compact,delete",
+        (true, false) => "compact",
+        (false, true) => "delete",
+        (false, false) => "",
+    };
+    Some(MetadataRecord::ConfigsChanged(ConfigsChanged {
+        scope: ConfigScope::Topic(topic.id),
+        changes: BTreeMap::from([(POLICY.to_owned(), Some(policy.to_owned()))]),
+    }))
 }
 
 /// Returns whether a request may change a topic's mirror role from `from` to `to`.
