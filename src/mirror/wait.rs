@@ -13,7 +13,7 @@ use crate::{Error, ErrorKind};
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The time that a committed metadata change may take to reach all brokers.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(60);
-/// The duration beyond which a check, and not the last obstacle, is reported as the cause of a
+/// The duration beyond which a check is reported before the last obstacle as the cause of a
 /// timeout. A check may wait 5 s by design.
 const SLOW_CHECK_THRESHOLD: Duration = Duration::from_secs(6);
 /// The maximum number of futures that [`join_bounded`] runs at once.
@@ -63,11 +63,14 @@ impl Poller {
             Ok(Err(error)) if error.is_retriable() => Some(error.to_string()),
             Ok(Err(error)) => return Err(error),
             Err(_) if check_started.elapsed() > SLOW_CHECK_THRESHOLD => {
-                let message = format!(
+                let mut message = format!(
                     "timed out: the clusters have not answered all requests within {:.0?}. Check \
                      their brokers, or raise --timeout",
                     check_started.elapsed()
                 );
+                if let Some(obstacle) = &self.last_obstacle {
+                    message += &format!(". The last obstacle was: {obstacle}");
+                }
                 return Err(Error::new(ErrorKind::TimedOut, message));
             }
             Err(_) => return Err(self.timeout_error()),

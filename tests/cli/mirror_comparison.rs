@@ -151,6 +151,51 @@ fn a_full_primary_is_named_before_the_fence() {
 }
 
 #[test]
+fn a_promotion_aborts_the_transaction_of_a_full_primary() {
+    let mut a = source();
+    let b = Broker::start();
+    open_transaction(&a);
+    let link = Link::between(&a, &b);
+    let _mirror = link.mirror();
+    await_records(&b, "0:a");
+
+    // Two thirds of this reserve are left.
+    let mut df = Command::new("df");
+    let listed = df
+        .args(["-B1", "--output=avail"])
+        .arg(a.dir.path())
+        .output();
+    let listed = String::from_utf8(listed.unwrap().stdout).unwrap();
+    let free_bytes: u64 = listed.split_whitespace().last().unwrap().parse().unwrap();
+    let reserve = format!("log.disk_reserve_bytes={}", free_bytes / 2 * 3);
+    assert!(a.stop());
+    a.process = serve(a.dir.path(), &a.address, &["--set", &reserve]);
+    eventually(|| link.call("promote t --dry-run").2.contains("is full"));
+
+    let out = link.switch("promote t --accept partitions");
+    assert!(out.contains("aborted the open transaction 'open'"), "{out}");
+}
+
+#[test]
+fn a_new_default_does_not_compact_a_former_primary() {
+    let mut a = source();
+    let b = Broker::start();
+    let link = Link::between(&a, &b);
+    let mirror = link.mirror();
+    link.switch("promote t --reverse");
+    drop(mirror);
+
+    assert!(a.stop());
+    let default = ["--set", "broker.log.cleanup.policy=compact"];
+    a.process = serve(a.dir.path(), &a.address, &default);
+    await_records(&a, "0:a");
+    let policies = with_client(&a, async |client| {
+        client.topics_setting(&["t"], "cleanup.policy").await
+    });
+    assert_eq!(policies.unwrap()["t"], "delete");
+}
+
+#[test]
 fn a_timeout_blames_no_producer_of_an_idle_source() {
     let a = source();
     let b = Broker::start();

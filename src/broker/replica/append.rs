@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use corelog_base::{EntryKind, LogIndex, MirrorRole, Offset, ProducerId, TimestampMs};
 use corelog_cluster::LEVEL_OF_SAFETY_RULES;
+use corelog_coordinator::CoordinatorKind;
 use corelog_log::{DiskFill, ErrorKind};
 use corelog_partition::{AppendOrigin, BatchAdmission, BatchRefusal, CommitWaiters};
 use corelog_record::{BatchHeader, stamp, stamp_append_time};
@@ -222,6 +223,8 @@ impl Replica {
         let bytes = append.batch.len() as u64;
         let capacity = if append.is_marker() {
             self.check_marker_capacity(needs_min_isr, bytes, cx)
+        } else if matches!(append.appender, Appender::Coordinator(_)) {
+            self.check_coordinator_capacity(needs_min_isr, bytes, cx)
         } else {
             self.check_capacity(needs_min_isr, bytes, cx)
         };
@@ -291,6 +294,26 @@ impl Replica {
             Err(Error::NotEnoughReplicas)
         } else {
             Ok(capacity)
+        }
+    }
+
+    /// Checks whether the hosted coordinator can append now. A transaction coordinator without
+    /// other replicas may use the disk's reserve, because each marker needs its decision first.
+    pub(crate) fn check_coordinator_capacity(
+        &self,
+        needs_min_isr: bool,
+        bytes: u64,
+        cx: &ReplicaContext<'_>,
+    ) -> Result<AppendCapacity> {
+        let has_transactions = || {
+            let topic = cx.image.topic(self.assignment.key.topic);
+            topic.is_some_and(|topic| topic.name == CoordinatorKind::Transactions.topic())
+        };
+        match self.check_capacity(needs_min_isr, bytes, cx) {
+            Err(Error::DiskFull) if self.assignment.is_sole_replica() && has_transactions() => {
+                self.check_marker_capacity(needs_min_isr, bytes, cx)
+            }
+            capacity => capacity,
         }
     }
 

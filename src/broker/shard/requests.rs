@@ -3,6 +3,7 @@
 
 use corelog_base::{GroupId, LeaderEpoch, LogIndex, Monotonic, Offset, TimestampMs};
 use corelog_cluster::Durability;
+use corelog_coordinator::transactions::TxnRequest;
 use corelog_coordinator::{CoordinatorRequest, ProducerIdAndEpoch, groups};
 use corelog_partition::AppendOrigin;
 
@@ -244,8 +245,11 @@ fn coordinate(
     } = visit;
     let capacity = if request.is_read_only() {
         Ok(())
-    } else {
+    } else if let CoordinatorRequest::Transaction(TxnRequest::AddPartitions(_)) = &request {
+        // The disk's reserve may end a transaction, but not begin one.
         shard.check_capacity(group, effects)
+    } else {
+        shard.check_coordinator_capacity(group, effects)
     };
     if let Some(producer) = transactional_producer(&request)
         && shard.coordinators.is_loaded(group)

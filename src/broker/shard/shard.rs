@@ -226,6 +226,18 @@ impl Shard {
         result.unwrap_or_else(|| Err(self.no_replica_error(group)))
     }
 
+    /// Like [`Self::check_capacity`], for the records of the coordinator that the partition hosts.
+    pub(crate) fn check_coordinator_capacity(
+        &mut self,
+        group: GroupId,
+        effects: &mut Effects,
+    ) -> Result<()> {
+        let result = self.with_replica(group, effects, |replica, cx| {
+            replica.check_coordinator_capacity(false, 0, cx).map(drop)
+        });
+        result.unwrap_or_else(|| Err(self.no_replica_error(group)))
+    }
+
     /// Returns the time until which no other node can lead this partition. Returns `None` if this
     /// replica doesn't lead, or no quorum has acknowledged it yet.
     fn leader_lease_end(&mut self, group: GroupId) -> Option<Monotonic> {

@@ -55,7 +55,7 @@ pub(crate) fn tick(shard: &mut Shard, effects: &mut Effects) {
         }
     }
     for group in shard.coordinators.due_for_tick(now, is_stalled) {
-        let capacity = shard.check_capacity(group, effects);
+        let capacity = shard.check_coordinator_capacity(group, effects);
         shard.with_coordinator(group, effects, |hosted, cx| hosted.tick(capacity, cx));
         shard.coordinators.mark_ticked(group);
         if shard.site.rt.now().since(now) >= COORDINATOR_TICK_BUDGET {

@@ -183,7 +183,7 @@ pub(super) async fn notify_coordinator(
     make_event: impl Fn() -> CoordinatorEvent,
 ) {
     let try_notify = |shard: &mut Shard, effects: &mut Effects| {
-        let capacity = shard.check_capacity(group, effects);
+        let capacity = shard.check_coordinator_capacity(group, effects);
         let Some(hosted) = shard.coordinators_mut().get_instance_mut(group, instance) else {
             return true;
         };
