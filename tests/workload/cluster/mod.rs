@@ -51,7 +51,7 @@ pub use permits::{
 pub use repair::{RepairLimit, RepairReport, measure_repair};
 pub use run::{ChangeCounts, ClusterReport, ClusterRunOptions, run};
 pub use steady_load::ProduceLatency;
-pub use switch::{SwitchCounts, SwitchReport, switches};
+pub use switch::{SwitchCounts, SwitchReport, SwitchScript, switches};
 pub use tail_latency::measure_tail_latency;
 pub use testbed::FaultCounts;
 pub use unguarded::{

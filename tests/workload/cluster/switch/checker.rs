@@ -3,93 +3,126 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use corelog_mirror::{Difference, DifferenceKind};
-use corelog_record::OwnedRecord;
+use corelog_base::{Offset, PartitionIndex};
+use corelog_client::{OffsetAndMetadata, TopicPartition};
 use corelog_simkafka::{ClusterView, PartitionView, TopicView};
 
-use super::ledger::{ExpectedPartition, ExpectedTopic, SwitchLedger};
+use super::ledger::{
+    ExpectedPartition, ExpectedTopic, GroupPartition, SwitchLedger, static_topic_name,
+};
 
 /// A mismatch between what a client sees at the primary and what the ledger expects.
 pub(super) struct SwitchAnomaly {
-    /// The kind of [`Difference`] with which a switch can announce this anomaly. `None` if nothing
-    /// excuses it.
-    pub kind: Option<DifferenceKind>,
-    pub topic: String,
-    /// The consumer group, if the anomaly is about a committed offset.
-    pub group: Option<&'static str>,
-    /// The anomaly's label, such as `record-lost`, followed by the details.
-    message: String,
+    pub topic: &'static str,
+    pub kind: AnomalyKind,
 }
 
-impl SwitchAnomaly {
-    /// Returns whether a difference that the switch reported covers this anomaly.
-    pub(super) fn is_announced_by(&self, difference: &Difference) -> bool {
-        let names_topic = difference.topic.as_ref() == Some(&self.topic);
-        match (self.kind, difference.kind) {
-            (None, _) => false,
-            // A topic that is left behind takes its records, settings and offsets with it.
-            (_, DifferenceKind::Topics) => names_topic,
-            (Some(DifferenceKind::Groups), DifferenceKind::Groups) => {
-                difference.group.as_deref() == self.group
-            }
-            (Some(DifferenceKind::Settings), DifferenceKind::Settings) => {
-                // The second word of the message is the setting's name.
-                let setting = self.message.split(' ').nth(1);
-                names_topic && setting.is_some_and(|name| difference.message.contains(name))
-            }
-            (Some(kind), announced) => kind == announced && names_topic,
-        }
-    }
+/// The subject of an anomaly, with the value that the client sees.
+#[derive(PartialEq, Eq)]
+pub(super) enum AnomalyKind {
+    TopicMissing,
+    /// A deleted topic exists.
+    TopicBack,
+    TopicReadOnly,
+    TransactionOpen,
+    PartitionCount(usize),
+    /// The key and the value of a setting.
+    Setting(String, String),
+    Commit(GroupPartition, Option<OffsetAndMetadata>),
+    Record(TopicPartition, Offset, RecordFault),
+}
 
-    pub(super) fn new(kind: Option<DifferenceKind>, topic: &str, message: String) -> Self {
-        Self {
-            kind,
-            topic: topic.to_owned(),
-            group: None,
-            message,
-        }
-    }
+/// What is wrong at one offset.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum RecordFault {
+    /// The log ends here, which is too early.
+    EarlyEnd,
+    /// The record is missing within the log.
+    Lost,
+    /// The log starts above a record that nobody has deleted.
+    BelowStart,
+    /// A deleted or expired record is missing within the log, so its consumers get no error.
+    Skipped,
+    Altered,
+    /// The tombstone is missing, and an older value of its key is not.
+    KeyBack,
+    /// The record is visible, though its transaction has not committed.
+    Aborted,
 }
 
 impl fmt::Display for SwitchAnomaly {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}, in {}", self.message, self.topic)
+        let topic = self.topic;
+        match &self.kind {
+            AnomalyKind::TopicMissing => write!(f, "topic-missing: {topic}"),
+            AnomalyKind::TopicBack => write!(f, "topic-back: {topic} was deleted"),
+            AnomalyKind::TopicReadOnly => write!(f, "topic-read-only: {topic}"),
+            AnomalyKind::TransactionOpen => write!(f, "transaction-open: in {topic}"),
+            AnomalyKind::PartitionCount(count) => {
+                write!(f, "partitions-changed: {topic} has {count}")
+            }
+            AnomalyKind::Setting(key, value) => {
+                write!(f, "setting-changed: {key} of {topic} is {value:?}")
+            }
+            AnomalyKind::Commit((group, partition), commit) => {
+                write!(f, "offset-changed: {group} has {commit:?} in {partition}")
+            }
+            AnomalyKind::Record(partition, offset, fault) => {
+                let label = match fault {
+                    RecordFault::EarlyEnd => "tail-lost",
+                    RecordFault::Lost => "record-lost",
+                    RecordFault::BelowStart => "record-trimmed",
+                    RecordFault::Skipped => "record-skipped",
+                    RecordFault::Altered => "record-altered",
+                    RecordFault::KeyBack => "key-back",
+                    RecordFault::Aborted => "aborted-read",
+                };
+                write!(f, "{label}: offset {offset} of {partition}")
+            }
+        }
     }
+}
+
+/// Returns one partition of a view, if the cluster has it.
+pub(super) fn partition_view<'a>(
+    view: &'a ClusterView,
+    partition: &TopicPartition,
+) -> Option<&'a PartitionView> {
+    let topic = view.topics.get(&partition.topic)?;
+    topic.partitions.get(partition.partition.0 as usize)
 }
 
 /// Returns all mismatches between the ledger and a cluster's topics, records and committed offsets.
 pub(super) fn find_anomalies(ledger: &SwitchLedger, view: &ClusterView) -> Vec<SwitchAnomaly> {
-    let topic_anomaly = |name, message: &str| {
-        SwitchAnomaly::new(Some(DifferenceKind::Topics), name, message.into())
-    };
     let mut anomalies = Vec::new();
+    let mut report = |name: &str, kind| {
+        let topic = static_topic_name(name);
+        anomalies.push(SwitchAnomaly { topic, kind });
+    };
+
     for (name, expected) in &ledger.topics {
-        match view.topics.get(*name) {
-            Some(actual) => anomalies.extend(find_topic_anomalies(ledger, name, expected, actual)),
-            None => anomalies.push(topic_anomaly(name, "topic-missing: it does not exist")),
+        let Some(actual) = view.topics.get(*name) else {
+            report(name, AnomalyKind::TopicMissing);
+            continue;
+        };
+        for kind in find_topic_anomalies(ledger, name, expected, actual) {
+            report(name, kind);
         }
     }
     for name in view.topics.keys().map(String::as_str) {
         if !ledger.topics.contains_key(name) && !ledger.abandoned_topics.contains(name) {
-            anomalies.push(topic_anomaly(name, "topic-back: it was deleted"));
+            report(name, AnomalyKind::TopicBack);
         }
     }
+
     for key in BTreeSet::from_iter(ledger.offsets.keys().chain(view.offsets.keys())) {
-        let (group, partition) = key;
-        let expected = ledger.offsets.get(key);
+        let name = key.1.topic.as_str();
         let actual = view.offsets.get(key);
-        if expected != actual
-            && ledger.topics.contains_key(&*partition.topic)
-            && view.topics.contains_key(&partition.topic)
+        if ledger.offsets.get(key) != actual
+            && ledger.topics.contains_key(name)
+            && view.topics.contains_key(name)
         {
-            let message = format!(
-                "offset-changed: {group} has {actual:?} for {expected:?}, partition {}",
-                partition.partition
-            );
-            anomalies.push(SwitchAnomaly {
-                group: Some(group),
-                ..SwitchAnomaly::new(Some(DifferenceKind::Groups), &partition.topic, message)
-            });
+            report(name, AnomalyKind::Commit(key.clone(), actual.cloned()));
         }
     }
     anomalies
@@ -101,66 +134,51 @@ fn find_topic_anomalies(
     name: &str,
     expected: &ExpectedTopic,
     actual: &TopicView,
-) -> Vec<SwitchAnomaly> {
+) -> Vec<AnomalyKind> {
     let mut anomalies = Vec::new();
-    let mut report = |kind, message| anomalies.push(SwitchAnomaly::new(kind, name, message));
     for (key, value) in &expected.settings {
         let actual_value = &actual.settings[key];
         if actual_value != value {
-            report(
-                Some(DifferenceKind::Settings),
-                format!("setting-changed: {key} is {actual_value:?} for {value:?}"),
-            );
+            anomalies.push(AnomalyKind::Setting(key.clone(), actual_value.clone()));
         }
     }
     if expected.partitions.len() != actual.partitions.len() {
-        report(
-            Some(DifferenceKind::Partitions),
-            format!("partitions-changed: there are {}", actual.partitions.len()),
-        );
+        anomalies.push(AnomalyKind::PartitionCount(actual.partitions.len()));
     }
-    for (index, (partition, actual_partition)) in expected
-        .partitions
-        .iter()
-        .zip(&actual.partitions)
-        .enumerate()
-    {
-        let location = format!(
-            "partition {index} with offsets {}..{}",
-            actual_partition.start, actual_partition.end
-        );
-        let is_uncommitted = |record: &&OwnedRecord| {
-            record
+
+    let logs = expected.partitions.iter().zip(&actual.partitions);
+    for (index, (expected_log, log)) in (0..).zip(logs) {
+        let mut faults = find_record_faults(expected, expected_log, log);
+        for record in &log.records {
+            if record
                 .key
                 .as_ref()
                 .is_some_and(|key| ledger.uncommitted_keys.contains(key))
-        };
-        if let Some(record) = actual_partition.records.iter().find(is_uncommitted) {
-            report(
-                None,
-                format!("aborted-read: offset {} of {location}", record.offset),
-            );
+            {
+                faults.push((record.offset, RecordFault::Aborted));
+            }
         }
-        if let Some(message) = find_record_anomaly(expected, partition, actual_partition) {
-            report(
-                Some(DifferenceKind::Partitions),
-                format!("{message} of {location}"),
-            );
+
+        let partition = TopicPartition::new(name, PartitionIndex(index));
+        for (offset, fault) in faults {
+            anomalies.push(AnomalyKind::Record(partition.clone(), offset, fault));
         }
     }
     anomalies
 }
 
-/// Describes the first record of a partition that is lost, altered, or back after its deletion.
-/// Records of unacknowledged writes may be present or absent.
-fn find_record_anomaly(
+/// Returns each record of a partition that is lost, altered, or back after its deletion. Records of
+/// unacknowledged writes may be present or absent.
+fn find_record_faults(
     topic: &ExpectedTopic,
     expected: &ExpectedPartition,
     actual: &PartitionView,
-) -> Option<String> {
+) -> Vec<(Offset, RecordFault)> {
+    let mut faults = Vec::new();
     if actual.end < expected.end {
-        return Some(format!("record-lost: below the end {}", expected.end));
+        faults.push((actual.end, RecordFault::EarlyEnd));
     }
+
     let by_offset =
         BTreeMap::from_iter(actual.records.iter().map(|record| (record.offset, record)));
     let actual_by_key =
@@ -171,31 +189,26 @@ fn find_record_anomaly(
             .values()
             .map(|record| (&record.key, record.offset)),
     );
-    let owed = expected.records.range(expected.start..);
-    for (offset, record) in owed.take_while(|(offset, _)| **offset < actual.last_stable) {
-        // Where retention has overtaken the mirror, expired records are missing above its start.
-        let is_expired = Some(record.timestamp) <= topic.expired_through;
-        let is_replaced = topic.was_compacted && last_by_key[&record.key] > *offset;
-        match by_offset.get(offset) {
-            Some(stored) if *stored != record => {
-                return Some(format!("record-altered: offset {offset}"));
-            }
-            Some(_) => {}
-            None if is_expired || is_replaced => {}
+    for (&offset, record) in expected.records.range(..actual.last_stable) {
+        let is_deleted = offset < expected.start || Some(record.timestamp) <= topic.expired_through;
+        let is_replaced = topic.was_compacted && last_by_key[&record.key] > offset;
+        let is_tombstone = topic.was_compacted && record.value.is_none();
+        let has_value = actual_by_key
+            .get(&record.key)
+            .is_some_and(|last| last.value.is_some());
+
+        let fault = match by_offset.get(&offset) {
+            Some(stored) if *stored == record => continue,
+            Some(_) => RecordFault::Altered,
             // Compaction may remove a tombstone, but only together with the key's older values.
-            None if topic.was_compacted && record.value.is_none() => {
-                if let Some(older) = actual_by_key
-                    .get(&record.key)
-                    .filter(|last| last.value.is_some())
-                {
-                    return Some(format!(
-                        "key-back: offset {} lacks its tombstone {offset}",
-                        older.offset
-                    ));
-                }
-            }
-            None => return Some(format!("record-lost: offset {offset}")),
-        }
+            None if is_replaced || is_tombstone && !has_value => continue,
+            None if is_deleted && offset < actual.start => continue,
+            None if is_deleted => RecordFault::Skipped,
+            None if offset < actual.start => RecordFault::BelowStart,
+            None if is_tombstone => RecordFault::KeyBack,
+            None => RecordFault::Lost,
+        };
+        faults.push((offset, fault));
     }
-    None
+    faults
 }

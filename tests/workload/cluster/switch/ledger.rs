@@ -3,10 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use corelog_base::{Offset, TimestampMs};
-use corelog_client::TopicPartition;
+use corelog_base::{Monotonic, Offset, PartitionIndex, TimestampMs};
+use corelog_client::{OffsetAndMetadata, TopicPartition};
+use corelog_history::excuses::switch::Excuse;
 use corelog_record::OwnedRecord;
 use corelog_simkafka::{ClusterView, GroupOffsets, TopicView};
+
+use super::history::{LedgerHistory, LedgerState};
 
 /// The names of the consumer groups. The operator searches messages for names, so no name of a
 /// group or topic contains another.
@@ -17,6 +20,9 @@ pub(super) const TOPICS: [&str; 6] = ["app.a", "app.b", "app.c", "app.d", "app.e
 pub(super) const TOPIC_PATTERN: &str = "app.*";
 /// The `delete.retention.ms` below which the mirror may miss tombstones during an outage.
 const SAFE_TOMBSTONE_RETENTION_MS_MIN: i64 = 60_000;
+
+/// A group's name, and a partition that it reads.
+pub(super) type GroupPartition = (&'static str, TopicPartition);
 
 /// The topics, records and committed offsets that clients expect of the primary.
 #[derive(Default)]
@@ -30,14 +36,43 @@ pub(super) struct SwitchLedger {
     /// The keys of transactional records whose commit was never attempted. They must stay
     /// invisible.
     pub uncommitted_keys: BTreeSet<Bytes>,
-    /// The topics and groups that give a switch a valid reason to refuse.
-    pub obstacles: BTreeSet<&'static str>,
+    /// The keys of all records that were written in transactions.
+    pub transactional_keys: BTreeSet<Bytes>,
+    /// The topics that were created or deleted in only one cluster, and have got no mirror since.
+    pub unpaired_topics: BTreeSet<&'static str>,
+    /// The topics whose mirror may have missed tombstones since the last planned switch.
+    pub lagged_topics: BTreeSet<&'static str>,
+    /// The groups that have committed at the current standby.
+    pub standby_groups: BTreeSet<&'static str>,
+    /// The commits at a primary that an unfinished switch had already made a mirror.
+    pub late_commits: BTreeMap<GroupPartition, LateCommit>,
+    /// The last failover, until the failback that follows it.
+    pub last_failover: Option<FailoverViews>,
+    pub history: LedgerHistory,
     /// The topics that a switch has left behind, or that the operator has given up. No client uses
     /// them.
     pub abandoned_topics: BTreeSet<&'static str>,
     /// The names under which the clusters have unrelated topics. When the destination deletes its
     /// topic, the source's topic is mirrored, as the remedy for that difference promises.
     pub conflicting_names: BTreeSet<&'static str>,
+}
+
+/// A commit at a primary whose topic was already a mirror.
+pub(super) struct LateCommit {
+    /// The group's offset when the topic became a mirror.
+    pub replaced: Option<OffsetAndMetadata>,
+    /// The generation of that role.
+    pub generation: u32,
+}
+
+/// What clients have read around a failover.
+pub(super) struct FailoverViews {
+    /// The source, shortly before it was lost.
+    pub source: ClusterView,
+    /// The destination before the command.
+    pub standby: ClusterView,
+    /// The destination after the command.
+    pub promoted: ClusterView,
 }
 
 /// The settings and partitions that a topic must have at the primary.
@@ -49,6 +84,8 @@ pub(super) struct ExpectedTopic {
     pub expired_through: Option<TimestampMs>,
     /// Whether the topic has ever had the cleanup policy `compact`.
     pub was_compacted: bool,
+    /// The keys of the settings that a failover has changed, and that no client has set since.
+    pub failover_settings: BTreeSet<String>,
 }
 
 /// The offsets and records that a partition must have at the primary.
@@ -132,21 +169,66 @@ impl SwitchLedger {
     pub(super) fn abandon_topic(&mut self, name: &str) {
         self.remove_topic(name);
         self.abandoned_topics.insert(static_topic_name(name));
-        self.obstacles.insert(static_topic_name(name));
+        self.note_unpaired(static_topic_name(name));
+    }
+
+    /// Notes that a topic is created or deleted in only one cluster.
+    pub(super) fn note_unpaired(&mut self, name: &'static str) {
+        Excuse::UnpairedTopic.count_applied();
+        self.unpaired_topics.insert(name);
+    }
+
+    /// Notes that a client has committed an offset at the standby.
+    pub(super) fn note_standby_commit(&mut self, key: GroupPartition, commit: OffsetAndMetadata) {
+        Excuse::GroupAtStandby.count_applied();
+        self.standby_groups.insert(key.0);
+        self.standby_offsets.insert(key, commit);
+    }
+
+    /// Returns whether a group may have offsets at the standby that the mirror doesn't write.
+    pub(super) fn may_use_standby(&self, group: &str) -> bool {
+        let states = self.history.since(Monotonic(0));
+        let mut keys = states.flat_map(|state| state.offsets.keys());
+        self.standby_groups.contains(group)
+            || keys.any(|key| key.0 == group && self.unpaired_topics.contains(&*key.1.topic))
+    }
+
+    /// Returns whether the expected record at `offset` was written in a transaction.
+    pub(super) fn is_transactional(&self, partition: &TopicPartition, offset: Offset) -> bool {
+        let log = &self.topics[&*partition.topic].partitions[partition.partition.0 as usize];
+        let key = log
+            .records
+            .get(&offset)
+            .and_then(|record| record.key.as_ref());
+        key.is_some_and(|key| self.transactional_keys.contains(key))
+    }
+
+    /// Returns what clients expect now, without the records.
+    pub(super) fn state(&self) -> LedgerState {
+        let mut state = LedgerState {
+            offsets: self.offsets.clone(),
+            ..LedgerState::default()
+        };
+        for (name, topic) in &self.topics {
+            state.settings.insert(name, topic.settings.clone());
+            for (index, log) in (0..).zip(&topic.partitions) {
+                let partition = TopicPartition::new(*name, PartitionIndex(index));
+                state.ends.insert(partition, log.end);
+            }
+        }
+        state
+    }
+
+    /// Adds the current state to the history.
+    pub(super) fn record_state(&mut self, now: Monotonic) {
+        self.history.push(now, self.state());
     }
 
     /// Notes which records retention and compaction may have removed under the current settings.
     /// Call this before the settings change.
     pub(super) fn note_possible_cleanup(&mut self, now: TimestampMs) {
         for topic in self.topics.values_mut() {
-            topic.was_compacted |= topic.has_cleanup_policy("compact");
-            if let Some(retention_ms @ 0..) = topic.numeric_setting("retention.ms")
-                && topic.has_cleanup_policy("delete")
-            {
-                topic.expired_through = topic
-                    .expired_through
-                    .max(Some(TimestampMs(now.0 - retention_ms)));
-            }
+            topic.note_cleanup_under(&topic.settings.clone(), now);
         }
     }
 
@@ -158,7 +240,8 @@ impl SwitchLedger {
                 .numeric_setting("delete.retention.ms")
                 .is_some_and(|ms| ms < SAFE_TOMBSTONE_RETENTION_MS_MIN)
             {
-                self.obstacles.insert(name);
+                Excuse::MirrorMissedTombstones.count_applied();
+                self.lagged_topics.insert(name);
             }
         }
     }
@@ -167,6 +250,24 @@ impl SwitchLedger {
 impl ExpectedTopic {
     pub(super) fn has_cleanup_policy(&self, policy: &str) -> bool {
         self.settings["cleanup.policy"].contains(policy)
+    }
+
+    /// Notes which records retention and compaction may have removed under these settings.
+    pub(super) fn note_cleanup_under(
+        &mut self,
+        settings: &BTreeMap<String, String>,
+        now: TimestampMs,
+    ) {
+        let policy = &settings["cleanup.policy"];
+        self.was_compacted |= policy.contains("compact");
+
+        let retention = settings.get("retention.ms").map(|ms| ms.parse::<i64>());
+        if let Some(Ok(retention_ms @ 0..)) = retention
+            && policy.contains("delete")
+        {
+            let expired = TimestampMs(now.0 - retention_ms);
+            self.expired_through = self.expired_through.max(Some(expired));
+        }
     }
 
     /// Makes the records in `view` the expected ones, after a loss that the operator has accepted.

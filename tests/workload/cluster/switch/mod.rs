@@ -4,21 +4,27 @@
 //! Properties:
 //! - After a planned switch, clients see the same topics, settings, records and offsets as before,
 //!   except for the differences that the command has reported and the operator has accepted.
-//! - A failover loses nothing if the mirror had caught up. It never makes aborted records visible.
+//! - A failover loses only the latest changes, and no record that the standby had. It never makes
+//!   aborted records visible.
 //! - The mirror changes nothing at the primary, and no offset that a client has committed.
 //! - A switch between healthy clusters succeeds, unless it names an *obstacle*: a topic or group
 //!   that gives it a valid reason to refuse.
 //!
 //! Start reading in `run.rs`. `ledger.rs` has the expected state, and `checker.rs` compares the
-//! primary with it.
+//! primary with it. `excuses.rs` and `refusals.rs` have all that is let through.
 
 mod checker;
+mod excuses;
+mod history;
 mod ledger;
 mod operator;
 mod pair;
 mod producer;
+mod refusals;
 mod run;
+mod scripts;
 mod steps;
 
 pub use operator::SwitchCounts;
 pub use run::{SwitchReport, switches};
+pub use scripts::SwitchScript;

@@ -3,24 +3,25 @@
 use std::mem;
 use std::time::Duration;
 
-use corelog_base::MirrorRole;
-use corelog_mirror::{DifferenceKind, Severity};
+use corelog_base::{MirrorRole, Monotonic};
+use corelog_mirror::DifferenceKind;
 use corelog_rt::{Shared, Task, timeout};
-use corelog_simkafka::{AdminChange, ClusterView, SwitchOutput, SwitchSubcommand};
+use corelog_simkafka::{ClusterView, SwitchOutput, SwitchSubcommand};
 
-use super::checker::{SwitchAnomaly, find_anomalies};
-use super::ledger::{GROUPS, TOPICS};
-use super::pair::ClusterSide;
+use super::checker::{AnomalyKind, SwitchAnomaly, find_anomalies};
+use super::excuses::{FailoverScope, SwitchExcuses};
+use super::ledger::{FailoverViews, TOPICS};
+use super::pair::{CATCH_UP_TIME, ClusterSide};
 use super::producer;
 use super::steps::{SwitchScenario, SwitchStep};
 
 /// The time in which a switch between healthy clusters must succeed. After a fault, a request of
 /// the mirror may take 30 s to time out, and a partition may wait as long for its last holder.
 const SWITCH_TIME_MAX: Duration = Duration::from_secs(90);
-/// The time that the mirror gets to catch up: enough to find a new topic, and for two rounds.
-const CATCH_UP_MS: u64 = 14_000;
 /// How often the operator repeats a switch that fails.
 const RETRIES_MAX: i32 = 40;
+/// How many of the first repetitions may meet new faults.
+const RETRIES_WITH_FAULTS_MAX: i32 = 3;
 
 /// Counts the outcomes of the operator's switch commands.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -40,91 +41,137 @@ pub struct SwitchCounts {
 pub(super) struct SwitchOperator {
     pub scenario: SwitchScenario,
     pub counts: SwitchCounts,
+    /// Changes what clients read after a switch, to test the checker.
+    pub planted_bug: Option<fn(&mut ClusterView)>,
+    /// The time at which the last planned switch began. Both clusters have all earlier changes.
+    last_switch_at: Monotonic,
+    /// Whether the mirror was left to catch up for the next failover.
+    is_caught_up: bool,
 }
 
 impl SwitchOperator {
+    pub(super) fn new(scenario: SwitchScenario) -> Self {
+        Self {
+            scenario,
+            counts: SwitchCounts::default(),
+            planted_bug: None,
+            last_switch_at: Monotonic(0),
+            is_caught_up: false,
+        }
+    }
+
     /// Runs a promotion or a failback, and checks that it changed only what it announced.
     pub(super) async fn run_planned_switch(&mut self, switch: SwitchSubcommand) {
-        self.check_primary("before the switch", |_| false).await;
-        let mut output = self.run_until_success(switch).await;
-        // Only a source that was lost may have deleted records that the ledger still expects.
-        if self.counts.failovers == 0 {
-            output
-                .differences
-                .retain(|difference| !is_about_log_start(&difference.message));
-        }
+        self.check_primary("before the switch").await;
+        self.note_paired_topics();
+        self.last_switch_at = self.scenario.pair.bed.rt.now();
+
+        let output = self.run_until_success(switch).await;
         let old_primary = self.scenario.pair.primary;
         match old_primary {
             ClusterSide::Source => self.counts.promotions += 1,
             ClusterSide::Destination => self.counts.failbacks += 1,
         }
+
         // A producer that has not moved yet must be refused. If its record is acknowledged, the
         // check below expects it at the new primary.
-        let partition = self.scenario.random_partition();
-        producer::try_write(
-            &self.scenario.pair,
-            old_primary,
-            &mut self.scenario.ledger,
-            &partition,
-        )
-        .await;
-        let is_accepted = |anomaly: &SwitchAnomaly| {
-            let mut differences = output.differences.iter();
-            differences.any(|difference| {
-                // A safeguard that a failover has kept is not copied back, and needs no flag.
-                let is_safeguard = difference.message.contains("from its time as a standby");
-                // A client created this topic at the standby, so it outlives the primary's topic of
-                // the same name.
-                let is_standby_topic = anomaly.to_string().contains("topic-back")
-                    && difference
-                        .message
-                        .contains("is not mirrored: only the destination has it");
-                (difference.severity == Severity::Blocking || is_safeguard || is_standby_topic)
-                    && anomaly.is_announced_by(difference)
-            })
+        self.try_write().await;
+        let old_offsets = self.scenario.ledger.offsets.clone();
+        let excuses = SwitchExcuses {
+            output: &output,
+            failover: None,
         };
-        self.move_clients(switch, is_accepted).await;
+        self.move_clients(switch, &excuses).await;
+
+        let SwitchScenario { pair, ledger, .. } = &mut self.scenario;
+        ledger.last_failover = None;
+        if !pair.has_faults_within(SWITCH_TIME_MAX) {
+            ledger.lagged_topics.clear();
+        }
+
+        // A late commit is now one at the standby, unless a rollback has ended its role.
+        for (key, late) in mem::take(&mut ledger.late_commits) {
+            pair.await_metadata(old_primary).await;
+            let target = pair.mirror_target(old_primary, &key.1.topic);
+            if let Some(commit) = old_offsets.get(&key)
+                && target.is_some_and(|target| target.generation == late.generation)
+            {
+                ledger.note_standby_commit(key, commit.clone());
+            }
+        }
     }
 
     /// Takes the source cluster down, fails over, and checks what was lost. The source stays down.
     pub(super) async fn fail_over(&mut self) {
-        let is_caught_up = self.scenario.pair.bed.chance(400) && self.let_mirror_catch_up().await;
+        let is_caught_up = mem::take(&mut self.is_caught_up);
         self.await_first_mirror().await;
-        self.check_primary("before the failover", |_| false).await;
+        let source = self.check_primary("before the failover").await;
+        self.note_paired_topics();
         self.note_recreated_topics();
+        if !is_caught_up && self.scenario.pair.bed.chance(300) {
+            self.try_write().await;
+        }
+
+        let mirrored_until = self.mirrored_until();
         self.scenario.pair.lose_source();
+        let standby = self.scenario.pair.read_view(ClusterSide::Destination).await;
         let output = self.run_until_success(SwitchSubcommand::Failover).await;
         self.counts.failovers += 1;
-        // A restart of a leader loses the last comparison. The plan must then warn of that.
-        let is_loss_unknown = self.scenario.pair.has_faults_within(SWITCH_TIME_MAX)
-            && output.lines.iter().any(|line| {
-                line.contains("no current and complete list") || line.contains("could not be read")
-            });
-        let may_be_lost = |anomaly: &SwitchAnomaly| {
-            let mut differences = output.differences.iter();
-            !is_caught_up
-                || is_loss_unknown
-                || differences.any(|difference| anomaly.is_announced_by(difference))
+
+        let pair = &self.scenario.pair;
+        let scope = FailoverScope {
+            standby: &standby,
+            mirrored_until,
+            is_caught_up,
+            has_recent_fault: pair.has_faults_within(SWITCH_TIME_MAX),
+            follows_deletes: pair.commands.follow_deletes,
         };
-        self.move_clients(SwitchSubcommand::Failover, may_be_lost)
+        let excuses = SwitchExcuses {
+            output: &output,
+            failover: Some(scope),
+        };
+        let promoted = self
+            .move_clients(SwitchSubcommand::Failover, &excuses)
             .await;
+        self.scenario.ledger.last_failover = Some(FailoverViews {
+            source,
+            standby,
+            promoted,
+        });
+    }
+
+    /// Returns the time up to which the mirror must have followed the primary, given the faults.
+    fn mirrored_until(&self) -> Monotonic {
+        let pair = &self.scenario.pair;
+        if pair.has_faults_within(SWITCH_TIME_MAX + CATCH_UP_TIME)
+            || !pair.has_mirror_run_for(CATCH_UP_TIME)
+        {
+            return self.last_switch_at;
+        }
+
+        let caught_up = Monotonic(pair.bed.rt.now().0 - CATCH_UP_TIME.as_nanos() as u64);
+        caught_up.max(self.last_switch_at)
+    }
+
+    /// Ends the excuse of each unpaired topic that has got a mirror since.
+    fn note_paired_topics(&mut self) {
+        let SwitchScenario { pair, ledger, .. } = &mut self.scenario;
+        for name in ledger.topics.keys() {
+            if let Some(target) = pair.mirror_target(pair.primary.other(), name)
+                && target.role == MirrorRole::Mirror
+                && pair.topic_id(pair.primary, name) == Some(target.source)
+            {
+                ledger.unpaired_topics.remove(name);
+            }
+        }
     }
 
     /// Notes the topics that the source has created again while the destination still has a mirror
     /// of the deleted one. A failover leaves two different topics under each such name.
     fn note_recreated_topics(&mut self) {
         let SwitchScenario { pair, ledger, .. } = &mut self.scenario;
-        let brokers = |side| pair.nodes(side).iter().filter_map(|node| node.broker(0));
-        for name in TOPICS {
-            let current_id = brokers(ClusterSide::Source)
-                .find_map(|broker| broker.image(|image| Some(image.topic_named(name)?.id)));
-            let mirrored_id = brokers(ClusterSide::Destination).find_map(|broker| {
-                broker.image(|image| Some(image.topic_named(name)?.mirror()?.source))
-            });
-            if current_id
-                .zip(mirrored_id)
-                .is_some_and(|(current, mirrored)| current != mirrored)
-            {
+        for name in &ledger.unpaired_topics {
+            if pair.topic_id(ClusterSide::Source, name).is_some() {
                 ledger.conflicting_names.insert(name);
             }
         }
@@ -138,45 +185,71 @@ impl SwitchOperator {
             .await;
     }
 
-    /// Compares the primary with the ledger, and fails the seed for each anomaly that is not
-    /// excused. Returns the primary's state, which the ledger expects from then on.
-    pub(super) async fn check_primary(
-        &mut self,
-        phase: &str,
-        is_excused: impl Fn(&SwitchAnomaly) -> bool,
-    ) -> ClusterView {
-        let SwitchScenario { pair, ledger, .. } = &mut self.scenario;
-        let bed = pair.bed.clone();
-        pair.await_metadata().await;
-        let view = pair.read_view(pair.primary).await;
-        ledger.note_possible_cleanup(bed.rt.wall());
-        for anomaly in find_anomalies(ledger, &view) {
-            if anomaly.kind.is_some() && is_excused(&anomaly) {
-                bed.log_step(format!("excused: {anomaly}"));
-            } else {
-                bed.record_violation(format!("{anomaly}, {phase}"));
-            }
-            ledger.adopt_topic(&anomaly.topic, &view);
+    /// Compares the primary with the ledger, and fails the seed for each anomaly. Returns the
+    /// primary's state, which the ledger expects from then on.
+    pub(super) async fn check_primary(&mut self, phase: &str) -> ClusterView {
+        let view = self.read_primary().await;
+        let anomalies = find_anomalies(&self.scenario.ledger, &view);
+        for anomaly in &anomalies {
+            self.scenario
+                .pair
+                .bed
+                .record_violation(format!("{anomaly}, {phase}"));
         }
-        ledger.adopt_view(&view);
+
+        self.adopt(&view, &anomalies);
         view
     }
 
-    /// Makes the standby the clients' primary after a switch, and checks it. Offsets that were
-    /// committed there must have stayed, and no transaction may be open.
+    /// Reads the primary, and notes what its retention and compaction may have removed.
+    async fn read_primary(&mut self) -> ClusterView {
+        let SwitchScenario { pair, ledger, .. } = &mut self.scenario;
+        pair.await_metadata(pair.primary).await;
+        let view = pair.read_view(pair.primary).await;
+
+        let now = pair.bed.rt.wall();
+        ledger.note_possible_cleanup(now);
+        // A setting that differs is an anomaly of its own.
+        for (name, actual) in &view.topics {
+            if let Some(topic) = ledger.topics.get_mut(name.as_str()) {
+                topic.note_cleanup_under(&actual.settings, now);
+            }
+        }
+        view
+    }
+
+    /// Makes the ledger expect a view whose anomalies were all judged.
+    fn adopt(&mut self, view: &ClusterView, anomalies: &[SwitchAnomaly]) {
+        let SwitchScenario { pair, ledger, .. } = &mut self.scenario;
+        for anomaly in anomalies {
+            match anomaly.kind {
+                AnomalyKind::TopicReadOnly => ledger.abandon_topic(anomaly.topic),
+                AnomalyKind::Setting(..) | AnomalyKind::Commit(..) => {}
+                _ => ledger.adopt_topic(anomaly.topic, view),
+            }
+        }
+
+        ledger.adopt_view(view);
+        ledger.record_state(pair.bed.rt.now());
+    }
+
+    /// Makes the standby the clients' primary after a switch, checks it, and returns its state.
+    /// Offsets that were committed there must have stayed.
     async fn move_clients(
         &mut self,
         switch: SwitchSubcommand,
-        is_excused: impl Fn(&SwitchAnomaly) -> bool,
-    ) {
+        excuses: &SwitchExcuses<'_>,
+    ) -> ClusterView {
         let SwitchScenario { pair, ledger, .. } = &mut self.scenario;
+        let bed = pair.bed.clone();
         pair.primary = pair.primary.other();
         let standby_offsets = mem::take(&mut ledger.standby_offsets);
         ledger.offsets.extend(standby_offsets.clone());
-        let view = self
-            .check_primary(&format!("after {switch:?}"), &is_excused)
-            .await;
-        let bed = &self.scenario.pair.bed;
+
+        let mut view = self.read_primary().await;
+        if let Some(plant) = self.planted_bug {
+            plant(&mut view);
+        }
         for (key, commit) in standby_offsets {
             if view.offsets.get(&key) != Some(&commit) {
                 bed.record_violation(format!(
@@ -184,75 +257,70 @@ impl SwitchOperator {
                 ));
             }
         }
-        for (name, topic) in &view.topics {
-            let is_open = topic
-                .partitions
-                .iter()
-                .any(|partition| partition.last_stable < partition.end);
-            let ledger = &self.scenario.ledger;
-            let open = SwitchAnomaly::new(
-                Some(DifferenceKind::Topics),
-                name,
-                "transaction-open".into(),
-            );
-            // A topic that is not mirrored has its own transactions.
-            let is_left_out = ledger.obstacles.contains(name.as_str()) && is_excused(&open);
-            if is_open && !is_left_out && ledger.topics.contains_key(name.as_str()) {
-                bed.record_violation(format!("{open}, after {switch:?}"));
+
+        let mut anomalies = find_anomalies(&self.scenario.ledger, &view);
+        anomalies.extend(self.find_unfinished_topics(&view));
+        let ledger = &mut self.scenario.ledger;
+        excuses.count_applied();
+        for anomaly in &anomalies {
+            if let Some(excuse) = excuses.find(ledger, anomaly) {
+                excuse.count_needed();
+                bed.log_step(format!("excused by {excuse:?}: {anomaly}"));
+            } else {
+                bed.record_violation(format!("{anomaly}, after {switch:?}"));
+            }
+
+            if let AnomalyKind::Setting(key, _) = &anomaly.kind
+                && switch == SwitchSubcommand::Failover
+            {
+                ledger
+                    .topic_mut(anomaly.topic)
+                    .failover_settings
+                    .insert(key.clone());
             }
         }
-        self.check_writable(switch, is_excused);
+
+        ledger.standby_groups.clear();
+        self.adopt(&view, &anomalies);
+        view
     }
 
-    /// Fails the seed for each topic that is still a mirror at the new primary, unless the switch
-    /// has named it as left behind. Clients abandon such a topic.
-    fn check_writable(
-        &mut self,
-        switch: SwitchSubcommand,
-        is_excused: impl Fn(&SwitchAnomaly) -> bool,
-    ) {
-        let SwitchScenario { pair, ledger, .. } = &mut self.scenario;
-        let brokers = Vec::from_iter(
-            pair.nodes(pair.primary)
-                .iter()
-                .filter_map(|node| node.broker(0)),
-        );
-        for name in Vec::from_iter(ledger.topics.keys().copied()) {
-            // A single node may have old metadata.
-            let is_mirror = brokers.iter().all(|broker| {
-                broker.image(|image| {
-                    image
-                        .topic_named(name)
-                        .and_then(|topic| topic.mirror())
-                        .is_some_and(|target| target.role == MirrorRole::Mirror)
-                })
-            });
-            if is_mirror && !brokers.is_empty() {
-                let anomaly = SwitchAnomaly::new(
-                    Some(DifferenceKind::Topics),
-                    name,
-                    "topic-read-only".into(),
-                );
-                if !is_excused(&anomaly) {
-                    pair.bed
-                        .record_violation(format!("{anomaly}, after {switch:?}"));
-                }
-                ledger.abandon_topic(name);
-            }
+    /// Returns an anomaly for each topic of a new primary that has an open transaction, or is still
+    /// a mirror.
+    fn find_unfinished_topics(&self, view: &ClusterView) -> Vec<SwitchAnomaly> {
+        let SwitchScenario { pair, ledger, .. } = &self.scenario;
+        let mut anomalies = Vec::new();
+        for &topic in ledger.topics.keys() {
+            let target = pair.mirror_target(pair.primary, topic);
+            let mut logs = view
+                .topics
+                .get(topic)
+                .into_iter()
+                .flat_map(|actual| &actual.partitions);
+            let kind = if target.is_some_and(|target| target.role == MirrorRole::Mirror) {
+                AnomalyKind::TopicReadOnly
+            } else if logs.any(|log| log.last_stable < log.end) {
+                AnomalyKind::TransactionOpen
+            } else {
+                continue;
+            };
+            anomalies.push(SwitchAnomaly { topic, kind });
         }
+        anomalies
     }
 
-    /// Waits for the mirror to catch up, checks its status, and returns true. Returns false at once
-    /// if a recent fault may delay the mirror.
-    async fn let_mirror_catch_up(&mut self) -> bool {
+    /// Waits for the mirror to catch up before a failover, and checks its status. Does nothing if a
+    /// recent fault may delay the mirror.
+    pub(super) async fn let_mirror_catch_up(&mut self) {
         let bed = self.scenario.pair.bed.clone();
         if self.scenario.pair.has_faults_within(SWITCH_TIME_MAX) {
-            return false;
+            return;
         }
+
         bed.log_step("let the mirror catch up");
-        bed.sleep_ms(CATCH_UP_MS).await;
+        bed.rt.sleep(CATCH_UP_TIME).await;
         self.check_status().await;
-        true
+        self.is_caught_up = true;
     }
 
     /// Checks `mirror status` after the mirror has caught up. It must list each topic, and each
@@ -291,30 +359,24 @@ impl SwitchOperator {
     /// mirror.
     async fn await_first_mirror(&self) {
         let pair = &self.scenario.pair;
-        let exists = || {
-            let mut brokers = pair
-                .nodes(ClusterSide::Destination)
-                .iter()
-                .filter_map(|node| node.broker(0));
-            brokers.any(|broker| broker.image(|image| image.topic_named(TOPICS[0]).is_some()))
-        };
+        let exists = || pair.topic_id(ClusterSide::Destination, TOPICS[0]).is_some();
         assert!(
             pair.bed.wait_until(SWITCH_TIME_MAX, exists).await,
             "stuck: no mirror is created"
         );
     }
 
-    /// Repeats a switch until it succeeds, and resolves what it refuses in between. Only the first
-    /// attempt meets new faults.
+    /// Repeats a switch until it succeeds, and resolves what it refuses in between. Clients go on
+    /// between the attempts.
     ///
     /// # Panics
     /// If the switch keeps failing.
-    async fn run_until_success(&mut self, switch: SwitchSubcommand) -> SwitchOutput {
+    pub(super) async fn run_until_success(&mut self, switch: SwitchSubcommand) -> SwitchOutput {
         let bed = self.scenario.pair.bed.clone();
         let output = Shared::new(SwitchOutput::default());
         let mut accept = Vec::new();
         self.scenario.abandon_transaction();
-        let mut outcome = self.attempt_with_faults(switch, &output).await;
+        let mut outcome = self.attempt_with_faults(switch, &accept, &output).await;
         let mut deadline = bed.rt.now() + SWITCH_TIME_MAX;
         for attempt in 0..RETRIES_MAX {
             let Err(refusal) = &outcome else { break };
@@ -325,9 +387,20 @@ impl SwitchOperator {
             } else if bed.rt.now() > deadline {
                 break;
             }
-            let pair = &self.scenario.pair;
-            pair.await_end_of_faults().await;
+
+            self.scenario.pair.await_end_of_faults().await;
             bed.sleep_ms(500 << attempt.min(4)).await;
+            if bed.chance(500) {
+                self.try_write().await;
+                self.scenario.commit_between_attempts().await;
+            }
+
+            if attempt < RETRIES_WITH_FAULTS_MAX && bed.chance(300) {
+                outcome = self.attempt_with_faults(switch, &accept, &output).await;
+                deadline = bed.rt.now() + SWITCH_TIME_MAX;
+                continue;
+            }
+            let pair = &self.scenario.pair;
             bed.log_step(format!("{switch:?}, accepting {accept:?}"));
             outcome = pair
                 .commands
@@ -351,18 +424,20 @@ impl SwitchOperator {
     async fn attempt_with_faults(
         &mut self,
         switch: SwitchSubcommand,
+        accept: &[DifferenceKind],
         output: &Shared<SwitchOutput>,
     ) -> Result<(), String> {
-        let scenario = &mut self.scenario;
+        let scenario = &self.scenario;
         let bed = scenario.pair.bed.clone();
-        bed.log_step(format!("{switch:?}"));
+        bed.log_step(format!("{switch:?} with faults, accepting {accept:?}"));
         let rt = scenario.pair.mirror_rt.clone();
         let command = scenario
             .pair
             .commands
-            .switch(&rt, switch, Vec::new(), output.clone());
+            .switch(&rt, switch, accept.to_vec(), output.clone());
         let kill_after = if bed.chance(300) {
-            bed.random_duration(3000)
+            // A plan watches the groups for 6 s before the command changes anything.
+            Duration::from_secs(bed.one_of([0, 6])) + bed.random_duration(3000)
         } else {
             10 * SWITCH_TIME_MAX
         };
@@ -372,17 +447,10 @@ impl SwitchOperator {
             if running.is_finished() {
                 break;
             }
-            if scenario.is_enabled(SwitchStep::HarmNode) && bed.chance(100) {
-                scenario.inject_node_fault();
+            if self.scenario.is_enabled(SwitchStep::HarmNode) && bed.chance(100) {
+                self.scenario.inject_node_fault();
             }
-            let partition = scenario.random_partition();
-            producer::try_write(
-                &scenario.pair,
-                scenario.pair.primary,
-                &mut scenario.ledger,
-                &partition,
-            )
-            .await;
+            self.try_write().await;
         }
         running.await.unwrap_or_else(|_| {
             self.counts.killed += 1;
@@ -390,104 +458,10 @@ impl SwitchOperator {
         })
     }
 
-    /// Removes the obstacles that a refusal names, or adds their kinds to `accept`. Returns false
-    /// if the refusal has no valid reason.
-    async fn resolve_refusal(&mut self, refusal: &str, accept: &mut Vec<DifferenceKind>) -> bool {
-        let mut has_reason = false;
-        // These lines only report the state of each topic.
-        let is_cause =
-            |line: &&str| !line.contains("has the role") && !line.contains("is writable here");
-        for line in refusal.lines().filter(is_cause) {
-            has_reason |= self.resolve_leftover(line, accept).await
-                || self.resolve_obstacle(line, accept).await;
-        }
-        has_reason
-    }
-
-    /// Resolves a line of a refusal that is about the leftovers of an earlier switch. Returns
-    /// whether it did.
-    async fn resolve_leftover(&mut self, line: &str, accept: &mut Vec<DifferenceKind>) -> bool {
+    /// Tries once to write a record to a random partition of the primary.
+    async fn try_write(&mut self) {
+        let partition = self.scenario.random_partition();
         let SwitchScenario { pair, ledger, .. } = &mut self.scenario;
-        // The standby was a primary, and may have deleted records that its mirror has kept.
-        if is_about_log_start(line) && self.counts.promotions + self.counts.failovers > 0 {
-            return accept_offer(line, accept);
-        }
-        let follows_failover =
-            self.counts.failovers > 0 && pair.standby() == Some(ClusterSide::Source);
-        if follows_failover && line.contains("its commit at the source was not mirrored") {
-            return accept_offer(line, accept);
-        }
-        let Some(name) = TOPICS
-            .into_iter()
-            .find(|name| follows_failover && line.contains(name))
-        else {
-            return false;
-        };
-        if line.contains("stranded") {
-            pair.send(ClusterSide::Source, AdminChange::DeleteTopic(name))
-                .await;
-        } else if line.contains("only the source has this partition")
-            && ledger.topics.contains_key(name)
-        {
-            self.scenario.add_partition(name).await;
-        } else {
-            return false;
-        }
-        true
+        producer::try_write(pair, pair.primary, ledger, &partition).await;
     }
-
-    /// Resolves a line of a refusal that names one of the ledger's obstacles. Returns whether it
-    /// did.
-    ///
-    /// Unless the operator accepts the difference, a group is deleted at the standby, and a topic
-    /// in both clusters.
-    async fn resolve_obstacle(&mut self, line: &str, accept: &mut Vec<DifferenceKind>) -> bool {
-        let SwitchScenario { pair, ledger, .. } = &mut self.scenario;
-        let mut names = GROUPS.into_iter().chain(TOPICS);
-        let obstacle = names.find(|name| ledger.obstacles.contains(name) && line.contains(name));
-        // A partition that retries or has no report must recover by itself.
-        let obstacle = obstacle.filter(|name| {
-            !ledger.topics.contains_key(name)
-                || !(line.contains("'retrying'") || line.contains("no mirror process"))
-        });
-        let Some((name, standby)) = obstacle.zip(pair.standby()) else {
-            return false;
-        };
-        if pair.bed.chance(500) && accept_offer(line, accept) {
-            return true;
-        }
-        if GROUPS.contains(&name) {
-            ledger
-                .standby_offsets
-                .retain(|(group, _), _| *group != name);
-            pair.send(standby, AdminChange::DeleteGroup(name)).await;
-        } else {
-            ledger.remove_topic(name);
-            ledger.abandoned_topics.insert(name);
-            for side in [ClusterSide::Source, ClusterSide::Destination] {
-                pair.send(side, AdminChange::DeleteTopic(name)).await;
-            }
-        }
-        true
-    }
-}
-
-/// Adds the value of `--accept` that a line suggests to `accept`. Returns false if the line
-/// suggests no new value.
-fn accept_offer(line: &str, accept: &mut Vec<DifferenceKind>) -> bool {
-    let kinds = [
-        DifferenceKind::Topics,
-        DifferenceKind::Partitions,
-        DifferenceKind::Groups,
-    ];
-    let offered = kinds
-        .into_iter()
-        .find(|kind| !accept.contains(kind) && line.contains(&format!("--accept {}", kind.name())));
-    accept.extend(offered);
-    offered.is_some()
-}
-
-/// Returns whether a message of the mirror is about records below one cluster's log start.
-fn is_about_log_start(message: &str) -> bool {
-    message.contains("has deleted offsets") || message.contains("below the log start")
 }

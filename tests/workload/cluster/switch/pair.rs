@@ -4,10 +4,12 @@
 //! mirror's machine, for a few seconds. `mirror run` is killed. Disks keep what was flushed, and
 //! clients reach each node that runs.
 
+use std::ops::Range;
 use std::time::Duration;
 
-use corelog_base::{CoreId, Monotonic};
-use corelog_rt::{Runtime, Task};
+use corelog_base::{CoreId, MirrorTarget, Monotonic, TopicId};
+use corelog_history::excuses::switch::Excuse;
+use corelog_rt::{Runtime, Shared, Task};
 use corelog_sim::{Sim, Simulated};
 use corelog_simkafka::{AdminChange, ClusterView, MirrorCommands, SimAdminClient};
 
@@ -21,6 +23,12 @@ use crate::cluster::testbed::Testbed;
 pub(super) const UNAVAILABILITY_MAX: Duration = Duration::from_secs(60);
 /// The pause before a client repeats a request that failed.
 pub(super) const RETRY_PAUSE_MS: u64 = 250;
+/// The time that the mirror gets to catch up: enough to find a new topic, and for two rounds.
+pub(super) const CATCH_UP_TIME: Duration = Duration::from_secs(14);
+/// The time that a node or `mirror run` may take to start, including an election.
+const START_TIME_MAX: Duration = Duration::from_secs(5);
+/// The end of the fault of a source that is still lost. No run lasts that long.
+const UNTIL_RESTORED: Monotonic = Monotonic(u64::MAX / 2);
 
 /// One of the two clusters, named by its role in `mirror run`. A switch doesn't change the names.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -47,6 +55,10 @@ pub(super) struct ClusterPair {
     mirror_task: Option<Task<()>>,
     /// The time at which the last fault ends or has ended. `None` before the first fault.
     faults_end: Option<Monotonic>,
+    /// The periods in which a node is down or cut off.
+    fault_periods: Shared<Vec<Range<Monotonic>>>,
+    /// The time at which `mirror_task` was last started.
+    mirror_started_at: Monotonic,
 }
 
 impl ClusterSide {
@@ -62,7 +74,7 @@ impl ClusterPair {
     /// Sets up two clusters of one or three nodes with random options. No node is started yet.
     pub(super) fn random(sim: &Sim) -> Self {
         let mut random = sim.fork_random();
-        let node_counts = match random.below(30) {
+        let node_counts = match random.below(15) {
             0 => [3, 3],
             1 => [3, 1],
             2 => [1, 3],
@@ -113,6 +125,8 @@ impl ClusterPair {
             is_source_lost: false,
             mirror_task: None,
             faults_end: None,
+            fault_periods: Shared::new(Vec::new()),
+            mirror_started_at: Monotonic(0),
             bed,
             nodes,
             admins,
@@ -176,6 +190,7 @@ impl ClusterPair {
     }
 
     /// Starts `mirror run` unless it is running. It is restarted after each exit, as under systemd.
+    /// An exit fails the seed, unless the process has started during a fault.
     pub(super) fn start_mirror(&mut self) {
         if self.mirror_task.is_some() {
             return;
@@ -183,13 +198,61 @@ impl ClusterPair {
         self.bed.log_step("start the mirror");
         let bed = self.bed.clone();
         let commands = self.commands.clone();
+        let fault_periods = self.fault_periods.clone();
+        self.mirror_started_at = bed.rt.now();
         self.mirror_task = Some(Task::spawn(&self.mirror_rt, async move |rt| {
             loop {
+                let started = rt.now();
                 let exit = commands.run(rt).await;
                 bed.log_step(format!("the mirror exits: {exit:?}"));
+
+                let meets_start = |fault: &Range<Monotonic>| {
+                    fault.start < started + START_TIME_MAX && started < fault.end + START_TIME_MAX
+                };
+                if fault_periods.with(|periods| periods.iter().any(meets_start)) {
+                    Excuse::MirrorStartsDuringFault.count_needed();
+                } else {
+                    bed.record_violation(format!("mirror-exit: {exit:?}"));
+                }
                 rt.sleep(Duration::from_secs(2)).await;
             }
         }));
+    }
+
+    /// Returns whether `mirror run` has not been killed during the last `window`.
+    pub(super) fn has_mirror_run_for(&self, window: Duration) -> bool {
+        self.mirror_task.is_some() && self.mirror_started_at + window <= self.bed.rt.now()
+    }
+
+    /// Returns a topic's newest mirror target among the running nodes of a cluster.
+    pub(super) fn mirror_target(&self, side: ClusterSide, name: &str) -> Option<MirrorTarget> {
+        let brokers = self.nodes(side).iter().filter_map(|node| node.broker(0));
+        brokers
+            .filter_map(|broker| broker.image(|image| image.topic_named(name)?.mirror().cloned()))
+            .max_by_key(|target| target.revision)
+    }
+
+    /// Returns a topic's id at the first running node of a cluster that has the topic.
+    pub(super) fn topic_id(&self, side: ClusterSide, name: &str) -> Option<TopicId> {
+        let mut brokers = self.nodes(side).iter().filter_map(|node| node.broker(0));
+        brokers.find_map(|broker| broker.image(|image| Some(image.topic_named(name)?.id)))
+    }
+
+    /// Kills all nodes of the destination, and waits until they serve again.
+    pub(super) async fn restart_destination(&mut self) {
+        self.faults_end = self.faults_end.max(Some(self.bed.rt.now()));
+        self.note_fault_until(self.bed.rt.now());
+        for node in self.nodes(ClusterSide::Destination) {
+            nemesis::inject_fault(&&self.bed, node, Fault::Kill);
+            node.restart(&self.bed.rt);
+        }
+        self.await_end_of_faults().await;
+    }
+
+    fn note_fault_until(&self, end: Monotonic) {
+        Excuse::MirrorStartsDuringFault.count_applied();
+        let period = self.bed.rt.now()..end;
+        self.fault_periods.with(|periods| periods.push(period));
     }
 
     pub(super) fn kill_mirror(&mut self) {
@@ -206,6 +269,7 @@ impl ClusterPair {
         };
         let duration = Duration::from_millis(bed.below(4000));
         self.faults_end = self.faults_end.max(Some(bed.rt.now() + duration));
+        self.note_fault_until(bed.rt.now() + duration);
         let fault = bed.one_of([Fault::Kill, Fault::PowerLoss, Fault::CutOff]);
         nemesis::inject_fault(&bed, &node, fault);
         if fault != Fault::CutOff {
@@ -235,16 +299,16 @@ impl ClusterPair {
             .is_some_and(|end| end + window > self.bed.rt.now())
     }
 
-    /// Waits until all nodes of the primary have the same topics, so that a check may query any of
+    /// Waits until all nodes of a cluster have the same topics, so that a check may query any of
     /// them.
-    pub(super) async fn await_metadata(&self) {
+    pub(super) async fn await_metadata(&self, side: ClusterSide) {
         let topics = |node: &ClusterNode| {
             Some(
                 node.broker(0)?
                     .image(|image| image.topics().cloned().collect::<Vec<_>>()),
             )
         };
-        let nodes = self.nodes(self.primary);
+        let nodes = self.nodes(side);
         let agree = || {
             nodes
                 .iter()
@@ -274,6 +338,7 @@ impl ClusterPair {
     /// Kills or powers off all nodes of the source, and keeps them down.
     pub(super) fn lose_source(&mut self) {
         self.is_source_lost = true;
+        self.note_fault_until(UNTIL_RESTORED);
         let fault = self.bed.one_of([Fault::Kill, Fault::PowerLoss]);
         for node in self.nodes(ClusterSide::Source) {
             nemesis::inject_fault(&&self.bed, node, fault);
@@ -285,6 +350,15 @@ impl ClusterPair {
     pub(super) fn restore_source(&mut self) {
         self.bed.log_step("the source returns");
         self.is_source_lost = false;
+        self.fault_periods.with(|periods| {
+            for period in periods
+                .iter_mut()
+                .filter(|period| period.end == UNTIL_RESTORED)
+            {
+                period.end = self.bed.rt.now();
+            }
+        });
+
         self.faults_end = self.faults_end.max(Some(self.bed.rt.now()));
         for node in self.nodes(ClusterSide::Source) {
             node.restart(&self.bed.rt);

@@ -116,6 +116,7 @@ impl OpenTransaction {
         pair.bed
             .log_step(format!("begin a transaction in {partition}"));
         let mut records = [unique_record(pair)];
+        ledger.transactional_keys.extend(records[0].key.clone());
         ledger.uncommitted_keys.extend(records[0].key.clone());
         produce(
             pair,

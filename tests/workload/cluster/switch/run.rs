@@ -30,16 +30,24 @@ pub struct SwitchReport {
 /// # Panics
 /// If a property does not hold. The message lists all steps that were taken.
 pub fn switches(seed: u64) -> SwitchReport {
+    run_scenario(seed, switch_repeatedly)
+}
+
+/// Forms both clusters, gives the source its first topics, and runs `script`.
+pub(super) fn run_scenario(
+    seed: u64,
+    script: impl AsyncFnOnce(&mut SwitchOperator) + 'static,
+) -> SwitchReport {
     let sim = Sim::new(seed, corelog_sim::SimOptions::default());
     let _logging = logging::init_from_env(&sim);
     let pair = ClusterPair::random(&sim);
     let bed = pair.bed.clone();
-    let mut operator = SwitchOperator {
-        scenario: SwitchScenario::random(pair),
-        counts: SwitchCounts::default(),
-    };
+    let mut operator = SwitchOperator::new(SwitchScenario::random(pair));
     bed.run(async move {
-        switch_repeatedly(&mut operator).await;
+        operator.scenario.pair.form_clusters().await;
+        operator.scenario.populate().await;
+        script(&mut operator).await;
+
         let SwitchScenario { pair, ledger, .. } = &operator.scenario;
         let partitions = ledger.topics.values().flat_map(|topic| &topic.partitions);
         SwitchReport {
@@ -53,12 +61,9 @@ pub fn switches(seed: u64) -> SwitchReport {
     })
 }
 
-/// Forms both clusters, runs two to four switches with random steps between them, and checks the
-/// last primary.
+/// Runs two to four switches with random steps between them, and checks the last primary.
 async fn switch_repeatedly(operator: &mut SwitchOperator) {
     let bed = operator.scenario.pair.bed.clone();
-    operator.scenario.pair.form_clusters().await;
-    operator.scenario.populate().await;
     operator.scenario.pair.start_mirror();
     bed.sleep_ms(bed.below(6000)).await;
     for switches_left in (0..bed.one_of([2, 2, 2, 3, 3, 4])).rev() {
@@ -78,6 +83,9 @@ async fn switch_repeatedly(operator: &mut SwitchOperator) {
             operator.run_planned_switch(switch).await;
             continue;
         }
+        if bed.chance(400) {
+            operator.let_mirror_catch_up().await;
+        }
         operator.fail_over().await;
         operator.scenario.take_steps(bed.below(5)).await;
         if bed.chance(500) {
@@ -87,5 +95,5 @@ async fn switch_repeatedly(operator: &mut SwitchOperator) {
     }
     operator.scenario.take_steps(2).await;
     bed.sleep_ms(FINAL_WAIT_MS).await;
-    operator.check_primary("in the end", |_| false).await;
+    operator.check_primary("in the end").await;
 }

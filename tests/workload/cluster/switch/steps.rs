@@ -2,12 +2,13 @@
 
 use std::ops::RangeInclusive;
 
-use corelog_base::{Offset, PartitionIndex};
+use corelog_base::{MirrorRole, Offset, PartitionIndex};
 use corelog_client::{ConfigChange, NewTopic, TopicPartition};
+use corelog_history::excuses::switch::Excuse;
 use corelog_simkafka::AdminChange;
 
 use super::ledger::{
-    ExpectedPartition, ExpectedTopic, GROUPS, SwitchLedger, TOPICS, static_topic_name,
+    ExpectedPartition, ExpectedTopic, GROUPS, LateCommit, SwitchLedger, TOPICS, static_topic_name,
 };
 use super::pair::{ClusterPair, ClusterSide};
 use super::producer::{self, OpenTransaction};
@@ -164,6 +165,45 @@ impl SwitchScenario {
             .await;
     }
 
+    /// Lets a consumer go on at the primary after a switch has failed, and commit the log's end.
+    pub(super) async fn commit_between_attempts(&mut self) {
+        let partition = self.random_partition();
+        let Self { pair, ledger, .. } = self;
+        if pair.standby().is_none() {
+            return;
+        }
+
+        // A promotion that was killed after its last change is complete.
+        pair.await_metadata(ClusterSide::Source).await;
+        pair.await_metadata(ClusterSide::Destination).await;
+        let destination = pair.mirror_target(ClusterSide::Destination, &partition.topic);
+        if pair.primary == ClusterSide::Source
+            && destination.is_some_and(|target| target.role == MirrorRole::Writable)
+        {
+            return;
+        }
+
+        let group = pair.bed.one_of(GROUPS);
+        let key = (group, partition.clone());
+        let commit = (ledger.partition_mut(&partition).end, String::new());
+        let replaced = ledger.offsets.insert(key.clone(), commit.clone());
+        if let Some(target) = pair.mirror_target(pair.primary, &partition.topic)
+            && target.role == MirrorRole::Mirror
+        {
+            Excuse::CommitDuringFailback.count_applied();
+            let generation = target.generation;
+            let late = LateCommit {
+                replaced,
+                generation,
+            };
+            ledger.late_commits.entry(key).or_insert(late).generation = generation;
+        }
+
+        let request = AdminChange::CommitOffset(group, partition, commit);
+        pair.send(pair.primary, request).await;
+        ledger.record_state(pair.bed.rt.now());
+    }
+
     /// Leaves the open transaction unfinished, as if its producer had crashed.
     pub(super) fn abandon_transaction(&mut self) {
         self.transaction = None;
@@ -194,7 +234,7 @@ impl SwitchScenario {
 
     /// Takes one step, on a random partition or topic if it needs one. Skips a step that doesn't
     /// apply.
-    async fn take_step(&mut self, step: SwitchStep) {
+    pub(super) async fn take_step(&mut self, step: SwitchStep) {
         let bed = self.pair.bed.clone();
         let primary = self.pair.primary;
         let partition = self.random_partition();
@@ -240,7 +280,7 @@ impl SwitchScenario {
             SwitchStep::DeleteTopic if topic != TOPICS[0] => {
                 self.abandon_transaction();
                 self.ledger.remove_topic(topic);
-                self.ledger.obstacles.insert(topic);
+                self.ledger.note_unpaired(topic);
                 if self.ledger.conflicting_names.remove(topic)
                     && primary == ClusterSide::Destination
                 {
@@ -259,6 +299,7 @@ impl SwitchScenario {
             SwitchStep::HarmNode => self.inject_node_fault(),
             SwitchStep::DeleteRecords | SwitchStep::CreateTopic | SwitchStep::DeleteTopic => {}
         }
+        self.ledger.record_state(bed.rt.now());
     }
 
     /// Stops the mirror while other steps, retention and compaction go on, and then starts it
@@ -297,13 +338,12 @@ impl SwitchScenario {
             bed.one_of([random_offset, random_offset, end]),
             bed.one_of(["", "", "note"]).to_owned(),
         );
-        let offsets = if side == self.pair.primary {
-            &mut self.ledger.offsets
+        let key = (group, partition.clone());
+        if side == self.pair.primary {
+            self.ledger.offsets.insert(key, commit.clone());
         } else {
-            self.ledger.obstacles.insert(group);
-            &mut self.ledger.standby_offsets
-        };
-        offsets.insert((group, partition.clone()), commit.clone());
+            self.ledger.note_standby_commit(key, commit.clone());
+        }
         self.pair
             .send(side, AdminChange::CommitOffset(group, partition, commit))
             .await;
@@ -325,6 +365,13 @@ impl SwitchScenario {
             AdminChange::DeleteOffset(group, partition)
         };
         self.pair.send(side, request).await;
+
+        // The standby lacks these offsets until the mirror has written them again.
+        if side != self.pair.primary {
+            let mut state = self.ledger.state();
+            state.offsets.retain(|(owner, _), _| *owner != group);
+            self.ledger.history.push(self.pair.bed.rt.now(), state);
+        }
     }
 
     /// Commits or deletes a group's offsets at the standby, if the standby has this partition.
@@ -348,7 +395,7 @@ impl SwitchScenario {
     }
 
     /// Changes a topic's setting at the primary and in the ledger.
-    async fn alter_setting(&mut self, topic: &'static str, key: &str, value: &str) {
+    pub(super) async fn alter_setting(&mut self, topic: &'static str, key: &str, value: &str) {
         let change = ConfigChange::Set(key.into(), value.into());
         self.pair
             .send(
@@ -361,6 +408,8 @@ impl SwitchScenario {
             .topic_mut(topic)
             .settings
             .insert(key.into(), value.into());
+        self.ledger.topic_mut(topic).failover_settings.remove(key);
+        self.ledger.record_state(self.pair.bed.rt.now());
     }
 
     /// Creates a topic with a random name and settings, unless the name is in use. The name may be
@@ -373,9 +422,9 @@ impl SwitchScenario {
         }
         let settings = bed.one_of([UNLIMITED_SETTINGS, EXPIRING_SETTINGS, COMPACTED_SETTINGS]);
         if self.pair.primary == ClusterSide::Destination {
-            self.ledger.obstacles.insert(name);
+            self.ledger.note_unpaired(name);
         } else if bed.chance(250) {
-            self.ledger.obstacles.insert(name);
+            self.ledger.note_unpaired(name);
             self.ledger.conflicting_names.insert(name);
             self.pair
                 .send(
