@@ -125,9 +125,9 @@ impl SwitchExcuses<'_> {
             }
             AnomalyKind::Record(partition, offset, RecordFault::BelowStart) => {
                 let promoted = partition_view(&ledger.last_failover.as_ref()?.promoted, partition)?;
-                let words = [&partition.to_string(), "the source has deleted offsets"];
-                (*offset < promoted.end && self.has_line(&words))
-                    .then_some(Excuse::DeletedByFormerPrimary)
+                (*offset < promoted.end
+                    && self.names_partition(partition, "the source has deleted offsets"))
+                .then_some(Excuse::DeletedByFormerPrimary)
             }
             _ => None,
         }
@@ -157,7 +157,7 @@ impl SwitchExcuses<'_> {
 
         match &anomaly.kind {
             AnomalyKind::Record(partition, _, RecordFault::Skipped) => self
-                .has_line(&[&partition.to_string(), "before they were mirrored"])
+                .names_partition(partition, "before they were mirrored")
                 .then_some(Excuse::OvertakenMirror),
             AnomalyKind::Commit(key @ (group, _), Some(_)) => {
                 let since = self.failover.as_ref().map(|scope| scope.mirrored_until);
@@ -170,6 +170,13 @@ impl SwitchExcuses<'_> {
             }
             _ => None,
         }
+    }
+
+    /// Returns whether a line with `text` covers the partition. The command prints one line for
+    /// like differences in a topic, and no topic has more than two partitions.
+    fn names_partition(&self, partition: &TopicPartition, text: &str) -> bool {
+        self.has_line(&[&partition.topic, text, "the first of 2 such partitions"])
+            || self.has_line(&[&partition.to_string(), text])
     }
 
     /// Returns whether the command has printed a line with all these words, or didn't have to.
