@@ -145,8 +145,9 @@ pub(crate) fn create_ext4_image(
 /// # Errors
 /// If `e2fsck` finds a problem.
 pub(crate) fn check_file_system(image: &Path) -> Result<(), String> {
-    let replayed = Command::new("e2fsck").args(["-p"]).arg(image).output();
-    replayed.map_err(|e| format!("e2fsck: {e}"))?;
+    // The replay alone exits with 0. After a repair, the second run would find nothing.
+    run_checked(Command::new("e2fsck").arg("-p").arg(image))?;
+
     let mut check = Command::new("e2fsck");
     run_checked(check.args(["-f", "-n"]).arg(image)).map(drop)
 }
