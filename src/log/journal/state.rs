@@ -87,8 +87,8 @@ pub(crate) struct FrameWrite {
     pub other_unflushed_files: Option<Vec<File>>,
 }
 
-/// The number of unflushed frames above which a seal is requested. It is written only if no other
-/// frame is open, so steady unflushed writes can exceed this number.
+/// The number of unflushed frames after which the next frame is flushed. That is a seal if no other
+/// frame is open.
 const UNFLUSHED_FRAMES_MAX: u32 = 64;
 
 /// The next action of the task that writes the journal.
@@ -153,7 +153,7 @@ pub(crate) struct Journal {
     pub(super) last_write_started: Monotonic,
     /// No frame was written since the last seal.
     pub(super) sealed: bool,
-    /// A seal is to be written next, unless a frame is open.
+    /// A seal is to be written next, or the open frame is to be flushed instead.
     pub(super) seal_now: bool,
     /// The closing seal is to be written once the queues are empty.
     pub(super) closing: bool,
@@ -444,6 +444,7 @@ impl Journal {
             file.first_sequence = sequence;
         }
         file.last_sequence = sequence;
+        self.attachments.needs_flush |= self.seal_now;
         let attached = std::mem::take(&mut self.attachments);
         let handle = file.file.clone();
         self.allowance.free_file_bytes_min = 0;
@@ -505,7 +506,7 @@ impl Journal {
                 // The next seal flushes this frame, unless another frame does so first.
                 self.sealed = false;
                 self.unflushed.push(file_number, file);
-                self.seal_now |= self.unflushed.frame_count() > UNFLUSHED_FRAMES_MAX;
+                self.seal_now |= self.unflushed.frame_count() >= UNFLUSHED_FRAMES_MAX;
             }
         }
     }

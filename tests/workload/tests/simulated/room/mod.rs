@@ -448,3 +448,36 @@ fn closing_on_a_slow_disk_writes_all_that_waits() {
         closed.expect("closing ends").unwrap();
     });
 }
+
+/// The next frame is always open when a write ends, so the journal never gets idle.
+#[test]
+fn steady_writes_are_flushed_after_64_frames() {
+    run(0, |stage, _| async move {
+        // The growth of a file would flush it too.
+        let mut options = options(2);
+        options.journal.file_bytes = 8 << 20;
+        options.journal.prewrite_bytes = 8 << 20;
+        let life = stage.open(options, FIRST, FIRST).await;
+        life.create(Durability::Written);
+        stage.driver.sleep(Duration::from_secs(1)).await;
+        stage
+            .host
+            .disk(|disk| disk.latency_max = Some(Duration::from_micros(200)));
+
+        let write_frames = async |count| {
+            let end = life.log.core_stats().frames_written + count;
+            while life.log.core_stats().frames_written < end {
+                life.append(1, 1, 1);
+                stage.driver.sleep(Duration::from_micros(1)).await;
+            }
+        };
+        write_frames(10).await;
+        let written = life.persisted.with(|index| *index);
+        write_frames(65).await;
+
+        stage.host.disk(|disk| disk.lose_unflushed());
+        stage.host.power_loss();
+        let life = stage.open(self::options(2), FIRST, FIRST).await;
+        assert!(life.log.last_position(GROUP).unwrap().index >= written);
+    });
+}
