@@ -25,6 +25,8 @@ pub enum PlantedBug {
     /// Written entries are not reported as persisted if their group has changed to the durability
     /// `Memory` meanwhile.
     OmitsPersistedEvent,
+    /// An only replica with a weak durability takes each start for the loss of its tail.
+    AssumesLostTail,
     /// A sweep of the bucket deletes objects up to the local start instead of the topic start.
     SweepsToLocalStart,
     /// A download from the bucket omits the first batch of each block.
@@ -60,6 +62,7 @@ fn bug_from_environment() -> Option<PlantedBug> {
         PlantedBug::ReplacesEarly,
         PlantedBug::SkipsLarge,
         PlantedBug::OmitsPersistedEvent,
+        PlantedBug::AssumesLostTail,
         PlantedBug::SweepsToLocalStart,
         PlantedBug::SkipsDownloadedBatch,
     ];

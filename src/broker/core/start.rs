@@ -84,6 +84,9 @@ pub struct BrokerSetup {
     /// Whether the machine may have lost power since all local replicas were last complete. If so,
     /// replicas of topics that acknowledge before a flush may lack acknowledged records.
     pub lost_power: bool,
+    /// Whether the previous process has ended without a clean shutdown. If so, an only replica with
+    /// the durability `memory` may lack acknowledged records.
+    pub has_crashed: bool,
     pub tier: TierSetup,
 }
 
@@ -128,6 +131,7 @@ impl OpenedBroker {
             all_state: setup.is_replaced,
             is_restored: false,
             unflushed_records: setup.lost_power,
+            unwritten_records: setup.has_crashed,
         };
 
         let mut boot = BootState::new(setup.metadata_voters, setup.metadata_learners, lost);

@@ -69,6 +69,7 @@ fn setup(options: LogOptions, share: ScanShare) -> BrokerSetup {
         metadata_learners: Vec::new(),
         is_replaced: false,
         lost_power: false,
+        has_crashed: false,
         tier: crate::TierSetup::default(),
         scan_incomplete: false,
         metadata_expected: false,

@@ -98,6 +98,7 @@ async fn open(rt: Runtime, node_count: i32) -> CoreFixture {
         metadata_learners: Vec::new(),
         is_replaced: false,
         lost_power: false,
+        has_crashed: false,
         tier: crate::TierSetup::default(),
         scan_incomplete: false,
         metadata_expected: false,

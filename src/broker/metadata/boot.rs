@@ -44,6 +44,8 @@ pub(crate) struct DirectoryLoss {
     pub(crate) is_restored: bool,
     /// The power has failed, so unflushed records may be lost. See `BrokerSetup`.
     pub(crate) unflushed_records: bool,
+    /// The process has crashed, so records that were only in memory may be lost.
+    pub(crate) unwritten_records: bool,
 }
 
 /// Tracks the startup of a core. It holds the logs found on disk until the metadata is current,
@@ -222,6 +224,21 @@ impl BootState {
             } => DirectoryState::LostNames,
             _ if is_unflushed => DirectoryState::Unflushed,
             _ => DirectoryState::Intact,
+        }
+    }
+
+    /// Whether the end of the previous process may have lost records that an only replica has
+    /// acknowledged with this durability.
+    pub(crate) fn may_have_lost_tail(&self, durability: Durability) -> bool {
+        #[cfg(debug_assertions)]
+        if corelog_log::planted::is_enabled(corelog_log::planted::PlantedBug::AssumesLostTail) {
+            return durability != Durability::Disk;
+        }
+
+        match durability {
+            Durability::Disk => false,
+            Durability::Written => self.directory_loss.unflushed_records,
+            Durability::Memory => self.directory_loss.unwritten_records,
         }
     }
 

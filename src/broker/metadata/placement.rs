@@ -196,10 +196,11 @@ pub(crate) fn open_replica(
     let state = match restored {
         Some(restored) => {
             log.configure(*group, config);
-            let kept = match assignment.settings.durability {
-                _ if !assignment.is_sole_replica() => AckedDurability::OnOtherReplicas,
-                Durability::Disk => AckedDurability::Local,
-                Durability::Written | Durability::Memory => AckedDurability::MaybeLost,
+            // The caller reports a tail that an only replica may have lost.
+            let kept = if assignment.is_sole_replica() {
+                AckedDurability::Local
+            } else {
+                AckedDurability::OnOtherReplicas
             };
             RestoredPartition::from_log(restored, kept, site.log.timestamp_now())
         }

@@ -11,6 +11,7 @@ use corelog_consensus::{ConsensusInput, GroupSpec, StateLoss, TargetConfiguratio
 use corelog_coordinator::CoordinatorKind;
 use corelog_log::RestoredGroup;
 
+use super::outputs::handle_lost_tail;
 use super::removal::{stop_moved_replicas, stop_replica};
 use super::repairs::run_repair_step;
 use super::rescue;
@@ -485,7 +486,15 @@ pub(super) fn start_replica(
         rescue::begin_rescue(shard, group, restored, None, effects);
         return false;
     }
+
+    // With several replicas, the election finds out whether the tail may be lost.
+    let durability = replica.assignment.settings.durability;
+    let is_only_log = restored.is_some() && replica.assignment.is_sole_replica();
     shard.insert_replica(replica, effects);
+    if is_only_log && shard.boot.may_have_lost_tail(durability) {
+        handle_lost_tail(shard, group);
+    }
+
     let target = rescue::allowed_target(shard, placement, placement.local_member.id);
     shard.start_engine(
         placement.group_spec(),

@@ -220,12 +220,7 @@ fn handle_repair_output(shard: &mut Shard, output: ConsensusOutput, effects: &mu
                 "this replica keeps its log, and refuses its leader: {reason}"
             );
         }
-        ConsensusOutput::TailMayBeLost { group } => {
-            let next_producer = ProducerId(shard.image.next_producer());
-            if let Some(replica) = shard.replicas.get_mut(&group) {
-                mark_tail_lost(replica, next_producer);
-            }
-        }
+        ConsensusOutput::TailMayBeLost { group } => handle_lost_tail(shard, group),
         ConsensusOutput::Recovered { group } => {
             shard.site.log.set_lost_state(group, false);
             shard
@@ -236,6 +231,25 @@ fn handle_repair_output(shard: &mut Shard, output: ConsensusOutput, effects: &mu
         }
         _ => unreachable!("the caller handles all other outputs"),
     }
+}
+
+/// Warns that a partition goes on from a log that may lack acknowledged records, and lets its
+/// producers continue.
+pub(super) fn handle_lost_tail(shard: &mut Shard, group: GroupId) {
+    let next_producer = ProducerId(shard.image.next_producer());
+    let Some(replica) = shard.replicas.get_mut(&group) else {
+        return;
+    };
+    mark_tail_lost(replica, next_producer);
+
+    let end = shard.site.log.last_position(group);
+    let end = end.map_or(0, |last| last.next_offset.0);
+    let partition = shard.view().label(group);
+    tracing::warn!(
+        partition,
+        "acknowledged records from offset {end} on may be lost: no quorum of the replicas is \
+         known to have kept its latest writes"
+    );
 }
 
 /// Records that a local replica has lost records or votes, and waits for its leader to repair it.

@@ -47,6 +47,8 @@ pub(crate) struct RecoveryState {
     pub(crate) has_started_before: bool,
     /// Whether the host has lost power, and not all replicas are repaired since.
     pub(crate) lost_power: bool,
+    /// Whether the previous process has ended without a clean shutdown.
+    pub(crate) has_crashed: bool,
 }
 
 /// A command from the supervisor to a core. The core replies with one [`CoreReport`].
@@ -489,6 +491,7 @@ fn broker_setup(
         // lost directory.
         is_replaced: plan.is_replacement && !recovery.has_started_before,
         lost_power: recovery.lost_power,
+        has_crashed: recovery.has_crashed,
         tier: corelog_broker::TierSetup {
             connector: Rc::clone(buckets),
             options: plan.tier_options,

@@ -228,6 +228,7 @@ impl<'a> Supervisor<'a> {
             is_scan_incomplete: scan.is_incomplete(),
             has_started_before: placement.is_initialized,
             lost_power: marker.has_unrepaired_loss(),
+            has_crashed: marker.was_left_behind(),
         };
         self.power_loss_marker = Some(marker);
         let shares = scan.split_by_core(&placement.journals, placement.epoch, |group| {

@@ -25,6 +25,8 @@ pub(crate) struct PowerLossMarker {
     boot_id: String,
     /// Whether a power loss was detected, and the replicas are not yet repaired.
     has_unrepaired_loss: bool,
+    /// Whether the previous process has left the file behind.
+    was_left_behind: bool,
     /// The background write of the current boot id, which records that the loss is repaired.
     write_task: Option<Task<()>>,
     /// Whether the write of the current boot id has yet to be started or retried.
@@ -49,6 +51,7 @@ impl PowerLossMarker {
             path,
             boot_id: boot_id.to_owned(),
             has_unrepaired_loss: was_lost,
+            was_left_behind: stored_id.is_some(),
             write_task: None,
             is_write_due: Rc::new(Cell::new(was_lost)),
         };
@@ -63,6 +66,12 @@ impl PowerLossMarker {
     /// Returns whether a power loss was detected, and the replicas are not yet repaired.
     pub(crate) fn has_unrepaired_loss(&self) -> bool {
         self.has_unrepaired_loss
+    }
+
+    /// Returns whether the previous process has ended without a clean shutdown, or before the
+    /// repair of a power loss.
+    pub(crate) fn was_left_behind(&self) -> bool {
+        self.was_left_behind
     }
 
     /// Records that all replicas are repaired, by writing the current boot id in the background.
@@ -96,9 +105,17 @@ impl PowerLossMarker {
     pub(crate) async fn mark_clean_shutdown(mut self, rt: &Runtime) {
         // A write that finished after the removal would recreate the file.
         self.wait_for_write().await;
-        if !self.has_unrepaired_loss
-            && let Err(error) = rt.remove_file(&self.path).await
-        {
+        if self.has_unrepaired_loss {
+            return;
+        }
+
+        // Without the sync, a later power loss could bring the file back.
+        let removal = async {
+            rt.remove_file(&self.path).await?;
+            let dir = self.path.parent().expect("the file is in a directory");
+            rt.sync_dir(dir).await
+        };
+        if let Err(error) = removal.await {
             tracing::warn!("remove {}: {error}", self.path.display());
         }
     }

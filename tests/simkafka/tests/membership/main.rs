@@ -9,6 +9,7 @@ mod joining;
 mod large_batches;
 mod large_server;
 mod lost_journals;
+mod lost_tails;
 mod offsets;
 mod preferred_leaders;
 mod replacing;
