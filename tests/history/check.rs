@@ -7,7 +7,9 @@ use corelog_base::Monotonic;
 use super::facts::{FullRead, ObservedRecord, PartitionFacts, PollRun, partition_of};
 use super::transactions::{TransactionOutcome, TransactionOutcomes};
 use super::{Anomaly, AnomalyKind};
+use crate::excuses::guarded::Excuse;
 use crate::history::{Action, History, Key, Operation, Process, ReadIsolation, Value};
+use crate::waivers::is_waived;
 
 /// The maximum number of skipped offsets that one anomaly lists.
 const REPORTED_SKIPS_MAX: usize = 10;
@@ -78,6 +80,7 @@ impl HistoryChecker {
                 let key = *key;
                 anomalies.push(Anomaly { kind, key, details });
             };
+            facts.count_reused_offsets();
             facts.check_offsets(&mut report);
             facts.check_send_order(&self.ordered_processes, &mut report);
             facts.check_read_origins(&transactions, &mut report);
@@ -135,7 +138,7 @@ impl PartitionFacts {
                 .insert(read.offset);
         }
         for ((_, value), offsets) in &by_value {
-            if offsets.len() > 1 && !self.may_lack_producer_state {
+            if offsets.len() > 1 && !is_waived(self.excuse_for_copies(*value, offsets.len())) {
                 report(AnomalyKind::Duplicate, format!("{value:?} at {offsets:?}"));
             }
         }
@@ -149,12 +152,12 @@ impl PartitionFacts {
             by_offset.entry((era, *offset)).or_default().insert(*value);
             let later_reads =
                 (era..=self.losses.len()).filter_map(|era| by_value.get(&(era, *value)));
-            // A partition that lost its producer state may write a retried batch twice, which also
-            // excuses duplicates above. Readers may have seen only the earlier write.
-            let is_earlier_write = |read: &BTreeSet<i64>| read.iter().all(|first| first < offset);
-            let later_reads = later_reads
-                .filter(|read| !(self.may_lack_producer_state && is_earlier_write(read)));
             for read in later_reads.filter(|read| !read.contains(offset)) {
+                // Readers may have seen only the earlier copies of a batch.
+                let is_earlier = read.iter().all(|copy| copy < offset);
+                if is_earlier && is_waived(self.excuse_for_copies(*value, read.len() + 1)) {
+                    continue;
+                }
                 let details = format!("{value:?} acknowledged at {offset}, read at {read:?}");
                 report(AnomalyKind::InconsistentOffsets, details);
             }
@@ -190,6 +193,9 @@ impl PartitionFacts {
                 report(AnomalyKind::Altered, details());
                 continue;
             };
+            if sent.is_in_doubt {
+                Excuse::SendInDoubt.count_needed();
+            }
             if sent.failed {
                 report(AnomalyKind::G1a, details());
             }
@@ -209,6 +215,38 @@ impl PartitionFacts {
         }
     }
 
+    /// Returns the record keys that may have a tombstone at an unknown offset. Such a tombstone may
+    /// expire before any consumer has read it.
+    fn keys_with_unplaced_tombstone(&self, transactions: &TransactionOutcomes) -> Vec<u64> {
+        let placed = BTreeSet::from_iter(self.acknowledged.iter().map(|record| record.value));
+        let mut keys = Vec::new();
+        for (value, sent) in self.sent.iter().filter(|(value, _)| value.is_tombstone()) {
+            Excuse::TombstoneGoneWithKey.count_applied();
+            let is_aborted = transactions.outcome(sent.transaction) == TransactionOutcome::Aborted;
+            if !sent.failed && !is_aborted && !placed.contains(value) {
+                keys.push(value.record_key());
+            }
+        }
+        keys
+    }
+
+    /// Returns whether a full read after `time` ends the key of `tombstone` with an earlier value.
+    ///
+    /// One read proves nothing: it may get the value before a compaction, and reach the tombstone's
+    /// offset after the expiry.
+    fn has_key_returned(&self, tombstone: &ObservedRecord, time: Monotonic) -> bool {
+        let key = tombstone.value.record_key();
+        let later_reads = self.full_reads.iter().filter(|read| read.completed > time);
+        later_reads
+            .filter(|read| read.view == ReadIsolation::Committed)
+            .filter_map(|read| {
+                read.records
+                    .iter()
+                    .rfind(|(_, value)| value.record_key() == key)
+            })
+            .any(|(offset, value)| *offset < tombstone.offset && !value.is_tombstone())
+    }
+
     /// Reports batches of one process that were acknowledged out of order.
     fn check_send_order(
         &self,
@@ -217,7 +255,7 @@ impl PartitionFacts {
     ) {
         for (process, batches) in &self.batches {
             let mut batches: Vec<_> = batches.iter().collect();
-            let is_ordered = ordered.contains(process) && !self.may_lack_producer_state;
+            let is_ordered = ordered.contains(process);
             if is_ordered {
                 batches.sort_by_key(|batch| batch.first_value);
             }
@@ -227,7 +265,12 @@ impl PartitionFacts {
                 // Concurrent sends may be written in any order, unless the process is ordered.
                 let must_follow = is_ordered || later.invoked >= earlier.completed;
                 let same_era = self.era_at(earlier.completed) == self.era_at(later.completed);
-                if must_follow && same_era && later.base_offset <= earlier.last_offset {
+                if !must_follow || !same_era || later.base_offset > earlier.last_offset {
+                    continue;
+                }
+
+                let is_pipelined = self.sent[&later.first_value].invoked < earlier.completed;
+                if !is_pipelined || !is_waived(self.excuse_for_order(*process, earlier)) {
                     let details = format!(
                         "{process:?} sent {}, then {}",
                         earlier.last_offset, later.base_offset
@@ -246,7 +289,8 @@ struct ExpectedRecords<'a> {
     transactions: &'a TransactionOutcomes,
     /// The expected records, each with the time from which it must be visible.
     records: Vec<(ObservedRecord, Monotonic)>,
-    /// The highest offset per record key, among the known records that were not aborted.
+    /// The highest offset per record key, among the known records that were not aborted. It is
+    /// `i64::MAX` if a tombstone may be at any offset.
     last_offset_by_key: BTreeMap<u64, i64>,
     /// The values whose transaction is not known to have committed. Compaction may remove them.
     maybe_aborted: BTreeSet<Value>,
@@ -262,6 +306,10 @@ impl<'a> ExpectedRecords<'a> {
         let mut last_offset_by_key = BTreeMap::new();
         let mut maybe_aborted = BTreeSet::new();
         if facts.is_compacted {
+            Excuse::SupersededInHistory.count_applied();
+            let keys = facts.keys_with_unplaced_tombstone(transactions);
+            last_offset_by_key.extend(keys.into_iter().map(|key| (key, i64::MAX)));
+
             for (record, _) in &records {
                 if !matches!(
                     facts.outcome_of(record.value, transactions),
@@ -287,15 +335,40 @@ impl<'a> ExpectedRecords<'a> {
         }
     }
 
-    /// Returns whether compaction may have removed the record, because it is superseded or possibly
-    /// aborted.
-    fn may_be_compacted(&self, record: &ObservedRecord) -> bool {
-        if !self.facts.is_compacted {
-            return false;
+    /// Returns why a trim, retention or compaction may have removed the record by `time`.
+    fn excuse_for_removal(&self, record: &ObservedRecord, time: Monotonic) -> Option<Excuse> {
+        let deletion = self.facts.excuse_for_deletion(record.offset, time);
+        if deletion.is_some() || !self.facts.is_compacted {
+            return deletion;
         }
+
         let last = self.last_offset_by_key.get(&record.value.record_key());
         let is_replaced = last.is_some_and(|last| *last > record.offset);
-        is_replaced || self.maybe_aborted.contains(&record.value)
+        if is_replaced || self.maybe_aborted.contains(&record.value) {
+            return Some(Excuse::SupersededInHistory);
+        }
+
+        let may_expire = record.value.is_tombstone() && !self.facts.has_key_returned(record, time);
+        may_expire.then_some(Excuse::TombstoneGoneWithKey)
+    }
+
+    /// Returns why `full_read` may lack a value that was acknowledged without an offset at `time`.
+    fn excuse_without_offset(
+        &self,
+        value: Value,
+        time: Monotonic,
+        full_read: &FullRead,
+    ) -> Option<Excuse> {
+        let facts = self.facts;
+        let outcome = facts.outcome_of(value, self.transactions);
+        let is_committed = matches!(outcome, TransactionOutcome::Committed { .. });
+        if facts.is_compacted && !(is_committed && value.has_unique_key()) {
+            return Some(Excuse::SupersededInHistory);
+        }
+
+        let offset = facts.lowest_offset_of(value, time);
+        let deletion = facts.excuse_for_deletion(offset, full_read.completed);
+        deletion.or(facts.excuse_for_loss(time))
     }
 
     /// Reports the expected records that are missing from a full read.
@@ -321,14 +394,12 @@ impl<'a> ExpectedRecords<'a> {
                 offset,
                 value,
             } = record;
-            let is_in_lost_tail = |highest: &i64| offset > highest;
-            if *offset < facts.log_start
-                || !full_read.must_include(*since)
+            let survivor = survivors.get(facts.era_at(*time));
+            let is_in_tail = survivor.is_some_and(|highest| offset > highest);
+            if !full_read.must_include(*since)
                 || full_read.contains_value(*value)
-                || self.may_be_compacted(record)
-                || survivors
-                    .get(facts.era_at(*time))
-                    .is_some_and(is_in_lost_tail)
+                || is_waived(self.excuse_for_removal(record, full_read.completed))
+                || is_in_tail && is_waived(facts.excuse_for_loss(*time))
             {
                 continue;
             }
@@ -343,17 +414,12 @@ impl<'a> ExpectedRecords<'a> {
                 format!("{value:?} at {offset}, the last read is {highest}"),
             );
         }
-        // Records with an unknown offset can only be checked if nothing may have been deleted.
-        let retains_everything =
-            facts.log_start == 0 && facts.losses.is_empty() && !facts.is_compacted;
-        for (time, value) in facts
-            .acknowledged_without_offset
-            .iter()
-            .filter(|_| retains_everything)
-        {
+
+        for (time, value) in &facts.acknowledged_without_offset {
             let since = facts.visible_since(self.view, *value, *time, self.transactions);
             if since.is_some_and(|since| full_read.must_include(since))
                 && !full_read.contains_value(*value)
+                && !is_waived(self.excuse_without_offset(*value, *time, full_read))
             {
                 report_missing(
                     *value,
@@ -378,7 +444,7 @@ impl<'a> ExpectedRecords<'a> {
         let losses = self.facts.losses.iter();
         losses
             .map(|loss| {
-                let observed = self.records().filter(|record| record.time <= *loss);
+                let observed = self.records().filter(|record| record.time <= loss.time);
                 let surviving = observed.filter(|record| full_read.contains_record(record));
                 surviving.map(|record| record.offset).max().unwrap_or(-1)
             })
@@ -398,8 +464,7 @@ impl<'a> ExpectedRecords<'a> {
                         && final_read.is_some_and(|final_read| final_read.contains_record(record))
             };
             let expected = self.records().filter(is_expected);
-            let expected = expected.filter(|record| !self.may_be_compacted(record));
-            let expected: BTreeSet<i64> = expected.map(|record| record.offset).collect();
+            let expected = BTreeMap::from_iter(expected.map(|record| (record.offset, record)));
             let runs = facts.runs.iter();
             for run in runs.filter(|run| run.era == era && run.view == self.view) {
                 self.check_run(run, &expected, report);
@@ -407,15 +472,14 @@ impl<'a> ExpectedRecords<'a> {
         }
     }
 
-    /// Reports each jump in `run` that goes backwards, or skips one of the `record_offsets`.
+    /// Reports each jump in `run` that goes backwards, or skips one of the `records`.
     fn check_run(
         &self,
         run: &PollRun,
-        record_offsets: &BTreeSet<i64>,
+        records: &BTreeMap<i64, &ObservedRecord>,
         report: &mut impl FnMut(AnomalyKind, String),
     ) {
-        let log_start = self.facts.log_start;
-        for (expected, actual) in run.jumps.iter().copied() {
+        for (expected, actual, time) in run.jumps.iter().copied() {
             if actual < expected {
                 report(
                     AnomalyKind::NonmonotonicPoll,
@@ -423,8 +487,13 @@ impl<'a> ExpectedRecords<'a> {
                 );
                 continue;
             }
-            let skipped = record_offsets.range(expected.max(log_start)..actual.max(log_start));
-            let skipped: Vec<i64> = skipped.copied().take(REPORTED_SKIPS_MAX).collect();
+
+            let skipped: Vec<i64> = records
+                .range(expected..actual)
+                .filter(|(_, record)| !is_waived(self.excuse_for_removal(record, time)))
+                .map(|(offset, _)| *offset)
+                .take(REPORTED_SKIPS_MAX)
+                .collect();
             if !skipped.is_empty() {
                 report(
                     AnomalyKind::PollSkip,

@@ -79,7 +79,18 @@ impl HistoryBuilder {
 
     /// Appends an event after which the tail of the log may be lost.
     fn allow_loss(self) -> Self {
-        self.operation(0, Action::Loss { key: KEY }, Outcome::Done)
+        self.allow_loss_from(Monotonic(0))
+    }
+
+    fn allow_loss_from(self, flushed_before: Monotonic) -> Self {
+        self.event(Action::Loss {
+            key: KEY,
+            flushed_before,
+        })
+    }
+
+    fn event(self, action: Action) -> Self {
+        self.operation(0, action, Outcome::Done)
     }
 
     fn final_read_as(self, view: ReadIsolation, records: &[(i64, u64)]) -> Self {
@@ -354,31 +365,105 @@ fn an_idempotent_process_writes_in_order() {
     };
     script(HistoryBuilder::default(), [0, 1]).assert_anomalies(&[]);
     script(HistoryBuilder::default(), [1, 0]).assert_anomalies(&[AnomalyKind::NonmonotonicSend]);
-    let state_loss = Action::ProducerStateUnknown { key: KEY };
-    let after_state_loss = HistoryBuilder::default().operation(0, state_loss, Outcome::Done);
-    script(after_state_loss, [1, 0]).assert_anomalies(&[]);
+
+    // A crash excuses only the producer's first write after it.
+    let crash = || Action::ProducerStateUnknown { key: KEY };
+    let crashed = || HistoryBuilder::default().event(crash());
+    script(crashed(), [1, 0]).assert_anomalies(&[]);
+    script(crashed().sent(1, &[9], 0).trim(1, Outcome::Done), [2, 1])
+        .assert_anomalies(&[AnomalyKind::NonmonotonicSend]);
+    script(HistoryBuilder::default(), [1, 0])
+        .event(crash())
+        .assert_anomalies(&[AnomalyKind::NonmonotonicSend]);
 }
 
 #[test]
-fn a_batch_may_be_written_twice_without_producer_state() {
-    let script = |has_lost_state: bool, read| {
-        let script = if has_lost_state {
-            HistoryBuilder::default().operation(
-                0,
-                Action::ProducerStateUnknown { key: KEY },
-                Outcome::Done,
-            )
-        } else {
-            HistoryBuilder::default()
-        };
-        script
+fn only_a_new_epoch_excuses_a_copy() {
+    let resent = || {
+        let values = vec![Value(10)];
+        script()
+            .event(Action::Resend { key: KEY, values })
             .sent(1, &[10], 3)
-            .poll(2, &[(read, 10)])
-            .final_read(&[(read, 10)])
     };
-    script(true, 1).assert_anomalies(&[]);
-    script(true, 5).assert_anomalies(&[AnomalyKind::InconsistentOffsets]);
-    script(false, 1).assert_anomalies(&[AnomalyKind::InconsistentOffsets]);
+    resent()
+        .final_read(&[(1, 10), (3, 10)])
+        .assert_anomalies(&[]);
+    resent().final_read(&[(1, 10)]).assert_anomalies(&[]);
+    resent()
+        .final_read(&[(5, 10)])
+        .assert_anomalies(&[AnomalyKind::InconsistentOffsets]);
+    resent()
+        .final_read(&[(1, 10), (2, 10), (3, 10)])
+        .assert_anomalies(&[AnomalyKind::Duplicate]);
+
+    let crashed = script().allow_loss().sent(1, &[10], 3);
+    crashed
+        .final_read(&[(1, 10), (3, 10)])
+        .assert_anomalies(&[AnomalyKind::Duplicate]);
+}
+
+#[test]
+fn a_loss_spares_flushed_records() {
+    let script = || {
+        let mut script = script().sent(1, &[10], 0);
+        let flushed_before = script.tick();
+        script.sent(1, &[11], 1).allow_loss_from(flushed_before)
+    };
+    script().final_read(&[(0, 10)]).assert_anomalies(&[]);
+    script()
+        .final_read(&[])
+        .assert_anomalies(&[AnomalyKind::Unseen]);
+}
+
+#[test]
+fn a_deletion_excuses_no_earlier_read() {
+    script()
+        .sent(1, &[10, 11, 12], 0)
+        .poll(2, &[(0, 10), (2, 12)])
+        .trim(2, Outcome::Done)
+        .final_read(&[(2, 12)])
+        .assert_anomalies(&[AnomalyKind::PollSkip]);
+
+    let expired = |due| {
+        let expire = Action::Expire {
+            key: KEY,
+            before: 1,
+            due,
+        };
+        script().sent(1, &[10], 0).event(expire).final_read(&[])
+    };
+    expired(Monotonic(0)).assert_anomalies(&[]);
+    expired(Monotonic(100)).assert_anomalies(&[AnomalyKind::Unseen]);
+}
+
+#[test]
+fn a_record_without_an_offset_is_owed_above_a_trim() {
+    let script = |before| {
+        script()
+            .sent(1, &[10], 0)
+            .send(1, &[11], Outcome::Written)
+            .trim(before, Outcome::Done)
+            .final_read(&[])
+    };
+    script(1).assert_anomalies(&[AnomalyKind::LostWrite]);
+    script(2).assert_anomalies(&[]);
+}
+
+#[test]
+fn a_tombstone_goes_only_with_its_key() {
+    assert!(Value(93).is_tombstone());
+    assert_eq!(Value(3).record_key(), Value(93).record_key());
+
+    let script = |first: &[(i64, u64)], second: &[(i64, u64)]| {
+        let mut script = script().sent(1, &[3, 93], 0);
+        script.history.mark_compacted(KEY);
+        script
+            .final_read(first)
+            .final_read_as(ReadIsolation::Committed, second)
+    };
+    script(&[], &[]).assert_anomalies(&[]);
+    script(&[(0, 3)], &[]).assert_anomalies(&[]);
+    script(&[(0, 3)], &[(0, 3)]).assert_anomalies(&[AnomalyKind::Unseen]);
 }
 
 #[test]

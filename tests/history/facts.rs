@@ -8,7 +8,9 @@ use std::collections::BTreeMap;
 use corelog_base::Monotonic;
 
 use super::transactions::{TransactionOutcome, TransactionOutcomes};
+use crate::excuses::guarded::Excuse;
 use crate::history::{Action, Key, Operation, Outcome, Process, ReadIsolation, Transaction, Value};
+use crate::waivers::{Deletion, TailLoss};
 
 /// The start time, failure state and transaction of the send of one value.
 pub(super) struct SentValue {
@@ -16,6 +18,8 @@ pub(super) struct SentValue {
     pub invoked: Monotonic,
     /// Whether the latest send of the value certainly had no effect.
     pub failed: bool,
+    /// Whether the latest send of the value has ended with an unknown outcome.
+    pub is_in_doubt: bool,
     pub transaction: Option<Transaction>,
 }
 
@@ -45,8 +49,10 @@ pub(super) struct PollRun {
     pub era: usize,
     /// The offset that follows the last record read, or the target of the seek. `None` if unknown.
     next_offset: Option<i64>,
-    /// Each discontinuity, as the expected offset and the offset that was read instead.
-    pub jumps: Vec<(i64, i64)>,
+    /// The offset that the process had reached before the loss that began this run, if one did.
+    pub offset_before_loss: Option<i64>,
+    /// Each discontinuity: the expected offset, the offset that was read instead, and the time.
+    pub jumps: Vec<(i64, i64, Monotonic)>,
 }
 
 /// The result of reading a partition from its start to its end.
@@ -55,8 +61,9 @@ pub(super) struct FullRead {
     /// When the read began. It must contain the records observed before that time. `None` for a
     /// final read, which must contain all records.
     pub invoked: Option<Monotonic>,
+    pub completed: Monotonic,
     /// The offsets and values that were read, sorted.
-    records: Vec<(i64, Value)>,
+    pub records: Vec<(i64, Value)>,
     /// The values that were read, sorted.
     values: Vec<Value>,
 }
@@ -86,13 +93,13 @@ pub(super) struct PartitionFacts {
     pub runs: Vec<PollRun>,
     positions: BTreeMap<Process, ConsumerPosition>,
     pub full_reads: Vec<FullRead>,
-    /// The offset below which records may have been deleted.
-    pub log_start: i64,
-    /// The times at which the tail of the log may have been lost. Each begins a new era.
-    pub losses: Vec<Monotonic>,
-    /// Whether the partition may have lost its producer state at some time. That excuses duplicated
-    /// and reordered batches.
-    pub may_lack_producer_state: bool,
+    pub deletions: Vec<Deletion>,
+    /// The crashes that may have lost the tail of the log. Each begins a new era.
+    pub losses: Vec<TailLoss>,
+    /// The times of the crashes after which the partition can't rule out a loss.
+    pub crashes: Vec<Monotonic>,
+    /// How often each value was sent again under a new epoch while it was in doubt.
+    pub resends: BTreeMap<Value, usize>,
     pub is_compacted: bool,
 }
 
@@ -105,7 +112,9 @@ pub(super) fn partition_of(action: &Action) -> Option<Key> {
         | Action::FinalRead { key, .. }
         | Action::FullRead { key, .. }
         | Action::Trim { key, .. }
-        | Action::Loss { key }
+        | Action::Expire { key, .. }
+        | Action::Resend { key, .. }
+        | Action::Loss { key, .. }
         | Action::ProducerStateUnknown { key } => Some(*key),
         Action::EndTransaction { .. } => None,
     }
@@ -113,17 +122,23 @@ pub(super) fn partition_of(action: &Action) -> Option<Key> {
 
 impl PollRun {
     /// Continues the run with the records of one read, and notes each jump in their offsets.
-    fn add(&mut self, records: &[(i64, Value)]) {
+    fn add(&mut self, time: Monotonic, records: &[(i64, Value)]) {
         for (offset, _) in records {
             let expected = self.next_offset.replace(offset.saturating_add(1));
             let jump = expected.filter(|expected| expected != offset);
-            self.jumps.extend(jump.map(|expected| (expected, *offset)));
+            self.jumps
+                .extend(jump.map(|expected| (expected, *offset, time)));
         }
     }
 }
 
 impl FullRead {
-    fn new(view: ReadIsolation, invoked: Option<Monotonic>, records: &[(i64, Value)]) -> Self {
+    fn new(
+        view: ReadIsolation,
+        invoked: Option<Monotonic>,
+        completed: Monotonic,
+        records: &[(i64, Value)],
+    ) -> Self {
         let mut records = records.to_vec();
         let mut values: Vec<Value> = records.iter().map(|(_, value)| *value).collect();
         records.sort_unstable();
@@ -131,6 +146,7 @@ impl FullRead {
         Self {
             view,
             invoked,
+            completed,
             records,
             values,
         }
@@ -178,12 +194,16 @@ impl PartitionFacts {
             // A trim with an unknown outcome may have deleted records too.
             Action::Trim { before, .. } => match operation.completed {
                 Some((_, Outcome::Failed)) => {}
-                _ => self.log_start = self.log_start.max(*before),
+                _ => self.allow_deletion(Excuse::BelowRequestedTrim, *before, operation.invoked),
             },
+            Action::Expire { before, due, .. } => {
+                self.allow_deletion(Excuse::BeyondRetention, *before, *due);
+            }
+            Action::Resend { values, .. } => self.allow_copies(values),
             Action::Poll { view, .. } => {
                 if let Some((time, Outcome::Read { records })) = &operation.completed {
                     let run = self.current_run(process, *view);
-                    self.runs[run].add(records);
+                    self.runs[run].add(*time, records);
                     self.add_reads(*time, *view, records);
                 }
             }
@@ -191,11 +211,10 @@ impl PartitionFacts {
             Action::FullRead { view, .. } => {
                 self.add_full_read(operation, *view, Some(operation.invoked));
             }
-            Action::Loss { .. } => {
-                self.losses.push(operation.invoked);
-                self.may_lack_producer_state = true;
+            Action::Loss { flushed_before, .. } => {
+                self.allow_loss(operation.invoked, *flushed_before)
             }
-            Action::ProducerStateUnknown { .. } => self.may_lack_producer_state = true,
+            Action::ProducerStateUnknown { .. } => self.allow_overtaking(operation.invoked),
             Action::EndTransaction { .. } => {
                 unreachable!("the end of a transaction has no partition")
             }
@@ -206,12 +225,17 @@ impl PartitionFacts {
     /// after a seek or a loss.
     fn current_run(&mut self, process: Process, view: ReadIsolation) -> usize {
         let current_era = self.losses.len();
-        let next_offset = match self.positions.get(&process).copied() {
+        let (next_offset, offset_before_loss) = match self.positions.get(&process).copied() {
             Some(ConsumerPosition::InRun(run)) if self.runs[run].era == current_era => return run,
-            Some(ConsumerPosition::AfterSeek { offset, era }) if era == current_era => Some(offset),
-            _ => None,
+            Some(ConsumerPosition::InRun(run)) => (None, self.runs[run].next_offset),
+            Some(ConsumerPosition::AfterSeek { offset, era }) => {
+                (Some(offset), (era < current_era).then_some(offset))
+            }
+            None => (None, None),
         };
+
         let run = self.start_run(view, next_offset);
+        self.runs[run].offset_before_loss = offset_before_loss;
         self.positions.insert(process, ConsumerPosition::InRun(run));
         run
     }
@@ -222,6 +246,7 @@ impl PartitionFacts {
             view,
             era: self.losses.len(),
             next_offset,
+            offset_before_loss: None,
             jumps: Vec::new(),
         });
         self.runs.len() - 1
@@ -231,9 +256,10 @@ impl PartitionFacts {
     /// read.
     fn add_full_read(&mut self, read: &Operation, view: ReadIsolation, invoked: Option<Monotonic>) {
         if let Some((time, Outcome::Read { records })) = &read.completed {
-            self.full_reads.push(FullRead::new(view, invoked, records));
+            self.full_reads
+                .push(FullRead::new(view, invoked, *time, records));
             let run = self.start_run(view, None);
-            self.runs[run].add(records);
+            self.runs[run].add(*time, records);
             self.add_reads(*time, view, records);
         }
     }
@@ -277,15 +303,22 @@ impl PartitionFacts {
     ) {
         let invoked = operation.invoked;
         let failed = matches!(operation.completed, Some((_, Outcome::Failed)));
+        let is_in_doubt = matches!(operation.completed, Some((_, Outcome::Unknown)));
+        if is_in_doubt {
+            Excuse::SendInDoubt.count_applied();
+        }
+
         for value in values {
             // The values of a split batch are sent twice. Keep the time of the first send, which
             // may have written them.
             let sent = self.sent.entry(*value).or_insert(SentValue {
                 invoked,
                 failed,
+                is_in_doubt,
                 transaction,
             });
             sent.failed = failed;
+            sent.is_in_doubt = is_in_doubt;
         }
         match operation.completed {
             Some((time, Outcome::Sent { base })) => {
@@ -317,7 +350,7 @@ impl PartitionFacts {
 
     /// Returns the era of `time`: the number of permitted losses up to then.
     pub(super) fn era_at(&self, time: Monotonic) -> usize {
-        self.losses.partition_point(|loss| *loss <= time)
+        self.losses.partition_point(|loss| loss.time <= time)
     }
 
     /// Returns the transaction in which `value` was sent, if any.

@@ -5,6 +5,8 @@ use std::fmt;
 
 use corelog_base::Monotonic;
 
+use crate::facts::{PartitionFacts, partition_of};
+
 /// The id of a client in a history. A client runs one operation at a time, unless it is declared
 /// with [`History::mark_ordered`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -20,22 +22,37 @@ pub struct Value(pub u64);
 
 /// The number of record keys that are reused in a compacted partition.
 const SHARED_KEY_COUNT: u64 = 7;
+/// The number of consecutive values after which a short-lived key is never written again.
+const KEY_LIFETIME_VALUES: u64 = 180;
 
 impl Value {
-    /// Returns the key of this value's record, by which compaction deduplicates. Every third value
-    /// has a unique key, and the others share a few keys.
+    /// Returns the key of this value's record, by which compaction deduplicates. Of six values, one
+    /// has a unique key, one has a short-lived key, and the others share a few keys.
     pub fn record_key(self) -> u64 {
         if self.shares_its_key() {
             self.0 % SHARED_KEY_COUNT
-        } else {
+        } else if self.has_unique_key() {
             SHARED_KEY_COUNT + self.0
+        } else {
+            u64::MAX - self.0 / KEY_LIFETIME_VALUES
         }
     }
 
-    /// Returns whether other values have the same record key, so that compaction may remove this
-    /// one.
+    /// Returns whether the record has one of the few keys that are overwritten all the time.
     pub fn shares_its_key(self) -> bool {
         !self.0.is_multiple_of(3)
+    }
+
+    /// Returns whether no other value has the same record key.
+    pub fn has_unique_key(self) -> bool {
+        self.0.is_multiple_of(6)
+    }
+
+    /// Returns whether the record deletes its key in a compacted partition. A short-lived key gets
+    /// tombstones in the second half of its life, so no later record hides its return.
+    pub fn is_tombstone(self) -> bool {
+        let is_short_lived = !self.shares_its_key() && !self.has_unique_key();
+        is_short_lived && self.0 % KEY_LIFETIME_VALUES >= KEY_LIFETIME_VALUES / 2
     }
 }
 
@@ -79,9 +96,18 @@ pub enum Action {
     FullRead { key: Key, view: ReadIsolation },
     /// Allows the deletion of all records below the offset `before`.
     Trim { key: Key, before: i64 },
+    /// Allows retention to delete all records below the offset `before`, from the time `due` on.
+    Expire {
+        key: Key,
+        before: i64,
+        due: Monotonic,
+    },
+    /// Marks that a producer sends these values again under a new epoch, although they may be
+    /// written. The partition can't recognize them.
+    Resend { key: Key, values: Vec<Value> },
     /// Marks that the tail of the partition may be lost, because a fault exceeded what its
-    /// durability setting guarantees.
-    Loss { key: Key },
+    /// durability setting guarantees. Records that were observed before `flushed_before` must stay.
+    Loss { key: Key, flushed_before: Monotonic },
     /// Marks that the partition can't determine whether it has lost records, although it has lost
     /// none. It may then accept a producer's batch that follows a rejected one.
     ProducerStateUnknown { key: Key },
@@ -179,6 +205,12 @@ impl History {
         operation.completed = Some((now, outcome));
     }
 
+    /// Records an event that takes no time, such as a fault.
+    pub fn record_event(&mut self, now: Monotonic, action: Action) {
+        let event = self.invoke(now, Process(u32::MAX), action);
+        self.complete(now, event, Outcome::Done);
+    }
+
     /// Returns the highest base offset of an acknowledged send to `partition`, or -1 if there is
     /// none.
     pub fn highest_acknowledged(&self, partition: Key) -> i64 {
@@ -195,14 +227,17 @@ impl History {
         bases.max().unwrap_or(-1)
     }
 
-    /// Returns whether `partition` may have lost its producer state at some time.
-    pub fn may_lack_producer_state(&self, partition: Key) -> bool {
-        let state_losses = [
-            Action::Loss { key: partition },
-            Action::ProducerStateUnknown { key: partition },
-        ];
-        let mut operations = self.operations.iter();
-        operations.any(|operation| state_losses.contains(&operation.action))
+    /// Returns whether a crash allows later batches of `process` to overtake its pending batch that
+    /// begins with `value`.
+    pub fn may_be_overtaken(&self, process: Process, partition: Key, value: Value) -> bool {
+        let mut facts = PartitionFacts::default();
+        for operation in &self.operations {
+            let is_poll = matches!(operation.action, Action::Poll { .. });
+            if !is_poll && partition_of(&operation.action) == Some(partition) {
+                facts.add(operation);
+            }
+        }
+        facts.may_be_overtaken(process, value, Monotonic(u64::MAX))
     }
 
     /// Counts the sends by outcome, and the records that polls have returned.
@@ -274,12 +309,10 @@ fn write_read_fields(
     }
 }
 
-impl fmt::Display for Operation {
+impl fmt::Display for Action {
+    /// Writes the JSON fields that describe the action.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let process = self.process.0;
-        let invoked = self.invoked.0;
-        write!(f, r#"{{"process":{process},"invoked":{invoked},"#)?;
-        match &self.action {
+        match self {
             Action::Send {
                 key,
                 values,
@@ -307,12 +340,37 @@ impl fmt::Display for Operation {
             Action::Poll { key, view } => write_read_fields(f, "poll", *key, *view)?,
             Action::FinalRead { key, view } => write_read_fields(f, "final-read", *key, *view)?,
             Action::FullRead { key, view } => write_read_fields(f, "whole-read", *key, *view)?,
-            Action::Loss { key } => write!(f, r#""f":"loss","key":{}"#, key.0)?,
+            Action::Expire { key, before, due } => {
+                write!(f, r#""f":"expire","key":{},"#, key.0)?;
+                write!(f, r#""before":{before},"due":{}"#, due.0)?;
+            }
+            Action::Resend { key, values } => {
+                let values = json_array(values, |v| v.0.to_string());
+                write!(f, r#""f":"resend","key":{},"values":{values}"#, key.0)?;
+            }
+            Action::Loss {
+                key,
+                flushed_before,
+            } => {
+                let flushed = flushed_before.0;
+                write!(f, r#""f":"loss","key":{},"flushed":{flushed}"#, key.0)?;
+            }
             Action::ProducerStateUnknown { key } => write!(f, r#""f":"doubt","key":{}"#, key.0)?,
             Action::Trim { key, before } => {
                 write!(f, r#""f":"trim","key":{},"before":{before}"#, key.0)?;
             }
         }
+        Ok(())
+    }
+}
+
+impl fmt::Display for Operation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let process = self.process.0;
+        let invoked = self.invoked.0;
+        let action = &self.action;
+        write!(f, r#"{{"process":{process},"invoked":{invoked},{action}"#)?;
+
         let Some((completed, outcome)) = &self.completed else {
             return f.write_str(r#","type":"info"}"#);
         };

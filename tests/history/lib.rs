@@ -11,6 +11,7 @@ pub mod excuses;
 mod facts;
 mod history;
 mod transactions;
+mod waivers;
 
 pub use anomaly::{Anomaly, AnomalyKind};
 pub use check::{HistoryChecker, check};

@@ -12,6 +12,7 @@ use crate::disk::Disk;
 use crate::disk_request::CrashKind;
 use crate::executor::Sim;
 use crate::stream::host_address;
+use crate::time::HostClock;
 use crate::watch::FileRemoval;
 
 /// A handle to a simulated machine with cores, one disk and an IP address. Clones refer to the same
@@ -85,6 +86,19 @@ impl Host {
         self.sim
             .0
             .with(|world| world.host(self.index).panic_watcher = Some(Rc::new(watcher)));
+    }
+
+    /// Sets the monotonic clock to `uptime`, and lets it run at this rate of the simulated time.
+    /// The clock may go back, so no process may be running.
+    pub fn set_monotonic_clock(&self, uptime: Duration, rate_per_mille: u64) {
+        let clock = HostClock {
+            set_at: self.sim.now(),
+            uptime,
+            rate_per_mille,
+        };
+        self.sim
+            .0
+            .with(|world| world.host(self.index).clock = Some(clock));
     }
 
     /// Kills the process at once, like SIGKILL. The operating system keeps running, so completed

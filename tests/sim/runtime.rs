@@ -169,7 +169,10 @@ impl RuntimeBackend for SimRuntime {
     }
 
     fn now(&self) -> Monotonic {
-        self.sim.now()
+        self.sim.0.with(|world| {
+            let clock = world.host(self.host).clock;
+            clock.map_or(world.now, |clock| clock.read(world.now))
+        })
     }
 
     fn wall(&self) -> TimestampMs {
@@ -188,6 +191,8 @@ impl RuntimeBackend for SimRuntime {
     }
 
     fn sleep(&self, duration: Duration) -> impl Future<Output = ()> + 'static {
+        let clock = self.sim.0.with(|world| world.host(self.host).clock);
+        let duration = clock.map_or(duration, |clock| clock.time_for(duration));
         Sleep::new(&self.sim, duration)
     }
 

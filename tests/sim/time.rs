@@ -1,4 +1,4 @@
-//! The futures for sleeping and yielding in simulated time.
+//! The monotonic clocks of hosts, and the futures for sleeping and yielding in simulated time.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -13,6 +13,29 @@ use crate::world::{EventKey, ScheduledEvent};
 
 /// The upper bound on the random delay with which a timer fires.
 const TIMER_JITTER_NS_MAX: u64 = 20_000;
+
+/// The monotonic clock of one host.
+#[derive(Clone, Copy)]
+pub(crate) struct HostClock {
+    /// The simulated time at which the clock showed `uptime`.
+    pub(crate) set_at: Monotonic,
+    pub(crate) uptime: Duration,
+    /// How far the clock advances in 1000 units of simulated time.
+    pub(crate) rate_per_mille: u64,
+}
+
+impl HostClock {
+    /// Returns what the clock shows at the simulated time `now`.
+    pub(crate) fn read(self, now: Monotonic) -> Monotonic {
+        Monotonic((now.0 - self.set_at.0) * self.rate_per_mille / 1000) + self.uptime
+    }
+
+    /// Returns the simulated time in which the clock advances by at least `duration`.
+    pub(crate) fn time_for(self, duration: Duration) -> Duration {
+        let nanos = (duration.as_nanos() * 1000).div_ceil(self.rate_per_mille.into());
+        u64::try_from(nanos).map_or(duration, Duration::from_nanos)
+    }
+}
 
 /// A future that completes at a simulated deadline. Dropping it cancels its timer.
 pub(crate) struct Sleep {

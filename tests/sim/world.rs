@@ -17,6 +17,7 @@ use crate::executor::Sim;
 use crate::links::Links;
 use crate::listener::Backlog;
 use crate::name_server::NameServer;
+use crate::time::HostClock;
 use crate::watch::{PollTracker, RemovalWatcher};
 use corelog_rt::Shared;
 
@@ -149,6 +150,8 @@ pub(crate) struct HostState {
     /// The disk operations in flight, by id.
     pub(crate) in_flight: BTreeMap<u64, InFlightRequest>,
     pub(crate) wall_skew_ms: i64,
+    /// The monotonic clock, unless it shows the simulated time.
+    pub(crate) clock: Option<HostClock>,
     /// Whether connect, listen and accept fail with EMFILE.
     pub(crate) descriptors_exhausted: bool,
     /// Whether the previous process ended in a power loss.
@@ -239,6 +242,7 @@ impl World {
             disk: Disk::default(),
             in_flight: BTreeMap::new(),
             wall_skew_ms: 0,
+            clock: None,
             descriptors_exhausted: false,
             lost_power: false,
             listeners: BTreeMap::new(),

@@ -5,7 +5,7 @@ use corelog_base::{LeaderEpoch, Offset, Random, Term, TimestampMs};
 use corelog_broker::FetchedPartition;
 use corelog_history::Value;
 use corelog_record::{
-    AbortedFilter, BatchBuilder, BatchProducer, Codec, iter_batches, read_records,
+    AbortedFilter, BatchBuilder, BatchProducer, Codec, RecordHeader, iter_batches, read_records,
 };
 
 /// The distribution of record sizes in a random batch.
@@ -57,7 +57,7 @@ pub(crate) struct BatchOptions {
 }
 
 /// Builds a batch as a client sends it. Each record holds one [`Value`], followed by
-/// `padding_bytes` zeros.
+/// `padding_bytes` zeros. A tombstone holds these bytes in a header.
 pub(crate) fn value_batch(
     values: &[Value],
     options: &BatchOptions,
@@ -73,9 +73,17 @@ pub(crate) fn value_batch(
         let key = value.record_key().to_le_bytes();
         let mut bytes = value.0.to_le_bytes().to_vec();
         bytes.resize(size_of::<Value>() + padding_bytes, 0);
-        builder
-            .push(now, options.has_keys.then_some(&key[..]), Some(&bytes), &[])
-            .expect("a record fits");
+
+        let pushed = if options.has_keys && value.is_tombstone() {
+            let header = RecordHeader {
+                key: b"value",
+                value: Some(&bytes),
+            };
+            builder.push(now, Some(&key), None, &[header])
+        } else {
+            builder.push(now, options.has_keys.then_some(&key[..]), Some(&bytes), &[])
+        };
+        pushed.expect("a record fits");
     }
     builder.finish()
 }

@@ -15,6 +15,8 @@ pub(super) enum ClientKind {
     PlainProducer,
     IdempotentProducer,
     Consumer(ReadIsolation),
+    /// A consumer that commits its positions, and resumes from them.
+    ResumingConsumer,
     /// A client that sends DeleteRecords.
     Trimmer,
     OffsetCommitter,
@@ -44,7 +46,8 @@ const EXTRA_PRODUCERS: [ClientKind; 2] =
     [ClientKind::PlainProducer, ClientKind::IdempotentProducer];
 
 /// The clients that need a group, transaction or share coordinator.
-const COORDINATOR_CLIENTS: [ClientKind; 5] = [
+const COORDINATOR_CLIENTS: [ClientKind; 6] = [
+    ClientKind::ResumingConsumer,
     ClientKind::OffsetCommitter,
     ClientKind::TransactionalProducer,
     ClientKind::TransactionalProducer,
@@ -59,15 +62,13 @@ const COORDINATOR_RUNS_PER_MILLE: u64 = 400;
 /// bug that another would find.
 pub(super) fn choose(options: &ClusterRunOptions, random: &mut Random) -> Vec<ClientKind> {
     let mut kinds = BASE_CLIENTS.to_vec();
-    // Topics of coordinators are always flushed, and a share group waits for every record.
-    let may_coordinate = !options.acks_before_flush && !options.has_bit_rot;
     if options.node_count == 1 {
         kinds.extend(EXTRA_PRODUCERS);
         let optional = COORDINATOR_CLIENTS
             .into_iter()
             .chain([ClientKind::IdempotentProducer]);
         kinds.extend(optional.filter(|_| random.chance(500)));
-    } else if may_coordinate && random.chance(COORDINATOR_RUNS_PER_MILLE) {
+    } else if random.chance(COORDINATOR_RUNS_PER_MILLE) {
         // These replace the extra producers, so that such a run doesn't take much longer.
         kinds.extend(COORDINATOR_CLIENTS.iter().filter(|_| random.chance(600)));
     } else {
@@ -95,6 +96,9 @@ impl SimCluster {
                         client::produce_idempotently(cx, process, random).await
                     }
                     ClientKind::Consumer(view) => client::consume(cx, process, view, random).await,
+                    ClientKind::ResumingConsumer => {
+                        client::consume_from_commits(cx, process, random).await
+                    }
                     ClientKind::Trimmer => client::run_trimmer(cx, process, random).await,
                     ClientKind::OffsetCommitter => {
                         client::commit_offsets(cx, process, random).await

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use corelog_broker::PartitionKey;
 use corelog_history::check;
-use corelog_history::{Action, History, Key, Outcome, Process, ReadIsolation, Value};
+use corelog_history::excuses::guarded::Excuse;
+use corelog_history::{Action, History, Key, Outcome, ReadIsolation, Value};
 use corelog_rt::{Shared, timeout};
 
 use super::client::{self, ClientContext};
@@ -21,7 +22,6 @@ impl SimCluster {
     /// repair their corrupt segments.
     pub(super) async fn run_final_checks(&mut self, cx: &ClientContext, has_share_group: bool) {
         self.read_all_partitions(cx).await;
-        self.record_retention(cx).await;
         if has_share_group {
             self.check_share_deliveries(cx);
         }
@@ -87,22 +87,6 @@ impl SimCluster {
         }
     }
 
-    /// Records in the history what retention has deleted. Call it after the final reads.
-    async fn record_retention(&mut self, cx: &ClientContext) {
-        let keys = cx.all_keys().into_iter().zip(&cx.topics);
-        for (key, _) in keys.filter(|(_, topic)| topic.size_limit.is_some() && !topic.is_compacted)
-        {
-            let before = loop {
-                match client::fetch_log_start(cx, key, &mut self.random).await {
-                    Some(start) => break start,
-                    None => self.rt.sleep(Duration::from_millis(10)).await,
-                }
-            };
-            let trim = cx.invoke(Process(u32::MAX), Action::Trim { key, before });
-            cx.complete(trim, Outcome::Done);
-        }
-    }
-
     /// Waits until all cores of a node point to the same metadata image in memory. They may differ
     /// while a new image is being published.
     async fn wait_for_shared_image(&self, node: &ClusterNode) {
@@ -137,10 +121,14 @@ impl SimCluster {
         }
     }
 
-    /// Asserts that every remaining record of the durable partitions was delivered to the share
-    /// group.
+    /// Asserts that every remaining record was delivered to the share group, in the partitions that
+    /// it reads.
     fn check_share_deliveries(&self, cx: &ClientContext) {
-        for key in cx.all_keys().into_iter().filter(|key| cx.is_durable(*key)) {
+        for key in cx
+            .all_keys()
+            .into_iter()
+            .filter(|key| cx.keeps_its_tail(*key))
+        {
             let final_records = |isolation| {
                 cx.history
                     .with(|history| final_read_records(history, key, isolation))
@@ -164,6 +152,11 @@ impl SimCluster {
                 missing.is_empty(),
                 "{key:?}: the share group never received {missing:?}"
             );
+
+            let all_records = final_records(ReadIsolation::All);
+            if all_records.iter().any(|(offset, _)| is_missing(offset)) {
+                Excuse::SupersededInHistory.count_needed();
+            }
         }
     }
 }
@@ -184,12 +177,13 @@ fn final_read_records(history: &History, key: Key, isolation: ReadIsolation) -> 
     }
 }
 
-/// Returns the latest record of each key, which compaction never removes.
+/// Returns the latest record of each key that is not deleted, which compaction never removes.
 fn latest_per_key(records: Vec<(i64, Value)>) -> Vec<(i64, Value)> {
     let keyed = records
         .into_iter()
         .map(|record| (record.1.record_key(), record));
-    keyed.collect::<BTreeMap<_, _>>().into_values().collect()
+    let latest = keyed.collect::<BTreeMap<_, _>>().into_values();
+    latest.filter(|(_, value)| !value.is_tombstone()).collect()
 }
 
 /// Runs the checker on the history. If it fails, writes the history to the file that

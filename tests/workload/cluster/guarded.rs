@@ -3,14 +3,15 @@
 use std::ops::Deref;
 use std::time::Duration;
 
-use corelog_history::History;
+use corelog_history::excuses::guarded::Excuse;
 use corelog_rt::Shared;
 
+use super::crashes::CrashRecorder;
 use super::nemesis::{self, Damage, Fault, FaultModel, inject_fault};
 use super::node::ClusterNode;
 use super::operator;
 use super::testbed::Testbed;
-use super::topics::{ProcessEnd, TopicProfile, record_possible_loss};
+use super::topics::ProcessEnd;
 
 /// The chance that a node starts with a newly drawn number of cores. In guarded workloads it always
 /// does.
@@ -25,8 +26,9 @@ pub(super) struct GuardedNemesis {
     pub has_bit_rot: bool,
     /// The maximum number of nodes that may lack acknowledged records at the same time.
     pub nodes_lacking_data_max: usize,
-    pub topics: Vec<TopicProfile>,
-    pub history: Shared<History>,
+    /// Whether clean restarts are the only faults.
+    pub only_restarts: bool,
+    pub crashes: CrashRecorder,
     /// The number of clean stops that have not finished.
     pub stops_in_progress: Shared<u32>,
 }
@@ -57,8 +59,11 @@ impl FaultModel for GuardedNemesis {
             _ => return,
         };
         inflict();
-        self.record_process_end(process_end);
-        self.count_majority_crash();
+        self.crashes.record(node, process_end);
+        if process_end == ProcessEnd::PowerLoss {
+            nemesis::draw_monotonic_clock(self, node);
+        }
+
         // Most nodes restart at once. The others stay down until a later step starts all nodes.
         if self.chance(700) {
             operator::start_node(self, node, RESIZE_PER_MILLE);
@@ -72,12 +77,16 @@ impl GuardedNemesis {
         let deadline = self.rt.now() + duration;
         while self.rt.now() < deadline {
             self.sleep_ms(50 + self.below(1500)).await;
-            if self.nodes_lacking_data_max < self.nodes.len() && self.chance(200) {
+            if self.only_restarts {
+                self.stop_node(self.random_node().clone()).await;
+                self.start_all();
+            } else if self.nodes_lacking_data_max < self.nodes.len() && self.chance(200) {
                 self.kill_only_complete_node().await
             } else {
                 self.random_step(self.random_node()).await
             }
             if self.has_bit_rot {
+                Excuse::ReadOfFlippedBits.count_applied();
                 inject_fault(&self, &self.nodes[0], Fault::Rot);
             }
         }
@@ -132,7 +141,7 @@ impl GuardedNemesis {
         self.sleep_ms(100 + self.below(2000)).await;
         // The plain testbed as the fault model kills the node without restarting it.
         inject_fault(&&self.testbed, &connected[0], Fault::Kill);
-        self.count_majority_crash();
+        self.crashes.record(&connected[0], ProcessEnd::Kill);
         connected[1..]
             .iter()
             .for_each(|node| inject_fault(self, node, Fault::PowerLoss));
@@ -150,8 +159,12 @@ impl GuardedNemesis {
         self.stops_in_progress.with(|stops| *stops += 1);
         let testbed = self.testbed.clone();
         let stops = self.stops_in_progress.clone();
+        let crashes = self.crashes.clone();
         let stopping = async move {
             let is_stopped = node.stop(&testbed.rt).await;
+            if is_stopped {
+                crashes.record(&node, ProcessEnd::Stop);
+            }
             if is_stopped && testbed.chance(300) {
                 node.host.power_loss();
             }
@@ -163,27 +176,6 @@ impl GuardedNemesis {
         match self.nodes.len() {
             1 => stopping.await,
             _ => self.rt.spawn(stopping),
-        }
-        self.record_process_end(ProcessEnd::Stop);
-    }
-
-    /// Records in the history what the end of a process may have lost. Only a single-node cluster
-    /// may lose records that way.
-    fn record_process_end(&self, end: ProcessEnd) {
-        if self.nodes.len() == 1 {
-            let now = self.rt.now();
-            self.history
-                .with(|history| record_possible_loss(&self.topics, end, now, history));
-        }
-    }
-
-    /// Counts a majority crash if most nodes are down or have lost state. Call it right after a
-    /// kill or a power loss.
-    fn count_majority_crash(&self) {
-        let affected = self.nodes_where(|node| !node.is_serving() || node.lacks_state());
-        if affected.len() > self.nodes.len() / 2 {
-            self.fault_counts
-                .with(|counts| counts.majority_crashes += 1);
         }
     }
 

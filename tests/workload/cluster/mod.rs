@@ -13,6 +13,7 @@ mod bulk;
 mod changes;
 mod client;
 mod client_mix;
+mod crashes;
 mod cut;
 mod degraded;
 mod final_checks;

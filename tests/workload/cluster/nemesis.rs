@@ -340,6 +340,14 @@ fn jump_clock(testbed: &Testbed, node: &ClusterNode, days_max: i64) {
     skew_clock(testbed, node, skew_ms);
 }
 
+/// Gives a host that has just booted a monotonic clock of its own, which is up to 2 % slow. That
+/// is 40 times the error that NTP corrects.
+pub(super) fn draw_monotonic_clock(testbed: &Testbed, node: &ClusterNode) {
+    let uptime = Duration::from_millis(testbed.below(100_000));
+    node.host
+        .set_monotonic_clock(uptime, 1000 - testbed.below(21));
+}
+
 /// Sets the node's wall clock `skew_ms` ahead of the true time, or behind it if negative.
 fn skew_clock(testbed: &Testbed, node: &ClusterNode, skew_ms: i64) {
     let direction = if skew_ms < 0 { "behind" } else { "ahead" };

@@ -15,7 +15,9 @@ use super::acls;
 use super::changes::{self, wait_for_moves};
 use super::client::{ClientContext, ShareDeliveries, run_intruder};
 use super::client_mix::{self, ClientKind, RunningClient};
+use super::crashes::CrashRecorder;
 use super::guarded::GuardedNemesis;
+use super::nemesis::draw_monotonic_clock;
 use super::node::{BrokerHandle, ClusterNode, run_on_core};
 use super::settings;
 use super::testbed::{FaultCounts, Testbed};
@@ -71,6 +73,8 @@ pub struct ClusterRunOptions {
     /// Whether retention and compaction keep the topics small, and a lagging replica soon leaves
     /// the ISR.
     pub is_bounded: bool,
+    /// Whether clean restarts are the only faults.
+    pub only_restarts: bool,
 }
 
 impl ClusterRunOptions {
@@ -84,6 +88,7 @@ impl ClusterRunOptions {
             acks_before_flush: false,
             has_bit_rot: false,
             is_bounded: false,
+            only_restarts: false,
         }
     }
 
@@ -239,6 +244,7 @@ impl SimCluster {
         intruder: Option<Runtime>,
     ) -> ClusterReport {
         for node in &self.nodes {
+            draw_monotonic_clock(&self.testbed, node);
             node.start(1 + self.random.below(3) as u16, &self.rt);
         }
         let keys = self.bootstrap().await;
@@ -261,8 +267,8 @@ impl SimCluster {
             keeps_disks,
             has_bit_rot: options.has_bit_rot,
             nodes_lacking_data_max: options.nodes_lacking_data_max(),
-            topics: self.topics.clone(),
-            history: self.history.clone(),
+            only_restarts: options.only_restarts,
+            crashes: CrashRecorder::start(&cx),
             stops_in_progress: Shared::new(0),
         };
         nemesis.inject_faults(options.fault_duration).await;
@@ -299,7 +305,6 @@ impl SimCluster {
             nodes: self.nodes.clone(),
             keys,
             history: self.history.clone(),
-            fault_counts: self.testbed.fault_counts.clone(),
             topics: self.register_partition_topics(),
             next_value: Shared::new(1),
             has_bit_rot,

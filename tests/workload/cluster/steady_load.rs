@@ -220,10 +220,11 @@ impl SteadyLoad {
             has_keys: true,
         };
         let value = if self.has_unique_keys {
-            // A multiple of 3 has a key of its own. The shift keeps the product from overflowing.
-            Value(3 * (self.rt.random() >> 8))
+            // A multiple of 6 has a key of its own. The shift keeps the product from overflowing.
+            Value(6 * (self.rt.random() >> 8))
         } else {
-            Value(self.acknowledged_count())
+            // An even value is no tombstone, and every third one has a key of its own.
+            Value(2 * self.acknowledged_count())
         };
         let padding_bytes = self.value_bytes - size_of::<Value>();
         let batch = value_batch(&[value], &options, self.rt.wall(), padding_bytes);

@@ -16,8 +16,6 @@ use crate::seeds::panic_message;
 pub struct FaultCounts {
     pub kills: u32,
     pub power_losses: u32,
-    /// Kills and power losses that left a majority of the nodes down, or waiting for a repair.
-    pub majority_crashes: u32,
     /// Network partitions, and links that were cut, delayed or reset.
     pub link_faults: u32,
     /// Pauses of a process, as by SIGSTOP.

@@ -2,7 +2,6 @@
 
 use corelog_base::Random;
 use corelog_cluster::{Durability, TopicSpec};
-use corelog_history::{Action, History, Key, Outcome, Process};
 
 use super::topic_churn;
 
@@ -124,6 +123,10 @@ impl TopicProfile {
             set("cleanup.policy", "compact");
             set("min.cleanable.dirty.ratio", "0");
         }
+        if self.is_compacted && self.size_limit.is_none() && random.chance(500) {
+            // Tombstones expire within the run, also while a replica is away.
+            set("delete.retention.ms", "500");
+        }
         if self.is_compacted || self.size_limit.is_some() || random.chance(700) {
             set("segment.ms", "300");
         }
@@ -138,34 +141,11 @@ impl TopicProfile {
 
     /// Returns whether a single node keeps all acknowledged records of this topic when its process
     /// ends this way.
-    fn survives(&self, end: ProcessEnd) -> bool {
+    pub(super) fn survives(&self, end: ProcessEnd) -> bool {
         match self.durability {
             Durability::Disk => true,
             Durability::Written => end != ProcessEnd::PowerLoss,
             Durability::Memory => end == ProcessEnd::Stop,
         }
-    }
-}
-
-/// Records in the history what the end of a single node's process means for each partition with a
-/// weak durability. The partition may have lost its latest records, or at least can't rule that
-/// out.
-pub(super) fn record_possible_loss(
-    topics: &[TopicProfile],
-    end: ProcessEnd,
-    now: corelog_base::Monotonic,
-    history: &mut History,
-) {
-    let partition_topics = topics
-        .iter()
-        .flat_map(|topic| (0..PARTITIONS_PER_TOPIC).map(move |_| topic));
-    for (key, topic) in (0..).map(Key).zip(partition_topics) {
-        let action = match topic.durability {
-            Durability::Disk => continue,
-            _ if topic.survives(end) => Action::ProducerStateUnknown { key },
-            _ => Action::Loss { key },
-        };
-        let operation = history.invoke(now, Process(u32::MAX), action);
-        history.complete(now, operation, Outcome::Done);
     }
 }

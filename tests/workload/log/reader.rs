@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use corelog_base::{EntryKind, GroupId, LogEntry, LogIndex, Offset, Random, TimestampMs};
+use corelog_history::excuses::guarded::Excuse;
 use corelog_log::{BatchRead, EntryRead, Error, ErrorKind, Log};
 use corelog_record::{iter_batches, read_records};
 use corelog_rt::{Runtime, Shared};
@@ -121,6 +122,9 @@ impl ReadChecker {
             group.is_none_or(|group| group.log_start().offset > from)
         });
         let is_disk_fault = disk == DiskCondition::Faulty && error.kind == ErrorKind::Io;
+        if is_disk_fault && !is_deleted {
+            Excuse::FailedByDiskError.count_needed();
+        }
         assert!(
             is_deleted || is_disk_fault,
             "{:?}: read at {from}: {error}",
@@ -259,6 +263,7 @@ impl ReadChecker {
         let id = self.id;
         let is_expected = disk == DiskCondition::Corrupt && error.kind == ErrorKind::Corrupt;
         assert!(is_expected, "{id:?} is read at rest: {error}");
+        Excuse::ReadOfFlippedBits.count_needed();
         self.model.with(|model| model.corrupt_reads += 1);
         let range = error
             .range

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use corelog_base::{CoreId, Random};
+use corelog_history::excuses::guarded::Excuse;
 use corelog_log::{BulkOptions, JournalOptions, Log, LogOptions, NoProducerState};
 use corelog_rt::{Runtime, Shared, oneshot, timeout};
 use corelog_sim::{DiskCallSite, Host, Sim};
@@ -233,6 +234,11 @@ impl LogRun {
             let delay_us = self.random.below(30_000);
             Duration::from_micros(delay_us)
         });
+        if self.is_disk_faulty() {
+            Excuse::FencedByDiskError.count_applied();
+            Excuse::FailedByDiskError.count_applied();
+        }
+
         let logs = self.start(core_count, interrupt_after).await;
         if let Some(logs) = &logs {
             if self.random.chance(300) && !self.is_disk_faulty() {
@@ -247,14 +253,14 @@ impl LogRun {
             self.report.bulk = bulk.chain([self.report.bulk]).sum();
             let is_fenced = logs.iter().any(|log| log.core_stats().fenced);
             assert!(
-                !is_fenced || self.is_disk_faulty(),
+                !is_fenced || self.is_waived_by_disk(Excuse::FencedByDiskError),
                 "a log is fenced on a healthy disk"
             );
             let unreadable = self
                 .model
                 .with(|model| std::mem::take(&mut model.unreadable_events));
             assert!(
-                unreadable == 0 || self.is_disk_faulty(),
+                unreadable == 0 || self.is_waived_by_disk(Excuse::FailedByDiskError),
                 "data is unreadable on a healthy disk"
             );
         }
@@ -289,6 +295,15 @@ impl LogRun {
             self.driver.sleep(Duration::from_millis(10)).await;
         }
         self.model.with(|model| model.stops_writers = false);
+    }
+
+    /// Returns whether a faulty disk explains a failure, and then counts `excuse` as needed.
+    fn is_waived_by_disk(&self, excuse: Excuse) -> bool {
+        let is_faulty = self.is_disk_faulty();
+        if is_faulty {
+            excuse.count_needed();
+        }
+        is_faulty
     }
 
     /// Returns whether the disk is set up to fail any operation.
@@ -352,7 +367,10 @@ impl LogRun {
         match timeout(&self.driver, time_limit, rx).await {
             Ok(Some(Ok(logs))) => Some(logs),
             Ok(Some(Err(error))) => {
-                assert!(self.is_disk_faulty(), "start: {error}");
+                assert!(
+                    self.is_waived_by_disk(Excuse::FailedByDiskError),
+                    "start: {error}"
+                );
                 None
             }
             Ok(None) => panic!("the boot was dropped"),

@@ -144,6 +144,19 @@ impl BatchQueue {
         self.batches.len()
     }
 
+    /// Returns the first value of the oldest batch.
+    pub(super) fn oldest_value(&self) -> Option<Value> {
+        self.batches.front()?.content.values.first().copied()
+    }
+
+    /// Returns the values of the batches that may have been written.
+    pub(super) fn values_in_doubt(&self) -> Vec<Value> {
+        let batches = self.batches.iter().filter(|batch| batch.in_doubt);
+        batches
+            .flat_map(|batch| batch.content.values.clone())
+            .collect()
+    }
+
     /// Queues a new batch under the next sequence numbers.
     pub(super) fn push(&mut self, operation: OperationId, content: BatchContent) {
         let batch = self.new_batch(operation, content);
@@ -323,7 +336,7 @@ impl BatchQueue {
         self.has_gap = false;
         for batch in &mut self.batches {
             batch.base_sequence = self.next_sequence;
-            // A batch in doubt came after a gap, so it was not written.
+            // Nothing is written under the new epoch yet.
             batch.in_doubt = false;
             self.next_sequence += batch.content.values.len() as i32;
         }

@@ -11,6 +11,7 @@ use corelog_simkafka::{
 };
 
 use super::context::ClientContext;
+use super::offsets::OffsetCommitter;
 use super::sessions::NodeConnections;
 
 /// The limit on the decompressed records of one batch.
@@ -64,7 +65,8 @@ impl DecodedFetch {
             let records = read_records(batch, DECOMPRESSED_BYTES_MAX).expect("a valid batch");
             for record in records.iter() {
                 let record = record.expect("a valid record");
-                let value = record.value.and_then(|value| value.first_chunk());
+                let value = record.value.or_else(|| record.headers().next()?.value);
+                let value = value.and_then(|value| value.first_chunk());
                 let value = Value(u64::from_le_bytes(*value.expect("eight bytes")));
                 if record.offset.0 >= fetch_offset {
                     decoded.records.push((record.offset.0, value));
@@ -108,17 +110,19 @@ async fn fetch(
     if random.chance(100) {
         sessions.close(node.id);
     }
-    sessions
-        .call(cx, &node, |connection| connection.fetch(&request))
-        .await
+    let call = sessions.call(cx, &node, |connection| connection.fetch(&request));
+    let response = call.await?;
+
+    for ((key, _), result) in positions.iter().zip(&response.body) {
+        if matches!(result, Err(refusal) if refusal.code == ErrorCode::KAFKA_STORAGE_ERROR) {
+            cx.check_storage_error(node.id, *key);
+        }
+    }
+    Some(response)
 }
 
 /// Requests a partition's log start offset once. Returns `None` if the request fails.
-pub(in crate::cluster) async fn fetch_log_start(
-    cx: &ClientContext,
-    key: Key,
-    random: &mut Random,
-) -> Option<i64> {
+async fn fetch_log_start(cx: &ClientContext, key: Key, random: &mut Random) -> Option<i64> {
     let node = cx.likely_leader(key, random);
     let mut sessions = NodeConnections::default();
     let response = sessions.call(cx, &node, |connection| {
@@ -135,65 +139,112 @@ pub(in crate::cluster) async fn consume(
     isolation: ReadIsolation,
     mut random: Random,
 ) {
-    let mut positions: BTreeMap<Key, i64> = cx.all_keys().into_iter().map(|key| (key, 0)).collect();
-    let mut sessions = NodeConnections::default();
+    let mut consumer = Consumer::new(&cx, process, isolation);
     while !cx.is_ending() {
         if random.chance(20) {
             let key = cx.random_key(&mut random);
-            let offset = random.below(positions[&key] as u64 + 1) as i64;
-            record_seek(&cx, process, key, offset);
-            positions.insert(key, offset);
+            let offset = random.below(consumer.positions[&key] as u64 + 1) as i64;
+            consumer.seek(key, offset);
         }
-        let requested = choose_partitions(&positions, &mut random);
-        let polls = requested.iter().map(|(key, _)| {
-            let key = *key;
-            cx.invoke(
-                process,
-                Action::Poll {
-                    key,
-                    view: isolation,
-                },
-            )
-        });
-        let polls: Vec<_> = polls.collect();
-        let Some(response) = fetch(&cx, &mut sessions, &requested, isolation, &mut random).await
-        else {
-            polls
-                .into_iter()
-                .for_each(|poll| cx.complete(poll, Outcome::Unknown));
-            cx.random_pause(&mut random).await;
-            continue;
+        consumer.poll(&mut random).await;
+        cx.random_pause(&mut random).await;
+    }
+}
+
+/// Runs a consumer that commits its positions until the run ends. It occasionally forgets one, as
+/// in a restart, and resumes from the group's offset.
+pub(in crate::cluster) async fn consume_from_commits(
+    cx: ClientContext,
+    process: Process,
+    mut random: Random,
+) {
+    let mut consumer = Consumer::new(&cx, process, ReadIsolation::Committed);
+    let mut committer = OffsetCommitter::new(&cx, process, &mut random);
+    while !cx.is_ending() {
+        consumer.poll(&mut random).await;
+
+        let key = cx.random_key(&mut random);
+        if random.chance(700) {
+            let position = Offset(consumer.positions[&key]);
+            committer.commit(&cx, key, position).await;
+        } else {
+            let committed = committer.check_partition(&cx, key, &mut random).await;
+            consumer.seek(key, committed.max(0));
+        }
+        cx.random_pause(&mut random).await;
+    }
+    committer.check_all(&cx, &mut random).await;
+}
+
+/// A consumer of all partitions, which records its seeks and polls in the history.
+struct Consumer<'a> {
+    cx: &'a ClientContext,
+    process: Process,
+    isolation: ReadIsolation,
+    /// The offset of each partition's next fetch.
+    positions: BTreeMap<Key, i64>,
+    sessions: NodeConnections,
+}
+
+impl<'a> Consumer<'a> {
+    /// Creates a consumer that begins at offset 0.
+    fn new(cx: &'a ClientContext, process: Process, isolation: ReadIsolation) -> Self {
+        let mut consumer = Self {
+            cx,
+            process,
+            isolation,
+            positions: BTreeMap::new(),
+            sessions: NodeConnections::default(),
         };
+        for key in cx.all_keys() {
+            consumer.seek(key, 0);
+        }
+        consumer
+    }
+
+    fn seek(&mut self, key: Key, offset: i64) {
+        let operation = self.cx.invoke(self.process, Action::Seek { key, offset });
+        self.cx.complete(operation, Outcome::Done);
+        self.positions.insert(key, offset);
+    }
+
+    /// Fetches some partitions once, and advances their positions.
+    async fn poll(&mut self, random: &mut Random) {
+        let cx = self.cx;
+        let view = self.isolation;
+        let requested = choose_partitions(&self.positions, random);
+        let invoke = |&(key, _): &(Key, i64)| cx.invoke(self.process, Action::Poll { key, view });
+        let polls: Vec<_> = requested.iter().map(invoke).collect();
+
+        let Some(response) = fetch(cx, &mut self.sessions, &requested, view, random).await else {
+            for poll in polls {
+                cx.complete(poll, Outcome::Unknown);
+            }
+            return;
+        };
+
         for (((key, offset), poll), result) in requested.into_iter().zip(polls).zip(response.body) {
-            let code = match result {
+            match result {
                 Ok(fetched) => {
                     let DecodedFetch {
                         records,
-                        next_offset: next,
-                    } = DecodedFetch::new(&fetched, offset, isolation);
-                    positions.insert(key, next);
+                        next_offset,
+                    } = DecodedFetch::new(&fetched, offset, view);
+                    self.positions.insert(key, next_offset);
                     cx.complete_at(response.received_at, poll, Outcome::Read { records });
-                    continue;
                 }
-                Err(refusal) => refusal.code,
-            };
-            cx.complete(poll, Outcome::Failed);
-            let is_storage_error = code == ErrorCode::KAFKA_STORAGE_ERROR;
-            assert!(
-                !is_storage_error || cx.has_bit_rot,
-                "storage error on a healthy disk at offset {offset} of {key:?}"
-            );
-            // The offset may also be beyond the log end, because a single node may lose its latest
-            // records. So seek only if the log start has passed the offset.
-            if code == ErrorCode::OFFSET_OUT_OF_RANGE
-                && let Some(start) = fetch_log_start(&cx, key, &mut random).await
-                && start > offset
-            {
-                record_seek(&cx, process, key, start);
-                positions.insert(key, start);
+                Err(refusal) => {
+                    cx.complete(poll, Outcome::Failed);
+                    // This is no seek in the history, so a trim must explain the skipped records.
+                    // The offset may also be beyond the end of a log that has lost its tail.
+                    if refusal.code == ErrorCode::OFFSET_OUT_OF_RANGE
+                        && let Some(start) = fetch_log_start(cx, key, random).await
+                    {
+                        self.positions.insert(key, offset.max(start));
+                    }
+                }
             }
         }
-        cx.random_pause(&mut random).await;
     }
 }
 
@@ -208,12 +259,6 @@ fn choose_partitions(positions: &BTreeMap<Key, i64>, random: &mut Random) -> Vec
     requested.rotate_left(first);
     requested.truncate(1 + random.below(requested.len() as u64) as usize);
     requested
-}
-
-/// Records in the history that a consumer has moved to `offset`.
-fn record_seek(cx: &ClientContext, process: Process, key: Key, offset: i64) {
-    let operation = cx.invoke(process, Action::Seek { key, offset });
-    cx.complete(operation, Outcome::Done);
 }
 
 /// Reads a partition up to its high watermark, and records that as the final read in the history.

@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-use corelog_base::{Monotonic, Random};
+use corelog_base::{Monotonic, NodeId, Random};
 use corelog_broker::PartitionKey;
 use corelog_cluster::Durability;
+use corelog_history::excuses::guarded::Excuse;
 use corelog_history::{Action, History, Key, OperationId, Outcome, Process, Transaction, Value};
 use corelog_rt::{Runtime, Shared};
 use corelog_simkafka::{ErrorCode, Partition};
 
 use crate::cluster::node::ClusterNode;
-use crate::cluster::testbed::FaultCounts;
 use crate::cluster::topics::TopicProfile;
 
 /// The state that all clients of a run share: the nodes, the partitions and the history.
@@ -25,8 +25,6 @@ pub(in crate::cluster) struct ClientContext {
     pub topics: Vec<TopicProfile>,
     /// The operations of all clients, with their outcomes.
     pub history: Shared<History>,
-    /// The faults that were injected so far.
-    pub fault_counts: Shared<FaultCounts>,
     /// The next unused record value.
     pub next_value: Shared<u64>,
     /// The number of the transaction that began last.
@@ -60,6 +58,13 @@ impl ClientContext {
     pub(super) fn complete_at(&self, time: Monotonic, id: OperationId, outcome: Outcome) {
         self.history
             .with(|history| history.complete(time, id, outcome));
+    }
+
+    /// Records an event in the history, at the current time.
+    pub(in crate::cluster) fn record_event(&self, action: Action) {
+        let now = self.rt.now();
+        self.history
+            .with(|history| history.record_event(now, action));
     }
 
     /// Returns whether the clients should finish their work.
@@ -150,26 +155,21 @@ impl ClientContext {
         self.topics[key.0 as usize].durability == Durability::Disk
     }
 
-    /// Checks that a partition had a reason to report a sequence gap before a producer's oldest
-    /// pending batch. It does so after it has accepted a later batch first. `sequences` describes
-    /// the pending batches for the panic message.
+    /// Returns whether the partition's acknowledged records survive all faults of this workload.
+    pub(in crate::cluster) fn keeps_its_tail(&self, key: Key) -> bool {
+        self.is_durable(key) || self.nodes.len() > 1
+    }
+
+    /// Checks that a node had a reason to refuse a read with a storage error.
     ///
     /// # Panics
-    /// If the partition can't have lost track of what the producer had written.
-    pub(super) fn assert_gap_is_allowed(&self, key: Key, sequences: &str) {
-        // A majority that crashed without flushing can't tell whether it lost records. That enters
-        // the history only here, so that all other runs keep their checks of order and duplicates.
-        if !self.is_durable(key) && self.fault_counts.with(|harm| harm.majority_crashes > 0) {
-            let operation = self.invoke(Process(u32::MAX), Action::ProducerStateUnknown { key });
-            self.complete(operation, Outcome::Done);
-        }
-        let may_have_lost_state = self
-            .history
-            .with(|history| history.may_lack_producer_state(key));
+    /// If no bits flip on its disk.
+    pub(super) fn check_storage_error(&self, node: NodeId, key: Key) {
         assert!(
-            may_have_lost_state,
-            "{key:?} reports a sequence gap before the oldest pending batch: {sequences}"
+            self.has_bit_rot && node == self.nodes[0].id,
+            "storage error for {key:?} on the healthy disk of node {node}"
         );
+        Excuse::ReadOfFlippedBits.count_needed();
     }
 
     /// Returns whether a client retries a request to a coordinator after this error.

@@ -20,7 +20,7 @@ mod share_consumer;
 mod transactional_producer;
 mod trimmer;
 
-pub(super) use consumer::{DecodedFetch, consume, fetch_log_start, final_read};
+pub(super) use consumer::{DecodedFetch, consume, consume_from_commits, final_read};
 pub(super) use context::ClientContext;
 pub(super) use idempotent_producer::produce_idempotently;
 pub(super) use intruder::run_intruder;

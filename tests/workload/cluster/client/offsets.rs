@@ -51,9 +51,8 @@ impl OffsetCommitter {
         Offset(self.last_offset)
     }
 
-    /// Tries once to commit a new offset outside of a transaction.
-    async fn commit(&mut self, cx: &ClientContext, key: Key) {
-        let offset = self.next_offset();
+    /// Tries once to commit an offset outside of a transaction.
+    pub(super) async fn commit(&mut self, cx: &ClientContext, key: Key, offset: Offset) {
         let commit = |connection: &Connection| {
             connection.commit_offset(&self.group, cx.partition(key), offset)
         };
@@ -104,8 +103,13 @@ impl OffsetCommitter {
         }
     }
 
-    /// Fetches a partition's committed offset, and asserts that it is among the possible offsets.
-    async fn check_partition(&mut self, cx: &ClientContext, key: Key, random: &mut Random) {
+    /// Returns a partition's committed offset, and asserts that it is among the possible offsets.
+    pub(super) async fn check_partition(
+        &mut self,
+        cx: &ClientContext,
+        key: Key,
+        random: &mut Random,
+    ) -> i64 {
         let committed = self.fetch_committed(cx, key, random).await;
         let possible = self.possible_offsets_mut(key).clone();
         assert!(
@@ -115,6 +119,7 @@ impl OffsetCommitter {
         );
         // An offset that the coordinator has returned must never change back.
         *self.possible_offsets_mut(key) = BTreeSet::from([committed]);
+        committed
     }
 
     /// Fetches a partition's committed offset. Retries while a transaction has an offset pending.
@@ -140,7 +145,8 @@ pub(in crate::cluster) async fn commit_offsets(
     let mut committer = OffsetCommitter::new(&cx, process, &mut random);
     while !cx.is_ending() {
         let key = cx.random_key(&mut random);
-        committer.commit(&cx, key).await;
+        let offset = committer.next_offset();
+        committer.commit(&cx, key, offset).await;
         if random.chance(100) {
             committer.check_all(&cx, &mut random).await;
         } else if random.chance(500) {

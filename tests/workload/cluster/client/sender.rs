@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use corelog_base::{NodeId, Offset, ProducerEpoch, ProducerId, Random};
+use corelog_history::excuses::guarded::Excuse;
 use corelog_history::{Action, Key, OperationId, Outcome, Process, Transaction, Value};
 use corelog_record::BatchProducer;
 use corelog_rt::timeout;
@@ -43,6 +44,9 @@ pub(super) struct BatchSender {
     pub transaction: Option<(Transaction, TransactionConfig)>,
     /// Whether the transaction can only be aborted. Nothing is sent while this is set.
     pub must_abort: bool,
+    retry_style: RetryStyle,
+    /// Whether all partitions get a new epoch once no request is in flight.
+    is_draining: bool,
     queues: BTreeMap<Key, BatchQueue>,
     sessions: NodeConnections,
     /// The outstanding requests, oldest first.
@@ -86,6 +90,8 @@ impl BatchSender {
             epoch: 0,
             transaction: None,
             must_abort: false,
+            retry_style,
+            is_draining: false,
             sessions: NodeConnections::default(),
             in_flight: VecDeque::new(),
         }
@@ -127,25 +133,65 @@ impl BatchSender {
     /// nothing is in flight.
     pub(super) async fn send_and_receive(&mut self) {
         if self.transaction.is_none() {
-            self.bump_epoch_after_gaps();
+            match self.retry_style {
+                RetryStyle::OneByOne => self.bump_epoch_after_gaps(),
+                RetryStyle::AllAtOnce => self.bump_all_epochs_after_gap(),
+            }
         }
-        while !self.must_abort && self.in_flight.len() < IN_FLIGHT_MAX && self.send_request().await
-        {
-        }
+        while !self.must_abort
+            && !self.is_draining
+            && self.in_flight.len() < IN_FLIGHT_MAX
+            && self.send_request().await
+        {}
         match self.in_flight.pop_front() {
             Some(request) => self.receive_response(request).await,
             None => self.cx.random_pause(&mut self.random).await,
         }
     }
 
-    /// Renumbers each queue that has a sequence gap under a new producer epoch.
+    /// Renumbers each queue that has a sequence gap under a new epoch, as the Java client does.
     fn bump_epoch_after_gaps(&mut self) {
-        for queue in self.queues.values_mut() {
-            if queue.prune_and_check_gap() {
-                self.epoch += 1;
-                queue.renumber(self.epoch);
+        for key in self.cx.all_keys() {
+            let queue = self.queues.get_mut(&key).expect("one queue per partition");
+            let oldest = queue.oldest_value();
+            if !queue.prune_and_check_gap() {
+                continue;
+            }
+
+            let values = queue.values_in_doubt();
+            self.epoch += 1;
+            queue.renumber(self.epoch);
+
+            // A batch behind a gap was not written, unless it has overtaken the oldest one.
+            if !values.is_empty() && oldest.is_some_and(|value| self.may_be_overtaken(key, value)) {
+                self.cx.record_event(Action::Resend { key, values });
             }
         }
+    }
+
+    /// Renumbers all queues under a new epoch if one has a sequence gap, as librdkafka does.
+    fn bump_all_epochs_after_gap(&mut self) {
+        for queue in self.queues.values_mut() {
+            self.is_draining |= queue.prune_and_check_gap();
+        }
+        if !self.is_draining || !self.in_flight.is_empty() {
+            return;
+        }
+
+        for (&key, queue) in &self.queues {
+            let values = queue.values_in_doubt();
+            if !values.is_empty() {
+                self.cx.record_event(Action::Resend { key, values });
+            }
+        }
+        self.is_draining = false;
+        self.start_epoch(self.id, self.epoch + 1);
+    }
+
+    /// Returns whether a crash allows later batches to overtake the one that begins with `value`.
+    fn may_be_overtaken(&self, key: Key, value: Value) -> bool {
+        let history = &self.cx.history;
+        history.with(|history| history.may_be_overtaken(self.process, key, value))
     }
 
     /// Continues under an unused pair of producer id and epoch, with all sequences starting at 0.
@@ -288,7 +334,12 @@ impl BatchSender {
                     self.cx.complete_at(response.received_at, operation, sent);
                     BatchResponse::Written
                 }
-                Err(refusal) => self.handle_error(operation, refusal.code),
+                Err(refusal) if refusal.code == ErrorCode::DUPLICATE_SEQUENCE_NUMBER => {
+                    self.cx
+                        .complete_at(response.received_at, operation, Outcome::Written);
+                    BatchResponse::Written
+                }
+                Err(refusal) => self.handle_error(refusal.code),
             };
             is_refused |= matches!(
                 batch_response,
@@ -301,16 +352,12 @@ impl BatchSender {
         }
     }
 
-    /// Classifies a batch's error code. Also records a duplicate as written, and notes if the
-    /// transaction must abort. Panics on an unexpected error.
-    fn handle_error(&mut self, operation: OperationId, code: ErrorCode) -> BatchResponse {
+    /// Classifies a batch's error code, and notes if the transaction must abort. Panics on an
+    /// unexpected error.
+    fn handle_error(&mut self, code: ErrorCode) -> BatchResponse {
         match code {
             ErrorCode::MESSAGE_TOO_LARGE => BatchResponse::TooLarge,
             ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER => BatchResponse::SequenceGap,
-            ErrorCode::DUPLICATE_SEQUENCE_NUMBER => {
-                self.cx.complete(operation, Outcome::Written);
-                BatchResponse::Written
-            }
             // NOT_ENOUGH_REPLICAS also means that the coordinator can't verify the transaction now.
             ErrorCode::NOT_ENOUGH_REPLICAS | ErrorCode::CONCURRENT_TRANSACTIONS => {
                 BatchResponse::Refused
@@ -352,8 +399,14 @@ impl BatchSender {
             BatchOutcome::UnexpectedGap => {
                 // Only a new epoch closes the gap, and a new epoch needs a new transaction.
                 self.must_abort |= self.transaction.is_some();
-                let sequences = queue.to_string();
-                self.cx.assert_gap_is_allowed(key, &sequences);
+
+                let queue = &self.queues[&key];
+                let oldest = queue.oldest_value().expect("the batch stays queued");
+                assert!(
+                    self.may_be_overtaken(key, oldest),
+                    "{key:?} reports a sequence gap before the oldest pending batch: {queue}"
+                );
+                Excuse::OvertakenAfterCrash.count_needed();
             }
             BatchOutcome::Abandoned { in_doubt } => {
                 self.must_abort |= self.transaction.is_some();

@@ -106,7 +106,7 @@ pub(in crate::cluster) async fn run_share_consumer(
     let keys: Vec<Key> = cx
         .all_keys()
         .into_iter()
-        .filter(|key| cx.is_durable(*key))
+        .filter(|key| cx.keeps_its_tail(*key))
         .collect();
     while !cx.are_writers_done() {
         let key = keys[consumer.random.below(keys.len() as u64) as usize];
@@ -138,7 +138,13 @@ impl ShareConsumer {
         let sent_at = cx.rt.now();
         let fetch = |connection: &Connection| connection.share_fetch(&self.member, &fetch);
         let response = self.sessions.call(cx, &node, fetch).await;
-        let acquired = response.and_then(|response| ok_or_retry(cx, response.body));
+        let result = response.map(|response| response.body);
+        if result == Some(Err(ErrorCode::KAFKA_STORAGE_ERROR)) {
+            cx.check_storage_error(node.id, key);
+            return false;
+        }
+
+        let acquired = result.and_then(|result| ok_or_retry(cx, result));
         let Some(acquired) = acquired.filter(|acquired| !acquired.is_empty()) else {
             return false;
         };

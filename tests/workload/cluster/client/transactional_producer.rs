@@ -115,6 +115,7 @@ impl TransactionalProducer {
             return false;
         }
         let committed = may_commit && self.sender.random.chance(700);
+        let is_all_written = self.sender.is_done();
         if !committed {
             self.sender.abandon_batches().await;
         }
@@ -123,8 +124,8 @@ impl TransactionalProducer {
             .end_transaction(committed && next_session.is_some());
         self.sender.transaction = None;
         match next_session {
-            // An abort may have dropped batches and left sequence gaps, which need a new epoch.
-            Some(_) if !self.config.has_epoch_per_transaction => committed,
+            // Like librdkafka, keep the epoch after an abort, unless dropped batches leave gaps.
+            Some(_) if !self.config.has_epoch_per_transaction => is_all_written,
             Some(next_session) => {
                 self.sender
                     .start_epoch(next_session.id, next_session.epoch.0);

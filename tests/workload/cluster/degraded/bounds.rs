@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use corelog_base::Monotonic;
+use corelog_history::excuses::guarded::Excuse;
 use corelog_rt::Shared;
 
 use super::victim::Victim;
@@ -60,6 +61,7 @@ pub(super) async fn watch_disks(
         .collect();
     // Keyed by node id and directory.
     let mut last_within_bound: BTreeMap<(i32, String), Monotonic> = BTreeMap::new();
+    let mut exempt_until = BTreeMap::new();
     loop {
         cx.rt.sleep(DISK_CHECK_INTERVAL).await;
         let now = cx.rt.now();
@@ -67,6 +69,11 @@ pub(super) async fn watch_disks(
             // A slow or full disk can't rewrite or delete as fast as others. That harms only its
             // own node.
             let is_exempt = victim.has_bad_disk(node);
+            if is_exempt {
+                Excuse::LateCleanupOnBadDisk.count_applied();
+                exempt_until.insert(node.id, now);
+            }
+
             for (dir, bytes) in bytes_by_dir(node) {
                 let is_compacted = compacted_topics.iter().any(|topic| dir.contains(topic));
                 let (bytes_max, delay_max) = if dir.starts_with("journal") {
@@ -83,16 +90,22 @@ pub(super) async fn watch_disks(
                     .entry((node.id.0, dir.clone()))
                     .or_insert(now);
                 // A node that is down neither deletes nor receives records.
-                if bytes <= bytes_max || is_exempt || !node.is_running() {
+                if bytes <= bytes_max || !node.is_running() {
                     *since = now;
                 }
+                if now.since(*since) <= delay_max {
+                    continue;
+                }
+
+                let exempt_until = exempt_until.get(&node.id);
                 assert!(
-                    now.since(*since) <= delay_max,
+                    exempt_until.is_some_and(|until| now.since(*until) <= delay_max),
                     "node {} has {bytes} bytes in {dir} at {:.1} s: {:?}",
                     node.id,
                     now.0 as f64 / 1e9,
                     list_files(node, &dir),
                 );
+                Excuse::LateCleanupOnBadDisk.count_needed();
             }
         }
     }

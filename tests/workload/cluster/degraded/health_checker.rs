@@ -161,7 +161,9 @@ impl HealthChecker<'_> {
             return true;
         }
         self.log_verdict(queried_node, &format!("that node {} may stop", node.id));
-        if self.victim.has_bad_disk(node) || self.bed.chance(300) || !node.stop(&cx.rt).await {
+        // A very slow disk exceeds the time limit of a clean stop. A full disk must not.
+        let is_slow = is_victim && matches!(self.victim.fault, Fault::SlowDisk(..));
+        if is_slow || self.bed.chance(300) || !node.stop(&cx.rt).await {
             node.kill();
         }
         for key in cx.all_keys() {

@@ -9,6 +9,7 @@ use corelog_record::BatchProducer;
 use corelog_rt::{Gate, Shared};
 
 use super::client::PartitionClient;
+use super::retention::{WrittenBatch, WrittenBatches};
 use crate::batch::{BatchOptions, value_batch};
 use crate::cluster::client::{ClientContext, DecodedFetch};
 
@@ -29,6 +30,7 @@ pub(super) struct ClientLoad {
     process_count: Shared<u32>,
     /// The duration of the slowest operation of any client.
     pub(super) latency_max: Shared<Duration>,
+    pub(super) written: Shared<WrittenBatches>,
 }
 
 /// How far the long-lived producer of a partition has got.
@@ -57,6 +59,7 @@ impl ClientLoad {
             cx,
             process_count: Shared::new(0),
             latency_max: Shared::new(Duration::ZERO),
+            written: Shared::new(WrittenBatches::new()),
         }
     }
 
@@ -222,7 +225,14 @@ impl ClientLoad {
                 transaction: within,
             },
         );
+
+        let written = WrittenBatch {
+            sent_at: cx.rt.now(),
+            bytes: batch.len() as u64,
+        };
         let base = client.write(batch.freeze()).await;
+        self.written
+            .with(|batches| batches.insert((key, base), written));
         cx.complete(send, Outcome::Sent { base: base.0 });
         base
     }

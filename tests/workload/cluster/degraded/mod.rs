@@ -18,6 +18,7 @@ mod bounds;
 mod client;
 mod health_checker;
 mod load;
+mod retention;
 mod run;
 mod victim;
 

@@ -11,6 +11,7 @@ use corelog_sim::Sim;
 use super::bounds::{PARTITION_WRITE_BYTES, kill_and_measure_memory, watch_disks};
 use super::health_checker::{HealthChecker, HealthVerdictCounts};
 use super::load::{ClientLoad, RECORD_BYTES};
+use super::retention::record_expiries;
 use super::victim::{LASTING_FAULTS, Victim};
 use crate::cluster::logging;
 use crate::cluster::nemesis::{self, Fault};
@@ -125,6 +126,7 @@ async fn run_with_fault(
     );
     clients.close().await;
     cluster.wait_until_all_ready().await;
+    load.written.with(|all| record_expiries(&load.cx, all));
     cluster.run_final_checks(&load.cx, false).await;
     let counts = load.cx.history.with(|history| history.counts());
     DegradedReport {

@@ -60,6 +60,29 @@ fn a_node_that_acknowledges_before_it_flushes_is_caught() {
     });
 }
 
+/// Only a crash that can lose records excuses a batch that overtakes. A clean stop doesn't.
+#[test]
+fn a_batch_that_overtakes_after_a_clean_restart_is_caught() {
+    let setting = cluster::ClusterRunOptions {
+        acks_before_flush: true,
+        only_restarts: true,
+        ..cluster::ClusterRunOptions::new(1)
+    };
+    let is_caught = |seed: &u64| {
+        let (_, failures) = run_seeds("one", *seed..seed + 1, 1, |seed| {
+            enable_bug(PlantedBug::AssumesLostTail);
+            cluster::run(seed, &setting)
+        });
+        failures
+            .iter()
+            .any(|failure| failure.message.contains("reports a sequence gap"))
+    };
+    let seed = (0..SEEDS).find(is_caught).expect("a seed finds the bug");
+
+    // Without the bug, the same seed passes.
+    cluster::run(seed, &setting);
+}
+
 /// What a consumer of several partitions has of it: the records between are gone.
 #[test]
 fn a_read_that_skips_a_large_batch_is_caught() {
