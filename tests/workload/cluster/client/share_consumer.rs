@@ -108,6 +108,10 @@ pub(in crate::cluster) async fn run_share_consumer(
         .into_iter()
         .filter(|key| cx.keeps_its_tail(*key))
         .collect();
+    if keys.is_empty() {
+        return;
+    }
+
     while !cx.are_writers_done() {
         let key = keys[consumer.random.below(keys.len() as u64) as usize];
         consumer.poll(key).await;
