@@ -10,6 +10,7 @@ mod large_batches;
 mod large_server;
 mod lost_journals;
 mod offset_jumps;
+mod lost_tails;
 mod offsets;
 mod preferred_leaders;
 mod recovered_transactions;
