@@ -247,7 +247,7 @@ metrics! {
         MetricSource::Current(|f, sink| collect_mirror_values(f, sink, |m| m.lag_records));
     Gauge "mirror_lag_seconds" [topic] "Time since the mirror process first saw the oldest offset that has yet to be mirrored"
         MetricSource::Current(|f, sink| collect_mirror_values(f, sink, |m| m.lag_seconds));
-    Gauge "mirror_skipped_offsets" [topic] "Offsets that the source deleted before the current mirror process could read them"
+    Gauge "mirror_skipped_offsets" [topic] "Offsets that the source deleted before they were mirrored"
         MetricSource::Current(|f, sink| collect_mirror_values(f, sink, |m| Some(m.skipped_offsets)));
 
     Gauge "tier_state" [topic, state] "Always 1. The label state is the worst state among the topic's tiered partitions that this node leads: ok, copy_disabled, read_only, behind, open_transaction, bucket_error, corrupt_records or object_lost"
