@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use corelog_base::{NodeId, Offset, TopicId};
+use corelog_history::excuses::unguarded::Excuse;
 use corelog_sim::FileRemoval;
 use corelog_simkafka::BucketRequest;
 use corelog_tier::parse_object_key;
@@ -69,7 +70,7 @@ impl DiskRecords {
 
     /// Counts the records behind the end of a new replica's intact log as incoming. A large batch
     /// reaches its segment before the journal refers to it, and a replica that is killed in between
-    /// has never acknowledged it.
+    /// has never acknowledged it. A power loss can take that reference from a `written` replica.
     fn separate_unfinished_writes(
         &mut self,
         ledger: &ClaimLedger,
@@ -84,7 +85,8 @@ impl DiskRecords {
                     .filter(|(topic, _)| *topic == partition.key.topic);
                 ends.max()
                     .is_some_and(|(_, end)| record.offset >= Some(*end))
-                    && !partition.assignment.replicas.contains(&node)
+                    && (!partition.assignment.replicas.contains(&node)
+                        || partition.quorum.lost_unflushed.contains(&node))
                     && !partition.quorum.has_corruption()
                     && !ledger.forked_nodes.contains(&node)
             })
@@ -207,13 +209,24 @@ pub(super) fn check_nothing_destroyed(scenario: &UnguardedScenario) {
 
 /// Lowers the claim of each record of `topics` to the strongest that one of `disks` or the bucket
 /// supports.
-fn weaken_claims(scenario: &UnguardedScenario, topics: &[WorkloadTopic], disks: &RecordsByNode) {
+fn weaken_claims(
+    scenario: &UnguardedScenario,
+    topics: &[WorkloadTopic],
+    disks: &RecordsByNode,
+    excuse: Excuse,
+) {
     scenario.reset_healthy_since();
     scenario.ledger.with(|ledger| {
-        // Unacknowledged records may have been committed on exactly the disks that are gone.
-        ledger.release_claims(|record| topics.contains(&record.topic) && record.offset.is_none());
+        ledger.note_lost_quorums();
         for topic in topics {
             let partition = ledger.partition_mut(*topic).clone();
+            // Without a quorum, a record in flight may be committed on just the disks that are gone.
+            if partition.quorum.may_need_operator || ledger.metadata.may_need_operator {
+                ledger.release_claims(excuse, |record| {
+                    record.topic == *topic && record.offset.is_none()
+                });
+            }
+
             let owed = ledger.owed_records(*topic, RecordClaim::OnDisk);
             let uploaded = RecordIds::from_iter(bucket_records(scenario, partition.key.topic));
             let local_starts =
@@ -237,7 +250,11 @@ fn weaken_claims(scenario: &UnguardedScenario, topics: &[WorkloadTopic], disks: 
                         .filter(|_| !ledger.shares_offset(id));
                     claim = claim.max(through_replica).max(Some(RecordClaim::OnDisk));
                 }
-                ledger.weaken_claim(id, claim.unwrap_or(RecordClaim::Nothing));
+                ledger.weaken_claim(id, claim.unwrap_or(RecordClaim::Nothing), excuse);
+            }
+
+            if partition.quorum.may_need_operator && !partition.quorum.lost_unflushed.is_empty() {
+                ledger.excuse_reuse_of_tail(*topic, Excuse::UnflushedOnAllReplicas);
             }
         }
         ledger.note_lost_quorums();
@@ -257,7 +274,33 @@ pub(super) fn apply_damage(
     let mut disks = scan_and_check_disks(scenario);
     inflict();
     disks.insert(node.id, DiskRecords::scan(scenario, node));
-    weaken_claims(scenario, &WorkloadTopic::ALL, &disks);
+    weaken_claims(
+        scenario,
+        &WorkloadTopic::ALL,
+        &disks,
+        Excuse::LastCopyDestroyed,
+    );
+}
+
+/// Runs `inflict`, which cuts a node's power. If most replicas of the `written` topic have lost
+/// power, releases those of its records that no disk holds any more.
+pub(super) fn apply_power_loss(
+    scenario: &UnguardedScenario,
+    node: &ClusterNode,
+    inflict: impl FnOnce(),
+) {
+    let topic = WorkloadTopic::Written;
+    if !scenario
+        .ledger
+        .with(|ledger| ledger.partition_mut(topic).quorum.may_need_operator)
+    {
+        return inflict();
+    }
+
+    let mut disks = scan_and_check_disks(scenario);
+    inflict();
+    disks.insert(node.id, DiskRecords::scan(scenario, node));
+    weaken_claims(scenario, &[topic], &disks, Excuse::UnflushedOnAllReplicas);
 }
 
 /// Replaces the disk of a removed node, as an operator does who stores the old disk elsewhere. This
@@ -278,7 +321,7 @@ pub(super) fn archive_disk(scenario: &UnguardedScenario, node: &ClusterNode) {
             if records.contains(id)
                 && (is_lost_on_target || ledger.effective_claim(id) == RecordClaim::OnDisk)
             {
-                ledger.weaken_claim(id, RecordClaim::Nothing);
+                ledger.weaken_claim(id, RecordClaim::Nothing, Excuse::LostOnMoveTarget);
             }
         }
     });
@@ -303,7 +346,7 @@ pub(super) fn give_up_replicas(
         partition.quorum.may_need_operator = true;
         partition.quorum.may_refuse_writes = true;
     });
-    weaken_claims(scenario, &[topic], &disks);
+    weaken_claims(scenario, &[topic], &disks, Excuse::DeclaredLost);
 }
 
 /// Checks a file that corelog has just unlinked, replaced or truncated.
@@ -445,13 +488,16 @@ pub(super) fn check_ready(
             let node_id = node.id;
             let is_assigned =
                 assignment.replicas.contains(&node_id) && assignment.target.contains(&node_id);
-            let is_early =
-                is_assigned && !partition.quorum.may_need_operator && !missing.is_empty();
+            if !is_assigned || missing.is_empty() {
+                continue;
+            }
+
             assert!(
-                !is_early,
+                partition.quorum.may_need_operator,
                 "early: node {node_id} is ready without {}",
                 ledger.describe_records(&missing)
             );
+            Excuse::ReadyWithoutQuorum.count_needed();
         }
     });
 }

@@ -9,10 +9,13 @@ use std::time::Duration;
 
 use bytes::Buf;
 use corelog_base::{Monotonic, NodeId};
+use corelog_history::excuses::unguarded::Excuse;
 use corelog_sim::DiskSnapshot;
 
 use super::audit;
+use super::ledger::{ClaimLedger, ReplicaNodes, TrackedRecord};
 use super::scenario::UnguardedScenario;
+use super::topics::WorkloadTopic;
 use crate::cluster::node::ClusterNode;
 use crate::placement::DATA_DIR;
 
@@ -40,6 +43,8 @@ pub(super) struct Backup {
     cluster_id: String,
     /// The members that the directory lists. A restored node connects to these.
     members: Vec<NodeId>,
+    /// The nodes of each topic's partition.
+    assignments: Vec<ReplicaNodes>,
 }
 
 /// A restored backup whose node has not yet detected that its data is outdated.
@@ -63,6 +68,8 @@ pub(super) struct UndetectedRestore {
     later_members: Vec<ClusterNode>,
     /// Whether this restore excuses no further losses.
     is_done_excusing: bool,
+    /// The nodes of each topic's partition at the time of the backup.
+    assignments: Vec<ReplicaNodes>,
 }
 
 /// The contents of a node's file `age`, with which restored backups are detected.
@@ -120,6 +127,13 @@ impl Backup {
             voter_count: lists[0].len(),
             cluster_id: cluster,
             members: members.collect(),
+            assignments: scenario.ledger.with(|ledger| {
+                ledger
+                    .partitions
+                    .iter()
+                    .map(|partition| partition.assignment.clone())
+                    .collect()
+            }),
         })
     }
 
@@ -145,11 +159,19 @@ impl Backup {
                 .ledger
                 .with(|ledger| ledger.note_lost_state(node.id));
         });
-        scenario.ledger.with(|ledger| {
-            ledger
-                .forked_nodes
-                .extend((self.voter_count == 1).then_some(node.id))
-        });
+        scenario.notes.with(|notes| notes.restore_count += 1);
+        if self.voter_count == 1 {
+            scenario.ledger.with(|ledger| {
+                ledger.forked_nodes.insert(node.id);
+                excuse_second_history(
+                    ledger,
+                    &WorkloadTopic::ALL,
+                    self.taken_at,
+                    Excuse::RestoredSingleNode,
+                );
+            });
+        }
+
         let counter = AgeFile::read(node).counter;
         let witness = |peer: &ClusterNode| {
             let mut entries = AgeFile::read(peer).peer_counters.into_iter();
@@ -168,6 +190,7 @@ impl Backup {
             later_members: scenario
                 .nodes_where(|other| !other.is_blank() && !self.members.contains(&other.id)),
             is_done_excusing: false,
+            assignments: self.assignments.clone(),
             witnesses: scenario
                 .nodes_except(node)
                 .iter()
@@ -191,12 +214,14 @@ impl UndetectedRestore {
         // A fork's metadata will be discarded, and with it the nodes that joined the fork.
         if is_pending && self.has_cluster_grown && scenario.node(self.node).is_serving() {
             let joining = scenario.nodes_where(|node| node.is_blank() && node.is_running());
-            joining.iter().for_each(ClusterNode::allow_to_leave);
+            joining
+                .iter()
+                .for_each(|node| scenario.excuse_expulsion(node));
             // A joining node gets a later member's replica id, so that member seems removed.
             if !joining.is_empty() {
                 self.later_members
                     .iter()
-                    .for_each(ClusterNode::allow_to_leave);
+                    .for_each(|node| scenario.excuse_expulsion(node));
             }
         }
 
@@ -206,6 +231,18 @@ impl UndetectedRestore {
                 .retain(|node| is_pending || *node != self.node)
         });
         is_pending
+    }
+
+    /// Returns the topics that the restore can set back: those on the node, those that have moved
+    /// since the backup, and those that depend on a topic's creation.
+    fn affected_topics(&self, ledger: &ClaimLedger) -> Vec<WorkloadTopic> {
+        let is_affected = |topic: &WorkloadTopic| {
+            let assignment = &ledger.partitions[*topic as usize].assignment;
+            assignment.members.contains(&self.node)
+                || *assignment != self.assignments[*topic as usize]
+                || matches!(topic, WorkloadTopic::Renewed | WorkloadTopic::Offsets)
+        };
+        WorkloadTopic::ALL.into_iter().filter(is_affected).collect()
     }
 
     /// Returns whether a restored single node is still its own only voter, although its cluster has
@@ -254,7 +291,11 @@ impl UndetectedRestore {
         if self.witnesses.is_empty() || takes_part && !self.witnesses.iter().any(is_reachable) {
             // Everything that was committed since the backup may now be replaced.
             scenario.ledger.with(|ledger| {
-                ledger.release_claims(|record| record.sent_at + IN_FLIGHT_MAX >= self.taken_at);
+                let topics = self.affected_topics(ledger);
+                ledger.release_claims(Excuse::UndetectedRestore, |record| {
+                    topics.contains(&record.topic) && may_follow(record, self.taken_at)
+                });
+                excuse_second_history(ledger, &topics, self.taken_at, Excuse::UndetectedRestore);
                 ledger.metadata.may_need_operator = true;
             });
             scenario.note_metadata_rollback();
@@ -270,8 +311,28 @@ impl UndetectedRestore {
             scenario
                 .nodes_where(is_new)
                 .iter()
-                .for_each(ClusterNode::allow_to_leave);
+                .for_each(|node| scenario.excuse_expulsion(node));
         }
         !self.witnesses.is_empty()
+    }
+}
+
+/// Returns whether a backup may lack a record.
+fn may_follow(record: &TrackedRecord, taken_at: Monotonic) -> bool {
+    record.offset.is_none() || record.sent_at + IN_FLIGHT_MAX >= taken_at
+}
+
+/// Notes that `topics` may continue from a backup, and so assign its later offsets again.
+fn excuse_second_history(
+    ledger: &mut ClaimLedger,
+    topics: &[WorkloadTopic],
+    taken_at: Monotonic,
+    excuse: Excuse,
+) {
+    ledger.excuse_reuse(excuse, |record| {
+        topics.contains(&record.topic) && may_follow(record, taken_at)
+    });
+    for topic in topics {
+        ledger.partition_mut(*topic).may_have_two_histories = true;
     }
 }

@@ -12,6 +12,7 @@ use corelog_broker::{
     ProduceRequest, TransactionVerification,
 };
 use corelog_cluster::{ConfigChange, ConfigOperation, ConfigResource};
+use corelog_history::excuses::unguarded::Excuse;
 use corelog_record::{BatchBuilder, BatchHeader, BatchProducer, Codec};
 
 use super::ledger::TrackedRecord;
@@ -158,6 +159,13 @@ pub(super) async fn send_as_producer(
         pushed.expect("a small record fits");
         ids.push(id);
     }
+    // A feeder may append older records of the source later.
+    if scenario.mirror_of(topic).is_none() {
+        scenario
+            .ledger
+            .with(|ledger| ledger.note_newest_value(topic, &ids));
+    }
+
     let request = produce_request(scenario.partition_key(topic), builder.finish());
     let ledger = scenario.ledger.clone();
     let produce = |broker: BrokerHandle| async move {
@@ -344,11 +352,16 @@ pub(super) async fn fetch_across_tiers(
         bytes_min: 1,
         ..fetch_request(key, isolation, offset)
     };
-    let deadline = scenario.rt.now() + CACHE_WAIT_MAX;
+    let started = scenario.rt.now();
     loop {
         let fetched = send_fetch(scenario, leader, request.clone()).await?;
         let is_waiting = fetched.as_ref().is_ok_and(FetchedPartition::is_downloading);
-        if !is_waiting || scenario.rt.now() >= deadline {
+        let waited = scenario.rt.now().since(started);
+        // No fault of the bucket lasts half as long.
+        if !is_waiting && waited > CACHE_WAIT_MAX / 2 {
+            Excuse::FullTierCache.count_needed();
+        }
+        if !is_waiting || waited >= CACHE_WAIT_MAX {
             return Some(fetched);
         }
     }

@@ -20,9 +20,13 @@ impl FaultModel for UnguardedScenario {
         }
         // After other losses, the only copy of a record may be one that is not flushed yet.
         let is_first_loss = self.ledger.with(|ledger| ledger.lost_state.is_empty());
-        if damage == Damage::Process || damage == Damage::Unflushed && is_first_loss {
+        if damage == Damage::Process {
             return inflict();
         }
+        if damage == Damage::Unflushed && is_first_loss {
+            return audit::apply_power_loss(self, node, inflict);
+        }
+
         audit::apply_damage(self, node, || {
             match damage {
                 Damage::Process | Damage::Unflushed => {}

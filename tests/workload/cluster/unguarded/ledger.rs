@@ -5,12 +5,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::time::Duration;
 
 use corelog_base::{Monotonic, NodeId, Offset};
 use corelog_broker::PartitionKey;
+use corelog_history::excuses::unguarded::Excuse;
 
 use super::marks::RecordId;
 use super::topics::WorkloadTopic;
+
+/// How long faults can delay a produce request within a node.
+const REQUEST_LIFETIME_MAX: Duration = Duration::from_secs(10);
 
 /// A set of node ids.
 pub(super) type NodeSet = BTreeSet<NodeId>;
@@ -52,6 +57,22 @@ pub(super) struct TrackedRecord {
     pub offset: Option<Offset>,
     /// The record's claim, before [`ClaimLedger::effective_claim`] applies the permitted deletions.
     pub claim: RecordClaim,
+    /// The reason for which `claim` was last weakened.
+    pub loss_excuse: Option<Excuse>,
+    /// The reason for which another record may get this record's offset.
+    pub reuse_excuse: Option<Excuse>,
+    /// The sender, if it is a producer that numbers its batches.
+    pub sender: Option<RecordSender>,
+    /// Whether the end of the record's transaction may have been lost with a quorum.
+    pub may_be_torn: bool,
+}
+
+/// A producer that lasts for the whole run.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum RecordSender {
+    Idempotent,
+    /// The transactional producer, in the transaction that began at this time.
+    Transactional(Monotonic),
 }
 
 impl TrackedRecord {
@@ -66,6 +87,19 @@ impl TrackedRecord {
             is_superseded: false,
             offset: None,
             claim: RecordClaim::Unacknowledged,
+            loss_excuse: None,
+            reuse_excuse: None,
+            sender: None,
+            may_be_torn: false,
+        }
+    }
+
+    /// Lowers the claim to `claim`, unless it is as weak already.
+    fn weaken(&mut self, claim: RecordClaim, excuse: Excuse) {
+        if claim < self.claim {
+            excuse.count_applied();
+            self.claim = claim;
+            self.loss_excuse = Some(excuse);
         }
     }
 }
@@ -147,6 +181,15 @@ impl QuorumDamage {
             .all(|voters| 2 * voters.iter().filter(is_intact).count() > voters.len())
     }
 
+    /// Returns whether the replica on `node` has a deleted file or a flipped bit.
+    pub(super) fn is_corrupt_on(&self, node: NodeId) -> bool {
+        self.corrupt.contains(&node)
+            || self
+                .corrupt_records
+                .values()
+                .any(|nodes| nodes.contains(&node))
+    }
+
     /// Returns whether any replica has a deleted file or a flipped bit.
     pub(super) fn has_corruption(&self) -> bool {
         !self.corrupt.is_empty() || self.corrupt_records.values().any(|nodes| !nodes.is_empty())
@@ -182,7 +225,7 @@ impl fmt::Display for ReplicaNodes {
 pub(super) struct TrackedPartition {
     pub key: PartitionKey,
     /// The number of records in the ledger when the topic was created. None of those belongs to it.
-    earlier_record_count: usize,
+    pub earlier_record_count: usize,
     pub assignment: ReplicaNodes,
     pub quorum: QuorumDamage,
     /// The window in which retention may delete records.
@@ -201,8 +244,14 @@ pub(super) struct TrackedPartition {
     pub has_lost_object: bool,
     /// The highest end of an object that corelog has deleted.
     pub deleted_objects_end: Offset,
-    /// Whether offsets may have been assigned twice, after a lost quorum or a restored single node.
+    /// Whether the log may have gone back to an earlier end, by a recovery or a restored backup.
     pub may_have_two_histories: bool,
+    /// The reason for which the last recovery has not skipped the lost offsets.
+    pub missing_jump: Option<Excuse>,
+    /// The nodes that were away during a recovery since the cluster was last healthy.
+    pub missed_recovery: NodeSet,
+    /// The last record with the shared key, if no other one can follow it in the log.
+    newest_value: Option<RecordId>,
 }
 
 /// All records that clients have sent, and the faults and commands that decide what corelog still
@@ -235,8 +284,10 @@ pub(super) struct ClaimLedger {
     /// Whether a deletion of [`WorkloadTopic::Renewed`] may still take effect at any time, or may
     /// have been undone.
     pub is_deletion_in_doubt: bool,
-    /// Whether a lost quorum may have left a transaction open until it is aborted by hand.
-    may_transactions_hang: bool,
+    /// Whether the transaction coordinator may have lost its state at some time.
+    pub may_transactions_hang: bool,
+    /// Whether transactions may have had to wait for a recovery at some time.
+    pub were_transactions_at_risk: bool,
 }
 
 impl ClaimLedger {
@@ -260,6 +311,9 @@ impl ClaimLedger {
             has_lost_object: false,
             deleted_objects_end: Offset(0),
             may_have_two_histories: false,
+            missing_jump: None,
+            missed_recovery: NodeSet::new(),
+            newest_value: None,
         });
         self.is_renewed_deleted = false;
     }
@@ -272,10 +326,33 @@ impl ClaimLedger {
     /// Enters a record that is about to be sent, and returns its id.
     pub(super) fn add_record(&mut self, mut record: TrackedRecord) -> RecordId {
         if self.may_be_deleted(record.subject_topic) {
-            record.claim = RecordClaim::Nothing;
+            record.weaken(RecordClaim::Nothing, Excuse::PermittedDeletion);
         }
+        if !self.forked_nodes.is_empty() {
+            record.reuse_excuse = Some(Excuse::RestoredSingleNode);
+        }
+
         self.records.push(record);
         (self.records.len() - 1) as RecordId
+    }
+
+    /// Notes that a batch is about to be sent. Compaction must keep its last record with the shared
+    /// key, unless an earlier batch is still in flight and may overtake it.
+    pub(super) fn note_newest_value(&mut self, topic: WorkloadTopic, batch: &[RecordId]) {
+        let Some(&newest) = batch
+            .iter()
+            .rfind(|id| self.records[**id as usize].is_superseded)
+        else {
+            return;
+        };
+
+        let now = self.records[newest as usize].sent_at;
+        let may_be_overtaken = self.records[..batch[0] as usize]
+            .iter()
+            .rev()
+            .take_while(|earlier| now.since(earlier.sent_at) < REQUEST_LIFETIME_MAX)
+            .any(|earlier| earlier.topic == topic && earlier.offset.is_none());
+        self.partition_mut(topic).newest_value = (!may_be_overtaken).then_some(newest);
     }
 
     /// Notes that `leader` has acknowledged a record at `offset`. The record is owed from now on,
@@ -291,21 +368,36 @@ impl ClaimLedger {
             .filter(|node| partition.unlinked_writers.contains_key(node))
             .count()
             > replicas.len();
-        if record.claim == RecordClaim::Unacknowledged
-            && !partition.declared_lost.contains(&leader)
-            && !is_majority_unlinked
-        {
-            record.claim = if self.forked_nodes.contains(&leader) {
-                RecordClaim::OnDisk
-            } else {
-                RecordClaim::Served
-            };
+
+        if record.claim == RecordClaim::Unacknowledged {
+            record.claim = RecordClaim::Served;
+        }
+        if partition.declared_lost.contains(&leader) {
+            record.weaken(RecordClaim::Nothing, Excuse::DeclaredLost);
+            record.reuse_excuse = record.reuse_excuse.or(partition.missing_jump);
+        }
+        if is_majority_unlinked {
+            record.weaken(RecordClaim::Nothing, Excuse::UnlinkedSegment);
+        }
+        if self.forked_nodes.contains(&leader) {
+            record.weaken(RecordClaim::OnDisk, Excuse::RestoredSingleNode);
+            record.reuse_excuse = Some(Excuse::RestoredSingleNode);
         }
     }
 
     /// Returns what is owed for a record, given the deletions that settings and commands permit.
     /// Nothing is owed for an unacknowledged record.
     pub(super) fn effective_claim(&self, id: RecordId) -> RecordClaim {
+        let record = &self.records[id as usize];
+        if record.offset.is_none() || self.deletion_excuse(id).is_some() {
+            RecordClaim::Nothing
+        } else {
+            record.claim
+        }
+    }
+
+    /// Returns the reason for which corelog may delete an acknowledged record.
+    pub(super) fn deletion_excuse(&self, id: RecordId) -> Option<Excuse> {
         let record = &self.records[id as usize];
         let partition = &self.partitions[record.topic as usize];
         let is_unprotected = !matches!(
@@ -315,17 +407,57 @@ impl ClaimLedger {
                 | WorkloadTopic::Written
                 | WorkloadTopic::Renewed
         );
-        let may_be_removed = partition.retention.covers(record)
-            || self.may_be_deleted(record.subject_topic)
+        let is_deleted = self.may_be_deleted(record.subject_topic)
             || is_unprotected && self.unfinalized_upgrade.covers(record)
-            || record.is_superseded && partition.compaction.covers(record)
-            || record
-                .offset
-                .is_none_or(|offset| offset < partition.trimmed_before);
-        if may_be_removed {
-            RecordClaim::Nothing
-        } else {
-            record.claim
+            || record.offset? < partition.trimmed_before;
+        if is_deleted {
+            return Some(Excuse::PermittedDeletion);
+        }
+
+        if partition.retention.covers(record) {
+            return Some(match record.topic {
+                WorkloadTopic::Aged | WorkloadTopic::Offsets => Excuse::WrongClocks,
+                _ => Excuse::PermittedDeletion,
+            });
+        }
+
+        let is_overwritten = record.is_superseded && partition.newest_value != Some(id);
+        (is_overwritten && partition.compaction.covers(record)).then_some(Excuse::OverwrittenValue)
+    }
+
+    /// Lets other records get the offsets of all records that match.
+    pub(super) fn excuse_reuse(
+        &mut self,
+        excuse: Excuse,
+        matches: impl Fn(&TrackedRecord) -> bool,
+    ) {
+        for record in self.records.iter_mut().filter(|record| matches(record)) {
+            excuse.count_applied();
+            record.reuse_excuse = Some(excuse);
+        }
+    }
+
+    /// Lets other records get the offsets that follow the last record that a topic must serve.
+    pub(super) fn excuse_reuse_of_tail(&mut self, topic: WorkloadTopic, excuse: Excuse) {
+        let served = self.owed_records(topic, RecordClaim::Served);
+        let last = served
+            .iter()
+            .filter_map(|id| self.records[*id as usize].offset)
+            .max();
+        self.excuse_reuse(excuse, |record| {
+            record.topic == topic && (record.offset.is_none() || record.offset > last)
+        });
+    }
+
+    /// Notes that the operator recovers a partition, after the claims were weakened.
+    /// `missing_jump` is the reason for which its offsets don't jump.
+    pub(super) fn note_recovery(&mut self, topic: WorkloadTopic, missing_jump: Option<Excuse>) {
+        let partition = self.partition_mut(topic);
+        partition.may_have_two_histories = true;
+        partition.missing_jump = missing_jump;
+
+        if let Some(excuse) = missing_jump {
+            self.excuse_reuse_of_tail(topic, excuse);
         }
     }
 
@@ -353,22 +485,26 @@ impl ClaimLedger {
     }
 
     /// Lowers a record's claim to `claim`, unless it is weaker already.
-    pub(super) fn weaken_claim(&mut self, id: RecordId, claim: RecordClaim) {
-        let record = &mut self.records[id as usize];
-        record.claim = record.claim.min(claim);
+    pub(super) fn weaken_claim(&mut self, id: RecordId, claim: RecordClaim, excuse: Excuse) {
+        self.records[id as usize].weaken(claim, excuse);
     }
 
     /// Drops the claims of all records that match, so that nothing is owed for them.
-    pub(super) fn release_claims(&mut self, matches: impl Fn(&TrackedRecord) -> bool) {
-        let records = self.records.iter_mut().filter(|record| matches(record));
-        records.for_each(|record| record.claim = RecordClaim::Nothing);
+    pub(super) fn release_claims(
+        &mut self,
+        excuse: Excuse,
+        matches: impl Fn(&TrackedRecord) -> bool,
+    ) {
+        for record in self.records.iter_mut().filter(|record| matches(record)) {
+            record.weaken(RecordClaim::Nothing, excuse);
+        }
     }
 
     /// Updates the nodes of a topic's partition. A change of its replicas ends the claims that last
     /// only until a move.
     pub(super) fn set_assignment(&mut self, topic: WorkloadTopic, assignment: ReplicaNodes) {
         if self.partition_mut(topic).assignment.replicas != assignment.replicas {
-            self.release_claims(|record| {
+            self.release_claims(Excuse::MoveToCorruptReplica, |record| {
                 record.topic == topic && record.claim == RecordClaim::ServedUntilMoved
             });
         }
@@ -394,23 +530,43 @@ impl ClaimLedger {
             quorum.may_need_operator |= !quorum.has_majority_for_each_record(&lost);
             quorum.may_refuse_writes |= !quorum.has_majority(&lost);
         }
-        let may_be_forked = self.metadata.may_need_operator || !self.forked_nodes.is_empty();
-        for partition in &mut self.partitions {
-            partition.may_have_two_histories |= may_be_forked || partition.quorum.may_need_operator;
+
+        let has_lost_quorum =
+            |topic: WorkloadTopic| self.partitions[topic as usize].quorum.may_need_operator;
+        let is_coordinator_at_risk = self.metadata.may_need_operator
+            || !self.forked_nodes.is_empty()
+            || has_lost_quorum(WorkloadTopic::Transactions);
+        if is_coordinator_at_risk || has_lost_quorum(WorkloadTopic::Kept) {
+            self.may_transactions_hang |= is_coordinator_at_risk;
+            self.were_transactions_at_risk = true;
+            self.excuse_undecided_transactions();
         }
-        self.may_transactions_hang |= self.metadata.may_need_operator
-            || self
-                .partition_mut(WorkloadTopic::Kept)
-                .quorum
-                .may_need_operator
-            || self
-                .partition_mut(WorkloadTopic::Transactions)
-                .quorum
-                .may_need_operator;
-        let written = &self.partition_mut(WorkloadTopic::Written).quorum;
-        if written.may_need_operator && !written.lost_unflushed.is_empty() {
-            self.release_claims(|record| record.topic == WorkloadTopic::Written);
+    }
+
+    /// Marks the transactions whose markers the remaining replicas may lack.
+    ///
+    /// A producer's marker precedes its next transaction in the log. So all transactions before
+    /// the last one with a surviving record are decided. A producer of one transaction has no
+    /// such proof.
+    fn excuse_undecided_transactions(&mut self) {
+        let began_at = |record: &TrackedRecord| match record.sender {
+            Some(RecordSender::Transactional(began_at)) => Some(began_at),
+            _ => None,
+        };
+        let surviving = self
+            .records
+            .iter()
+            .filter(|record| record.claim == RecordClaim::Served);
+        let decided_before = surviving.rev().find_map(began_at);
+
+        for record in &mut self.records {
+            if record.is_transactional
+                && began_at(record).is_none_or(|time| Some(time) >= decided_before)
+            {
+                record.may_be_torn = true;
+            }
         }
+        Excuse::UndecidedAtQuorumLoss.count_applied();
     }
 
     /// Returns whether both the topic's partition and the metadata have an intact quorum without
@@ -423,16 +579,20 @@ impl ClaimLedger {
     }
 
     /// Returns the transactional records among `ids` that a `read_committed` consumer must receive.
-    /// There are none if a transaction may hang.
     pub(super) fn filter_committed(&self, ids: &[RecordId]) -> Vec<RecordId> {
-        let may_hang = self.may_transactions_hang
+        let is_owed = |id: &RecordId| {
+            let record = &self.records[*id as usize];
+            record.is_committed && !record.may_be_torn
+        };
+        ids.iter().copied().filter(is_owed).collect()
+    }
+
+    /// Returns whether an open transaction may be waiting for a recovery, or for the dead node.
+    pub(super) fn may_transactions_wait(&self) -> bool {
+        self.were_transactions_at_risk
             || self
                 .dead_node
-                .is_some_and(|dead| !self.has_quorum_without(WorkloadTopic::Transactions, dead));
-        ids.iter()
-            .copied()
-            .filter(|id| !may_hang && self.records[*id as usize].is_committed)
-            .collect()
+                .is_some_and(|dead| !self.has_quorum_without(WorkloadTopic::Transactions, dead))
     }
 
     /// Returns the records among `ids` that a `read_committed` consumer must not skip.
@@ -470,23 +630,14 @@ impl ClaimLedger {
         self.is_renewed_deleted = true;
         self.was_renewed_deleted = true;
         self.is_deletion_in_doubt |= !self.forked_nodes.is_empty();
-        self.release_claims(|record| record.subject_topic == WorkloadTopic::Renewed);
+        self.release_claims(Excuse::PermittedDeletion, |record| {
+            record.subject_topic == WorkloadTopic::Renewed
+        });
     }
 
     /// Returns whether a topic is deleted, or has a deletion whose outcome is unknown.
     pub(super) fn may_be_deleted(&self, topic: WorkloadTopic) -> bool {
         topic == WorkloadTopic::Renewed && (self.is_renewed_deleted || self.is_deletion_in_doubt)
-    }
-
-    /// Returns whether the nemesis has deleted or changed a file on the node's current disk.
-    pub(super) fn has_corrupt_files(&mut self, node: NodeId) -> bool {
-        self.quorums_mut().any(|quorum| {
-            quorum
-                .corrupt_records
-                .values()
-                .chain([&quorum.corrupt])
-                .any(|nodes| nodes.contains(&node))
-        })
     }
 
     /// Notes that a node has lost its state to an empty disk or a restored backup.
@@ -520,6 +671,7 @@ impl ClaimLedger {
         }
         for partition in &mut self.partitions {
             partition.declared_lost.clear();
+            partition.missed_recovery.clear();
         }
     }
 

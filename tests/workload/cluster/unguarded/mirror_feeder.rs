@@ -6,6 +6,7 @@ use bytes::{Bytes, BytesMut};
 use corelog_base::{MirrorPartitionStatus, MirrorReport, MirrorRole, Offset, ProducerId};
 use corelog_broker::{Isolation, MirrorHolder, MirrorPart};
 use corelog_client::RawPartitionData;
+use corelog_history::excuses::unguarded::Excuse;
 use corelog_mirror::rules;
 use corelog_record::{BatchHeader, iter_batches};
 
@@ -124,6 +125,7 @@ impl FeederRound<'_> {
                 !source.written_crcs.contains(&destination_batch.crc)
             })
         {
+            Excuse::UnverifiableTruncation.count_applied();
             state.histories.unverifiable_periods.insert(period);
         }
         let source_batch = header_at(&source.fetch(end.plus(-1), 1), end.plus(-1));

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use corelog_base::Offset;
+use corelog_history::excuses::unguarded::Excuse;
 
 use super::marks::RecordId;
 
@@ -80,6 +81,9 @@ impl SourceHistories {
             let is_spliced = ![HistoryBranch::Common, origin.branch].contains(&last.branch);
             if is_spliced && !self.unverifiable_periods.contains(&origin.period) {
                 return Err(format!("spliced: {origin:?} follows {last:?}"));
+            }
+            if is_spliced {
+                Excuse::UnverifiableTruncation.count_needed();
             }
         }
         let is_required = |origin: &RecordOrigin| {

@@ -11,6 +11,8 @@
 //!    partition may wait if health names a command, and must recover after that command.
 //! 4. No process on an intact disk exits with an error, and no second cluster accepts records
 //!    (`split_brain.rs`).
+//! 5. No offset is assigned twice, no consumer skips a record, and all replicas have the same
+//!    records, once and in order ([`read_checks`]).
 //!
 //! A record is *owed* if it was acknowledged, and no fault, setting or command excuses its loss.
 //! Committed offsets are owed like records ([`groups`]). In the workload [`mirror`], one topic is a
@@ -23,7 +25,9 @@ mod audit;
 mod backup;
 mod client;
 mod damage;
+mod exits;
 mod groups;
+mod lasting_producer;
 mod ledger;
 mod marks;
 mod mirror;
@@ -31,10 +35,13 @@ mod mirror_feeder;
 mod mirror_history;
 mod mirror_source;
 mod procedures;
+mod read_checks;
 mod recovery;
+mod resuming_consumer;
 mod retention;
 mod run;
 mod scenario;
+mod scripts;
 mod split_brain;
 mod steps;
 mod tier_consumer;
@@ -46,4 +53,5 @@ mod verdict;
 
 pub use mirror::{FeederMode, MirrorCounts};
 pub use run::{UnguardedOutcome, UnguardedReport, mirrored, unguarded, unguarded_plan};
+pub use scripts::{UnguardedScript, unguarded_script};
 pub use tiering::{TierCounts, has_bucket};

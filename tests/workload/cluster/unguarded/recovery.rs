@@ -1,16 +1,23 @@
 //! Collects the advice of `cluster health`, and runs the recovery commands that it names.
 
+use std::time::Duration;
+
 use corelog_base::{NodeId, Offset, OffsetNumbering};
+use corelog_cluster::LEVEL_OF_OFFSET_JUMPS;
+use corelog_history::excuses::unguarded::Excuse;
 use corelog_simkafka::DesiredNodeState;
 use corelog_simkafka::{Finding, OperatorCommand, RecoveryProspect, RecoveryReport};
 
 use super::ledger::NodeSet;
 use super::scenario::UnguardedScenario;
 use super::topics::WorkloadTopic;
-use super::{audit, retention, tiering};
+use super::{audit, retention, tiering, transactions};
 use crate::cluster::nemesis::{Fault, heal_fault, inject_fault};
 use crate::cluster::node::ClusterNode;
 use crate::cluster::operator;
+
+/// The time after its last fault from which no listing may call a node lost.
+const UNDISTURBED_TIME_MIN: Duration = Duration::from_secs(15);
 
 /// The merged output of `cluster health` from all serving nodes, and of `/ready` from the other
 /// running ones.
@@ -64,7 +71,7 @@ impl HealthAdvice {
     /// there is no such node.
     ///
     /// # Panics
-    /// If there is one although the metadata's quorum stayed intact.
+    /// If there is one although no backup was restored.
     pub(super) fn replace_contradicted_disk(&self, scenario: &UnguardedScenario) -> bool {
         let parts = self
             .text
@@ -72,11 +79,10 @@ impl HealthAdvice {
         let id = parts.and_then(|(_, rest)| rest.split_once(',')?.0.parse().ok());
         id.inspect(|id| {
             assert!(
-                scenario
-                    .ledger
-                    .with(|ledger| ledger.metadata.may_need_operator),
+                scenario.may_metadata_differ(),
                 "contradicted: the metadata of node {id}"
             );
+            Excuse::UndetectedRestore.count_needed();
             inject_fault(scenario, scenario.node(NodeId(*id)), Fault::LoseDisk);
         })
         .is_some()
@@ -180,7 +186,7 @@ impl HealthAdvice {
                 }
                 ["topic", "trim", topic, "-p", "0", "-o", before] => {
                     let before = Offset(before.parse().expect("an offset"));
-                    retention::trim_before(scenario, WorkloadTopic::from_name(topic), before).await;
+                    run_suggested_trim(scenario, WorkloadTopic::from_name(topic), before).await;
                 }
                 [
                     "tier",
@@ -202,10 +208,64 @@ impl HealthAdvice {
                     )
                     .await;
                 }
+                ["txn", "abort", "--hanging"] => transactions::abort_hanging(scenario).await,
                 ["tier", "claim"] => tiering::claim_prefix(scenario).await,
                 _ => panic!("health names a command that the operator doesn't know: {command}"),
             }
         }
+    }
+}
+
+/// Runs a trim that health suggests, and fails the seed unless a replica of the topic is corrupt.
+async fn run_suggested_trim(scenario: &UnguardedScenario, topic: WorkloadTopic, before: Offset) {
+    if !scenario
+        .ledger
+        .with(|ledger| ledger.partition_mut(topic).quorum.has_corruption())
+    {
+        scenario.record_violation(format!("advised: a trim of the intact topic {topic:?}"));
+    }
+    retention::trim_before(scenario, topic, before).await;
+}
+
+/// Fails the seed if `cluster recover` lists a node as lost that no fault has touched.
+fn check_listed_as_lost(scenario: &UnguardedScenario, topic: WorkloadTopic, node: NodeId) {
+    let is_disturbed = scenario.notes.with(|notes| {
+        let last = notes.disturbed_at.get(&node);
+        last.is_some_and(|last| scenario.rt.now().since(*last) < UNDISTURBED_TIME_MIN)
+    });
+    let is_damaged = scenario.ledger.with(|ledger| {
+        let partition = &ledger.partitions[topic as usize];
+        ledger.lost_state.contains(&node)
+            || partition.quorum.is_corrupt_on(node)
+            || partition.quorum.lost_unflushed.contains(&node)
+            || partition.may_have_two_histories
+            || !partition.assignment.replicas.contains(&node)
+    });
+
+    if !is_disturbed && !is_damaged {
+        scenario.record_violation(format!(
+            "listed: the sound node {node} is lost for {topic:?}"
+        ));
+    }
+}
+
+/// Fails the seed if `log recover` refuses the intact directory of a voter.
+fn check_refused_recovery(scenario: &UnguardedScenario, node: NodeId, error: &str) {
+    let is_sound = scenario.ledger.with(|ledger| {
+        let metadata = &ledger.metadata;
+        metadata
+            .configurations
+            .iter()
+            .all(|voters| voters.contains(&node))
+            && !metadata.corrupt.contains(&node)
+            && !ledger.lost_state.contains(&node)
+    });
+
+    let refusal = format!("refused: log recover on {node}: {error}");
+    if is_sound {
+        scenario.record_violation(refusal);
+    } else {
+        scenario.log_step(refusal);
     }
 }
 
@@ -253,15 +313,45 @@ pub(super) async fn recover_partitions(scenario: &UnguardedScenario) -> Vec<Work
                 .is_none_or(|broker| !broker.can_reach(*node))
         };
         let unreachable: NodeSet = lost.iter().copied().filter(is_unreachable).collect();
+        for node in &lost {
+            check_listed_as_lost(scenario, topic, *node);
+        }
         audit::give_up_replicas(scenario, topic, &lost, &unreachable);
-        let elected = terminal
-            .force_election(candidate, OffsetNumbering::Keep)
-            .await;
+        note_forced_election(scenario, topic, &queried_node);
+
+        let numbering = scenario.notes.with(|notes| notes.planted.numbering());
+        let elected = terminal.force_election(candidate.clone(), numbering).await;
+        // The command line repeats a request whose response is lost. That must cost no record.
+        if elected == Ok(true) && scenario.chance(250) {
+            let repeated = terminal.force_election(candidate, numbering).await;
+            scenario.log_step(format!("  repeated: {repeated:?}"));
+        }
         if elected.map_err(|error| scenario.log_step(format!("  not done: {error}"))) != Ok(false) {
             recovered.push(topic);
         }
     }
     recovered
+}
+
+/// Enters in the ledger that `cluster recover` is sent to `queried_node`.
+fn note_forced_election(
+    scenario: &UnguardedScenario,
+    topic: WorkloadTopic,
+    queried_node: &ClusterNode,
+) {
+    let is_unfinalized = queried_node
+        .broker(0)
+        .is_some_and(|broker| broker.image(|image| image.feature_level()) < LEVEL_OF_OFFSET_JUMPS);
+    let keeps_offsets = is_unfinalized || scenario.mirror_of(topic).is_some();
+    let absent = scenario.nodes_where(|node| !scenario.can_communicate(queried_node, node));
+
+    scenario.ledger.with(|ledger| {
+        ledger.note_recovery(topic, keeps_offsets.then_some(Excuse::RecoveryWithoutJump));
+        ledger
+            .partition_mut(topic)
+            .missed_recovery
+            .extend(absent.iter().map(|node| node.id));
+    });
 }
 
 /// Runs `log recover --lost` on a random node that has the metadata. All other disks are emptied,
@@ -273,7 +363,7 @@ pub(super) async fn recover_alone(scenario: &UnguardedScenario) -> bool {
         inject_fault(scenario, &node, Fault::Kill);
         node.cancel_pending_restart();
         heal_fault(scenario, &node, Fault::FullDisk(0, 0));
-        match node.recover(None, OffsetNumbering::Keep).await {
+        match node.recover(None, OffsetNumbering::Jump).await {
             // A node that has only just joined may not have the topics yet. No operator would
             // choose it.
             Ok(retained) if retained.partitions.len() < WorkloadTopic::ALL.len() - 1 => {}
@@ -281,14 +371,14 @@ pub(super) async fn recover_alone(scenario: &UnguardedScenario) -> bool {
                 restart_as_single_node(scenario, &node, retained).await;
                 return true;
             }
-            Err(error) => scenario.log_step(format!("log recover on {}: {error}", node.id)),
+            Err(error) => check_refused_recovery(scenario, node.id, &error),
         }
     }
     false
 }
 
 /// Empties all other disks, and makes `node` a cluster of one with `log recover --lost`.
-async fn restart_as_single_node(
+pub(super) async fn restart_as_single_node(
     scenario: &UnguardedScenario,
     node: &ClusterNode,
     retained: RecoveryReport,
@@ -306,13 +396,30 @@ async fn restart_as_single_node(
         .map(|(node, _)| node.0)
         .collect();
     let written = node
-        .recover(Some(lost), OffsetNumbering::Keep)
+        .recover(Some(lost), OffsetNumbering::Jump)
         .await
         .map(drop);
     assert_eq!(written, Ok(()), "log recover fails on node {}", node.id);
     scenario
         .ledger
         .with(|ledger| ledger.members = NodeSet::from([node.id]));
+
+    for topic in WorkloadTopic::ALL {
+        scenario.ledger.with(|ledger| {
+            let missing_jump = if scenario.mirror_of(topic).is_some() {
+                Some(Excuse::RecoveryWithoutJump)
+            } else if ledger
+                .partition_mut(topic)
+                .missed_recovery
+                .contains(&node.id)
+            {
+                Some(Excuse::MissedRecovery)
+            } else {
+                None
+            };
+            ledger.note_recovery(topic, missing_jump);
+        });
+    }
     scenario.note_metadata_rollback();
     scenario.start(node);
 }

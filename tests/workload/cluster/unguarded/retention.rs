@@ -95,23 +95,27 @@ pub(super) async fn disable_cleanup(scenario: &UnguardedScenario) -> bool {
     is_done
 }
 
-/// Deletes a topic's records below a random offset, up to the latest acknowledged one. Skips
+/// Deletes a topic's records below a random offset, which may be in the gap of a jump. Skips
 /// internal topics.
 pub(super) async fn trim(scenario: &UnguardedScenario, topic: WorkloadTopic) {
-    let latest = scenario.ledger.with(|ledger| {
-        let records = ledger.records.iter().rev();
-        records
-            .filter(|record| record.topic == topic)
-            .find_map(|record| record.offset)
-    });
-    if let Some(latest) = latest.filter(|_| !topic.is_internal()) {
-        trim_before(
-            scenario,
-            topic,
-            Offset(scenario.below(latest.0 as u64 + 1) as i64),
-        )
-        .await;
+    if !topic.is_internal()
+        && let Some(offset) = random_acknowledged_offset(scenario, topic)
+    {
+        let lower = Offset(scenario.below(offset.0 as u64 + 1) as i64);
+        trim_before(scenario, topic, scenario.one_of([offset, offset, lower])).await;
     }
+}
+
+/// Returns the offset of a random acknowledged record of a topic.
+pub(super) fn random_acknowledged_offset(
+    scenario: &UnguardedScenario,
+    topic: WorkloadTopic,
+) -> Option<Offset> {
+    let offsets = scenario.ledger.with(|ledger| {
+        let records = ledger.records.iter().filter(|record| record.topic == topic);
+        Vec::from_iter(records.filter_map(|record| record.offset))
+    });
+    scenario.pick(&offsets)
 }
 
 /// Requests the deletion of a topic's records below `before`, and permits it in the ledger.
@@ -120,11 +124,18 @@ pub(super) async fn trim_before(
     topic: WorkloadTopic,
     before: Offset,
 ) {
-    scenario.ledger.with(|ledger| {
-        ledger.partition_mut(topic).trimmed_before =
-            ledger.partition_mut(topic).trimmed_before.max(before)
-    });
-    operator::run_command(scenario, OperatorCommand::Trim(topic.name(), before)).await;
+    // A topic that is only compacted must refuse the command.
+    if topic != WorkloadTopic::Compacted {
+        scenario.ledger.with(|ledger| {
+            let partition = ledger.partition_mut(topic);
+            partition.trimmed_before = partition.trimmed_before.max(before);
+        });
+    }
+
+    // The command line repeats a request whose response is lost.
+    for _ in 0..scenario.one_of([1, 1, 1, 2]) {
+        operator::run_command(scenario, OperatorCommand::Trim(topic.name(), before)).await;
+    }
 }
 
 /// Deletes [`WorkloadTopic::Renewed`], and creates it again. Returns false if the deletion is not

@@ -13,7 +13,10 @@ use super::scenario::{REQUEST_TIMEOUT, ScenarioNotes, UnguardedScenario};
 use super::steps::{StepKind, StepRunner};
 use super::tiering::{LARGE_OBJECT_BYTES, TierCounts, TieringWorkload, has_bucket};
 use super::topics::{NodeConfigFile, WorkloadTopic};
-use super::{audit, client, groups, retention, tier_consumer, tier_restore, verdict};
+use super::{
+    audit, client, exits, groups, lasting_producer, resuming_consumer, retention, tier_consumer,
+    tier_restore, verdict,
+};
 use crate::cluster::node::ClusterNode;
 use crate::cluster::testbed::{FaultCounts, Testbed};
 use crate::cluster::{logging, operator};
@@ -132,7 +135,7 @@ pub fn unguarded_plan(seed: u64) -> String {
 
 /// Creates random machines, and watches their file removals and panics. Returns the scenario, and
 /// the number of nodes that form the initial cluster.
-fn set_up(sim: &Sim, seed: u64) -> (UnguardedScenario, usize) {
+pub(super) fn set_up(sim: &Sim, seed: u64) -> (UnguardedScenario, usize) {
     let mut random = sim.fork_random();
     let initial_count = [1, 1, 1, 1, 2, 2, 3, 3, 3, 3, 3, 5][random.below(12) as usize];
     let machine_count = initial_count.max([3, 3, 4, 5][random.below(4) as usize]);
@@ -175,7 +178,7 @@ fn set_up(sim: &Sim, seed: u64) -> (UnguardedScenario, usize) {
         let node = machine.clone();
         machine
             .host
-            .watch_panics(move |message| scenario.handle_panic(&node, message));
+            .watch_panics(move |message| exits::handle_panic(&scenario, &node, message));
     }
     (scenario, initial_count)
 }
@@ -248,7 +251,7 @@ async fn run_workload(scenario: UnguardedScenario, initial_count: usize) -> Ungu
 }
 
 /// Spawns the clients, which run until `is_ending` is set.
-fn spawn_clients(scenario: &UnguardedScenario, is_ending: &Shared<bool>) {
+pub(super) fn spawn_clients(scenario: &UnguardedScenario, is_ending: &Shared<bool>) {
     for topic in WorkloadTopic::ALL {
         if let Some(mirror) = scenario.mirror_of(topic) {
             mirror.spawn_actors(scenario, is_ending);
@@ -265,8 +268,27 @@ fn spawn_clients(scenario: &UnguardedScenario, is_ending: &Shared<bool>) {
             }
         });
     }
+
+    let rt = &scenario.rt;
+    rt.spawn(lasting_producer::run_transactional(
+        scenario.clone(),
+        is_ending.clone(),
+    ));
+    for topic in [WorkloadTopic::Kept, WorkloadTopic::Written] {
+        rt.spawn(lasting_producer::run_idempotent(
+            scenario.clone(),
+            topic,
+            is_ending.clone(),
+        ));
+        rt.spawn(resuming_consumer::run(
+            scenario.clone(),
+            topic,
+            is_ending.clone(),
+        ));
+    }
+
     if let Some(tiering) = scenario.tiering.clone() {
-        scenario.rt.spawn(tier_consumer::run(
+        rt.spawn(tier_consumer::run(
             scenario.clone(),
             tiering,
             is_ending.clone(),
@@ -277,7 +299,11 @@ fn spawn_clients(scenario: &UnguardedScenario, is_ending: &Shared<bool>) {
 /// Forms a cluster of the first `initial_count` nodes, and creates the topics. If `is_upgraded`,
 /// the cluster forms at an earlier release's feature level, and is then restarted with the current
 /// one.
-async fn form_cluster(scenario: &UnguardedScenario, initial_count: usize, is_upgraded: bool) {
+pub(super) async fn form_cluster(
+    scenario: &UnguardedScenario,
+    initial_count: usize,
+    is_upgraded: bool,
+) {
     let initial_nodes = &scenario.nodes[..initial_count];
     let start = async |level: u16| {
         #[cfg(debug_assertions)]

@@ -9,12 +9,14 @@ use std::time::Duration;
 use corelog_base::{Monotonic, NodeId, PartitionIndex, RaftMember, TopicId};
 use corelog_broker::{AdminReply, AdminRequest, PartitionKey};
 use corelog_cluster::MetadataImage;
+use corelog_history::excuses::unguarded::Excuse;
 use corelog_rt::Shared;
 use corelog_simkafka::{DATA_DIR, Partition};
 
 use super::backup::UndetectedRestore;
 use super::ledger::{ClaimLedger, DeletionWindow, NodeSet, ReplicaNodes};
 use super::mirror::MirrorWorkload;
+use super::scripts::PlantedBugs;
 use super::tiering::{self, TieringWorkload};
 use super::topics::{NodeConfigFile, WorkloadTopic};
 use crate::cluster::nemesis::{self, DAY_MS, Fault};
@@ -75,6 +77,17 @@ pub(super) struct ScenarioNotes {
     trusted_wrong_clocks: BTreeSet<(NodeId, Ordering)>,
     /// The time since which the cluster has been healthy without interruption.
     healthy_since: Option<Monotonic>,
+    /// The last time at which each node was down, cut off or short of space.
+    pub disturbed_at: BTreeMap<NodeId, Monotonic>,
+    /// The number of backups that were restored.
+    pub restore_count: u32,
+    /// The nodes that the metadata of a restored backup may lack.
+    pub joined_after_backup: NodeSet,
+    /// The blank nodes, while emptied ones run with the command lines that formed the cluster.
+    pub may_form_second_cluster: NodeSet,
+    /// Whether the lasting producer will commit its open transaction, if that has records.
+    pub pending_commit: Option<bool>,
+    pub planted: PlantedBugs,
 }
 
 impl ScenarioNotes {
@@ -142,22 +155,32 @@ impl UnguardedScenario {
         self.run_after(duration, move |bed| nemesis::heal_fault(bed, &node, fault));
     }
 
-    /// Returns whether a node's panic is expected. If so, kills the node and schedules its start.
-    ///
-    /// A node panics on purpose in two cases: a flush of the metadata has failed, or a quorum that
-    /// was restored undetected has other metadata than the node has applied. Any other panic is a
-    /// bug.
-    pub(super) fn handle_panic(&self, node: &ClusterNode, message: &str) -> bool {
-        let is_expected = message.contains("replica of the metadata failed")
-            && is_failed_flush(message)
-            || message.contains("had metadata that the others do not have")
-                && self.ledger.with(|ledger| ledger.metadata.may_need_operator);
-        if is_expected {
-            self.log_step(format!("node {} aborts: {message}", node.id));
-            node.kill();
-            self.start_later(node);
+    /// Returns whether a restored backup may have given the metadata a second history that is not
+    /// yet resolved.
+    pub(super) fn may_metadata_differ(&self) -> bool {
+        self.notes.with(|notes| notes.restore_count > 0)
+            && self.ledger.with(|ledger| ledger.metadata.may_need_operator)
+    }
+
+    /// Permits the exit of a node that the metadata of a restored backup may lack.
+    pub(super) fn excuse_expulsion(&self, node: &ClusterNode) {
+        Excuse::JoinedAfterBackup.count_applied();
+        node.allow_to_leave();
+        self.notes
+            .with(|notes| notes.joined_after_backup.insert(node.id));
+    }
+
+    /// Notes the time if a node is down, has a small disk, or is cut off from a serving node.
+    fn note_disturbance(&self, node: &ClusterNode) {
+        let is_cut_off =
+            |peer: &ClusterNode| peer.is_serving() && !self.can_communicate(node, peer);
+        if !node.is_serving()
+            || node.host.disk(|disk| disk.faults.capacity_bytes.is_some())
+            || self.nodes.iter().any(is_cut_off)
+        {
+            self.notes
+                .with(|notes| notes.disturbed_at.insert(node.id, self.rt.now()));
         }
-        is_expected
     }
 
     /// Starts a member that is down, unless it is the run's dead node.
@@ -356,21 +379,10 @@ impl UnguardedScenario {
                 if !node.is_member() {
                     self.ledger.with(|ledger| ledger.clear_corruption(node.id));
                 }
-                for reason in node.take_failures() {
-                    let exit = format!("exits: node {}: {}", node.id, reason.replace('\n', " "));
-                    let is_expected =
-                        reason == "stopped while starting" || is_failed_flush(&reason);
-                    if is_expected
-                        || self.ledger.with(|ledger| {
-                            ledger.has_corrupt_files(node.id) || ledger.metadata.may_need_operator
-                        })
-                    {
-                        self.log_step(exit)
-                    } else {
-                        self.record_violation(exit)
-                    }
-                }
+                super::exits::check_exits(&self, node);
+                self.note_disturbance(node);
             }
+
             let now = self.rt.now();
             let is_healthy = self.is_healthy();
             let since = self.notes.with(|notes| {
@@ -543,12 +555,6 @@ fn image_recency(image: &MetadataImage) -> ImageRecency {
         image.reconfiguration_count(),
         Reverse(image.moves().count()),
     )
-}
-
-/// Returns whether a message reports a flush that failed on a full disk. A failed flush is never
-/// retried, so it may end a process.
-fn is_failed_flush(message: &str) -> bool {
-    message.contains("flush") && message.contains("No space left")
 }
 
 fn node_ids<'a>(members: impl IntoIterator<Item = &'a RaftMember>) -> NodeSet {

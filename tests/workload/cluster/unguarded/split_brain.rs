@@ -6,9 +6,11 @@
 
 use std::time::Duration;
 
-use super::client;
+use corelog_history::excuses::unguarded::Excuse;
+
 use super::scenario::{FAULT_MS_MAX, UnguardedScenario};
 use super::topics::WorkloadTopic;
+use super::{client, exits};
 use crate::cluster::nemesis::{Fault, inject_fault};
 use crate::cluster::node::ClusterNode;
 use crate::cluster::operator;
@@ -32,6 +34,15 @@ pub(super) async fn lose_disks(
         }
         scenario.start(node);
     }
+
+    Excuse::SecondCluster.count_applied();
+    let blank = scenario.nodes_where(ClusterNode::is_blank);
+    scenario.notes.with(|notes| {
+        notes
+            .may_form_second_cluster
+            .extend(blank.iter().map(|node| node.id))
+    });
+
     let is_in_cluster = |node: &ClusterNode| {
         node.cluster_id()
             .is_some_and(|cluster_id| cluster_ids.contains(&cluster_id))
@@ -62,7 +73,12 @@ pub(super) async fn lose_disks(
         let topic = WorkloadTopic::Kept.random_spec(scenario, 1);
         if let Ok(id) = operator::terminal(scenario, node).create_topic(topic).await {
             scenario.sleep_ms(1000).await;
-            if is_contacted && client::is_writable(scenario, id).await {
+            if !client::is_writable(scenario, id).await {
+                continue;
+            }
+            if !is_contacted {
+                Excuse::SecondCluster.count_needed();
+            } else {
                 scenario.record_violation(format!(
                     "split: a second cluster of {initial_count} acknowledges records under the old names"
                 ));
@@ -71,7 +87,11 @@ pub(super) async fn lose_disks(
     }
     // Dissolve any second cluster, so that the run continues with one.
     for node in &outsiders {
+        exits::check_exits(scenario, node);
         inject_fault(scenario, node, Fault::LoseDisk);
     }
+    scenario
+        .notes
+        .with(|notes| notes.may_form_second_cluster.clear());
     outsiders.iter().for_each(|node| scenario.start(node));
 }

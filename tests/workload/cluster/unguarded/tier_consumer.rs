@@ -1,7 +1,7 @@
 //! A consumer that rewinds into the bucket while the faults last, and sometimes trims there.
 //!
-//! Property: it receives each record at its acknowledged offset, and no aborted one. Unless the
-//! partition may have two histories, it skips no owed record.
+//! Property: it receives each record at its acknowledged offset, and no aborted one. It skips no
+//! owed record.
 
 use corelog_base::Offset;
 use corelog_broker::Isolation;
@@ -44,7 +44,12 @@ async fn rewind_and_read(scenario: &UnguardedScenario, tiering: &TieringWorkload
     let distance_max = scenario
         .one_of([OFFSETS_PER_READ, local_start.0])
         .min(local_start.0);
-    let start = local_start.plus(-(scenario.below(distance_max as u64 + 1) as i64));
+    let mut start = local_start.plus(-(scenario.below(distance_max as u64 + 1) as i64));
+    // After a jump, nearly all offsets are in the gap.
+    if scenario.chance(500) {
+        start = retention::random_acknowledged_offset(scenario, topic)?.min(local_start);
+    }
+
     let isolation = scenario.one_of([Isolation::Committed, Isolation::Uncommitted]);
     let mut owed = scenario
         .ledger
@@ -61,15 +66,13 @@ async fn rewind_and_read(scenario: &UnguardedScenario, tiering: &TieringWorkload
         .with(|counts| counts.boundary_reads += u64::from(has_crossed));
     let checked = scenario.ledger.with(|ledger| {
         ledger.check_offsets(&read)?;
-        if ledger.partition_mut(topic).may_have_two_histories {
-            return Ok(());
-        }
+
         let is_passed = |offset: Offset| (start..last).contains(&offset);
         owed.retain(|id| ledger.records[*id as usize].offset.is_some_and(is_passed));
         if isolation == Isolation::Committed {
             owed = ledger.filter_visible(&owed);
         }
-        ledger.check_read(&owed, &read)
+        ledger.check_no_skip(&owed, &read.into_iter().collect())
     });
     if let Err(anomaly) = checked {
         scenario.record_violation(format!(

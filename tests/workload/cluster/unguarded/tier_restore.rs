@@ -9,10 +9,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use corelog_broker::Isolation;
-use corelog_mirror::restore::RestoreOptions;
+use corelog_history::excuses::unguarded::Excuse;
+use corelog_mirror::restore::{HistoryRule, RestoreOptions};
 use corelog_sim::Simulated;
-use corelog_simkafka::{PartitionView, SimAdminClient, SimBucket, restore_topic};
-use corelog_tier::{IndexObject, PartitionPrefix, TierState};
+use corelog_simkafka::{PartitionView, SimAdminClient, restore_topic};
+use corelog_tier::TierState;
 
 use super::ledger::RecordClaim;
 use super::marks::RecordId;
@@ -42,13 +43,6 @@ pub(super) async fn check_restore(scenario: &UnguardedScenario, tiering: &Tierin
     let Some(state) = wait_for_uploads(scenario, topic).await else {
         return;
     };
-    let partition = scenario
-        .ledger
-        .with(|ledger| ledger.partition_mut(topic).clone());
-    let prefix = PartitionPrefix {
-        topic_id: partition.key.topic,
-        partition: partition.key.partition,
-    };
     let owed = restorable_records(scenario, topic, &state).await;
     if owed.is_empty() {
         return;
@@ -57,15 +51,9 @@ pub(super) async fn check_restore(scenario: &UnguardedScenario, tiering: &Tierin
         node.cancel_pending_restart();
         node.kill();
     }
-    // After a refusal, the operator chooses the history that the cluster served last.
-    let from = partition
-        .may_have_two_histories
-        .then(|| newest_data_key(&tiering.bucket, prefix, &state));
-    scenario.log_step(format!(
-        "restore {topic:?} up to {}, from {from:?}",
-        state.uploaded_end()
-    ));
-    let restored = restore_into_new_cluster(scenario, tiering, topic, from).await;
+
+    scenario.log_step(format!("restore {topic:?} up to {}", state.uploaded_end()));
+    let restored = restore_into_new_cluster(scenario, tiering, topic).await;
     assert_eq!(
         restored.last_stable, restored.end,
         "restored: a transaction is open"
@@ -79,6 +67,7 @@ pub(super) async fn check_restore(scenario: &UnguardedScenario, tiering: &Tierin
     let checked = scenario.ledger.with(|ledger| {
         ledger
             .check_offsets(&read)
+            .and(ledger.check_once_and_in_order(&read))
             .and(ledger.check_read(&owed, &read))
     });
     if let Err(anomaly) = checked {
@@ -140,29 +129,12 @@ async fn restorable_records(
     })
 }
 
-/// Returns the key of the last data object that a state names.
-fn newest_data_key(bucket: &SimBucket, prefix: PartitionPrefix, state: &TierState) -> String {
-    let mut row = *state.rows().last().expect("owed records are uploaded");
-    while row.is_index() {
-        let content = bucket
-            .object(&prefix.key(row.name))
-            .expect("a row's object exists");
-        let index = IndexObject::parse(prefix, row.name, &content).expect("a valid index object");
-        row = index
-            .rows_within(&row)
-            .pop()
-            .expect("an index object has rows");
-    }
-    prefix.key(row.name)
-}
-
-/// Starts a cluster of one node, restores a topic into it, and reads that topic. `from` is the
-/// operator's choice, if the partition can have two histories.
+/// Starts a cluster of one node, restores a topic into it, and reads that topic. If the partition
+/// can have two histories, the operator chooses the one that was uploaded last.
 async fn restore_into_new_cluster(
     scenario: &UnguardedScenario,
     tiering: &TieringWorkload,
     topic: WorkloadTopic,
-    from: Option<String>,
 ) -> PartitionView {
     let rt = &scenario.rt;
     let node = ClusterNode::unguarded(rt.sim().add_host(), NodeConfigFile::KeepsAll.flags());
@@ -179,13 +151,21 @@ async fn restore_into_new_cluster(
     };
 
     let mut output = restore_topic(rt, &tiering.bucket, node.address(), options.clone()).await;
-    if let (Err(refusal), Some(key)) = (&output, from)
-        && refusal.contains("--from")
+    if scenario
+        .ledger
+        .with(|ledger| ledger.partition_mut(topic).may_have_two_histories)
     {
-        scenario.log_step(format!("refused: {refusal}"));
-        options.from = vec![key];
-        output = restore_topic(rt, &tiering.bucket, node.address(), options).await;
+        Excuse::SecondHistoryInBucket.count_applied();
+        if let Err(refusal) = &output
+            && refusal.contains("--from")
+        {
+            Excuse::SecondHistoryInBucket.count_needed();
+            scenario.log_step(format!("refused: {refusal}"));
+            options.history_rule = Some(HistoryRule::LatestUpload);
+            output = restore_topic(rt, &tiering.bucket, node.address(), options).await;
+        }
     }
+
     let output = output.unwrap_or_else(|error| panic!("restored: the command fails: {error}"));
     scenario.log_step(format!(
         "{:?}, {:?}",

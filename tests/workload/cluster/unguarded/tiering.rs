@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use corelog_base::{Offset, PartitionIndex, TopicId};
 use corelog_client::{TierCheckKind, TopicPartition};
+use corelog_history::excuses::unguarded::Excuse;
 use corelog_rt::Shared;
 use corelog_simkafka::{BucketFaults, BucketOperation, NewTopic, OperatorCommand, SimBucket};
 use corelog_tier::{TierOptions, topic_directory};
@@ -168,7 +169,7 @@ impl TieringWorkload {
         scenario.ledger.with(|ledger| {
             ledger.partition_mut(topic).has_lost_object = true;
             for id in records {
-                ledger.weaken_claim(id, RecordClaim::Nothing);
+                ledger.weaken_claim(id, RecordClaim::Nothing, Excuse::LostObject);
             }
         });
         if scenario.chance(500) {

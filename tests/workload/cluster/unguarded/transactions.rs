@@ -1,22 +1,29 @@
-//! Runs transactions of one record in [`WorkloadTopic::Kept`].
+//! Runs transactions of one record in [`WorkloadTopic::Kept`], and checks all its transactions.
 //!
 //! Only a record that is to be committed has a mark. So a `read_committed` consumer must never
 //! receive a record without one.
 
 use std::time::Duration;
 
+use corelog_base::PartitionIndex;
+use corelog_broker::Isolation;
+use corelog_client::TopicPartition;
+use corelog_history::excuses::unguarded::Excuse;
 use corelog_record::{BatchBuilder, BatchProducer, Codec};
 use corelog_rt::timeout;
 use corelog_simkafka::{Acks, Connection, ProduceParams, ProducerSession, TransactionConfig};
 
-use super::groups;
-use super::ledger::TrackedRecord;
+use super::ledger::{RecordClaim, TrackedRecord};
 use super::marks::{self, RecordId};
 use super::scenario::{REQUEST_TIMEOUT, UnguardedScenario};
 use super::topics::WorkloadTopic;
+use super::{client, groups};
+use crate::cluster::operator;
 
 /// The time after which the coordinator aborts a transaction whose producer has given up.
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(4);
+/// The number of reads, two seconds apart, within which all transactions must end.
+const FINAL_READS_MAX: u32 = 30;
 
 /// Runs one transaction under a new transactional id, and commits or aborts it. Returns whether the
 /// coordinator has stored the id, whatever the transaction's outcome.
@@ -96,4 +103,90 @@ async fn write_record(
             .with(|ledger| ledger.acknowledge(id, offset, leader.id));
     }
     Some(())
+}
+
+/// Checks that a `read_committed` consumer gets all owed records, once the partition and the
+/// coordinator are served. The operator aborts hanging transactions meanwhile.
+pub(super) async fn check_committed_records(scenario: &UnguardedScenario) {
+    let owed = scenario
+        .ledger
+        .with(|ledger| ledger.owed_records(WorkloadTopic::Kept, RecordClaim::Served));
+
+    for attempt in 1..=FINAL_READS_MAX {
+        let Err(reason) = read_committed(scenario, &owed).await else {
+            return;
+        };
+        if attempt == FINAL_READS_MAX {
+            scenario.record_violation(format!("uncommitted: the leader {reason}"));
+        }
+
+        scenario.sleep_ms(2000).await;
+        abort_hanging(scenario).await;
+    }
+}
+
+/// Reads the leader's committed records, and checks that the visible ones of `owed` are there.
+async fn read_committed(scenario: &UnguardedScenario, owed: &[RecordId]) -> Result<(), String> {
+    let leader = scenario.leader(WorkloadTopic::Kept).ok_or("is missing")?;
+    let read =
+        client::read_replica(scenario, &leader, WorkloadTopic::Kept, Isolation::Committed).await?;
+
+    scenario.ledger.with(|ledger| {
+        ledger.check_read(&ledger.filter_visible(owed), &read)?;
+
+        let mut committed = owed.to_vec();
+        committed.retain(|id| ledger.records[*id as usize].is_committed);
+        if ledger.check_read(&committed, &read).is_err() {
+            Excuse::UndecidedAtQuorumLoss.count_needed();
+        }
+        Ok(())
+    })
+}
+
+/// Makes the calls of `txn abort --hanging`, if the coordinator may have lost its state.
+pub(super) async fn abort_hanging(scenario: &UnguardedScenario) {
+    if !scenario.ledger.with(|ledger| ledger.may_transactions_hang) {
+        return;
+    }
+    Excuse::ForgottenTransaction.count_applied();
+
+    let aborting = operator::any_terminal(scenario).execute(async |client| {
+        let partition = TopicPartition::new(WorkloadTopic::Kept.name(), PartitionIndex(0));
+        let describe = async || {
+            client
+                .describe_producers(vec![partition.clone()])
+                .await
+                .remove(0)
+                .1
+        };
+        let mut hanging = describe().await?;
+        hanging.retain(|open| open.transaction_start.is_some());
+
+        for listed in client.list_transactions(&[]).await? {
+            if hanging.iter().any(|open| open.producer == listed.producer)
+                && client
+                    .describe_transaction(&listed.id)
+                    .await?
+                    .partitions
+                    .contains(&partition)
+            {
+                hanging.retain(|open| open.producer != listed.producer);
+            }
+        }
+
+        // A transaction may have ended between the two queries.
+        for producer in describe().await? {
+            if hanging
+                .iter()
+                .any(|open| open.transaction_start == producer.transaction_start)
+            {
+                Excuse::ForgottenTransaction.count_needed();
+                client
+                    .abort_hanging_transaction(&partition, producer)
+                    .await?;
+            }
+        }
+        Ok(hanging.len())
+    });
+    scenario.log_step(format!("txn abort --hanging: {:?}", aborting.await));
 }

@@ -6,14 +6,16 @@ use std::time::Duration;
 
 use corelog_base::{NodeId, Offset};
 use corelog_broker::{AdminRequest, Isolation};
+use corelog_history::excuses::unguarded::Excuse;
 
 use super::ledger::RecordClaim;
 use super::marks::{RecordId, topic_files};
+use super::read_checks::ReadRecords;
 use super::recovery::{self, HealthAdvice};
 use super::run::UnguardedOutcome;
 use super::scenario::{FAULT_MS_MAX, UnguardedScenario};
 use super::topics::WorkloadTopic;
-use super::{audit, client, groups, retention};
+use super::{audit, client, exits, groups, retention, transactions};
 use crate::cluster::node::ClusterNode;
 use crate::cluster::{nemesis, operator};
 
@@ -46,7 +48,7 @@ pub(super) async fn run_final_checks(scenario: &UnguardedScenario) -> UnguardedO
     }
     // Some damage shows only at the next start.
     for node in scenario.nodes_where(ClusterNode::is_serving) {
-        operator::stop_node(scenario, &node).await;
+        exits::check_stop(scenario, &node).await;
         scenario.start(&node);
     }
     recover_cluster(scenario).await
@@ -66,15 +68,12 @@ async fn recover_cluster(scenario: &UnguardedScenario) -> UnguardedOutcome {
         let unserved = wait_until_served(scenario, &topics, is_last).await;
         audit::check_nothing_destroyed(scenario);
         let Some((_, reason)) = unserved.first() else {
+            check_histories(scenario, &topics).await;
             return outcome;
         };
         assert!(!is_last, "stuck: after all commands, {reason}");
-        for (topic, reason) in &unserved {
-            assert!(
-                may_need_operator(scenario, *topic),
-                "unserved: a quorum's disks are intact, and {reason}"
-            );
-        }
+        check_may_wait(scenario, &unserved);
+
         scenario.log_step(format!("waits: {reason}"));
         outcome = outcome.max(UnguardedOutcome::Recovered);
         let advice = HealthAdvice::collect(scenario).await;
@@ -116,12 +115,39 @@ async fn recover_cluster(scenario: &UnguardedScenario) -> UnguardedOutcome {
                 && has_corrupt_replica(scenario, topic)
             {
                 check_writable_despite_corruption(scenario, topic).await;
+                Excuse::CorruptQuorum.count_needed();
                 topics.retain(|other| *other != topic);
                 outcome = UnguardedOutcome::Corrupt;
             }
         }
     }
     unreachable!("the last round ends the run")
+}
+
+/// Asserts that each of the `unserved` topics may wait for the operator.
+fn check_may_wait(scenario: &UnguardedScenario, unserved: &[UnservedTopic]) {
+    for (topic, reason) in unserved {
+        match waiting_excuse(scenario, *topic) {
+            Some(excuse) => excuse.count_needed(),
+            None => panic!("unserved: a quorum's disks are intact, and {reason}"),
+        }
+    }
+}
+
+/// Checks that no offset was assigned twice, and that the transactions of the `served` topics end.
+async fn check_histories(scenario: &UnguardedScenario, served: &[WorkloadTopic]) {
+    for topic in WorkloadTopic::ALL {
+        if let Err(anomaly) = scenario
+            .ledger
+            .with(|ledger| ledger.check_offsets_are_unique(topic))
+        {
+            scenario.record_violation(format!("reused: {anomaly}"));
+        }
+    }
+
+    if served.contains(&WorkloadTopic::Kept) && served.contains(&WorkloadTopic::Transactions) {
+        transactions::check_committed_records(scenario).await;
+    }
 }
 
 /// Runs `cluster recover` although `advice` doesn't suggest it, and fails the seed for each
@@ -142,24 +168,40 @@ fn has_corrupt_replica(scenario: &UnguardedScenario, topic: WorkloadTopic) -> bo
         .with(|ledger| ledger.partition_mut(topic).quorum.has_corruption())
 }
 
-/// Returns whether a topic may stay unavailable until the operator acts, because it or the metadata
-/// has lost its quorum, or because it has lost an object.
+/// Returns whether a topic may stay unavailable until the operator acts.
+fn may_need_operator(scenario: &UnguardedScenario, topic: WorkloadTopic) -> bool {
+    waiting_excuse(scenario, topic).is_some()
+}
+
+/// Returns the reason for which a topic may wait for the operator. Power losses alone are none.
 ///
 /// The recovery from an outdated replica also undoes trims whose objects are gone. The operator
 /// must then trim again, because no read skips a missing object.
-fn may_need_operator(scenario: &UnguardedScenario, topic: WorkloadTopic) -> bool {
+fn waiting_excuse(scenario: &UnguardedScenario, topic: WorkloadTopic) -> Option<Excuse> {
     let key = scenario.partition_key(topic);
     let nodes = scenario.nodes.iter();
     let replicas = Vec::from_iter(nodes.filter_map(|node| node.replica_offsets(key)));
     scenario.ledger.with(|ledger| {
-        let partition = ledger.partition_mut(topic);
+        let partition = &ledger.partitions[topic as usize];
         let names_deleted_objects = replicas.iter().any(|replica| {
             replica.topic_start < replica.local_start.min(partition.deleted_objects_end)
         });
-        partition.quorum.may_need_operator
-            || partition.has_lost_object
-            || partition.may_have_two_histories && names_deleted_objects
+        let has_lost_replica = !ledger.lost_state.is_empty()
+            || partition.quorum.has_corruption()
+            || partition.may_have_two_histories;
+        let has_only_lost_power = !partition.quorum.lost_unflushed.is_empty() && !has_lost_replica;
+
+        if partition.quorum.may_need_operator && !has_only_lost_power
             || ledger.metadata.may_need_operator
+        {
+            Some(Excuse::WaitsForRecovery)
+        } else if partition.has_lost_object {
+            Some(Excuse::LostObject)
+        } else if partition.may_have_two_histories && names_deleted_objects {
+            Some(Excuse::UndoneTrim)
+        } else {
+            None
+        }
     })
 }
 
@@ -199,15 +241,17 @@ async fn check_deletion_frees_space(scenario: &UnguardedScenario) {
         let keeps_files = |node: &ClusterNode| {
             is_small(node) && node.is_serving() && !topic_files(&node.host, old_topic_id).is_empty()
         };
-        if !scenario
-            .wait_until(2 * OPERATOR_DELAY, || {
-                !scenario.nodes.iter().any(keeps_files)
-            })
+        let is_freed = || !scenario.nodes.iter().any(keeps_files);
+        if scenario.wait_until(2 * OPERATOR_DELAY, is_freed).await {
+            return;
+        }
+
+        if HealthAdvice::collect(scenario)
             .await
-            && !HealthAdvice::collect(scenario)
-                .await
-                .contains("headroom is used up")
+            .contains("headroom is used up")
         {
+            Excuse::HeadroomUsedUp.count_needed();
+        } else {
             scenario
                 .record_violation("full: a full disk keeps the files of a deleted topic".into());
         }
@@ -271,6 +315,7 @@ async fn check_without_dead_node(scenario: &UnguardedScenario) {
             .run_suggested_removal(scenario)
             .await
     {
+        Excuse::ReplacementWaits.count_needed();
         unserved = wait_until_served(scenario, &topics, true).await;
     }
     if trim_lost_objects(scenario, &unserved).await {
@@ -438,13 +483,43 @@ async fn check_served(scenario: &UnguardedScenario, topic: WorkloadTopic) -> Res
         // Followers receive the commit index with the next heartbeat.
         _ => scenario.sleep_ms(150).await,
     }
+
+    let mut reads = BTreeMap::new();
     for node in assignment.replicas.into_iter().filter(|node| {
         dead.is_none_or(|dead| dead != *node && !is_blank_and_leaving(scenario, *node))
     }) {
         let read = check_replica(scenario, topic, node, &owed).await;
-        read.map_err(|reason| format!("node {node} {reason}"))?;
+        reads.insert(
+            node,
+            read.map_err(|reason| format!("node {node} {reason}"))?,
+        );
     }
+    compare_replicas(scenario, topic, &reads);
     Ok(())
+}
+
+/// Fails the seed if a replica has a record twice or out of order, or differs from another one.
+fn compare_replicas(
+    scenario: &UnguardedScenario,
+    topic: WorkloadTopic,
+    reads: &BTreeMap<NodeId, ReadRecords>,
+) {
+    scenario.ledger.with(|ledger| {
+        for (node, read) in reads {
+            ledger.count_excused_losses(topic, read);
+            if let Err(anomaly) = ledger.check_once_and_in_order(read) {
+                scenario.record_violation(format!("{anomaly}, in {topic:?} on node {node}"));
+            }
+
+            for (peer, other) in reads {
+                if let Err(anomaly) = ledger.check_same_records(read, other) {
+                    scenario.record_violation(format!(
+                        "diverged: nodes {node} and {peer} {anomaly} of {topic:?}"
+                    ));
+                }
+            }
+        }
+    });
 }
 
 /// Returns whether a node has lost its directory, which is being removed from the cluster. Machines
@@ -454,6 +529,7 @@ fn is_blank_and_leaving(scenario: &UnguardedScenario, node: NodeId) -> bool {
 }
 
 /// Reads a node's replica at both isolation levels, and checks that it has the `owed` records.
+/// Returns all its records.
 ///
 /// # Errors
 /// If a read fails, or lacks records.
@@ -462,7 +538,7 @@ async fn check_replica(
     topic: WorkloadTopic,
     node: NodeId,
     owed: &[RecordId],
-) -> Result<(), String> {
+) -> Result<ReadRecords, String> {
     let read = |isolation| client::read_replica(scenario, scenario.node(node), topic, isolation);
     // This read comes first, so that a visible aborted record is reported whatever else the replica
     // lacks.
@@ -474,9 +550,20 @@ async fn check_replica(
             .await;
     }
     check_has_owed(scenario, owed, &records)?;
-    let visible = scenario.ledger.with(|ledger| ledger.filter_committed(owed));
-    check_has_owed(scenario, &visible, &committed?)
-        .map_err(|reason| format!("{reason} for read_committed"))
+
+    let committed = committed?;
+    let visible = scenario.ledger.with(|ledger| {
+        let mut visible = ledger.filter_committed(owed);
+        // The records behind an open transaction are checked once its coordinator is served.
+        if ledger.may_transactions_wait() {
+            let last = committed.keys().next_back().copied();
+            visible.retain(|id| ledger.records[*id as usize].offset < last);
+        }
+        visible
+    });
+    check_has_owed(scenario, &visible, &committed)
+        .map_err(|reason| format!("{reason} for read_committed"))?;
+    Ok(records)
 }
 
 /// Checks that a read has all `owed` records, as far as the ledger still requires them.

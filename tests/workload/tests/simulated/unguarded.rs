@@ -1,14 +1,38 @@
 //! A few seeds of the workload without guards. The example `sim` runs many more.
 
+use corelog_history::excuses::ExcuseCounts;
+use corelog_history::excuses::unguarded::Excuse;
 use corelog_workload::cluster::{
-    FeederMode, MirrorCounts, TierCounts, UnguardedOutcome, mirrored, unguarded,
+    FeederMode, MirrorCounts, TierCounts, UnguardedOutcome, UnguardedScript, mirrored, unguarded,
+    unguarded_script,
 };
 use corelog_workload::run_seeds;
 
 #[test]
 fn nothing_that_is_owed_is_destroyed() {
-    let (reports, failures) = run_seeds("unguarded", 0..20, 1, unguarded);
+    let (runs, failures) = run_seeds("unguarded", 0..20, 1, |seed| {
+        ExcuseCounts::of_run(|| unguarded(seed))
+    });
     assert_eq!(failures, []);
+
+    let mut excuses = ExcuseCounts::default();
+    let mut reports = Vec::new();
+    for (seed, (report, counts)) in runs {
+        excuses.add(&counts);
+        reports.push((seed, report));
+    }
+    // Each of these turns off a check that most seeds must get.
+    for excuse in [
+        Excuse::UndetectedRestore,
+        Excuse::RestoredSingleNode,
+        Excuse::RecoveryWithoutJump,
+        Excuse::MissedRecovery,
+        Excuse::CorruptQuorum,
+        Excuse::WrongClocks,
+    ] {
+        assert!(excuses.usage(excuse.name()).applied <= 6, "{excuses}");
+    }
+
     let ends_with = |ending| reports.iter().any(|(_, report)| report.outcome == ending);
     assert!(ends_with(UnguardedOutcome::Healed) && ends_with(UnguardedOutcome::Recovered));
     // A checker that excuses most records would find nothing.
@@ -64,4 +88,63 @@ fn a_mirror_has_one_history_of_its_source_and_then_its_own_records() {
     );
     assert!(occurs(|did| did.checked_records), "{reports:?}");
     assert_tiering_is_exercised(reports.iter().filter_map(|(_, (report, _))| report.tier));
+}
+
+#[test]
+fn a_recovery_commits_no_aborted_record() {
+    let (_, failures) = run_seeds("unguarded", 0..3, 1, |seed| {
+        unguarded_script(seed, UnguardedScript::Recovery)
+    });
+    assert_eq!(failures, []);
+}
+
+/// Asserts that a script fails in one of a few seeds with a bucket, and names this anomaly.
+fn check_found(script: UnguardedScript, anomaly: &str) {
+    for seed in [2, 5, 8, 11] {
+        if let Err(panic) = std::panic::catch_unwind(|| unguarded_script(seed, script)) {
+            let message = panic.downcast::<String>().unwrap();
+            let (violations, _steps) = message.split_once("\n\n").unwrap();
+            assert!(violations.contains(anomaly), "{message}");
+            return;
+        }
+    }
+    panic!("{script:?} passes");
+}
+
+#[test]
+fn a_recovery_that_keeps_the_offsets_is_found() {
+    check_found(
+        UnguardedScript::RecoveryKeepsOffsets,
+        "resumed: a group skips",
+    );
+}
+
+#[test]
+#[cfg(debug_assertions)]
+fn a_skip_in_the_bucket_after_a_recovery_is_found() {
+    use corelog_log::planted::{PlantedBug, enable_bug};
+
+    let plant = || enable_bug(PlantedBug::SkipsDownloadedBatch);
+    check_found(UnguardedScript::RecoveryThen(plant), "rewound:");
+}
+
+#[test]
+fn a_lost_commit_after_a_recovery_is_found() {
+    check_found(
+        UnguardedScript::RecoveryAbortsLaterCommits,
+        "for read_committed",
+    );
+}
+
+#[test]
+fn an_exit_beside_a_flipped_bit_is_found() {
+    check_found(UnguardedScript::FlippedBitFailsStart, "exits: node 0");
+}
+
+#[test]
+fn the_loss_of_an_old_written_record_after_a_power_loss_is_found() {
+    check_found(
+        UnguardedScript::PowerLossTakesOldRecords,
+        "1 records of written",
+    );
 }
