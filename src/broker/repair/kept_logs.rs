@@ -29,6 +29,9 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The longest pause between two attempts to confirm a kept log. The pause doubles up to this
 /// value.
 const SWEEP_INTERVAL_MAX: Duration = Duration::from_secs(16);
+/// How long a confirmation waits for a scrub, so that a small log needn't be set aside.
+const SCRUB_WAIT_MAX: Duration = Duration::from_millis(500);
+const SCRUB_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Deletes the log of a deleted topic's partition, or sets aside the log of a replica that has left
 /// this node. Retries until it succeeds, because the partition can't return to this node before.
@@ -126,8 +129,29 @@ async fn is_confirmed_by_quorum(core: &impl RepairDriver, key: PartitionKey, end
             .await;
         confirmations += usize::from(report.is_some_and(|report| report.holds_log));
         if 2 * confirmations > nodes.len() {
-            return true;
+            // No other replica could repair an only one, so its checksums are verified first.
+            let is_only_replica = nodes.len() == 1 && group != GroupId::METADATA;
+            return !is_only_replica || passes_scrub(core, *node, group).await;
         }
+    }
+    false
+}
+
+/// Has a replica verify its segments, and returns whether they are intact. Returns false if that
+/// takes long: the scrub goes on, and a later sweep gets its outcome.
+async fn passes_scrub(core: &impl RepairDriver, node: NodeId, group: GroupId) -> bool {
+    let deadline = core.rt().now() + SCRUB_WAIT_MAX;
+    while let Some(report) = core
+        .inspect_replica(node, group, ReplicaInspection::Scrub)
+        .await
+    {
+        if report.is_scrubbed {
+            return !report.is_corrupt;
+        }
+        if core.rt().now() >= deadline || core.is_stopping() {
+            break;
+        }
+        core.rt().sleep(SCRUB_POLL_INTERVAL).await;
     }
     false
 }

@@ -48,8 +48,8 @@ super::row::define_excuses! {
         manual: "The target of a move loses a file.",
     }
     MoveToCorruptReplica {
-        waives: "A record that only the old replicas of a move hold may go with them.",
-        manual: "A move to a single replica deletes the sound replicas",
+        waives: "A record that only the old replicas of a move hold may no longer be served.",
+        manual: "A move to a single replica ends even if that one is corrupt.",
     }
     LostObject {
         waives: "The records of an object that the nemesis has destroyed may be missing.",

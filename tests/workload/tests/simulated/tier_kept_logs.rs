@@ -82,3 +82,41 @@ fn a_log_whose_records_are_in_the_bucket_goes_once_the_leader_has_read_their_foo
             .await;
     });
 }
+
+#[test]
+fn a_move_to_one_replica_keeps_the_other_logs_only_if_that_one_is_corrupt() {
+    for is_corrupt in [false, true] {
+        run_tiered(3, TieredOptions::new(3), async move |cluster| {
+            let settings = [("local.retention.ms", "-2"), ("segment.ms", "300")];
+            let topic = cluster.create_topic("orders", &settings).await;
+            for _ in 0..3 {
+                topic.wait_until_uploaded(topic.produce(10).await).await;
+                cluster.sleep_ms(1000).await;
+            }
+            cluster.stop(0).await;
+            cluster.start(0);
+            cluster.wait_until_healthy().await;
+
+            if is_corrupt {
+                let dir = topic.key.topic.to_string();
+                cluster.node(0).host.disk(|disk| {
+                    let segment = disk.files().into_iter().find(|(path, _)| {
+                        let path = path.to_string_lossy();
+                        path.contains(&dir) && path.ends_with(".log")
+                    });
+                    disk.flip_bits(&segment.unwrap().0, 70, 1);
+                });
+            }
+            cluster
+                .run(OperatorCommand::Reassign(
+                    topic.name,
+                    0,
+                    Some(vec![NodeId(0)]),
+                ))
+                .await;
+
+            cluster.sleep_ms(SWEEP_MS).await;
+            assert_eq!(has_kept_log(cluster, 1), is_corrupt);
+        });
+    }
+}
