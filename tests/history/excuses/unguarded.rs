@@ -73,11 +73,11 @@ super::row::define_excuses! {
     }
     UndecidedAtQuorumLoss {
         waives: "A commit whose marker may have been lost with a quorum may become an abort.",
-        manual: "A transaction whose end is lost with a quorum may be aborted in some partitions",
+        manual: "Without proof, it is aborted in this partition, and may be torn",
     }
     ForgottenTransaction {
         waives: "A transaction may hang after its coordinator has lost its state.",
-        manual: "Groups and transactions may lose their state",
+        manual: "Their transactions may hang or be torn in any partition.",
     }
     WaitsForRecovery {
         waives: "A partition may wait for a command if it or the metadata has lost its quorum.",

@@ -159,7 +159,10 @@ impl Backup {
                 .ledger
                 .with(|ledger| ledger.note_lost_state(node.id));
         });
-        scenario.notes.with(|notes| notes.restore_count += 1);
+        scenario.notes.with(|notes| {
+            notes.restore_count += 1;
+            notes.producer_restarts += 1;
+        });
         if self.voter_count == 1 {
             scenario.ledger.with(|ledger| {
                 ledger.forked_nodes.insert(node.id);

@@ -83,8 +83,8 @@ struct LastingProducer<'a> {
     scenario: &'a UnguardedScenario,
     topic: WorkloadTopic,
     next_batch: BatchProducer,
-    /// The number of backups that were restored before this epoch.
-    restore_count: u32,
+    /// The number of the operator's restarts of producers before this epoch.
+    restart_count: u32,
 }
 
 impl<'a> LastingProducer<'a> {
@@ -102,7 +102,7 @@ impl<'a> LastingProducer<'a> {
                 epoch,
                 base_sequence: 0,
             },
-            restore_count: scenario.notes.with(|notes| notes.restore_count),
+            restart_count: scenario.notes.with(|notes| notes.producer_restarts),
         }
     }
 
@@ -134,8 +134,7 @@ impl<'a> LastingProducer<'a> {
         let end = async || {
             let (_, coordinator) =
                 groups::connect_to_coordinator(scenario, WorkloadTopic::Transactions).await?;
-            // The manual has the operator restart transactional producers after a restore.
-            if scenario.notes.with(|notes| notes.restore_count) != self.restore_count {
+            if scenario.notes.with(|notes| notes.producer_restarts) != self.restart_count {
                 return Some(Err(ErrorCode::PRODUCER_FENCED));
             }
             Some(

@@ -284,7 +284,7 @@ pub(super) struct ClaimLedger {
     /// Whether a deletion of [`WorkloadTopic::Renewed`] may still take effect at any time, or may
     /// have been undone.
     pub is_deletion_in_doubt: bool,
-    /// Whether the transaction coordinator may have lost its state at some time.
+    /// Whether the transaction coordinator may be unaware of an open transaction.
     pub may_transactions_hang: bool,
     /// Whether transactions may have had to wait for a recovery at some time.
     pub were_transactions_at_risk: bool,
@@ -458,6 +458,8 @@ impl ClaimLedger {
 
         if let Some(excuse) = missing_jump {
             self.excuse_reuse_of_tail(topic, excuse);
+            // Below feature level 8, a recovery decides no transaction either.
+            self.may_transactions_hang |= topic == WorkloadTopic::Kept;
         }
     }
 

@@ -342,6 +342,10 @@ fn note_forced_election(
     let is_unfinalized = queried_node
         .broker(0)
         .is_some_and(|broker| broker.image(|image| image.feature_level()) < LEVEL_OF_OFFSET_JUMPS);
+    if is_unfinalized {
+        scenario.notes.with(|notes| notes.producer_restarts += 1);
+    }
+
     let keeps_offsets = is_unfinalized || scenario.mirror_of(topic).is_some();
     let absent = scenario.nodes_where(|node| !scenario.can_communicate(queried_node, node));
 

@@ -81,6 +81,9 @@ pub(super) struct ScenarioNotes {
     pub disturbed_at: BTreeMap<NodeId, Monotonic>,
     /// The number of backups that were restored.
     pub restore_count: u32,
+    /// How often the operator has restarted the transactional producers, as the manual demands
+    /// after a restore, and after a recovery below feature level 8.
+    pub producer_restarts: u32,
     /// The nodes that the metadata of a restored backup may lack.
     pub joined_after_backup: NodeSet,
     /// The blank nodes, while emptied ones run with the command lines that formed the cluster.

@@ -143,7 +143,7 @@ async fn read_committed(scenario: &UnguardedScenario, owed: &[RecordId]) -> Resu
     })
 }
 
-/// Makes the calls of `txn abort --hanging`, if the coordinator may have lost its state.
+/// Makes the calls of `txn abort --hanging`, if the coordinator may be unaware of one.
 pub(super) async fn abort_hanging(scenario: &UnguardedScenario) {
     if !scenario.ledger.with(|ledger| ledger.may_transactions_hang) {
         return;
