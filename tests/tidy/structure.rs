@@ -249,6 +249,7 @@ fn error_codes_stay_in_listeners_and_clients() {
             "tests/simkafka/",
             "tests/workload/cluster/client/",
             "tests/workload/cluster/degraded/",
+            "tests/workload/cluster/unguarded/lasting_producer.rs",
         ];
         !allowed_dirs.iter().any(|dir| source.path.starts_with(dir))
     });

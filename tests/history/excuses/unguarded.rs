@@ -89,7 +89,7 @@ super::row::define_excuses! {
             two replicas",
     }
     CorruptMetadata {
-        waives: "A node whose metadata or journal the nemesis has damaged may refuse to start.",
+        waives: "A node whose metadata or journal the nemesis has corrupted may refuse to start.",
         manual: "the start is refused. Restore the directory",
     }
     FailedFlush {

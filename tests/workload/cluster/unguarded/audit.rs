@@ -220,7 +220,7 @@ fn weaken_claims(
         ledger.note_lost_quorums();
         for topic in topics {
             let partition = ledger.partition_mut(*topic).clone();
-            // Without a quorum, a record in flight may be committed on just the disks that are gone.
+            // Without a quorum, a record in flight may be committed on just the lost disks.
             if partition.quorum.may_need_operator || ledger.metadata.may_need_operator {
                 ledger.release_claims(excuse, |record| {
                     record.topic == *topic && record.offset.is_none()

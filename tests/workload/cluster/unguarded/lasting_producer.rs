@@ -1,7 +1,7 @@
 //! Producers that keep their id for the whole run, and repeat each request until it is answered.
 //!
-//! The transactional one acts like librdkafka: it uses the older protocol, and keeps its epoch after
-//! an abort. So only a marker separates its aborted records from its next commit.
+//! The transactional one acts like librdkafka: it uses the older protocol, and keeps its epoch
+//! after an abort. So only a marker separates its aborted records from its next commit.
 
 use std::time::Duration;
 
@@ -166,7 +166,7 @@ impl<'a> LastingProducer<'a> {
             .with(|ledger| ledger.add_record(record))
     }
 
-    /// Writes one record, with the mark of `id` if there is one. Returns `None` after a fatal error.
+    /// Writes one record, with the mark of `id` if any. Returns `None` after a fatal error.
     async fn write(
         &mut self,
         id: Option<RecordId>,

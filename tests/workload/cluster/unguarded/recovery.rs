@@ -233,7 +233,7 @@ fn check_listed_as_lost(scenario: &UnguardedScenario, topic: WorkloadTopic, node
         let last = notes.disturbed_at.get(&node);
         last.is_some_and(|last| scenario.rt.now().since(*last) < UNDISTURBED_TIME_MIN)
     });
-    let is_damaged = scenario.ledger.with(|ledger| {
+    let may_lack_records = scenario.ledger.with(|ledger| {
         let partition = &ledger.partitions[topic as usize];
         ledger.lost_state.contains(&node)
             || partition.quorum.is_corrupt_on(node)
@@ -242,7 +242,7 @@ fn check_listed_as_lost(scenario: &UnguardedScenario, topic: WorkloadTopic, node
             || !partition.assignment.replicas.contains(&node)
     });
 
-    if !is_disturbed && !is_damaged {
+    if !is_disturbed && !may_lack_records {
         scenario.record_violation(format!(
             "listed: the sound node {node} is lost for {topic:?}"
         ));

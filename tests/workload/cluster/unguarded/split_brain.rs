@@ -85,8 +85,13 @@ pub(super) async fn lose_disks(
             }
         }
     }
-    // Dissolve any second cluster, so that the run continues with one.
-    for node in &outsiders {
+
+    dissolve_second_cluster(scenario, &outsiders);
+}
+
+/// Restarts the `outsiders` with empty disks, so that the run continues with one cluster.
+fn dissolve_second_cluster(scenario: &UnguardedScenario, outsiders: &[ClusterNode]) {
+    for node in outsiders {
         exits::check_exits(scenario, node);
         inject_fault(scenario, node, Fault::LoseDisk);
     }
