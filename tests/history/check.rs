@@ -7,7 +7,7 @@ use corelog_base::Monotonic;
 use super::facts::{FullRead, ObservedRecord, PartitionFacts, PollRun, partition_of};
 use super::transactions::{TransactionOutcome, TransactionOutcomes};
 use super::{Anomaly, AnomalyKind};
-use crate::excuses::guarded::Excuse;
+use crate::excuses::Excuse;
 use crate::history::{Action, History, Key, Operation, Process, ReadIsolation, Value};
 use crate::waivers::is_waived;
 

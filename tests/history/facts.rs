@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use corelog_base::Monotonic;
 
 use super::transactions::{TransactionOutcome, TransactionOutcomes};
-use crate::excuses::guarded::Excuse;
+use crate::excuses::Excuse;
 use crate::history::{Action, Key, Operation, Outcome, Process, ReadIsolation, Transaction, Value};
 use crate::waivers::{Deletion, TailLoss};
 

@@ -2,7 +2,7 @@
 
 use corelog_base::Monotonic;
 
-use crate::excuses::guarded::Excuse;
+use crate::excuses::Excuse;
 use crate::facts::{AcknowledgedBatch, PartitionFacts};
 use crate::history::{Process, Value};
 

@@ -48,7 +48,7 @@ impl Replica {
         }
     }
 
-    /// Proposes the fillers up to the offset floor. The replica must be a leader that admits batches.
+    /// Proposes the fillers up to the offset floor. This leader must admit batches.
     #[cold]
     pub(super) fn propose_offset_jump(&mut self, cx: &mut ReplicaContext<'_>) {
         while self.offsets_to_skip() > 0 {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use corelog_broker::PartitionKey;
 use corelog_history::check;
-use corelog_history::excuses::guarded::Excuse;
+use corelog_history::excuses::Excuse;
 use corelog_history::{Action, History, Key, Outcome, ReadIsolation, Value};
 use corelog_rt::{Shared, timeout};
 

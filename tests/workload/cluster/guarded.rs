@@ -3,7 +3,7 @@
 use std::ops::Deref;
 use std::time::Duration;
 
-use corelog_history::excuses::guarded::Excuse;
+use corelog_history::excuses::Excuse;
 use corelog_rt::Shared;
 
 use super::crashes::CrashRecorder;

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use corelog_base::{EntryKind, GroupId, LogEntry, LogIndex, Offset, Random, TimestampMs};
-use corelog_history::excuses::guarded::Excuse;
+use corelog_history::excuses::Excuse;
 use corelog_log::{BatchRead, EntryRead, Error, ErrorKind, Log};
 use corelog_record::{iter_batches, read_records};
 use corelog_rt::{Runtime, Shared};

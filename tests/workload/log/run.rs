@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use corelog_base::{CoreId, Random};
-use corelog_history::excuses::guarded::Excuse;
+use corelog_history::excuses::Excuse;
 use corelog_log::{BulkOptions, JournalOptions, Log, LogOptions, NoProducerState};
 use corelog_rt::{Runtime, Shared, oneshot, timeout};
 use corelog_sim::{DiskCallSite, Host, Sim};

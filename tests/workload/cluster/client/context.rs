@@ -5,7 +5,7 @@ use std::time::Duration;
 use corelog_base::{Monotonic, NodeId, Random};
 use corelog_broker::PartitionKey;
 use corelog_cluster::Durability;
-use corelog_history::excuses::guarded::Excuse;
+use corelog_history::excuses::Excuse;
 use corelog_history::{Action, History, Key, OperationId, Outcome, Process, Transaction, Value};
 use corelog_rt::{Runtime, Shared};
 use corelog_simkafka::{ErrorCode, Partition};

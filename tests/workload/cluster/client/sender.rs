@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use corelog_base::{NodeId, Offset, ProducerEpoch, ProducerId, Random};
-use corelog_history::excuses::guarded::Excuse;
+use corelog_history::excuses::Excuse;
 use corelog_history::{Action, Key, OperationId, Outcome, Process, Transaction, Value};
 use corelog_record::BatchProducer;
 use corelog_rt::timeout;

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use corelog_base::Monotonic;
-use corelog_history::excuses::guarded::Excuse;
+use corelog_history::excuses::Excuse;
 use corelog_rt::Shared;
 
 use super::victim::Victim;

@@ -5,7 +5,7 @@
 
 use corelog_base::{Monotonic, Offset, PartitionIndex};
 use corelog_client::{OffsetAndMetadata, TopicPartition};
-use corelog_history::excuses::switch::Excuse;
+use corelog_history::excuses::Excuse;
 use corelog_mirror::{Difference, DifferenceKind, Severity};
 use corelog_simkafka::{ClusterView, SwitchOutput};
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use corelog_base::{Monotonic, Offset, PartitionIndex, TimestampMs};
 use corelog_client::{OffsetAndMetadata, TopicPartition};
-use corelog_history::excuses::switch::Excuse;
+use corelog_history::excuses::Excuse;
 use corelog_record::OwnedRecord;
 use corelog_simkafka::{ClusterView, GroupOffsets, TopicView};
 

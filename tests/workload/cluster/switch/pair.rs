@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use corelog_base::{CoreId, MirrorTarget, Monotonic, TopicId};
-use corelog_history::excuses::switch::Excuse;
+use corelog_history::excuses::Excuse;
 use corelog_rt::{Runtime, Shared, Task};
 use corelog_sim::{Sim, Simulated};
 use corelog_simkafka::{AdminChange, ClusterView, MirrorCommands, SimAdminClient};

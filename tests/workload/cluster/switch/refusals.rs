@@ -2,7 +2,7 @@
 
 use corelog_base::{Offset, PartitionIndex};
 use corelog_client::TopicPartition;
-use corelog_history::excuses::switch::Excuse;
+use corelog_history::excuses::Excuse;
 use corelog_mirror::DifferenceKind;
 use corelog_simkafka::AdminChange;
 

@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 
 use corelog_base::{MirrorRole, Offset, PartitionIndex};
 use corelog_client::{ConfigChange, NewTopic, TopicPartition};
-use corelog_history::excuses::switch::Excuse;
+use corelog_history::excuses::Excuse;
 use corelog_simkafka::AdminChange;
 
 use super::ledger::{

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use corelog_base::{NodeId, Offset, TopicId};
-use corelog_history::excuses::unguarded::Excuse;
+use corelog_history::excuses::Excuse;
 use corelog_sim::FileRemoval;
 use corelog_simkafka::BucketRequest;
 use corelog_tier::parse_object_key;

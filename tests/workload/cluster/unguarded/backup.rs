@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Buf;
 use corelog_base::{Monotonic, NodeId};
-use corelog_history::excuses::unguarded::Excuse;
+use corelog_history::excuses::Excuse;
 use corelog_sim::DiskSnapshot;
 
 use super::audit;

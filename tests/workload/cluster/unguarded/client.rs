@@ -12,7 +12,7 @@ use corelog_broker::{
     ProduceRequest, TransactionVerification,
 };
 use corelog_cluster::{ConfigChange, ConfigOperation, ConfigResource};
-use corelog_history::excuses::unguarded::Excuse;
+use corelog_history::excuses::Excuse;
 use corelog_record::{BatchBuilder, BatchHeader, BatchProducer, Codec};
 
 use super::ledger::TrackedRecord;

@@ -3,7 +3,7 @@
 //! Property: a process fails only for a fault that the manual names as a reason, and a stop without
 //! faults needs no kill.
 
-use corelog_history::excuses::unguarded::Excuse;
+use corelog_history::excuses::Excuse;
 use corelog_simkafka::ProcessStage;
 
 use super::scenario::UnguardedScenario;

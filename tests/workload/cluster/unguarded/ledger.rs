@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use corelog_base::{Monotonic, NodeId, Offset};
 use corelog_broker::PartitionKey;
-use corelog_history::excuses::unguarded::Excuse;
+use corelog_history::excuses::Excuse;
 
 use super::marks::RecordId;
 use super::topics::WorkloadTopic;

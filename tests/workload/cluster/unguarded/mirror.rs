@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use corelog_base::{MirrorPartitionStatus, MirrorRole, Offset, ProducerId, TopicId};
 use corelog_broker::{Error, Isolation};
-use corelog_history::excuses::unguarded::Excuse;
+use corelog_history::excuses::Excuse;
 use corelog_record::BatchProducer;
 use corelog_rt::Shared;
 use corelog_simkafka::OperatorCommand;

@@ -6,7 +6,7 @@ use bytes::{Bytes, BytesMut};
 use corelog_base::{MirrorPartitionStatus, MirrorReport, MirrorRole, Offset, ProducerId};
 use corelog_broker::{Isolation, MirrorHolder, MirrorPart};
 use corelog_client::RawPartitionData;
-use corelog_history::excuses::unguarded::Excuse;
+use corelog_history::excuses::Excuse;
 use corelog_mirror::rules;
 use corelog_record::{BatchHeader, iter_batches};
 

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use corelog_base::Offset;
-use corelog_history::excuses::unguarded::Excuse;
+use corelog_history::excuses::Excuse;
 
 use super::marks::RecordId;
 

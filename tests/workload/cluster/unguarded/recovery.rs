@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use corelog_base::{NodeId, Offset, OffsetNumbering};
 use corelog_cluster::LEVEL_OF_OFFSET_JUMPS;
-use corelog_history::excuses::unguarded::Excuse;
+use corelog_history::excuses::Excuse;
 use corelog_simkafka::DesiredNodeState;
 use corelog_simkafka::{Finding, OperatorCommand, RecoveryProspect, RecoveryReport};
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use corelog_base::{Monotonic, NodeId, PartitionIndex, RaftMember, TopicId};
 use corelog_broker::{AdminReply, AdminRequest, PartitionKey};
 use corelog_cluster::MetadataImage;
-use corelog_history::excuses::unguarded::Excuse;
+use corelog_history::excuses::Excuse;
 use corelog_rt::Shared;
 use corelog_simkafka::{DATA_DIR, Partition};
 

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use corelog_history::excuses::unguarded::Excuse;
+use corelog_history::excuses::Excuse;
 
 use super::scenario::{FAULT_MS_MAX, UnguardedScenario};
 use super::topics::WorkloadTopic;

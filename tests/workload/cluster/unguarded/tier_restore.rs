@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use corelog_broker::Isolation;
-use corelog_history::excuses::unguarded::Excuse;
+use corelog_history::excuses::Excuse;
 use corelog_mirror::restore::{HistoryRule, RestoreOptions};
 use corelog_sim::Simulated;
 use corelog_simkafka::{PartitionView, SimAdminClient, restore_topic};

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use corelog_base::{Offset, PartitionIndex, TopicId};
 use corelog_client::{TierCheckKind, TopicPartition};
-use corelog_history::excuses::unguarded::Excuse;
+use corelog_history::excuses::Excuse;
 use corelog_rt::Shared;
 use corelog_simkafka::{BucketFaults, BucketOperation, NewTopic, OperatorCommand, SimBucket};
 use corelog_tier::{TierOptions, topic_directory};

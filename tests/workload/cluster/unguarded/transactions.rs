@@ -8,7 +8,7 @@ use std::time::Duration;
 use corelog_base::PartitionIndex;
 use corelog_broker::Isolation;
 use corelog_client::TopicPartition;
-use corelog_history::excuses::unguarded::Excuse;
+use corelog_history::excuses::Excuse;
 use corelog_record::{BatchBuilder, BatchProducer, Codec};
 use corelog_rt::timeout;
 use corelog_simkafka::{Acks, Connection, ProduceParams, ProducerSession, TransactionConfig};

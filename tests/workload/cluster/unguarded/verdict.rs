@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use corelog_base::{NodeId, Offset};
 use corelog_broker::{AdminRequest, Isolation};
-use corelog_history::excuses::unguarded::Excuse;
+use corelog_history::excuses::Excuse;
 
 use super::ledger::RecordClaim;
 use super::marks::{RecordId, topic_files};

@@ -3,8 +3,8 @@
 use std::panic::catch_unwind;
 
 use corelog_base::Offset;
+use corelog_history::excuses::Excuse;
 use corelog_history::excuses::ExcuseCounts;
-use corelog_history::excuses::switch::Excuse;
 use corelog_simkafka::{ClusterView, PartitionView};
 use corelog_workload::cluster::{SwitchCounts, SwitchScript, switches};
 use corelog_workload::run_seeds;

@@ -1,7 +1,7 @@
 //! A few seeds of the workload without guards. The example `sim` runs many more.
 
+use corelog_history::excuses::Excuse;
 use corelog_history::excuses::ExcuseCounts;
-use corelog_history::excuses::unguarded::Excuse;
 use corelog_workload::cluster::{
     FeederMode, MirrorCounts, TierCounts, UnguardedOutcome, UnguardedScript, mirrored, unguarded,
     unguarded_script,
