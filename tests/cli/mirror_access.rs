@@ -156,6 +156,52 @@ fn a_standby_also_notices_lost_records_whose_offsets_are_given_again() {
     check_standby_of_recovered_source(&["--keep-offsets"], "the source has lost offsets 1 to 1");
 }
 
+/// The standby's records are its own, so it has no mirrored batch to compare.
+#[test]
+fn a_former_primary_stops_if_its_source_has_jumped_over_its_records() {
+    let (mut nodes, _, brokers) = cluster(3);
+    let former = Broker::start();
+    let dir = scratch_dir();
+    let file = format!("{}/source.properties", dir.path().display());
+    fs::write(&file, format!("bootstrap.servers={}\n", former.address)).unwrap();
+    run_ok(&former, &["topic", "create", "t", "-p", "1"], "");
+    run_ok(&former, &["produce", "t"], "a\n");
+    let mut mirror = Command::new(BINARY);
+    mirror
+        .args(with_source("run --topics t --replicas 1", &file))
+        .args(["-b", &brokers]);
+    let _mirror = ChildGuard::from(mirror.spawn().unwrap());
+    await_values(&brokers, "t", "a");
+    until_success(&brokers, &with_source("promote t --reverse", &file));
+
+    let described = run(
+        &brokers,
+        &["topic", "describe", "t", "--format", "json"],
+        "",
+    )
+    .1;
+    let described: Value = serde_json::from_str(&described).unwrap();
+    let lost = &described[0]["partitions"][0]["leader"];
+    nodes
+        .iter_mut()
+        .find(|node| *lost == node.identity().1)
+        .unwrap()
+        .kill();
+    super::lost::until_it_says(&brokers, &["cluster", "recover"], "t:0");
+    until_success(
+        &brokers,
+        &["cluster", "recover", "--lost", &lost.to_string()],
+    );
+    assert_eq!(run(&brokers, &["produce", "t"], "b\n").0, 0);
+
+    super::lost::until_it_says(
+        &former.address,
+        &["mirror", "status"],
+        "has truncated its log",
+    );
+    assert_eq!(committed_records(&former, "t"), ["0/0 a"]);
+}
+
 /// Recovers a source with these flags. One of its topics loses a record that the standby has.
 fn check_standby_of_recovered_source(flags: &[&str], refusal: &str) {
     let (mut nodes, join, brokers) = cluster(3);

@@ -46,6 +46,9 @@ struct MirrorSession<'a> {
     position: MirrorPosition,
     /// The mirror's last batch, until the source has sent one to compare it with.
     unverified_batch: Option<BatchHeader>,
+    /// The end of the records that the mirror had before its current role, until the source has
+    /// shown a batch below it.
+    unverified_role_offset: Option<Offset>,
     /// The receiving broker's limit on the size of a request, if it is known.
     request_bytes_max: Option<usize>,
     started: Instant,
@@ -109,6 +112,7 @@ pub(super) async fn run(
             ..MirrorPosition::default()
         },
         unverified_batch,
+        unverified_role_offset: Some(status.role_offset),
         request_bytes_max: engine.receiver.request_bytes_max(&receiver_leader.address),
         started: Instant::now(),
     };
@@ -281,7 +285,16 @@ impl MirrorSession<'_> {
         let mut from = self.unverified_batch.map_or(end, |last| last.last_offset());
         let fetched = loop {
             if let Some(fetched) = self.fetch(from, wait).response().await? {
-                break fetched;
+                if !self.may_have_lost_own_records(from, &fetched.raw) {
+                    break fetched;
+                }
+                if from < end {
+                    return Err(StopReason::Truncated(end).into());
+                }
+
+                // The jump may have begun exactly at the mirror's end.
+                from = end.plus(-1);
+                continue;
             }
             // The offset is out of range: either below the log start, or beyond the log end.
             let start = self
@@ -319,8 +332,22 @@ impl MirrorSession<'_> {
             rules::check_same_batch(&mirrored, &original)?;
             self.unverified_batch = None;
         }
+        if from < end && !raw.batches.is_empty() {
+            self.unverified_role_offset = None;
+        }
         self.unverified_batch = self.unverified_batch.filter(|_| raw.log_start < end);
         Ok(fetched)
+    }
+
+    /// Returns whether the source has jumped over `from`, while the mirror ends with records of an
+    /// earlier role. Those have no batch that could be compared.
+    fn may_have_lost_own_records(&self, from: Offset, raw: &RawPartitionData) -> bool {
+        let end = self.position.end;
+        let ends_with_own_records = Some(end) == self.unverified_role_offset
+            && end > self.position.log_start.max(raw.log_start);
+        ends_with_own_records
+            && rules::first_header(&raw.batches)
+                .is_some_and(|first| rules::is_in_offset_jump(from, &first))
     }
 
     /// Records a fetch response in the progress, and converts it into the next append.

@@ -36,10 +36,7 @@ pub fn first_header(batches: &[u8]) -> Option<BatchHeader> {
 /// # Errors
 /// `Diverged` if the source has a different batch, or may have lost this one in a recovery.
 pub fn check_same_batch(mirrored: &BatchHeader, original: &BatchHeader) -> Result<(), StopReason> {
-    // While a jump is being committed, the source ends with one of its fillers of the largest size.
-    let is_jumping = original.is_filler() && original.last_offset_delta >= i32::MAX - 1;
-    let has_jumped = includes_offset_jump(mirrored.last_offset()..original.base_offset);
-    if !mirrored.is_filler() && (is_jumping || has_jumped) {
+    if !mirrored.is_filler() && is_in_offset_jump(mirrored.last_offset(), original) {
         return Err(StopReason::Diverged(mirrored.last_offset()));
     }
 
@@ -64,6 +61,13 @@ pub fn check_same_batch(mirrored: &BatchHeader, original: &BatchHeader) -> Resul
     } else {
         Err(StopReason::Diverged(mirrored.last_offset()))
     }
+}
+
+/// Returns whether a recovered source has jumped over `offset`, given its first batch from there.
+pub fn is_in_offset_jump(offset: Offset, first: &BatchHeader) -> bool {
+    // While a jump is being committed, the source ends with one of its fillers of the largest size.
+    let is_jumping = first.is_filler() && first.last_offset_delta >= i32::MAX - 1;
+    is_jumping || includes_offset_jump(offset..first.base_offset)
 }
 
 /// Returns whether the batch has fewer records than offsets, as after compaction.
