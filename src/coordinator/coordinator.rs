@@ -143,6 +143,8 @@ pub enum CoordinatorEvent {
     TopicsChanged,
     /// Reports topics that were deleted permanently.
     TopicsDeleted(Vec<TopicId>),
+    /// Reports a partition that was recovered from a lost quorum, and may have lost records.
+    PartitionRecovered(TopicId, PartitionIndex),
     /// A transaction that wrote to this partition has ended, and its marker has committed.
     Marker(CoordinatorMarker),
     /// The host has written all markers of an [`CoordinatorEffect::WriteMarkers`].

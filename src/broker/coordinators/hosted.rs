@@ -15,7 +15,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::BytesMut;
-use corelog_base::{Monotonic, TopicId};
+use corelog_base::{Monotonic, PartitionIndex, TopicId};
 use corelog_cluster::MetadataChange;
 use corelog_coordinator::{
     Coordinator, CoordinatorEffect, CoordinatorEvent, CoordinatorRequest, CoordinatorToken,
@@ -64,9 +64,10 @@ pub(crate) struct HostedCoordinator {
 /// The metadata changes that have not been delivered to a coordinator yet.
 #[derive(Default)]
 struct PendingTopicChanges {
-    /// Whether topics were created, extended or deleted, or the ACLs have changed.
+    /// Whether topics were created, extended, recovered or deleted, or the ACLs have changed.
     topics_changed: bool,
     topics_deleted: Vec<TopicId>,
+    partitions_recovered: Vec<(TopicId, PartitionIndex)>,
 }
 
 /// The time and the append counts of a step, which determine when its deferred effect may run.
@@ -105,6 +106,7 @@ impl HostedCoordinator {
         let metadata_changes = PendingTopicChanges {
             topics_changed: !deleted_topics.is_empty(),
             topics_deleted: deleted_topics,
+            partitions_recovered: Vec::new(),
         };
         Self {
             instance,
@@ -157,10 +159,16 @@ impl HostedCoordinator {
             MetadataChange::Everything
                 | MetadataChange::TopicCreated { .. }
                 | MetadataChange::PartitionsAdded { .. }
+                | MetadataChange::PartitionRecovered { .. }
                 | MetadataChange::TopicDeleted { .. }
         );
         if let MetadataChange::TopicDeleted { topic, .. } = change {
             self.metadata_changes.topics_deleted.push(*topic);
+        }
+        if let MetadataChange::PartitionRecovered { topic, partition } = *change {
+            self.metadata_changes
+                .partitions_recovered
+                .push((topic, partition));
         }
     }
 
@@ -344,6 +352,9 @@ impl HostedCoordinator {
         let changes = std::mem::take(&mut self.metadata_changes);
         if !changes.topics_deleted.is_empty() {
             self.step(CoordinatorEvent::TopicsDeleted(changes.topics_deleted), cx);
+        }
+        for (topic, partition) in changes.partitions_recovered {
+            self.step(CoordinatorEvent::PartitionRecovered(topic, partition), cx);
         }
         if changes.topics_changed {
             self.step(CoordinatorEvent::TopicsChanged, cx);

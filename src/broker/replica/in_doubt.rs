@@ -134,21 +134,26 @@ impl Replica {
             "the transaction of producer {} from offset {first_offset}",
             id.0
         );
-        if outcome == TxnOutcome::Unknown {
-            tracing::warn!(
+        match outcome {
+            TxnOutcome::Unknown => {
+                tracing::warn!(
+                    partition,
+                    transactional_id,
+                    "{subject} is possibly torn: it is aborted in this recovered partition, and \
+                     may have committed in others"
+                );
+                self.record_torn(first_offset, id, cx.env.now());
+            }
+            TxnOutcome::Committed => tracing::warn!(
                 partition,
                 transactional_id,
-                "{subject} is possibly torn: it is aborted in this recovered partition, and may \
-                 have committed in others"
-            );
-            self.record_torn(first_offset, id, cx.env.now());
-        } else {
-            tracing::info!(
+                "{subject} is committed, but may lack records that this recovered partition has lost"
+            ),
+            TxnOutcome::Aborted => tracing::info!(
                 partition,
                 transactional_id,
-                ?outcome,
-                "{subject} was open at the recovery, and ends as at its coordinator"
-            );
+                "{subject} was open at the recovery, and is aborted as at its coordinator"
+            ),
         }
 
         append_local_marker(self, producer, outcome, cx);

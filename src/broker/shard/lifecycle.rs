@@ -306,6 +306,7 @@ fn apply_change(
             apply_topic_settings(shard, *topic);
             apply_mirror_target(shard, *topic, effects);
         }
+        MetadataChange::PartitionRecovered { topic, .. } => apply_topic_settings(shard, *topic),
         MetadataChange::BrokersConfigured => apply_all_settings(shard),
         MetadataChange::Nothing => {}
     }

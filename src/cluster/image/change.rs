@@ -25,7 +25,12 @@ pub enum MetadataChange {
         /// The deleted partitions with their Raft groups.
         groups: Vec<(PartitionIndex, GroupId)>,
     },
-    /// A topic's configs, its mirror role, its source's settings or an offset floor have changed.
+    /// A recovery has changed a partition's offset floor.
+    PartitionRecovered {
+        topic: TopicId,
+        partition: PartitionIndex,
+    },
+    /// A topic's configs, its mirror role or its source's settings have changed.
     TopicConfigured {
         topic: TopicId,
     },

@@ -82,6 +82,9 @@ impl MetadataImage {
         Arc::make_mut(topic)
             .offset_floors
             .insert(floor.partition, floor.offset);
-        MetadataChange::TopicConfigured { topic: floor.topic }
+        MetadataChange::PartitionRecovered {
+            topic: floor.topic,
+            partition: floor.partition,
+        }
     }
 }

@@ -30,7 +30,7 @@ pub enum TxnRequest {
     List(ListTxnsFilter),
     Describe(DescribeTxnParams),
     /// Gets the outcome of a transaction that may have lost its marker. Aborts an ongoing one.
-    Resolve(ResolveTxnParams),
+    Resolve(ProducerIdAndEpoch),
 }
 
 /// The reply of a transaction coordinator to a successful request.
@@ -110,15 +110,6 @@ pub struct EndTxnParams {
 #[derive(Clone, PartialEq, Debug)]
 pub struct DescribeTxnParams {
     pub transactional_id: String,
-}
-
-/// A request for the outcome of a transaction that is open at the end of a recovered partition.
-#[derive(Clone, Copy, PartialEq, Debug)]
-pub struct ResolveTxnParams {
-    /// The producer id and the epoch of the transaction's batches.
-    pub producer: ProducerIdAndEpoch,
-    /// Whether the coordinator's own partition was ever recovered, and so may have lost decisions.
-    pub is_coordinator_recovered: bool,
 }
 
 /// The reply to a [`TxnRequest::Resolve`].

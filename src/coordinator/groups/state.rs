@@ -545,7 +545,9 @@ impl Coordinator for GroupCoordinator {
             CoordinatorEvent::TopicsChanged => self.handle_topics_changed(env, effects),
             CoordinatorEvent::TopicsDeleted(topics) => self.handle_deleted_topics(topics, effects),
             CoordinatorEvent::Marker(marker) => self.complete_transaction(&marker),
-            CoordinatorEvent::MarkersWritten(_) | CoordinatorEvent::DeadLettersWritten { .. } => {}
+            CoordinatorEvent::PartitionRecovered(..)
+            | CoordinatorEvent::MarkersWritten(_)
+            | CoordinatorEvent::DeadLettersWritten { .. } => {}
         }
     }
 

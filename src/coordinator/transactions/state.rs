@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use corelog_base::{Monotonic, ProducerEpoch, TimestampMs};
+use corelog_base::{Monotonic, PartitionIndex, ProducerEpoch, TimestampMs, TopicId};
 use corelog_wire::kafka::internal::{TransactionLogKey, TransactionLogValue};
 
 use super::transaction::{TxnMetadata, TxnPhase, TxnTransition};
 use super::{
-    DescribeTxnParams, InitProducerParams, ListTxnsFilter, ResolveTxnParams, TxnDescription,
-    TxnOverview, TxnReply, TxnRequest, TxnResolution, WrittenMarkers, records,
+    DescribeTxnParams, InitProducerParams, ListTxnsFilter, TxnDescription, TxnOverview, TxnReply,
+    TxnRequest, TxnResolution, WrittenMarkers, records,
 };
 use crate::{
     Coordinator, CoordinatorEffect, CoordinatorEnv, CoordinatorEvent, CoordinatorMarker,
@@ -74,8 +74,8 @@ impl TransactionCoordinator {
                 transactional_id: id,
             }) => return push_reply(token, self.describe(id), effects),
             TxnRequest::Verify(verify) => return push_reply(token, self.verify(verify), effects),
-            TxnRequest::Resolve(params) => {
-                let resolution = self.resolve(cx, *params, effects);
+            TxnRequest::Resolve(producer) => {
+                let resolution = self.resolve(cx, *producer, effects);
                 return push_reply(token, Ok(TxnReply::Resolved(resolution)), effects);
             }
             TxnRequest::InitProducer(init) => self.init_producer(cx, init),
@@ -279,10 +279,9 @@ impl TransactionCoordinator {
     fn resolve(
         &mut self,
         cx: &CoordinatorEnv<'_>,
-        params: ResolveTxnParams,
+        producer: ProducerIdAndEpoch,
         effects: &mut Vec<CoordinatorEffect>,
     ) -> TxnResolution {
-        let producer = params.producer;
         let found = self.transactions.iter_mut().find(|(_, transaction)| {
             transaction.producer.id == producer.id
                 || transaction.previous_producer_id == Some(producer.id)
@@ -298,8 +297,34 @@ impl TransactionCoordinator {
         }
 
         TxnResolution {
-            outcome: self.transactions[&id].proven_outcome(params),
+            outcome: self.transactions[&id].proven_outcome(producer),
             transactional_id: Some(id),
+        }
+    }
+
+    /// Aborts the ongoing transactions that include a recovered partition. Its leader can't request
+    /// that for a transaction of which it has lost all batches.
+    fn abort_in_partition(
+        &mut self,
+        cx: &CoordinatorEnv<'_>,
+        topic: TopicId,
+        partition: PartitionIndex,
+        effects: &mut Vec<CoordinatorEffect>,
+    ) {
+        let Some((name, _)) = cx.topics.by_id(topic) else {
+            return;
+        };
+
+        let mut aborted = Vec::new();
+        for (id, transaction) in &mut self.transactions {
+            if transaction.has_partition(name, partition.0) {
+                transaction.abort_and_fence();
+                aborted.push(id.clone());
+            }
+        }
+
+        for id in aborted {
+            self.store_and_write_markers(cx, &id, effects);
         }
     }
 
@@ -490,7 +515,7 @@ impl Coordinator for TransactionCoordinator {
 
         let id = TransactionLogKey::decode(record.key)?.transactional_id;
         if let Some(transaction) = self.transactions.get_mut(id) {
-            transaction.fence_after_recovery();
+            transaction.retire_producer_id();
         }
         Ok(())
     }
@@ -526,6 +551,9 @@ impl Coordinator for TransactionCoordinator {
             CoordinatorEvent::Tick => self.tick(cx, effects),
             CoordinatorEvent::MarkersWritten(written) => {
                 self.on_markers_written(cx, &written, effects)
+            }
+            CoordinatorEvent::PartitionRecovered(topic, partition) => {
+                self.abort_in_partition(cx, topic, partition, effects);
             }
             // A deleted partition needs no marker. The job that writes the markers detects that
             // itself.

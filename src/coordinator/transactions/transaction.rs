@@ -3,8 +3,7 @@
 use corelog_base::{Monotonic, ProducerEpoch, ProducerId, TimestampMs};
 
 use super::{
-    EndTxnParams, InitProducerParams, PendingMarkers, ResolveTxnParams, TxnOutcome,
-    TxnPartitionSet, TxnProtocol,
+    EndTxnParams, InitProducerParams, PendingMarkers, TxnOutcome, TxnPartitionSet, TxnProtocol,
 };
 use crate::{CoordinatorEnv, Error, ProducerIdAndEpoch, Result};
 
@@ -92,9 +91,11 @@ pub(super) struct TxnMetadata {
     pub(super) updated_at: TimestampMs,
     /// The time at which the open transaction times out.
     pub(super) abort_at: Option<Monotonic>,
-    /// The producer id and the epoch from whose start on no transaction was aborted. It is not
+    /// The producer id and the epoch from whose start on no abort has completed. It is not
     /// stored, and so covers only the decisions since the coordinator was loaded.
     pub(super) only_commits_since: Option<ProducerIdAndEpoch>,
+    /// Whether the producer id is retired once the prepared commit is complete. It is not stored.
+    retires_on_completion: bool,
 }
 
 impl TxnMetadata {
@@ -112,6 +113,7 @@ impl TxnMetadata {
             updated_at: TimestampMs::NONE,
             abort_at: None,
             only_commits_since: None,
+            retires_on_completion: false,
         }
     }
 
@@ -237,21 +239,36 @@ impl TxnMetadata {
         self.phase = TxnPhase::Prepared { committed: false };
     }
 
-    /// Fences a producer of the classic protocol whose later states may be lost.
+    /// Retires a producer id whose later states may be lost, by exhausting its epochs. The next
+    /// InitProducerId then assigns a new id.
     ///
-    /// Its abort would miss the partitions that only those states named, and its next commit would
-    /// cover the aborted records there. Nothing needs to be stored, because each load repeats this.
-    pub(super) fn fence_after_recovery(&mut self) {
-        if self.protocol != TxnProtocol::Classic {
-            return;
+    /// The lost states may have used any epoch, and left a transaction open in any partition.
+    /// Another commit under this id could cover its records. Nothing needs to be stored, because
+    /// each load repeats this.
+    pub(super) fn retire_producer_id(&mut self) {
+        let has_own_epoch = self.protocol == TxnProtocol::EpochPerTransaction;
+        match self.phase {
+            // These markers must keep their epoch, with which they end no later transaction.
+            TxnPhase::Prepared { committed: true } if has_own_epoch => {
+                self.retires_on_completion = true;
+                return;
+            }
+            // These markers could commit a later transaction of the same epoch, so none is written.
+            TxnPhase::Prepared { committed: true } => self.complete(),
+            TxnPhase::Ongoing => self.phase = TxnPhase::Prepared { committed: false },
+            _ => {}
         }
 
-        if self.is_open() {
-            self.abort_and_fence();
-        } else {
+        // Only a commit remains a proof, because an abort may replace a lost commit. At epoch 0,
+        // the last epoch is that of the previous producer id.
+        let is_committed = self.phase == TxnPhase::Complete { committed: true };
+        if !has_own_epoch || !is_committed || self.producer.epoch.0 == 0 {
+            self.protocol = TxnProtocol::Classic;
             self.last_epoch = None;
-            self.producer.epoch.0 = self.producer.epoch.0.saturating_add(1);
         }
+
+        self.next_producer_id = None;
+        self.producer.epoch = ProducerEpoch(i16::MAX);
     }
 
     /// Adds partitions to the transaction, and opens it if needed.
@@ -354,6 +371,10 @@ impl TxnMetadata {
                 if !self.is_epoch_exhausted() {
                     return Ok(TxnTransition::Unchanged);
                 }
+                if committed {
+                    // A recovery has retired the producer id.
+                    return Err(Error::ProducerFenced);
+                }
                 // A timeout has aborted the transaction, and no spare producer id was available
                 // then.
                 self.rotate_producer_id(end.spare_id.ok_or(Error::Unavailable)?);
@@ -414,6 +435,10 @@ impl TxnMetadata {
         if let Some(next) = next {
             self.rotate_producer_id(next);
         }
+
+        if std::mem::take(&mut self.retires_on_completion) {
+            self.retire_producer_id();
+        }
     }
 
     /// Updates `only_commits_since`. Must be called after each change of the state.
@@ -424,7 +449,7 @@ impl TxnMetadata {
             .only_commits_since
             .is_some_and(|since| since.id == self.producer.id);
 
-        if self.phase == (TxnPhase::Prepared { committed: false }) {
+        if self.phase == (TxnPhase::Complete { committed: false }) {
             self.only_commits_since = None;
         } else if starts_epoch && !is_tracking {
             self.only_commits_since = Some(self.producer);
@@ -435,10 +460,15 @@ impl TxnMetadata {
     ///
     /// The latest outcome proves nothing under the classic protocol. The partition may have lost an
     /// abort marker, and then a whole committed transaction of the same epoch.
-    pub(super) fn proven_outcome(&self, params: ResolveTxnParams) -> TxnOutcome {
-        let producer = params.producer;
+    pub(super) fn proven_outcome(&self, producer: ProducerIdAndEpoch) -> TxnOutcome {
+        // A pending abort concerns the current epoch, or the previous one if it has raised it.
+        let mut epoch_max = self.producer.epoch;
+        if self.phase == (TxnPhase::Prepared { committed: false }) {
+            epoch_max.0 -= 2;
+        }
+
         let has_only_commits = self.only_commits_since.is_some_and(|since| {
-            since.id == producer.id && (since.epoch..=self.producer.epoch).contains(&producer.epoch)
+            since.id == producer.id && (since.epoch..=epoch_max).contains(&producer.epoch)
         });
         let is_latest =
             self.protocol == TxnProtocol::EpochPerTransaction && self.is_repeated_end(producer);
@@ -446,12 +476,6 @@ impl TxnMetadata {
             self.phase,
             TxnPhase::Prepared { committed: true } | TxnPhase::Complete { committed: true }
         );
-
-        // A recovered coordinator may have lost a commit and then aborted the transaction. It may
-        // also have given the epoch again, so only a transaction that it has loaded counts.
-        if params.is_coordinator_recovered && (has_only_commits || !is_commit) {
-            return TxnOutcome::Unknown;
-        }
 
         if has_only_commits || is_latest && is_commit {
             TxnOutcome::Committed

@@ -3,9 +3,9 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use corelog_base::{GroupId, LeaderEpoch, Offset};
+use corelog_base::{GroupId, LeaderEpoch};
 use corelog_cluster::MetadataImage;
-use corelog_coordinator::transactions::{ResolveTxnParams, TxnReply, TxnRequest, TxnResolution};
+use corelog_coordinator::transactions::{TxnReply, TxnRequest, TxnResolution};
 use corelog_coordinator::{
     CoordinatorKind, CoordinatorReply, CoordinatorRequest, ProducerIdAndEpoch,
 };
@@ -76,13 +76,9 @@ async fn request_outcome(core: &Rc<Core>, open: &ProducerInfo) -> Option<TxnReso
             return None;
         }
 
-        let floor = core.view(|view| view.image.offset_floor(key.topic, key.partition));
-        let request = TxnRequest::Resolve(ResolveTxnParams {
-            producer: ProducerIdAndEpoch {
-                id: open.producer,
-                epoch: open.epoch,
-            },
-            is_coordinator_recovered: floor > Offset(0),
+        let request = TxnRequest::Resolve(ProducerIdAndEpoch {
+            id: open.producer,
+            epoch: open.epoch,
         });
         match call_coordinator(core, key, request).await {
             Some(TxnReply::Resolved(resolution)) => {

@@ -2,9 +2,7 @@
 
 use corelog_base::{GroupId, ProducerEpoch, ProducerId};
 use corelog_coordinator::ProducerIdAndEpoch;
-use corelog_coordinator::transactions::{
-    ResolveTxnParams, TxnOutcome, TxnReply, TxnRequest, TxnResolution,
-};
+use corelog_coordinator::transactions::{TxnOutcome, TxnReply, TxnRequest, TxnResolution};
 use rkyv::{Archive, Deserialize, Serialize};
 
 use super::traits::wrong_codec;
@@ -16,7 +14,6 @@ pub(in crate::remote) struct ResolveV1 {
     group: u64,
     producer: i64,
     epoch: i16,
-    is_coordinator_recovered: bool,
 }
 
 /// The wire type of a [`TxnReply::Resolved`].
@@ -29,29 +26,25 @@ pub(in crate::remote) struct ResolvedV1 {
 
 impl From<&PeerRequest> for ResolveV1 {
     fn from(request: &PeerRequest) -> Self {
-        let PeerRequest::Transaction(group, TxnRequest::Resolve(params)) = request else {
+        let PeerRequest::Transaction(group, TxnRequest::Resolve(producer)) = request else {
             wrong_codec()
         };
 
         Self {
             group: group.0,
-            producer: params.producer.id.0,
-            epoch: params.producer.epoch.0,
-            is_coordinator_recovered: params.is_coordinator_recovered,
+            producer: producer.id.0,
+            epoch: producer.epoch.0,
         }
     }
 }
 
 impl From<ResolveV1> for PeerRequest {
     fn from(request: ResolveV1) -> Self {
-        let params = ResolveTxnParams {
-            producer: ProducerIdAndEpoch {
-                id: ProducerId(request.producer),
-                epoch: ProducerEpoch(request.epoch),
-            },
-            is_coordinator_recovered: request.is_coordinator_recovered,
+        let producer = ProducerIdAndEpoch {
+            id: ProducerId(request.producer),
+            epoch: ProducerEpoch(request.epoch),
         };
-        Self::Transaction(GroupId(request.group), TxnRequest::Resolve(params))
+        Self::Transaction(GroupId(request.group), TxnRequest::Resolve(producer))
     }
 }
 

@@ -6,9 +6,7 @@ use corelog_base::{
 };
 use corelog_cluster::SurvivingReplica;
 use corelog_coordinator::ProducerIdAndEpoch;
-use corelog_coordinator::transactions::{
-    ResolveTxnParams, TxnOutcome, TxnReply, TxnRequest, TxnResolution,
-};
+use corelog_coordinator::transactions::{TxnOutcome, TxnReply, TxnRequest, TxnResolution};
 
 use super::parts::{NamedSamples, request_frame, response_frame};
 use crate::api::admin::AdminRequest;
@@ -25,12 +23,9 @@ pub(in crate::remote) fn frames() -> NamedSamples<Frame> {
         },
         log_end: Some((Offset(5), OffsetNumbering::Jump)),
     };
-    let resolve = TxnRequest::Resolve(ResolveTxnParams {
-        producer: ProducerIdAndEpoch {
-            id: ProducerId(2),
-            epoch: ProducerEpoch(3),
-        },
-        is_coordinator_recovered: true,
+    let resolve = TxnRequest::Resolve(ProducerIdAndEpoch {
+        id: ProducerId(2),
+        epoch: ProducerEpoch(3),
     });
     let resolved = TxnReply::Resolved(TxnResolution {
         transactional_id: Some("id".into()),

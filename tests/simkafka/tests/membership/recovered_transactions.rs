@@ -176,12 +176,36 @@ impl Scene {
         self.continue_as(next);
     }
 
+    /// Sends one commit request, and checks that the coordinator refuses it.
+    #[track_caller]
+    fn check_commit_is_fenced(&self) {
+        let commit = self.node().ask_leader(STATES, 0, |leader, _| {
+            leader.end_transaction(&self.producer, true)
+        });
+        assert_eq!(commit.unwrap().err(), Some(ErrorCode::PRODUCER_FENCED));
+    }
+
+    /// Aborts the partition's open transactions, as `txn abort --hanging` does.
+    fn abort_hanging(&self) {
+        self.node().run(async |client| {
+            let partition = TopicPartition::new(TOPIC, PartitionIndex(0));
+            let mut described = client.describe_producers(vec![partition.clone()]).await;
+            for producer in described.remove(0).1.unwrap() {
+                if producer.transaction_start.is_some() {
+                    let aborting = client.abort_hanging_transaction(&partition, producer);
+                    aborting.await?;
+                }
+            }
+            Ok(())
+        });
+    }
+
     fn restart_producer(&mut self) {
         self.continue_as(init_producer(self.node(), &self.producer.config));
     }
 
     fn continue_as(&mut self, next: ProducerSession) {
-        if next.epoch != self.producer.epoch {
+        if (next.id, next.epoch) != (self.producer.id, self.producer.epoch) {
             self.sequence = 0;
         }
         self.producer = next;
@@ -315,6 +339,37 @@ fn a_proven_commit_gets_its_marker_again() {
 
         assert_eq!(scene.read_committed(), [offset]);
         assert!(!scene.is_torn());
+        assert!(scene.survivor().says("may lack records").contains("payer"));
+    }
+}
+
+#[test]
+fn the_abort_of_the_next_transaction_keeps_the_proof_of_a_commit() {
+    let mut scene = Scene::new(Protocol::EpochPerTransaction, &[TOPIC]);
+    let offset = scene.write();
+    scene.stop_survivor();
+    scene.commit();
+    scene.write();
+    scene.lose_quorum();
+    scene.recover(TOPIC, OffsetNumbering::Keep);
+
+    assert_eq!(scene.read_committed(), [offset]);
+    scene.check_commit_is_fenced();
+}
+
+#[test]
+fn an_ongoing_transaction_that_has_lost_all_its_batches_is_aborted() {
+    for protocol in [Protocol::Classic, Protocol::EpochPerTransaction] {
+        let mut scene = Scene::new(protocol, &[TOPIC]);
+        scene.stop_survivor();
+        scene.write();
+        scene.lose_quorum();
+        scene.recover(TOPIC, OffsetNumbering::Jump);
+        scene.settle();
+
+        scene.check_commit_is_fenced();
+        scene.restart_producer();
+        scene.check_only_next_commits();
     }
 }
 
@@ -328,10 +383,7 @@ fn an_ongoing_transaction_is_aborted_by_its_coordinator() {
     scene.recover(TOPIC, OffsetNumbering::Keep);
 
     assert_eq!(scene.read_committed(), []);
-    let commit = scene.node().ask_leader(STATES, 0, |leader, _| {
-        leader.end_transaction(&scene.producer, true)
-    });
-    assert!(commit.unwrap().is_err());
+    scene.check_commit_is_fenced();
     assert!(!scene.is_torn());
 
     scene.abort();
@@ -440,14 +492,8 @@ fn a_recovered_coordinator_confirms_no_abort_of_a_transaction_that_it_has_lost()
     });
     assert_eq!(abort.unwrap().err(), Some(ErrorCode::PRODUCER_FENCED));
 
-    // The next producer is refused once, and its abort ends the hanging transaction.
+    scene.abort_hanging();
     scene.restart_producer();
-    let partition = scene.partition();
-    call(scene.node(), STATES, |leader| {
-        leader.add_partition(&scene.producer, partition)
-    });
-    assert_eq!(scene.send(), None);
-    scene.abort();
 
     // Loading the coordinator again fences nobody.
     scene.nodes[..3].iter().for_each(|node| node.kill());
@@ -455,4 +501,69 @@ fn a_recovered_coordinator_confirms_no_abort_of_a_transaction_that_it_has_lost()
         .iter()
         .for_each(|node| node.join(&scene.join));
     scene.check_only_next_commits();
+}
+
+#[test]
+fn a_recovered_coordinator_continues_no_producer_id() {
+    for protocol in [Protocol::Classic, Protocol::EpochPerTransaction] {
+        for lost_restarts in 0..3 {
+            let mut scene = Scene::new(protocol, &[STATES]);
+            let first = scene.write();
+            scene.commit();
+            scene.stop_survivor();
+            (0..lost_restarts).for_each(|_| scene.restart_producer());
+            scene.write();
+            scene.lose_quorum();
+            scene.recover(STATES, OffsetNumbering::Jump);
+            scene.settle();
+
+            scene.check_commit_is_fenced();
+            let old_id = scene.producer.id;
+            scene.restart_producer();
+            assert_ne!(scene.producer.id, old_id);
+
+            scene.abort_hanging();
+            let second = scene.write();
+            scene.commit();
+            assert_eq!(scene.read_committed(), [first, second]);
+        }
+    }
+}
+
+#[test]
+fn a_recovered_prepared_commit_covers_no_later_transaction() {
+    for protocol in [Protocol::Classic, Protocol::EpochPerTransaction] {
+        let mut scene = Scene::new(protocol, &[STATES]);
+        let host = NodeId(scene.nodes[1].id());
+        scene
+            .node()
+            .command(|| OperatorCommand::Reassign(TOPIC, 0, Some(vec![host])));
+        scene.node().until(|| {
+            let moves = scene.node().run(async |client| client.list_moves().await);
+            moves.is_empty().then_some(())
+        });
+
+        // The survivor's log ends while the marker waits for the partition.
+        let first = scene.write();
+        scene.nodes[1].kill();
+        scene.commit();
+        scene.stop_survivor();
+        scene.nodes[1].join(&scene.join);
+        scene.write();
+        scene.lose_quorum();
+        scene.recover(STATES, OffsetNumbering::Jump);
+        scene.settle();
+
+        scene.abort_hanging();
+        assert_eq!(scene.read_committed(), [first]);
+
+        // The fence outlasts the records that the recovered coordinator has written.
+        scene.nodes[..3].iter().for_each(|node| node.kill());
+        scene.nodes[..3]
+            .iter()
+            .for_each(|node| node.join(&scene.join));
+        let old_id = scene.producer.id;
+        scene.restart_producer();
+        assert_ne!(scene.producer.id, old_id);
+    }
 }
