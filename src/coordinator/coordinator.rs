@@ -25,6 +25,19 @@ pub trait Coordinator {
         record: &ReplayedRecord<'_>,
     ) -> std::result::Result<(), corelog_wire::Error>;
 
+    /// Applies a record from before a recovery of the partition. Later records of its key may be
+    /// lost.
+    ///
+    /// # Errors
+    /// As [`Coordinator::replay`].
+    fn replay_recovered(
+        &mut self,
+        cx: &CoordinatorEnv<'_>,
+        record: &ReplayedRecord<'_>,
+    ) -> std::result::Result<(), corelog_wire::Error> {
+        self.replay(cx, record)
+    }
+
     /// Applies the commit or abort marker of a transaction whose records were replayed.
     fn replay_marker(&mut self, marker: &CoordinatorMarker);
 
@@ -130,6 +143,8 @@ pub enum CoordinatorEvent {
     TopicsChanged,
     /// Reports topics that were deleted permanently.
     TopicsDeleted(Vec<TopicId>),
+    /// Reports a partition that was recovered from a lost quorum, and may have lost records.
+    PartitionRecovered(TopicId, PartitionIndex),
     /// A transaction that wrote to this partition has ended, and its marker has committed.
     Marker(CoordinatorMarker),
     /// The host has written all markers of an [`CoordinatorEffect::WriteMarkers`].

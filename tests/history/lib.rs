@@ -7,9 +7,11 @@ mod anomaly;
 mod check;
 #[cfg(test)]
 mod checker_test;
+pub mod excuses;
 mod facts;
 mod history;
 mod transactions;
+mod waivers;
 
 pub use anomaly::{Anomaly, AnomalyKind};
 pub use check::{HistoryChecker, check};

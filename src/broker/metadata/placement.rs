@@ -189,16 +189,18 @@ pub(crate) fn open_replica(
         replica_count: u32::try_from(placement.replica_count(restored))
             .expect("a group has few members"),
         settings: image.topic_settings(key.topic),
+        offset_floor: image.offset_floor(key.topic, key.partition),
     };
     let config = log_config(&assignment);
     let log = &site.log;
     let state = match restored {
         Some(restored) => {
             log.configure(*group, config);
-            let kept = match assignment.settings.durability {
-                _ if !assignment.is_sole_replica() => AckedDurability::OnOtherReplicas,
-                Durability::Disk => AckedDurability::Local,
-                Durability::Written | Durability::Memory => AckedDurability::MaybeLost,
+            // The caller reports a tail that an only replica may have lost.
+            let kept = if assignment.is_sole_replica() {
+                AckedDurability::Local
+            } else {
+                AckedDurability::OnOtherReplicas
             };
             RestoredPartition::from_log(restored, kept, site.log.timestamp_now())
         }

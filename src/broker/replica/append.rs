@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use corelog_base::{EntryKind, LogIndex, MirrorRole, Offset, ProducerId, TimestampMs};
 use corelog_cluster::LEVEL_OF_SAFETY_RULES;
+use corelog_coordinator::CoordinatorKind;
 use corelog_log::{DiskFill, ErrorKind};
 use corelog_partition::{AppendOrigin, BatchAdmission, BatchRefusal, CommitWaiters};
 use corelog_record::{BatchHeader, stamp, stamp_append_time};
@@ -51,7 +52,7 @@ pub(crate) enum Appender {
     Marker(RequestItemId),
     /// The coordinator that the partition hosts, identified by its instance number.
     Coordinator(u64),
-    /// The replica itself, which writes abort markers. The outcome is dropped.
+    /// The replica itself, which writes markers. The outcome is dropped.
     Internal,
 }
 
@@ -222,6 +223,8 @@ impl Replica {
         let bytes = append.batch.len() as u64;
         let capacity = if append.is_marker() {
             self.check_marker_capacity(needs_min_isr, bytes, cx)
+        } else if matches!(append.appender, Appender::Coordinator(_)) {
+            self.check_coordinator_capacity(needs_min_isr, bytes, cx)
         } else {
             self.check_capacity(needs_min_isr, bytes, cx)
         };
@@ -294,9 +297,29 @@ impl Replica {
         }
     }
 
+    /// Checks whether the hosted coordinator can append now. A transaction coordinator without
+    /// other replicas may use the disk's reserve, because each marker needs its decision first.
+    pub(crate) fn check_coordinator_capacity(
+        &self,
+        needs_min_isr: bool,
+        bytes: u64,
+        cx: &ReplicaContext<'_>,
+    ) -> Result<AppendCapacity> {
+        let has_transactions = || {
+            let topic = cx.image.topic(self.assignment.key.topic);
+            topic.is_some_and(|topic| topic.name == CoordinatorKind::Transactions.topic())
+        };
+        match self.check_capacity(needs_min_isr, bytes, cx) {
+            Err(Error::DiskFull) if self.assignment.is_sole_replica() && has_transactions() => {
+                self.check_marker_capacity(needs_min_isr, bytes, cx)
+            }
+            capacity => capacity,
+        }
+    }
+
     /// Checks whether this replica can append a transaction marker now. A marker may use the disk's
     /// reserve, because an open transaction holds back consumers and compaction.
-    fn check_marker_capacity(
+    pub(super) fn check_marker_capacity(
         &self,
         needs_min_isr: bool,
         bytes: u64,
@@ -380,6 +403,10 @@ fn check_and_propose(
         // The coordinator was replaced. The next instance loads the log, and would miss this batch.
         return;
     }
+    if replica.is_in_doubt(producer) && appender != Appender::Internal {
+        // Producers and transaction coordinators retry this error.
+        return refuse_append(replica, appender, Error::TimedOut, cx);
+    }
     let is_unknown_id = producer.0 >= cx.image.next_producer();
     if is_unknown_id && confirmed == ConfirmedSinceArrival::LeadershipAndProducerIds {
         // This cluster never allocated the id. The producer is older than the data directory, and
@@ -427,10 +454,8 @@ fn check_and_propose(
         // The producer has no open transaction here, so the marker succeeds without an offset.
         Err(BatchRefusal::WrongRole) if replica.partition.role().role == MirrorRole::Fenced => {
             let end = replica.partition.high_watermark();
-            return cx.complete_append(
-                appender,
-                Ok(produce_result(replica, end, TimestampMs::NONE)),
-            );
+            let produced = produce_result(replica, end, TimestampMs::NONE);
+            return cx.complete_append(appender, Ok(produced));
         }
         Err(BatchRefusal::WrongRole) => read_only_error(replica),
         Err(BatchRefusal::ProducerFenced) => Error::ProducerFenced,
@@ -563,6 +588,10 @@ pub(crate) fn handle_producer_ids_result(
 
 /// Assigns offsets to a checked batch, stamps its header, and proposes it to Raft.
 fn propose_batch(replica: &mut Replica, append: BatchAppend, cx: &mut ReplicaContext<'_>) {
+    if replica.offsets_to_skip() > 0 {
+        replica.propose_offset_jump(cx);
+    }
+
     let accepted = replica.partition.accept(&append.header, append.origin);
     // A mirrored batch keeps the timestamps of its source.
     let stamps_time = replica.assignment.settings.uses_log_append_time && !append.is_mirrored();

@@ -11,6 +11,7 @@ use corelog_consensus::{ConsensusInput, GroupSpec, StateLoss, TargetConfiguratio
 use corelog_coordinator::CoordinatorKind;
 use corelog_log::RestoredGroup;
 
+use super::outputs::handle_lost_tail;
 use super::removal::{stop_moved_replicas, stop_replica};
 use super::repairs::run_repair_step;
 use super::rescue;
@@ -305,6 +306,7 @@ fn apply_change(
             apply_topic_settings(shard, *topic);
             apply_mirror_target(shard, *topic, effects);
         }
+        MetadataChange::PartitionRecovered { topic, .. } => apply_topic_settings(shard, *topic),
         MetadataChange::BrokersConfigured => apply_all_settings(shard),
         MetadataChange::Nothing => {}
     }
@@ -485,7 +487,15 @@ pub(super) fn start_replica(
         rescue::begin_rescue(shard, group, restored, None, effects);
         return false;
     }
+
+    // With several replicas, the election finds out whether the tail may be lost.
+    let durability = replica.assignment.settings.durability;
+    let is_only_log = restored.is_some() && replica.assignment.is_sole_replica();
     shard.insert_replica(replica, effects);
+    if is_only_log && shard.boot.may_have_lost_tail(durability) {
+        handle_lost_tail(shard, group);
+    }
+
     let target = rescue::allowed_target(shard, placement, placement.local_member.id);
     shard.start_engine(
         placement.group_spec(),
@@ -535,6 +545,9 @@ fn apply_topic_settings(shard: &mut Shard, topic: TopicId) {
     for (group, replica) in &mut shard.replicas {
         if replica.assignment.key.topic == topic {
             replica.assignment.settings = settings.clone();
+            replica.assignment.offset_floor = shard
+                .image
+                .offset_floor(topic, replica.assignment.key.partition);
             shard
                 .site
                 .log
@@ -546,7 +559,9 @@ fn apply_topic_settings(shard: &mut Shard, topic: TopicId) {
 /// Applies the current topic settings to every replica on this core whose settings have changed.
 fn apply_all_settings(shard: &mut Shard) {
     for (group, replica) in &mut shard.replicas {
-        let settings = shard.image.topic_settings(replica.assignment.key.topic);
+        let key = replica.assignment.key;
+        replica.assignment.offset_floor = shard.image.offset_floor(key.topic, key.partition);
+        let settings = shard.image.topic_settings(key.topic);
         if settings != replica.assignment.settings {
             replica.assignment.settings = settings;
             shard

@@ -226,6 +226,18 @@ impl Shard {
         result.unwrap_or_else(|| Err(self.no_replica_error(group)))
     }
 
+    /// Like [`Self::check_capacity`], for the records of the coordinator that the partition hosts.
+    pub(crate) fn check_coordinator_capacity(
+        &mut self,
+        group: GroupId,
+        effects: &mut Effects,
+    ) -> Result<()> {
+        let result = self.with_replica(group, effects, |replica, cx| {
+            replica.check_coordinator_capacity(false, 0, cx).map(drop)
+        });
+        result.unwrap_or_else(|| Err(self.no_replica_error(group)))
+    }
+
     /// Returns the time until which no other node can lead this partition. Returns `None` if this
     /// replica doesn't lead, or no quorum has acknowledged it yet.
     fn leader_lease_end(&mut self, group: GroupId) -> Option<Monotonic> {
@@ -299,6 +311,7 @@ impl Shard {
         let replica = self.replicas.get(&group);
         let leading_epoch = replica.and_then(|replica| replica.partition().leading_epoch());
         let epoch = leading_epoch.unwrap_or(self.leadership(group).epoch);
+        let offset_floor = replica.map(|replica| replica.assignment.offset_floor);
         self.coordinators.get_mut(group)?;
         let now = self.site.rt.now();
         let lease_end = self.leader_lease_end(group);
@@ -315,6 +328,7 @@ impl Shard {
             },
             group,
             epoch,
+            offset_floor: offset_floor.unwrap_or_default(),
             lease_end,
             appends: Vec::new(),
             effects,

@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use corelog_base::{Monotonic, ProducerEpoch, TimestampMs};
+use corelog_base::{Monotonic, PartitionIndex, ProducerEpoch, TimestampMs, TopicId};
 use corelog_wire::kafka::internal::{TransactionLogKey, TransactionLogValue};
 
 use super::transaction::{TxnMetadata, TxnPhase, TxnTransition};
 use super::{
     DescribeTxnParams, InitProducerParams, ListTxnsFilter, TxnDescription, TxnOverview, TxnReply,
-    TxnRequest, WrittenMarkers, records,
+    TxnRequest, TxnResolution, WrittenMarkers, records,
 };
 use crate::{
     Coordinator, CoordinatorEffect, CoordinatorEnv, CoordinatorEvent, CoordinatorMarker,
@@ -74,6 +74,10 @@ impl TransactionCoordinator {
                 transactional_id: id,
             }) => return push_reply(token, self.describe(id), effects),
             TxnRequest::Verify(verify) => return push_reply(token, self.verify(verify), effects),
+            TxnRequest::Resolve(producer) => {
+                let resolution = self.resolve(cx, *producer, effects);
+                return push_reply(token, Ok(TxnReply::Resolved(resolution)), effects);
+            }
             TxnRequest::InitProducer(init) => self.init_producer(cx, init),
             TxnRequest::AddPartitions(add) => {
                 self.with_transaction(&add.transactional_id, |transaction| {
@@ -91,7 +95,10 @@ impl TransactionCoordinator {
             }) => id.clone(),
             TxnRequest::AddPartitions(add) => add.transactional_id.clone(),
             TxnRequest::End(end) => end.transactional_id.clone(),
-            TxnRequest::List(_) | TxnRequest::Describe(_) | TxnRequest::Verify(_) => return,
+            TxnRequest::List(_)
+            | TxnRequest::Describe(_)
+            | TxnRequest::Verify(_)
+            | TxnRequest::Resolve(_) => return,
         };
         match step {
             Ok(TxnTransition::Unchanged) => {}
@@ -168,6 +175,7 @@ impl TransactionCoordinator {
             .get_mut(id)
             .expect("the transactional id exists");
         transaction.updated_at = cx.wall;
+        transaction.track_commits();
         push_append(records::encode_state(id, transaction), effects);
         self.set_timer(cx, id);
     }
@@ -264,6 +272,60 @@ impl TransactionCoordinator {
             }
         });
         Ok(TxnReply::Partitions(results.collect()))
+    }
+
+    /// Returns the outcome of a transaction that is open in a recovered partition. A transaction
+    /// that is ongoing in the same epoch is aborted first, because it may have lost records.
+    fn resolve(
+        &mut self,
+        cx: &CoordinatorEnv<'_>,
+        producer: ProducerIdAndEpoch,
+        effects: &mut Vec<CoordinatorEffect>,
+    ) -> TxnResolution {
+        let found = self.transactions.iter_mut().find(|(_, transaction)| {
+            transaction.producer.id == producer.id
+                || transaction.previous_producer_id == Some(producer.id)
+        });
+        let Some((id, transaction)) = found else {
+            return TxnResolution::default();
+        };
+        let id = id.clone();
+
+        if transaction.is_open() && transaction.producer == producer {
+            transaction.abort_and_fence();
+            self.store_and_write_markers(cx, &id, effects);
+        }
+
+        TxnResolution {
+            outcome: self.transactions[&id].proven_outcome(producer),
+            transactional_id: Some(id),
+        }
+    }
+
+    /// Aborts the ongoing transactions that include a recovered partition. Its leader can't request
+    /// that for a transaction of which it has lost all batches.
+    fn abort_in_partition(
+        &mut self,
+        cx: &CoordinatorEnv<'_>,
+        topic: TopicId,
+        partition: PartitionIndex,
+        effects: &mut Vec<CoordinatorEffect>,
+    ) {
+        let Some((name, _)) = cx.topics.by_id(topic) else {
+            return;
+        };
+
+        let mut aborted = Vec::new();
+        for (id, transaction) in &mut self.transactions {
+            if transaction.has_partition(name, partition.0) {
+                transaction.abort_and_fence();
+                aborted.push(id.clone());
+            }
+        }
+
+        for id in aborted {
+            self.store_and_write_markers(cx, &id, effects);
+        }
     }
 
     /// Describes a transactional id for DescribeTransactions.
@@ -398,12 +460,13 @@ impl TransactionCoordinator {
 
 #[cfg(test)]
 impl TransactionCoordinator {
-    /// Returns the stored state of each transactional id, without its timer.
+    /// Returns the stored state of each transactional id, without what is only in memory.
     pub(super) fn states(&self) -> BTreeMap<String, TxnMetadata> {
         let mut states = self.transactions.clone();
-        states
-            .values_mut()
-            .for_each(|transaction| transaction.abort_at = None);
+        for transaction in states.values_mut() {
+            transaction.abort_at = None;
+            transaction.only_commits_since = None;
+        }
         states
     }
 }
@@ -443,6 +506,20 @@ impl Coordinator for TransactionCoordinator {
         Ok(())
     }
 
+    fn replay_recovered(
+        &mut self,
+        cx: &CoordinatorEnv<'_>,
+        record: &ReplayedRecord<'_>,
+    ) -> std::result::Result<(), corelog_wire::Error> {
+        self.replay(cx, record)?;
+
+        let id = TransactionLogKey::decode(record.key)?.transactional_id;
+        if let Some(transaction) = self.transactions.get_mut(id) {
+            transaction.retire_producer_id();
+        }
+        Ok(())
+    }
+
     fn replay_marker(&mut self, _marker: &CoordinatorMarker) {}
 
     fn loaded(&mut self, cx: &CoordinatorEnv<'_>, effects: &mut Vec<CoordinatorEffect>) {
@@ -474,6 +551,9 @@ impl Coordinator for TransactionCoordinator {
             CoordinatorEvent::Tick => self.tick(cx, effects),
             CoordinatorEvent::MarkersWritten(written) => {
                 self.on_markers_written(cx, &written, effects)
+            }
+            CoordinatorEvent::PartitionRecovered(topic, partition) => {
+                self.abort_in_partition(cx, topic, partition, effects);
             }
             // A deleted partition needs no marker. The job that writes the markers detects that
             // itself.

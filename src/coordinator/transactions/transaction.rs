@@ -2,7 +2,9 @@
 
 use corelog_base::{Monotonic, ProducerEpoch, ProducerId, TimestampMs};
 
-use super::{EndTxnParams, InitProducerParams, PendingMarkers, TxnPartitionSet, TxnProtocol};
+use super::{
+    EndTxnParams, InitProducerParams, PendingMarkers, TxnOutcome, TxnPartitionSet, TxnProtocol,
+};
 use crate::{CoordinatorEnv, Error, ProducerIdAndEpoch, Result};
 
 /// The highest epoch that a client gets. The next one is reserved for the marker that ends its
@@ -89,6 +91,11 @@ pub(super) struct TxnMetadata {
     pub(super) updated_at: TimestampMs,
     /// The time at which the open transaction times out.
     pub(super) abort_at: Option<Monotonic>,
+    /// The producer id and the epoch from whose start on no abort has completed. It is not
+    /// stored, and so covers only the decisions since the coordinator was loaded.
+    pub(super) only_commits_since: Option<ProducerIdAndEpoch>,
+    /// Whether the producer id is retired once the prepared commit is complete. It is not stored.
+    retires_on_completion: bool,
 }
 
 impl TxnMetadata {
@@ -105,6 +112,8 @@ impl TxnMetadata {
             started_at: TimestampMs::NONE,
             updated_at: TimestampMs::NONE,
             abort_at: None,
+            only_commits_since: None,
+            retires_on_completion: false,
         }
     }
 
@@ -230,6 +239,38 @@ impl TxnMetadata {
         self.phase = TxnPhase::Prepared { committed: false };
     }
 
+    /// Retires a producer id whose later states may be lost, by exhausting its epochs. The next
+    /// InitProducerId then assigns a new id.
+    ///
+    /// The lost states may have used any epoch, and left a transaction open in any partition.
+    /// Another commit under this id could cover its records. Nothing needs to be stored, because
+    /// each load repeats this.
+    pub(super) fn retire_producer_id(&mut self) {
+        let has_own_epoch = self.protocol == TxnProtocol::EpochPerTransaction;
+        match self.phase {
+            // These markers must keep their epoch, with which they end no later transaction.
+            TxnPhase::Prepared { committed: true } if has_own_epoch => {
+                self.retires_on_completion = true;
+                return;
+            }
+            // These markers could commit a later transaction of the same epoch, so none is written.
+            TxnPhase::Prepared { committed: true } => self.complete(),
+            TxnPhase::Ongoing => self.phase = TxnPhase::Prepared { committed: false },
+            _ => {}
+        }
+
+        // Only a commit remains a proof, because an abort may replace a lost commit. At epoch 0,
+        // the last epoch is that of the previous producer id.
+        let is_committed = self.phase == TxnPhase::Complete { committed: true };
+        if !has_own_epoch || !is_committed || self.producer.epoch.0 == 0 {
+            self.protocol = TxnProtocol::Classic;
+            self.last_epoch = None;
+        }
+
+        self.next_producer_id = None;
+        self.producer.epoch = ProducerEpoch(i16::MAX);
+    }
+
     /// Adds partitions to the transaction, and opens it if needed.
     pub(super) fn add_partitions(
         &mut self,
@@ -330,6 +371,10 @@ impl TxnMetadata {
                 if !self.is_epoch_exhausted() {
                     return Ok(TxnTransition::Unchanged);
                 }
+                if committed {
+                    // A recovery has retired the producer id.
+                    return Err(Error::ProducerFenced);
+                }
                 // A timeout has aborted the transaction, and no spare producer id was available
                 // then.
                 self.rotate_producer_id(end.spare_id.ok_or(Error::Unavailable)?);
@@ -389,6 +434,55 @@ impl TxnMetadata {
         self.phase = TxnPhase::Complete { committed };
         if let Some(next) = next {
             self.rotate_producer_id(next);
+        }
+
+        if std::mem::take(&mut self.retires_on_completion) {
+            self.retire_producer_id();
+        }
+    }
+
+    /// Updates `only_commits_since`. Must be called after each change of the state.
+    pub(super) fn track_commits(&mut self) {
+        let has_own_epoch = self.protocol == TxnProtocol::EpochPerTransaction;
+        let starts_epoch = self.phase == TxnPhase::Empty || self.is_open() && has_own_epoch;
+        let is_tracking = self
+            .only_commits_since
+            .is_some_and(|since| since.id == self.producer.id);
+
+        if self.phase == (TxnPhase::Complete { committed: false }) {
+            self.only_commits_since = None;
+        } else if starts_epoch && !is_tracking {
+            self.only_commits_since = Some(self.producer);
+        }
+    }
+
+    /// Returns what this state proves about a transaction whose epoch has none ongoing.
+    ///
+    /// The latest outcome proves nothing under the classic protocol. The partition may have lost an
+    /// abort marker, and then a whole committed transaction of the same epoch.
+    pub(super) fn proven_outcome(&self, producer: ProducerIdAndEpoch) -> TxnOutcome {
+        // A pending abort concerns the current epoch, or the previous one if it has raised it.
+        let mut epoch_max = self.producer.epoch;
+        if self.phase == (TxnPhase::Prepared { committed: false }) {
+            epoch_max.0 -= 2;
+        }
+
+        let has_only_commits = self.only_commits_since.is_some_and(|since| {
+            since.id == producer.id && (since.epoch..=epoch_max).contains(&producer.epoch)
+        });
+        let is_latest =
+            self.protocol == TxnProtocol::EpochPerTransaction && self.is_repeated_end(producer);
+        let is_commit = matches!(
+            self.phase,
+            TxnPhase::Prepared { committed: true } | TxnPhase::Complete { committed: true }
+        );
+
+        if has_only_commits || is_latest && is_commit {
+            TxnOutcome::Committed
+        } else if is_latest {
+            TxnOutcome::Aborted
+        } else {
+            TxnOutcome::Unknown
         }
     }
 

@@ -1,6 +1,6 @@
 //! Checks that the source still has the history that was mirrored.
 
-use corelog_base::{MirrorCause, MirrorPartitionStatus, Offset};
+use corelog_base::{MirrorCause, MirrorPartitionStatus, Offset, includes_offset_jump};
 use corelog_record::BatchHeader;
 
 use super::stop::StopReason;
@@ -34,8 +34,12 @@ pub fn first_header(batches: &[u8]) -> Option<BatchHeader> {
 /// [`last_mirrored_offset`]. A batch that compaction has rewritten or removed passes.
 ///
 /// # Errors
-/// `Diverged` if the source has a different batch.
+/// `Diverged` if the source has a different batch, or may have lost this one in a recovery.
 pub fn check_same_batch(mirrored: &BatchHeader, original: &BatchHeader) -> Result<(), StopReason> {
+    if !mirrored.is_filler() && is_in_offset_jump(mirrored.last_offset(), original) {
+        return Err(StopReason::Diverged(mirrored.last_offset()));
+    }
+
     let is_gone = original.base_offset >= mirrored.next_offset()
         || original.is_filler()
         || corelog_tier::loss_start(original).is_some();
@@ -57,6 +61,13 @@ pub fn check_same_batch(mirrored: &BatchHeader, original: &BatchHeader) -> Resul
     } else {
         Err(StopReason::Diverged(mirrored.last_offset()))
     }
+}
+
+/// Returns whether a recovered source has jumped over `offset`, given its first batch from there.
+pub fn is_in_offset_jump(offset: Offset, first: &BatchHeader) -> bool {
+    // While a jump is being committed, the source ends with one of its fillers of the largest size.
+    let is_jumping = first.is_filler() && first.last_offset_delta >= i32::MAX - 1;
+    is_jumping || includes_offset_jump(offset..first.base_offset)
 }
 
 /// Returns whether the batch has fewer records than offsets, as after compaction.

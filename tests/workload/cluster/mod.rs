@@ -13,6 +13,7 @@ mod bulk;
 mod changes;
 mod client;
 mod client_mix;
+mod crashes;
 mod cut;
 mod degraded;
 mod final_checks;
@@ -51,11 +52,11 @@ pub use permits::{
 pub use repair::{RepairLimit, RepairReport, measure_repair};
 pub use run::{ChangeCounts, ClusterReport, ClusterRunOptions, run};
 pub use steady_load::ProduceLatency;
-pub use switch::{SwitchCounts, SwitchReport, switches};
+pub use switch::{SwitchCounts, SwitchReport, SwitchScript, switches};
 pub use tail_latency::measure_tail_latency;
 pub use testbed::FaultCounts;
 pub use unguarded::{
-    FeederMode, MirrorCounts, TierCounts, UnguardedOutcome, UnguardedReport, has_bucket, mirrored,
-    unguarded, unguarded_plan,
+    FeederMode, MirrorCounts, TierCounts, UnguardedOutcome, UnguardedReport, UnguardedScript,
+    has_bucket, mirrored, unguarded, unguarded_plan, unguarded_script,
 };
 pub use yielding::{TransferReport, TransferScenario, measure_yielding};

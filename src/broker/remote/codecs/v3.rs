@@ -177,6 +177,7 @@ impl From<RequestV3> for PeerRequest {
                 node,
                 replica,
             } => Self::Admin(AdminRequest::ForceReconfigure(SurvivingReplica {
+                log_end: None,
                 topic: TopicId(topic),
                 partition: PartitionIndex(partition),
                 replica: RaftMember {

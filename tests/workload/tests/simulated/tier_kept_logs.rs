@@ -1,6 +1,6 @@
 //! The logs of former replicas, after local retention has passed their end.
 
-use corelog_base::{NodeId, Offset};
+use corelog_base::{NodeId, Offset, OffsetNumbering};
 use corelog_simkafka::OperatorCommand;
 use corelog_workload::cluster::tiered::{TieredCluster, TieredOptions, run_tiered};
 
@@ -31,7 +31,7 @@ fn a_log_that_a_recovery_has_passed_over_stays_until_the_topic_start_passes_it()
             let offline = cluster.terminal().offline_partitions().await?.pop();
             let elected = cluster
                 .terminal()
-                .force_election(offline.ok_or("not offline")?)
+                .force_election(offline.ok_or("not offline")?, OffsetNumbering::Keep)
                 .await?;
             elected.then_some(()).ok_or("not elected".to_owned())
         };
@@ -81,4 +81,42 @@ fn a_log_whose_records_are_in_the_bucket_goes_once_the_leader_has_read_their_foo
             .wait_until("the kept log is deleted", || !has_kept_log(cluster, 2))
             .await;
     });
+}
+
+#[test]
+fn a_move_to_one_replica_keeps_the_other_logs_only_if_that_one_is_corrupt() {
+    for is_corrupt in [false, true] {
+        run_tiered(3, TieredOptions::new(3), async move |cluster| {
+            let settings = [("local.retention.ms", "-2"), ("segment.ms", "300")];
+            let topic = cluster.create_topic("orders", &settings).await;
+            for _ in 0..3 {
+                topic.wait_until_uploaded(topic.produce(10).await).await;
+                cluster.sleep_ms(1000).await;
+            }
+            cluster.stop(0).await;
+            cluster.start(0);
+            cluster.wait_until_healthy().await;
+
+            if is_corrupt {
+                let dir = topic.key.topic.to_string();
+                cluster.node(0).host.disk(|disk| {
+                    let segment = disk.files().into_iter().find(|(path, _)| {
+                        let path = path.to_string_lossy();
+                        path.contains(&dir) && path.ends_with(".log")
+                    });
+                    disk.flip_bits(&segment.unwrap().0, 70, 1);
+                });
+            }
+            cluster
+                .run(OperatorCommand::Reassign(
+                    topic.name,
+                    0,
+                    Some(vec![NodeId(0)]),
+                ))
+                .await;
+
+            cluster.sleep_ms(SWEEP_MS).await;
+            assert_eq!(has_kept_log(cluster, 1), is_corrupt);
+        });
+    }
 }
