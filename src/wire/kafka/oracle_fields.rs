@@ -34,6 +34,8 @@ pub(crate) fn fields(message: &impl Debug) -> Vec<(String, String)> {
         "corelog_reason: ",
         "corelog_prospect: ",
         "corelog_lost: ",
+        "corelog_keep_offsets: ",
+        "corelog_continues_at: ",
         "unknown_tagged_fields: ",
         // This field belongs to a version that the oracle lacks.
         "is_cordoned: ",
