@@ -4,7 +4,7 @@ use std::mem;
 use std::time::Duration;
 
 use corelog_base::{MirrorRole, Monotonic};
-use corelog_mirror::DifferenceKind;
+use corelog_mirror::{DifferenceKind, Severity};
 use corelog_rt::{Shared, Task, timeout};
 use corelog_simkafka::{ClusterView, SwitchOutput, SwitchSubcommand};
 
@@ -43,6 +43,8 @@ pub(super) struct SwitchOperator {
     pub counts: SwitchCounts,
     /// Changes what clients read after a switch, to test the checker.
     pub planted_bug: Option<fn(&mut ClusterView)>,
+    /// The values of `--accept` with which each switch begins.
+    pub accepted_kinds: Vec<DifferenceKind>,
     /// The time at which the last planned switch began. Both clusters have all earlier changes.
     last_switch_at: Monotonic,
     /// Whether the mirror was left to catch up for the next failover.
@@ -55,6 +57,7 @@ impl SwitchOperator {
             scenario,
             counts: SwitchCounts::default(),
             planted_bug: None,
+            accepted_kinds: Vec::new(),
             last_switch_at: Monotonic(0),
             is_caught_up: false,
         }
@@ -64,9 +67,11 @@ impl SwitchOperator {
     pub(super) async fn run_planned_switch(&mut self, switch: SwitchSubcommand) {
         self.check_primary("before the switch").await;
         self.note_paired_topics();
+        let new_topics = self.topics_awaiting_mirror();
         self.last_switch_at = self.scenario.pair.bed.rt.now();
 
         let output = self.run_until_success(switch).await;
+        self.note_accepted_topics(&new_topics, &output);
         let old_primary = self.scenario.pair.primary;
         match old_primary {
             ClusterSide::Source => self.counts.promotions += 1,
@@ -151,6 +156,32 @@ impl SwitchOperator {
 
         let caught_up = Monotonic(pair.bed.rt.now().0 - CATCH_UP_TIME.as_nanos() as u64);
         caught_up.max(self.last_switch_at)
+    }
+
+    /// Returns the topics that are too new to have a mirror, and have none.
+    fn topics_awaiting_mirror(&self) -> Vec<&'static str> {
+        let SwitchScenario { pair, ledger, .. } = &self.scenario;
+        let mut topics = Vec::from_iter(ledger.topics.keys().copied());
+        topics.retain(|name| {
+            let mut states = ledger.history.since(self.mirrored_until());
+            states.any(|state| !state.settings.contains_key(name))
+                && pair.mirror_target(pair.primary.other(), name).is_none()
+        });
+        topics
+    }
+
+    /// Notes which of the `new_topics` the operator has left behind with `--accept topics`.
+    fn note_accepted_topics(&mut self, new_topics: &[&'static str], output: &SwitchOutput) {
+        for &name in new_topics {
+            let is_accepted = output.differences.iter().any(|difference| {
+                difference.kind == DifferenceKind::Topics
+                    && difference.severity == Severity::Blocking
+                    && difference.topic.as_deref() == Some(name)
+            });
+            if is_accepted {
+                self.scenario.ledger.note_unpaired(name);
+            }
+        }
     }
 
     /// Ends the excuse of each unpaired topic that has got a mirror since.
@@ -374,7 +405,7 @@ impl SwitchOperator {
     pub(super) async fn run_until_success(&mut self, switch: SwitchSubcommand) -> SwitchOutput {
         let bed = self.scenario.pair.bed.clone();
         let output = Shared::new(SwitchOutput::default());
-        let mut accept = Vec::new();
+        let mut accept = self.accepted_kinds.clone();
         self.scenario.abandon_transaction();
         let mut outcome = self.attempt_with_faults(switch, &accept, &output).await;
         let mut deadline = bed.rt.now() + SWITCH_TIME_MAX;

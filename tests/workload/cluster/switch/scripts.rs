@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use corelog_base::{MirrorRole, PartitionIndex};
 use corelog_client::TopicPartition;
+use corelog_mirror::DifferenceKind;
 use corelog_rt::{Shared, Task};
 use corelog_simkafka::{AdminChange, ClusterView, SwitchOutput, SwitchSubcommand};
 
@@ -29,6 +30,8 @@ pub enum SwitchScript {
     RestartBeforeFailover,
     /// A failover keeps a longer retention than the source's, which deletes records as it returns.
     KeptRetention,
+    /// A promotion with `--accept topics` follows the creation of a topic at once.
+    AcceptedNewTopic,
 }
 
 impl SwitchScript {
@@ -49,6 +52,7 @@ impl SwitchScript {
                 Self::RestartAfterGap => restart_after_gap(operator).await,
                 Self::RestartBeforeFailover => restart_before_failover(operator).await,
                 Self::KeptRetention => keep_retention(operator).await,
+                Self::AcceptedNewTopic => accept_new_topic(operator).await,
             }
         })
     }
@@ -161,4 +165,14 @@ async fn keep_retention(operator: &mut SwitchOperator) {
     operator
         .run_planned_switch(SwitchSubcommand::Failback)
         .await;
+}
+
+async fn accept_new_topic(operator: &mut SwitchOperator) {
+    let topic_count = operator.scenario.ledger.topics.len();
+    while operator.scenario.ledger.topics.len() == topic_count {
+        operator.scenario.take_step(SwitchStep::CreateTopic).await;
+    }
+
+    operator.accepted_kinds = vec![DifferenceKind::Topics];
+    operator.run_planned_switch(SwitchSubcommand::Promote).await;
 }

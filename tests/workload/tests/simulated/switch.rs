@@ -90,6 +90,11 @@ fn script_of_a_failback_that_names_what_the_source_has_deleted() {
 }
 
 #[test]
+fn script_of_a_promotion_that_names_a_topic_without_a_mirror() {
+    check_script(SwitchScript::AcceptedNewTopic, &[Excuse::UnpairedTopic]);
+}
+
+#[test]
 fn a_bug_beside_the_losses_of_a_failover_is_found() {
     fn log(view: &mut ClusterView) -> &mut PartitionView {
         &mut view.topics.get_mut("app.a").unwrap().partitions[0]
