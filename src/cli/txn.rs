@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-use corelog_base::{Offset, PartitionIndex, ProducerId};
+use corelog_base::{MirrorRole, Offset, PartitionIndex, ProducerId};
 use corelog_client::{
     Client, DescribedTransaction, Error, ListedTransaction, PartitionProducer, TopicFilter,
     TopicPartition,
@@ -191,6 +191,16 @@ async fn find_hanging_transactions(
         // Check again: the transaction may have ended between the two queries.
         if !is_known(&candidate) && is_still_open(client, &candidate).await? {
             hanging.push(candidate);
+        }
+    }
+
+    // The coordinator of a mirrored transaction is in the source. Kafka can't list mirrors, and a
+    // mirror that is missed here refuses the abort.
+    if !hanging.is_empty() {
+        for topic in client.mirrored_topics().await.unwrap_or_default() {
+            if topic.target.role == MirrorRole::Mirror {
+                hanging.retain(|(partition, _, _)| partition.topic != topic.name);
+            }
         }
     }
     Ok((hanging, completeness))

@@ -3,7 +3,7 @@
 use corelog_base::{MirrorRole, Offset, PartitionIndex};
 use corelog_client::{MirrorAppend, TopicPartition};
 
-use super::mirror_setup::run_ok;
+use super::mirror_setup::{partition_offsets, run_ok};
 use super::mirror_switch::{
     Link, await_records, eventually, open_transaction, source, standing, with_client, write,
 };
@@ -174,6 +174,19 @@ fn a_promotion_aborts_the_transaction_of_a_full_primary() {
 
     let out = link.switch("promote t --accept partitions");
     assert!(out.contains("aborted the open transaction 'open'"), "{out}");
+}
+
+#[test]
+fn a_transaction_that_waits_for_its_source_does_not_hang() {
+    let a = source();
+    let b = Broker::start();
+    open_transaction(&a);
+    let link = Link::between(&a, &b);
+    let _mirror = link.mirror();
+    eventually(|| partition_offsets(&b, "t", "high_watermark") == [2]);
+
+    let listed = run_ok(&b, &["txn", "list", "--hanging", "--format", "json"], "");
+    assert_eq!(listed.trim(), "[]");
 }
 
 #[test]

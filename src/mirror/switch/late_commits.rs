@@ -48,9 +48,13 @@ async fn compare_commits(
         let at_source = sides.source.committed_offsets_with_metadata(id).await?;
         late.retain(|partition, (commit, _)| at_source.get(partition) != Some(commit));
         for (partition, ((offset, _), _)) in late {
+            let current = match at_source.get(&partition) {
+                Some((offset, _)) => format!("offset {offset}"),
+                None => "no offset".to_owned(),
+            };
             let message = format!(
                 "group '{id}': its commit of offset {offset} in {partition} came too late to go \
-                 back to the source"
+                 back to the source, where the group has {current}"
             );
             let remedy = "To keep it, set it there with 'corelog group seek'. Then run \
                           'corelog group offset-delete' here, so that the mirror follows again.";
