@@ -126,7 +126,7 @@ impl RecoverArgs {
             print(
                 "The partitions have leaders again. New replicas are being built: 'corelog cluster moves' shows the progress. Until \
                  they are in sync, one disk acknowledges the writes to these partitions, regardless of \
-                 min.insync.replicas: 'corelog cluster health' lists them.\n",
+                 min.insync.replicas: 'corelog cluster health' lists them. If you use transactions, run 'corelog txn list --hanging'.\n",
             )
         }
     }

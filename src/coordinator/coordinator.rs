@@ -47,6 +47,11 @@ pub trait Coordinator {
     /// again.
     fn loaded(&mut self, cx: &CoordinatorEnv<'_>, effects: &mut Vec<CoordinatorEffect>);
 
+    /// Describes for the operator what [`Coordinator::replay_recovered`] has given up.
+    fn recovery_warnings(&self) -> Vec<String> {
+        Vec::new()
+    }
+
     /// Handles one event, and adds the work that the host must do to `effects`.
     fn step(
         &mut self,

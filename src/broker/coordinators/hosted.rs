@@ -443,6 +443,10 @@ impl HostedCoordinator {
     /// Ends the replay of the log, so that the coordinator starts to serve requests.
     pub(crate) fn finish_loading(&mut self, cx: &mut CoordinatorContext<'_>) {
         self.is_loading = false;
+        for warning in self.state_machine.recovery_warnings() {
+            tracing::warn!(partition = self.partition_label, "{warning}");
+        }
+
         let mut effects = Vec::new();
         self.state_machine.loaded(&cx.step, &mut effects);
         self.queue_effects(effects, cx);

@@ -297,8 +297,8 @@ impl Replica {
         }
     }
 
-    /// Checks whether the hosted coordinator can append now. A transaction coordinator without
-    /// other replicas may use the disk's reserve, because each marker needs its decision first.
+    /// Checks whether the hosted coordinator can append now. A transaction coordinator may use the
+    /// disk's reserve, because each marker needs its decision first.
     pub(crate) fn check_coordinator_capacity(
         &self,
         needs_min_isr: bool,
@@ -310,7 +310,7 @@ impl Replica {
             topic.is_some_and(|topic| topic.name == CoordinatorKind::Transactions.topic())
         };
         match self.check_capacity(needs_min_isr, bytes, cx) {
-            Err(Error::DiskFull) if self.assignment.is_sole_replica() && has_transactions() => {
+            Err(Error::DiskFull | Error::NotEnoughReplicas) if has_transactions() => {
                 self.check_marker_capacity(needs_min_isr, bytes, cx)
             }
             capacity => capacity,

@@ -466,6 +466,7 @@ impl TransactionCoordinator {
         for transaction in states.values_mut() {
             transaction.abort_at = None;
             transaction.only_commits_since = None;
+            transaction.earlier_commits = None;
         }
         states
     }
@@ -533,6 +534,26 @@ impl Coordinator for TransactionCoordinator {
             .filter_map(|(id, t)| t.pending_markers(id));
         effects.extend(markers.map(CoordinatorEffect::WriteMarkers));
         self.expiry.next_step_at = Some(cx.now + EXPIRY_SCAN_INTERVAL);
+    }
+
+    fn recovery_warnings(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for (id, transaction) in &self.transactions {
+            let mut partitions = Vec::new();
+            for (topic, indexes) in &transaction.unconfirmed_partitions {
+                partitions.extend(indexes.iter().map(|index| format!("{topic}:{index}")));
+            }
+
+            if !partitions.is_empty() {
+                warnings.push(format!(
+                    "the transaction {id:?} is possibly torn: it had committed before the \
+                     recovery, but may lack its marker in {}. If `corelog txn list --hanging` \
+                     names it, save its records before you abort it",
+                    partitions.join(", ")
+                ));
+            }
+        }
+        warnings
     }
 
     fn step(

@@ -1,5 +1,7 @@
 //! The state machine of one transactional id.
 
+use std::ops::RangeInclusive;
+
 use corelog_base::{Monotonic, ProducerEpoch, ProducerId, TimestampMs};
 
 use super::{
@@ -94,8 +96,19 @@ pub(super) struct TxnMetadata {
     /// The producer id and the epoch from whose start on no abort has completed. It is not
     /// stored, and so covers only the decisions since the coordinator was loaded.
     pub(super) only_commits_since: Option<ProducerIdAndEpoch>,
+    /// The epochs that had only commits before an abort. They are not stored either.
+    pub(super) earlier_commits: Option<CommittedEpochs>,
+    /// The partitions that may lack the marker of a commit from before the coordinator's recovery.
+    pub(super) unconfirmed_partitions: TxnPartitionSet,
     /// Whether the producer id is retired once the prepared commit is complete. It is not stored.
     retires_on_completion: bool,
+}
+
+/// Epochs of one producer id in which no transaction was aborted.
+#[derive(Clone, PartialEq, Debug)]
+pub(super) struct CommittedEpochs {
+    id: ProducerId,
+    epochs: RangeInclusive<ProducerEpoch>,
 }
 
 impl TxnMetadata {
@@ -113,6 +126,8 @@ impl TxnMetadata {
             updated_at: TimestampMs::NONE,
             abort_at: None,
             only_commits_since: None,
+            earlier_commits: None,
+            unconfirmed_partitions: TxnPartitionSet::new(),
             retires_on_completion: false,
         }
     }
@@ -254,7 +269,10 @@ impl TxnMetadata {
                 return;
             }
             // These markers could commit a later transaction of the same epoch, so none is written.
-            TxnPhase::Prepared { committed: true } => self.complete(),
+            TxnPhase::Prepared { committed: true } => {
+                self.unconfirmed_partitions = self.partitions.clone();
+                self.complete();
+            }
             TxnPhase::Ongoing => self.phase = TxnPhase::Prepared { committed: false },
             _ => {}
         }
@@ -441,7 +459,7 @@ impl TxnMetadata {
         }
     }
 
-    /// Updates `only_commits_since`. Must be called after each change of the state.
+    /// Updates the proofs of commits. Must be called after each change of the state.
     pub(super) fn track_commits(&mut self) {
         let has_own_epoch = self.protocol == TxnProtocol::EpochPerTransaction;
         let starts_epoch = self.phase == TxnPhase::Empty || self.is_open() && has_own_epoch;
@@ -454,6 +472,30 @@ impl TxnMetadata {
         } else if starts_epoch && !is_tracking {
             self.only_commits_since = Some(self.producer);
         }
+
+        // A recovery aborts the ongoing transaction, and may need the proof only afterwards.
+        if self.phase == (TxnPhase::Prepared { committed: false })
+            && let Some(commits) = self.latest_commits()
+            && !commits.epochs.is_empty()
+        {
+            self.earlier_commits = Some(commits);
+        }
+    }
+
+    /// Returns the epochs without an abort since the last completed one.
+    fn latest_commits(&self) -> Option<CommittedEpochs> {
+        let since = self.only_commits_since?;
+
+        // A pending abort concerns the current epoch, or the previous one if it has raised it.
+        let mut epoch_max = self.producer.epoch;
+        if self.phase == (TxnPhase::Prepared { committed: false }) {
+            epoch_max.0 -= 2;
+        }
+
+        Some(CommittedEpochs {
+            id: since.id,
+            epochs: since.epoch..=epoch_max,
+        })
     }
 
     /// Returns what this state proves about a transaction whose epoch has none ongoing.
@@ -461,15 +503,11 @@ impl TxnMetadata {
     /// The latest outcome proves nothing under the classic protocol. The partition may have lost an
     /// abort marker, and then a whole committed transaction of the same epoch.
     pub(super) fn proven_outcome(&self, producer: ProducerIdAndEpoch) -> TxnOutcome {
-        // A pending abort concerns the current epoch, or the previous one if it has raised it.
-        let mut epoch_max = self.producer.epoch;
-        if self.phase == (TxnPhase::Prepared { committed: false }) {
-            epoch_max.0 -= 2;
-        }
-
-        let has_only_commits = self.only_commits_since.is_some_and(|since| {
-            since.id == producer.id && (since.epoch..=epoch_max).contains(&producer.epoch)
-        });
+        let has_only_commits = self
+            .latest_commits()
+            .iter()
+            .chain(&self.earlier_commits)
+            .any(|commits| commits.id == producer.id && commits.epochs.contains(&producer.epoch));
         let is_latest =
             self.protocol == TxnProtocol::EpochPerTransaction && self.is_repeated_end(producer);
         let is_commit = matches!(

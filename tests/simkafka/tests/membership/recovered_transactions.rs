@@ -358,6 +358,37 @@ fn the_abort_of_the_next_transaction_keeps_the_proof_of_a_commit() {
 }
 
 #[test]
+fn a_completed_abort_keeps_the_proof_of_an_earlier_commit() {
+    let mut scene = Scene::new(Protocol::EpochPerTransaction, &[TOPIC]);
+    let offset = scene.write();
+    scene.stop_survivor();
+    scene.commit();
+    scene.write();
+    scene.abort();
+    scene.lose_quorum();
+    scene.recover(TOPIC, OffsetNumbering::Jump);
+
+    assert_eq!(scene.read_committed(), [offset]);
+}
+
+#[test]
+fn a_transaction_ends_although_all_disks_are_full() {
+    let mut scene = Scene::new(Protocol::Classic, &[]);
+    let offset = scene.write();
+
+    let free_bytes = corelog_log::LogOptions::default().disk_reserve_bytes / 4 * 3;
+    for node in &scene.nodes {
+        node.host.disk(|disk| disk.shrink(free_bytes));
+    }
+    finding(scene.node(), "disk_full");
+    scene.settle();
+    assert_eq!(scene.send(), None);
+
+    scene.commit();
+    assert_eq!(scene.read_committed(), [offset]);
+}
+
+#[test]
 fn an_ongoing_transaction_that_has_lost_all_its_batches_is_aborted() {
     for protocol in [Protocol::Classic, Protocol::EpochPerTransaction] {
         let mut scene = Scene::new(protocol, &[TOPIC]);
@@ -556,6 +587,10 @@ fn a_recovered_prepared_commit_covers_no_later_transaction() {
 
         scene.abort_hanging();
         assert_eq!(scene.read_committed(), [first]);
+        if protocol == Protocol::Classic {
+            let warning = scene.survivor().says("possibly torn");
+            assert!(warning.contains("payer") && warning.contains("payments:0"));
+        }
 
         // The fence outlasts the records that the recovered coordinator has written.
         scene.nodes[..3].iter().for_each(|node| node.kill());
