@@ -19,7 +19,9 @@ pub(super) enum Coverage {
     Equal,
     /// The history has trimmed, compacted or given up these offsets.
     Deleted,
-    /// The history's objects for these offsets are missing or corrupt.
+    /// The history's block for these offsets is corrupt. Its download tries to rebuild it.
+    CorruptBlock,
+    /// The history's objects for these offsets are missing, or have corrupt footers.
     Lost,
     /// The history has other batches at these offsets, or has never had the offsets.
     Lacking,
@@ -153,7 +155,7 @@ impl<'a> CoverageCheck<'a> {
         };
         let own = headers.get(headers.partition_point(|own| own.last_offset() < offset));
         let coverage = match own {
-            None => Coverage::Lost,
+            None => Coverage::CorruptBlock,
             Some(own) if own.base_offset > offset => coverage_of_gap(offset..own.base_offset),
             Some(own) if check_same_batch(batch, own).is_ok() => Coverage::Equal,
             Some(_) => Coverage::Lacking,

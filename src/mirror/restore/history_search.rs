@@ -35,10 +35,18 @@ struct HistorySearch<'a> {
     histories: Vec<PartitionHistory>,
     /// The last object of each run of adjacent objects that added nothing, by the run's start.
     run_ends: BTreeMap<Offset, ObjectName>,
-    /// The objects that could not be compared, each with its warning, newest first.
-    uncompared: Vec<(ObjectName, String)>,
+    /// The objects that could not be compared, newest first.
+    uncompared: Vec<UncomparedObject>,
     /// The rows of the objects that are part of no history.
     spare_rows: Vec<ObjectRow>,
+}
+
+/// An object whose batches could not be compared with those of any history.
+struct UncomparedObject {
+    name: ObjectName,
+    warning: String,
+    /// Whether it has offsets for which a history's own object is missing or has a corrupt footer.
+    has_lost_offsets: bool,
 }
 
 /// Returns the histories of a partition. The one that ends with the object `from` is among them.
@@ -108,18 +116,27 @@ impl HistorySearch<'_> {
         let key = self.objects.prefix.key(name);
         let Some(footer) = self.bucket.intact_footer(self.objects.prefix, name).await? else {
             let warning = format!("object {key} is corrupt, and is left out");
-            self.uncompared.push((name, warning));
+            self.uncompared.push(UncomparedObject {
+                name,
+                warning,
+                has_lost_offsets: false,
+            });
             return Ok(());
         };
 
-        match self.best_coverage(&footer).await? {
+        let coverage = self.best_coverage(&footer).await?;
+        match coverage {
             Coverage::Lacking => return self.add_history_of(name).await,
-            Coverage::Deleted | Coverage::Lost => {
+            Coverage::Deleted | Coverage::CorruptBlock | Coverage::Lost => {
                 let warning = format!(
                     "an object has records that have expired or are lost in this history, up to \
                      offset {last_offset}. To restore up to that object, pass --from {key}"
                 );
-                self.uncompared.push((name, warning));
+                self.uncompared.push(UncomparedObject {
+                    name,
+                    warning,
+                    has_lost_offsets: coverage == Coverage::Lost,
+                });
             }
             Coverage::Equal => {}
         }
@@ -189,25 +206,28 @@ impl HistorySearch<'_> {
     }
 }
 
-/// Adds the warning of each epoch's last uncompared object in each range that has no rows.
+/// Adds the warning of each epoch's last uncompared object in each range that has no usable rows.
 fn warn_of_uncompared(
     history: &mut PartitionHistory,
     objects: &PartitionObjects,
-    uncompared: &[(ObjectName, String)],
+    uncompared: &[UncomparedObject],
 ) {
     let mut reported: Vec<(LeaderEpoch, usize)> = Vec::new();
-    for (name, warning) in uncompared {
+    for object in uncompared {
+        let name = &object.name;
         let last_offset = name.next.plus(-1);
         let awaits_deletion =
             history.trimmed.contains(&last_offset) && objects.stored_at[name] <= history.stored_at;
-        if awaits_deletion || row_at(&history.rows, last_offset).is_some() {
+        let has_usable_row =
+            !object.has_lost_offsets && row_at(&history.rows, last_offset).is_some();
+        if awaits_deletion || has_usable_row {
             continue;
         }
 
         let gap_index = history.rows.partition_point(|row| row.end < name.next);
         if reported.len() < UNCOMPARED_OBJECTS_MAX && !reported.contains(&(name.epoch, gap_index)) {
             reported.push((name.epoch, gap_index));
-            history.warnings.push(warning.clone());
+            history.warnings.push(object.warning.clone());
         }
     }
 }

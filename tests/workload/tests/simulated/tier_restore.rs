@@ -785,3 +785,27 @@ fn a_patch_applies_although_later_records_were_uploaded_again() {
         assert_eq!(consume(cluster, "orders", 0).await, "11..33");
     });
 }
+
+#[test]
+fn a_repeated_upload_is_named_if_the_original_has_a_corrupt_footer() {
+    run_tiered(1, TieredOptions::new(1), async |cluster| {
+        let mut uploader = ScriptedUploader::new(cluster);
+        uploader.upload("1");
+        let spare = uploader.clone().upload("234");
+        let mut uploader = uploader.fork();
+        let original = uploader.upload("234");
+        uploader.upload("5");
+
+        let mut content = cluster.bucket.lose(&original).to_vec();
+        let footer_position = content.len() - 30;
+        content[footer_position] ^= 1;
+        cluster.bucket.replace(&original, content);
+
+        let output = cluster.restore(skipping_gaps("around")).await.unwrap();
+        let warnings = output.plan.warnings.concat();
+        assert!(warnings.contains(&format!("--from {spare}")), "{warnings}");
+
+        cluster.restore(ending_with("spare", &spare)).await.unwrap();
+        assert_eq!(consume(cluster, "spare", 0).await, "1234");
+    });
+}
