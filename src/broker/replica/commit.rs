@@ -3,7 +3,9 @@
 
 use std::time::Duration;
 
-use corelog_base::{EntryKind, LeaderEpoch, LogEntry, LogIndex, MirrorRole, Offset, TimestampMs};
+use corelog_base::{
+    EntryKind, LeaderEpoch, LogEntry, LogIndex, MirrorRole, Offset, ProducerId, TimestampMs,
+};
 use corelog_consensus::ConsensusInput;
 use corelog_coordinator::{CoordinatorMarker, ProducerIdAndEpoch};
 use corelog_partition::ControlSections;
@@ -14,7 +16,7 @@ use super::cx::{ReplicaContext, ReplicaEvent};
 use super::deletion::decode_compaction_bound;
 use super::mirror_hold::must_hide_records;
 use super::replica::{PendingTrim, Replica, check_is_leader};
-use super::restore::{TAIL_LOST_SENTINEL, is_tail_lost_entry};
+use super::restore::{TAIL_LOST_SENTINEL, is_tail_lost_entry, limit_forgotten_producers};
 use super::tier_state::propose_topic_start;
 use super::{mirror_role, uncommitted};
 use crate::step::open_requests::RequestItemId;
@@ -159,9 +161,9 @@ fn apply_entry(
                 .try_into()
                 .map_err(|_| format!("the log start at index {} is malformed", entry.index))?;
             if is_tail_lost_entry(entry) && entry.index > replica.checkpoint_index {
-                // Maintenance limits this to the allocated producer ids later, because the local
-                // metadata may still be incomplete.
                 replica.partition.record_lost_tail(entry.base_offset);
+                // The metadata is complete, because no replica starts before that.
+                limit_forgotten_producers(replica, ProducerId(cx.image.next_producer()));
             }
             let offset = Offset(i64::from_le_bytes(bytes));
             match decode_compaction_bound(offset) {

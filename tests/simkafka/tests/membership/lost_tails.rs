@@ -35,14 +35,10 @@ impl<'a> Producer<'a> {
             index: 0,
         };
 
-        let connection = nodes[0].connect().unwrap();
-        let response = nodes[0].wait_for(connection.init_producer_id()).flatten();
-        let id = response.unwrap().body.unwrap();
-
         let producer = Self {
             nodes,
             partition,
-            id,
+            id: new_producer_id(&nodes[0]),
         };
         assert!(producer.is_accepted(0));
         world.sim.run_for(Duration::from_secs(1));
@@ -76,6 +72,12 @@ impl<'a> Producer<'a> {
         };
         self.nodes[0].until(|| self.nodes.iter().find_map(offer))
     }
+}
+
+fn new_producer_id(node: &Node) -> ProducerId {
+    let connection = node.connect().unwrap();
+    let response = node.wait_for(connection.init_producer_id()).flatten();
+    response.unwrap().body.unwrap()
 }
 
 /// Restarts a single node after `end`, and then once more cleanly. Returns whether a producer may
@@ -135,4 +137,24 @@ fn the_leader_warns_after_a_majority_has_lost_power() {
 
     assert!(producer.is_accepted(5));
     assert!(nodes.iter().any(|node| node.has_said(WARNING).is_some()));
+}
+
+#[test]
+fn a_producer_that_is_created_after_the_crash_skips_no_sequences() {
+    let world = World::new();
+    let nodes = [world.node()];
+    let node = &nodes[0];
+    node.start_alone();
+    node.is_ready();
+    let earlier = Producer::start(&world, &nodes, "written");
+
+    node.lose_power();
+    node.start_alone();
+    assert!(earlier.is_accepted(5));
+
+    let later = Producer {
+        id: new_producer_id(node),
+        ..earlier
+    };
+    assert!(!later.is_accepted(5));
 }
