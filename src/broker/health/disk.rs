@@ -183,7 +183,8 @@ pub(super) fn describe_trim(replica: &Replica, end: Offset) -> String {
 
     let mut text = format!(
         "The trim deletes at least {intact}. The corrupt range may have more: first save the local \
-         ones with `corelog log salvage`, while the node is stopped"
+         ones with `corelog log salvage`, while the node is stopped. If other nodes have kept logs \
+         of this partition, salvage those first too: they may be intact, and the trim deletes them"
     );
     if uploaded_end > start {
         text += &format!(

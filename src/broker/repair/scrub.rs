@@ -1,9 +1,11 @@
 //! Inspects a replica before other replicas or their logs are given up: which records it holds, and
 //! whether they are intact.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use corelog_base::{GroupId, Offset};
+use corelog_log::ErrorKind;
 
 use super::blocks;
 use super::cx::{RepairContext, RepairDriver};
@@ -16,7 +18,9 @@ use crate::step::message::{ReplyTo, ShardReply};
 
 /// How long a scrub waits for the repair of the corruption that it has found.
 const REPAIR_WAIT_MAX: Duration = Duration::from_secs(5);
-/// How often a scrub checks whether the repair has ended.
+/// How long a confirmation waits for records to be settled. The requester tries again later.
+const SETTLE_WAIT_MAX: Duration = Duration::from_millis(500);
+/// How often a task checks whether the repair or the settling has ended.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Replies to a request to inspect a replica, from memory if possible. Before it confirms that the
@@ -45,6 +49,12 @@ pub(crate) fn handle_inspection(
 /// file may have disappeared since it was last read.
 pub(crate) async fn confirm_on_disk(core: &impl RepairDriver, job: ConfirmLogJob) {
     let has_files = core.log().has_all_files(job.group).await;
+    let is_only_replica = job.group != GroupId::METADATA
+        && core.repair(|cx| !blocks::has_remote_voters(&cx.view, job.group));
+    // No inspection verifies the journal, so an only replica must not depend on it.
+    let is_stored =
+        has_files && (!is_only_replica || settle_below(core, job.group, job.end.offset).await);
+
     let needs_leader = core.repair(|cx| ends_in_bucket(&cx.view, job.group, job.end));
     let is_uploaded = needs_leader && is_confirmed_by_leader(core, job.group, job.end).await;
     // Inspect again, because the replica may have changed during the check.
@@ -53,13 +63,39 @@ pub(crate) async fn confirm_on_disk(core: &impl RepairDriver, job: ConfirmLogJob
             && !may_fill_gap(&cx.view, job.group, job.end);
         let report = inspect(cx, job.group, ReplicaInspection::HoldsLog(job.end)).map(|report| {
             InspectionResult {
-                holds_log: report.holds_log && has_files && is_tier_intact,
+                holds_log: report.holds_log && is_stored && is_tier_intact,
                 ..report
             }
         });
         cx.effects
             .reply(job.reply_to, ShardReply::Inspected(report));
     });
+}
+
+/// Has the committed records below `end` written from memory to segments. Returns false if that
+/// takes long, as on a full disk.
+async fn settle_below(core: &impl RepairDriver, group: GroupId, end: Offset) -> bool {
+    let log = core.log();
+    let deadline = core.rt().now() + SETTLE_WAIT_MAX;
+    while log.settled_end(group) < end && !is_deleted_below(core, group, end) {
+        if core.rt().now() >= deadline || core.is_stopping() {
+            return false;
+        }
+        log.request_settle(group);
+        core.rt().sleep(POLL_INTERVAL).await;
+    }
+    true
+}
+
+/// Whether the local log starts at or after `end`.
+fn is_deleted_below(core: &impl RepairDriver, group: GroupId, end: Offset) -> bool {
+    let stats = core.log().group_stats(group);
+    stats.is_some_and(|stats| end <= stats.start)
+}
+
+/// Returns the epoch of a group's configuration, which changes with its replicas.
+fn configuration_epoch(cx: &RepairContext<'_>, group: GroupId) -> Option<u32> {
+    Some(cx.view.consensus.configuration(group)?.epoch)
 }
 
 /// Returns the state of a local replica, and starts a scrub if `inspection` requests one. Returns
@@ -73,8 +109,9 @@ fn inspect(
     if !view.boot.is_complete() || !view.owns(group) {
         return None;
     }
-    let is_in_consensus = view.consensus.configuration(group).is_some();
-    let scrub = cx.state.scrub_status(group, view.now());
+    let epoch = configuration_epoch(cx, group);
+    let is_in_consensus = epoch.is_some();
+    let scrub = cx.state.scrub_status(group, epoch, view.now());
     if inspection == ReplicaInspection::Scrub && is_in_consensus && scrub.is_none() {
         cx.state.scrubs.insert(group, ScrubStatus::Running);
         cx.effects.jobs.push(Job::Scrub(group));
@@ -104,6 +141,7 @@ fn inspect(
 pub(crate) async fn run(core: &impl RepairDriver, group: GroupId) {
     let rt = core.rt();
     let log = core.log();
+    let epoch = core.repair(|cx| configuration_epoch(cx, group));
     let stats = log.group_stats(group);
     let (mut from, end) = stats.map_or((Offset(0), Offset(0)), |stats| (stats.start, stats.end));
     // These batches are still in memory, so the log repairs them by itself.
@@ -111,22 +149,7 @@ pub(crate) async fn run(core: &impl RepairDriver, group: GroupId) {
     let mut is_intact = true;
     while from < end && !core.is_stopping() {
         let segment_end = log.segment_end(group, from).min(end);
-        let corrupt = match log.find_holes(group, from..Offset(i64::MAX)).await {
-            Ok(holes) => {
-                let hole = holes.into_iter().find(|hole| hole.is_needed);
-                hole.map(|hole| hole.offsets)
-            }
-            Err(_) => Some(from..segment_end),
-        };
-        if let Some(range) = corrupt {
-            core.repair(|cx| {
-                if blocks::has_remote_voters(&cx.view, group) {
-                    blocks::start_repair(cx, group, range)
-                } else {
-                    is_intact = false;
-                }
-            });
-        }
+        is_intact &= scrub_segment(core, group, from..segment_end).await;
         from = segment_end;
     }
     let deadline = rt.now() + REPAIR_WAIT_MAX;
@@ -139,8 +162,39 @@ pub(crate) async fn run(core: &impl RepairDriver, group: GroupId) {
         if let Some(scrub) = cx.state.scrubs.get_mut(&group) {
             *scrub = ScrubStatus::Done {
                 finished_at,
+                epoch,
                 is_intact,
             };
         }
     });
+}
+
+/// Verifies the segment with these offsets, and has its corruption repaired or reported. Returns
+/// false if it is corrupt, and no other replica can repair it.
+async fn scrub_segment(core: &impl RepairDriver, group: GroupId, offsets: Range<Offset>) -> bool {
+    let log = core.log();
+    let mut holes = Vec::new();
+    let corrupt = match log.find_holes(group, offsets.start..Offset(i64::MAX)).await {
+        Ok(found) => {
+            holes.extend(found.into_iter().filter(|hole| hole.is_needed));
+            holes.first().map(|hole| hole.offsets.clone())
+        }
+        // Retention and compaction don't wait for a scrub.
+        Err(error) if error.kind == ErrorKind::OutOfRange => None,
+        Err(_) if is_deleted_below(core, group, offsets.end) => None,
+        // The log reports a lost file or map by itself.
+        Err(_) => Some(offsets),
+    };
+    let Some(range) = corrupt else {
+        return true;
+    };
+
+    if core.repair(|cx| blocks::has_remote_voters(&cx.view, group)) {
+        core.repair(|cx| blocks::start_repair(cx, group, range));
+        return true;
+    }
+    for hole in &holes {
+        log.report_hole(hole);
+    }
+    false
 }

@@ -28,6 +28,8 @@ pub(super) enum ScrubStatus {
     Running,
     Done {
         finished_at: Monotonic,
+        /// The epoch of the group's configuration when the scrub began.
+        epoch: Option<u32>,
         /// False if the scrub has found corruption that no other replica can repair.
         is_intact: bool,
     },
@@ -51,10 +53,20 @@ impl RepairState {
         self.scrubs.remove(&group);
     }
 
-    /// Returns the status of a group's running or recent scrub. An expired outcome is discarded.
-    pub(super) fn scrub_status(&mut self, group: GroupId, now: Monotonic) -> Option<ScrubStatus> {
+    /// Returns the status of a group's running or recent scrub. An outcome is discarded once it has
+    /// expired, or the group's configuration has another epoch.
+    pub(super) fn scrub_status(
+        &mut self,
+        group: GroupId,
+        current_epoch: Option<u32>,
+        now: Monotonic,
+    ) -> Option<ScrubStatus> {
         let scrub = *self.scrubs.get(&group)?;
-        if matches!(scrub, ScrubStatus::Done { finished_at, .. } if now.since(finished_at) > SCRUB_VALID_FOR)
+        if let ScrubStatus::Done {
+            finished_at, epoch, ..
+        } = scrub
+            && (now.since(finished_at) > SCRUB_VALID_FOR
+                || current_epoch.is_some() && current_epoch != epoch)
         {
             self.forget_scrub(group);
             return None;

@@ -225,6 +225,12 @@ impl Log {
         });
     }
 
+    /// Has a group's committed entries written to segments in the background, however few they are.
+    pub fn request_settle(&self, group: GroupId) {
+        self.with(|core| core.request_settle(group));
+        self.wake.settle.notify();
+    }
+
     /// Returns the offset below which all records are durable in segments, or 0 if the group is
     /// unknown.
     pub fn settled_end(&self, group: GroupId) -> Offset {

@@ -7,9 +7,17 @@ use corelog_base::{GroupId, Offset, TopicId};
 use super::core::Core;
 use crate::codec::{to_u32, to_u64};
 use crate::segment::map::SegmentMap;
-use crate::{CoreStats, Error, ErrorKind, Log, LogEvent};
+use crate::{CoreStats, Error, ErrorKind, Log, LogEvent, SegmentHole};
 
 impl Log {
+    /// Reports a hole's offsets to the broker as unreadable, as a failed read of them does.
+    pub fn report_hole(&self, hole: &SegmentHole) {
+        let group = hole.group();
+        let range = hole.offsets.clone();
+        self.with(|core| core.events.push(LogEvent::Unreadable { group, range }));
+        self.wake.events.notify();
+    }
+
     /// Reports offsets that the disk cannot read to the broker, unless their segment was deleted
     /// meanwhile.
     pub(crate) fn report_unreadable(&self, map: &SegmentMap, range: Range<Offset>) {

@@ -2,10 +2,16 @@
 
 use corelog_base::{NodeId, Offset, OffsetNumbering};
 use corelog_simkafka::OperatorCommand;
-use corelog_workload::cluster::tiered::{TieredCluster, TieredOptions, run_tiered};
+use corelog_workload::cluster::Fault;
+use corelog_workload::cluster::tiered::{TieredCluster, TieredOptions, TieredTopic, run_tiered};
 
 /// Longer than the longest pause between two attempts to confirm a kept log.
 const SWEEP_MS: u64 = 20_000;
+
+const UNTIERED: [(&str, &str); 2] = [
+    ("remote.storage.enable", "false"),
+    ("local.retention.ms", "-2"),
+];
 
 fn has_kept_log(cluster: &TieredCluster, index: usize) -> bool {
     let files = cluster.node(index).host.disk(|disk| disk.files());
@@ -83,40 +89,128 @@ fn a_log_whose_records_are_in_the_bucket_goes_once_the_leader_has_read_their_foo
     });
 }
 
+/// Creates a topic without tiering, and writes ten records to each of `count` segments.
+async fn topic_with_segments(cluster: &TieredCluster, count: usize) -> TieredTopic {
+    let topic = cluster.create_topic("orders", &UNTIERED).await;
+    for _ in 0..count {
+        topic.produce(10).await;
+        cluster.sleep_ms(400).await;
+    }
+    topic
+}
+
+/// Flips a bit in a topic's first segment on node 0.
+fn corrupt_first_segment(cluster: &TieredCluster, topic: &TieredTopic) {
+    let dir = topic.key.topic.to_string();
+    cluster.node(0).host.disk(|disk| {
+        let segment = disk.files().into_iter().find(|(path, _)| {
+            let path = path.to_string_lossy();
+            path.contains(&dir) && path.ends_with(".log")
+        });
+        disk.flip_bits(&segment.unwrap().0, 70, 1);
+    });
+}
+
+/// Starts to move a topic to the first `node_count` nodes.
+async fn start_move(cluster: &TieredCluster, topic: &TieredTopic, node_count: i32) {
+    let nodes = (0..node_count).map(NodeId).collect();
+    cluster
+        .run(OperatorCommand::Reassign(topic.name, 0, Some(nodes)))
+        .await;
+}
+
 #[test]
 fn a_move_to_one_replica_keeps_the_other_logs_only_if_that_one_is_corrupt() {
     for is_corrupt in [false, true] {
         run_tiered(3, TieredOptions::new(3), async move |cluster| {
-            let settings = [("local.retention.ms", "-2"), ("segment.ms", "300")];
-            let topic = cluster.create_topic("orders", &settings).await;
-            for _ in 0..3 {
-                topic.wait_until_uploaded(topic.produce(10).await).await;
-                cluster.sleep_ms(1000).await;
-            }
-            cluster.stop(0).await;
-            cluster.start(0);
-            cluster.wait_until_healthy().await;
-
+            let topic = topic_with_segments(cluster, 3).await;
             if is_corrupt {
-                let dir = topic.key.topic.to_string();
-                cluster.node(0).host.disk(|disk| {
-                    let segment = disk.files().into_iter().find(|(path, _)| {
-                        let path = path.to_string_lossy();
-                        path.contains(&dir) && path.ends_with(".log")
-                    });
-                    disk.flip_bits(&segment.unwrap().0, 70, 1);
-                });
+                corrupt_first_segment(cluster, &topic);
             }
-            cluster
-                .run(OperatorCommand::Reassign(
-                    topic.name,
-                    0,
-                    Some(vec![NodeId(0)]),
-                ))
-                .await;
+            start_move(cluster, &topic, 1).await;
 
             cluster.sleep_ms(SWEEP_MS).await;
             assert_eq!(has_kept_log(cluster, 1), is_corrupt);
+
+            let problems = cluster.terminal().health().await.unwrap().problems;
+            assert_eq!(problems.len(), usize::from(is_corrupt), "{problems:?}");
+            for problem in problems {
+                assert!(problem.message.contains("kept logs"), "{problem:?}");
+            }
         });
     }
+}
+
+#[test]
+fn each_move_to_one_replica_has_its_own_scrub() {
+    run_tiered(3, TieredOptions::new(3), async |cluster| {
+        let topic = topic_with_segments(cluster, 3).await;
+        for node_count in [1, 3] {
+            start_move(cluster, &topic, node_count).await;
+            cluster.sleep_ms(SWEEP_MS).await;
+        }
+        assert!(!has_kept_log(cluster, 1));
+
+        corrupt_first_segment(cluster, &topic);
+        start_move(cluster, &topic, 1).await;
+        cluster.sleep_ms(SWEEP_MS).await;
+        assert!(has_kept_log(cluster, 1));
+    });
+}
+
+#[test]
+fn a_segment_that_is_deleted_during_a_scrub_is_not_corrupt() {
+    for seed in 0..4 {
+        run_tiered(seed, TieredOptions::new(3), async |cluster| {
+            let topic = topic_with_segments(cluster, 30).await;
+            cluster.inject(0, Fault::SlowDisk(200, 201));
+            start_move(cluster, &topic, 1).await;
+            cluster
+                .wait_until("the scrub starts", || topic.replica(1).is_none())
+                .await;
+            topic.trim(Offset(290)).await;
+            cluster.heal(0, Fault::SlowDisk(200, 201));
+
+            cluster.sleep_ms(SWEEP_MS).await;
+            assert!(!has_kept_log(cluster, 1) && !has_kept_log(cluster, 2));
+        });
+    }
+}
+
+/// Flips a bit in the batch with this offset, in the journal of node 0.
+async fn corrupt_journal(cluster: &TieredCluster, topic: &TieredTopic, offset: Offset) {
+    let value = topic.read(offset..offset.plus(1)).await[&offset];
+    let is_value = |bytes: &[u8]| bytes == value.to_le_bytes();
+    cluster.node(0).host.disk(|disk| {
+        let place = disk.files().into_iter().find_map(|(path, _)| {
+            let position = disk.peek(&path)?.windows(8).position(is_value)?;
+            Some((path, position as u64))
+        });
+        let (path, position) = place.unwrap();
+        assert_eq!(path.extension().unwrap(), "journal");
+        disk.flip_bits(&path, position, 1);
+    });
+}
+
+#[test]
+fn a_move_to_one_replica_does_not_rely_on_its_journal() {
+    let mut options = TieredOptions::new(3);
+    options.log.settle_bytes = 1 << 20;
+    options.log.bulk.entry_bytes_min = 1 << 20;
+    options.log.journal.files_max = 4;
+    run_tiered(3, options, async |cluster| {
+        let settings = [UNTIERED[0], UNTIERED[1], ("segment.ms", "3600000")];
+        let topic = cluster.create_topic("orders", &settings).await;
+        topic.produce(10).await;
+        corrupt_journal(cluster, &topic, Offset(3)).await;
+
+        start_move(cluster, &topic, 1).await;
+        cluster.sleep_ms(SWEEP_MS).await;
+        assert!(!has_kept_log(cluster, 1));
+
+        cluster.stop(0).await;
+        cluster.start(0);
+        topic.produce(1).await;
+        topic.verify_from(Offset(0)).await;
+    });
 }
