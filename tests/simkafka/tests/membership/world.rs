@@ -408,6 +408,7 @@ impl Node {
     #[track_caller]
     pub(crate) fn consume(&self, topic: &'static str, index: i32) -> i64 {
         let mut offset = Offset(0);
+        let mut record_count = 0;
         let bytes_max = 1 << 20;
         self.until(|| {
             let told = self.ask_leader(topic, index, |connection, partition| {
@@ -425,10 +426,14 @@ impl Node {
             });
             let fetched = told?.remove(0).ok()?;
             for (header, _) in iter_batches(&fetched.batches).map(Result::unwrap) {
-                assert_eq!(header.base_offset, offset);
+                // A fetch returns only the last filler of a recovery's jump.
+                if !header.is_filler() {
+                    assert_eq!(header.base_offset, offset);
+                }
+                record_count += i64::from(header.record_count);
                 offset = header.next_offset();
             }
-            (offset == fetched.high_watermark).then_some(offset.0)
+            (offset == fetched.high_watermark).then_some(record_count)
         })
     }
 }

@@ -162,14 +162,14 @@ fn a_fetch_that_local_retention_overtakes_delivers_no_aborted_record() {
         cluster.wait_until_healthy().await;
         cluster.sleep_ms(2000).await;
 
-        // Only the fetch's first disk operation is slow.
+        // Only the fetch's first disk operation is slow. It must outlast a round of retention.
         let set_slowness = |factor| {
             cluster
                 .node(0)
                 .host
                 .disk(|disk| disk.faults.slowness = factor)
         };
-        set_slowness(100_000);
+        set_slowness(1_000_000);
         let mut request = topic.fetch_request(Offset(0), Isolation::Committed);
         request.wait_max = Duration::from_secs(300);
         let broker = cluster.node(0).brokers().remove(0);
