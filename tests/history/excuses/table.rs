@@ -112,13 +112,19 @@ super::row::define_excuses! {
         waives: "A record that the target of a move has lost may be only on a removed disk.",
         manual: "The target of a move loses a file.",
     }
-    MoveToCorruptReplica {
-        waives: "A record that only the old replicas of a move hold may no longer be served.",
-        manual: "A move to a single replica ends even if that one is corrupt.",
-    }
     LostObject {
         waives: "The records of an object that the nemesis has destroyed may be missing.",
         manual: "loses an object whose records the disks have dropped",
+    }
+    TrimForLostObject {
+        waives: "Older records are trimmed if a loss has fewer offsets than open transactions.",
+        manual: "If the markers can't be derived, the command refuses and names the next step, \
+            which may be a trim.",
+    }
+    RecoveredFullReplica {
+        waives: "After a recovery from a full disk, uploaded records may be only in the bucket, \
+            and the partition may wait for the operator.",
+        manual: "If a partition is recovered from a replica that was full",
     }
     RecoveryWithoutJump {
         waives: "A recovery of a mirror, or below feature level 8, may reuse lost offsets.",
@@ -139,6 +145,12 @@ super::row::define_excuses! {
     UndecidedAtQuorumLoss {
         waives: "A commit whose marker may have been lost with a quorum may become an abort.",
         manual: "Without proof, it is aborted in this partition, and may be torn",
+    }
+    RestartedProducer {
+        waives: "A producer's commit is not tried after a restore, or after a recovery below \
+            feature level 8. The producer takes a new epoch instead.",
+        manual: "Restart transactional producers, or their next commit may include aborted \
+            records.",
     }
     ForgottenTransaction {
         waives: "A transaction may hang after its coordinator has lost its state.",
@@ -162,7 +174,8 @@ super::row::define_excuses! {
         manual: "If the metadata is affected, a member of a cluster ends its process.",
     }
     SecondCluster {
-        waives: "Emptied nodes may form a cluster that serves until a member reaches it.",
+        waives: "Emptied nodes may form a cluster that serves until a member reaches it. Its \
+            offset commits may be lost.",
         manual: "acknowledges records until a node of the first one connects to it",
     }
     ReplacementWaits {
@@ -174,22 +187,9 @@ super::row::define_excuses! {
         manual: "Replace the next disk only when `/ready` answers 200 and `corelog cluster \
             health` says healthy.",
     }
-    HeadroomUsedUp {
-        waives: "A disk without a free byte may keep the files of a deleted topic.",
-        manual: "deleting and trimming still work for several hundred changes",
-    }
     FullTierCache {
         waives: "A read from the bucket may wait for the range of a reader that has left.",
         manual: "In a full cache, a reader may wait 30 s for one that has left.",
-    }
-    UnverifiableTruncation {
-        waives: "A mirror whose last batch is gone may splice two histories of its source.",
-        manual: "A truncation goes unnoticed if the mirror's last batch is deleted or compacted.",
-    }
-    CorruptMirrorMarker {
-        waives: "A promotion may leave a transaction open in a corrupt replica.",
-        manual: "the journal, or a recent transaction marker | after a start, the partition is \
-            read only",
     }
 
     // The workload `switch`.

@@ -56,7 +56,7 @@ pub use switch::{SwitchCounts, SwitchReport, SwitchScript, switches};
 pub use tail_latency::measure_tail_latency;
 pub use testbed::FaultCounts;
 pub use unguarded::{
-    FeederMode, MirrorCounts, TierCounts, UnguardedOutcome, UnguardedReport, UnguardedScript,
-    has_bucket, mirrored, unguarded, unguarded_plan, unguarded_script,
+    FeederMode, LimitScript, MirrorCounts, TierCounts, UnguardedOutcome, UnguardedReport,
+    UnguardedScript, has_bucket, mirrored, unguarded, unguarded_plan, unguarded_script,
 };
 pub use yielding::{TransferReport, TransferScenario, measure_yielding};

@@ -131,7 +131,7 @@ impl DiskRecords {
         match (assignment.target.contains(&node), is_served) {
             (true, true) => RecordClaim::Served,
             (true, false) if is_in_log || self.set_aside.contains(&id) => RecordClaim::OnDisk,
-            (false, true) if assignment.members.contains(&node) => RecordClaim::ServedUntilMoved,
+            (false, true) if assignment.members.contains(&node) => RecordClaim::ServedAfterMove,
             _ => RecordClaim::Nothing,
         }
     }
@@ -148,7 +148,7 @@ impl DiskRecords {
             let record = &ledger.records[*id as usize];
             let partition = &ledger.partitions[record.topic as usize];
             let claim = self.supported_claim(*id, node, partition).min(record.claim);
-            (claim >= RecordClaim::ServedUntilMoved).then_some((record.offset?, claim))
+            (claim >= RecordClaim::ServedAfterMove).then_some((record.offset?, claim))
         });
         served.min()
     }
@@ -183,8 +183,12 @@ fn scan_and_check_disks(scenario: &UnguardedScenario) -> RecordsByNode {
             scenario,
             scenario.partition_key(topic).topic,
         ));
-        missing
-            .retain(|id| !uploaded.contains(id) && !disks.values().any(|disk| disk.contains(*id)));
+        let is_gone = |id| !uploaded.contains(&id) && !disks.values().any(|disk| disk.contains(id));
+        scenario
+            .ledger
+            .with(|ledger| ledger.count_excused_losses(topic, |_, id| is_gone(id)));
+
+        missing.retain(|id| is_gone(*id));
         let describe = || {
             scenario
                 .ledger
@@ -317,7 +321,8 @@ pub(super) fn archive_disk(scenario: &UnguardedScenario, node: &ClusterNode) {
             let is_lost_on_target = partition
                 .assignment
                 .target
-                .is_subset(&partition.quorum.corrupt);
+                .iter()
+                .all(|target| partition.quorum.is_corrupt_on(*target));
             if records.contains(id)
                 && (is_lost_on_target || ledger.effective_claim(id) == RecordClaim::OnDisk)
             {
@@ -347,6 +352,30 @@ pub(super) fn give_up_replicas(
         partition.quorum.may_refuse_writes = true;
     });
     weaken_claims(scenario, &[topic], &disks, Excuse::DeclaredLost);
+    excuse_missing_rows(scenario, topic, &disks.into_keys().collect());
+}
+
+/// Notes that a topic is recovered from one of the `survivors`. If the disk of such a replica was
+/// full, the records that were uploaded so far only have to stay in the bucket.
+pub(super) fn excuse_missing_rows(
+    scenario: &UnguardedScenario,
+    topic: WorkloadTopic,
+    survivors: &NodeSet,
+) {
+    let was_full = scenario.ledger.with(|ledger| {
+        let replicas = survivors & &ledger.partition_mut(topic).assignment.members;
+        !replicas.is_disjoint(&ledger.filled_disks)
+    });
+    if !was_full {
+        return;
+    }
+
+    for id in bucket_records(scenario, scenario.partition_key(topic).topic) {
+        scenario.ledger.with(|ledger| {
+            ledger.partition_mut(topic).may_lack_rows = true;
+            ledger.weaken_claim(id, RecordClaim::OnDisk, Excuse::RecoveredFullReplica);
+        });
+    }
 }
 
 /// Checks a file that corelog has just unlinked, replaced or truncated.

@@ -4,6 +4,7 @@
 //! directory's counter. And a restored single node serves until a peer connects to it, so offsets
 //! may be assigned twice.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
@@ -43,6 +44,8 @@ pub(super) struct Backup {
     cluster_id: String,
     /// The members that the directory lists. A restored node connects to these.
     members: Vec<NodeId>,
+    /// The data directory that each machine had, as in `directory_id`.
+    directory_ids: BTreeMap<NodeId, u64>,
     /// The nodes of each topic's partition.
     assignments: Vec<ReplicaNodes>,
 }
@@ -62,6 +65,8 @@ pub(super) struct UndetectedRestore {
     /// The members that the node connects to at its start. `None` for a single node, which is
     /// rebuilt once any peer connects to it.
     known_members: Option<Vec<NodeId>>,
+    /// The data directory that each machine had at the time of the backup.
+    directory_ids: BTreeMap<NodeId, u64>,
     /// Whether the backup is of a single node that others have joined since.
     has_cluster_grown: bool,
     /// The nodes that joined between the backup and the restore.
@@ -127,6 +132,11 @@ impl Backup {
             voter_count: lists[0].len(),
             cluster_id: cluster,
             members: members.collect(),
+            directory_ids: scenario
+                .nodes
+                .iter()
+                .map(|other| (other.id, other.directory_generation()))
+                .collect(),
             assignments: scenario.ledger.with(|ledger| {
                 ledger
                     .partitions
@@ -188,6 +198,7 @@ impl Backup {
             taken_at: self.taken_at,
             counter,
             known_members: (self.voter_count > 1).then(|| self.members.clone()),
+            directory_ids: self.directory_ids.clone(),
             has_cluster_grown: self.voter_count == 1
                 && scenario.members().iter().any(|other| other.id != node.id),
             later_members: scenario
@@ -285,9 +296,12 @@ impl UndetectedRestore {
                 })
         });
         let is_reachable = |(peer, _): &(NodeId, u64)| {
+            // The node refuses a member's new directory until it has learned of the replacement.
+            let is_replaced =
+                scenario.node(*peer).directory_generation() != self.directory_ids[peer];
             self.known_members
                 .as_ref()
-                .is_none_or(|known| known.contains(peer))
+                .is_none_or(|known| known.contains(peer) && !is_replaced)
                 && scenario.can_communicate(node, scenario.node(*peer))
         };
         let takes_part = !node.brokers().is_empty();

@@ -6,12 +6,14 @@
 use std::collections::BTreeMap;
 
 use corelog_base::{NodeId, Offset};
+use corelog_history::excuses::Excuse;
 use corelog_rt::timeout;
 use corelog_simkafka::Connection;
 
 use super::ledger::{RecordClaim, TrackedRecord};
 use super::marks::{RecordId, format_mark};
 use super::scenario::{REQUEST_TIMEOUT, UnguardedScenario};
+use super::split_brain;
 use super::topics::WorkloadTopic;
 
 /// Connects to the group or transaction coordinator, whichever uses `internal_topic`. Each internal
@@ -45,6 +47,12 @@ pub(super) async fn try_commit(scenario: &UnguardedScenario, topic: WorkloadTopi
             ..TrackedRecord::new(WorkloadTopic::Offsets, scenario.rt.now())
         };
         let id = scenario.ledger.with(|ledger| ledger.add_record(record));
+        if split_brain::is_in_second_cluster(scenario, node) {
+            scenario.ledger.with(|ledger| {
+                ledger.weaken_claim(id, RecordClaim::Nothing, Excuse::SecondCluster)
+            });
+        }
+
         let offset = Offset(id.into());
         connection
             .commit_offset(&format_mark(id), scenario.kafka_partition(topic), offset)

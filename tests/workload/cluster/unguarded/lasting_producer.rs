@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use corelog_base::{ProducerEpoch, ProducerId};
+use corelog_history::excuses::Excuse;
 use corelog_record::{BatchBuilder, BatchProducer, Codec};
 use corelog_rt::{Shared, timeout};
 use corelog_simkafka::{
@@ -135,6 +136,10 @@ impl<'a> LastingProducer<'a> {
             let (_, coordinator) =
                 groups::connect_to_coordinator(scenario, WorkloadTopic::Transactions).await?;
             if scenario.notes.with(|notes| notes.producer_restarts) != self.restart_count {
+                Excuse::RestartedProducer.count_applied();
+                if sends_commit {
+                    Excuse::RestartedProducer.count_needed();
+                }
                 return Some(Err(ErrorCode::PRODUCER_FENCED));
             }
             Some(

@@ -31,9 +31,9 @@ pub(super) enum RecordClaim {
     /// The record must stay on some disk, or in the bucket. Only corrupt replicas, old directories,
     /// logs that were set aside, or objects that no intact replica names hold it.
     OnDisk,
-    /// The record must be served until the partition's move ends. Only replicas that the move
-    /// removes hold it.
-    ServedUntilMoved,
+    /// The record must be served in the end. At the time of a fault, only replicas that a move
+    /// removes held it.
+    ServedAfterMove,
     /// Each replica must serve the record.
     Served,
 }
@@ -242,6 +242,9 @@ pub(super) struct TrackedPartition {
     pub unlinked_writers: BTreeMap<NodeId, u64>,
     /// Whether the nemesis has deleted or corrupted one of the partition's objects.
     pub has_lost_object: bool,
+    /// Whether the partition was recovered from a full replica, which may have dropped records
+    /// without receiving the rows that name their objects.
+    pub may_lack_rows: bool,
     /// The highest end of an object that corelog has deleted.
     pub deleted_objects_end: Offset,
     /// Whether the log may have gone back to an earlier end, by a recovery or a restored backup.
@@ -252,6 +255,13 @@ pub(super) struct TrackedPartition {
     pub missed_recovery: NodeSet,
     /// The last record with the shared key, if no other one can follow it in the log.
     newest_value: Option<RecordId>,
+}
+
+impl TrackedPartition {
+    /// Returns whether some uploaded offsets may lack their object, or the row that names it.
+    pub(super) fn may_have_gap_in_bucket(&self) -> bool {
+        self.has_lost_object || self.may_lack_rows
+    }
 }
 
 /// All records that clients have sent, and the faults and commands that decide what corelog still
@@ -269,6 +279,8 @@ pub(super) struct ClaimLedger {
     pub members: NodeSet,
     /// The nodes that have lost their state since the cluster was last healthy.
     pub lost_state: NodeSet,
+    /// The nodes whose disk was short of space since the cluster was last healthy.
+    pub filled_disks: NodeSet,
     /// The restored single nodes that no peer has connected to yet. Records that they acknowledge
     /// only have to stay on their disks.
     pub forked_nodes: NodeSet,
@@ -309,6 +321,7 @@ impl ClaimLedger {
             declared_lost: NodeSet::new(),
             unlinked_writers: BTreeMap::new(),
             has_lost_object: false,
+            may_lack_rows: false,
             deleted_objects_end: Offset(0),
             may_have_two_histories: false,
             missing_jump: None,
@@ -502,14 +515,8 @@ impl ClaimLedger {
         }
     }
 
-    /// Updates the nodes of a topic's partition. A change of its replicas ends the claims that last
-    /// only until a move.
+    /// Updates the nodes of a topic's partition.
     pub(super) fn set_assignment(&mut self, topic: WorkloadTopic, assignment: ReplicaNodes) {
-        if self.partition_mut(topic).assignment.replicas != assignment.replicas {
-            self.release_claims(Excuse::MoveToCorruptReplica, |record| {
-                record.topic == topic && record.claim == RecordClaim::ServedUntilMoved
-            });
-        }
         let partition = self.partition_mut(topic);
         let voters = [&assignment.replicas, &assignment.target];
         let configurations = &mut partition.quorum.configurations;
@@ -665,6 +672,7 @@ impl ClaimLedger {
     /// against any quorum.
     pub(super) fn note_healthy(&mut self) {
         self.lost_state.clear();
+        self.filled_disks.clear();
         for quorum in self.quorums_mut() {
             quorum.configurations.clear();
             quorum.lost_unflushed.clear();
@@ -706,7 +714,7 @@ impl ClaimLedger {
         let is_missing = |id: &RecordId| {
             let offset = self.records[*id as usize].offset;
             let is_present = offset.and_then(|offset| read.get(&offset)) == Some(id);
-            !is_present && self.effective_claim(*id) >= RecordClaim::ServedUntilMoved
+            !is_present && self.effective_claim(*id) >= RecordClaim::ServedAfterMove
         };
         match &Vec::from_iter(owed.iter().copied().filter(is_missing))[..] {
             [] => Ok(()),

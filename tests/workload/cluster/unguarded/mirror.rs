@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use corelog_base::{MirrorPartitionStatus, MirrorRole, Offset, ProducerId, TopicId};
 use corelog_broker::{Error, Isolation};
-use corelog_history::excuses::Excuse;
 use corelog_record::BatchProducer;
 use corelog_rt::Shared;
 use corelog_simkafka::OperatorCommand;
@@ -214,16 +213,7 @@ impl MirrorWorkload {
         };
         let status = leader.call(&scenario.rt, REQUEST_TIMEOUT, query).await??;
         // The local producer uses no transactions, so an open one must be the source's.
-        let is_open = status.role == MirrorRole::Writable && status.last_stable < status.end;
-        let is_corrupt = scenario.ledger.with(|ledger| {
-            ledger
-                .partition_mut(self.topic)
-                .quorum
-                .is_corrupt_on(leader.id)
-        });
-        if is_open && is_corrupt {
-            Excuse::CorruptMirrorMarker.count_needed();
-        } else if is_open {
+        if status.role == MirrorRole::Writable && status.last_stable < status.end {
             scenario.record_violation(format!(
                 "hanging: a promotion has left offset {} open",
                 status.last_stable

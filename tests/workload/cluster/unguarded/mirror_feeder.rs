@@ -6,7 +6,6 @@ use bytes::{Bytes, BytesMut};
 use corelog_base::{MirrorPartitionStatus, MirrorReport, MirrorRole, Offset, ProducerId};
 use corelog_broker::{Isolation, MirrorHolder, MirrorPart};
 use corelog_client::RawPartitionData;
-use corelog_history::excuses::Excuse;
 use corelog_mirror::rules;
 use corelog_record::{BatchHeader, iter_batches};
 
@@ -119,15 +118,6 @@ impl FeederRound<'_> {
         });
         source.step(scenario, &mut state.histories);
         let has_truncated = source.branch == HistoryBranch::Rewritten;
-        // Without an unchanged last batch at the destination, no feeder can detect the truncation.
-        if has_truncated
-            && destination_batch.is_none_or(|destination_batch| {
-                !source.written_crcs.contains(&destination_batch.crc)
-            })
-        {
-            Excuse::UnverifiableTruncation.count_applied();
-            state.histories.unverifiable_periods.insert(period);
-        }
         let source_batch = header_at(&source.fetch(end.plus(-1), 1), end.plus(-1));
         let both = destination_batch.zip(source_batch);
         let has_diverged = both.is_some_and(|(destination_batch, source_batch)| {

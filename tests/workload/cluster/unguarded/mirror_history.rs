@@ -7,7 +7,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use corelog_base::Offset;
-use corelog_history::excuses::Excuse;
 
 use super::marks::RecordId;
 
@@ -41,10 +40,6 @@ pub(super) struct RecordOrigin {
 pub(super) struct SourceHistories {
     /// The origin of each record of the source. All other records are local.
     pub origins: BTreeMap<RecordId, RecordOrigin>,
-    /// The periods in which a replica may mix both histories. This is a known limitation: the
-    /// source has truncated, and the destination has deleted or compacted the batch that would
-    /// reveal it.
-    pub unverifiable_periods: BTreeSet<MirrorPeriod>,
 }
 
 impl SourceHistories {
@@ -79,18 +74,13 @@ impl SourceHistories {
                 return Err(format!("mixed: other records precede {origin:?}"));
             }
             let is_spliced = ![HistoryBranch::Common, origin.branch].contains(&last.branch);
-            if is_spliced && !self.unverifiable_periods.contains(&origin.period) {
-                return Err(format!("spliced: {origin:?} follows {last:?}"));
-            }
             if is_spliced {
-                Excuse::UnverifiableTruncation.count_needed();
+                return Err(format!("spliced: {origin:?} follows {last:?}"));
             }
         }
         let is_required = |origin: &RecordOrigin| {
-            let has_one_history = !self.unverifiable_periods.contains(&origin.period);
             last_by_period.get(&origin.period).is_some_and(|last| {
-                (origin.branch == HistoryBranch::Common
-                    || origin.branch == last.branch && has_one_history)
+                (origin.branch == HistoryBranch::Common || origin.branch == last.branch)
                     && (log_start..last.offset).contains(&origin.offset)
                     && !origin.may_be_compacted
             })
@@ -129,7 +119,6 @@ mod tests {
         ];
         let histories = SourceHistories {
             origins: (0..).zip(written.map(origin)).collect(),
-            ..SourceHistories::default()
         };
         let read = read
             .iter()

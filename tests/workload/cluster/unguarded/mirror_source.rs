@@ -1,8 +1,6 @@
 //! A model of the source partition. It may start at a high offset, and it aborts transactions,
 //! compacts and truncates.
 
-use std::collections::BTreeSet;
-
 use bytes::{Bytes, BytesMut};
 use corelog_base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 use corelog_record::{
@@ -72,8 +70,8 @@ pub(super) struct SourceModel {
     compacted_count: usize,
     /// The branch that new records belong to.
     pub branch: HistoryBranch,
-    /// The checksum of each batch that was ever written, from before any compaction.
-    pub written_crcs: BTreeSet<u32>,
+    /// The number of batches that were ever written.
+    written_count: i32,
 }
 
 /// Returns the epoch and sequence of a producer's first batch.
@@ -107,7 +105,7 @@ impl SourceModel {
             log: Vec::new(),
             compacted_count: 0,
             branch: HistoryBranch::Common,
-            written_crcs: BTreeSet::new(),
+            written_count: 0,
         }
     }
 
@@ -174,7 +172,7 @@ impl SourceModel {
         histories: &mut SourceHistories,
     ) {
         // No two batches are equal, and each idempotent one has a producer of its own.
-        let serial = self.written_crcs.len() as i32;
+        let serial = self.written_count;
         let idempotent =
             ProducerId(i64::from(self.period.0) * PRODUCER_IDS_PER_PERIOD + i64::from(serial));
         let producer = scenario.one_of([
@@ -241,7 +239,7 @@ impl SourceModel {
         stamp(&mut batch, self.log_end, LeaderEpoch(40));
         let header = BatchHeader::parse(&batch).expect("the batch was just built");
         self.log_end = header.next_offset();
-        self.written_crcs.insert(header.crc);
+        self.written_count += 1;
         self.log.push(SourceBatch {
             header,
             batch: batch.freeze(),

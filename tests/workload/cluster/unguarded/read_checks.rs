@@ -111,8 +111,12 @@ impl ClaimLedger {
         Ok(())
     }
 
-    /// Counts the excuse of each acknowledged record that a whole read of a topic lacks.
-    pub(super) fn count_excused_losses(&self, topic: WorkloadTopic, read: &ReadRecords) {
+    /// Counts the excuse of each acknowledged record of a topic that is missing.
+    pub(super) fn count_excused_losses(
+        &self,
+        topic: WorkloadTopic,
+        is_missing: impl Fn(Offset, RecordId) -> bool,
+    ) {
         for (offset, id) in self.acknowledged_records(topic) {
             let Some(excuse) = self
                 .deletion_excuse(id)
@@ -122,7 +126,7 @@ impl ClaimLedger {
             };
 
             excuse.count_applied();
-            if read.get(&offset) != Some(&id) {
+            if is_missing(offset, id) {
                 excuse.count_needed();
             }
         }

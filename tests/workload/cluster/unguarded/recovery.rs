@@ -409,6 +409,7 @@ pub(super) async fn restart_as_single_node(
         .with(|ledger| ledger.members = NodeSet::from([node.id]));
 
     for topic in WorkloadTopic::ALL {
+        audit::excuse_missing_rows(scenario, topic, &NodeSet::from([node.id]));
         scenario.ledger.with(|ledger| {
             let missing_jump = if scenario.mirror_of(topic).is_some() {
                 Some(Excuse::RecoveryWithoutJump)

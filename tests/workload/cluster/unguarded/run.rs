@@ -3,6 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use corelog_base::Random;
 use corelog_cluster::{FEATURE_LEVEL_MAX, LEVEL_OF_SAFETY_RULES};
 use corelog_rt::Shared;
 use corelog_sim::Sim;
@@ -52,6 +53,16 @@ pub struct UnguardedReport {
     pub owed: u64,
     /// The activity of tiered storage, if the seed has a bucket.
     pub tier: Option<TierCounts>,
+}
+
+/// The feature level of a run's cluster before the first fault.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum InitialLevel {
+    Latest,
+    /// The cluster forms with an earlier release, and is restarted with the current one.
+    Unfinalized,
+    /// The same, and the operator then may finalize the upgrade.
+    Upgraded,
 }
 
 /// Runs one seed of the workload in which faults and commands are unrestricted.
@@ -140,6 +151,19 @@ pub(super) fn set_up(sim: &Sim, seed: u64) -> (UnguardedScenario, usize) {
     let initial_count = [1, 1, 1, 1, 2, 2, 3, 3, 3, 3, 3, 5][random.below(12) as usize];
     let machine_count = initial_count.max([3, 3, 4, 5][random.below(4) as usize]);
 
+    let mut scenario = create_machines(sim, seed, random, machine_count);
+    scenario.tiering = has_bucket(seed).then(|| TieringWorkload::random(&scenario));
+    watch_machines(&scenario);
+    (scenario, initial_count)
+}
+
+/// Creates a scenario of machines with random cores and disks, and without a bucket.
+pub(super) fn create_machines(
+    sim: &Sim,
+    seed: u64,
+    mut random: Random,
+    machine_count: usize,
+) -> UnguardedScenario {
     let settles_late = random.chance(300);
     let new_machine = |_| {
         let cores = 1 + u16::from(random.chance(200));
@@ -157,15 +181,18 @@ pub(super) fn set_up(sim: &Sim, seed: u64) -> (UnguardedScenario, usize) {
     };
     let machines = (0..machine_count).map(new_machine).collect();
 
-    let mut scenario = UnguardedScenario {
+    UnguardedScenario {
         seed,
         bed: Testbed::new(sim, machines),
         ledger: Shared::new(ClaimLedger::default()),
         notes: Shared::new(ScenarioNotes::default()),
         mirror: None,
         tiering: None,
-    };
-    scenario.tiering = has_bucket(seed).then(|| TieringWorkload::random(&scenario));
+    }
+}
+
+/// Passes the file removals and panics of all machines to the checkers.
+pub(super) fn watch_machines(scenario: &UnguardedScenario) {
     for machine in scenario.nodes.iter() {
         let scenario = scenario.clone();
         let node = machine.id;
@@ -180,7 +207,6 @@ pub(super) fn set_up(sim: &Sim, seed: u64) -> (UnguardedScenario, usize) {
             .host
             .watch_panics(move |message| exits::handle_panic(&scenario, &node, message));
     }
-    (scenario, initial_count)
 }
 
 /// Forms the cluster, takes random steps while clients write, and runs the final checks.
@@ -188,12 +214,12 @@ async fn run_workload(scenario: UnguardedScenario, initial_count: usize) -> Ungu
     let mut steps = StepRunner::random(&scenario, initial_count);
     scenario.log_step(steps.describe_plan());
     let kinds = &steps.kinds;
-    form_cluster(
-        &scenario,
-        initial_count,
-        kinds.contains(&StepKind::Finalize),
-    )
-    .await;
+    let level = if kinds.contains(&StepKind::Finalize) {
+        InitialLevel::Upgraded
+    } else {
+        InitialLevel::Latest
+    };
+    form_cluster(&scenario, initial_count, level).await;
     scenario.rt.spawn(scenario.clone().monitor());
     // So many transactions would fill thousands of small objects.
     let has_small_objects = scenario
@@ -296,14 +322,13 @@ pub(super) fn spawn_clients(scenario: &UnguardedScenario, is_ending: &Shared<boo
     }
 }
 
-/// Forms a cluster of the first `initial_count` nodes, and creates the topics. If `is_upgraded`,
-/// the cluster forms at an earlier release's feature level, and is then restarted with the current
-/// one.
+/// Forms a cluster of the first `initial_count` nodes, and creates the topics.
 pub(super) async fn form_cluster(
     scenario: &UnguardedScenario,
     initial_count: usize,
-    is_upgraded: bool,
+    initial_level: InitialLevel,
 ) {
+    let is_upgraded = initial_level != InitialLevel::Latest;
     let initial_nodes = &scenario.nodes[..initial_count];
     let start = async |level: u16| {
         #[cfg(debug_assertions)]
@@ -345,6 +370,8 @@ pub(super) async fn form_cluster(
             operator::stop_node(scenario, node).await;
         }
         start(FEATURE_LEVEL_MAX).await;
+    }
+    if initial_level == InitialLevel::Upgraded {
         retention::consider_finalizing(scenario).await;
     }
     let have_leaders = || {

@@ -177,10 +177,13 @@ impl UnguardedScenario {
     fn note_disturbance(&self, node: &ClusterNode) {
         let is_cut_off =
             |peer: &ClusterNode| peer.is_serving() && !self.can_communicate(node, peer);
-        if !node.is_serving()
-            || node.host.disk(|disk| disk.faults.capacity_bytes.is_some())
-            || self.nodes.iter().any(is_cut_off)
-        {
+        let is_filled = node.host.disk(|disk| disk.faults.capacity_bytes.is_some());
+        if is_filled {
+            self.ledger
+                .with(|ledger| ledger.filled_disks.insert(node.id));
+        }
+
+        if !node.is_serving() || is_filled || self.nodes.iter().any(is_cut_off) {
             self.notes
                 .with(|notes| notes.disturbed_at.insert(node.id, self.rt.now()));
         }

@@ -63,7 +63,7 @@ pub fn unguarded_script(seed: u64, script: UnguardedScript) {
     let (scenario, _) = run::set_up(&sim, seed);
 
     scenario.clone().run(async move {
-        run::form_cluster(&scenario, NODE_COUNT, false).await;
+        run::form_cluster(&scenario, NODE_COUNT, run::InitialLevel::Latest).await;
         scenario.rt.spawn(scenario.clone().monitor());
         set_replicas(&scenario, &WorkloadTopic::ALL, NODE_COUNT).await;
         let is_ending = Shared::new(false);

@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use corelog_base::NodeId;
 use corelog_history::excuses::Excuse;
 
 use super::scenario::{FAULT_MS_MAX, UnguardedScenario};
@@ -87,6 +88,16 @@ pub(super) async fn lose_disks(
     }
 
     dissolve_second_cluster(scenario, &outsiders);
+}
+
+/// Returns whether an emptied node serves a cluster that lacks the run's topics.
+pub(super) fn is_in_second_cluster(scenario: &UnguardedScenario, node: NodeId) -> bool {
+    let topic = scenario.partition_key(WorkloadTopic::Offsets).topic;
+    let was_emptied = scenario
+        .notes
+        .with(|notes| notes.may_form_second_cluster.contains(&node));
+    let broker = scenario.node(node).broker(0);
+    was_emptied && broker.is_some_and(|broker| broker.image(|image| image.topic(topic).is_none()))
 }
 
 /// Restarts the `outsiders` with empty disks, so that the run continues with one cluster.

@@ -32,17 +32,11 @@ const UPLOAD_WAIT_MAX: Duration = Duration::from_secs(60);
 /// If a property does not hold.
 pub(super) async fn check_restore(scenario: &UnguardedScenario, tiering: &TieringWorkload) {
     let mut topics = tiering.topics.clone();
-    topics.retain(|topic| {
-        scenario.ledger.with(|ledger| {
-            !ledger.may_be_deleted(*topic) && !ledger.partition_mut(*topic).has_lost_object
-        })
-    });
+    topics.retain(|topic| !scenario.ledger.with(|ledger| ledger.may_be_deleted(*topic)));
     let Some(topic) = scenario.pick(&topics) else {
         return;
     };
-    let Some(state) = wait_for_uploads(scenario, topic).await else {
-        return;
-    };
+    let state = wait_for_uploads(scenario, topic).await;
     let owed = restorable_records(scenario, topic, &state).await;
     if owed.is_empty() {
         return;
@@ -78,9 +72,27 @@ pub(super) async fn check_restore(scenario: &UnguardedScenario, tiering: &Tierin
         .with(|counts| counts.restored_records = owed.len() as u64);
 }
 
+/// Repeats [`try_wait_for_uploads`] until it succeeds. A request may meet a change of the leader.
+async fn wait_for_uploads(scenario: &UnguardedScenario, topic: WorkloadTopic) -> TierState {
+    let deadline = scenario.rt.now() + UPLOAD_WAIT_MAX;
+    loop {
+        if let Some(state) = try_wait_for_uploads(scenario, topic).await {
+            return state;
+        }
+        assert!(
+            scenario.rt.now() < deadline,
+            "behind: requests for {topic:?} keep failing"
+        );
+        scenario.sleep_ms(1000).await;
+    }
+}
+
 /// Enables a topic's uploads, and waits until they reach its last stable offset. Returns the
 /// leader's state, or `None` if a request fails.
-async fn wait_for_uploads(scenario: &UnguardedScenario, topic: WorkloadTopic) -> Option<TierState> {
+async fn try_wait_for_uploads(
+    scenario: &UnguardedScenario,
+    topic: WorkloadTopic,
+) -> Option<TierState> {
     tiering::enable_uploads(scenario, topic)
         .await
         .then_some(())?;
@@ -107,11 +119,12 @@ async fn restorable_records(
     state: &TierState,
 ) -> Vec<RecordId> {
     // Only the cluster has the outcome of each transaction. A restore has the same outcomes if all
-    // markers are uploaded, and otherwise aborts some more.
+    // markers are uploaded, and otherwise aborts some more. So does a gap that it skips.
     let mut committed = BTreeMap::new();
     if let Some(leader) = scenario.leader(topic)
         && let Ok(read) = client::read_replica(scenario, &leader, topic, Isolation::Committed).await
         && let Some(replica) = leader.replica_offsets(scenario.partition_key(topic))
+        && !may_have_gap(scenario, topic)
         && replica.high_watermark <= state.uploaded_end()
     {
         committed = read;
@@ -147,6 +160,7 @@ async fn restore_into_new_cluster(
         // Only this name may belong to several topics.
         topic_id: (topic == WorkloadTopic::Renewed).then(|| scenario.partition_key(topic).topic),
         settings: vec![("remote.storage.enable".into(), "false".into())],
+        skips_gaps: may_have_gap(scenario, topic),
         ..RestoreOptions::default()
     };
 
@@ -181,4 +195,11 @@ async fn restore_into_new_cluster(
         .remove(topic.name())
         .expect("the topic is restored");
     restored.partitions.remove(0)
+}
+
+/// Returns whether a fault may have left a gap, so that the operator passes `--skip-gaps`.
+fn may_have_gap(scenario: &UnguardedScenario, topic: WorkloadTopic) -> bool {
+    scenario
+        .ledger
+        .with(|ledger| ledger.partition_mut(topic).may_have_gap_in_bucket())
 }

@@ -1,13 +1,14 @@
 //! The bucket and the tiered topics that a third of the seeds have, and the steps that concern
 //! them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
 use corelog_base::{Offset, PartitionIndex, TopicId};
 use corelog_client::{TierCheckKind, TopicPartition};
 use corelog_history::excuses::Excuse;
+use corelog_record::iter_batches;
 use corelog_rt::Shared;
 use corelog_simkafka::{BucketFaults, BucketOperation, NewTopic, OperatorCommand, SimBucket};
 use corelog_tier::{TierOptions, topic_directory};
@@ -92,9 +93,6 @@ impl TieringWorkload {
             object_bytes_max: scenario.one_of([1 << 10, 4 << 10, LARGE_OBJECT_BYTES]),
             upload_delay_max: Duration::from_secs(scenario.one_of([3, 6, 12])),
         };
-        for node in scenario.nodes.iter() {
-            node.provide_bucket(&bucket, options);
-        }
         let mut topics = vec![
             WorkloadTopic::Aged,
             WorkloadTopic::Inherited,
@@ -102,6 +100,20 @@ impl TieringWorkload {
         ];
         topics.retain(|_| scenario.chance(500));
         topics.extend([WorkloadTopic::Kept, WorkloadTopic::Altered]);
+        Self::new(scenario, bucket, options, topics)
+    }
+
+    /// Gives a bucket to all machines.
+    pub(super) fn new(
+        scenario: &UnguardedScenario,
+        bucket: SimBucket,
+        options: TierOptions,
+        topics: Vec<WorkloadTopic>,
+    ) -> Self {
+        for node in scenario.nodes.iter() {
+            node.provide_bucket(&bucket, options);
+        }
+
         Self {
             bucket,
             options,
@@ -150,8 +162,8 @@ impl TieringWorkload {
         scenario.run_after(duration, move |_| bucket.heal());
     }
 
-    /// Deletes or corrupts an object, and releases its records. Each topic loses at most one,
-    /// because each loss may take a round of the operator's commands.
+    /// Destroys a random object. Each topic loses at most one, because each loss may take a round
+    /// of the operator's commands.
     fn lose_object(&self, scenario: &UnguardedScenario) {
         let topic = self.random_topic(scenario);
         let keys = self
@@ -163,7 +175,17 @@ impl TieringWorkload {
         let Some(key) = scenario.pick(&keys).filter(|_| is_first) else {
             return;
         };
-        let content = self.bucket.object(&key).expect("the key was just listed");
+        self.destroy_object(scenario, topic, &key);
+    }
+
+    /// Deletes or corrupts an object of a topic, and releases its records.
+    pub(super) fn destroy_object(
+        &self,
+        scenario: &UnguardedScenario,
+        topic: WorkloadTopic,
+        key: &str,
+    ) {
+        let content = self.bucket.object(key).expect("the key was just listed");
         // An index object has no records, and its loss must cost none.
         let records = marks::find_in_bytes(&content);
         scenario.ledger.with(|ledger| {
@@ -174,11 +196,11 @@ impl TieringWorkload {
         });
         if scenario.chance(500) {
             scenario.log_step(format!("{topic:?} loses {key}"));
-            self.bucket.lose(&key);
+            self.bucket.lose(key);
         } else {
             scenario.log_step(format!("{topic:?} gets a flipped bit in {key}"));
             self.bucket
-                .corrupt(&key, scenario.below(content.len() as u64) as usize);
+                .corrupt(key, scenario.below(content.len() as u64) as usize);
         }
     }
 
@@ -281,7 +303,7 @@ pub(super) async fn give_up(
     }
 
     if refusal.contains("topic trim") {
-        super::retention::trim_before(scenario, topic, offsets.end).await;
+        trim_after_refusal(scenario, topic, &refusal).await;
     } else if refusal.contains("delete that object") {
         let bucket = &scenario
             .tiering
@@ -292,6 +314,59 @@ pub(super) async fn give_up(
             bucket.lose(key);
         }
     }
+}
+
+/// Runs the trim that a refusal of `tier give-up` names. Fails the seed unless its reason is true:
+/// the offsets are lost, and are fewer than the transactions that are open before them.
+async fn trim_after_refusal(scenario: &UnguardedScenario, topic: WorkloadTopic, refusal: &str) {
+    let [start, end] = ["open at offset ", " -o "].map(|label| {
+        let number = refusal
+            .split_once(label)
+            .and_then(|(_, rest)| rest.split_once(',')?.0.parse().ok());
+        Offset(number.expect("the refusal names the lost offsets"))
+    });
+    let owed = scenario.ledger.with(|ledger| {
+        let ids = ledger.owed_records(topic, RecordClaim::Served).into_iter();
+        Vec::from_iter(ids.filter_map(|id| ledger.records[id as usize].offset))
+    });
+
+    let has_room = open_transaction_count(scenario, topic, start) as i64 <= end.0 - start.0;
+    if has_room || owed.iter().any(|offset| (start..end).contains(offset)) {
+        return scenario.record_violation(format!("advised: a needless trim: {refusal}"));
+    }
+
+    Excuse::TrimForLostObject.count_applied();
+    if owed.iter().any(|offset| *offset < start) {
+        Excuse::TrimForLostObject.count_needed();
+    }
+    super::retention::trim_before(scenario, topic, end).await;
+}
+
+/// Returns the number of transactions that the bucket's batches below `offset` leave open.
+fn open_transaction_count(
+    scenario: &UnguardedScenario,
+    topic: WorkloadTopic,
+    offset: Offset,
+) -> usize {
+    let tiering = scenario.tiering.as_ref().expect("the seed has a bucket");
+    let directory = topic_directory(scenario.partition_key(topic).topic);
+
+    let mut open = BTreeSet::new();
+    for key in tiering.bucket.keys(&directory) {
+        let content = tiering
+            .bucket
+            .object(&key)
+            .expect("the key was just listed");
+        let batches = iter_batches(&content).map_while(Result::ok);
+        for (header, _) in batches.filter(|(header, _)| header.base_offset < offset) {
+            if header.attributes.is_control() {
+                open.remove(&header.producer_id);
+            } else if header.attributes.is_transactional() {
+                open.insert(header.producer_id);
+            }
+        }
+    }
+    open.len()
 }
 
 /// Runs `tier claim` on a random node.

@@ -66,6 +66,20 @@ pub(super) async fn run_transaction(scenario: &UnguardedScenario) -> bool {
     is_initialized
 }
 
+/// Begins a transaction with one record, which its timeout aborts. Returns `None` after an error.
+pub(super) async fn begin(scenario: &UnguardedScenario) -> Option<()> {
+    let config = TransactionConfig {
+        id: scenario.rt.now().0.to_string(),
+        has_epoch_per_transaction: true,
+    };
+    let (_, coordinator) =
+        groups::connect_to_coordinator(scenario, WorkloadTopic::Transactions).await?;
+    let response = coordinator
+        .init_transactions(&config, TRANSACTION_TIMEOUT)
+        .await?;
+    write_record(scenario, &response.body.ok()?, None).await
+}
+
 /// Writes a transaction's record, with the mark of `id` if there is one. Returns `None` without an
 /// acknowledgement.
 async fn write_record(

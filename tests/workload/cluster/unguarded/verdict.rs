@@ -197,6 +197,8 @@ fn waiting_excuse(scenario: &UnguardedScenario, topic: WorkloadTopic) -> Option<
             Some(Excuse::WaitsForRecovery)
         } else if partition.has_lost_object {
             Some(Excuse::LostObject)
+        } else if partition.may_lack_rows {
+            Some(Excuse::RecoveredFullReplica)
         } else if partition.may_have_two_histories && names_deleted_objects {
             Some(Excuse::UndoneTrim)
         } else {
@@ -222,8 +224,6 @@ async fn has_controller(scenario: &UnguardedScenario) -> bool {
 
 /// Deletes a topic if health reports a full disk, and checks that the disk drops its files without
 /// growing.
-///
-/// The journal's headroom is finite, so the files may stay if health reports that it is used up.
 async fn check_deletion_frees_space(scenario: &UnguardedScenario) {
     let is_small = |node: &ClusterNode| node.host.disk(|disk| disk.faults.capacity_bytes.is_some());
     if !scenario.nodes.iter().any(is_small) {
@@ -242,16 +242,7 @@ async fn check_deletion_frees_space(scenario: &UnguardedScenario) {
             is_small(node) && node.is_serving() && !topic_files(&node.host, old_topic_id).is_empty()
         };
         let is_freed = || !scenario.nodes.iter().any(keeps_files);
-        if scenario.wait_until(2 * OPERATOR_DELAY, is_freed).await {
-            return;
-        }
-
-        if HealthAdvice::collect(scenario)
-            .await
-            .contains("headroom is used up")
-        {
-            Excuse::HeadroomUsedUp.count_needed();
-        } else {
+        if !scenario.wait_until(2 * OPERATOR_DELAY, is_freed).await {
             scenario
                 .record_violation("full: a full disk keeps the files of a deleted topic".into());
         }
@@ -329,14 +320,14 @@ async fn check_without_dead_node(scenario: &UnguardedScenario) {
     scenario.ledger.with(|ledger| ledger.dead_node = None);
 }
 
-/// Runs the trims that health suggests for the `unserved` topics of which the nemesis has deleted
-/// or corrupted an object. Returns whether there were any.
+/// Runs the trims that health suggests for the `unserved` topics that may lack an object or its
+/// row. Returns whether there were any.
 async fn trim_lost_objects(scenario: &UnguardedScenario, unserved: &[UnservedTopic]) -> bool {
     let mut has_trimmed = false;
     for (topic, _) in unserved {
         if !scenario
             .ledger
-            .with(|ledger| ledger.partition_mut(*topic).has_lost_object)
+            .with(|ledger| ledger.partition_mut(*topic).may_have_gap_in_bucket())
         {
             continue;
         }
@@ -470,7 +461,7 @@ async fn check_served(scenario: &UnguardedScenario, topic: WorkloadTopic) -> Res
     }
     let owed = scenario
         .ledger
-        .with(|ledger| ledger.owed_records(topic, RecordClaim::ServedUntilMoved));
+        .with(|ledger| ledger.owed_records(topic, RecordClaim::ServedAfterMove));
     match topic {
         WorkloadTopic::Transactions => return Ok(()),
         WorkloadTopic::Offsets => {
@@ -506,7 +497,7 @@ fn compare_replicas(
 ) {
     scenario.ledger.with(|ledger| {
         for (node, read) in reads {
-            ledger.count_excused_losses(topic, read);
+            ledger.count_excused_losses(topic, |offset, id| read.get(&offset) != Some(&id));
             if let Err(anomaly) = ledger.check_once_and_in_order(read) {
                 scenario.record_violation(format!("{anomaly}, in {topic:?} on node {node}"));
             }

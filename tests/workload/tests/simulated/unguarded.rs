@@ -3,8 +3,8 @@
 use corelog_history::excuses::Excuse;
 use corelog_history::excuses::ExcuseCounts;
 use corelog_workload::cluster::{
-    FeederMode, MirrorCounts, TierCounts, UnguardedOutcome, UnguardedScript, mirrored, unguarded,
-    unguarded_script,
+    FeederMode, LimitScript, MirrorCounts, TierCounts, UnguardedOutcome, UnguardedScript, mirrored,
+    unguarded, unguarded_script,
 };
 use corelog_workload::run_seeds;
 
@@ -147,4 +147,96 @@ fn the_loss_of_an_old_written_record_after_a_power_loss_is_found() {
         UnguardedScript::PowerLossTakesOldRecords,
         "1 records of written",
     );
+}
+
+/// Runs seeds of a script until one needs the excuse. Each of them must pass.
+fn check_limit(script: LimitScript, excuse: Excuse) {
+    let is_needed = (0..8).any(|seed| {
+        let ((), counts) = ExcuseCounts::of_run(|| script.run(seed));
+        counts.usage(excuse.name()).needed > 0
+    });
+    assert!(is_needed, "{script:?} doesn't need {excuse:?}");
+}
+
+#[test]
+fn limit_of_commits_in_a_second_cluster() {
+    check_limit(LimitScript::CommitInSecondCluster, Excuse::SecondCluster);
+}
+
+#[test]
+fn limit_of_a_restore_whose_witness_has_a_new_disk() {
+    check_limit(
+        LimitScript::RestoreBeforeReplacement,
+        Excuse::UndetectedRestore,
+    );
+}
+
+#[test]
+fn limit_of_a_node_that_joins_a_restored_one() {
+    check_limit(LimitScript::JoinRestoredNode, Excuse::JoinedAfterBackup);
+}
+
+#[test]
+fn limit_of_a_wrong_clock_without_a_stored_time() {
+    check_limit(LimitScript::StartWithWrongClock, Excuse::WrongClocks);
+}
+
+#[test]
+fn limit_of_writes_to_a_deleted_segment() {
+    check_limit(LimitScript::WriteToDeletedSegment, Excuse::UnlinkedSegment);
+}
+
+#[test]
+fn limit_of_a_single_node_without_its_journal() {
+    check_limit(LimitScript::StartWithoutJournal, Excuse::CorruptMetadata);
+}
+
+#[test]
+fn limit_of_a_coordinator_without_its_segments() {
+    check_limit(
+        LimitScript::LoseTransactionState,
+        Excuse::ForgottenTransaction,
+    );
+}
+
+#[test]
+fn limit_of_a_move_to_a_corrupt_replica() {
+    check_limit(LimitScript::MoveToCorruptReplica, Excuse::LostOnMoveTarget);
+}
+
+#[test]
+#[cfg(debug_assertions)]
+fn limit_of_a_recovery_below_feature_level_8() {
+    check_limit(LimitScript::RecoverUnfinalized, Excuse::RecoveryWithoutJump);
+}
+
+#[test]
+fn limit_of_a_node_that_has_missed_a_recovery() {
+    check_limit(LimitScript::RecoverTwice, Excuse::MissedRecovery);
+}
+
+#[test]
+fn limit_of_a_replacement_beside_a_dead_node() {
+    check_limit(LimitScript::ReplaceBesideDeadNode, Excuse::ReplacementWaits);
+}
+
+#[test]
+fn limit_of_a_recovery_from_a_full_replica() {
+    check_limit(
+        LimitScript::RecoverFullReplica,
+        Excuse::RecoveredFullReplica,
+    );
+}
+
+#[test]
+fn limit_of_a_loss_without_room_for_markers() {
+    check_limit(
+        LimitScript::LoseObjectInTransactions,
+        Excuse::TrimForLostObject,
+    );
+}
+
+#[test]
+fn limit_of_a_cache_with_abandoned_downloads() {
+    check_limit(LimitScript::AbandonDownloads, Excuse::FullTierCache);
 }
