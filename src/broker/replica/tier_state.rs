@@ -20,6 +20,8 @@ use super::replica::Replica;
 pub(super) struct StartProposals {
     /// The highest local start in a `LogStart` entry.
     local_start: Offset,
+    /// Whether any entry has had the tier state.
+    has_proposed_state: bool,
     uncommitted: Option<Box<UncommittedStates>>,
 }
 
@@ -114,6 +116,15 @@ pub(super) fn propose_local_start(
     cx: &mut ReplicaContext<'_>,
 ) {
     assert!(latest_state(replica).is_none_or(|state| start <= state.uploaded_end()));
+
+    // A snapshot has the rows of later entries, and a recovery may lose those entries. Followers
+    // that have replayed this log then lack the rows, and need them before they drop the records.
+    if !replica.maintenance.start_proposals.has_proposed_state
+        && let Some(state) = latest_state(replica).cloned()
+    {
+        propose_entry(replica, state, cx);
+    }
+
     let proposals = &mut replica.maintenance.start_proposals;
     proposals.local_start = proposals.local_start.max(start);
     propose_log_start(replica, start, cx);
@@ -145,6 +156,8 @@ fn propose_entry<'a>(
         ..ControlSections::default()
     };
     propose_control(replica, &sections, cx);
+    replica.maintenance.start_proposals.has_proposed_state = true;
+
     let uncommitted = &mut replica.maintenance.start_proposals.uncommitted;
     let earlier = uncommitted.take();
     uncommitted.insert(Box::new(UncommittedStates {

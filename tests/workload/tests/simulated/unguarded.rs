@@ -240,3 +240,10 @@ fn limit_of_a_loss_without_room_for_markers() {
 fn limit_of_a_cache_with_abandoned_downloads() {
     check_limit(LimitScript::AbandonDownloads, Excuse::FullTierCache);
 }
+
+#[test]
+fn rows_from_a_snapshot_reach_all_replicas_after_a_recovery() {
+    for seed in 0..2 {
+        LimitScript::RecoverFromSnapshot.run(seed);
+    }
+}
