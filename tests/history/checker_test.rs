@@ -3,6 +3,7 @@
 
 use corelog_base::Monotonic;
 
+use crate::excuses::{Excuse, ExcuseCounts};
 use crate::history::{Action, History, Key, Outcome, Process, ReadIsolation, Transaction, Value};
 use crate::{AnomalyKind, check};
 
@@ -314,6 +315,23 @@ fn a_loss_removes_only_the_tail() {
         .sent(1, &[15], 3)
         .final_read(&[(1, 11), (2, 14), (3, 15)])
         .assert_anomalies(&[AnomalyKind::LostWrite, AnomalyKind::InconsistentOffsets]);
+}
+
+#[test]
+fn a_consumer_beyond_a_lost_tail_skips_the_new_records() {
+    let ((), counts) = ExcuseCounts::of_run(|| {
+        script()
+            .sent(1, &[10, 11], 0)
+            .poll(2, &[(0, 10), (1, 11)])
+            .allow_loss()
+            .sent(1, &[12, 13], 1)
+            .poll(2, &[(2, 13)])
+            .final_read(&[(0, 10), (1, 12), (2, 13)])
+            .assert_anomalies(&[]);
+    });
+
+    let usage = counts.usage(Excuse::OffsetsOfUnflushedTail.name());
+    assert_eq!(usage.needed, 1);
 }
 
 #[test]

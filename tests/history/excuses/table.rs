@@ -60,9 +60,7 @@ super::row::define_excuses! {
         waives: "A read or a start of a log fails while its disk fails operations.",
         manual: "An error of the disk can also fail a read or a start.",
     }
-    LateCleanupOnBadDisk {
-        waives: "The bounds on the files of a disk, while it is slow or full.",
-        manual: "A slow or full disk may delete and compact later than the others.",
+others.",
     }
 
     // The workloads `unguarded` and `mirror`.

@@ -6,7 +6,6 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use corelog_base::Monotonic;
-use corelog_history::excuses::Excuse;
 use corelog_rt::Shared;
 
 use super::victim::Victim;
@@ -61,17 +60,11 @@ pub(super) async fn watch_disks(
         .collect();
     // Keyed by node id and directory.
     let mut last_within_bound: BTreeMap<(i32, String), Monotonic> = BTreeMap::new();
-    let mut exempt_until = BTreeMap::new();
     loop {
         cx.rt.sleep(DISK_CHECK_INTERVAL).await;
         let now = cx.rt.now();
         for node in &cx.nodes {
-            // A slow or full disk can't rewrite or delete as fast as others. That harms only its
-            // own node.
-            let is_exempt = victim.has_bad_disk(node);
-            if is_exempt {
-                Excuse::LateCleanupOnBadDisk.count_applied();
-                exempt_until.insert(node.id, now);
+now);
             }
 
             for (dir, bytes) in bytes_by_dir(node) {
@@ -83,7 +76,7 @@ pub(super) async fn watch_disks(
                 } else {
                     (REPLICA_BYTES_MAX, RETENTION_DELAY_MAX)
                 };
-                if bytes_max == REPLICA_BYTES_MAX && !is_exempt {
+                if bytes_max == REPLICA_BYTES_MAX && !victim.has_bad_disk(node) {
                     peak_replica_bytes.with(|peak| *peak = bytes.max(*peak));
                 }
                 let since = last_within_bound
@@ -93,19 +86,14 @@ pub(super) async fn watch_disks(
                 if bytes <= bytes_max || !node.is_running() {
                     *since = now;
                 }
-                if now.since(*since) <= delay_max {
-                    continue;
-                }
 
-                let exempt_until = exempt_until.get(&node.id);
                 assert!(
-                    exempt_until.is_some_and(|until| now.since(*until) <= delay_max),
+                    now.since(*since) <= delay_max,<= delay_max),
                     "node {} has {bytes} bytes in {dir} at {:.1} s: {:?}",
                     node.id,
                     now.0 as f64 / 1e9,
                     list_files(node, &dir),
                 );
-                Excuse::LateCleanupOnBadDisk.count_needed();
             }
         }
     }
