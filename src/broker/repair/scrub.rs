@@ -193,8 +193,8 @@ async fn scrub_segment(core: &impl RepairDriver, group: GroupId, offsets: Range<
         core.repair(|cx| blocks::start_repair(cx, group, range));
         return true;
     }
-    for hole in &holes {
-        log.report_hole(hole);
+    for hole in holes {
+        log.report_hole(group, hole.offsets);
     }
     false
 }

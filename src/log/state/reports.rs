@@ -7,13 +7,11 @@ use corelog_base::{GroupId, Offset, TopicId};
 use super::core::Core;
 use crate::codec::{to_u32, to_u64};
 use crate::segment::map::SegmentMap;
-use crate::{CoreStats, Error, ErrorKind, Log, LogEvent, SegmentHole};
+use crate::{CoreStats, Error, ErrorKind, Log, LogEvent};
 
 impl Log {
-    /// Reports a hole's offsets to the broker as unreadable, as a failed read of them does.
-    pub fn report_hole(&self, hole: &SegmentHole) {
-        let group = hole.group();
-        let range = hole.offsets.clone();
+    /// Reports the offsets of a hole to the broker as unreadable, as a failed read of them does.
+    pub fn report_hole(&self, group: GroupId, range: Range<Offset>) {
         self.with(|core| core.events.push(LogEvent::Unreadable { group, range }));
         self.wake.events.notify();
     }

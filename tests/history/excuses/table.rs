@@ -60,8 +60,6 @@ super::row::define_excuses! {
         waives: "A read or a start of a log fails while its disk fails operations.",
         manual: "An error of the disk can also fail a read or a start.",
     }
-others.",
-    }
 
     // The workloads `unguarded` and `mirror`.
     PermittedDeletion {

@@ -64,9 +64,6 @@ pub(super) async fn watch_disks(
         cx.rt.sleep(DISK_CHECK_INTERVAL).await;
         let now = cx.rt.now();
         for node in &cx.nodes {
-now);
-            }
-
             for (dir, bytes) in bytes_by_dir(node) {
                 let is_compacted = compacted_topics.iter().any(|topic| dir.contains(topic));
                 let (bytes_max, delay_max) = if dir.starts_with("journal") {
@@ -88,7 +85,7 @@ now);
                 }
 
                 assert!(
-                    now.since(*since) <= delay_max,<= delay_max),
+                    now.since(*since) <= delay_max,
                     "node {} has {bytes} bytes in {dir} at {:.1} s: {:?}",
                     node.id,
                     now.0 as f64 / 1e9,
