@@ -15,7 +15,7 @@ use corelog_faults::pause;
 use serde_json::{Value, json};
 
 use crate::node::{BINARY, NodeClient, NodeProcess};
-use crate::{compare, groups, unpack};
+use crate::{compare, groups, records, unpack};
 
 pub(crate) const MEMBERS: [u16; 3] = [1, 2, 3];
 /// Tells a test that its network is its own.
@@ -283,7 +283,11 @@ pub(crate) async fn alone(facts: &Value, variant: &str) {
         let mut process = start(facts, variant, &data, id);
         assert!(process.wait_until_ready(), "{name}");
         let node = NodeClient::connect(port(id)).await;
-        let expected = held_by(&facts["variants"][variant], id);
+        let mut expected = held_by(&facts["variants"][variant], id);
+        if let Some(hanging) = expected.pointer_mut("/topics/hanging/partitions/0") {
+            records::check_hanging_is_aborted(&name, &node, hanging).await;
+            hanging["more"] = json!(true);
+        }
         compare(&name, &node, &expected).await;
         groups::check_share(&name, &node, &expected).await;
         groups::check_letters(&name, &node, &expected).await;

@@ -1,6 +1,7 @@
 //! What partitions hold, compared record by record.
 
 use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -10,6 +11,7 @@ use corelog_client::{
     Assignment, ConsumedRecord, Consumer, ConsumerOptions, ConsumerStart, Isolation, OffsetSpec,
     Reply, TopicPartition,
 };
+use corelog_faults::pause;
 use corelog_record::{BatchBuilder, Codec};
 use corelog_wire::kafka::{
     ErrorCode, FetchPartition, FetchRequest, FetchResponse, FetchTopic,
@@ -19,7 +21,7 @@ use corelog_wire::kafka::{
 };
 use serde_json::{Value, json};
 
-use crate::node::{NodeClient, Recipient};
+use crate::node::{NodeClient, RESPONSE_TIMEOUT, Recipient};
 
 /// How a leader has answered a write or a fetch.
 pub(crate) struct Outcome {
@@ -154,6 +156,24 @@ async fn check_partition(
 
     check_sums(name, node, partition, expected).await;
     check_epochs(name, node, partition, &expected["epochs"]).await;
+}
+
+/// Checks that a recovery ends the transaction that no coordinator knows, with one abort marker.
+pub(crate) async fn check_hanging_is_aborted(name: &str, node: &NodeClient, expected: &Value) {
+    let [_, transaction_start, end] = bounds(expected);
+    let partition = TopicPartition::new("hanging", PartitionIndex(0));
+    let isolation = Isolation::Committed;
+
+    let started = Instant::now();
+    while offset_at(node, &partition, OffsetSpec::Latest, isolation).await <= end {
+        assert!(started.elapsed() < RESPONSE_TIMEOUT, "{name} hangs");
+        pause(Duration::from_millis(100)).await;
+    }
+    assert_eq!(self::end(node, &partition).await, end + 1, "{name}");
+
+    let first = (transaction_start, transaction_start + 1);
+    let committed = read(node, &partition, isolation, first).await;
+    assert!(committed.is_empty(), "{name}");
 }
 
 /// Returns the first offset, the last stable offset and the end in a partition's JSON.
