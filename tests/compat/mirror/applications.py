@@ -1,5 +1,6 @@
 """Transactional producers that note what they were told, and groups that read their records."""
 
+import contextlib
 import itertools
 import threading
 import time
@@ -43,6 +44,8 @@ class Load:
         # Transactions, as `send` gives them. The commit of a doubtful one ended with an error.
         self.committed, self.doubtful = [], []
         self.commit_times, self.errors = [], []
+        # A producer holds its lock while it commits or aborts.
+        self.ending = {codec: threading.Lock() for codec in CODECS}
 
     def start(self, side):
         self.stopped.clear()
@@ -59,6 +62,20 @@ class Load:
         until("more commits of the producers", lambda: len(self.committed) >= wanted)
         assert all(thread.is_alive() for thread in self.threads), "a producer has ended"
 
+    @contextlib.contextmanager
+    def without_pending_markers(self, side):
+        """Waits for all markers, and lets no further transaction end. Producers still begin one, and write to it."""
+
+        def has_pending(node):
+            request = {"StateFilters": ["PrepareCommit", "PrepareAbort"]}
+            return side.probe.insist("ListTransactions", node, request)["TransactionStates"]
+
+        with contextlib.ExitStack() as locks:
+            for lock in self.ending.values():
+                locks.enter_context(lock)
+            until("the markers of all transactions", lambda: not any(has_pending(node) for node in side.probe.nodes))
+            yield
+
     def produce(self, side, codec):
         while True:
             producer = producer_of(side, {"transactional.id": f"app-{codec}", "compression.type": codec})
@@ -66,22 +83,24 @@ class Load:
                 # This also ends the transaction that an error has left open.
                 producer.init_transactions(WAIT_SECONDS)
                 while not self.stopped.is_set():
-                    self.transact(producer, next(self.numbers))
+                    self.transact(producer, next(self.numbers), self.ending[codec])
                     self.stopped.wait(PAUSE_SECONDS)
                 return
             except KafkaException as error:
                 self.errors.append(f"{side.name}: {error}")
                 time.sleep(PAUSE_SECONDS)
 
-    def transact(self, producer, number):
+    def transact(self, producer, number, ending):
         places = [(ORDERS, at % PARTITIONS) for at in range(number, number + PARTITIONS + 1)] + [(STATE, 0)]
         producer.begin_transaction()
         sent = send(producer, [(*place, str(number % KEYS), f"{number}.{at}".ljust(80, "_")) for at, place in enumerate(places)])
         if number % ABORT_EVERY == 0:
-            producer.abort_transaction(WAIT_SECONDS)
+            with ending:
+                producer.abort_transaction(WAIT_SECONDS)
             return
         self.doubtful.append(sent)
-        producer.commit_transaction(WAIT_SECONDS)
+        with ending:
+            producer.commit_transaction(WAIT_SECONDS)
         self.doubtful.remove(sent)
         self.committed.append(sent)
         self.commit_times.append(time.monotonic())

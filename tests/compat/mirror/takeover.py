@@ -161,7 +161,13 @@ class Takeover(Scenario):
         self.mirror.start()
         self.catch_up(leading, following)
         for side in victims:
-            side.probe.nodes[side.probe.coordinator("group")].kill()
+            victim = side.probe.nodes[side.probe.coordinator("group")]
+            if side is self.kafka and side is leading:
+                # After a kill, Kafka 4.4 may complete a prepared abort without its markers. The next commit then covers its records.
+                with self.load.without_pending_markers(side):
+                    victim.kill()
+            else:
+                victim.kill()
             if not self.options.short:
                 self.load.advance()
             side.start()
