@@ -123,13 +123,14 @@ class Load:
 class Group:
     """One member, which is restarted on the other side. A kill may repeat a record within one run, but a move never may."""
 
-    def __init__(self, client, protocol):
+    def __init__(self, client, protocol, *arguments):
+        self.arguments = arguments
         self.client, self.protocol, self.name = client, protocol, f"app-{client}"
         self.member, self.earlier = None, set()
 
     def start(self, side):
         with side.consumers():
-            self.member = groups.Member(groups.command(side, self.client, ORDERS, self.name, self.protocol))
+            self.member = groups.Member([*groups.command(side, self.client, ORDERS, self.name, self.protocol), *self.arguments])
 
     def catch_up(self, load):
         wanted = {record.value.decode() for record in load.records(ORDERS)} - self.earlier

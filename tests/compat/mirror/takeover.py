@@ -16,6 +16,8 @@ import mirror
 
 # These keep their offsets on the way back. SPLIT can't, because both sides write to it.
 EQUAL, SPLIT = [ORDERS, STATE, GAPS, LATE], "shop-split"
+# A session must outlast Kafka's restart. Otherwise the member joins under a new id, and the group waits for the old one.
+SESSION_MS = "90000"
 APPLICATION = {f"--topic {mirror.TOPICS}": "read write", "--group *": "read", "--transactional-id app-*": "write"}
 
 
@@ -24,7 +26,7 @@ class Takeover(Scenario):
         super().__init__(options, *sides.both(options, 1 if options.short else 3))
         self.kafka, self.corelog = self.sides
         self.load = Load()
-        self.groups = [Group("java", "range" if options.kafka3 else "consumer"), Group("librdkafka", "range")]
+        self.groups = [Group("java", "range" if options.kafka3 else "consumer"), Group("librdkafka", "range", SESSION_MS)]
         # By topic and partition: the promotion offset, and the offsets from there to the failback.
         self.promoted, self.returned = {}, {}
 

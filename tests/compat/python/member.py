@@ -1,4 +1,4 @@
-"""A member of a group, through librdkafka, until SIGTERM: member.py BOOTSTRAP TOPIC GROUP PROTOCOL.
+"""A member of a group, through librdkafka, until SIGTERM: member.py BOOTSTRAP TOPIC GROUP PROTOCOL [SESSION_MS].
 
 Prints a line a record, before its offset is committed. PROTOCOL is consumer, or the assignor of the
 classic protocol. Errors are reported as errors.py says.
@@ -13,7 +13,7 @@ import settings
 from errors import report
 
 
-def main(bootstrap, topic, group, protocol):
+def main(bootstrap, topic, group, protocol, session_ms="10000"):
     config = {
         **settings.of(bootstrap),
         "group.id": group,
@@ -24,7 +24,7 @@ def main(bootstrap, topic, group, protocol):
         config["group.protocol"] = "consumer"
     else:
         config["partition.assignment.strategy"] = protocol
-        config["session.timeout.ms"] = 10_000
+        config["session.timeout.ms"] = int(session_ms)
     consumer = Consumer(config)
     consumer.subscribe([topic])
     stopped = []
