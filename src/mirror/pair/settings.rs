@@ -58,13 +58,14 @@ pub(crate) async fn differences(scope: &ComparisonScope<'_>) -> Result<Vec<Diffe
         {
             let mut values = topic.alignment.set.clone();
             // Such a mirror lets only the switch enable compaction, and would refuse it in this
-            // request. Sending the current policy still tests the permission. A tiered mirror
-            // refuses compaction in the switch too.
+            // request. Sending `delete` still tests the permission. The policy that was read won't
+            // do, because `mirror run` may have ended the compaction since. A tiered mirror refuses
+            // compaction in the switch too.
             if topic.new_primary.source_settings.is_some()
                 && !topic.new_primary.is_tiered
                 && let Some(policy) = values.get_mut("cleanup.policy")
             {
-                policy.clone_from(&topic.new_primary.values["cleanup.policy"]);
+                *policy = "delete".to_owned();
             }
             changes.push((topic.name.as_str(), values));
         }
