@@ -62,10 +62,27 @@ impl DiskRecords {
             };
             marks.extend(find_in_file(&file));
         }
-        scenario
-            .ledger
-            .with(|ledger| records.separate_unfinished_writes(ledger, node.id, &journals.log_ends));
+        scenario.ledger.with(|ledger| {
+            records.separate_unfinished_writes(ledger, node.id, &journals.log_ends);
+            records.separate_earlier_attempts(ledger, &journals.log_ends);
+        });
         records
+    }
+
+    /// Counts a retried record as incoming if this log ends before its acknowledged offset. The
+    /// journal then has an earlier attempt, which a deposed leader has never committed.
+    fn separate_earlier_attempts(&mut self, ledger: &ClaimLedger, log_ends: &[(TopicId, Offset)]) {
+        let is_earlier_attempt = |id: &RecordId| {
+            let Some(record) = ledger.records.get(*id as usize) else {
+                return false;
+            };
+
+            let topic = ledger.partitions[record.topic as usize].key.topic;
+            let end = log_ends.iter().filter(|(other, _)| *other == topic).max();
+            record.sender.is_some() && end.is_some_and(|(_, end)| record.offset >= Some(*end))
+        };
+        self.incoming
+            .extend(self.journals.extract_if(.., is_earlier_attempt));
     }
 
     /// Counts the records behind the end of a new replica's intact log as incoming. A large batch

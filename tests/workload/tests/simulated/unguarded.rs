@@ -59,6 +59,12 @@ fn assert_tiering_is_exercised(seeds: impl Iterator<Item = TierCounts>) {
 }
 
 #[test]
+fn a_recovery_from_a_deposed_leader_has_the_first_attempt_of_a_record() {
+    let (_, failures) = run_seeds("unguarded", 1047..1048, 1, unguarded);
+    assert_eq!(failures, []);
+}
+
+#[test]
 fn a_seed_replays() {
     assert_eq!(unguarded(1), unguarded(1));
 }
