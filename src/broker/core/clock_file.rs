@@ -51,7 +51,7 @@ pub(super) async fn load(rt: &Runtime, dir: &Path) -> SteadyClock {
 
 /// Stores the steady clock in the clock file at growing intervals, until the node stops.
 pub(super) async fn write_periodically(core: Rc<Core>) {
-    let path = core.shard.with(|shard| shard.site().dir.join(FILE_NAME));
+    let path = core.shard.with(|shard| shard.env().dir.join(FILE_NAME));
     let mut interval = WRITE_INTERVAL_MIN;
     let mut was_failing = false;
     // Keep this write out of the start's disk traffic, unless no time is stored yet.
@@ -61,7 +61,7 @@ pub(super) async fn write_periodically(core: Rc<Core>) {
     while !core.is_shutting_down() {
         let stored = core
             .shard
-            .with(|shard| shard.site().clock.checkpoint(core.rt.now()));
+            .with(|shard| shard.env().clock.checkpoint(core.rt.now()));
         let written = core.rt.write_small(&path, encode(stored)).await;
         if let Err(error) = &written
             && !was_failing

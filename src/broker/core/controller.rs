@@ -13,7 +13,7 @@ use crate::api::QuorumStatus;
 use crate::api::admin::{AdminReply, AdminRequest};
 use crate::metadata::retry;
 use crate::remote::{PeerRequest, PeerResponse};
-use crate::shard::lifecycle::handle_caught_up;
+use crate::shard::Shard;
 use crate::step::message::{METADATA_CORE, ShardReply, ShardRequest};
 use crate::{Error, Result};
 
@@ -213,7 +213,7 @@ pub(super) async fn catch_up_to_quorum(core: &Rc<Core>, quorum: &QuorumStatus) -
 pub(super) async fn catch_up_at_start(core: &Rc<Core>) {
     while !core.view(|view| view.boot.is_complete()) && !core.is_shutting_down() {
         if remote_controller(core).is_some() && catch_up_metadata(core).await {
-            core.run(handle_caught_up);
+            core.run(Shard::handle_caught_up);
         } else {
             core.rt.sleep(RETRY_INTERVAL).await;
         }

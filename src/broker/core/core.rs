@@ -23,7 +23,6 @@ use crate::fetch::CursorSet;
 use crate::metadata::ProducerIdBlock;
 use crate::remote::{Frame, PeerResponse};
 use crate::shard::Shard;
-use crate::shard::requests::handle_request;
 use crate::step::effects::Effects;
 use crate::step::message::{MeshMessage, ReplyTo, ShardReply, ShardRequest};
 use crate::util::fair_semaphore::FairSemaphore;
@@ -177,7 +176,7 @@ impl Core {
         let (slot, receiver) = self.pending.with(|pending| pending.open(credit));
         let Some(to) = to else {
             let reply_to = ReplyTo::local(self.rt.core(), slot);
-            self.run(|shard, effects| handle_request(shard, reply_to, request, effects));
+            self.run(|shard, effects| shard.handle_request(reply_to, request, effects));
             return receiver;
         };
         self.post(to, MeshMessage::Request { slot, request });

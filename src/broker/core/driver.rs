@@ -16,7 +16,7 @@ use crate::remote::{PeerRequest, PeerResponse, SegmentRequest};
 use crate::replica::{self, Replica};
 use crate::step::job::InstallSnapshotJob;
 use crate::util::fair_semaphore::FairSemaphore;
-use crate::{repair, replication, shard};
+use crate::{repair, replication};
 
 impl replication::ReplicationDriver for Rc<Core> {
     fn rt(&self) -> &Runtime {
@@ -57,7 +57,7 @@ impl replication::ReplicationDriver for Rc<Core> {
 
 impl repair::RepairDriver for Rc<Core> {
     fn repair<O>(&self, step: impl FnOnce(&mut repair::RepairContext<'_>) -> O) -> O {
-        self.run(|shard, effects| shard::run_repair_step(shard, effects, step))
+        self.run(|shard, effects| shard.run_repair_step(effects, step))
     }
 
     fn gate(&self) -> &Gate {
@@ -83,8 +83,7 @@ impl repair::RepairDriver for Rc<Core> {
     }
 
     fn detach_for_snapshot(&self, job: &InstallSnapshotJob) -> Option<(HardState, StateLoss)> {
-        self.shard
-            .with(|shard| shard::detach_for_snapshot(shard, job))
+        self.shard.with(|shard| shard.detach_for_snapshot(job))
     }
 
     async fn fetch_part(

@@ -5,7 +5,6 @@ use std::rc::Rc;
 
 use super::core::Core;
 use super::{announce, jobs, peers, watches};
-use crate::shard::lifecycle::handle_update_applied;
 use crate::step::effects::Effects;
 use crate::step::message::MeshMessage;
 
@@ -53,7 +52,7 @@ pub(super) fn execute(core: &Rc<Core>, effects: &mut Effects) {
     effects.resigned_groups.clear();
     drain(&mut effects.applied_updates, |(to, version)| {
         if to == core.rt.core() {
-            core.run(|shard, effects| handle_update_applied(shard, to, version, effects))
+            core.run(|shard, effects| shard.handle_update_applied(to, version, effects))
         } else {
             core.post(to, MeshMessage::MetadataApplied { version })
         }

@@ -15,8 +15,6 @@ use crate::api::admin::AdminRequest;
 use crate::metadata::{UpdateContent, empty_log};
 use crate::replica::DeletionPermit;
 use crate::replication::ReplicationDriver;
-use crate::shard::handle_log_events;
-use crate::shard::timers::{end_quorum_read, start_quorum_read};
 use crate::status::findings::{ReportedFinding, Severity};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -42,9 +40,9 @@ fn minutes_without_a_permit_to_delete_are_named_until_one_comes() {
         );
         assert_eq!(reported.severity, Severity::Warning);
         core.run(|shard, effects| {
-            start_quorum_read(shard, 1);
+            shard.start_quorum_read(1);
             let time = shard.steady_time();
-            end_quorum_read(shard, Some(DeletionPermit { time }), Vec::new(), effects);
+            shard.end_quorum_read(Some(DeletionPermit { time }), Vec::new(), effects);
         });
         core.rt.sleep(2 * SECOND).await;
         assert_eq!(find_finding(&bench, "no_permit_to_delete"), None);
@@ -157,7 +155,7 @@ fn a_move_that_meets_corrupt_records_of_the_only_voter_is_named() {
         let group = GROUP;
         let range = Offset(0)..Offset(1);
         bench.core.run(|shard, effects| {
-            handle_log_events(shard, vec![LogEvent::Unreadable { group, range }], effects)
+            shard.handle_log_events(vec![LogEvent::Unreadable { group, range }], effects)
         });
         let reported = find_finding(&bench, "reassignment_stuck").expect("no learner gets past it");
         assert_eq!(reported.command.as_deref(), CANCEL);

@@ -12,10 +12,6 @@ use super::{health, preferred_election, status_exchange, watches, witness};
 use crate::api::{OffsetQuery, TransactionVerification};
 use crate::remote::{ForwardedRequest, Frame, PeerRequest, PeerResponse};
 use crate::replication::follower;
-use crate::shard::full_disk;
-use crate::shard::lifecycle::{apply_metadata, handle_update_applied};
-use crate::shard::low_disk::request_early_drops;
-use crate::shard::requests::handle_request;
 use crate::status::cluster::NodeReachability;
 use crate::status::leaders::LeaderAnnouncement;
 use crate::step::message::{
@@ -28,7 +24,7 @@ pub(super) fn handle_mesh_messages(core: &Rc<Core>, from: CoreId, messages: Vec<
         match message {
             MeshMessage::Request { slot, request } => {
                 let reply_to = ReplyTo::local(from, slot);
-                core.run(|shard, effects| handle_request(shard, reply_to, request, effects));
+                core.run(|shard, effects| shard.handle_request(reply_to, request, effects));
             }
             MeshMessage::Reply { slot, reply } => {
                 core.deliver_reply(ReplyTo::local(core.rt.core(), slot), reply)
@@ -45,10 +41,10 @@ pub(super) fn handle_mesh_messages(core: &Rc<Core>, from: CoreId, messages: Vec<
                 core.run(|shard, effects| shard.change_watches(&watches, change, effects))
             }
             MeshMessage::Metadata(update) => {
-                core.run(|shard, effects| apply_metadata(shard, from, &update, effects))
+                core.run(|shard, effects| shard.apply_metadata(from, &update, effects))
             }
             MeshMessage::MetadataApplied { version } => {
-                core.run(|shard, effects| handle_update_applied(shard, from, version, effects))
+                core.run(|shard, effects| shard.handle_update_applied(from, version, effects))
             }
             MeshMessage::Leaders(updates) => core
                 .shard
@@ -85,7 +81,7 @@ pub(super) fn route_raft_message(core: &Rc<Core>, message: PeerMessage) {
 /// for it.
 fn step_raft(core: &Rc<Core>, message: PeerMessage) {
     core.run(|shard, effects| {
-        full_disk::apply_leader_log_start(shard, &message, effects);
+        shard.apply_leader_log_start(&message, effects);
         let admitted = shard.replicate(effects, |cx| follower::admit(message, cx, &core.log));
         effects.consensus_inputs.extend(admitted);
     });
@@ -121,7 +117,7 @@ pub(crate) fn handle_peer_frame(core: &Rc<Core>, from: NodeId, bytes: Bytes) {
             .shard
             .with(|shard| shard.update_disk_usage(from, &report)),
         Ok(Frame::EarlyDrop(ends)) => {
-            core.run(|shard, effects| request_early_drops(shard, from, &ends, effects));
+            core.run(|shard, effects| shard.request_early_drops(from, &ends, effects));
         }
         Ok(Frame::ElectPreferred(node)) => preferred_election::end_backoff_on_node(core, node),
         Ok(Frame::Leaders(updates)) => handle_leader_updates(core, from, &updates),
@@ -179,7 +175,7 @@ fn handle_peer_request(core: &Rc<Core>, reply_to: ReplyTo, request: PeerRequest)
         PeerRequest::Inspect(group, inspection) => ShardRequest::Inspect(group, inspection),
         PeerRequest::Segment(group, part) => ShardRequest::Segment(group, part),
     };
-    core.run(|shard, effects| handle_request(shard, reply_to, request, effects));
+    core.run(|shard, effects| shard.handle_request(reply_to, request, effects));
 }
 
 /// Delivers another broker's response to the task that waits for it.

@@ -12,7 +12,7 @@ use crate::health::cluster::feature_level_warning;
 use crate::health::outages::OutageLogger;
 use crate::repair::kept_logs;
 use crate::replication::{REPORT_RETRY_INTERVAL, ReplicationDriver, transfer};
-use crate::shard::{self, timers};
+use crate::shard::Shard;
 use crate::step::message::METADATA_CORE;
 
 /// The interval of the clock ticks for Raft groups with more than one voter.
@@ -46,7 +46,7 @@ pub(super) fn spawn(core: &Rc<Core>) {
 async fn log_event_loop(core: Rc<Core>) {
     loop {
         let events = core.log.events().await;
-        core.run(|shard, effects| shard::handle_log_events(shard, events, effects));
+        core.run(|shard, effects| shard.handle_log_events(events, effects));
     }
 }
 
@@ -60,7 +60,7 @@ async fn consensus_flush_loop(core: Rc<Core>) {
             Some(due) => drop(timeout(&core.rt, due.since(core.rt.now()), notified).await),
             None => notified.await,
         }
-        core.run(shard::flush_consensus);
+        core.run(Shard::flush_consensus);
         core.step_replication(|cx| cx.state.free_windows(&cx.view));
     }
 }
@@ -70,7 +70,7 @@ async fn consensus_flush_loop(core: Rc<Core>) {
 async fn tick_loop(core: Rc<Core>) {
     loop {
         core.rt.sleep(TICK_INTERVAL).await;
-        core.run(timers::tick);
+        core.run(Shard::tick);
         core.step_replication(|cx| cx.state.tick(&cx.view, &core.log));
         announce::announce_to_stale_nodes(&core);
         for report in core.step_replication(|cx| cx.state.reassignment_reports(&cx.view)) {
@@ -94,9 +94,9 @@ async fn upkeep_loop(core: Rc<Core>) {
         if core.rt.core() == METADATA_CORE {
             core.view(|view| outages.log_changes(view, |node| core.peers.has_connection_to(node)));
         }
-        let due_deletions = core.run(timers::upkeep);
+        let due_deletions = core.run(Shard::upkeep);
         permit::renew_in_background(&core, due_deletions);
-        core.run(timers::observe_cluster);
+        core.run(Shard::observe_cluster);
         announce::announce_isr_changes(&core);
         transfer_to_preferred_leaders(&core);
         tier::start_once_configured(&core);

@@ -32,8 +32,6 @@ use crate::metadata::quorum_read::{
 };
 use crate::remote::{PeerRequest, PeerResponse};
 use crate::replica::{DeletionPermit, DeletionPlan};
-use crate::shard::clocks;
-use crate::shard::timers::{end_quorum_read, start_quorum_read};
 use crate::step::message::{METADATA_CORE, ShardReply, ShardRequest};
 use crate::{Error, Result};
 
@@ -55,7 +53,7 @@ type HasEnoughResponses = fn(&MetadataImage, &[QuorumReadResponse]) -> bool;
 pub(super) fn renew_in_background(core: &Rc<Core>, due_deletions: Vec<(GroupId, DeletionPlan)>) {
     if !core
         .shard
-        .with(|shard| start_quorum_read(shard, due_deletions.len()))
+        .with(|shard| shard.start_quorum_read(due_deletions.len()))
     {
         return;
     }
@@ -64,7 +62,7 @@ pub(super) fn renew_in_background(core: &Rc<Core>, due_deletions: Vec<(GroupId, 
         let permit = quorum_read(&task_core)
             .await
             .filter(|_| !task_core.is_shutting_down());
-        task_core.run(|shard, effects| end_quorum_read(shard, permit, due_deletions, effects));
+        task_core.run(|shard, effects| shard.end_quorum_read(permit, due_deletions, effects));
     });
 }
 
@@ -150,7 +148,7 @@ async fn quorum_read(core: &Rc<Core>) -> Option<DeletionPermit> {
     let wall = core.rt.wall();
     let time = core
         .shard
-        .with(|shard| shard.site().clock.agreed_time(now, wall));
+        .with(|shard| shard.env().clock.agreed_time(now, wall));
     // Catching up may have changed the members. A majority of the old members need not be one of
     // the new.
     core.view(|view| member_nodes(view.image) == polled_members)
@@ -192,7 +190,7 @@ async fn poll_members_and_clocks(
     let witnesses = poll_members(core, is_enough).await;
     let local_time_range = before..core.rt.wall();
     core.shard
-        .with(|shard| clocks::update_cluster_time(shard, &witnesses, local_time_range));
+        .with(|shard| shard.update_cluster_time(&witnesses, local_time_range));
     witnesses
 }
 

@@ -25,7 +25,6 @@ use crate::metadata::{
     configuration_in_log,
 };
 use crate::replica::core_env::CoreEnv;
-use crate::shard::lifecycle::start_controller;
 use crate::shard::{CheckpointSource, Shard};
 use crate::step::message::{METADATA_CORE, MeshMessage};
 use crate::util::fair_semaphore::FairSemaphore;
@@ -114,7 +113,7 @@ impl OpenedBroker {
         let log = Log::open(rt.clone(), setup.log, setup.share, checkpoints).await?;
         // Nothing may be awaited from here to `attach`, because the log starts to settle at the
         // first await.
-        let site = CoreEnv {
+        let env = CoreEnv {
             clock,
             rt: rt.clone(),
             log: log.clone(),
@@ -137,7 +136,7 @@ impl OpenedBroker {
         let mut boot = BootState::new(setup.metadata_voters, setup.metadata_learners, lost);
         // The log settles from now on, and needs the producer state of these groups for that.
         boot.stash(restored);
-        let shard = Shard::new(site, setup.seed, image, boot, setup.peers.redial_interval());
+        let shard = Shard::new(env, setup.seed, image, boot, setup.peers.redial_interval());
         let shard = Shared::new(shard);
         checkpoint_source.attach(&shard);
         let pending = PendingRequests::new(rt.random());
@@ -308,7 +307,7 @@ impl OpenedBroker {
         core.mesh.with(|slot| *slot = Some(mesh));
         loops::spawn(&core);
         if let Some(replay) = replay {
-            core.run(|shard, effects| start_controller(shard, &replay, effects));
+            core.run(|shard, effects| shard.start_controller(&replay, effects));
         }
         Ok(core)
     }

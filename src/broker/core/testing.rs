@@ -22,7 +22,6 @@ use super::{BrokerSetup, BrokerTransport, Core, FramePriority, OpenedBroker, bui
 use crate::api::{Leadership, PartitionKey};
 use crate::metadata::{PublishedUpdate, UpdateContent};
 use crate::remote::{Frame, PeerRequest, PeerResponse};
-use crate::shard::lifecycle::publish_updates;
 
 const CORES: u16 = 2;
 pub(crate) const NODE: NodeId = NodeId(1);
@@ -267,7 +266,7 @@ impl CoreFixture {
                 content: update,
             }];
             self.core
-                .run(|shard, effects| publish_updates(shard, published, effects));
+                .run(|shard, effects| shard.publish_updates(published, effects));
         }
     }
 

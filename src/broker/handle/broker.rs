@@ -88,7 +88,7 @@ impl Broker {
         let now = self.0.rt.now();
         let wall = self.0.rt.wall();
         self.0.shard.with(|shard| {
-            let clock = &shard.site().clock;
+            let clock = &shard.env().clock;
             clock.local_time(now, wall)..=clock.timestamp(now, wall)
         })
     }

@@ -43,7 +43,7 @@ pub(crate) fn summarize(view: &View<'_>, log: &Log) -> Vec<FindingSummary> {
         }
 
         if let Some(node) = own_low_disk.or(replica.early_drop_requester(view.now()))
-            && let Some(obstacle) = replica.early_drop_obstacle(view.outside)
+            && let Some(obstacle) = replica.early_drop_obstacle(view.env)
             && replica.partition().local_start() < replica.partition().high_watermark()
         {
             let finding = obstacle_finding(view.node, replica, obstacle);

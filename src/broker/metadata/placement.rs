@@ -17,9 +17,7 @@ use super::BootState;
 use super::{DeletedTopics, remote_voter_count, replica_count_in_log};
 use crate::api::PartitionKey;
 use crate::replica::core_env::CoreEnv;
-use crate::replica::{
-    AckedDurability, Replica, ReplicaAssignment, RestoredPartition, limit_forgotten_producers,
-};
+use crate::replica::{AckedDurability, Replica, ReplicaAssignment, RestoredPartition};
 use crate::step::effects::Effects;
 
 /// The metadata's description of a partition replica that is assigned to this core.
@@ -46,17 +44,15 @@ impl ReplicaPlacement {
     pub(crate) fn new(
         topic: TopicId,
         partition: &PartitionRegistration,
-        site: &CoreEnv,
+        env: &CoreEnv,
     ) -> Option<Self> {
-        let local_member = partition
-            .members()
-            .find(|member| member.node == site.node)?;
+        let local_member = partition.members().find(|member| member.node == env.node)?;
         let target = partition.moving.as_ref().map(|moving| TargetConfiguration {
             voters: moving.target.clone(),
             learners: Vec::new(),
             epoch: moving.epoch,
         });
-        site.owns(partition.group).then(|| Self {
+        env.owns(partition.group).then(|| Self {
             group: partition.group,
             key: PartitionKey {
                 topic,
@@ -70,11 +66,11 @@ impl ReplicaPlacement {
                 .filter(|member| *member != local_member)
                 .copied()
                 .collect(),
-            id_before_recovery: partition.forced_successor(site.node).and_then(|_| {
+            id_before_recovery: partition.forced_successor(env.node).and_then(|_| {
                 let previous = partition
                     .replicas
                     .iter()
-                    .find(|member| member.node == site.node);
+                    .find(|member| member.node == env.node);
                 previous.map(|member| member.id)
             }),
         })
@@ -156,13 +152,13 @@ impl ReplicaPlacement {
 pub(crate) fn local_placements(
     image: &MetadataImage,
     topic: TopicId,
-    site: &CoreEnv,
+    env: &CoreEnv,
 ) -> Vec<ReplicaPlacement> {
     image
         .topic(topic)
         .into_iter()
         .flat_map(|topic| topic.partitions())
-        .filter_map(|partition| ReplicaPlacement::new(topic, partition, site))
+        .filter_map(|partition| ReplicaPlacement::new(topic, partition, env))
         .collect()
 }
 
@@ -174,7 +170,7 @@ pub(crate) fn open_replica(
     state_loss: StateLoss,
     image: &MetadataImage,
     deleted: &DeletedTopics,
-    site: &CoreEnv,
+    env: &CoreEnv,
 ) -> Replica {
     let ReplicaPlacement {
         group,
@@ -192,7 +188,7 @@ pub(crate) fn open_replica(
         offset_floor: image.offset_floor(key.topic, key.partition),
     };
     let config = log_config(&assignment);
-    let log = &site.log;
+    let log = &env.log;
     let state = match restored {
         Some(restored) => {
             log.configure(*group, config);
@@ -202,7 +198,7 @@ pub(crate) fn open_replica(
             } else {
                 AckedDurability::OnOtherReplicas
             };
-            RestoredPartition::from_log(restored, kept, site.log.timestamp_now())
+            RestoredPartition::from_log(restored, kept, env.log.timestamp_now())
         }
         None => {
             let is_lost = state_loss == StateLoss::Everything;
@@ -234,7 +230,7 @@ pub(crate) fn open_replica(
         .slot(*group)
         .map_or(GroupTableKey::Id(*group), GroupTableKey::Slot);
     let mut replica = Replica::new(assignment, state, log_key);
-    limit_forgotten_producers(&mut replica, ProducerId(image.next_producer()));
+    replica.limit_forgotten_producers(ProducerId(image.next_producer()));
     replica
 }
 
@@ -385,12 +381,12 @@ fn raft_state_of(restored: &RestoredGroup) -> RestoredRaftState {
 ///
 /// # Panics
 /// If the log can't be created.
-pub(crate) fn create_metadata_log(site: &CoreEnv) {
+pub(crate) fn create_metadata_log(env: &CoreEnv) {
     let config = GroupConfig {
         retention_age: None,
         ..GroupConfig::default()
     };
-    let log = &site.log;
+    let log = &env.log;
     let created = log.create_group(
         GroupId::METADATA,
         TopicId::METADATA,

@@ -21,7 +21,7 @@ pub(crate) fn reconfigure(
     replica: &mut Replica,
     placement: &ReplicaPlacement,
     last_epoch: LeaderEpoch,
-    site: &CoreEnv,
+    env: &CoreEnv,
 ) -> Option<ConsensusInput> {
     if !placement.is_survivor() {
         return None;
@@ -31,7 +31,7 @@ pub(crate) fn reconfigure(
     replica.assignment.replica_id = survivor.id;
     // Ids are assigned in ascending order, so a configuration with only lower ids is older than
     // this recovery.
-    site.log.backdate_members(group, |encoded| {
+    env.log.backdate_members(group, |encoded| {
         Configuration::from_entry_data(encoded).is_some_and(|stored| {
             stored
                 .members()
@@ -39,15 +39,15 @@ pub(crate) fn reconfigure(
                 .all(|member| member.id < survivor.id)
         })
     });
-    site.log.set_replica(group, survivor.id);
+    env.log.set_replica(group, survivor.id);
 
-    let log = site.log.clone();
+    let log = env.log.clone();
     let key = placement.key;
     // Ignore a failure: a mark that stays only keeps this log for longer, once it is set aside.
-    site.rt
+    env.rt
         .spawn(async move { drop(log.unmark_forked(key.topic, key.partition).await) });
     let last_term = Term(u64::try_from(last_epoch.0).unwrap_or(0));
-    let term = recovery_term(site.rt.wall(), last_term);
+    let term = recovery_term(env.rt.wall(), last_term);
     Some(ConsensusInput::ForceConfiguration {
         group,
         survivor,

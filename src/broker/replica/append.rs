@@ -12,11 +12,10 @@ use corelog_log::{DiskFill, ErrorKind};
 use corelog_partition::{AppendOrigin, BatchAdmission, BatchRefusal, CommitWaiters};
 use corelog_record::{BatchHeader, stamp, stamp_append_time};
 
-use super::commit::{MIN_ISR_WAIT_MAX, acknowledge_batch};
+use super::commit::MIN_ISR_WAIT_MAX;
 use super::cx::{ReplicaContext, ReplicaEvent};
-use super::mirror_role::read_only_error;
-use super::replica::{Replica, check_is_leader};
-use super::uncommitted::{self, UncommittedBacklog};
+use super::replica::Replica;
+use super::uncommitted::UncommittedBacklog;
 use crate::api::ProducedBatch;
 use crate::api::items::MarkerItem;
 use crate::step::job::{Job, SyncProducerIdsJob};
@@ -179,39 +178,39 @@ impl PendingBatches {
     }
 }
 
-/// Returns whether any batch waits to be proposed or committed.
-pub(crate) fn has_pending_appends(replica: &Replica) -> bool {
-    replica.batches.has_held() || !replica.batches.proposed.is_empty()
-}
-
-/// Fails the pending batches of expired produce requests with `TimedOut`.
-///
-/// A held batch is dropped, or each retry would add another copy in memory. A proposed batch may
-/// still commit, but the reply frees its request's slot in the channel between two cores.
-pub(crate) fn expire_appends(
-    replica: &mut Replica,
-    is_expired: &dyn Fn(RequestItemId) -> bool,
-    cx: &mut ReplicaContext<'_>,
-) {
-    let is_expired = |appender| matches!(appender, Appender::Produce(item) if is_expired(item));
-    for ack in replica
-        .batches
-        .proposed
-        .take_if(|ack| is_expired(ack.appender))
-    {
-        cx.fail_append(ack.appender, Error::TimedOut);
-    }
-    for held in replica
-        .batches
-        .held
-        .extract_if(.., |held| is_expired(held.appender))
-    {
-        cx.fail_append(held.appender, Error::TimedOut);
-    }
-    uncommitted::refuse_if_overdue(replica, cx);
-}
-
 impl Replica {
+    /// Returns whether any batch waits to be proposed or committed.
+    pub(crate) fn has_pending_appends(&self) -> bool {
+        self.batches.has_held() || !self.batches.proposed.is_empty()
+    }
+
+    /// Fails the pending batches of expired produce requests with `TimedOut`.
+    ///
+    /// A held batch is dropped, or each retry would add another copy in memory. A proposed batch
+    /// may still commit, but the reply frees its request's slot in the channel between two cores.
+    pub(crate) fn expire_appends(
+        &mut self,
+        is_expired: &dyn Fn(RequestItemId) -> bool,
+        cx: &mut ReplicaContext<'_>,
+    ) {
+        let is_expired = |appender| matches!(appender, Appender::Produce(item) if is_expired(item));
+        for ack in self
+            .batches
+            .proposed
+            .take_if(|ack| is_expired(ack.appender))
+        {
+            cx.fail_append(ack.appender, Error::TimedOut);
+        }
+        for held in self
+            .batches
+            .held
+            .extract_if(.., |held| is_expired(held.appender))
+        {
+            cx.fail_append(held.appender, Error::TimedOut);
+        }
+        self.refuse_if_overdue(cx);
+    }
+
     /// Proposes a batch, or holds or refuses it. A duplicate waits for the commit of the original
     /// batch. The outcome is reported by [`ReplicaEvent::Appended`].
     pub(crate) fn append(&mut self, append: BatchAppend, cx: &mut ReplicaContext<'_>) {
@@ -230,7 +229,7 @@ impl Replica {
         };
         match capacity {
             Ok(AppendCapacity::Available) => {
-                check_and_propose(self, append, ConfirmedSinceArrival::Nothing, cx)
+                self.check_and_propose(append, ConfirmedSinceArrival::Nothing, cx)
             }
             Ok(AppendCapacity::LogOverloaded) => {
                 // Holding the batch keeps the order and refuses nothing. The queue stays bounded,
@@ -240,11 +239,11 @@ impl Replica {
             }
             Ok(AppendCapacity::AfterCommit) => {
                 self.batches.held.push(append);
-                uncommitted::await_commit(self);
+                self.await_commit();
             }
             Err(error) => {
-                refuse_append(self, append.appender, error, cx);
-                uncommitted::refuse_if_overdue(self, cx);
+                self.refuse_append(append.appender, error, cx);
+                self.refuse_if_overdue(cx);
             }
         }
     }
@@ -327,7 +326,7 @@ impl Replica {
     ) -> Result<AppendCapacity> {
         match self.check_local_capacity(needs_min_isr, bytes, cx) {
             Err(Error::DiskFull) if cx.env.disk_fill() == DiskFill::Reserve => {
-                uncommitted::check_backlog(self, bytes, cx)
+                self.check_backlog(bytes, cx)
             }
             capacity => capacity,
         }
@@ -341,14 +340,14 @@ impl Replica {
         bytes: u64,
         cx: &ReplicaContext<'_>,
     ) -> Result<AppendCapacity> {
-        check_is_leader(self, cx.node)?;
+        self.check_is_leader(cx.node)?;
         self.check_health()?;
         // Check the minimum ISR before the append. Otherwise each retry would add the record again.
         let lag_max = match self.assignment.settings.min_insync_replicas {
             ..=2 => cx.image.broker_settings().replica_lag_time_max,
             _ => MIN_ISR_WAIT_MAX,
         };
-        if needs_min_isr && !has_min_isr(self, lag_max, cx) {
+        if needs_min_isr && !self.has_min_isr(lag_max, cx) {
             return Err(Error::NotEnoughReplicas);
         }
         let may_have_old_nodes = || cx.image.feature_level() < LEVEL_OF_SAFETY_RULES;
@@ -359,7 +358,7 @@ impl Replica {
             return Err(Error::TooLarge);
         }
         match cx.env.admit(self.log_key, bytes) {
-            Ok(()) => uncommitted::check_backlog(self, bytes, cx),
+            Ok(()) => self.check_backlog(bytes, cx),
             Err(error) => match error.kind {
                 ErrorKind::Overloaded => Ok(AppendCapacity::LogOverloaded),
                 ErrorKind::DiskFull => Err(Error::DiskFull),
@@ -385,272 +384,265 @@ impl Replica {
             |held: &BatchAppend| !matches!(held.appender, Appender::Coordinator(_));
         self.batches.held.retain(is_from_others);
     }
-}
 
-/// Checks a batch against the producer state and the mirror role, and proposes it if it passes. If
-/// the reason for a refusal may be stale, the batch waits for a second check.
-fn check_and_propose(
-    replica: &mut Replica,
-    append: BatchAppend,
-    confirmed: ConfirmedSinceArrival,
-    cx: &mut ReplicaContext<'_>,
-) {
-    let appender = append.appender;
-    let producer = append.header.producer_id;
-    if let Appender::Coordinator(instance) = appender
-        && replica.coordinator_instance != Some(instance)
-    {
-        // The coordinator was replaced. The next instance loads the log, and would miss this batch.
-        return;
-    }
-    if replica.is_in_doubt(producer) && appender != Appender::Internal {
-        // Producers and transaction coordinators retry this error.
-        return refuse_append(replica, appender, Error::TimedOut, cx);
-    }
-    let is_unknown_id = producer.0 >= cx.image.next_producer();
-    if is_unknown_id && confirmed == ConfirmedSinceArrival::LeadershipAndProducerIds {
-        // This cluster never allocated the id. The producer is older than the data directory, and
-        // may continue with its sequence.
-        let ids = producer..ProducerId(producer.0.saturating_add(1));
-        replica.partition.producers_mut().assume_forgotten(ids);
-    }
-    let error = match replica.partition.admit(&append.header, append.origin) {
-        Ok(BatchAdmission::Append { .. }) => return propose_batch(replica, append, cx),
-        Ok(BatchAdmission::Duplicate { base, last }) => {
-            let ack = PendingAck {
-                appender,
-                produced: produce_result(replica, base, TimestampMs::NONE),
-                needs_min_isr: append.needs_min_isr,
-            };
-            return acknowledge_duplicate(replica, ack, last, cx);
-        }
-        // The producer state of earlier leaders is valid only once their entries are known to be
-        // committed.
-        Err(BatchRefusal::NotReady) => return replica.batches.held.push(append),
-        Err(BatchRefusal::NotLeader) => replica.leadership.not_leader_error(cx.node),
-        Err(BatchRefusal::OffsetMismatch) => Error::Mirror(MirrorRefusal::OffsetMismatch {
-            end: replica.partition.next_offset(),
-        }),
-        Err(BatchRefusal::WrongRole) if append.is_mirrored() => {
-            Error::Mirror(MirrorRefusal::RoleMismatch)
-        }
-        // A producer retries this error. A coordinator abandons its marker instead, so a marker is
-        // refused only once the leadership is confirmed.
-        Err(BatchRefusal::WrongRole) if !matches!(append.origin, AppendOrigin::Marker(..)) => {
-            read_only_error(replica)
-        }
-        // All other refusals rest on state that is stale if another leader has been elected.
-        Err(_)
-            if confirmed == ConfirmedSinceArrival::Nothing
-                && !replica.assignment.is_sole_replica() =>
+    /// Checks a batch against the producer state and the mirror role, and proposes it if it passes.
+    /// If the reason for a refusal may be stale, the batch waits for a second check.
+    fn check_and_propose(
+        &mut self,
+        append: BatchAppend,
+        confirmed: ConfirmedSinceArrival,
+        cx: &mut ReplicaContext<'_>,
+    ) {
+        let appender = append.appender;
+        let producer = append.header.producer_id;
+        if let Appender::Coordinator(instance) = appender
+            && self.coordinator_instance != Some(instance)
         {
-            return await_barrier(replica, append, cx);
+            // The coordinator was replaced. The next instance loads the log, and would miss this
+            // batch.
+            return;
         }
-        Err(BatchRefusal::SequenceGap)
-            if is_unknown_id && confirmed != ConfirmedSinceArrival::LeadershipAndProducerIds =>
+        if self.is_in_doubt(producer) && appender != Appender::Internal {
+            // Producers and transaction coordinators retry this error.
+            return self.refuse_append(appender, Error::TimedOut, cx);
+        }
+        let is_unknown_id = producer.0 >= cx.image.next_producer();
+        if is_unknown_id && confirmed == ConfirmedSinceArrival::LeadershipAndProducerIds {
+            // This cluster never allocated the id. The producer is older than the data directory,
+            // and may continue with its sequence.
+            let ids = producer..ProducerId(producer.0.saturating_add(1));
+            self.partition.producers_mut().assume_forgotten(ids);
+        }
+        let error = match self.partition.admit(&append.header, append.origin) {
+            Ok(BatchAdmission::Append { .. }) => return self.propose_batch(append, cx),
+            Ok(BatchAdmission::Duplicate { base, last }) => {
+                let ack = PendingAck {
+                    appender,
+                    produced: self.produce_result(base, TimestampMs::NONE),
+                    needs_min_isr: append.needs_min_isr,
+                };
+                return self.acknowledge_duplicate(ack, last, cx);
+            }
+            // The producer state of earlier leaders is valid only once their entries are known to
+            // be committed.
+            Err(BatchRefusal::NotReady) => return self.batches.held.push(append),
+            Err(BatchRefusal::NotLeader) => self.leadership.not_leader_error(cx.node),
+            Err(BatchRefusal::OffsetMismatch) => Error::Mirror(MirrorRefusal::OffsetMismatch {
+                end: self.partition.next_offset(),
+            }),
+            Err(BatchRefusal::WrongRole) if append.is_mirrored() => {
+                Error::Mirror(MirrorRefusal::RoleMismatch)
+            }
+            // A producer retries this error. A coordinator abandons its marker instead, so a marker
+            // is refused only once the leadership is confirmed.
+            Err(BatchRefusal::WrongRole) if !matches!(append.origin, AppendOrigin::Marker(..)) => {
+                self.read_only_error()
+            }
+            // All other refusals rest on state that is stale if another leader has been elected.
+            Err(_)
+                if confirmed == ConfirmedSinceArrival::Nothing
+                    && !self.assignment.is_sole_replica() =>
+            {
+                return self.await_barrier(append, cx);
+            }
+            Err(BatchRefusal::SequenceGap)
+                if is_unknown_id
+                    && confirmed != ConfirmedSinceArrival::LeadershipAndProducerIds =>
+            {
+                return self.await_producer_ids(append, cx);
+            }
+            // The producer has no open transaction here, so the marker succeeds without an offset.
+            Err(BatchRefusal::WrongRole) if self.partition.role().role == MirrorRole::Fenced => {
+                let end = self.partition.high_watermark();
+                let produced = self.produce_result(end, TimestampMs::NONE);
+                return cx.complete_append(appender, Ok(produced));
+            }
+            Err(BatchRefusal::WrongRole) => self.read_only_error(),
+            Err(BatchRefusal::ProducerFenced) => Error::ProducerFenced,
+            Err(BatchRefusal::SequenceGap) => Error::SequenceGap,
+            Err(BatchRefusal::OldDuplicate) => Error::SequenceForgotten,
+            Err(BatchRefusal::Unverified) => Error::NotInTransaction,
+            Err(BatchRefusal::OutsideTransaction) => Error::OutsideTransaction,
+            Err(BatchRefusal::TransactionsFull) => Error::TransactionsFull,
+            Err(BatchRefusal::CoordinatorFenced) => Error::CoordinatorFenced,
+        };
+        self.refuse_append(appender, error, cx);
+    }
+
+    /// Acknowledges a duplicate batch as soon as the original batch, whose last offset is `last`,
+    /// is committed.
+    fn acknowledge_duplicate(
+        &mut self,
+        ack: PendingAck,
+        last: Offset,
+        cx: &mut ReplicaContext<'_>,
+    ) {
+        if self.partition.high_watermark() <= last {
+            self.batches.proposed.insert(last.plus(1), ack);
+        } else {
+            self.acknowledge_batch(ack, cx);
+        }
+    }
+
+    /// Fails an append. If the hosted coordinator wrote the batch, the coordinator is detached at
+    /// once. It receives the error only after this step, and none of its later batches may follow
+    /// the lost one.
+    fn refuse_append(&mut self, appender: Appender, error: Error, cx: &mut ReplicaContext<'_>) {
+        if let Appender::Coordinator(instance) = appender
+            && self.coordinator_instance == Some(instance)
         {
-            return await_producer_ids(replica, append, cx);
+            self.set_coordinator(None);
         }
-        // The producer has no open transaction here, so the marker succeeds without an offset.
-        Err(BatchRefusal::WrongRole) if replica.partition.role().role == MirrorRole::Fenced => {
-            let end = replica.partition.high_watermark();
-            let produced = produce_result(replica, end, TimestampMs::NONE);
-            return cx.complete_append(appender, Ok(produced));
-        }
-        Err(BatchRefusal::WrongRole) => read_only_error(replica),
-        Err(BatchRefusal::ProducerFenced) => Error::ProducerFenced,
-        Err(BatchRefusal::SequenceGap) => Error::SequenceGap,
-        Err(BatchRefusal::OldDuplicate) => Error::SequenceForgotten,
-        Err(BatchRefusal::Unverified) => Error::NotInTransaction,
-        Err(BatchRefusal::OutsideTransaction) => Error::OutsideTransaction,
-        Err(BatchRefusal::TransactionsFull) => Error::TransactionsFull,
-        Err(BatchRefusal::CoordinatorFenced) => Error::CoordinatorFenced,
-    };
-    refuse_append(replica, appender, error, cx);
-}
-
-/// Acknowledges a duplicate batch as soon as the original batch, whose last offset is `last`, is
-/// committed.
-fn acknowledge_duplicate(
-    replica: &mut Replica,
-    ack: PendingAck,
-    last: Offset,
-    cx: &mut ReplicaContext<'_>,
-) {
-    if replica.partition.high_watermark() <= last {
-        replica.batches.proposed.insert(last.plus(1), ack);
-    } else {
-        acknowledge_batch(replica, ack, cx);
+        cx.fail_append(appender, error);
     }
-}
 
-/// Fails an append. If the hosted coordinator wrote the batch, the coordinator is detached at once.
-/// It receives the error only after this step, and none of its later batches may follow the lost
-/// one.
-fn refuse_append(
-    replica: &mut Replica,
-    appender: Appender,
-    error: Error,
-    cx: &mut ReplicaContext<'_>,
-) {
-    if let Appender::Coordinator(instance) = appender
-        && replica.coordinator_instance == Some(instance)
-    {
-        replica.set_coordinator(None);
-    }
-    cx.fail_append(appender, error);
-}
-
-/// Defers the refusal of a batch until a barrier entry confirms that this replica still leads.
-///
-/// A refusal by producer state ends the producer's sequence, so it must be correct. A leader that
-/// was partitioned or paused may have missed batches that a newer leader accepted. It then finds a
-/// sequence gap for a producer that did nothing wrong. So it proposes an empty entry, and checks
-/// the batch again once that entry commits. A deposed leader returns `NotLeader` instead.
-fn await_barrier(replica: &mut Replica, append: BatchAppend, cx: &mut ReplicaContext<'_>) {
-    // The batch uses memory until the next commit, as a proposed batch does.
-    uncommitted::record_proposal(replica, append.batch.len() as u64, cx);
-    replica.batches.awaiting_barrier.push_back(append);
-    let offset = replica.partition.next_offset();
-    cx.propose(
-        replica.assignment.group,
-        EntryKind::Opening,
-        offset,
-        Bytes::new(),
-    );
-}
-
-/// Checks again the oldest batch that waits for a barrier. A barrier is any empty entry of this
-/// term after the first, and its commit proves that this replica led when the batch arrived.
-pub(super) fn handle_barrier_commit(replica: &mut Replica, cx: &mut ReplicaContext<'_>) {
-    if let Some(append) = replica.batches.awaiting_barrier.pop_front() {
-        check_and_propose(replica, append, ConfirmedSinceArrival::Leadership, cx);
-    }
-}
-
-/// Defers a batch with a sequence gap and an unknown producer id, and starts a job that brings the
-/// allocated ids up to date.
-///
-/// If the id is newly allocated, the producer's first batch was refused somewhere and will be
-/// retried. The later batch must not be written before it.
-fn await_producer_ids(replica: &mut Replica, append: BatchAppend, cx: &mut ReplicaContext<'_>) {
-    let batches = &mut replica.batches;
-    batches.last_producer_ids_ticket += 1;
-    let ticket = batches.last_producer_ids_ticket;
-    batches.awaiting_producer_ids.push_back((ticket, append));
-    cx.effects
-        .jobs
-        .push(Job::SyncProducerIds(SyncProducerIdsJob {
-            group: replica.assignment.group,
-            epoch: replica.leadership.epoch,
-            wait_id: ticket,
-        }));
-}
-
-/// Resumes the batches that waited for `job` to bring the allocated producer ids up to date.
-///
-/// On success, the job's batch and all earlier ones are checked again. On failure, only the job's
-/// batch is refused, with the retriable `TimedOut`.
-pub(crate) fn handle_producer_ids_result(
-    replica: &mut Replica,
-    job: &SyncProducerIdsJob,
-    are_ids_current: bool,
-    cx: &mut ReplicaContext<'_>,
-) {
-    // The batches of an earlier leader epoch were refused when it ended.
-    if job.epoch != replica.leadership.epoch {
-        return;
-    }
-    let waiting = &mut replica.batches.awaiting_producer_ids;
-    if !are_ids_current {
-        let position = waiting
-            .iter()
-            .position(|(ticket, _)| *ticket == job.wait_id);
-        if let Some((_, append)) = position.and_then(|position| waiting.remove(position)) {
-            refuse_append(replica, append.appender, Error::TimedOut, cx);
-        }
-        return;
-    }
-    let ready_count = waiting.partition_point(|(ticket, _)| *ticket <= job.wait_id);
-    let ready: Vec<BatchAppend> = waiting
-        .drain(..ready_count)
-        .map(|(_, append)| append)
-        .collect();
-    for append in ready {
-        check_and_propose(
-            replica,
-            append,
-            ConfirmedSinceArrival::LeadershipAndProducerIds,
-            cx,
+    /// Defers the refusal of a batch until a barrier entry confirms that this replica still leads.
+    ///
+    /// A refusal by producer state ends the producer's sequence, so it must be correct. A leader
+    /// that was partitioned or paused may have missed batches that a newer leader accepted. It then
+    /// finds a sequence gap for a producer that did nothing wrong. So it proposes an empty entry,
+    /// and checks the batch again once that entry commits. A deposed leader returns `NotLeader`
+    /// instead.
+    fn await_barrier(&mut self, append: BatchAppend, cx: &mut ReplicaContext<'_>) {
+        // The batch uses memory until the next commit, as a proposed batch does.
+        self.record_proposal(append.batch.len() as u64, cx);
+        self.batches.awaiting_barrier.push_back(append);
+        let offset = self.partition.next_offset();
+        cx.propose(
+            self.assignment.group,
+            EntryKind::Opening,
+            offset,
+            Bytes::new(),
         );
     }
-}
 
-/// Assigns offsets to a checked batch, stamps its header, and proposes it to Raft.
-fn propose_batch(replica: &mut Replica, append: BatchAppend, cx: &mut ReplicaContext<'_>) {
-    if replica.offsets_to_skip() > 0 {
-        replica.propose_offset_jump(cx);
+    /// Checks again the oldest batch that waits for a barrier. A barrier is any empty entry of this
+    /// term after the first, and its commit proves that this replica led when the batch arrived.
+    pub(super) fn handle_barrier_commit(&mut self, cx: &mut ReplicaContext<'_>) {
+        if let Some(append) = self.batches.awaiting_barrier.pop_front() {
+            self.check_and_propose(append, ConfirmedSinceArrival::Leadership, cx);
+        }
     }
 
-    let accepted = replica.partition.accept(&append.header, append.origin);
-    // A mirrored batch keeps the timestamps of its source.
-    let stamps_time = replica.assignment.settings.uses_log_append_time && !append.is_mirrored();
-    let mut batch = append.batch;
-    let mut append_time = TimestampMs::NONE;
-    if stamps_time {
-        append_time = cx.env.wall();
-        stamp_append_time(&mut batch, append_time);
+    /// Defers a batch with a sequence gap and an unknown producer id, and starts a job that brings
+    /// the allocated ids up to date.
+    ///
+    /// If the id is newly allocated, the producer's first batch was refused somewhere and will be
+    /// retried. The later batch must not be written before it.
+    fn await_producer_ids(&mut self, append: BatchAppend, cx: &mut ReplicaContext<'_>) {
+        let batches = &mut self.batches;
+        batches.last_producer_ids_ticket += 1;
+        let ticket = batches.last_producer_ids_ticket;
+        batches.awaiting_producer_ids.push_back((ticket, append));
+        cx.effects
+            .jobs
+            .push(Job::SyncProducerIds(SyncProducerIdsJob {
+                group: self.assignment.group,
+                epoch: self.leadership.epoch,
+                wait_id: ticket,
+            }));
     }
-    stamp(&mut batch, accepted.base, accepted.epoch);
-    let ack = PendingAck {
-        appender: append.appender,
-        produced: produce_result(replica, accepted.base, append_time),
-        needs_min_isr: append.needs_min_isr,
-    };
-    replica.batches.proposed.insert(accepted.next, ack);
-    uncommitted::record_proposal(replica, batch.len() as u64, cx);
-    if !append.header.attributes.is_control() {
-        replica.traffic.in_batches += 1;
-        replica.traffic.in_bytes += batch.len() as u64;
-        replica.traffic.in_records += u64::from(append.header.record_count.unsigned_abs());
-    }
-    cx.counters.produced_batches += 1;
-    cx.counters.produced_bytes += batch.len() as u64;
-    cx.propose(
-        replica.assignment.group,
-        EntryKind::Batch,
-        accepted.base,
-        batch.freeze(),
-    );
-}
 
-/// Builds the successful outcome of a batch that starts at `base`.
-fn produce_result(replica: &Replica, base: Offset, append_time: TimestampMs) -> ProducedBatch {
-    ProducedBatch {
-        base_offset: base,
-        log_start: replica.partition.visible_start(),
-        append_time,
+    /// Resumes the batches that waited for `job` to bring the allocated producer ids up to date.
+    ///
+    /// On success, the job's batch and all earlier ones are checked again. On failure, only the
+    /// job's batch is refused, with the retriable `TimedOut`.
+    pub(crate) fn handle_producer_ids_result(
+        &mut self,
+        job: &SyncProducerIdsJob,
+        are_ids_current: bool,
+        cx: &mut ReplicaContext<'_>,
+    ) {
+        // The batches of an earlier leader epoch were refused when it ended.
+        if job.epoch != self.leadership.epoch {
+            return;
+        }
+        let waiting = &mut self.batches.awaiting_producer_ids;
+        if !are_ids_current {
+            let position = waiting
+                .iter()
+                .position(|(ticket, _)| *ticket == job.wait_id);
+            if let Some((_, append)) = position.and_then(|position| waiting.remove(position)) {
+                self.refuse_append(append.appender, Error::TimedOut, cx);
+            }
+            return;
+        }
+        let ready_count = waiting.partition_point(|(ticket, _)| *ticket <= job.wait_id);
+        let ready: Vec<BatchAppend> = waiting
+            .drain(..ready_count)
+            .map(|(_, append)| append)
+            .collect();
+        for append in ready {
+            self.check_and_propose(append, ConfirmedSinceArrival::LeadershipAndProducerIds, cx);
+        }
     }
-}
 
-/// Returns whether `min.insync.replicas` voters, including the leader, have caught up within
-/// `lag_max`.
-///
-/// The setting is capped at the number of voters. A replica that is being added is no voter until
-/// it has caught up.
-pub(super) fn has_min_isr(replica: &Replica, lag_max: Duration, cx: &ReplicaContext<'_>) -> bool {
-    let min_isr = replica.assignment.settings.min_insync_replicas;
-    // A leader is in sync with itself.
-    if min_isr <= 1 || replica.assignment.is_sole_replica() {
-        return true;
+    /// Assigns offsets to a checked batch, stamps its header, and proposes it to Raft.
+    fn propose_batch(&mut self, append: BatchAppend, cx: &mut ReplicaContext<'_>) {
+        if self.offsets_to_skip() > 0 {
+            self.propose_offset_jump(cx);
+        }
+
+        let accepted = self.partition.accept(&append.header, append.origin);
+        // A mirrored batch keeps the timestamps of its source.
+        let stamps_time = self.assignment.settings.uses_log_append_time && !append.is_mirrored();
+        let mut batch = append.batch;
+        let mut append_time = TimestampMs::NONE;
+        if stamps_time {
+            append_time = cx.env.wall();
+            stamp_append_time(&mut batch, append_time);
+        }
+        stamp(&mut batch, accepted.base, accepted.epoch);
+        let ack = PendingAck {
+            appender: append.appender,
+            produced: self.produce_result(accepted.base, append_time),
+            needs_min_isr: append.needs_min_isr,
+        };
+        self.batches.proposed.insert(accepted.next, ack);
+        self.record_proposal(batch.len() as u64, cx);
+        if !append.header.attributes.is_control() {
+            self.traffic.in_batches += 1;
+            self.traffic.in_bytes += batch.len() as u64;
+            self.traffic.in_records += u64::from(append.header.record_count.unsigned_abs());
+        }
+        cx.counters.produced_batches += 1;
+        cx.counters.produced_bytes += batch.len() as u64;
+        cx.propose(
+            self.assignment.group,
+            EntryKind::Batch,
+            accepted.base,
+            batch.freeze(),
+        );
     }
-    let voters = cx
-        .consensus
-        .voter_statuses(replica.assignment.group, cx.env.now(), lag_max);
-    let isr_size = voters
-        .iter()
-        .filter(|voter| voter.out_of_sync_since.is_none())
-        .count();
-    // The ISR is empty if this replica no longer leads.
-    isr_size > 0 && isr_size >= (min_isr as usize).min(voters.len())
+
+    /// Builds the successful outcome of a batch that starts at `base`.
+    fn produce_result(&self, base: Offset, append_time: TimestampMs) -> ProducedBatch {
+        ProducedBatch {
+            base_offset: base,
+            log_start: self.partition.visible_start(),
+            append_time,
+        }
+    }
+
+    /// Returns whether `min.insync.replicas` voters, including the leader, have caught up within
+    /// `lag_max`.
+    ///
+    /// The setting is capped at the number of voters. A replica that is being added is no voter
+    /// until it has caught up.
+    pub(super) fn has_min_isr(&self, lag_max: Duration, cx: &ReplicaContext<'_>) -> bool {
+        let min_isr = self.assignment.settings.min_insync_replicas;
+        // A leader is in sync with itself.
+        if min_isr <= 1 || self.assignment.is_sole_replica() {
+            return true;
+        }
+        let voters = cx
+            .consensus
+            .voter_statuses(self.assignment.group, cx.env.now(), lag_max);
+        let isr_size = voters
+            .iter()
+            .filter(|voter| voter.out_of_sync_since.is_none())
+            .count();
+        // The ISR is empty if this replica no longer leads.
+        isr_size > 0 && isr_size >= (min_isr as usize).min(voters.len())
+    }
 }

@@ -11,14 +11,11 @@ use corelog_coordinator::{CoordinatorMarker, ProducerIdAndEpoch};
 use corelog_partition::ControlSections;
 use corelog_record::{BatchHeader, EndMarker};
 
-use super::append::{PendingAck, handle_barrier_commit, has_min_isr};
+use super::append::PendingAck;
 use super::cx::{ReplicaContext, ReplicaEvent};
 use super::deletion::decode_compaction_bound;
-use super::mirror_hold::must_hide_records;
-use super::replica::{PendingTrim, Replica, check_is_leader};
-use super::restore::{TAIL_LOST_SENTINEL, is_tail_lost_entry, limit_forgotten_producers};
-use super::tier_state::propose_topic_start;
-use super::{mirror_role, uncommitted};
+use super::replica::{PendingTrim, Replica};
+use super::restore::{TAIL_LOST_SENTINEL, is_tail_lost_entry};
 use crate::step::open_requests::RequestItemId;
 use crate::{Error, Result};
 
@@ -37,8 +34,8 @@ impl Replica {
     /// Applies committed entries, and acknowledges their producers. A malformed entry fails the
     /// replica.
     ///
-    /// `is_durable` is whether the local log has persisted the entries. If not, [`allow_settling`]
-    /// must follow once it has.
+    /// `is_durable` is whether the local log has persisted the entries. If not,
+    /// [`Replica::allow_settling`] must follow once it has.
     pub(crate) fn apply_committed(
         &mut self,
         entries: &[LogEntry],
@@ -56,17 +53,17 @@ impl Replica {
             has_role_entry |= entry.kind == EntryKind::Control
                 && ControlSections::parse(&entry.data)
                     .is_ok_and(|sections| sections.role.is_some());
-            if let Err(reason) = apply_entry(self, entry, now, cx) {
+            if let Err(reason) = self.apply_entry(entry, now, cx) {
                 return self.fail(reason, cx);
             }
         }
         if is_durable {
             cx.env.commit(self.log_key, last.index);
         }
-        acknowledge_committed(self, cx);
-        uncommitted::record_commit(self, bytes, cx);
+        self.acknowledge_committed(cx);
+        self.record_commit(bytes, cx);
         if has_role_entry || self.partition.role().role == MirrorRole::Promoting {
-            mirror_role::handle_role_commit(self, cx);
+            self.handle_role_commit(cx);
         }
     }
 
@@ -78,313 +75,295 @@ impl Replica {
         before: Option<Offset>,
         cx: &mut ReplicaContext<'_>,
     ) {
-        match trim_target(self, before, cx) {
+        match self.trim_target(before, cx) {
             Ok(start) if start > self.partition.visible_start() => {
                 if self.pending_trims.len() >= PENDING_TRIMS_MAX {
                     return cx.emit(ReplicaEvent::Trimmed(item, Err(Error::NotEnoughReplicas)));
                 }
                 self.pending_trims.push(PendingTrim { start, item });
-                if must_hide_records(self, start, cx) {
+                if self.must_hide_records(start, cx) {
                     let sections = ControlSections {
                         hidden_below: Some(start),
                         ..ControlSections::default()
                     };
-                    propose_control(self, &sections, cx);
+                    self.propose_control(&sections, cx);
                 } else {
-                    propose_topic_start(self, start, cx);
+                    self.propose_topic_start(start, cx);
                 }
             }
             outcome => cx.emit(ReplicaEvent::Trimmed(item, outcome)),
         }
     }
-}
 
-/// Lets the log move the entries up to and including `through` into segments. Called when entries
-/// that a quorum committed first become durable locally.
-pub(crate) fn allow_settling(replica: &Replica, through: LogIndex, cx: &mut ReplicaContext<'_>) {
-    if replica.check_health().is_ok() {
-        cx.env.commit(replica.log_key, through);
-    }
-}
-
-/// Proposes the current local start again, because a rebuilt replica may have an earlier one.
-pub(crate) fn repropose_log_start(replica: &Replica, cx: &mut ReplicaContext<'_>) {
-    if replica.accepts_appends() {
-        propose_log_start(replica, replica.partition.local_start(), cx);
-    }
-}
-
-/// Applies a log start offset that the leader has committed, on a follower whose disk is too full
-/// to receive that entry.
-pub(crate) fn adopt_leader_log_start(
-    replica: &mut Replica,
-    start: Offset,
-    cx: &mut ReplicaContext<'_>,
-) {
-    if replica.check_health().is_ok() {
-        advance_local_start(replica, start.min(replica.partition.high_watermark()), cx);
-    }
-}
-
-/// Applies one committed entry to the partition's state.
-///
-/// # Errors
-/// A description of the problem, if the entry is malformed or doesn't belong in a partition.
-fn apply_entry(
-    replica: &mut Replica,
-    entry: &LogEntry,
-    now: TimestampMs,
-    cx: &mut ReplicaContext<'_>,
-) -> std::result::Result<(), String> {
-    // A restart replays all unsettled entries, and some of them may be applied already.
-    if entry.index <= replica.applied_index {
-        return Ok(());
-    }
-    replica.applied_index = entry.index;
-    match entry.kind {
-        EntryKind::Batch => apply_batch_entry(replica, entry, now, cx)?,
-        EntryKind::Opening => {
-            // Only the later empty entries of the current term are barriers. The first one commits
-            // before the partition is ready.
-            let leader_epoch = replica.partition.leading_epoch();
-            let is_current_term = leader_epoch == Some(LeaderEpoch::of(entry.term));
-            if is_current_term && replica.partition.is_ready() {
-                handle_barrier_commit(replica, cx);
-            }
-        }
-        EntryKind::Members => {}
-        EntryKind::Control => apply_control_entry(replica, entry, cx)?,
-        EntryKind::LogStart => {
-            let bytes: [u8; 8] = entry
-                .data
-                .as_ref()
-                .try_into()
-                .map_err(|_| format!("the log start at index {} is malformed", entry.index))?;
-            if is_tail_lost_entry(entry) && entry.index > replica.checkpoint_index {
-                replica.partition.record_lost_tail(entry.base_offset);
-                // The metadata is complete, because no replica starts before that.
-                limit_forgotten_producers(replica, ProducerId(cx.image.next_producer()));
-            }
-            let offset = Offset(i64::from_le_bytes(bytes));
-            match decode_compaction_bound(offset) {
-                Some(bound) => replica.maintenance.compaction_bound = bound,
-                None => advance_local_start(replica, offset, cx),
-            }
-        }
-        EntryKind::Metadata => {
-            return Err(format!("metadata at index {} of a partition", entry.index));
+    /// Lets the log move the entries up to and including `through` into segments. Called when
+    /// entries that a quorum committed first become durable locally.
+    pub(crate) fn allow_settling(&self, through: LogIndex, cx: &mut ReplicaContext<'_>) {
+        if self.check_health().is_ok() {
+            cx.env.commit(self.log_key, through);
         }
     }
-    Ok(())
-}
 
-/// Applies a committed entry that holds a record batch.
-///
-/// # Errors
-/// A description of the problem, if the batch is malformed.
-fn apply_batch_entry(
-    replica: &mut Replica,
-    entry: &LogEntry,
-    now: TimestampMs,
-    cx: &mut ReplicaContext<'_>,
-) -> std::result::Result<(), String> {
-    let header = BatchHeader::parse(&entry.data).map_err(|error| error.to_string())?;
-    let marker = EndMarker::parse(&header, &entry.data).map_err(|error| error.to_string())?;
-    if let Some(EndMarker { committed, .. }) = marker
-        && replica.coordinator_instance.is_some()
-    {
-        cx.emit(ReplicaEvent::MarkerCommitted(CoordinatorMarker {
-            producer: ProducerIdAndEpoch {
-                id: header.producer_id,
-                epoch: header.producer_epoch,
-            },
-            committed,
-        }));
+    /// Proposes the current local start again, because a rebuilt replica may have an earlier one.
+    pub(crate) fn repropose_log_start(&self, cx: &mut ReplicaContext<'_>) {
+        if self.accepts_appends() {
+            self.propose_log_start(self.partition.local_start(), cx);
+        }
     }
-    replica.committed_bytes += entry.data.len() as u64;
-    replica.traffic.written_batches += 1;
-    replica.traffic.written_bytes += entry.data.len() as u64;
-    if marker.is_none() && header.record_count > 0 {
-        replica.records_end = Some(entry.next_offset);
-    } else if header.is_filler() && header.base_offset == replica.maintenance.leading_fillers_end {
-        replica.maintenance.leading_fillers_end = header.next_offset();
-    }
-    // The restored producer state already includes the batches up to its checkpoint.
-    if entry.index <= replica.checkpoint_index {
-        replica.partition.commit_checkpointed(&header)
-    } else {
-        replica.partition.commit(&header, marker, now)
-    }
-    Ok(())
-}
 
-/// Applies a committed control entry, which may carry a mirror role, mirror facts, the offset below
-/// which records are hidden, or the tier state.
-fn apply_control_entry(
-    replica: &mut Replica,
-    entry: &LogEntry,
-    cx: &mut ReplicaContext<'_>,
-) -> std::result::Result<(), String> {
-    let malformed = |_| format!("the control entry at index {} is malformed", entry.index);
-    let sections = ControlSections::parse(&entry.data).map_err(malformed)?;
-    if entry.index > replica.checkpoint_index {
-        replica.partition.commit_control(&sections);
+    /// Applies a log start offset that the leader has committed, on a follower whose disk is too
+    /// full to receive that entry.
+    pub(crate) fn adopt_leader_log_start(&mut self, start: Offset, cx: &mut ReplicaContext<'_>) {
+        if self.check_health().is_ok() {
+            self.advance_local_start(start.min(self.partition.high_watermark()), cx);
+        }
     }
-    if let Some(session) = &mut replica.mirror_session {
-        session.handle_control_commit(&sections);
-    }
-    if let Some(state) = &sections.tier {
-        replica.maintenance.start_proposals.record_state_commit();
-        advance_local_start(replica, state.topic_start(), cx);
-    }
-    complete_trims(replica, cx);
-    Ok(())
-}
 
-/// Acknowledges the proposed batches that the high watermark has passed.
-fn acknowledge_committed(replica: &mut Replica, cx: &mut ReplicaContext<'_>) {
-    let high_watermark = replica.partition.high_watermark();
-    let reached: Vec<_> = replica
-        .batches
-        .proposed
-        .take_committed(high_watermark)
-        .collect();
-    for ack in reached {
-        acknowledge_batch(replica, ack, cx);
+    /// Applies one committed entry to the partition's state.
+    ///
+    /// # Errors
+    /// A description of the problem, if the entry is malformed or doesn't belong in a partition.
+    fn apply_entry(
+        &mut self,
+        entry: &LogEntry,
+        now: TimestampMs,
+        cx: &mut ReplicaContext<'_>,
+    ) -> std::result::Result<(), String> {
+        // A restart replays all unsettled entries, and some of them may be applied already.
+        if entry.index <= self.applied_index {
+            return Ok(());
+        }
+        self.applied_index = entry.index;
+        match entry.kind {
+            EntryKind::Batch => self.apply_batch_entry(entry, now, cx)?,
+            EntryKind::Opening => {
+                // Only the later empty entries of the current term are barriers. The first one
+                // commits before the partition is ready.
+                let leader_epoch = self.partition.leading_epoch();
+                let is_current_term = leader_epoch == Some(LeaderEpoch::of(entry.term));
+                if is_current_term && self.partition.is_ready() {
+                    self.handle_barrier_commit(cx);
+                }
+            }
+            EntryKind::Members => {}
+            EntryKind::Control => self.apply_control_entry(entry, cx)?,
+            EntryKind::LogStart => {
+                let bytes: [u8; 8] =
+                    entry.data.as_ref().try_into().map_err(|_| {
+                        format!("the log start at index {} is malformed", entry.index)
+                    })?;
+                if is_tail_lost_entry(entry) && entry.index > self.checkpoint_index {
+                    self.partition.record_lost_tail(entry.base_offset);
+                    // The metadata is complete, because no replica starts before that.
+                    self.limit_forgotten_producers(ProducerId(cx.image.next_producer()));
+                }
+                let offset = Offset(i64::from_le_bytes(bytes));
+                match decode_compaction_bound(offset) {
+                    Some(bound) => self.maintenance.compaction_bound = bound,
+                    None => self.advance_local_start(offset, cx),
+                }
+            }
+            EntryKind::Metadata => {
+                return Err(format!("metadata at index {} of a partition", entry.index));
+            }
+        }
+        Ok(())
     }
-}
 
-/// Acknowledges a committed batch, or queues it until `min.insync.replicas` replicas store it.
-pub(super) fn acknowledge_batch(
-    replica: &mut Replica,
-    ack: PendingAck,
-    cx: &mut ReplicaContext<'_>,
-) {
-    // A commit needs a majority of the voters, which is at least two if there are two.
-    if !ack.needs_min_isr || replica.assignment.settings.min_insync_replicas <= 2 {
-        return cx.complete_append(ack.appender, Ok(ack.produced));
+    /// Applies a committed entry that holds a record batch.
+    ///
+    /// # Errors
+    /// A description of the problem, if the batch is malformed.
+    fn apply_batch_entry(
+        &mut self,
+        entry: &LogEntry,
+        now: TimestampMs,
+        cx: &mut ReplicaContext<'_>,
+    ) -> std::result::Result<(), String> {
+        let header = BatchHeader::parse(&entry.data).map_err(|error| error.to_string())?;
+        let marker = EndMarker::parse(&header, &entry.data).map_err(|error| error.to_string())?;
+        if let Some(EndMarker { committed, .. }) = marker
+            && self.coordinator_instance.is_some()
+        {
+            cx.emit(ReplicaEvent::MarkerCommitted(CoordinatorMarker {
+                producer: ProducerIdAndEpoch {
+                    id: header.producer_id,
+                    epoch: header.producer_epoch,
+                },
+                committed,
+            }));
+        }
+        self.committed_bytes += entry.data.len() as u64;
+        self.traffic.written_batches += 1;
+        self.traffic.written_bytes += entry.data.len() as u64;
+        if marker.is_none() && header.record_count > 0 {
+            self.records_end = Some(entry.next_offset);
+        } else if header.is_filler() && header.base_offset == self.maintenance.leading_fillers_end {
+            self.maintenance.leading_fillers_end = header.next_offset();
+        }
+        // The restored producer state already includes the batches up to its checkpoint.
+        if entry.index <= self.checkpoint_index {
+            self.partition.commit_checkpointed(&header)
+        } else {
+            self.partition.commit(&header, marker, now)
+        }
+        Ok(())
     }
-    let is_first = replica.batches.awaiting_min_isr.is_empty();
-    let pending = (replica.applied_index, ack);
-    replica.batches.awaiting_min_isr.push_back(pending);
-    if is_first {
-        acknowledge_replicated(replica, cx);
-    }
-}
 
-/// Acknowledges the committed batches that `min.insync.replicas` replicas now store. If too few
-/// replicas are in sync, the other batches fail with `NotEnoughReplicasAfterAppend`.
-pub(crate) fn acknowledge_replicated(replica: &mut Replica, cx: &mut ReplicaContext<'_>) {
-    let min_isr = replica.assignment.settings.min_insync_replicas as usize;
-    let replicated_index = cx
-        .consensus
-        .replicated_to(replica.assignment.group, min_isr);
-    while let Some((_, ack)) = replica
-        .batches
-        .awaiting_min_isr
-        .pop_front_if(|(index, _)| *index <= replicated_index)
-    {
-        cx.complete_append(ack.appender, Ok(ack.produced));
+    /// Applies a committed control entry, which may carry a mirror role, mirror facts, the offset
+    /// below which records are hidden, or the tier state.
+    fn apply_control_entry(
+        &mut self,
+        entry: &LogEntry,
+        cx: &mut ReplicaContext<'_>,
+    ) -> std::result::Result<(), String> {
+        let malformed = |_| format!("the control entry at index {} is malformed", entry.index);
+        let sections = ControlSections::parse(&entry.data).map_err(malformed)?;
+        if entry.index > self.checkpoint_index {
+            self.partition.commit_control(&sections);
+        }
+        if let Some(session) = &mut self.mirror_session {
+            session.handle_control_commit(&sections);
+        }
+        if let Some(state) = &sections.tier {
+            self.maintenance.start_proposals.record_state_commit();
+            self.advance_local_start(state.topic_start(), cx);
+        }
+        self.complete_trims(cx);
+        Ok(())
     }
-    if replica.batches.awaiting_min_isr.is_empty() {
-        return;
-    }
-    if has_min_isr(replica, MIN_ISR_WAIT_MAX, cx) {
-        return cx.emit(ReplicaEvent::AwaitingMinIsr);
-    }
-    for (_, ack) in std::mem::take(&mut replica.batches.awaiting_min_isr) {
-        cx.fail_append(ack.appender, Error::NotEnoughReplicasAfterAppend);
-    }
-}
 
-/// Applies a committed local start. The log may then delete whole segments below it, and
-/// consensus drops the entries that the log no longer has.
-fn advance_local_start(replica: &mut Replica, start: Offset, cx: &mut ReplicaContext<'_>) {
-    if replica.partition.advance_local_start(start) {
-        truncate_log_prefix(replica, cx);
+    /// Acknowledges the proposed batches that the high watermark has passed.
+    fn acknowledge_committed(&mut self, cx: &mut ReplicaContext<'_>) {
+        let high_watermark = self.partition.high_watermark();
+        let reached: Vec<_> = self
+            .batches
+            .proposed
+            .take_committed(high_watermark)
+            .collect();
+        for ack in reached {
+            self.acknowledge_batch(ack, cx);
+        }
     }
-    complete_trims(replica, cx);
-}
 
-/// Completes the DeleteRecords requests whose records clients can no longer read.
-fn complete_trims(replica: &mut Replica, cx: &mut ReplicaContext<'_>) {
-    let start = replica.partition.visible_start();
-    for pending in replica
-        .pending_trims
-        .extract_if(.., |pending| pending.start <= start)
-    {
-        cx.emit(ReplicaEvent::Trimmed(pending.item, Ok(start)));
+    /// Acknowledges a committed batch, or queues it until `min.insync.replicas` replicas store it.
+    pub(super) fn acknowledge_batch(&mut self, ack: PendingAck, cx: &mut ReplicaContext<'_>) {
+        // A commit needs a majority of the voters, which is at least two if there are two.
+        if !ack.needs_min_isr || self.assignment.settings.min_insync_replicas <= 2 {
+            return cx.complete_append(ack.appender, Ok(ack.produced));
+        }
+        let is_first = self.batches.awaiting_min_isr.is_empty();
+        let pending = (self.applied_index, ack);
+        self.batches.awaiting_min_isr.push_back(pending);
+        if is_first {
+            self.acknowledge_replicated(cx);
+        }
     }
-}
 
-/// Lets the log and consensus discard the entries below the log start offset. Entries that another
-/// replica still needs are left to a later round of maintenance.
-pub(super) fn truncate_log_prefix(replica: &mut Replica, cx: &mut ReplicaContext<'_>) {
-    let group = replica.assignment.group;
-    let start_offset = replica.partition.local_start();
-    let start_at = |index_max| cx.env.start_at(group, start_offset, index_max);
-    let Some(desired) = start_at(LogIndex(u64::MAX)) else {
-        return;
-    };
-    let bounds = cx.log_start_bounds(group, desired.index);
-    let delay = &mut replica.maintenance.log_start_delay;
-    if let Some(start) = start_at(delay.allowed_start(bounds, cx.env.now(), LOG_START_WAIT_MAX)) {
-        replica.maintenance.is_log_start_pending = start.index < desired.index;
-        cx.env.set_start(group, start);
-        cx.effects
-            .consensus_inputs
-            .push(ConsensusInput::Compact { group, start });
+    /// Acknowledges the committed batches that `min.insync.replicas` replicas now store. If too few
+    /// replicas are in sync, the other batches fail with `NotEnoughReplicasAfterAppend`.
+    pub(crate) fn acknowledge_replicated(&mut self, cx: &mut ReplicaContext<'_>) {
+        let min_isr = self.assignment.settings.min_insync_replicas as usize;
+        let replicated_index = cx.consensus.replicated_to(self.assignment.group, min_isr);
+        while let Some((_, ack)) = self
+            .batches
+            .awaiting_min_isr
+            .pop_front_if(|(index, _)| *index <= replicated_index)
+        {
+            cx.complete_append(ack.appender, Ok(ack.produced));
+        }
+        if self.batches.awaiting_min_isr.is_empty() {
+            return;
+        }
+        if self.has_min_isr(MIN_ISR_WAIT_MAX, cx) {
+            return cx.emit(ReplicaEvent::AwaitingMinIsr);
+        }
+        for (_, ack) in std::mem::take(&mut self.batches.awaiting_min_isr) {
+            cx.fail_append(ack.appender, Error::NotEnoughReplicasAfterAppend);
+        }
     }
-}
 
-/// Validates a DeleteRecords request, and returns the resulting log start offset. The result is
-/// never below the current start.
-fn trim_target(
-    replica: &Replica,
-    before: Option<Offset>,
-    cx: &ReplicaContext<'_>,
-) -> Result<Offset> {
-    check_is_leader(replica, cx.node)?;
-    if !replica.partition.is_ready() {
-        return Err(Error::OffsetNotAvailable);
+    /// Applies a committed local start. The log may then delete whole segments below it, and
+    /// consensus drops the entries that the log no longer has.
+    fn advance_local_start(&mut self, start: Offset, cx: &mut ReplicaContext<'_>) {
+        if self.partition.advance_local_start(start) {
+            self.truncate_log_prefix(cx);
+        }
+        self.complete_trims(cx);
     }
-    replica.check_health()?;
-    let partition = &replica.partition;
-    let start = partition.visible_start();
-    let end = partition.high_watermark();
-    let target = before.unwrap_or(end);
-    if target > end || target < Offset(0) {
-        return Err(Error::OffsetOutOfRange { start, end });
+
+    /// Completes the DeleteRecords requests whose records clients can no longer read.
+    fn complete_trims(&mut self, cx: &mut ReplicaContext<'_>) {
+        let start = self.partition.visible_start();
+        for pending in self
+            .pending_trims
+            .extract_if(.., |pending| pending.start <= start)
+        {
+            cx.emit(ReplicaEvent::Trimmed(pending.item, Ok(start)));
+        }
     }
-    Ok(target.max(start))
-}
 
-/// Proposes an entry which records that all replicas lost the log's tail. A later leader would
-/// otherwise refuse producers that continue after the lost batches.
-pub(super) fn propose_tail_lost(replica: &Replica, cx: &mut ReplicaContext<'_>) {
-    propose_log_start(replica, TAIL_LOST_SENTINEL, cx);
-}
+    /// Lets the log and consensus discard the entries below the log start offset. Entries that
+    /// another replica still needs are left to a later round of maintenance.
+    pub(super) fn truncate_log_prefix(&mut self, cx: &mut ReplicaContext<'_>) {
+        let group = self.assignment.group;
+        let start_offset = self.partition.local_start();
+        let start_at = |index_max| cx.env.start_at(group, start_offset, index_max);
+        let Some(desired) = start_at(LogIndex(u64::MAX)) else {
+            return;
+        };
+        let bounds = cx.log_start_bounds(group, desired.index);
+        let delay = &mut self.maintenance.log_start_delay;
+        if let Some(start) = start_at(delay.allowed_start(bounds, cx.env.now(), LOG_START_WAIT_MAX))
+        {
+            self.maintenance.is_log_start_pending = start.index < desired.index;
+            cx.env.set_start(group, start);
+            cx.effects
+                .consensus_inputs
+                .push(ConsensusInput::Compact { group, start });
+        }
+    }
 
-/// Proposes a `LogStart` entry. A positive `start` is the new local start, and must be
-/// committed. Zero is [`TAIL_LOST_SENTINEL`], and a negative value is a
-/// [`decode_compaction_bound`].
-pub(super) fn propose_log_start(replica: &Replica, start: Offset, cx: &mut ReplicaContext<'_>) {
-    let offset = replica.partition.next_offset();
-    let data = bytes::Bytes::copy_from_slice(&start.0.to_le_bytes());
-    cx.propose(replica.assignment.group, EntryKind::LogStart, offset, data);
-}
+    /// Validates a DeleteRecords request, and returns the resulting log start offset. The result is
+    /// never below the current start.
+    fn trim_target(&self, before: Option<Offset>, cx: &ReplicaContext<'_>) -> Result<Offset> {
+        self.check_is_leader(cx.node)?;
+        if !self.partition.is_ready() {
+            return Err(Error::OffsetNotAvailable);
+        }
+        self.check_health()?;
+        let partition = &self.partition;
+        let start = partition.visible_start();
+        let end = partition.high_watermark();
+        let target = before.unwrap_or(end);
+        if target > end || target < Offset(0) {
+            return Err(Error::OffsetOutOfRange { start, end });
+        }
+        Ok(target.max(start))
+    }
 
-/// Proposes a control entry, which takes no offset.
-pub(super) fn propose_control(
-    replica: &Replica,
-    sections: &ControlSections,
-    cx: &mut ReplicaContext<'_>,
-) {
-    let offset = replica.partition.next_offset();
-    cx.propose(
-        replica.assignment.group,
-        EntryKind::Control,
-        offset,
-        sections.encode(),
-    );
+    /// Proposes an entry which records that all replicas lost the log's tail. A later leader would
+    /// otherwise refuse producers that continue after the lost batches.
+    pub(super) fn propose_tail_lost(&self, cx: &mut ReplicaContext<'_>) {
+        self.propose_log_start(TAIL_LOST_SENTINEL, cx);
+    }
+
+    /// Proposes a `LogStart` entry. A positive `start` is the new local start, and must be
+    /// committed. Zero is [`TAIL_LOST_SENTINEL`], and a negative value is a
+    /// [`decode_compaction_bound`].
+    pub(super) fn propose_log_start(&self, start: Offset, cx: &mut ReplicaContext<'_>) {
+        let offset = self.partition.next_offset();
+        let data = bytes::Bytes::copy_from_slice(&start.0.to_le_bytes());
+        cx.propose(self.assignment.group, EntryKind::LogStart, offset, data);
+    }
+
+    /// Proposes a control entry, which takes no offset.
+    pub(super) fn propose_control(&self, sections: &ControlSections, cx: &mut ReplicaContext<'_>) {
+        let offset = self.partition.next_offset();
+        cx.propose(
+            self.assignment.group,
+            EntryKind::Control,
+            offset,
+            sections.encode(),
+        );
+    }
 }

@@ -22,18 +22,9 @@ use corelog_cluster::LEVEL_OF_SAFETY_RULES;
 use corelog_consensus::ConsensusInput;
 use corelog_log::RetentionTimes;
 
-use super::commit::propose_log_start;
 use super::cx::ReplicaContext;
-use super::mirror_hold::{
-    limit_retention, limit_to_reverse_end, purge_start, record_forced_release, reverse_mirror_end,
-    update_hold,
-};
 use super::replica::Replica;
-use super::tier_retention::{
-    TierDeletion, execute_tier_deletion, has_uploaded_records, is_topic_start_due,
-    plan_tier_deletion, record_topic_start_move, retention_start_with_rows,
-};
-use super::tier_state::propose_topic_start;
+use super::tier_retention::TierDeletion;
 use super::write_times::RetentionCheckTime;
 
 /// The permission to delete data. It proves that the node has applied all metadata that was
@@ -59,217 +50,216 @@ pub(crate) struct DeletionPlan {
     tier: Option<TierDeletion>,
 }
 
-/// Applies retention and compaction by the current settings, but no further than `plan` (step 3).
-/// The permit must have been requested after the plan was made.
-pub(crate) fn execute_deletion(
-    replica: &mut Replica,
-    plan: DeletionPlan,
-    permit: DeletionPermit,
-    cx: &mut ReplicaContext<'_>,
-) {
-    if may_propose(replica) {
-        let now = permit.time;
-        let retention = plan.retention.and_then(|(bound, ages)| {
-            let wanted = retention_start(replica, &RetentionTimes { now, ..ages }, cx)?;
-            Some(limit_retention(replica, wanted, now, cx).min(bound))
-        });
-        // `None` is the smallest value, so nothing is purged unless both decisions agree.
-        let purge = plan.purge_end.min(purge_start(replica, now, cx));
-        if let Some(start) = retention.max(purge)
-            && start > replica.partition.topic_start()
-        {
-            record_forced_release(replica, start, cx);
-            record_topic_start_move(replica, cx);
-            propose_topic_start(replica, start, cx);
+impl Replica {
+    /// Applies retention and compaction by the current settings, but no further than `plan` (step
+    /// 3). The permit must have been requested after the plan was made.
+    pub(crate) fn execute_deletion(
+        &mut self,
+        plan: DeletionPlan,
+        permit: DeletionPermit,
+        cx: &mut ReplicaContext<'_>,
+    ) {
+        if self.may_propose() {
+            let now = permit.time;
+            let retention = plan.retention.and_then(|(bound, ages)| {
+                let wanted = self.retention_start(&RetentionTimes { now, ..ages }, cx)?;
+                Some(self.limit_retention(wanted, now, cx).min(bound))
+            });
+            // `None` is the smallest value, so nothing is purged unless both decisions agree.
+            let purge = plan.purge_end.min(self.purge_start(now, cx));
+            if let Some(start) = retention.max(purge)
+                && start > self.partition.topic_start()
+            {
+                self.record_forced_release(start, cx);
+                self.record_topic_start_move(cx);
+                self.propose_topic_start(start, cx);
+            }
+            if let Some(deletion) = plan.tier {
+                self.execute_tier_deletion(deletion, now, cx);
+            }
         }
-        if let Some(deletion) = plan.tier {
-            execute_tier_deletion(replica, deletion, now, cx);
+        if let Some(bound) = plan.compaction_end.filter(|_| self.may_compact()) {
+            self.request_compaction(bound, permit, cx);
         }
     }
-    if let Some(bound) = plan.compaction_end.filter(|_| may_compact(replica)) {
-        request_compaction(replica, bound, permit, cx);
-    }
-}
 
-/// Returns what retention and compaction would delete now (step 1), or `None` if nothing is due. On
-/// a leader, this also updates the mirror hold.
-pub(super) fn plan_deletion(
-    replica: &mut Replica,
-    time: RetentionCheckTime,
-    cx: &mut ReplicaContext<'_>,
-) -> Option<DeletionPlan> {
-    let mut retention = None;
-    let mut purge = None;
-    let mut tier = None;
-    if replica.accepts_appends() {
-        let end = replica.partition.high_watermark();
-        let ages = replica
-            .maintenance
-            .write_times
-            .observe(end, time, cx.env.wall());
-        let wanted = retention_start(replica, &ages, cx);
-        update_hold(replica, wanted, time.wall, cx);
-        retention = wanted
-            .map(|wanted| (limit_retention(replica, wanted, time.wall, cx), ages))
-            .filter(|(start, _)| *start > replica.partition.topic_start())
-            .filter(|(start, _)| is_topic_start_due(replica, *start, cx));
-        purge = purge_start(replica, time.wall, cx);
-        tier = plan_tier_deletion(replica, ages, cx);
+    /// Returns what retention and compaction would delete now (step 1), or `None` if nothing is
+    /// due. On a leader, this also updates the mirror hold.
+    pub(super) fn plan_deletion(
+        &mut self,
+        time: RetentionCheckTime,
+        cx: &mut ReplicaContext<'_>,
+    ) -> Option<DeletionPlan> {
+        let mut retention = None;
+        let mut purge = None;
+        let mut tier = None;
+        if self.accepts_appends() {
+            let end = self.partition.high_watermark();
+            let ages = self
+                .maintenance
+                .write_times
+                .observe(end, time, cx.env.wall());
+            let wanted = self.retention_start(&ages, cx);
+            self.update_hold(wanted, time.wall, cx);
+            retention = wanted
+                .map(|wanted| (self.limit_retention(wanted, time.wall, cx), ages))
+                .filter(|(start, _)| *start > self.partition.topic_start())
+                .filter(|(start, _)| self.is_topic_start_due(*start, cx));
+            purge = self.purge_start(time.wall, cx);
+            tier = self.plan_tier_deletion(ages, cx);
+        }
+        let backoff = cx.image.broker_settings().compaction_backoff;
+        let is_compaction_due = self.may_compact()
+            && time.now.since(self.maintenance.compaction_requested_at) >= backoff;
+        let compaction = is_compaction_due.then(|| self.partition.last_stable());
+        let is_due = retention.is_some() || purge.is_some() || tier.is_some() || is_compaction_due;
+        is_due.then_some(DeletionPlan {
+            retention,
+            purge_end: purge,
+            compaction_end: compaction,
+            tier,
+        })
     }
-    let backoff = cx.image.broker_settings().compaction_backoff;
-    let is_compaction_due = may_compact(replica)
-        && time.now.since(replica.maintenance.compaction_requested_at) >= backoff;
-    let compaction = is_compaction_due.then(|| replica.partition.last_stable());
-    let is_due = retention.is_some() || purge.is_some() || tier.is_some() || is_compaction_due;
-    is_due.then_some(DeletionPlan {
-        retention,
-        purge_end: purge,
-        compaction_end: compaction,
-        tier,
-    })
+
+    /// Returns whether the replica is a ready leader outside a leader transfer. A transfer waits
+    /// until no proposal is in flight.
+    pub(super) fn may_propose(&self) -> bool {
+        self.accepts_appends() && !self.is_transferring
+    }
+
+    /// Returns whether the topic is compacted, and the replica is a ready leader or a healthy
+    /// follower.
+    ///
+    /// A formerly tiered partition waits until its uploaded records are gone. Otherwise compaction
+    /// could remove a tombstone whose key still has a value in the bucket.
+    fn may_compact(&self) -> bool {
+        let is_healthy_follower =
+            self.partition.leading_epoch().is_none() && self.check_health().is_ok();
+        self.assignment.settings.cleanup.compact
+            && !self.has_uploaded_records()
+            && (is_healthy_follower || self.accepts_appends())
+    }
+
+    /// Returns the log start offset that retention calls for, or `None` if the start doesn't move.
+    fn retention_start(
+        &mut self,
+        ages: &RetentionTimes,
+        cx: &ReplicaContext<'_>,
+    ) -> Option<Offset> {
+        let segments_start = cx.env.retention_start(self.assignment.group, ages);
+        let segments_start = segments_start.map(|start| start.offset);
+        let start = self.retention_start_with_rows(segments_start, ages, cx)?;
+        let partition = &self.partition;
+        (start > partition.topic_start() && start <= partition.high_watermark()).then_some(start)
+    }
+
+    /// Requests the compaction of the records below `planned_end`. If the pass needs it, this first
+    /// moves the start of the Raft log.
+    fn request_compaction(
+        &mut self,
+        planned_end: Offset,
+        permit: DeletionPermit,
+        cx: &mut ReplicaContext<'_>,
+    ) {
+        let group = self.assignment.group;
+        // Compaction has removed the records of the aborted transactions below this offset.
+        let compacted_end = cx.env.compacted_end(group);
+        self.partition.producers_mut().trim(compacted_end);
+        // The log may have been replaced since the plan was made.
+        let mut permitted = planned_end.min(self.partition.last_stable());
+        // A follower stays below its leader's bound, which already respects the mirror hold.
+        if self.partition.leading_epoch().is_some() || self.assignment.is_sole_replica() {
+            permitted = self.limit_to_reverse_end(permitted, permit.time, cx);
+        }
+        let end = self.sync_compaction_bound(permitted, cx);
+        if !cx.consensus.is_rebuilding_follower(group) {
+            cx.env.shorten_segment_pin(group);
+        }
+        let start = cx.env.compact(group, permit.time, end);
+        let index_max = self.compaction_start_limit(cx);
+        let start = start.and_then(|start| {
+            self.maintenance
+                .compaction_delay
+                .choose_start(start, index_max)
+        });
+        let Some(start) = start else {
+            self.maintenance.compaction_requested_at = cx.env.now();
+            return;
+        };
+        // The backoff is not restarted, so the request is repeated and succeeds once the start is
+        // flushed.
+        cx.env.set_start(group, start);
+        cx.effects
+            .consensus_inputs
+            .push(ConsensusInput::Compact { group, start });
+    }
+
+    /// Returns the highest index to which compaction may move the start of the Raft log.
+    ///
+    /// Compacted entries can't be sent to a lagging replica, which then needs all segments instead.
+    /// So compaction waits for replicas as long as for consumers (`delete.retention.ms`), unless
+    /// disk space is low.
+    fn compaction_start_limit(&mut self, cx: &ReplicaContext<'_>) -> LogIndex {
+        let wait_max = if cx.env.is_disk_space_low() {
+            Duration::ZERO
+        } else {
+            self.assignment.settings.compaction.delete_retention
+        };
+        let bounds = cx.log_start_bounds(self.assignment.group, LogIndex(u64::MAX));
+        let delay = &mut self.maintenance.compaction_delay;
+        delay.start_limit(bounds, cx.env.now(), wait_max)
+    }
+
+    /// Returns the offset below which this replica compacts, given that its own permit reaches
+    /// `permitted`. A leader proposes its bound to the followers, and a follower stays below that
+    /// bound.
+    fn sync_compaction_bound(&self, permitted: Offset, cx: &mut ReplicaContext<'_>) -> Offset {
+        // Below this feature level, the leader may run a version that writes no bound.
+        if self.assignment.is_sole_replica() || cx.image.feature_level() < LEVEL_OF_SAFETY_RULES {
+            return permitted;
+        }
+        let committed_bound = self.maintenance.compaction_bound;
+        if self.partition.leading_epoch().is_none() {
+            return permitted.min(committed_bound);
+        }
+        // The followers' segments end at other offsets, so the entry carries the whole permitted
+        // range.
+        if self.required_bound(permitted, cx) > committed_bound && self.may_propose() {
+            self.propose_log_start(Offset(-permitted.0), cx);
+        }
+        permitted
+    }
+
+    /// Returns the offset that a leader's compaction bound must reach: the end of its closed
+    /// segments below `permitted`. So followers don't wait for a slow leader's pass.
+    ///
+    /// Where the leader must compact first, it is the end of the leader's compacted segments.
+    fn required_bound(&self, permitted: Offset, cx: &ReplicaContext<'_>) -> Offset {
+        let group = self.assignment.group;
+        let compacted_end = cx.env.compacted_end(group).min(permitted);
+        if self.must_leader_compact_first(permitted, cx) {
+            return compacted_end;
+        }
+        let closed_end = cx.env.intact_closed_end(group, permitted);
+        compacted_end.max(closed_end.unwrap_or_default())
+    }
+
+    /// Returns whether a new compaction bound at `end` must wait until this leader has compacted
+    /// beyond the previous one. That delays the new bound, but doesn't lower it.
+    fn must_leader_compact_first(&self, end: Offset, cx: &ReplicaContext<'_>) -> bool {
+        // The pass may find a corrupt block. Without a follower's unchanged bytes, its repair takes
+        // a rebuild, for which the other replicas must be a quorum.
+        let can_be_rebuilt = self.assignment.replica_count > 2;
+        // Health learns from the leader's pass that low disk space has released a mirror hold.
+        let passes_hold = self.reverse_mirror_end(cx).is_some_and(|held| held < end);
+        !can_be_rebuilt || passes_hold
+    }
 }
 
 /// Returns the leader's compaction bound, if the value of a `LogStart` entry encodes one. A bound
 /// is stored negated, to distinguish it from a log start offset.
 pub(super) fn decode_compaction_bound(value: Offset) -> Option<Offset> {
     value.0.checked_neg().filter(|bound| *bound > 0).map(Offset)
-}
-
-/// Returns whether the replica is a ready leader outside a leader transfer. A transfer waits until
-/// no proposal is in flight.
-pub(super) fn may_propose(replica: &Replica) -> bool {
-    replica.accepts_appends() && !replica.is_transferring
-}
-
-/// Returns whether the topic is compacted, and the replica is a ready leader or a healthy follower.
-///
-/// A formerly tiered partition waits until its uploaded records are gone. Otherwise compaction
-/// could remove a tombstone whose key still has a value in the bucket.
-fn may_compact(replica: &Replica) -> bool {
-    let is_healthy_follower =
-        replica.partition.leading_epoch().is_none() && replica.check_health().is_ok();
-    replica.assignment.settings.cleanup.compact
-        && !has_uploaded_records(replica)
-        && (is_healthy_follower || replica.accepts_appends())
-}
-
-/// Returns the log start offset that retention calls for, or `None` if the start doesn't move.
-fn retention_start(
-    replica: &mut Replica,
-    ages: &RetentionTimes,
-    cx: &ReplicaContext<'_>,
-) -> Option<Offset> {
-    let segments_start = cx.env.retention_start(replica.assignment.group, ages);
-    let segments_start = segments_start.map(|start| start.offset);
-    let start = retention_start_with_rows(replica, segments_start, ages, cx)?;
-    let partition = &replica.partition;
-    (start > partition.topic_start() && start <= partition.high_watermark()).then_some(start)
-}
-
-/// Requests the compaction of the records below `planned_end`. If the pass needs it, this first
-/// moves the start of the Raft log.
-fn request_compaction(
-    replica: &mut Replica,
-    planned_end: Offset,
-    permit: DeletionPermit,
-    cx: &mut ReplicaContext<'_>,
-) {
-    let group = replica.assignment.group;
-    // Compaction has removed the records of the aborted transactions below this offset.
-    let compacted_end = cx.env.compacted_end(group);
-    replica.partition.producers_mut().trim(compacted_end);
-    // The log may have been replaced since the plan was made.
-    let mut permitted = planned_end.min(replica.partition.last_stable());
-    // A follower stays below its leader's bound, which already respects the mirror hold.
-    if replica.partition.leading_epoch().is_some() || replica.assignment.is_sole_replica() {
-        permitted = limit_to_reverse_end(replica, permitted, permit.time, cx);
-    }
-    let end = sync_compaction_bound(replica, permitted, cx);
-    if !cx.consensus.is_rebuilding_follower(group) {
-        cx.env.shorten_segment_pin(group);
-    }
-    let start = cx.env.compact(group, permit.time, end);
-    let index_max = compaction_start_limit(replica, cx);
-    let start = start.and_then(|start| {
-        replica
-            .maintenance
-            .compaction_delay
-            .choose_start(start, index_max)
-    });
-    let Some(start) = start else {
-        replica.maintenance.compaction_requested_at = cx.env.now();
-        return;
-    };
-    // The backoff is not restarted, so the request is repeated and succeeds once the start is
-    // flushed.
-    cx.env.set_start(group, start);
-    cx.effects
-        .consensus_inputs
-        .push(ConsensusInput::Compact { group, start });
-}
-
-/// Returns the highest index to which compaction may move the start of the Raft log.
-///
-/// Compacted entries can't be sent to a lagging replica, which then needs all segments instead. So
-/// compaction waits for replicas as long as for consumers (`delete.retention.ms`), unless disk
-/// space is low.
-fn compaction_start_limit(replica: &mut Replica, cx: &ReplicaContext<'_>) -> LogIndex {
-    let wait_max = if cx.env.is_disk_space_low() {
-        Duration::ZERO
-    } else {
-        replica.assignment.settings.compaction.delete_retention
-    };
-    let bounds = cx.log_start_bounds(replica.assignment.group, LogIndex(u64::MAX));
-    let delay = &mut replica.maintenance.compaction_delay;
-    delay.start_limit(bounds, cx.env.now(), wait_max)
-}
-
-/// Returns the offset below which this replica compacts, given that its own permit reaches
-/// `permitted`. A leader proposes its bound to the followers, and a follower stays below that
-/// bound.
-fn sync_compaction_bound(
-    replica: &Replica,
-    permitted: Offset,
-    cx: &mut ReplicaContext<'_>,
-) -> Offset {
-    // Below this feature level, the leader may run a version that writes no bound.
-    if replica.assignment.is_sole_replica() || cx.image.feature_level() < LEVEL_OF_SAFETY_RULES {
-        return permitted;
-    }
-    let committed_bound = replica.maintenance.compaction_bound;
-    if replica.partition.leading_epoch().is_none() {
-        return permitted.min(committed_bound);
-    }
-    // The followers' segments end at other offsets, so the entry carries the whole permitted range.
-    if required_bound(replica, permitted, cx) > committed_bound && may_propose(replica) {
-        propose_log_start(replica, Offset(-permitted.0), cx);
-    }
-    permitted
-}
-
-/// Returns the offset that a leader's compaction bound must reach: the end of its closed segments
-/// below `permitted`. So followers don't wait for a slow leader's pass.
-///
-/// Where the leader must compact first, it is the end of the leader's compacted segments.
-fn required_bound(replica: &Replica, permitted: Offset, cx: &ReplicaContext<'_>) -> Offset {
-    let group = replica.assignment.group;
-    let compacted_end = cx.env.compacted_end(group).min(permitted);
-    if must_leader_compact_first(replica, permitted, cx) {
-        return compacted_end;
-    }
-    let closed_end = cx.env.intact_closed_end(group, permitted);
-    compacted_end.max(closed_end.unwrap_or_default())
-}
-
-/// Returns whether a new compaction bound at `end` must wait until this leader has compacted beyond
-/// the previous one. That delays the new bound, but doesn't lower it.
-fn must_leader_compact_first(replica: &Replica, end: Offset, cx: &ReplicaContext<'_>) -> bool {
-    // The pass may find a corrupt block. Without a follower's unchanged bytes, its repair takes a
-    // rebuild, for which the other replicas must be a quorum.
-    let can_be_rebuilt = replica.assignment.replica_count > 2;
-    // Health learns from the leader's pass that low disk space has released a mirror hold.
-    let passes_hold = reverse_mirror_end(replica, cx).is_some_and(|held| held < end);
-    !can_be_rebuilt || passes_hold
 }
 
 #[cfg(test)]

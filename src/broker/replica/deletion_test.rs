@@ -32,12 +32,12 @@ fn make_plan(harness: &mut ReplicaHarness) -> DeletionPlan {
         interval: Duration::ZERO,
     };
     let mut plan = None;
-    harness.step(|replica, cx| plan = plan_deletion(replica, time, cx));
+    harness.step(|replica, cx| plan = replica.plan_deletion(time, cx));
     plan.expect("a deletion is due")
 }
 
 fn delete(harness: &mut ReplicaHarness, plan: DeletionPlan) {
-    harness.step(|replica, cx| super::execute_deletion(replica, plan, PERMIT, cx));
+    harness.step(|replica, cx| replica.execute_deletion(plan, PERMIT, cx));
     harness.commit();
 }
 

@@ -17,9 +17,7 @@ use corelog_partition::{ProducerInfo, ProducerTransactionStatus};
 
 use super::append::AppendCapacity;
 use super::cx::ReplicaContext;
-use super::maintenance::append_local_marker;
 use super::replica::Replica;
-use super::uncommitted::partition_label;
 use crate::step::job::Job;
 
 /// The most possibly torn transactions that health names per partition. The log names all.
@@ -128,7 +126,7 @@ impl Replica {
             resolution.outcome
         };
 
-        let partition = partition_label(self, cx);
+        let partition = self.partition_label(cx);
         let transactional_id = resolution.transactional_id.as_deref();
         let subject = format!(
             "the transaction of producer {} from offset {first_offset}",
@@ -156,7 +154,7 @@ impl Replica {
             ),
         }
 
-        append_local_marker(self, producer, outcome, cx);
+        self.append_local_marker(producer, outcome, cx);
     }
 
     /// Keeps a possibly torn transaction for the health report.

@@ -4,12 +4,8 @@
 use corelog_base::Offset;
 use corelog_consensus::RaftRole;
 
-use super::commit::propose_tail_lost;
 use super::cx::{ReplicaContext, ReplicaEvent};
-use super::maintenance::rewrite_lost_aborts;
-use super::mirror_role::advance_mirror_role;
 use super::replica::{Replica, ReplicaHealth};
-use super::transfer::{awaits_new_leader, detach_coordinator, end_transfer, is_drained};
 use crate::Error;
 use crate::api::Leadership;
 
@@ -42,16 +38,16 @@ impl Replica {
         // A leader that lost its quorum steps down within its term. Another leader may then reuse
         // the offsets that it assigned, so no request may keep waiting for their commit.
         if previous_epoch.is_some() && self.partition.leading_epoch() != previous_epoch {
-            if awaits_new_leader(self) && is_drained(self) {
+            if self.awaits_new_leader() && self.is_drained() {
                 // In a leader transfer, held requests wait until they can be redirected to the new
                 // leader.
-                detach_coordinator(self, cx)
+                self.detach_coordinator(cx)
             } else {
                 self.fail_pending_requests(&leadership.not_leader_error(cx.node), cx)
             }
         }
         if role != RaftRole::Leader && leadership.leader.is_some() {
-            end_transfer(self, cx);
+            self.end_transfer(cx);
             cx.emit(ReplicaEvent::Started);
         }
     }
@@ -63,15 +59,15 @@ impl Replica {
         self.mirror_session = None;
         self.maintenance.clear_leader_state();
         if std::mem::take(&mut self.maintenance.has_unrecorded_tail_loss) {
-            propose_tail_lost(self, cx);
+            self.propose_tail_lost(cx);
         }
         self.try_offset_jump(cx);
         // Abort markers that a crash lost come first. The held batches may include the producer's
         // next transaction, which would otherwise join the aborted one.
         let held = self.batches.take_held();
-        rewrite_lost_aborts(self, cx);
+        self.rewrite_lost_aborts(cx);
         self.start_resolving_doubts(cx);
-        advance_mirror_role(self, cx);
+        self.advance_mirror_role(cx);
         for append in held {
             self.append(append, cx);
         }
@@ -89,9 +85,9 @@ impl Replica {
     /// Logs that the replica's log or Raft engine has failed, and fails all waiting and future
     /// appends.
     pub(crate) fn fail(&mut self, reason: String, cx: &mut ReplicaContext<'_>) {
-        let partition = super::uncommitted::partition_label(self, cx);
+        let partition = self.partition_label(cx);
         tracing::error!(partition, "partition failed: {reason}");
-        suspend_appends(self, reason, cx);
+        self.suspend_appends(reason, cx);
     }
 
     /// Fails all pending appends and DeleteRecords requests with `error`, and detaches the
@@ -109,13 +105,13 @@ impl Replica {
             cx.emit(ReplicaEvent::Trimmed(pending.item, Err(error.clone())));
         }
     }
-}
 
-/// Marks the replica as failed, and fails all waiting and future appends with `reason`.
-pub(crate) fn suspend_appends(replica: &mut Replica, reason: String, cx: &mut ReplicaContext<'_>) {
-    let error = Error::Storage(reason.clone());
-    replica.health = ReplicaHealth::Failed(reason);
-    replica.fail_pending_requests(&error, cx);
-    // Startup must not wait for a replica that can no longer come up.
-    cx.emit(ReplicaEvent::Started);
+    /// Marks the replica as failed, and fails all waiting and future appends with `reason`.
+    pub(crate) fn suspend_appends(&mut self, reason: String, cx: &mut ReplicaContext<'_>) {
+        let error = Error::Storage(reason.clone());
+        self.health = ReplicaHealth::Failed(reason);
+        self.fail_pending_requests(&error, cx);
+        // Startup must not wait for a replica that can no longer come up.
+        cx.emit(ReplicaEvent::Started);
+    }
 }

@@ -12,16 +12,14 @@ use corelog_partition::{
 use corelog_record::{BatchHeader, EndMarker};
 
 use super::append::{Appender, BatchAppend};
-use super::commit::truncate_log_prefix;
 use super::cx::ReplicaContext;
-use super::deletion::{self, DeletionPlan};
+use super::deletion::DeletionPlan;
 use super::early_drop::EarlyDrops;
 use super::in_doubt::DoubtResolution;
 use super::log_start_delay::{CompactionDelay, LogStartDelay};
-use super::mirror_role::advance_mirror_role;
 use super::replica::Replica;
-use super::tier_retention::{TierRetention, roll_by_local_limits};
-use super::tier_state::{StartProposals, begin_tier_state};
+use super::tier_retention::TierRetention;
+use super::tier_state::StartProposals;
 use super::write_times::{RetentionCheckTime, WriteTimes};
 use crate::Error;
 use crate::step::job::{Job, SpillAbortedJob};
@@ -144,9 +142,9 @@ impl Replica {
         cx: &mut ReplicaContext<'_>,
     ) -> Option<DeletionPlan> {
         if self.maintenance.is_log_start_pending {
-            truncate_log_prefix(self, cx);
+            self.truncate_log_prefix(cx);
         }
-        spill_aborted(self, cx);
+        self.spill_aborted(cx);
         let producers = self.partition.producers_mut();
         producers.expire(round.producer_expiry);
         if let Some(next_id) = round.next_producer {
@@ -154,13 +152,13 @@ impl Replica {
         }
         if self.accepts_appends() {
             self.try_offset_jump(cx);
-            rewrite_lost_aborts(self, cx);
+            self.rewrite_lost_aborts(cx);
             self.start_resolving_doubts(cx);
-            advance_mirror_role(self, cx);
-            begin_tier_state(self, cx);
+            self.advance_mirror_role(cx);
+            self.begin_tier_state(cx);
         }
-        roll_by_local_limits(self, round.time, cx);
-        deletion::plan_deletion(self, round.time, cx)
+        self.roll_by_local_limits(round.time, cx);
+        self.plan_deletion(round.time, cx)
     }
 
     /// Fails with `Stalled` the client requests whose proposed batches wait for disk space, so that
@@ -185,85 +183,85 @@ impl Replica {
             aborted.complete_spill(file);
         }
     }
-}
 
-/// Starts a job, if one is needed, that spills aborted transactions to a file and removes obsolete
-/// files. This keeps the list in memory short.
-fn spill_aborted(replica: &mut Replica, cx: &mut ReplicaContext<'_>) {
-    if replica.maintenance.is_spilling {
-        return;
+    /// Starts a job, if one is needed, that spills aborted transactions to a file and removes
+    /// obsolete files. This keeps the list in memory short.
+    fn spill_aborted(&mut self, cx: &mut ReplicaContext<'_>) {
+        if self.maintenance.is_spilling {
+            return;
+        }
+        let group = self.assignment.group;
+        let producers = self.partition.producers_mut();
+        // Use the flushed start: a crash may undo a later one, and make aborted records readable
+        // again.
+        producers.trim(cx.env.flushed_start(group));
+        let aborted = producers.aborted_mut();
+        let dropped = aborted.take_obsolete_through();
+        let new_file = aborted.prepare_spill(cx.env.settled_end(group));
+        if new_file.is_some() || dropped.is_some() {
+            self.maintenance.is_spilling = true;
+            cx.effects.jobs.push(Job::SpillAborted(SpillAbortedJob {
+                group,
+                to_write: new_file,
+                remove_through: dropped,
+            }));
+        }
     }
-    let group = replica.assignment.group;
-    let producers = replica.partition.producers_mut();
-    // Use the flushed start: a crash may undo a later one, and make aborted records readable again.
-    producers.trim(cx.env.flushed_start(group));
-    let aborted = producers.aborted_mut();
-    let dropped = aborted.take_obsolete_through();
-    let new_file = aborted.prepare_spill(cx.env.settled_end(group));
-    if new_file.is_some() || dropped.is_some() {
-        replica.maintenance.is_spilling = true;
-        cx.effects.jobs.push(Job::SpillAborted(SpillAbortedJob {
-            group,
-            to_write: new_file,
-            remove_through: dropped,
-        }));
-    }
-}
 
-/// Appends the abort markers that a crash has lost, for the transactions that are still open.
-pub(super) fn rewrite_lost_aborts(replica: &mut Replica, cx: &mut ReplicaContext<'_>) {
-    let partition = &replica.partition;
-    let producer_of = |lost: &AbortedTransaction| partition.producers().get(lost.producer);
-    let is_open = |lost: &AbortedTransaction| {
-        producer_of(lost)
-            .is_some_and(|producer| producer.transaction_start == Some(lost.first_offset))
-    };
-    let lost_aborts = &mut replica.maintenance.lost_aborts;
-    lost_aborts.retain(is_open);
-    let open = lost_aborts.iter().filter_map(producer_of).collect();
-    abort_transactions(replica, open, cx);
-}
-
-/// Appends abort markers for the open transactions of `producers`. Does nothing while batches are
-/// held, so the caller must repeat this until the transactions have ended.
-pub(super) fn abort_transactions(
-    replica: &mut Replica,
-    mut producers: Vec<ProducerInfo>,
-    cx: &mut ReplicaContext<'_>,
-) {
-    if replica.batches.has_held() {
-        return;
+    /// Appends the abort markers that a crash has lost, for the transactions that are still open.
+    pub(super) fn rewrite_lost_aborts(&mut self, cx: &mut ReplicaContext<'_>) {
+        let partition = &self.partition;
+        let producer_of = |lost: &AbortedTransaction| partition.producers().get(lost.producer);
+        let is_open = |lost: &AbortedTransaction| {
+            producer_of(lost)
+                .is_some_and(|producer| producer.transaction_start == Some(lost.first_offset))
+        };
+        let lost_aborts = &mut self.maintenance.lost_aborts;
+        lost_aborts.retain(is_open);
+        let open = lost_aborts.iter().filter_map(producer_of).collect();
+        self.abort_transactions(open, cx);
     }
-    // Skip the transactions whose marker is already proposed.
-    producers.retain(|info| {
-        replica
-            .partition
-            .transaction_status(info.producer, info.epoch)
-            == ProducerTransactionStatus::Open
-    });
-    for producer in producers {
-        append_local_marker(replica, &producer, TxnOutcome::Aborted, cx);
-    }
-}
 
-/// Ends the open transaction of `producer` without its coordinator. An unknown outcome aborts it.
-pub(super) fn append_local_marker(
-    replica: &mut Replica,
-    producer: &ProducerInfo,
-    outcome: TxnOutcome,
-    cx: &mut ReplicaContext<'_>,
-) {
-    let marker = EndMarker {
-        committed: outcome == TxnOutcome::Committed,
-        coordinator_epoch: producer.coordinator_epoch,
-    };
-    let batch = marker.to_batch(producer.producer, producer.epoch, cx.env.wall());
-    let append = BatchAppend {
-        appender: Appender::Internal,
-        origin: AppendOrigin::Abort(marker),
-        header: BatchHeader::parse(&batch).expect("a newly built marker has a valid header"),
-        batch,
-        needs_min_isr: false,
-    };
-    replica.append(append, cx);
+    /// Appends abort markers for the open transactions of `producers`. Does nothing while batches
+    /// are held, so the caller must repeat this until the transactions have ended.
+    pub(super) fn abort_transactions(
+        &mut self,
+        mut producers: Vec<ProducerInfo>,
+        cx: &mut ReplicaContext<'_>,
+    ) {
+        if self.batches.has_held() {
+            return;
+        }
+        // Skip the transactions whose marker is already proposed.
+        producers.retain(|info| {
+            self.partition.transaction_status(info.producer, info.epoch)
+                == ProducerTransactionStatus::Open
+        });
+        for producer in producers {
+            self.append_local_marker(&producer, TxnOutcome::Aborted, cx);
+        }
+    }
+
+    /// Ends the open transaction of `producer` without its coordinator. An unknown outcome aborts
+    /// it.
+    pub(super) fn append_local_marker(
+        &mut self,
+        producer: &ProducerInfo,
+        outcome: TxnOutcome,
+        cx: &mut ReplicaContext<'_>,
+    ) {
+        let marker = EndMarker {
+            committed: outcome == TxnOutcome::Committed,
+            coordinator_epoch: producer.coordinator_epoch,
+        };
+        let batch = marker.to_batch(producer.producer, producer.epoch, cx.env.wall());
+        let append = BatchAppend {
+            appender: Appender::Internal,
+            origin: AppendOrigin::Abort(marker),
+            header: BatchHeader::parse(&batch).expect("a newly built marker has a valid header"),
+            batch,
+            needs_min_isr: false,
+        };
+        self.append(append, cx);
+    }
 }

@@ -5,11 +5,8 @@ use corelog_base::{MirrorHold, MirrorPartitionStatus, MirrorReport, MirrorRole, 
 use corelog_partition::ControlSections;
 
 use super::cx::{ReplicaContext, ReplicaEnv};
-use super::mirror_facts::{
-    MirrorFactsTracker, apply_mirror_report, checked_age, last_caught_up, latest_facts,
-};
-use super::mirror_role::mirror_target;
-use super::replica::{Replica, check_is_leader};
+use super::mirror_facts::{MirrorFactsTracker, checked_age};
+use super::replica::Replica;
 use crate::api::{MirrorHolder, MirrorLogRange, MirrorPart};
 use crate::{Error, MirrorRefusal, Result};
 
@@ -78,15 +75,16 @@ impl Replica {
         part: &mut MirrorPart,
         cx: &mut ReplicaContext<'_>,
     ) -> Result<MirrorLogRange> {
-        check_is_leader(self, cx.node)?;
+        self.check_is_leader(cx.node)?;
         self.check_health()?;
         if !self.partition.is_ready() {
             let leader = None;
             let epoch = self.leadership.epoch;
             return Err(Error::NotLeader { leader, epoch });
         }
-        let target =
-            mirror_target(self, cx.image).ok_or(Error::Mirror(MirrorRefusal::RoleMismatch))?;
+        let target = self
+            .mirror_target(cx.image)
+            .ok_or(Error::Mirror(MirrorRefusal::RoleMismatch))?;
         let matches_metadata = target.generation == part.generation;
         let is_write = !part.batches.is_empty() || part.log_start.is_some();
         let role_state = self.partition.role();
@@ -109,13 +107,13 @@ impl Replica {
             session.detail = Some((detail, now));
         }
         if holder.id != 0 && matches_metadata && matches_log {
-            apply_mirror_report(self, part.report.as_ref(), part.progress, cx);
+            self.apply_mirror_report(part.report.as_ref(), part.progress, cx);
         }
         if let Some(mut report) = part.report.take().filter(|_| matches_metadata) {
             // A new process has yet to read the stored count.
             report.skipped_offsets = report
                 .skipped_offsets
-                .max(latest_facts(self).skipped_offsets);
+                .max(self.latest_facts().skipped_offsets);
             self.mirror_session.get_or_insert_default().report = Some((report, now));
         }
         // Each batch is checked again when it is appended. But if the first one is at the wrong
@@ -152,8 +150,9 @@ impl Replica {
             end: self.partition.high_watermark(),
             report: report.map(|(report, received_at)| (report, now.since(received_at))),
             detail: detail.map(|(detail, received_at)| (detail, now.since(received_at))),
-            last_caught_up: last_caught_up(self, wall),
-            promotion_age: latest_facts(self)
+            last_caught_up: self.last_caught_up(wall),
+            promotion_age: self
+                .latest_facts()
                 .promoted_at
                 .and_then(|time| checked_age(time, wall)),
             hold: session.and_then(|session| session.hold),

@@ -16,9 +16,7 @@ use corelog_cluster::{LEVEL_OF_MIRROR_FACTS, LEVEL_OF_SKIPPED_OFFSETS};
 use corelog_log::DiskFill;
 use corelog_partition::{CaughtUpTime, ControlSections, MirrorFacts, Partition};
 
-use super::commit::propose_control;
 use super::cx::ReplicaContext;
-use super::mirror_role::mirror_target;
 use super::replica::Replica;
 
 /// The interval at which offsets that have only risen are stored. An idle log stores its caught-up
@@ -135,123 +133,125 @@ impl MirrorFactsTracker {
     }
 }
 
-/// Returns whether all nodes can decode mirror facts. Facts in the log prove that too, because the
-/// local metadata may be older than the log.
-pub(super) fn can_store_facts(replica: &Replica, cx: &ReplicaContext<'_>) -> bool {
-    cx.image.feature_level() >= LEVEL_OF_MIRROR_FACTS
-        || *replica.partition.mirror_facts() != MirrorFacts::default()
-}
+impl Replica {
+    /// Returns whether all nodes can decode mirror facts. Facts in the log prove that too, because
+    /// the local metadata may be older than the log.
+    pub(super) fn can_store_facts(&self, cx: &ReplicaContext<'_>) -> bool {
+        cx.image.feature_level() >= LEVEL_OF_MIRROR_FACTS
+            || *self.partition.mirror_facts() != MirrorFacts::default()
+    }
 
-/// Returns the tracker of mirror facts, if the replica is a ready leader and has created one.
-pub(super) fn facts_tracker(replica: &Replica) -> Option<&MirrorFactsTracker> {
-    replica
-        .mirror_session
-        .as_ref()?
-        .facts
-        .as_ref()
-        .filter(|_| replica.partition.is_ready())
-}
+    /// Returns the tracker of mirror facts, if the replica is a ready leader and has created one.
+    pub(super) fn facts_tracker(&self) -> Option<&MirrorFactsTracker> {
+        self.mirror_session
+            .as_ref()?
+            .facts
+            .as_ref()
+            .filter(|_| self.partition.is_ready())
+    }
 
-/// Returns a ready leader's tracker of mirror facts, and creates it from the stored facts if
-/// needed.
-pub(super) fn facts_tracker_mut(replica: &mut Replica, now: Monotonic) -> &mut MirrorFactsTracker {
-    replica
-        .mirror_session
-        .get_or_insert_default()
-        .facts
-        .get_or_insert_with(|| MirrorFactsTracker {
-            latest: *replica.partition.mirror_facts(),
-            progress_at: now,
-            is_reverse_end_reported: false,
-            caught_up_store_interval: CAUGHT_UP_STORE_INTERVAL_DEFAULT,
-            proposed_at: now,
-            awaits_commit: false,
-        })
-}
+    /// Returns a ready leader's tracker of mirror facts, and creates it from the stored facts if
+    /// needed.
+    pub(super) fn facts_tracker_mut(&mut self, now: Monotonic) -> &mut MirrorFactsTracker {
+        self.mirror_session
+            .get_or_insert_default()
+            .facts
+            .get_or_insert_with(|| MirrorFactsTracker {
+                latest: *self.partition.mirror_facts(),
+                progress_at: now,
+                is_reverse_end_reported: false,
+                caught_up_store_interval: CAUGHT_UP_STORE_INTERVAL_DEFAULT,
+                proposed_at: now,
+                awaits_commit: false,
+            })
+    }
 
-/// Returns the mirror facts in the leader's memory, or else those stored in the log.
-pub(super) fn latest_facts(replica: &Replica) -> &MirrorFacts {
-    facts_tracker(replica).map_or(replica.partition.mirror_facts(), |tracker| &tracker.latest)
-}
+    /// Returns the mirror facts in the leader's memory, or else those stored in the log.
+    pub(super) fn latest_facts(&self) -> &MirrorFacts {
+        self.facts_tracker()
+            .map_or(self.partition.mirror_facts(), |tracker| &tracker.latest)
+    }
 
-/// Returns how long ago this mirror last had all records of its source.
-pub(super) fn last_caught_up(replica: &Replica, now: TimestampMs) -> LastCaughtUp {
-    match latest_facts(replica).caught_up {
-        CaughtUpTime::Unknown => LastCaughtUp::Unknown,
-        CaughtUpTime::Never => LastCaughtUp::Never,
-        CaughtUpTime::At(time) => {
-            checked_age(time, now).map_or(LastCaughtUp::Never, LastCaughtUp::Ago)
+    /// Returns how long ago this mirror last had all records of its source.
+    pub(super) fn last_caught_up(&self, now: TimestampMs) -> LastCaughtUp {
+        match self.latest_facts().caught_up {
+            CaughtUpTime::Unknown => LastCaughtUp::Unknown,
+            CaughtUpTime::Never => LastCaughtUp::Never,
+            CaughtUpTime::At(time) => {
+                checked_age(time, now).map_or(LastCaughtUp::Never, LastCaughtUp::Ago)
+            }
         }
     }
-}
 
-/// Updates the mirror facts from the holder's report or append, which must be for the log's current
-/// role. Stores the facts if that is due.
-pub(super) fn apply_mirror_report(
-    replica: &mut Replica,
-    report: Option<&MirrorReport>,
-    progress: Option<MirrorProgress>,
-    cx: &mut ReplicaContext<'_>,
-) {
-    if !can_store_facts(replica, cx) {
-        return;
-    }
-    let now = cx.env.now();
-    if replica.partition.role().role == MirrorRole::Mirror {
-        let caught_up_ago = reported_caught_up_age(&replica.partition, report, progress);
-        let has_no_valid_time = last_caught_up(replica, cx.env.wall()) == LastCaughtUp::Never;
-        let tracker = facts_tracker_mut(replica, now);
-        // Discard a time in the future, which would otherwise win against every correct one below.
-        if has_no_valid_time {
-            tracker.latest.caught_up = CaughtUpTime::Never;
+    /// Updates the mirror facts from the holder's report or append, which must be for the log's
+    /// current role. Stores the facts if that is due.
+    pub(super) fn apply_mirror_report(
+        &mut self,
+        report: Option<&MirrorReport>,
+        progress: Option<MirrorProgress>,
+        cx: &mut ReplicaContext<'_>,
+    ) {
+        if !self.can_store_facts(cx) {
+            return;
         }
-        if let Some(age) = caught_up_ago {
-            let caught_up_at = CaughtUpTime::At(time_before(cx.env.wall(), age));
-            tracker.latest.caught_up = tracker.latest.caught_up.max(caught_up_at);
-        }
-        if let Some(progress) = progress {
-            tracker.record_source_progress(progress, now);
-        }
-        if let Some(report) = report
-            && cx.image.feature_level() >= LEVEL_OF_SKIPPED_OFFSETS
+        let now = cx.env.now();
+        if self.partition.role().role == MirrorRole::Mirror {
+            let caught_up_ago = reported_caught_up_age(&self.partition, report, progress);
+            let has_no_valid_time = self.last_caught_up(cx.env.wall()) == LastCaughtUp::Never;
+            let tracker = self.facts_tracker_mut(now);
+            // Discard a time in the future, which would otherwise win against every correct one
+            // below.
+            if has_no_valid_time {
+                tracker.latest.caught_up = CaughtUpTime::Never;
+            }
+            if let Some(age) = caught_up_ago {
+                let caught_up_at = CaughtUpTime::At(time_before(cx.env.wall(), age));
+                tracker.latest.caught_up = tracker.latest.caught_up.max(caught_up_at);
+            }
+            if let Some(progress) = progress {
+                tracker.record_source_progress(progress, now);
+            }
+            if let Some(report) = report
+                && cx.image.feature_level() >= LEVEL_OF_SKIPPED_OFFSETS
+            {
+                let skipped = &mut tracker.latest.skipped_offsets;
+                *skipped = report.skipped_offsets.max(*skipped);
+            }
+        } else if let Some(report) = report && let Some(end) = report.source_end
+            && self.mirror_target( cx.image).is_some_and(|target| target.reverse)
+            // If mirroring has stopped, the other log may have different records below its end.
+            && report.state < MirroringState::Stopped
+            && end <= self.partition.high_watermark()
         {
-            let skipped = &mut tracker.latest.skipped_offsets;
-            *skipped = report.skipped_offsets.max(*skipped);
+            self.facts_tracker_mut(now).record_reverse_end(end, now);
         }
-    } else if let Some(report) = report && let Some(end) = report.source_end
-        && mirror_target(replica, cx.image).is_some_and(|target| target.reverse)
-        // If mirroring has stopped, the other log may have different records below its end.
-        && report.state < MirroringState::Stopped
-        && end <= replica.partition.high_watermark()
-    {
-        facts_tracker_mut(replica, now).record_reverse_end(end, now);
+        self.store_facts_if_due(cx);
     }
-    store_facts_if_due(replica, cx);
-}
 
-/// Proposes a control entry with the latest mirror facts, if they have changed enough. Does nothing
-/// during a role change or a leader transfer, or on a full disk.
-pub(super) fn store_facts_if_due(replica: &mut Replica, cx: &mut ReplicaContext<'_>) {
-    // Facts of the old role must not follow the entry of a new one.
-    if replica.partition.is_changing_role()
-        || replica.is_transferring
-        || cx.env.disk_fill() > DiskFill::Free
-    {
-        return;
-    }
-    let now = cx.env.now();
-    let stored = *replica.partition.mirror_facts();
-    let end = replica.partition.next_offset();
-    let tracker = facts_tracker_mut(replica, now);
-    tracker.latest.end = end;
-    if tracker.is_store_due(&stored, now) {
-        tracker.proposed_at = now;
-        tracker.awaits_commit = true;
-        let sections = ControlSections {
-            facts: Some(tracker.latest),
-            ..ControlSections::default()
-        };
-        propose_control(replica, &sections, cx);
+    /// Proposes a control entry with the latest mirror facts, if they have changed enough. Does
+    /// nothing during a role change or a leader transfer, or on a full disk.
+    pub(super) fn store_facts_if_due(&mut self, cx: &mut ReplicaContext<'_>) {
+        // Facts of the old role must not follow the entry of a new one.
+        if self.partition.is_changing_role()
+            || self.is_transferring
+            || cx.env.disk_fill() > DiskFill::Free
+        {
+            return;
+        }
+        let now = cx.env.now();
+        let stored = *self.partition.mirror_facts();
+        let end = self.partition.next_offset();
+        let tracker = self.facts_tracker_mut(now);
+        tracker.latest.end = end;
+        if tracker.is_store_due(&stored, now) {
+            tracker.proposed_at = now;
+            tracker.awaits_commit = true;
+            let sections = ControlSections {
+                facts: Some(tracker.latest),
+                ..ControlSections::default()
+            };
+            self.propose_control(&sections, cx);
+        }
     }
 }
 

@@ -14,11 +14,7 @@ use corelog_partition::CaughtUpTime;
 use corelog_tier::{ObjectRow, TierState};
 
 use super::cx::ReplicaContext;
-use super::mirror_facts::{
-    age, can_store_facts, checked_age, facts_tracker, facts_tracker_mut, latest_facts,
-    store_facts_if_due, time_before,
-};
-use super::mirror_role::mirror_target;
+use super::mirror_facts::{age, checked_age, time_before};
 use super::replica::Replica;
 
 /// The free disk space below which records are no longer kept for mirroring.
@@ -31,256 +27,257 @@ const STORED_STALL_MIN: Duration = Duration::from_secs(60);
 /// The time within which the next mirror report corrects the stale end offset of a delayed one.
 const REPORT_CORRECTION_TIME: Duration = Duration::from_secs(5);
 
-/// Lowers the log start offset that retention calls for, so that the records held for mirroring
-/// stay.
-pub(super) fn limit_retention(
-    replica: &Replica,
-    wanted: Offset,
-    now: TimestampMs,
-    cx: &ReplicaContext<'_>,
-) -> Offset {
-    let held_start = hold_start(replica, cx).filter(|_| !has_hold_ended(replica, wanted, now, cx));
-    let inherited = inherited_start(replica, wanted, now, cx);
-    held_start
-        .into_iter()
-        .chain(inherited)
-        .fold(wanted, Offset::min)
-}
-
-/// Caps `wanted`, the end of the records to remove, at what reverse mirroring has copied. This
-/// applies to all compaction too, because a gap in the offsets can't be written to Kafka.
-pub(super) fn limit_to_reverse_end(
-    replica: &Replica,
-    wanted: Offset,
-    now: TimestampMs,
-    cx: &ReplicaContext<'_>,
-) -> Offset {
-    let held_start =
-        reverse_mirror_end(replica, cx).filter(|_| !has_hold_ended(replica, wanted, now, cx));
-    held_start.map_or(wanted, |start| start.min(wanted))
-}
-
-/// Returns whether DeleteRecords must only hide the records below `start` from clients, because
-/// reverse mirroring still needs some.
-pub(super) fn must_hide_records(replica: &Replica, start: Offset, cx: &ReplicaContext<'_>) -> bool {
-    // DeleteRecords has no permit, so the local metadata may not show the reverse mirroring yet.
-    let end = reverse_mirror_end(replica, cx).or(latest_facts(replica).reverse_end);
-    end.is_some_and(|end| end < start)
-}
-
-/// Returns the log start offset that frees the hidden records which reverse mirroring no longer
-/// needs. `None` if there are none.
-pub(super) fn purge_start(
-    replica: &Replica,
-    now: TimestampMs,
-    cx: &ReplicaContext<'_>,
-) -> Option<Offset> {
-    let start = replica.partition.topic_start();
-    let hidden_below = replica.partition.visible_start();
-    if hidden_below == start {
-        return None;
+impl Replica {
+    /// Lowers the log start offset that retention calls for, so that the records held for mirroring
+    /// stay.
+    pub(super) fn limit_retention(
+        &self,
+        wanted: Offset,
+        now: TimestampMs,
+        cx: &ReplicaContext<'_>,
+    ) -> Offset {
+        let held_start = self
+            .hold_start(cx)
+            .filter(|_| !self.has_hold_ended(wanted, now, cx));
+        let inherited = self.inherited_start(wanted, now, cx);
+        held_start
+            .into_iter()
+            .chain(inherited)
+            .fold(wanted, Offset::min)
     }
-    // A standby that ends below the log start, such as a new one, resumes at the start that clients
-    // see.
-    let is_overtaken = facts_tracker(replica).is_some_and(|tracker| {
-        tracker
-            .reported_reverse_end()
-            .is_some_and(|end| end < start)
-            && tracker.time_without_progress(cx.env.now()) >= REPORT_CORRECTION_TIME
-    });
-    // Reverse mirroring can't pass corrupt records, and DeleteRecords is how an operator gives them
-    // up.
-    let corrupt = replica
-        .maintenance
-        .corrupt_above(replica.partition.local_start());
-    if is_overtaken || corrupt.is_some_and(|range| range.start < hidden_below) {
-        return Some(hidden_below);
-    }
-    Some(limit_to_reverse_end(replica, hidden_below, now, cx)).filter(|limit| *limit > start)
-}
 
-/// Records for health reports if a ready leader removes held records below `end` because disk space
-/// is low.
-pub(super) fn record_forced_release(replica: &mut Replica, end: Offset, cx: &ReplicaContext<'_>) {
-    if hold_start(replica, cx).is_some_and(|start| start < end) && must_free_disk(replica, end, cx)
-    {
-        let facts = &mut facts_tracker_mut(replica, cx.env.now()).latest;
-        facts.released_below = facts.released_below.max(Some(end));
+    /// Caps `wanted`, the end of the records to remove, at what reverse mirroring has copied. This
+    /// applies to all compaction too, because a gap in the offsets can't be written to Kafka.
+    pub(super) fn limit_to_reverse_end(
+        &self,
+        wanted: Offset,
+        now: TimestampMs,
+        cx: &ReplicaContext<'_>,
+    ) -> Offset {
+        let held_start = self
+            .reverse_mirror_end(cx)
+            .filter(|_| !self.has_hold_ended(wanted, now, cx));
+        held_start.map_or(wanted, |start| start.min(wanted))
     }
-}
 
-/// Updates a ready leader's mirror hold and facts, once per round of maintenance. `retention_start`
-/// is the log start offset that retention calls for.
-pub(super) fn update_hold(
-    replica: &mut Replica,
-    retention_start: Option<Offset>,
-    now: TimestampMs,
-    cx: &mut ReplicaContext<'_>,
-) {
-    let generation = replica.partition.role().generation;
-    // Generation 0 means that the partition has never had a mirror role.
-    if generation == 0 || !can_store_facts(replica, cx) {
-        return;
+    /// Returns whether DeleteRecords must only hide the records below `start` from clients, because
+    /// reverse mirroring still needs some.
+    pub(super) fn must_hide_records(&self, start: Offset, cx: &ReplicaContext<'_>) -> bool {
+        // DeleteRecords has no permit, so the local metadata may not show the reverse mirroring
+        // yet.
+        let end = self
+            .reverse_mirror_end(cx)
+            .or(self.latest_facts().reverse_end);
+        end.is_some_and(|end| end < start)
     }
-    if mirror_target(replica, cx.image).is_none_or(|target| target.generation != generation) {
-        return;
-    }
-    if reverse_mirror_end(replica, cx).is_some() {
-        record_forced_release(replica, cx.env.compacted_end(replica.assignment.group), cx);
-    }
-    update_facts(replica, cx);
-    let hold = hold_start(replica, cx).map(|from| MirrorHold {
-        from,
-        state: hold_state(replica, from, retention_start, now, cx),
-    });
-    replica.mirror_session.get_or_insert_default().hold = hold;
-    store_facts_if_due(replica, cx);
-}
 
-/// Records whether mirroring has stalled, and drops the facts that no longer apply.
-fn update_facts(replica: &mut Replica, cx: &ReplicaContext<'_>) {
-    let held_start = hold_start(replica, cx);
-    let reverse_end = reverse_mirror_end(replica, cx);
-    let is_waiting = held_start.is_some() && reverse_end < Some(replica.partition.last_stable());
-    let is_reversed = mirror_target(replica, cx.image).is_some_and(|target| target.reverse);
-    let now = cx.env.now();
-    let tracker = facts_tracker_mut(replica, now);
-    let stall = tracker.time_without_progress(now);
-    if !is_waiting {
-        tracker.record_progress(now);
-    } else if stall >= STORED_STALL_MIN.min(hold_time(cx) / 2) {
-        tracker
-            .latest
+    /// Returns the log start offset that frees the hidden records which reverse mirroring no longer
+    /// needs. `None` if there are none.
+    pub(super) fn purge_start(&self, now: TimestampMs, cx: &ReplicaContext<'_>) -> Option<Offset> {
+        let start = self.partition.topic_start();
+        let hidden_below = self.partition.visible_start();
+        if hidden_below == start {
+            return None;
+        }
+        // A standby that ends below the log start, such as a new one, resumes at the start that
+        // clients see.
+        let is_overtaken = self.facts_tracker().is_some_and(|tracker| {
+            tracker
+                .reported_reverse_end()
+                .is_some_and(|end| end < start)
+                && tracker.time_without_progress(cx.env.now()) >= REPORT_CORRECTION_TIME
+        });
+        // Reverse mirroring can't pass corrupt records, and DeleteRecords is how an operator gives
+        // them up.
+        let corrupt = self.maintenance.corrupt_above(self.partition.local_start());
+        if is_overtaken || corrupt.is_some_and(|range| range.start < hidden_below) {
+            return Some(hidden_below);
+        }
+        Some(self.limit_to_reverse_end(hidden_below, now, cx)).filter(|limit| *limit > start)
+    }
+
+    /// Records for health reports if a ready leader removes held records below `end` because disk
+    /// space is low.
+    pub(super) fn record_forced_release(&mut self, end: Offset, cx: &ReplicaContext<'_>) {
+        if self.hold_start(cx).is_some_and(|start| start < end) && self.must_free_disk(end, cx) {
+            let facts = &mut self.facts_tracker_mut(cx.env.now()).latest;
+            facts.released_below = facts.released_below.max(Some(end));
+        }
+    }
+
+    /// Updates a ready leader's mirror hold and facts, once per round of maintenance.
+    /// `retention_start` is the log start offset that retention calls for.
+    pub(super) fn update_hold(
+        &mut self,
+        retention_start: Option<Offset>,
+        now: TimestampMs,
+        cx: &mut ReplicaContext<'_>,
+    ) {
+        let generation = self.partition.role().generation;
+        // Generation 0 means that the partition has never had a mirror role.
+        if generation == 0 || !self.can_store_facts(cx) {
+            return;
+        }
+        if self
+            .mirror_target(cx.image)
+            .is_none_or(|target| target.generation != generation)
+        {
+            return;
+        }
+        if self.reverse_mirror_end(cx).is_some() {
+            self.record_forced_release(cx.env.compacted_end(self.assignment.group), cx);
+        }
+        self.update_facts(cx);
+        let hold = self.hold_start(cx).map(|from| MirrorHold {
+            from,
+            state: self.hold_state(from, retention_start, now, cx),
+        });
+        self.mirror_session.get_or_insert_default().hold = hold;
+        self.store_facts_if_due(cx);
+    }
+
+    /// Records whether mirroring has stalled, and drops the facts that no longer apply.
+    fn update_facts(&mut self, cx: &ReplicaContext<'_>) {
+        let held_start = self.hold_start(cx);
+        let reverse_end = self.reverse_mirror_end(cx);
+        let is_waiting = held_start.is_some() && reverse_end < Some(self.partition.last_stable());
+        let is_reversed = self
+            .mirror_target(cx.image)
+            .is_some_and(|target| target.reverse);
+        let now = cx.env.now();
+        let tracker = self.facts_tracker_mut(now);
+        let stall = tracker.time_without_progress(now);
+        if !is_waiting {
+            tracker.record_progress(now);
+        } else if stall >= STORED_STALL_MIN.min(hold_time(cx) / 2) {
+            tracker
+                .latest
+                .stalled_since
+                .get_or_insert(time_before(cx.env.wall(), stall));
+        }
+        let facts = &mut tracker.latest;
+        // Drop times in the future, which came from a clock that was ahead.
+        for time in [&mut facts.promoted_at, &mut facts.stalled_since] {
+            time.take_if(|time| checked_age(*time, cx.env.wall()).is_none());
+        }
+        facts.reverse_end.take_if(|_| !is_reversed);
+        facts.released_below.take_if(|released_end| {
+            held_start.is_none_or(|held_start| held_start >= *released_end)
+        });
+    }
+
+    /// Returns whether the hold from `held_start` is in force, ends soon or has ended, and for
+    /// which reason.
+    fn hold_state(
+        &self,
+        held_start: Offset,
+        retention_start: Option<Offset>,
+        now: TimestampMs,
+        cx: &ReplicaContext<'_>,
+    ) -> HoldState {
+        let facts = self.latest_facts();
+        let stall = self.stall_time(now);
+        let is_needed = retention_start.max(Some(self.partition.visible_start()))
+            > Some(held_start.max(self.partition.topic_start()))
+            || facts.stalled_since.is_some();
+        if facts.released_below.is_some() {
+            HoldState::EndedByDisk
+        } else if stall >= hold_time(cx) {
+            HoldState::EndedByTime
+        } else if is_needed && cx.env.free_disk_percent() < HOLD_FREE_DISK_PERCENT_WARNING {
+            HoldState::EndsSoonByDisk
+        } else if stall >= hold_time(cx) / 2 {
+            HoldState::EndsSoonByTime
+        } else {
+            HoldState::Holding
+        }
+    }
+
+    /// Returns the first offset of the partition's mirror hold, even if the hold has ended.
+    fn hold_start(&self, cx: &ReplicaContext<'_>) -> Option<Offset> {
+        if self.partition.role().role != MirrorRole::Mirror {
+            return self.reverse_mirror_end(cx);
+        }
+        let topic = cx.image.topic(self.assignment.key.topic)?;
+        let applies = !topic.has_shortened_retention() && !hold_time(cx).is_zero();
+        // A former primary keeps everything until the first report: the new primary may have raised
+        // its retention since the switch.
+        let facts = self.latest_facts();
+        let until_reported = (facts.caught_up == CaughtUpTime::Never).then_some(Offset(0));
+        facts.source_start.or(until_reported).filter(|_| applies)
+    }
+
+    /// Returns the first offset that reverse mirroring has not copied. `None` unless records are
+    /// held for reverse mirroring.
+    pub(super) fn reverse_mirror_end(&self, cx: &ReplicaContext<'_>) -> Option<Offset> {
+        let role = self.partition.role();
+        let applies = self.mirror_target(cx.image)?.reverse
+            && role.role != MirrorRole::Mirror
+            && self.can_store_facts(cx)
+            && !hold_time(cx).is_zero();
+        let end = self.latest_facts().reverse_end.or(role.promotion_offset);
+        applies.then(|| end.unwrap_or_default())
+    }
+
+    /// Returns the source's log start offset, while it still limits retention after a promotion.
+    ///
+    /// Kafka deletes whole segments, and closes them later than corelog. A consumer group that has
+    /// just moved may still need that surplus. So the mirrored records count as one segment: they
+    /// stay until retention would delete all of them, or more than `segment.bytes`.
+    fn inherited_start(
+        &self,
+        wanted: Offset,
+        now: TimestampMs,
+        cx: &ReplicaContext<'_>,
+    ) -> Option<Offset> {
+        let facts = self.latest_facts();
+        let start = facts.source_start?;
+        let applies = age(facts.promoted_at?, now) < hold_time(cx)
+            && self.partition.topic_start() <= start
+            && Some(wanted) < self.partition.role().promotion_offset
+            && self.stored_bytes_below(wanted, cx) <= self.assignment.settings.segment_bytes
+            && !self.must_free_disk(wanted, cx);
+        applies.then_some(start)
+    }
+
+    /// Returns a lower bound on the size of the records below `end`, on disk or in the bucket.
+    fn stored_bytes_below(&self, end: Offset, cx: &ReplicaContext<'_>) -> u64 {
+        let rows = self
+            .partition
+            .tier_state()
+            .into_iter()
+            .flat_map(TierState::rows);
+        let start = self.partition.topic_start();
+        let rows_below = rows.filter(|row| start <= row.start && row.end <= end);
+        let local_bytes = cx.env.bytes_below(self.assignment.group, end);
+        local_bytes.max(rows_below.map(ObjectRow::retained_bytes).sum())
+    }
+
+    /// Returns whether the hold on the records below `end` has ended, because mirroring has stalled
+    /// for too long or disk space is low.
+    fn has_hold_ended(&self, end: Offset, now: TimestampMs, cx: &ReplicaContext<'_>) -> bool {
+        self.stall_time(now) >= hold_time(cx) || self.must_free_disk(end, cx)
+    }
+
+    /// Returns how long mirroring has been stalled, or zero if no stall is recorded.
+    fn stall_time(&self, now: TimestampMs) -> Duration {
+        self.latest_facts()
             .stalled_since
-            .get_or_insert(time_before(cx.env.wall(), stall));
+            .map_or(Duration::ZERO, |since| age(since, now))
     }
-    let facts = &mut tracker.latest;
-    // Drop times in the future, which came from a clock that was ahead.
-    for time in [&mut facts.promoted_at, &mut facts.stalled_since] {
-        time.take_if(|time| checked_age(*time, cx.env.wall()).is_none());
+
+    /// Returns whether the disk is too full to hold the records below `end`. Records that are only
+    /// in the bucket take none of it.
+    fn must_free_disk(&self, end: Offset, cx: &ReplicaContext<'_>) -> bool {
+        let partition = &self.partition;
+        let is_only_in_bucket = partition.tier_state().is_some() && end <= partition.local_start();
+        !is_only_in_bucket && cx.env.free_disk_percent() < HOLD_FREE_DISK_PERCENT_MIN
     }
-    facts.reverse_end.take_if(|_| !is_reversed);
-    facts
-        .released_below
-        .take_if(|released_end| held_start.is_none_or(|held_start| held_start >= *released_end));
-}
-
-/// Returns whether the hold from `held_start` is in force, ends soon or has ended, and for which
-/// reason.
-fn hold_state(
-    replica: &Replica,
-    held_start: Offset,
-    retention_start: Option<Offset>,
-    now: TimestampMs,
-    cx: &ReplicaContext<'_>,
-) -> HoldState {
-    let facts = latest_facts(replica);
-    let stall = stall_time(replica, now);
-    let is_needed = retention_start.max(Some(replica.partition.visible_start()))
-        > Some(held_start.max(replica.partition.topic_start()))
-        || facts.stalled_since.is_some();
-    if facts.released_below.is_some() {
-        HoldState::EndedByDisk
-    } else if stall >= hold_time(cx) {
-        HoldState::EndedByTime
-    } else if is_needed && cx.env.free_disk_percent() < HOLD_FREE_DISK_PERCENT_WARNING {
-        HoldState::EndsSoonByDisk
-    } else if stall >= hold_time(cx) / 2 {
-        HoldState::EndsSoonByTime
-    } else {
-        HoldState::Holding
-    }
-}
-
-/// Returns the first offset of the partition's mirror hold, even if the hold has ended.
-fn hold_start(replica: &Replica, cx: &ReplicaContext<'_>) -> Option<Offset> {
-    if replica.partition.role().role != MirrorRole::Mirror {
-        return reverse_mirror_end(replica, cx);
-    }
-    let topic = cx.image.topic(replica.assignment.key.topic)?;
-    let applies = !topic.has_shortened_retention() && !hold_time(cx).is_zero();
-    // A former primary keeps everything until the first report: the new primary may have raised
-    // its retention since the switch.
-    let facts = latest_facts(replica);
-    let until_reported = (facts.caught_up == CaughtUpTime::Never).then_some(Offset(0));
-    facts.source_start.or(until_reported).filter(|_| applies)
-}
-
-/// Returns the first offset that reverse mirroring has not copied. `None` unless records are held
-/// for reverse mirroring.
-pub(super) fn reverse_mirror_end(replica: &Replica, cx: &ReplicaContext<'_>) -> Option<Offset> {
-    let role = replica.partition.role();
-    let applies = mirror_target(replica, cx.image)?.reverse
-        && role.role != MirrorRole::Mirror
-        && can_store_facts(replica, cx)
-        && !hold_time(cx).is_zero();
-    let end = latest_facts(replica).reverse_end.or(role.promotion_offset);
-    applies.then(|| end.unwrap_or_default())
-}
-
-/// Returns the source's log start offset, while it still limits retention after a promotion.
-///
-/// Kafka deletes whole segments, and closes them later than corelog. A consumer group that has just
-/// moved may still need that surplus. So the mirrored records count as one segment: they stay until
-/// retention would delete all of them, or more than `segment.bytes`.
-fn inherited_start(
-    replica: &Replica,
-    wanted: Offset,
-    now: TimestampMs,
-    cx: &ReplicaContext<'_>,
-) -> Option<Offset> {
-    let facts = latest_facts(replica);
-    let start = facts.source_start?;
-    let applies = age(facts.promoted_at?, now) < hold_time(cx)
-        && replica.partition.topic_start() <= start
-        && Some(wanted) < replica.partition.role().promotion_offset
-        && stored_bytes_below(replica, wanted, cx) <= replica.assignment.settings.segment_bytes
-        && !must_free_disk(replica, wanted, cx);
-    applies.then_some(start)
-}
-
-/// Returns a lower bound on the size of the records below `end`, on disk or in the bucket.
-fn stored_bytes_below(replica: &Replica, end: Offset, cx: &ReplicaContext<'_>) -> u64 {
-    let rows = replica
-        .partition
-        .tier_state()
-        .into_iter()
-        .flat_map(TierState::rows);
-    let start = replica.partition.topic_start();
-    let rows_below = rows.filter(|row| start <= row.start && row.end <= end);
-    let local_bytes = cx.env.bytes_below(replica.assignment.group, end);
-    local_bytes.max(rows_below.map(ObjectRow::retained_bytes).sum())
-}
-
-/// Returns whether the hold on the records below `end` has ended, because mirroring has stalled for
-/// too long or disk space is low.
-fn has_hold_ended(
-    replica: &Replica,
-    end: Offset,
-    now: TimestampMs,
-    cx: &ReplicaContext<'_>,
-) -> bool {
-    stall_time(replica, now) >= hold_time(cx) || must_free_disk(replica, end, cx)
-}
-
-/// Returns how long mirroring has been stalled, or zero if no stall is recorded.
-fn stall_time(replica: &Replica, now: TimestampMs) -> Duration {
-    latest_facts(replica)
-        .stalled_since
-        .map_or(Duration::ZERO, |since| age(since, now))
 }
 
 /// Returns `mirror.hold.ms`: how long records are kept while mirroring is stalled.
 fn hold_time(cx: &ReplicaContext<'_>) -> Duration {
     cx.image.broker_settings().mirror_hold
-}
-
-/// Returns whether the disk is too full to hold the records below `end`. Records that are only in
-/// the bucket take none of it.
-fn must_free_disk(replica: &Replica, end: Offset, cx: &ReplicaContext<'_>) -> bool {
-    let partition = &replica.partition;
-    let is_only_in_bucket = partition.tier_state().is_some() && end <= partition.local_start();
-    !is_only_in_bucket && cx.env.free_disk_percent() < HOLD_FREE_DISK_PERCENT_MIN
 }
 
 #[cfg(test)]

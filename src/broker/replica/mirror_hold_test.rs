@@ -8,15 +8,12 @@ use corelog_cluster::{LEVEL_FEATURE, MetadataRecord, TopicCreated};
 use corelog_partition::{AppendOrigin, Partition, ProducerStates};
 use corelog_record::{BatchHeader, filler_batch};
 
-use super::super::deletion::{DeletionPermit, execute_deletion, plan_deletion};
+use super::super::deletion::DeletionPermit;
 use super::super::mirror_facts::FACTS_STORE_INTERVAL;
 use super::super::testing::{NODE, NOW, ReplicaHarness, batch};
-use super::super::tier_state::{may_propose_tier_state, propose_local_start, propose_tier_state};
 use super::super::tier_test::state_with;
 use super::super::write_times::RetentionCheckTime;
-use super::super::{
-    PartitionReadOptions, ReplicaEnv, ReplicaEvent, ReplicaReader, advance_mirror_role,
-};
+use super::super::{PartitionReadOptions, ReplicaEnv, ReplicaEvent, ReplicaReader};
 use super::*;
 use crate::api::items::FetchItem;
 use crate::api::{FetchSource, Isolation, MirrorHolder, MirrorPart};
@@ -84,7 +81,7 @@ fn set_target(harness: &mut ReplicaHarness, role: MirrorRole, generation: u32, r
         harness.replica.assignment.key.topic,
         target,
     ));
-    harness.step(advance_mirror_role);
+    harness.step(Replica::advance_mirror_role);
     while !harness.effects.consensus_inputs.is_empty() {
         harness.commit();
     }
@@ -144,9 +141,8 @@ fn log_start_after(harness: &mut ReplicaHarness, time: Duration) -> i64 {
         interval: Duration::ZERO,
     };
     harness.step(|replica, cx| {
-        if let Some(plan) = plan_deletion(replica, round_time, cx) {
-            execute_deletion(
-                replica,
+        if let Some(plan) = replica.plan_deletion(round_time, cx) {
+            replica.execute_deletion(
                 plan,
                 DeletionPermit {
                     time: round_time.wall,
@@ -439,7 +435,7 @@ fn reverse_mirroring_holds_uploaded_records_even_on_a_full_disk() {
     ];
     for delete in deletions {
         let mut harness = mirror(corelog_cluster::LEVEL_OF_TIERING);
-        harness.step(|replica, cx| propose_tier_state(replica, state_with(0..5), cx));
+        harness.step(|replica, cx| replica.propose_tier_state(state_with(0..5), cx));
         set_target(&mut harness, MirrorRole::Writable, 2, true);
         assert_eq!(
             harness.replica.partition.tier_state(),
@@ -449,8 +445,8 @@ fn reverse_mirroring_holds_uploaded_records_even_on_a_full_disk() {
             harness.append(batch(0, 6, sequence));
         }
         harness.commit();
-        harness.step(|replica, cx| propose_tier_state(replica, state_with(0..18), cx));
-        harness.step(|replica, cx| propose_local_start(replica, Offset(18), cx));
+        harness.step(|replica, cx| replica.propose_tier_state(state_with(0..18), cx));
+        harness.step(|replica, cx| replica.propose_local_start(Offset(18), cx));
         harness.commit();
         harness.env.used_disk_percent.set(95);
         delete(&mut harness);
@@ -463,7 +459,7 @@ fn reverse_mirroring_holds_uploaded_records_even_on_a_full_disk() {
 #[test]
 fn trimming_an_empty_mirrors_first_fillers_keeps_the_objects_of_a_lost_state() {
     let mut harness = empty_mirror(corelog_cluster::LEVEL_OF_TIERING);
-    harness.step(|replica, cx| propose_tier_state(replica, TierState::new(Offset(0)), cx));
+    harness.step(|replica, cx| replica.propose_tier_state(TierState::new(Offset(0)), cx));
     // Only offset 20 has a record.
     for (base, is_filler) in [(0, true), (10, true), (20, false), (21, true)] {
         let mut append = batch(0, 5, 0);
@@ -483,7 +479,7 @@ fn trimming_an_empty_mirrors_first_fillers_keeps_the_objects_of_a_lost_state() {
         let item = RequestItemId::new(2, 0);
         harness.step(|replica, cx| replica.delete_records(item, Some(Offset(start)), cx));
         assert_eq!(
-            !may_propose_tier_state(&harness.replica),
+            !harness.replica.may_propose_tier_state(),
             must_uploader_wait
         );
         harness.commit();

@@ -8,73 +8,65 @@ use corelog_base::{MirrorRole, MirrorTarget};
 use corelog_cluster::MetadataImage;
 use corelog_partition::ControlSections;
 
-use super::commit::propose_control;
 use super::cx::ReplicaContext;
-use super::maintenance::abort_transactions;
-use super::mirror_facts::{can_store_facts, latest_facts};
 use super::replica::Replica;
 use crate::Error;
 
-/// Proposes the next step towards the topic's target mirror role, if one is due: a role entry, or
-/// the abort markers of a promotion.
-///
-/// Must run before a new leader, or one whose transfer has failed, accepts a batch.
-pub(crate) fn advance_mirror_role(replica: &mut Replica, cx: &mut ReplicaContext<'_>) {
-    if !replica.accepts_appends() || replica.is_transferring {
-        return;
-    }
-    let Some(target) = mirror_target(replica, cx.image) else {
-        return;
-    };
-    if let Some(next_role) = replica.partition.propose_role(target) {
-        let facts = latest_facts(replica).for_role(&next_role, cx.env.wall());
-        let sections = ControlSections {
-            role: Some(next_role),
-            facts: can_store_facts(replica, cx).then_some(facts),
-            ..ControlSections::default()
-        };
-        propose_control(replica, &sections, cx);
-    } else if replica.partition.role().role == MirrorRole::Promoting {
-        let open_transactions = replica
-            .partition
-            .producers()
-            .with_open_transaction()
-            .collect();
-        abort_transactions(replica, open_transactions, cx);
-    }
-}
-
-/// Continues a change of mirror role after a role entry or a promotion's abort marker has
-/// committed, and resumes the waiting requests.
-pub(super) fn handle_role_commit(replica: &mut Replica, cx: &mut ReplicaContext<'_>) {
-    if let Some(session) = &mut replica.mirror_session {
-        session.clear_report();
-    }
-    // Advance before the held batches are retried, so that they don't meet an outdated role.
-    // Advance again afterwards, because no abort marker is written while batches are held.
-    advance_mirror_role(replica, cx);
-    replica.retry_held_batches(cx);
-    advance_mirror_role(replica, cx);
-}
-
-/// Returns the mirror target of the replica's topic, if the metadata has one.
-pub(super) fn mirror_target<'a>(
-    replica: &Replica,
-    image: &'a MetadataImage,
-) -> Option<&'a MirrorTarget> {
-    image.topic(replica.assignment.key.topic)?.mirror()
-}
-
-/// Returns the error for a local write that the partition's mirror role forbids.
-pub(super) fn read_only_error(replica: &Replica) -> Error {
-    let reason = match replica.partition.role().role {
-        MirrorRole::Mirror => {
-            "it mirrors another cluster until `corelog mirror promote` or `failover`"
+impl Replica {
+    /// Proposes the next step towards the topic's target mirror role, if one is due: a role entry,
+    /// or the abort markers of a promotion.
+    ///
+    /// Must run before a new leader, or one whose transfer has failed, accepts a batch.
+    pub(crate) fn advance_mirror_role(&mut self, cx: &mut ReplicaContext<'_>) {
+        if !self.accepts_appends() || self.is_transferring {
+            return;
         }
-        MirrorRole::Fenced => "it is fenced, because its topic moves to another cluster",
-        MirrorRole::Promoting | MirrorRole::Writable => "its promotion is under way",
-    };
-    Error::ReadOnly(reason.to_owned())
+        let Some(target) = self.mirror_target(cx.image) else {
+            return;
+        };
+        if let Some(next_role) = self.partition.propose_role(target) {
+            let facts = self.latest_facts().for_role(&next_role, cx.env.wall());
+            let sections = ControlSections {
+                role: Some(next_role),
+                facts: self.can_store_facts(cx).then_some(facts),
+                ..ControlSections::default()
+            };
+            self.propose_control(&sections, cx);
+        } else if self.partition.role().role == MirrorRole::Promoting {
+            let open_transactions = self.partition.producers().with_open_transaction().collect();
+            self.abort_transactions(open_transactions, cx);
+        }
+    }
+
+    /// Continues a change of mirror role after a role entry or a promotion's abort marker has
+    /// committed, and resumes the waiting requests.
+    pub(super) fn handle_role_commit(&mut self, cx: &mut ReplicaContext<'_>) {
+        if let Some(session) = &mut self.mirror_session {
+            session.clear_report();
+        }
+        // Advance before the held batches are retried, so that they don't meet an outdated role.
+        // Advance again afterwards, because no abort marker is written while batches are held.
+        self.advance_mirror_role(cx);
+        self.retry_held_batches(cx);
+        self.advance_mirror_role(cx);
+    }
+
+    /// Returns the mirror target of the replica's topic, if the metadata has one.
+    pub(super) fn mirror_target<'a>(&self, image: &'a MetadataImage) -> Option<&'a MirrorTarget> {
+        image.topic(self.assignment.key.topic)?.mirror()
+    }
+
+    /// Returns the error for a local write that the partition's mirror role forbids.
+    pub(super) fn read_only_error(&self) -> Error {
+        let reason = match self.partition.role().role {
+            MirrorRole::Mirror => {
+                "it mirrors another cluster until `corelog mirror promote` or `failover`"
+            }
+            MirrorRole::Fenced => "it is fenced, because its topic moves to another cluster",
+            MirrorRole::Promoting | MirrorRole::Writable => "its promotion is under way",
+        };
+        Error::ReadOnly(reason.to_owned())
+    }
 }
 
 #[cfg(test)]

@@ -43,7 +43,7 @@ fn set_target(harness: &mut ReplicaHarness, role: MirrorRole, generation: u32) {
         harness.replica.assignment.key.topic,
         target,
     ));
-    harness.step(advance_mirror_role);
+    harness.step(Replica::advance_mirror_role);
 }
 
 /// Commits until nothing is proposed. Returns the base offset or the error of each request.

@@ -52,36 +52,16 @@ mod watches;
 mod watches_test;
 mod write_times;
 
-pub(crate) use append::{
-    Appender, BatchAppend, expire_appends, handle_producer_ids_result, has_pending_appends,
-};
+pub(crate) use append::{Appender, BatchAppend};
 pub(crate) use clock::{ClockCheckpoint, ClusterTime, SteadyClock};
-pub(crate) use commit::{
-    acknowledge_replicated, adopt_leader_log_start, allow_settling, repropose_log_start,
-};
 pub(crate) use cx::{ReadRange, ReplicaContext, ReplicaEnv, ReplicaEvent};
-pub(crate) use deletion::{DeletionPermit, DeletionPlan, execute_deletion};
+pub(crate) use deletion::{DeletionPermit, DeletionPlan};
 pub(crate) use early_drop::EarlyDropObstacle;
-pub(crate) use leadership::suspend_appends;
 pub(crate) use log_start_delay::{LogStartBounds, LogStartDelay};
 pub(crate) use maintenance_schedule::MaintenanceSchedule;
-pub(crate) use mirror_role::advance_mirror_role;
 pub(crate) use read::{FetchWithAborted, LoadedSpillFiles, PartitionReadOptions, ReplicaReader};
-pub(crate) use replica::{
-    Replica, ReplicaAssignment, Replicas, last_known_leadership, raft_leadership,
-    record_announced_leader,
-};
-pub(crate) use restore::{
-    AckedDurability, RestoredPartition, checkpoint_after_lost_batches, lead_read_only,
-    limit_forgotten_producers, mark_tail_lost,
-};
-pub(crate) use retention_reads::{
-    RetentionReadOutcome, RetentionReadRequest, begin_retention_reads, finish_retention_reads,
-    needs_retention_reads,
-};
+pub(crate) use replica::{Replica, ReplicaAssignment, Replicas};
+pub(crate) use restore::{AckedDurability, RestoredPartition, checkpoint_after_lost_batches};
+pub(crate) use retention_reads::{RetentionReadOutcome, RetentionReadRequest};
 pub(crate) use tier_progress::{TierProgress, UploadObstacle};
-pub(crate) use tier_retention::{local_retention_demand, row_retention_time};
-pub(crate) use tier_state::{may_propose_tier_state, propose_tier_state};
-pub(crate) use transactional_offsets::check_transactional_offsets;
-pub(crate) use transfer::{begin_transfer, end_transfer, is_drained};
 pub(crate) use uncommitted::COMMIT_WAIT_MAX;

@@ -5,9 +5,7 @@ use corelog_log::{BatchRead, Checkpoint, ReadPlan};
 use corelog_partition::AbortedTransaction;
 
 use super::cx::{ReadRange, ReplicaEnv};
-use super::mirror_role::read_only_error;
-use super::replica::{Replica, check_is_leader, is_follower};
-use super::transfer::awaits_new_leader;
+use super::replica::Replica;
 use crate::api::items::{EpochLookupItem, FetchItem, ListOffsetItem, TransactionStatusItem};
 use crate::api::{
     EpochLookupResult, FetchSource, FetchedPartition, Isolation, OffsetLookupResult, OffsetQuery,
@@ -61,7 +59,7 @@ impl ReplicaReader<'_> {
         options: PartitionReadOptions,
     ) -> Result<PartitionRead> {
         let is_follower_read =
-            options.source == FetchSource::AnyReplica && is_follower(self.replica);
+            options.source == FetchSource::AnyReplica && self.replica.is_follower();
         self.check_readable(item.leader_epoch, is_follower_read)?;
         let partition = &self.replica.partition;
         let start = match options.source {
@@ -176,11 +174,11 @@ impl ReplicaReader<'_> {
             self.replica.check_health()?;
         }
         // During a leader transfer, the fetch waits until it can be redirected to the new leader.
-        if awaits_new_leader(self.replica) {
+        if self.replica.awaits_new_leader() {
             return Ok(());
         }
         if !is_follower_read {
-            check_is_leader(self.replica, self.node)?;
+            self.replica.check_is_leader(self.node)?;
         }
         self.check_epoch(epoch)
     }
@@ -336,7 +334,7 @@ impl ReplicaReader<'_> {
     /// Checks that this replica leads in the client's leader epoch, and that its high watermark is
     /// current.
     fn check_ready_leader(&self, leader_epoch: Option<LeaderEpoch>) -> Result<()> {
-        check_is_leader(self.replica, self.node)?;
+        self.replica.check_is_leader(self.node)?;
         self.check_epoch(leader_epoch)?;
         if self.replica.partition.is_ready() {
             Ok(())
@@ -401,7 +399,7 @@ impl ReplicaReader<'_> {
         &self,
         item: &TransactionStatusItem,
     ) -> Result<ProducerTransactionStatus> {
-        check_is_leader(self.replica, self.node)?;
+        self.replica.check_is_leader(self.node)?;
         if !self.replica.partition.is_ready() {
             // The entries of earlier leaders may not be applied yet. They soon will be, so the
             // error is retriable.
@@ -420,7 +418,7 @@ impl ReplicaReader<'_> {
             ) => Ok(status),
             // No transaction may start in a fenced partition. In a mirror, a producer of the source
             // may have the same id.
-            _ => Err(read_only_error(self.replica)),
+            _ => Err(self.replica.read_only_error()),
         }
     }
 }

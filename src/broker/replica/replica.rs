@@ -38,26 +38,6 @@ impl ReplicaAssignment {
     }
 }
 
-/// Returns the leader and epoch that consensus last reported to a replica. Announcements of other
-/// nodes don't change them.
-pub(crate) fn raft_leadership(replica: &Replica) -> Leadership {
-    replica.leadership
-}
-
-/// Returns the last leader known to a replica, with its epoch, even if the partition has no leader
-/// now.
-pub(crate) fn last_known_leadership(replica: &Replica) -> Leadership {
-    replica.last_known_leadership
-}
-
-/// Records a leader that another node has announced, unless its epoch is stale. A replica that has
-/// left the Raft group learns of leaders only this way.
-pub(crate) fn record_announced_leader(replica: &mut Replica, announced: Leadership) {
-    if announced.leader.is_some() && announced.epoch >= replica.last_known_leadership.epoch {
-        replica.last_known_leadership = announced;
-    }
-}
-
 /// The replicas that one core owns, by Raft group.
 pub(crate) type Replicas = IdMap<GroupId, Box<Replica>>;
 
@@ -171,17 +151,37 @@ impl Replica {
             ReplicaHealth::Failed(reason) => Err(Error::Storage(reason.clone())),
         }
     }
-}
 
-/// Returns whether the replica follows a known leader.
-pub(super) fn is_follower(replica: &Replica) -> bool {
-    replica.partition.leading_epoch().is_none() && replica.leadership.leader.is_some()
-}
+    /// Returns the leader and epoch that consensus last reported to a replica. Announcements of
+    /// other nodes don't change them.
+    pub(crate) fn raft_leadership(&self) -> Leadership {
+        self.leadership
+    }
 
-/// Returns a `NotLeader` error unless the replica leads. The leader need not be ready yet.
-pub(super) fn check_is_leader(replica: &Replica, local_node: NodeId) -> Result<()> {
-    match replica.partition.leading_epoch() {
-        Some(_) => Ok(()),
-        None => Err(replica.leadership.not_leader_error(local_node)),
+    /// Returns the last leader known to a replica, with its epoch, even if the partition has no
+    /// leader now.
+    pub(crate) fn last_known_leadership(&self) -> Leadership {
+        self.last_known_leadership
+    }
+
+    /// Records a leader that another node has announced, unless its epoch is stale. A replica that
+    /// has left the Raft group learns of leaders only this way.
+    pub(crate) fn record_announced_leader(&mut self, announced: Leadership) {
+        if announced.leader.is_some() && announced.epoch >= self.last_known_leadership.epoch {
+            self.last_known_leadership = announced;
+        }
+    }
+
+    /// Returns whether the replica follows a known leader.
+    pub(super) fn is_follower(&self) -> bool {
+        self.partition.leading_epoch().is_none() && self.leadership.leader.is_some()
+    }
+
+    /// Returns a `NotLeader` error unless the replica leads. The leader need not be ready yet.
+    pub(super) fn check_is_leader(&self, local_node: NodeId) -> Result<()> {
+        match self.partition.leading_epoch() {
+            Some(_) => Ok(()),
+            None => Err(self.leadership.not_leader_error(local_node)),
+        }
     }
 }

@@ -14,56 +14,56 @@ use corelog_record::{BatchHeader, EndMarker};
 use super::replica::Replica;
 use crate::api::Leadership;
 
-/// Makes a partition's only replica, which is corrupt, a read-only leader without consensus. It
-/// serves the intact records, and its failed health refuses appends.
-///
-/// All flushed entries count as committed, because no other replica could have decided otherwise.
-pub(crate) fn lead_read_only(
-    replica: &mut Replica,
-    log: Option<&RestoredGroup>,
-    local_node: NodeId,
-    term: Term,
-    now: TimestampMs,
-) -> Leadership {
-    let epoch = LeaderEpoch::of(term);
-    let restored = std::mem::take(&mut replica.partition);
-    let mut partition = match log {
-        Some(log) => read_only_partition(log, restored, replica.checkpoint_index, now),
-        // No log was recovered. Claim one record, so that a read from offset 0 fails instead of
-        // finding an empty partition.
-        None => Partition::restore(
-            Offset(0),
-            Offset(1),
-            LeaderEpochCache::default(),
-            ProducerStates::default(),
-        ),
-    };
-    partition.become_leader(epoch, partition.high_watermark());
-    partition.mark_ready();
-    replica.partition = partition;
-    replica.leadership = Leadership {
-        leader: Some(local_node),
-        epoch,
-    };
-    replica.leadership
-}
+impl Replica {
+    /// Makes a partition's only replica, which is corrupt, a read-only leader without consensus. It
+    /// serves the intact records, and its failed health refuses appends.
+    ///
+    /// All flushed entries count as committed, because no other replica could have decided
+    /// otherwise.
+    pub(crate) fn lead_read_only(
+        &mut self,
+        log: Option<&RestoredGroup>,
+        local_node: NodeId,
+        term: Term,
+        now: TimestampMs,
+    ) -> Leadership {
+        let epoch = LeaderEpoch::of(term);
+        let restored = std::mem::take(&mut self.partition);
+        let mut partition = match log {
+            Some(log) => read_only_partition(log, restored, self.checkpoint_index, now),
+            // No log was recovered. Claim one record, so that a read from offset 0 fails instead of
+            // finding an empty partition.
+            None => Partition::restore(
+                Offset(0),
+                Offset(1),
+                LeaderEpochCache::default(),
+                ProducerStates::default(),
+            ),
+        };
+        partition.become_leader(epoch, partition.high_watermark());
+        partition.mark_ready();
+        self.partition = partition;
+        self.leadership = Leadership {
+            leader: Some(local_node),
+            epoch,
+        };
+        self.leadership
+    }
 
-/// Records that the producer ids from `next_id` on were never allocated, so such a producer must
-/// start a new sequence. Must be called once the metadata is complete, and before new ids are
-/// allocated.
-pub(crate) fn limit_forgotten_producers(replica: &mut Replica, next_id: ProducerId) {
-    replica
-        .partition
-        .producers_mut()
-        .limit_forgotten_ids(next_id);
-}
+    /// Records that the producer ids from `next_id` on were never allocated, so such a producer
+    /// must start a new sequence. Must be called once the metadata is complete, and before new ids
+    /// are allocated.
+    pub(crate) fn limit_forgotten_producers(&mut self, next_id: ProducerId) {
+        self.partition.producers_mut().limit_forgotten_ids(next_id);
+    }
 
-/// Records that all replicas have lost the log's tail, so producers with ids below `next_id` may
-/// continue after a sequence gap. The other replicas learn of the loss once this one leads.
-pub(crate) fn mark_tail_lost(replica: &mut Replica, next_id: ProducerId) {
-    replica.partition.producers_mut().assume_torn();
-    replica.maintenance.has_unrecorded_tail_loss = true;
-    limit_forgotten_producers(replica, next_id);
+    /// Records that all replicas have lost the log's tail, so producers with ids below `next_id`
+    /// may continue after a sequence gap. The other replicas learn of the loss once this one leads.
+    pub(crate) fn mark_tail_lost(&mut self, next_id: ProducerId) {
+        self.partition.producers_mut().assume_torn();
+        self.maintenance.has_unrecorded_tail_loss = true;
+        self.limit_forgotten_producers(next_id);
+    }
 }
 
 /// The value of a `LogStart` entry which records that all replicas lost the log's tail. No deletion

@@ -10,10 +10,7 @@ use corelog_base::{BucketLocation, LeaderEpoch, Monotonic, Offset};
 use corelog_tier::{DataRowWalk, IndexObject, ObjectRow, PartitionPrefix};
 
 use super::cx::ReplicaContext;
-use super::deletion::may_propose;
 use super::replica::Replica;
-use super::tier_state::{latest_local_start, latest_state, propose_tier_state};
-use super::uncommitted::partition_label;
 
 /// How long footers count as verified. A permit usually follows within seconds.
 const VERIFICATION_AGE_MAX: Duration = Duration::from_secs(60);
@@ -121,118 +118,121 @@ impl RetentionReads {
     }
 }
 
-/// Returns whether [`begin_retention_reads`] would return a request.
-pub(crate) fn needs_retention_reads(replica: &Replica, now: Monotonic) -> bool {
-    let Some(retention) = &replica.maintenance.tier_retention else {
-        return false;
-    };
-    let reads = &retention.reads;
-    !reads.is_running
-        && (reads.due_footers(now).is_some() || reads.due_index(now).is_some())
-        && may_propose(replica)
-}
-
-/// Returns the objects to read now, if any. [`finish_retention_reads`] must follow.
-pub(crate) fn begin_retention_reads(
-    replica: &mut Replica,
-    now: Monotonic,
-) -> Option<RetentionReadRequest> {
-    let epoch = replica.partition.leading_epoch();
-    let epoch = epoch.filter(|_| needs_retention_reads(replica, now))?;
-    let key = replica.assignment.key;
-    let prefix = PartitionPrefix {
-        topic_id: key.topic,
-        partition: key.partition,
-    };
-    let start = latest_local_start(replica);
-    let state = latest_state(replica)?.clone();
-    let reads = &mut replica.maintenance.tier_retention.as_mut()?.reads;
-    let footers_end = reads.due_footers(now);
-    if footers_end.is_some() {
-        reads.footers = FooterCheck::Running;
+impl Replica {
+    /// Returns whether [`Self::begin_retention_reads`] would return a request.
+    pub(crate) fn needs_retention_reads(&self, now: Monotonic) -> bool {
+        let Some(retention) = &self.maintenance.tier_retention else {
+            return false;
+        };
+        let reads = &retention.reads;
+        !reads.is_running
+            && (reads.due_footers(now).is_some() || reads.due_index(now).is_some())
+            && self.may_propose()
     }
-    reads.is_running = true;
-    Some(RetentionReadRequest {
-        epoch,
-        prefix,
-        footers: footers_end.map(|end| DataRowWalk::new(prefix, state.rows(), start..end)),
-        index: reads.due_index(now),
-    })
-}
 
-/// Stores the results of the request that began in `epoch`. If an object with local records is
-/// lost, this cuts the state, so that they are uploaded again.
-pub(crate) fn finish_retention_reads(
-    replica: &mut Replica,
-    epoch: LeaderEpoch,
-    outcome: RetentionReadOutcome,
-    cx: &mut ReplicaContext<'_>,
-) {
-    let is_current = replica.partition.leading_epoch() == Some(epoch);
-    let Some(retention) = replica
-        .maintenance
-        .tier_retention
-        .as_mut()
-        .filter(|_| is_current)
-    else {
-        return;
-    };
-    let now = cx.env.now();
-    let retry_at = now + cx.env.tier_options().commit_interval();
-    let reads = &mut retention.reads;
-    reads.is_running = false;
-    match outcome.index {
-        Some(Ok(index)) => {
-            reads
-                .indexes
-                .retain(|other| other.row.level != index.row.level);
-            reads.indexes.push(index);
-            reads.wanted_index = None;
+    /// Returns the objects to read now, if any. [`Self::finish_retention_reads`] must follow.
+    pub(crate) fn begin_retention_reads(&mut self, now: Monotonic) -> Option<RetentionReadRequest> {
+        let epoch = self.partition.leading_epoch();
+        let epoch = epoch.filter(|_| self.needs_retention_reads(now))?;
+        let key = self.assignment.key;
+        let prefix = PartitionPrefix {
+            topic_id: key.topic,
+            partition: key.partition,
+        };
+        let start = self.latest_local_start();
+        let state = self.latest_state()?.clone();
+        let reads = &mut self.maintenance.tier_retention.as_mut()?.reads;
+        let footers_end = reads.due_footers(now);
+        if footers_end.is_some() {
+            reads.footers = FooterCheck::Running;
         }
-        Some(Err(_)) => reads.index_retry_at = retry_at,
-        None => {}
+        reads.is_running = true;
+        Some(RetentionReadRequest {
+            epoch,
+            prefix,
+            footers: footers_end.map(|end| DataRowWalk::new(prefix, state.rows(), start..end)),
+            index: reads.due_index(now),
+        })
     }
-    if reads.footers != FooterCheck::Running {
-        return;
-    }
-    let verified = |end| FooterCheck::Verified { end, at: now };
-    reads.footers = outcome.verified_end.map_or(FooterCheck::Unneeded, verified);
-    if let Some(error) = outcome.footer_error {
-        reads.footers_retry_at = retry_at;
-        if error.is_object_lost() && may_propose(replica) {
-            cut_for_new_upload(replica, outcome.verified_end, &error, cx);
+
+    /// Stores the results of the request that began in `epoch`. If an object with local records is
+    /// lost, this cuts the state, so that they are uploaded again.
+    pub(crate) fn finish_retention_reads(
+        &mut self,
+        epoch: LeaderEpoch,
+        outcome: RetentionReadOutcome,
+        cx: &mut ReplicaContext<'_>,
+    ) {
+        let is_current = self.partition.leading_epoch() == Some(epoch);
+        let Some(retention) = self
+            .maintenance
+            .tier_retention
+            .as_mut()
+            .filter(|_| is_current)
+        else {
+            return;
+        };
+        let now = cx.env.now();
+        let retry_at = now + cx.env.tier_options().commit_interval();
+        let reads = &mut retention.reads;
+        reads.is_running = false;
+        match outcome.index {
+            Some(Ok(index)) => {
+                reads
+                    .indexes
+                    .retain(|other| other.row.level != index.row.level);
+                reads.indexes.push(index);
+                reads.wanted_index = None;
+            }
+            Some(Err(_)) => reads.index_retry_at = retry_at,
+            None => {}
+        }
+        if reads.footers != FooterCheck::Running {
+            return;
+        }
+        let verified = |end| FooterCheck::Verified { end, at: now };
+        reads.footers = outcome.verified_end.map_or(FooterCheck::Unneeded, verified);
+        if let Some(error) = outcome.footer_error {
+            reads.footers_retry_at = retry_at;
+            if error.is_object_lost() && self.may_propose() {
+                self.cut_for_new_upload(outcome.verified_end, &error, cx);
+            }
         }
     }
-}
 
-/// Has the local records from a loss on uploaded again, and keeps them until then.
-pub(super) fn upload_again(
-    replica: &mut Replica,
-    lost: &corelog_tier::LostRange,
-    cx: &mut ReplicaContext<'_>,
-) {
-    if let Some(retention) = &mut replica.maintenance.tier_retention {
-        retention.reads.discard_verification();
+    /// Has the local records from a loss on uploaded again, and keeps them until then.
+    pub(super) fn upload_again(
+        &mut self,
+        lost: &corelog_tier::LostRange,
+        cx: &mut ReplicaContext<'_>,
+    ) {
+        if let Some(retention) = &mut self.maintenance.tier_retention {
+            retention.reads.discard_verification();
+        }
+        self.cut_for_new_upload(Some(lost.offsets.start), &lost.error, cx);
     }
-    cut_for_new_upload(replica, Some(lost.offsets.start), &lost.error, cx);
-}
 
-/// Proposes a state without the rows of the local records after `verified_end`.
-fn cut_for_new_upload(
-    replica: &mut Replica,
-    verified_end: Option<Offset>,
-    error: &corelog_tier::Error,
-    cx: &mut ReplicaContext<'_>,
-) {
-    let end = latest_local_start(replica).max(verified_end.unwrap_or_default());
-    let state = latest_state(replica).filter(|state| state.uploaded_end() > end);
-    if let Some(mut state) = state.cloned() {
-        let partition = partition_label(replica, cx);
-        tracing::warn!(
-            partition,
-            "uploading the records from offset {end} again: {error}"
-        );
-        state.cut(end);
-        propose_tier_state(replica, state, cx);
+    /// Proposes a state without the rows of the local records after `verified_end`.
+    fn cut_for_new_upload(
+        &mut self,
+        verified_end: Option<Offset>,
+        error: &corelog_tier::Error,
+        cx: &mut ReplicaContext<'_>,
+    ) {
+        let end = self
+            .latest_local_start()
+            .max(verified_end.unwrap_or_default());
+        let state = self
+            .latest_state()
+            .filter(|state| state.uploaded_end() > end);
+        if let Some(mut state) = state.cloned() {
+            let partition = self.partition_label(cx);
+            tracing::warn!(
+                partition,
+                "uploading the records from offset {end} again: {error}"
+            );
+            state.cut(end);
+            self.propose_tier_state(state, cx);
+        }
     }
 }

@@ -17,8 +17,7 @@ use super::testing::{NODE, NOW, ReplicaHarness, batch, transactional};
 use super::write_times::RetentionCheckTime;
 use super::{
     Appender, BatchAppend, PartitionReadOptions, Replica, ReplicaContext, ReplicaEvent,
-    ReplicaReader, RestoredPartition, begin_transfer, end_transfer, handle_producer_ids_result,
-    is_drained, mark_tail_lost,
+    ReplicaReader, RestoredPartition,
 };
 use crate::Error;
 use crate::api::items::FetchItem;
@@ -95,14 +94,14 @@ fn a_batch_during_a_transfer_is_redirected_to_the_new_leader() {
     let mut harness = ReplicaHarness::new(3);
     harness.lead();
     harness.append(batch(0, 5, 0));
-    harness.step(|replica, _| begin_transfer(replica));
+    harness.step(|replica, _| replica.begin_transfer());
     assert!(append_outcomes(harness.append(batch(1, 5, 1))).is_empty());
-    assert!(!is_drained(&harness.replica));
+    assert!(!harness.replica.is_drained());
     assert_eq!(
         append_outcomes(harness.commit()),
         [(item(0), Ok(Offset(0)))]
     );
-    assert!(is_drained(&harness.replica));
+    assert!(harness.replica.is_drained());
     // Another replica has requested votes, and is not elected yet.
     let no_leader = Leadership {
         leader: None,
@@ -176,10 +175,10 @@ fn a_follower_serves_records_below_its_high_watermark() {
 fn a_leader_resumes_after_a_failed_transfer() {
     let mut harness = ReplicaHarness::new(3);
     harness.lead();
-    harness.step(|replica, _| begin_transfer(replica));
+    harness.step(|replica, _| replica.begin_transfer());
     harness.append(batch(0, 5, 0));
     assert!(harness.proposed().is_empty());
-    harness.step(end_transfer);
+    harness.step(Replica::end_transfer);
     assert_eq!(
         append_outcomes(harness.commit()),
         [(item(0), Ok(Offset(0)))]
@@ -232,7 +231,7 @@ fn a_new_producers_later_batch_waits_until_its_id_is_known() {
             .image
             .apply(&MetadataRecord::ProducerIds { next: next_id });
         let finish_job = |replica: &mut Replica, cx: &mut ReplicaContext<'_>| {
-            handle_producer_ids_result(replica, &job, true, cx)
+            replica.handle_producer_ids_result(&job, true, cx)
         };
         let mut outcomes = append_outcomes(harness.step(finish_job));
         outcomes.extend(append_outcomes(harness.commit()));
@@ -261,7 +260,7 @@ fn a_producer_retries_if_the_allocated_ids_are_unavailable() {
         };
         append_outcomes(
             harness
-                .step(|replica, cx| handle_producer_ids_result(replica, &job, are_ids_current, cx)),
+                .step(|replica, cx| replica.handle_producer_ids_result(&job, are_ids_current, cx)),
         )
     };
     let late = finish_job(LeaderEpoch(0), 1, true);
@@ -289,7 +288,7 @@ fn a_producer_continues_after_a_tail_that_all_replicas_lost() {
     for is_lost in [true, false] {
         let mut harness = ReplicaHarness::new(3);
         if is_lost {
-            mark_tail_lost(&mut harness.replica, ProducerId(1000));
+            harness.replica.mark_tail_lost(ProducerId(1000));
         }
         harness.lead();
         harness.append(batch(0, 5, 7));
@@ -308,7 +307,7 @@ fn a_producer_continues_after_a_tail_that_all_replicas_lost() {
 fn a_later_leader_also_lets_producers_continue_after_a_lost_tail() {
     let mut first = ReplicaHarness::new(3);
     let mut next = ReplicaHarness::new(3);
-    mark_tail_lost(&mut first.replica, ProducerId(1000));
+    first.replica.mark_tail_lost(ProducerId(1000));
     first.lead();
     next.elect(OTHER);
     next.effects.consensus_inputs = std::mem::take(&mut first.effects.consensus_inputs);

@@ -13,13 +13,9 @@ use corelog_log::{LocalRetention, RetentionTimes, TieredRetention};
 
 use super::cx::{ReplicaContext, ReplicaEnv};
 use super::mirror_facts::time_before;
-use super::mirror_hold::{limit_to_reverse_end, record_forced_release};
 use super::replica::Replica;
 use super::retention_reads::RetentionReads;
 use super::row_expiry::{RowLimits, expire_rows};
-use super::tier_state::{
-    latest_local_start, latest_state, propose_local_start, propose_tier_state, propose_topic_start,
-};
 use super::write_times::RetentionCheckTime;
 
 /// The most moves of the topic start per `retention.ms` while nothing is uploaded. A log without
@@ -47,256 +43,252 @@ pub(super) enum TierDeletion {
     UploadedRecords(Offset),
 }
 
-/// Returns the end of the records that local retention would drop, if some of them still need an
-/// upload.
-pub(crate) fn local_retention_demand(replica: &Replica) -> Option<Offset> {
-    let demand = replica.maintenance.tier_retention.as_ref()?.demand?;
-    (demand > replica.partition.tier_state()?.uploaded_end()).then_some(demand)
-}
-
-/// Returns the time from which `retention.ms` counts for a row that ends at `end`. Records without
-/// timestamps count from the latest time at which they can have been written.
-pub(crate) fn row_retention_time(
-    replica: &Replica,
-    end: Offset,
-    timestamp_max: TimestampMs,
-    env: &dyn ReplicaEnv,
-) -> TimestampMs {
-    if timestamp_max != TimestampMs::NONE {
-        return timestamp_max;
+impl Replica {
+    /// Returns the end of the records that local retention would drop, if some of them still need
+    /// an upload.
+    pub(crate) fn local_retention_demand(&self) -> Option<Offset> {
+        let demand = self.maintenance.tier_retention.as_ref()?.demand?;
+        (demand > self.partition.tier_state()?.uploaded_end()).then_some(demand)
     }
-    let written_before = env.written_before(replica.assignment.group, end);
-    written_before.unwrap_or_else(|| env.wall())
-}
 
-/// Returns whether the partition's tier state stands for any records.
-pub(super) fn has_uploaded_records(replica: &Replica) -> bool {
-    let partition = &replica.partition;
-    partition.tier_state().is_some_and(|state| {
-        state.topic_start() < state.uploaded_end().max(partition.local_start())
-    })
-}
+    /// Returns the time from which `retention.ms` counts for a row that ends at `end`. Records
+    /// without timestamps count from the latest time at which they can have been written.
+    pub(crate) fn row_retention_time(
+        &self,
+        end: Offset,
+        timestamp_max: TimestampMs,
+        env: &dyn ReplicaEnv,
+    ) -> TimestampMs {
+        if timestamp_max != TimestampMs::NONE {
+            return timestamp_max;
+        }
+        let written_before = env.written_before(self.assignment.group, end);
+        written_before.unwrap_or_else(|| env.wall())
+    }
 
-/// Rolls the newest segment by the local limits. Followers must too, because they delete only whole
-/// segments.
-pub(super) fn roll_by_local_limits(
-    replica: &Replica,
-    time: RetentionCheckTime,
-    cx: &ReplicaContext<'_>,
-) {
-    let tiering = replica.assignment.settings.tiering;
-    if tiering.allows_uploads() && replica.check_health().is_ok() {
+    /// Returns whether the partition's tier state stands for any records.
+    pub(super) fn has_uploaded_records(&self) -> bool {
+        let partition = &self.partition;
+        partition.tier_state().is_some_and(|state| {
+            state.topic_start() < state.uploaded_end().max(partition.local_start())
+        })
+    }
+
+    /// Rolls the newest segment by the local limits. Followers must too, because they delete only
+    /// whole segments.
+    pub(super) fn roll_by_local_limits(&self, time: RetentionCheckTime, cx: &ReplicaContext<'_>) {
+        let tiering = self.assignment.settings.tiering;
+        if tiering.allows_uploads() && self.check_health().is_ok() {
+            let limits = LocalRetention {
+                // Younger records are not dropped anyway, and each roll leads to an object.
+                age: tiering
+                    .local_retention_age
+                    .map(|age| age.max(time.interval)),
+                bytes: tiering.local_retention_bytes,
+            };
+            cx.env.roll_for(self.assignment.group, limits, time.wall);
+        }
+    }
+
+    /// Returns the topic start that retention calls for in the sequence of rows and segments.
+    /// `segments_start` is the one that the segments alone call for.
+    pub(super) fn retention_start_with_rows(
+        &mut self,
+        segments_start: Option<Offset>,
+        times: &RetentionTimes,
+        cx: &ReplicaContext<'_>,
+    ) -> Option<Offset> {
+        let Some(state) = self.partition.tier_state() else {
+            return segments_start;
+        };
+        let segments = self.check_segments(times, cx)?;
+        let settings = &self.assignment.settings;
+        let age = settings.retention_age.filter(|_| settings.cleanup.delete);
+        let bytes = settings.retention_bytes.filter(|_| settings.cleanup.delete);
+        let limits = RowLimits {
+            cutoff: age.map(|age| time_before(times.now, age)),
+            recent_from: times.recent_from,
+            bytes_kept: bytes.map(|bytes| bytes.saturating_sub(segments.bytes_after_uploaded)),
+        };
+        let reads = &mut self
+            .maintenance
+            .tier_retention
+            .get_or_insert_default()
+            .reads;
+        let rows = expire_rows(state, reads.indexes(), limits);
+        reads.request_index(rows.unread_index);
+        // Timestamps need not ascend, so an expired segment must wait for all rows before it.
+        let local_start = self.partition.local_start();
+        let has_earlier_rows = rows.kept_from.is_some_and(|kept| kept < local_start);
+        let segments_start = segments_start.filter(|_| !has_earlier_rows);
+        segments_start
+            .max(segments.oversize_end)
+            .max(Some(rows.end))
+    }
+
+    /// Returns whether retention may move the topic start to `start` now. Moves that free no disk
+    /// space are batched, because each costs a large entry and a listing.
+    pub(super) fn is_topic_start_due(&self, start: Offset, cx: &ReplicaContext<'_>) -> bool {
+        let retention = self.maintenance.tier_retention.as_ref();
+        let last_move = retention.and_then(|retention| retention.last_topic_start_move);
+        let Some(((moved_at, uploaded_end), state)) = last_move.zip(self.partition.tier_state())
+        else {
+            return true;
+        };
+        let settings = &self.assignment.settings;
+        let only_ages = state.uploaded_end() == uploaded_end
+            && settings
+                .retention_bytes
+                .is_none_or(|bytes| state.retained_bytes() <= bytes);
+        let age = settings
+            .retention_age
+            .filter(|_| only_ages)
+            .unwrap_or_default();
+        let interval = cx
+            .env
+            .tier_options()
+            .commit_interval()
+            .max(age / IDLE_MOVES_MAX);
+        start > self.partition.local_start() || cx.env.now().since(moved_at) >= interval
+    }
+
+    /// Records for [`Self::is_topic_start_due`] that retention has proposed a topic start.
+    pub(super) fn record_topic_start_move(&mut self, cx: &ReplicaContext<'_>) {
+        if let Some(retention) = &mut self.maintenance.tier_retention
+            && let Some(state) = self.partition.tier_state()
+        {
+            retention.last_topic_start_move = Some((cx.env.now(), state.uploaded_end()));
+        }
+    }
+
+    /// Returns what a ready leader would delete now, given a permit.
+    pub(super) fn plan_tier_deletion(
+        &mut self,
+        times: RetentionTimes,
+        cx: &ReplicaContext<'_>,
+    ) -> Option<TierDeletion> {
+        match self.local_retention_start(&times, cx) {
+            Some(start) => Some(TierDeletion::LocalRecords(start, times)),
+            None => self
+                .turned_off_start(times.now, cx)
+                .map(TierDeletion::UploadedRecords),
+        }
+    }
+
+    /// Decides again by the current settings and the permit's time `now`, and deletes no more than
+    /// `plan`.
+    pub(super) fn execute_tier_deletion(
+        &mut self,
+        plan: TierDeletion,
+        now: TimestampMs,
+        cx: &mut ReplicaContext<'_>,
+    ) {
+        match plan {
+            TierDeletion::LocalRecords(bound, times) => {
+                let start = self.local_retention_start(&RetentionTimes { now, ..times }, cx);
+                if let Some(start) = start.filter(|_| bound > self.latest_local_start()) {
+                    self.drop_local_records(start.min(bound), cx);
+                }
+            }
+            TierDeletion::UploadedRecords(bound) => {
+                if let Some(start) = self.turned_off_start(now, cx) {
+                    self.give_up_uploaded(start.min(bound), cx);
+                }
+            }
+        }
+    }
+
+    /// Proposes the local start `start`, and records whether that is ahead of the local limits.
+    fn drop_local_records(&mut self, start: Offset, cx: &mut ReplicaContext<'_>) {
+        let retention = self.maintenance.tier_retention.get_or_insert_default();
+        if retention.limits_end < Some(start) {
+            self.record_early_drop();
+        }
+        self.propose_local_start(start, cx);
+    }
+
+    /// Returns the new local start that the local limits or a low disk call for, as far as verified
+    /// objects allow. Also requests the uploads and the verification that a further move needs.
+    fn local_retention_start(
+        &mut self,
+        times: &RetentionTimes,
+        cx: &ReplicaContext<'_>,
+    ) -> Option<Offset> {
+        let committed_end = self.partition.tier_state()?.uploaded_end();
+        let uploaded_end = committed_end.min(self.latest_state()?.uploaded_end());
+        let applies = self.assignment.settings.tiering.allows_uploads()
+            && !cx.env.tier_options().is_read_only;
+        let limits_end = self
+            .check_segments(times, cx)?
+            .local_end
+            .filter(|_| applies);
+        let early_end = self.early_drop_end(cx.env);
+
+        // A mirror process compares the last batch, and should not depend on the bucket for that.
+        // Only a low disk takes it: once that is full, no further record would come to release the
+        // segment.
+        let last_record = self.partition.high_watermark().plus(-1);
+        let wanted_end = limits_end.map(|end| end.min(last_record)).max(early_end);
+        let start = self.latest_local_start();
+        let mut end = wanted_end.map_or(start, |end| end.min(uploaded_end));
+
+        // An intact footer doesn't outweigh the corrupt block that an audit has found.
+        for lost in self.bucket_losses() {
+            if lost.overlaps(&(start..end)) {
+                end = lost.offsets.start.max(start);
+            }
+        }
+
+        let retention = self.maintenance.tier_retention.get_or_insert_default();
+        retention.limits_end = limits_end;
+        retention.demand = limits_end.max(early_end);
+        retention
+            .reads
+            .verified_end(start..end, cx.image.tier_location(), cx.env.now())
+    }
+
+    /// Applies the limits to the segments. Returns `None` unless the partition has a tier state.
+    fn check_segments(
+        &self,
+        times: &RetentionTimes,
+        cx: &ReplicaContext<'_>,
+    ) -> Option<TieredRetention> {
+        let uploaded_end = self.partition.tier_state()?.uploaded_end();
+        let tiering = self.assignment.settings.tiering;
         let limits = LocalRetention {
-            // Younger records are not dropped anyway, and each roll leads to an object.
-            age: tiering
-                .local_retention_age
-                .map(|age| age.max(time.interval)),
+            age: tiering.local_retention_age,
             bytes: tiering.local_retention_bytes,
         };
-        cx.env.roll_for(replica.assignment.group, limits, time.wall);
+        let group = self.assignment.group;
+        Some(cx.env.tiered_retention(group, times, limits, uploaded_end))
     }
-}
 
-/// Returns the topic start that retention calls for in the sequence of rows and segments.
-/// `segments_start` is the one that the segments alone call for.
-pub(super) fn retention_start_with_rows(
-    replica: &mut Replica,
-    segments_start: Option<Offset>,
-    times: &RetentionTimes,
-    cx: &ReplicaContext<'_>,
-) -> Option<Offset> {
-    let Some(state) = replica.partition.tier_state() else {
-        return segments_start;
-    };
-    let segments = check_segments(replica, times, cx)?;
-    let settings = &replica.assignment.settings;
-    let age = settings.retention_age.filter(|_| settings.cleanup.delete);
-    let bytes = settings.retention_bytes.filter(|_| settings.cleanup.delete);
-    let limits = RowLimits {
-        cutoff: age.map(|age| time_before(times.now, age)),
-        recent_from: times.recent_from,
-        bytes_kept: bytes.map(|bytes| bytes.saturating_sub(segments.bytes_after_uploaded)),
-    };
-    let reads = &mut replica
-        .maintenance
-        .tier_retention
-        .get_or_insert_default()
-        .reads;
-    let rows = expire_rows(state, reads.indexes(), limits);
-    reads.request_index(rows.unread_index);
-    // Timestamps need not ascend, so an expired segment must wait for all rows before it.
-    let local_start = replica.partition.local_start();
-    let has_earlier_rows = rows.kept_from.is_some_and(|kept| kept < local_start);
-    let segments_start = segments_start.filter(|_| !has_earlier_rows);
-    segments_start
-        .max(segments.oversize_end)
-        .max(Some(rows.end))
-}
-
-/// Returns whether retention may move the topic start to `start` now. Moves that free no disk space
-/// are batched, because each costs a large entry and a listing.
-pub(super) fn is_topic_start_due(
-    replica: &Replica,
-    start: Offset,
-    cx: &ReplicaContext<'_>,
-) -> bool {
-    let retention = replica.maintenance.tier_retention.as_ref();
-    let last_move = retention.and_then(|retention| retention.last_topic_start_move);
-    let Some(((moved_at, uploaded_end), state)) = last_move.zip(replica.partition.tier_state())
-    else {
-        return true;
-    };
-    let settings = &replica.assignment.settings;
-    let only_ages = state.uploaded_end() == uploaded_end
-        && settings
-            .retention_bytes
-            .is_none_or(|bytes| state.retained_bytes() <= bytes);
-    let age = settings
-        .retention_age
-        .filter(|_| only_ages)
-        .unwrap_or_default();
-    let interval = cx
-        .env
-        .tier_options()
-        .commit_interval()
-        .max(age / IDLE_MOVES_MAX);
-    start > replica.partition.local_start() || cx.env.now().since(moved_at) >= interval
-}
-
-/// Records for [`is_topic_start_due`] that retention has proposed a topic start.
-pub(super) fn record_topic_start_move(replica: &mut Replica, cx: &ReplicaContext<'_>) {
-    if let Some(retention) = &mut replica.maintenance.tier_retention
-        && let Some(state) = replica.partition.tier_state()
-    {
-        retention.last_topic_start_move = Some((cx.env.now(), state.uploaded_end()));
+    /// Returns the topic start of a partition whose uploaded records must go, because tiering was
+    /// turned off. `None` if there is nothing to do now.
+    fn turned_off_start(&self, now: TimestampMs, cx: &ReplicaContext<'_>) -> Option<Offset> {
+        if !self.assignment.settings.tiering.requests_deletion() {
+            return None;
+        }
+        let state = self.latest_state()?;
+        let local_start = self.latest_local_start();
+        let start = self
+            .limit_to_reverse_end(local_start, now, cx)
+            .max(state.topic_start());
+        let drops_rows = start == local_start && state.uploaded_end() > start;
+        (drops_rows || start > state.topic_start()).then_some(start)
     }
-}
 
-/// Returns what a ready leader would delete now, given a permit.
-pub(super) fn plan_tier_deletion(
-    replica: &mut Replica,
-    times: RetentionTimes,
-    cx: &ReplicaContext<'_>,
-) -> Option<TierDeletion> {
-    match local_retention_start(replica, &times, cx) {
-        Some(start) => Some(TierDeletion::LocalRecords(start, times)),
-        None => turned_off_start(replica, times.now, cx).map(TierDeletion::UploadedRecords),
-    }
-}
-
-/// Decides again by the current settings and the permit's time `now`, and deletes no more than
-/// `plan`.
-pub(super) fn execute_tier_deletion(
-    replica: &mut Replica,
-    plan: TierDeletion,
-    now: TimestampMs,
-    cx: &mut ReplicaContext<'_>,
-) {
-    match plan {
-        TierDeletion::LocalRecords(bound, times) => {
-            let start = local_retention_start(replica, &RetentionTimes { now, ..times }, cx);
-            if let Some(start) = start.filter(|_| bound > latest_local_start(replica)) {
-                drop_local_records(replica, start.min(bound), cx);
+    /// Proposes the topic start `start`. If all later records are local, this drops their rows too.
+    fn give_up_uploaded(&mut self, start: Offset, cx: &mut ReplicaContext<'_>) {
+        self.record_forced_release(start, cx);
+        match self.latest_state().cloned() {
+            Some(mut state) if start == self.latest_local_start() => {
+                state.drop_all_rows(start);
+                self.propose_tier_state(state, cx);
+                let retention = self.maintenance.tier_retention.get_or_insert_default();
+                retention.reads.discard_verification();
             }
+            _ => self.propose_topic_start(start, cx),
         }
-        TierDeletion::UploadedRecords(bound) => {
-            if let Some(start) = turned_off_start(replica, now, cx) {
-                give_up_uploaded(replica, start.min(bound), cx);
-            }
-        }
-    }
-}
-
-/// Proposes the local start `start`, and records whether that is ahead of the local limits.
-fn drop_local_records(replica: &mut Replica, start: Offset, cx: &mut ReplicaContext<'_>) {
-    let retention = replica.maintenance.tier_retention.get_or_insert_default();
-    if retention.limits_end < Some(start) {
-        replica.record_early_drop();
-    }
-    propose_local_start(replica, start, cx);
-}
-
-/// Returns the new local start that the local limits or a low disk call for, as far as verified
-/// objects allow. Also requests the uploads and the verification that a further move needs.
-fn local_retention_start(
-    replica: &mut Replica,
-    times: &RetentionTimes,
-    cx: &ReplicaContext<'_>,
-) -> Option<Offset> {
-    let committed_end = replica.partition.tier_state()?.uploaded_end();
-    let uploaded_end = committed_end.min(latest_state(replica)?.uploaded_end());
-    let applies =
-        replica.assignment.settings.tiering.allows_uploads() && !cx.env.tier_options().is_read_only;
-    let limits_end = check_segments(replica, times, cx)?
-        .local_end
-        .filter(|_| applies);
-    let early_end = replica.early_drop_end(cx.env);
-
-    // A mirror process compares the last batch, and should not depend on the bucket for that. Only
-    // a low disk takes it: once that is full, no further record would come to release the segment.
-    let last_record = replica.partition.high_watermark().plus(-1);
-    let wanted_end = limits_end.map(|end| end.min(last_record)).max(early_end);
-    let start = latest_local_start(replica);
-    let mut end = wanted_end.map_or(start, |end| end.min(uploaded_end));
-
-    // An intact footer doesn't outweigh the corrupt block that an audit has found.
-    for lost in replica.bucket_losses() {
-        if lost.overlaps(&(start..end)) {
-            end = lost.offsets.start.max(start);
-        }
-    }
-
-    let retention = replica.maintenance.tier_retention.get_or_insert_default();
-    retention.limits_end = limits_end;
-    retention.demand = limits_end.max(early_end);
-    retention
-        .reads
-        .verified_end(start..end, cx.image.tier_location(), cx.env.now())
-}
-
-/// Applies the limits to the segments. Returns `None` unless the partition has a tier state.
-fn check_segments(
-    replica: &Replica,
-    times: &RetentionTimes,
-    cx: &ReplicaContext<'_>,
-) -> Option<TieredRetention> {
-    let uploaded_end = replica.partition.tier_state()?.uploaded_end();
-    let tiering = replica.assignment.settings.tiering;
-    let limits = LocalRetention {
-        age: tiering.local_retention_age,
-        bytes: tiering.local_retention_bytes,
-    };
-    let group = replica.assignment.group;
-    Some(cx.env.tiered_retention(group, times, limits, uploaded_end))
-}
-
-/// Returns the topic start of a partition whose uploaded records must go, because tiering was
-/// turned off. `None` if there is nothing to do now.
-fn turned_off_start(
-    replica: &Replica,
-    now: TimestampMs,
-    cx: &ReplicaContext<'_>,
-) -> Option<Offset> {
-    if !replica.assignment.settings.tiering.requests_deletion() {
-        return None;
-    }
-    let state = latest_state(replica)?;
-    let local_start = latest_local_start(replica);
-    let start = limit_to_reverse_end(replica, local_start, now, cx).max(state.topic_start());
-    let drops_rows = start == local_start && state.uploaded_end() > start;
-    (drops_rows || start > state.topic_start()).then_some(start)
-}
-
-/// Proposes the topic start `start`. If all later records are local, this drops their rows too.
-fn give_up_uploaded(replica: &mut Replica, start: Offset, cx: &mut ReplicaContext<'_>) {
-    record_forced_release(replica, start, cx);
-    match latest_state(replica).cloned() {
-        Some(mut state) if start == latest_local_start(replica) => {
-            state.drop_all_rows(start);
-            propose_tier_state(replica, state, cx);
-            let retention = replica.maintenance.tier_retention.get_or_insert_default();
-            retention.reads.discard_verification();
-        }
-        _ => propose_topic_start(replica, start, cx),
     }
 }

@@ -9,9 +9,7 @@ use corelog_base::Offset;
 use corelog_partition::ControlSections;
 use corelog_tier::TierState;
 
-use super::commit::{propose_control, propose_log_start};
 use super::cx::ReplicaContext;
-use super::deletion::may_propose;
 use super::replica::Replica;
 
 /// The entries about the two starts and the rows that a replica has proposed in its current
@@ -44,125 +42,120 @@ impl StartProposals {
     }
 }
 
-/// Returns whether this replica leads a tiered partition, and may propose a state that builds on
-/// the committed one.
-pub(crate) fn may_propose_tier_state(replica: &Replica) -> bool {
-    let uncommitted = replica.maintenance.start_proposals.uncommitted.as_ref();
-    may_propose(replica)
-        && replica.partition.tier_state().is_some()
-        && uncommitted.is_none_or(|states| states.commits_until_rows == 0)
-}
-
-/// Proposes a state with changed rows or a new origin. Its topic start is raised to one that is
-/// already proposed.
-///
-/// If `state` builds on the committed state, [`may_propose_tier_state`] must hold in this step. It
-/// holds again once the entry has committed.
-pub(crate) fn propose_tier_state(
-    replica: &mut Replica,
-    mut state: TierState,
-    cx: &mut ReplicaContext<'_>,
-) {
-    if let Some(latest) = latest_state(replica) {
-        state.advance_topic_start(latest.topic_start());
-    }
-    let states = propose_entry(replica, state, cx);
-    states.commits_until_rows = states.count;
-}
-
-/// Proposes the first state of a partition whose topic has tiering enabled. That deletes nothing,
-/// so it needs no permit.
-pub(super) fn begin_tier_state(replica: &mut Replica, cx: &mut ReplicaContext<'_>) {
-    if replica.assignment.settings.tiering.is_enabled
-        && may_propose(replica)
-        && latest_state(replica).is_none()
-    {
-        propose_tier_state(replica, TierState::new(latest_local_start(replica)), cx);
-    }
-}
-
-/// Proposes to delete the records below `start`, wherever they are. The log's own state chooses the
-/// kind of entry, because the settings may be stale.
-pub(super) fn propose_topic_start(
-    replica: &mut Replica,
-    start: Offset,
-    cx: &mut ReplicaContext<'_>,
-) {
-    let Some(latest) = latest_state(replica) else {
-        return propose_local_start(replica, start, cx);
-    };
-    if start <= latest.topic_start() {
-        return;
-    }
-    let mut state = latest.clone();
-    state.advance_topic_start(start);
-    // An empty mirror skips to its source's start. If a recovery has emptied it, the objects at the
-    // skipped offsets may be the only copy of their records.
-    state.advance_origin(replica.maintenance.leading_fillers_end);
-    if state.origin() > latest.origin() {
-        propose_tier_state(replica, state, cx);
-    } else {
-        propose_entry(replica, state, cx);
-    }
-}
-
-/// Proposes to delete the local records below `start`.
-///
-/// # Panics
-/// If the partition has a tier state, and some of these records are not uploaded.
-pub(super) fn propose_local_start(
-    replica: &mut Replica,
-    start: Offset,
-    cx: &mut ReplicaContext<'_>,
-) {
-    assert!(latest_state(replica).is_none_or(|state| start <= state.uploaded_end()));
-
-    // A snapshot has the rows of later entries, and a recovery may lose those entries. Followers
-    // that have replayed this log then lack the rows, and need them before they drop the records.
-    if !replica.maintenance.start_proposals.has_proposed_state
-        && let Some(state) = latest_state(replica).cloned()
-    {
-        propose_entry(replica, state, cx);
+impl Replica {
+    /// Returns whether this replica leads a tiered partition, and may propose a state that builds
+    /// on the committed one.
+    pub(crate) fn may_propose_tier_state(&self) -> bool {
+        let uncommitted = self.maintenance.start_proposals.uncommitted.as_ref();
+        self.may_propose()
+            && self.partition.tier_state().is_some()
+            && uncommitted.is_none_or(|states| states.commits_until_rows == 0)
     }
 
-    let proposals = &mut replica.maintenance.start_proposals;
-    proposals.local_start = proposals.local_start.max(start);
-    propose_log_start(replica, start, cx);
-}
+    /// Proposes a state with changed rows or a new origin. Its topic start is raised to one that is
+    /// already proposed.
+    ///
+    /// If `state` builds on the committed state, [`Self::may_propose_tier_state`] must hold in this
+    /// step. It holds again once the entry has committed.
+    pub(crate) fn propose_tier_state(&mut self, mut state: TierState, cx: &mut ReplicaContext<'_>) {
+        if let Some(latest) = self.latest_state() {
+            state.advance_topic_start(latest.topic_start());
+        }
+        let states = self.propose_entry(state, cx);
+        states.commits_until_rows = states.count;
+    }
 
-/// Returns the state that a ready leader will have once its proposals have committed.
-pub(super) fn latest_state(replica: &Replica) -> Option<&TierState> {
-    let uncommitted = replica.maintenance.start_proposals.uncommitted.as_ref();
-    let proposed = uncommitted.map(|states| &states.latest);
-    proposed.or(replica.partition.tier_state())
-}
+    /// Proposes the first state of a partition whose topic has tiering enabled. That deletes
+    /// nothing, so it needs no permit.
+    pub(super) fn begin_tier_state(&mut self, cx: &mut ReplicaContext<'_>) {
+        if self.assignment.settings.tiering.is_enabled
+            && self.may_propose()
+            && self.latest_state().is_none()
+        {
+            self.propose_tier_state(TierState::new(self.latest_local_start()), cx);
+        }
+    }
 
-/// Returns the local start that a ready leader will have once its proposals have committed.
-pub(super) fn latest_local_start(replica: &Replica) -> Offset {
-    let proposed = replica.maintenance.start_proposals.local_start;
-    let start = replica.partition.local_start().max(proposed);
-    latest_state(replica).map_or(start, |state| start.max(state.topic_start()))
-}
+    /// Proposes to delete the records below `start`, wherever they are. The log's own state chooses
+    /// the kind of entry, because the settings may be stale.
+    pub(super) fn propose_topic_start(&mut self, start: Offset, cx: &mut ReplicaContext<'_>) {
+        let Some(latest) = self.latest_state() else {
+            return self.propose_local_start(start, cx);
+        };
+        if start <= latest.topic_start() {
+            return;
+        }
+        let mut state = latest.clone();
+        state.advance_topic_start(start);
+        // An empty mirror skips to its source's start. If a recovery has emptied it, the objects at
+        // the skipped offsets may be the only copy of their records.
+        state.advance_origin(self.maintenance.leading_fillers_end);
+        if state.origin() > latest.origin() {
+            self.propose_tier_state(state, cx);
+        } else {
+            self.propose_entry(state, cx);
+        }
+    }
 
-/// Proposes the control entry with `state`, and adds it to the uncommitted ones.
-fn propose_entry<'a>(
-    replica: &'a mut Replica,
-    state: TierState,
-    cx: &mut ReplicaContext<'_>,
-) -> &'a mut UncommittedStates {
-    assert!(state.uploaded_end() <= replica.partition.high_watermark());
-    let sections = ControlSections {
-        tier: Some(state.clone()),
-        ..ControlSections::default()
-    };
-    propose_control(replica, &sections, cx);
-    replica.maintenance.start_proposals.has_proposed_state = true;
+    /// Proposes to delete the local records below `start`.
+    ///
+    /// # Panics
+    /// If the partition has a tier state, and some of these records are not uploaded.
+    pub(super) fn propose_local_start(&mut self, start: Offset, cx: &mut ReplicaContext<'_>) {
+        assert!(
+            self.latest_state()
+                .is_none_or(|state| start <= state.uploaded_end())
+        );
 
-    let uncommitted = &mut replica.maintenance.start_proposals.uncommitted;
-    let earlier = uncommitted.take();
-    uncommitted.insert(Box::new(UncommittedStates {
-        latest: state,
-        count: 1 + earlier.as_ref().map_or(0, |states| states.count),
-        commits_until_rows: earlier.map_or(0, |states| states.commits_until_rows),
-    }))
+        // A snapshot has the rows of later entries, and a recovery may lose those entries.
+        // Followers that have replayed this log then lack the rows, and need them before they drop
+        // the records.
+        if !self.maintenance.start_proposals.has_proposed_state
+            && let Some(state) = self.latest_state().cloned()
+        {
+            self.propose_entry(state, cx);
+        }
+
+        let proposals = &mut self.maintenance.start_proposals;
+        proposals.local_start = proposals.local_start.max(start);
+        self.propose_log_start(start, cx);
+    }
+
+    /// Returns the state that a ready leader will have once its proposals have committed.
+    pub(super) fn latest_state(&self) -> Option<&TierState> {
+        let uncommitted = self.maintenance.start_proposals.uncommitted.as_ref();
+        let proposed = uncommitted.map(|states| &states.latest);
+        proposed.or(self.partition.tier_state())
+    }
+
+    /// Returns the local start that a ready leader will have once its proposals have committed.
+    pub(super) fn latest_local_start(&self) -> Offset {
+        let proposed = self.maintenance.start_proposals.local_start;
+        let start = self.partition.local_start().max(proposed);
+        self.latest_state()
+            .map_or(start, |state| start.max(state.topic_start()))
+    }
+
+    /// Proposes the control entry with `state`, and adds it to the uncommitted ones.
+    fn propose_entry<'a>(
+        &'a mut self,
+        state: TierState,
+        cx: &mut ReplicaContext<'_>,
+    ) -> &'a mut UncommittedStates {
+        assert!(state.uploaded_end() <= self.partition.high_watermark());
+        let sections = ControlSections {
+            tier: Some(state.clone()),
+            ..ControlSections::default()
+        };
+        self.propose_control(&sections, cx);
+        self.maintenance.start_proposals.has_proposed_state = true;
+
+        let uncommitted = &mut self.maintenance.start_proposals.uncommitted;
+        let earlier = uncommitted.take();
+        uncommitted.insert(Box::new(UncommittedStates {
+            latest: state,
+            count: 1 + earlier.as_ref().map_or(0, |states| states.count),
+            commits_until_rows: earlier.map_or(0, |states| states.commits_until_rows),
+        }))
+    }
 }

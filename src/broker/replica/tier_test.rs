@@ -12,10 +12,8 @@ use corelog_tier::{
     ErrorKind, IndexObject, ObjectKind, ObjectName, ObjectRow, PartitionPrefix, TierState,
 };
 
-use super::deletion::plan_deletion;
 use super::row_expiry::{RowLimits, expire_rows};
 use super::testing::{NOW, ReplicaHarness, batch};
-use super::tier_state::begin_tier_state;
 use super::write_times::RetentionCheckTime;
 use super::*;
 use crate::step::open_requests::RequestItemId;
@@ -62,17 +60,17 @@ fn enabled_leader() -> ReplicaHarness {
 /// Returns an [`enabled_leader`] that has uploaded the offsets below 10.
 fn tiered_leader() -> ReplicaHarness {
     let mut harness = enabled_leader();
-    harness.step(|replica, cx| propose_tier_state(replica, state_with(0..10), cx));
+    harness.step(|replica, cx| replica.propose_tier_state(state_with(0..10), cx));
     harness.commit();
     harness
 }
 
 /// Proposes one more row, as the uploader does.
 fn upload(harness: &mut ReplicaHarness, offsets: Range<i64>) {
-    assert!(may_propose_tier_state(&harness.replica));
+    assert!(harness.replica.may_propose_tier_state());
     let mut state = harness.replica.partition.tier_state().unwrap().clone();
     state.push_row(row(offsets, NOW)).unwrap();
-    harness.step(|replica, cx| propose_tier_state(replica, state, cx));
+    harness.step(|replica, cx| replica.propose_tier_state(state, cx));
 }
 
 fn trim(harness: &mut ReplicaHarness, before: i64) {
@@ -103,11 +101,11 @@ fn round_with(
         interval: Duration::ZERO,
     };
     let mut plan = None;
-    harness.step(|replica, cx| plan = plan_deletion(replica, time, cx));
+    harness.step(|replica, cx| plan = replica.plan_deletion(time, cx));
     meanwhile(harness);
     if let Some(plan) = plan {
         harness
-            .step(|replica, cx| execute_deletion(replica, plan, DeletionPermit { time: NOW }, cx));
+            .step(|replica, cx| replica.execute_deletion(plan, DeletionPermit { time: NOW }, cx));
     }
     committed(harness)
 }
@@ -124,13 +122,16 @@ fn verify(harness: &mut ReplicaHarness, end: i64, error: Option<ErrorKind>) {
         round(harness),
         "nothing is verified yet"
     );
-    let request = begin_retention_reads(&mut harness.replica, harness.env.now()).unwrap();
+    let request = harness
+        .replica
+        .begin_retention_reads(harness.env.now())
+        .unwrap();
     let outcome = RetentionReadOutcome {
         verified_end: Some(Offset(end)),
         footer_error: error.map(|kind| corelog_tier::Error::new(kind, "a fault")),
         index: None,
     };
-    harness.step(|replica, cx| finish_retention_reads(replica, request.epoch, outcome, cx));
+    harness.step(|replica, cx| replica.finish_retention_reads(request.epoch, outcome, cx));
 }
 
 fn change_location(harness: &mut ReplicaHarness) {
@@ -148,14 +149,14 @@ fn change_location(harness: &mut ReplicaHarness) {
 fn the_first_state_includes_the_trims_around_it() {
     let mut harness = enabled_leader();
     trim(&mut harness, 3);
-    harness.step(begin_tier_state);
+    harness.step(Replica::begin_tier_state);
     trim(&mut harness, 5);
     assert_eq!(committed(&mut harness), [5, 5, 5]);
     assert_eq!(
         harness.replica.partition.tier_state().unwrap().origin(),
         Offset(3)
     );
-    assert!(is_drained(&harness.replica));
+    assert!(harness.replica.is_drained());
 }
 
 #[test]
@@ -164,7 +165,7 @@ fn trims_and_uploads_neither_delay_nor_undo_each_other() {
     trim(&mut harness, 3);
     upload(&mut harness, 10..15);
     trim(&mut harness, 4);
-    assert!(!may_propose_tier_state(&harness.replica));
+    assert!(!harness.replica.may_propose_tier_state());
     assert_eq!(committed(&mut harness), [4, 4, 15]);
     trim(&mut harness, 18);
     upload(&mut harness, 15..17);
@@ -188,12 +189,12 @@ fn proposals_of_an_earlier_leadership_block_nothing() {
 fn local_retention_stops_at_the_uploaded_end_and_keeps_the_last_record() {
     let mut harness = tiered_leader();
     verify(&mut harness, 10, None);
-    assert_eq!(local_retention_demand(&harness.replica), Some(Offset(20)));
+    assert_eq!(harness.replica.local_retention_demand(), Some(Offset(20)));
     assert_eq!(round(&mut harness), [0, 10, 10]);
     upload(&mut harness, 10..20);
     verify(&mut harness, 20, None);
     assert_eq!(round(&mut harness), [0, 19, 20]);
-    assert_eq!(local_retention_demand(&harness.replica), None);
+    assert_eq!(harness.replica.local_retention_demand(), None);
 }
 
 #[test]
@@ -324,11 +325,11 @@ fn an_idle_partition_moves_its_topic_start_seldom() {
     let mut harness = tiered_leader();
     verify(&mut harness, 10, None);
     round(&mut harness);
-    harness.step(|replica, cx| super::tier_retention::record_topic_start_move(replica, cx));
+    harness.step(|replica, cx| replica.record_topic_start_move(cx));
     let check = |harness: &mut ReplicaHarness, seconds, start, expected| {
         harness.env.elapsed.set(Duration::from_secs(seconds));
         harness.step(|replica, cx| {
-            let is_due = super::tier_retention::is_topic_start_due(replica, Offset(start), cx);
+            let is_due = replica.is_topic_start_due(Offset(start), cx);
             assert_eq!(is_due, expected, "{start} after {seconds} s");
         });
     };

@@ -5,34 +5,38 @@ use corelog_partition::{ProducerTransactionStatus, TransactionVerification};
 
 use super::replica::Replica;
 
-/// Checks that a producer may commit offsets in its transaction, before the group coordinator
-/// accepts them in the same step. The replica must be a ready leader.
-///
-/// The partition must not refuse the offsets' records later, because the coordinator would lose its
-/// whole state.
-///
-/// # Errors
-/// `ProducerFenced`; `NotInTransaction` if the transaction has ended since it was verified;
-/// `Unavailable` while a marker of the producer waits to be proposed, or its transaction is in
-/// doubt.
-pub(crate) fn check_transactional_offsets(
-    replica: &Replica,
-    producer: ProducerIdAndEpoch,
-    verified: TransactionVerification,
-) -> Result<(), Error> {
-    match replica
-        .partition
-        .transaction_status(producer.id, producer.epoch)
-    {
-        ProducerTransactionStatus::Fenced => Err(Error::ProducerFenced),
-        _ if replica.is_in_doubt(producer.id) => Err(Error::Unavailable),
-        // The producer state doesn't include this marker yet, and the offsets would be appended
-        // after it.
-        _ if replica.batches.has_held_marker(producer.id) => Err(Error::Unavailable),
-        ProducerTransactionStatus::Closed { last_marker: ended } if !verified.may_open(ended) => {
-            Err(Error::NotInTransaction)
+impl Replica {
+    /// Checks that a producer may commit offsets in its transaction, before the group coordinator
+    /// accepts them in the same step. The replica must be a ready leader.
+    ///
+    /// The partition must not refuse the offsets' records later, because the coordinator would lose
+    /// its whole state.
+    ///
+    /// # Errors
+    /// `ProducerFenced`; `NotInTransaction` if the transaction has ended since it was verified;
+    /// `Unavailable` while a marker of the producer waits to be proposed, or its transaction is in
+    /// doubt.
+    pub(crate) fn check_transactional_offsets(
+        &self,
+        producer: ProducerIdAndEpoch,
+        verified: TransactionVerification,
+    ) -> Result<(), Error> {
+        match self
+            .partition
+            .transaction_status(producer.id, producer.epoch)
+        {
+            ProducerTransactionStatus::Fenced => Err(Error::ProducerFenced),
+            _ if self.is_in_doubt(producer.id) => Err(Error::Unavailable),
+            // The producer state doesn't include this marker yet, and the offsets would be appended
+            // after it.
+            _ if self.batches.has_held_marker(producer.id) => Err(Error::Unavailable),
+            ProducerTransactionStatus::Closed { last_marker: ended }
+                if !verified.may_open(ended) =>
+            {
+                Err(Error::NotInTransaction)
+            }
+            ProducerTransactionStatus::Closed { .. } | ProducerTransactionStatus::Open => Ok(()),
         }
-        ProducerTransactionStatus::Closed { .. } | ProducerTransactionStatus::Open => Ok(()),
     }
 }
 
@@ -42,8 +46,8 @@ mod tests {
     use corelog_partition::MarkerEpochRule;
     use corelog_record::EndMarker;
 
+    use super::super::Appender;
     use super::super::testing::{ReplicaHarness, transactional};
-    use super::super::{Appender, begin_transfer, end_transfer};
     use super::*;
     use crate::api::items::MarkerItem;
 
@@ -57,7 +61,9 @@ mod tests {
         let mut harness = ReplicaHarness::new(1);
         harness.lead();
         let check = |harness: &ReplicaHarness, verified| {
-            check_transactional_offsets(&harness.replica, PRODUCER, verified)
+            harness
+                .replica
+                .check_transactional_offsets(PRODUCER, verified)
         };
         assert_eq!(
             check(&harness, TransactionVerification::AfterMarker(None)),
@@ -76,13 +82,13 @@ mod tests {
             epoch_rule: MarkerEpochRule::AtLeast,
         };
         // The marker is held during a leader transfer that fails.
-        begin_transfer(&mut harness.replica);
+        harness.replica.begin_transfer();
         harness.step(|replica, cx| replica.append_marker(&marker, Appender::Internal, cx));
         assert_eq!(
             check(&harness, TransactionVerification::Unverified),
             Err(Error::Unavailable)
         );
-        harness.step(end_transfer);
+        harness.step(Replica::end_transfer);
         for late in [
             TransactionVerification::Unverified,
             TransactionVerification::AfterMarker(None),

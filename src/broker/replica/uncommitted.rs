@@ -38,101 +38,103 @@ pub(super) struct UncommittedBacklog {
     has_warned: bool,
 }
 
-/// Returns whether this leader's proposals have waited [`COMMIT_WAIT_MAX`] without any commit.
-fn is_commit_overdue(replica: &Replica, now: Monotonic) -> bool {
-    let since = replica.batches.uncommitted.waiting_since;
-    let is_overdue = since.is_some_and(|since| now.since(since) >= COMMIT_WAIT_MAX);
-    is_overdue && replica.partition.is_ready()
-}
+impl Replica {
+    /// Returns whether this leader's proposals have waited [`COMMIT_WAIT_MAX`] without any commit.
+    fn is_commit_overdue(&self, now: Monotonic) -> bool {
+        let since = self.batches.uncommitted.waiting_since;
+        let is_overdue = since.is_some_and(|since| now.since(since) >= COMMIT_WAIT_MAX);
+        is_overdue && self.partition.is_ready()
+    }
 
-/// Checks whether a batch of `bytes` fits into the partition's limit on uncommitted bytes. A single
-/// batch always fits.
-///
-/// # Errors
-/// `NotEnoughReplicas` if nothing has committed for [`COMMIT_WAIT_MAX`].
-pub(super) fn check_backlog(
-    replica: &Replica,
-    bytes: u64,
-    cx: &ReplicaContext<'_>,
-) -> Result<AppendCapacity> {
-    let backlog_bytes = replica.batches.uncommitted.bytes;
-    if backlog_bytes == 0 {
-        return Ok(AppendCapacity::Available);
+    /// Checks whether a batch of `bytes` fits into the partition's limit on uncommitted bytes. A
+    /// single batch always fits.
+    ///
+    /// # Errors
+    /// `NotEnoughReplicas` if nothing has committed for [`COMMIT_WAIT_MAX`].
+    pub(super) fn check_backlog(
+        &self,
+        bytes: u64,
+        cx: &ReplicaContext<'_>,
+    ) -> Result<AppendCapacity> {
+        let backlog_bytes = self.batches.uncommitted.bytes;
+        if backlog_bytes == 0 {
+            return Ok(AppendCapacity::Available);
+        }
+        if self.is_commit_overdue(cx.env.now()) {
+            return Err(Error::NotEnoughReplicas);
+        }
+        if FREE_BUDGET_DIVISOR * backlog_bytes + bytes <= cx.env.unsettled_bytes_free() {
+            Ok(AppendCapacity::Available)
+        } else {
+            Ok(AppendCapacity::AfterCommit)
+        }
     }
-    if is_commit_overdue(replica, cx.env.now()) {
-        return Err(Error::NotEnoughReplicas);
-    }
-    if FREE_BUDGET_DIVISOR * backlog_bytes + bytes <= cx.env.unsettled_bytes_free() {
-        Ok(AppendCapacity::Available)
-    } else {
-        Ok(AppendCapacity::AfterCommit)
-    }
-}
 
-/// Adds `bytes` to the uncommitted backlog, unless the partition has only one replica.
-pub(super) fn record_proposal(replica: &mut Replica, bytes: u64, cx: &ReplicaContext<'_>) {
-    if !replica.assignment.is_sole_replica() {
-        let uncommitted = &mut replica.batches.uncommitted;
-        uncommitted.bytes += bytes;
-        uncommitted
-            .waiting_since
-            .get_or_insert_with(|| cx.env.now());
+    /// Adds `bytes` to the uncommitted backlog, unless the partition has only one replica.
+    pub(super) fn record_proposal(&mut self, bytes: u64, cx: &ReplicaContext<'_>) {
+        if !self.assignment.is_sole_replica() {
+            let uncommitted = &mut self.batches.uncommitted;
+            uncommitted.bytes += bytes;
+            uncommitted
+                .waiting_since
+                .get_or_insert_with(|| cx.env.now());
+        }
     }
-}
 
-/// Records that a batch is held for [`AppendCapacity::AfterCommit`], so that the next commit
-/// retries it.
-pub(super) fn await_commit(replica: &mut Replica) {
-    replica.batches.uncommitted.has_held_batches = true;
-}
+    /// Records that a batch is held for [`AppendCapacity::AfterCommit`], so that the next commit
+    /// retries it.
+    pub(super) fn await_commit(&mut self) {
+        self.batches.uncommitted.has_held_batches = true;
+    }
 
-/// Subtracts `bytes` from the uncommitted backlog, and retries the batches that waited for a
-/// commit.
-pub(super) fn record_commit(replica: &mut Replica, bytes: u64, cx: &mut ReplicaContext<'_>) {
-    if replica.batches.uncommitted.waiting_since.is_none() {
-        return;
+    /// Subtracts `bytes` from the uncommitted backlog, and retries the batches that waited for a
+    /// commit.
+    pub(super) fn record_commit(&mut self, bytes: u64, cx: &mut ReplicaContext<'_>) {
+        if self.batches.uncommitted.waiting_since.is_none() {
+            return;
+        }
+        let backlog = std::mem::take(&mut self.batches.uncommitted);
+        let remaining_bytes = backlog.bytes.saturating_sub(bytes);
+        if remaining_bytes > 0 && self.partition.high_watermark() < self.partition.next_offset() {
+            self.record_proposal(remaining_bytes, cx);
+        }
+        if backlog.has_warned {
+            let partition = self.partition_label(cx);
+            tracing::info!(partition, "records commit again, and new ones are accepted");
+        }
+        if backlog.has_held_batches {
+            self.retry_held_batches(cx);
+        }
     }
-    let backlog = std::mem::take(&mut replica.batches.uncommitted);
-    let remaining_bytes = backlog.bytes.saturating_sub(bytes);
-    if remaining_bytes > 0 && replica.partition.high_watermark() < replica.partition.next_offset() {
-        record_proposal(replica, remaining_bytes, cx);
-    }
-    if backlog.has_warned {
-        let partition = partition_label(replica, cx);
-        tracing::info!(partition, "records commit again, and new ones are accepted");
-    }
-    if backlog.has_held_batches {
-        replica.retry_held_batches(cx);
-    }
-}
 
-/// Refuses the batches that are held for an overdue commit, and logs a warning once.
-pub(super) fn refuse_if_overdue(replica: &mut Replica, cx: &mut ReplicaContext<'_>) {
-    if !is_commit_overdue(replica, cx.env.now()) {
-        return;
+    /// Refuses the batches that are held for an overdue commit, and logs a warning once.
+    pub(super) fn refuse_if_overdue(&mut self, cx: &mut ReplicaContext<'_>) {
+        if !self.is_commit_overdue(cx.env.now()) {
+            return;
+        }
+        let uncommitted = &mut self.batches.uncommitted;
+        let bytes = uncommitted.bytes;
+        let has_held_batches = std::mem::take(&mut uncommitted.has_held_batches);
+        if !std::mem::replace(&mut uncommitted.has_warned, true) {
+            tracing::warn!(
+                partition = self.partition_label(cx),
+                "no quorum has stored this partition's last {bytes} bytes for {COMMIT_WAIT_MAX:?}: producers are \
+                 refused until they commit. A replica's disk may be full; `corelog cluster health` names it"
+            );
+        }
+        if has_held_batches {
+            // The retry refuses each batch, because the commit is overdue.
+            self.retry_held_batches(cx);
+        }
     }
-    let uncommitted = &mut replica.batches.uncommitted;
-    let bytes = uncommitted.bytes;
-    let has_held_batches = std::mem::take(&mut uncommitted.has_held_batches);
-    if !std::mem::replace(&mut uncommitted.has_warned, true) {
-        tracing::warn!(
-            partition = partition_label(replica, cx),
-            "no quorum has stored this partition's last {bytes} bytes for {COMMIT_WAIT_MAX:?}: producers are \
-             refused until they commit. A replica's disk may be full; `corelog cluster health` names it"
-        );
-    }
-    if has_held_batches {
-        // The retry refuses each batch, because the commit is overdue.
-        replica.retry_held_batches(cx);
-    }
-}
 
-/// Returns `topic-partition` for log lines, with the topic's id if its name is unknown.
-pub(super) fn partition_label(replica: &Replica, cx: &ReplicaContext<'_>) -> String {
-    let key = replica.assignment.key;
-    match cx.image.topic(key.topic) {
-        Some(topic) => format!("{}-{}", topic.name, key.partition),
-        None => format!("{}-{}", key.topic, key.partition),
+    /// Returns `topic-partition` for log lines, with the topic's id if its name is unknown.
+    pub(super) fn partition_label(&self, cx: &ReplicaContext<'_>) -> String {
+        let key = self.assignment.key;
+        match cx.image.topic(key.topic) {
+            Some(topic) => format!("{}-{}", topic.name, key.partition),
+            None => format!("{}-{}", key.topic, key.partition),
+        }
     }
 }
 

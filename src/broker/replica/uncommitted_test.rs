@@ -70,8 +70,7 @@ fn a_partition_refuses_batches_while_its_commit_is_overdue() {
     let mut harness = leader_with_four_batches(3);
     harness.env.elapsed.set(COMMIT_WAIT_MAX);
     let refused = |index| [(item(index), Err(Error::NotEnoughReplicas))];
-    let events =
-        harness.step(|replica, cx| crate::replica::expire_appends(replica, &|_| false, cx));
+    let events = harness.step(|replica, cx| replica.expire_appends(&|_| false, cx));
     assert_eq!(append_outcomes(events), refused(3));
     assert_eq!(append_outcomes(harness.append(batch(4, 5, 3))), refused(4));
     assert_eq!(append_outcomes(harness.commit()).len(), 3);
@@ -86,9 +85,8 @@ fn a_partition_refuses_batches_while_its_commit_is_overdue() {
 fn a_batch_that_was_not_proposed_leaves_with_its_request() {
     let mut harness = leader_with_four_batches(3);
     let is_expired = |id| [RequestItemId::new(1, 0), RequestItemId::new(1, 3)].contains(&id);
-    let outcomes = append_outcomes(
-        harness.step(|replica, cx| crate::replica::expire_appends(replica, &is_expired, cx)),
-    );
+    let outcomes =
+        append_outcomes(harness.step(|replica, cx| replica.expire_appends(&is_expired, cx)));
     let timed_out = |index| (item(index), Err(Error::TimedOut));
     assert_eq!(outcomes, [timed_out(0), timed_out(3)]);
     let outcomes = [(item(1), Ok(Offset(1))), (item(2), Ok(Offset(2)))];

@@ -3,7 +3,6 @@
 use corelog_base::{CoreId, NodeId};
 
 use super::testing::{ReplicaHarness, batch, transactional};
-use super::{begin_transfer, suspend_appends};
 use crate::api::Isolation;
 use crate::step::open_requests::RequestItemId;
 use crate::step::watch::{WatchChange, WatchId, WatchLimits, WatchRequest};
@@ -113,8 +112,8 @@ fn an_open_transaction_gives_readers_of_committed_records_no_bytes() {
 fn any_other_change_that_a_fetch_would_see_ends_the_watch() {
     let changes: [fn(&mut ReplicaHarness); 5] = [
         |harness| drop(harness.elect(NodeId(2))),
-        |harness| drop(harness.step(|replica, _| begin_transfer(replica))),
-        |harness| drop(harness.step(|replica, cx| suspend_appends(replica, "EIO".into(), cx))),
+        |harness| drop(harness.step(|replica, _| replica.begin_transfer())),
+        |harness| drop(harness.step(|replica, cx| replica.suspend_appends("EIO".into(), cx))),
         |harness| drop(harness.step(|replica, cx| replica.end_watches(cx.effects))),
         |harness| {
             let item = RequestItemId::new(1, 0);

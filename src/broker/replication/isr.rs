@@ -19,7 +19,7 @@ pub(super) const SUCCESSOR_LAG_MAX: Duration = Duration::from_millis(500);
 
 /// Returns the out-of-sync replicas of each group that this core leads. Called once per second.
 pub(crate) fn out_of_sync(view: &View<'_>) -> IsrUpdates {
-    let now = view.outside.wall();
+    let now = view.env.wall();
     let mut lagging = unusable_sole_replicas(view, now);
     if !view.other_nodes().is_empty() {
         lagging.extend(lagging_partition_replicas(view, now));

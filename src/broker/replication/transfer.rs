@@ -7,7 +7,7 @@ use corelog_base::{GroupId, Monotonic, RaftMember};
 use corelog_consensus::ConsensusInput;
 
 use super::cx::{ReplicationContext, ReplicationDriver};
-use crate::replica::{begin_transfer, end_transfer, is_drained};
+use crate::replica::Replica;
 use crate::view::View;
 
 /// How long a planned stop spends on transferring leaderships slice by slice.
@@ -63,13 +63,13 @@ pub(crate) async fn run(
     let groups: Vec<GroupId> = transfers.iter().map(|(group, _)| *group).collect();
     let rt = core.rt();
     let started_at = core.rt().now();
-    core.step_replicas(&groups, |replica, _| begin_transfer(replica));
+    core.step_replicas(&groups, |replica, _| replica.begin_transfer());
     while rt.now().since(started_at) < TRANSFER_TIMEOUT && count_moved(core, &groups) < groups.len()
     {
         core.step_replication(|cx| request_transfers(cx, &transfers, started_at));
         rt.sleep(LEADER_POLL_INTERVAL).await;
     }
-    core.step_replicas(&groups, end_transfer);
+    core.step_replicas(&groups, Replica::end_transfer);
     count_moved(core, &groups) > 0
 }
 
@@ -113,7 +113,8 @@ fn request_transfers(
     let has_drain_timed_out = view.now().since(started_at) > DRAIN_TIMEOUT;
     let ready = transfers.iter().filter(|(group, _)| {
         let replica = view.replicas.get(group);
-        let may_transfer = has_drain_timed_out || replica.is_none_or(|replica| is_drained(replica));
+        let may_transfer =
+            has_drain_timed_out || replica.is_none_or(|replica| replica.is_drained());
         may_transfer && view.leads(*group)
     });
     cx.effects

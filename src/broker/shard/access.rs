@@ -15,7 +15,6 @@ use crate::metadata::{BootState, Controller, DeletedTopics, TopicNameLease};
 #[cfg(test)]
 use crate::replica::condition::ReplicaConditions;
 use crate::replica::core_env::CoreEnv;
-use crate::replica::raft_leadership;
 use crate::status::cluster::{ClusterStatus, IsrUpdates, NodeReachability};
 use crate::status::findings::{FindingSummary, Findings, ReportedFinding, merge_summaries};
 use crate::status::leaders::LeaderAnnouncement;
@@ -79,7 +78,7 @@ impl Shard {
             self.leaders
                 .clear_unreachable_leader(node, |group, leadership| {
                     let replica = self.replicas.get(&group);
-                    replica.is_some_and(|replica| raft_leadership(replica) == leadership)
+                    replica.is_some_and(|replica| replica.raft_leadership() == leadership)
                         || group == GroupId::METADATA && self.controller.is_some()
                 });
         }
@@ -97,7 +96,7 @@ impl Shard {
     /// Returns the data directory, and the number of bytes that records must leave free on its
     /// disk.
     pub(crate) fn data_dir(&self) -> (PathBuf, u64) {
-        (self.site.dir.clone(), self.site.disk_reserve_bytes)
+        (self.env.dir.clone(), self.env.disk_reserve_bytes)
     }
 
     pub(crate) fn status_mut(&mut self) -> &mut ClusterStatus {
@@ -136,20 +135,20 @@ impl Shard {
 
     /// Returns the wall-clock time without its forward jumps.
     pub(crate) fn steady_time(&self) -> TimestampMs {
-        self.site.steady_time()
+        self.env.steady_time()
     }
 
     /// Returns the steady time and the wall-clock time, which this node reports in a quorum read.
     pub(crate) fn time_to_report(&self) -> ClockReport {
         ClockReport {
             steady: self.steady_time(),
-            wall: self.site.rt.wall(),
+            wall: self.env.rt.wall(),
         }
     }
 
     /// Returns this core's runtime, log, clock and node settings.
-    pub(crate) fn site(&self) -> &CoreEnv {
-        &self.site
+    pub(crate) fn env(&self) -> &CoreEnv {
+        &self.env
     }
 
     pub(crate) fn tier_owner_mut(&mut self) -> &mut OwnerStatus {
@@ -171,7 +170,7 @@ impl Shard {
     /// Returns all health findings of this core: the recorded ones, and those derived from its
     /// current state.
     pub(crate) fn collect_findings(&self) -> Vec<ReportedFinding> {
-        let log_stats = self.site.log.core_stats();
+        let log_stats = self.env.log.core_stats();
         let view = self.view();
         let mut findings = self.findings.clone();
         if let Some(controller) = self.controller.as_ref().filter(|_| view.leads_metadata()) {
@@ -182,7 +181,7 @@ impl Shard {
 
     /// Returns this core's health report. The list of broken links is left empty.
     pub(crate) fn health_report(&self) -> HealthReport {
-        let is_full = self.site.log.core_stats().disk_full;
+        let is_full = self.env.log.core_stats().disk_full;
         HealthReport {
             findings: merge_summaries(
                 self.collect_findings()
@@ -195,7 +194,7 @@ impl Shard {
                 .not_serving()
                 .map(|(group, _)| group)
                 .collect(),
-            is_node_unusable: is_full || self.site.log.is_stuck() || !self.boot.is_complete(),
+            is_node_unusable: is_full || self.env.log.is_stuck() || !self.boot.is_complete(),
             broken_links: Vec::new(),
         }
     }

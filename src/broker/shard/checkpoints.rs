@@ -54,7 +54,7 @@ impl ProducerStateSource for CheckpointSource {
             // The replica may not have started yet.
             Err(_) => shard
                 .boot
-                .stashed_checkpoint(group, shard.site.log.timestamp_now()),
+                .stashed_checkpoint(group, shard.env.log.timestamp_now()),
         })
     }
 

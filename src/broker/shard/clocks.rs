@@ -26,72 +26,74 @@ const MS_PER_MINUTE: u64 = 60_000;
 /// The smallest clock difference that is shown in hours.
 const SHOW_HOURS_FROM_MINUTES: u64 = 120;
 
-/// Updates the steady clock from the host's clock, and sets or clears the warning about a jump.
-/// Called once per second.
-pub(super) fn check_host_clock(shard: &mut Shard) {
-    if !shard.view().has_peers() {
-        shard.site.clock.forget_peers();
-        shard.findings.clear(CLOCK_SKEW, FindingSubject::Node);
-    }
-    shard.site.update_clock();
-    // Don't warn during startup, because the other nodes may still confirm the clock.
-    if shard.site.core() != METADATA_CORE || !shard.boot.is_ready() {
-        return;
-    }
-    let rt = &shard.site.rt;
-    let findings = &mut shard.findings;
-    let mut was_reported = false;
-    for subject in [FindingSubject::Node, FindingSubject::Cluster] {
-        was_reported |= findings.message(CLOCK_JUMP, subject).is_some();
-        findings.clear(CLOCK_JUMP, subject);
-    }
-    let Some(ahead_ms) = shard.site.clock.jump_ms(rt.now(), rt.wall()) else {
-        return;
-    };
-    let message = format!(
-        "its clock is {} the time that the node uses: the clock has jumped, or the node was stopped for a long time. \
-         If the clock is right, nothing needs doing: retention uses it within an hour. Otherwise correct it before then",
-        format_skew(ahead_ms)
-    );
-    if !was_reported {
-        tracing::warn!(node = shard.site.node.0, "{message}");
-    }
-    let majority_time = shard.site.clock.majority_wall_time(rt.now());
-    let is_shared =
-        majority_time.is_some_and(|time| rt.wall().0.saturating_sub(time.0) <= CLOCK_SKEW_MS_MAX);
-    if ahead_ms > 0 && is_shared {
-        findings.set(
-            CLOCK_JUMP,
-            FindingSubject::Cluster,
-            Finding::new(SHARED_JUMP_MESSAGE),
+impl Shard {
+    /// Updates the steady clock from the host's clock, and sets or clears the warning about a jump.
+    /// Called once per second.
+    pub(super) fn check_host_clock(&mut self) {
+        if !self.view().has_peers() {
+            self.env.clock.forget_peers();
+            self.findings.clear(CLOCK_SKEW, FindingSubject::Node);
+        }
+        self.env.update_clock();
+        // Don't warn during startup, because the other nodes may still confirm the clock.
+        if self.env.core() != METADATA_CORE || !self.boot.is_ready() {
+            return;
+        }
+        let rt = &self.env.rt;
+        let findings = &mut self.findings;
+        let mut was_reported = false;
+        for subject in [FindingSubject::Node, FindingSubject::Cluster] {
+            was_reported |= findings.message(CLOCK_JUMP, subject).is_some();
+            findings.clear(CLOCK_JUMP, subject);
+        }
+        let Some(ahead_ms) = self.env.clock.jump_ms(rt.now(), rt.wall()) else {
+            return;
+        };
+        let message = format!(
+            "its clock is {} the time that the node uses: the clock has jumped, or the node was stopped for a long time. \
+             If the clock is right, nothing needs doing: retention uses it within an hour. Otherwise correct it before then",
+            format_skew(ahead_ms)
         );
-    } else {
-        findings.set(CLOCK_JUMP, FindingSubject::Node, Finding::new(message));
+        if !was_reported {
+            tracing::warn!(node = self.env.node.0, "{message}");
+        }
+        let majority_time = self.env.clock.majority_wall_time(rt.now());
+        let is_shared = majority_time
+            .is_some_and(|time| rt.wall().0.saturating_sub(time.0) <= CLOCK_SKEW_MS_MAX);
+        if ahead_ms > 0 && is_shared {
+            findings.set(
+                CLOCK_JUMP,
+                FindingSubject::Cluster,
+                Finding::new(SHARED_JUMP_MESSAGE),
+            );
+        } else {
+            findings.set(CLOCK_JUMP, FindingSubject::Node, Finding::new(message));
+        }
     }
-}
 
-/// Adjusts the steady clock to the times in the responses to a quorum read, and sets or clears the
-/// warning about skew. `local_wall` is the local wall-clock time before and after the read.
-pub(crate) fn update_cluster_time(
-    shard: &mut Shard,
-    responses: &[QuorumReadResponse],
-    local_wall: Range<TimestampMs>,
-) {
-    let Some(comparison) = majority_times(&member_nodes(&shard.image), responses) else {
-        return;
-    };
-    let site = &mut shard.site;
-    site.clock
-        .apply_cluster_time(comparison, site.rt.now(), site.rt.wall());
-    site.update_clock();
-    // Compare wall clocks with each other. The steady times all lag after a stop of the cluster.
-    if let Some(reached) = comparison.wall_lower_bound
-        && site.core() == METADATA_CORE
-    {
-        let message = describe_skew(&local_wall, &(reached..=comparison.wall_upper_bound));
-        shard
-            .findings
-            .set_or_clear(CLOCK_SKEW, FindingSubject::Node, message.map(Finding::new));
+    /// Adjusts the steady clock to the times in the responses to a quorum read, and sets or clears
+    /// the warning about skew. `local_wall` is the local wall-clock time before and after the read.
+    pub(crate) fn update_cluster_time(
+        &mut self,
+        responses: &[QuorumReadResponse],
+        local_wall: Range<TimestampMs>,
+    ) {
+        let Some(comparison) = majority_times(&member_nodes(&self.image), responses) else {
+            return;
+        };
+        let env = &mut self.env;
+        env.clock
+            .apply_cluster_time(comparison, env.rt.now(), env.rt.wall());
+        env.update_clock();
+        // Compare wall clocks with each other. The steady times all lag after a stop of the
+        // cluster.
+        if let Some(reached) = comparison.wall_lower_bound
+            && env.core() == METADATA_CORE
+        {
+            let message = describe_skew(&local_wall, &(reached..=comparison.wall_upper_bound));
+            self.findings
+                .set_or_clear(CLOCK_SKEW, FindingSubject::Node, message.map(Finding::new));
+        }
     }
 }
 

@@ -3,7 +3,6 @@
 use corelog_base::GroupId;
 
 use super::shard::Shard;
-use super::tiered_reads::read_tiered;
 use crate::api::items::FetchItem;
 use crate::api::{FetchedPartition, RecordLocation};
 use crate::replica::PartitionReadOptions;
@@ -16,102 +15,103 @@ use crate::{Error, Result};
 /// The size at which the estimate of a partition's unread batches stops. No response is larger.
 const BACKLOG_BYTES_MAX: u64 = 8 << 20;
 
-/// Reads the partitions of a fetch, and arms the requested watch of each that may be read to its
-/// end. Both happen in one step, so that no record can arrive unnoticed in between. Reads from disk
-/// go to a job.
-pub(super) fn handle_fetch(
-    shard: &mut Shard,
-    reply_to: ReplyTo,
-    request: ShardFetchRequest,
-    effects: &mut Effects,
-) {
-    let mut parts = Vec::with_capacity(request.reads.len());
-    for read in &request.reads {
-        let options = PartitionReadOptions {
-            source: request.source,
-            isolation: request.isolation,
-            min_one_batch: read.min_one_batch,
-        };
-        let part = read_partition(shard, &read.item, options);
-        shard.counters.fetched_bytes += part.bytes();
-
-        if let Some(watch) = read.watch
-            && part.may_reach_end()
-            && let Some(replica) = shard.replicas.get_mut(&read.item.group)
-        {
-            replica.arm_watch(watch, request.isolation);
-        }
-        parts.push(part);
-    }
-
-    let is_done = |part: &PartitionRead| matches!(part, PartitionRead::Done(_));
-    if !parts.iter().all(is_done) {
-        effects.jobs.push(Job::Fetch(FetchJob {
-            reply_to,
-            request,
-            parts,
-        }));
-        return;
-    }
-
-    let outcomes = parts.into_iter().zip(&request.reads);
-    let outcomes = outcomes.map(|(part, read)| with_backlog(shard, &read.item, part.into_result()));
-    effects.reply(reply_to, ShardReply::Fetch(outcomes.collect()));
-}
-
-/// Reads one partition of a fetch. Returns records from memory, a plan for a disk read, or an
-/// error.
-pub(crate) fn read_partition(
-    shard: &mut Shard,
-    item: &FetchItem,
-    options: PartitionReadOptions,
-) -> PartitionRead {
-    let part = shard
-        .reader(item.group)
-        .and_then(|reader| reader.fetch(item, options));
-    if let Err(Error::OffsetOutOfRange { end, .. }) = part
-        && item.offset > end
-        && !shard.has_leader_lease(item.group)
-    {
-        // Another node may lead by now, and have more records. `OffsetOutOfRange` would make the
-        // consumer conclude that the log was truncated.
-        return PartitionRead::Done(Err(Error::NotLeader {
-            leader: None,
-            epoch: shard.leadership(item.group).epoch,
-        }));
-    }
-
-    let failed = |error| PartitionRead::Done(Err(error));
-    match part {
-        Ok(PartitionRead::Done(Ok(fetched))) if fetched.is_downloading() => {
-            read_tiered(shard, item, options, fetched).unwrap_or_else(failed)
-        }
-        part => part.unwrap_or_else(failed),
-    }
-}
-
-/// Adds to a finished read the estimated size of the batches that it has left unread.
-pub(crate) fn with_backlog(
-    shard: &Shard,
-    item: &FetchItem,
-    outcome: Result<FetchedPartition>,
-) -> Result<FetchedPartition> {
-    let mut fetched = outcome?;
-    if !fetched.has_more && !fetched.is_downloading() {
-        return Ok(fetched);
-    }
-
-    fetched.backlog_bytes = if fetched.location == RecordLocation::Local {
-        let from = fetched.next_offset().unwrap_or(item.offset);
-        let log = &shard.site.log;
-        log.estimate_bytes_from(item.group, from, BACKLOG_BYTES_MAX)
-    } else {
-        BACKLOG_BYTES_MAX
-    };
-    Ok(fetched)
-}
-
 impl Shard {
+    /// Reads the partitions of a fetch, and arms the requested watch of each that may be read to
+    /// its end. Both happen in one step, so that no record can arrive unnoticed in between. Reads
+    /// from disk go to a job.
+    pub(super) fn handle_fetch(
+        &mut self,
+        reply_to: ReplyTo,
+        request: ShardFetchRequest,
+        effects: &mut Effects,
+    ) {
+        let mut parts = Vec::with_capacity(request.reads.len());
+        for read in &request.reads {
+            let options = PartitionReadOptions {
+                source: request.source,
+                isolation: request.isolation,
+                min_one_batch: read.min_one_batch,
+            };
+            let part = self.read_partition(&read.item, options);
+            self.counters.fetched_bytes += part.bytes();
+
+            if let Some(watch) = read.watch
+                && part.may_reach_end()
+                && let Some(replica) = self.replicas.get_mut(&read.item.group)
+            {
+                replica.arm_watch(watch, request.isolation);
+            }
+            parts.push(part);
+        }
+
+        let is_done = |part: &PartitionRead| matches!(part, PartitionRead::Done(_));
+        if !parts.iter().all(is_done) {
+            effects.jobs.push(Job::Fetch(FetchJob {
+                reply_to,
+                request,
+                parts,
+            }));
+            return;
+        }
+
+        let outcomes = parts.into_iter().zip(&request.reads);
+        let outcomes =
+            outcomes.map(|(part, read)| self.with_backlog(&read.item, part.into_result()));
+        effects.reply(reply_to, ShardReply::Fetch(outcomes.collect()));
+    }
+
+    /// Reads one partition of a fetch. Returns records from memory, a plan for a disk read, or an
+    /// error.
+    pub(crate) fn read_partition(
+        &mut self,
+        item: &FetchItem,
+        options: PartitionReadOptions,
+    ) -> PartitionRead {
+        let part = self
+            .reader(item.group)
+            .and_then(|reader| reader.fetch(item, options));
+        if let Err(Error::OffsetOutOfRange { end, .. }) = part
+            && item.offset > end
+            && !self.has_leader_lease(item.group)
+        {
+            // Another node may lead by now, and have more records. `OffsetOutOfRange` would make
+            // the consumer conclude that the log was truncated.
+            return PartitionRead::Done(Err(Error::NotLeader {
+                leader: None,
+                epoch: self.leadership(item.group).epoch,
+            }));
+        }
+
+        let failed = |error| PartitionRead::Done(Err(error));
+        match part {
+            Ok(PartitionRead::Done(Ok(fetched))) if fetched.is_downloading() => self
+                .read_tiered(item, options, fetched)
+                .unwrap_or_else(failed),
+            part => part.unwrap_or_else(failed),
+        }
+    }
+
+    /// Adds to a finished read the estimated size of the batches that it has left unread.
+    pub(crate) fn with_backlog(
+        &self,
+        item: &FetchItem,
+        outcome: Result<FetchedPartition>,
+    ) -> Result<FetchedPartition> {
+        let mut fetched = outcome?;
+        if !fetched.has_more && !fetched.is_downloading() {
+            return Ok(fetched);
+        }
+
+        fetched.backlog_bytes = if fetched.location == RecordLocation::Local {
+            let from = fetched.next_offset().unwrap_or(item.offset);
+            let log = &self.env.log;
+            log.estimate_bytes_from(item.group, from, BACKLOG_BYTES_MAX)
+        } else {
+            BACKLOG_BYTES_MAX
+        };
+        Ok(fetched)
+    }
+
     /// Narrows or cancels watches on the partitions of this core.
     pub(crate) fn change_watches(
         &mut self,

@@ -8,118 +8,111 @@ use corelog_cluster::is_internal;
 use corelog_consensus::ConsensusInput;
 use corelog_log::LogEvent;
 
-use super::outputs::flush_consensus;
-use super::repairs::run_repair_step;
-use super::rescue;
 use super::shard::Shard;
 use crate::repair::blocks;
 use crate::step::effects::Effects;
 
-/// Passes the log's events to consensus, to blocked replicas or to repair, and then processes the
-/// outputs of consensus.
-pub(crate) fn handle_log_events(shard: &mut Shard, events: Vec<LogEvent>, effects: &mut Effects) {
-    for event in events {
-        match event {
-            LogEvent::Persisted { group, index, term } => {
-                shard
-                    .meter
-                    .record_flush(group, index, || shard.site.rt.now());
-                effects
-                    .consensus_inputs
-                    .push(ConsensusInput::Persisted { group, index, term });
-            }
-            LogEvent::HardStatePersisted { group, hard_state } => {
-                effects
-                    .consensus_inputs
-                    .push(ConsensusInput::HardStatePersisted { group, hard_state });
-            }
-            // The core's log accepts no more appends, so all its groups fail.
-            LogEvent::Fenced { reason } => {
-                let partitions = shard.replicas.keys().copied();
-                for group in partitions.chain([GroupId::METADATA]).collect::<Vec<_>>() {
-                    shard.fail_replica(group, &reason, effects);
+impl Shard {
+    /// Passes the log's events to consensus, to blocked replicas or to repair, and then processes
+    /// the outputs of consensus.
+    pub(crate) fn handle_log_events(&mut self, events: Vec<LogEvent>, effects: &mut Effects) {
+        for event in events {
+            match event {
+                LogEvent::Persisted { group, index, term } => {
+                    self.meter.record_flush(group, index, || self.env.rt.now());
+                    effects
+                        .consensus_inputs
+                        .push(ConsensusInput::Persisted { group, index, term });
                 }
-                // Give up all leaderships, because other nodes may have working disks.
-                effects.consensus_inputs.push(ConsensusInput::ResignAll);
-            }
-            LogEvent::Pressure(true) | LogEvent::Settled { .. } => {}
-            LogEvent::Pressure(false) => release_blocked(shard, effects),
-            LogEvent::Corrupt { group, range } | LogEvent::Unreadable { group, range }
-                if blocks::has_remote_voters(&shard.view(), group) =>
-            {
-                run_repair_step(shard, effects, |cx| blocks::start_repair(cx, group, range));
-            }
-            LogEvent::Corrupt { group, range } if is_internal_partition(shard, group) => {
-                rescue_or_report(shard, group, &range, effects);
-            }
-            // Act while the coordinator has its state in memory: the next one could not load it.
-            LogEvent::Unreadable { group, range } if shard.coordinators.is_loaded(group) => {
-                rescue_or_report(shard, group, &range, effects);
-            }
-            LogEvent::Corrupt { group, range } | LogEvent::Unreadable { group, range } => {
-                report_corruption(shard, group, &range);
+                LogEvent::HardStatePersisted { group, hard_state } => {
+                    effects
+                        .consensus_inputs
+                        .push(ConsensusInput::HardStatePersisted { group, hard_state });
+                }
+                // The core's log accepts no more appends, so all its groups fail.
+                LogEvent::Fenced { reason } => {
+                    let partitions = self.replicas.keys().copied();
+                    for group in partitions.chain([GroupId::METADATA]).collect::<Vec<_>>() {
+                        self.fail_replica(group, &reason, effects);
+                    }
+                    // Give up all leaderships, because other nodes may have working disks.
+                    effects.consensus_inputs.push(ConsensusInput::ResignAll);
+                }
+                LogEvent::Pressure(true) | LogEvent::Settled { .. } => {}
+                LogEvent::Pressure(false) => self.release_blocked(effects),
+                LogEvent::Corrupt { group, range } | LogEvent::Unreadable { group, range }
+                    if blocks::has_remote_voters(&self.view(), group) =>
+                {
+                    self.run_repair_step(effects, |cx| blocks::start_repair(cx, group, range));
+                }
+                LogEvent::Corrupt { group, range } if self.is_internal_partition(group) => {
+                    self.rescue_or_report(group, &range, effects);
+                }
+                // Act while the coordinator has its state in memory: the next one could not load
+                // it.
+                LogEvent::Unreadable { group, range } if self.coordinators.is_loaded(group) => {
+                    self.rescue_or_report(group, &range, effects);
+                }
+                LogEvent::Corrupt { group, range } | LogEvent::Unreadable { group, range } => {
+                    self.report_corruption(group, &range);
+                }
             }
         }
+        // Commit the newly durable entries in this turn, instead of the next one.
+        self.flush_consensus(effects);
     }
-    // Commit the newly durable entries in this turn, instead of the next one.
-    flush_consensus(shard, effects);
-}
 
-/// Reports corrupt records that no other replica can supply. Rolls the active segment if they are
-/// in it.
-fn report_corruption(shard: &mut Shard, group: GroupId, range: &Range<Offset>) {
-    shard.site.log.roll_corrupt_segment(group, range);
-    let partition = shard.view().label(group);
-    let start = shard.site.log.group_stats(group).map(|stats| stats.start);
-    if let Some(replica) = shard.replicas.get_mut(&group) {
-        replica.maintenance.report_corruption(&partition, range);
-    } else if let Some(controller) = &mut shard.controller
-        && group == GroupId::METADATA
-        // Entries below the log start are never read again.
-        && start.is_some_and(|start| start < range.end)
-    {
-        controller.report_corruption(range);
-    }
-}
-
-/// Whether this core has a replica of the group, and its topic is internal or no longer in the
-/// image.
-fn is_internal_partition(shard: &Shard, group: GroupId) -> bool {
-    shard.replicas.get(&group).is_some_and(|replica| {
-        let topic = shard.image.topic(replica.assignment.key.topic);
-        topic.is_none_or(|topic| is_internal(&topic.name))
-    })
-}
-
-/// Retries the appends that wait for space in the log, in queue order. A replica that is blocked
-/// again stays at the front, so that each gets its turn.
-pub(super) fn release_blocked(shard: &mut Shard, effects: &mut Effects) {
-    let mut waiting = std::mem::take(&mut shard.waiting.blocked);
-    while let Some(group) = waiting.pop_front() {
-        shard.with_replica(group, effects, |replica, cx| replica.retry_held_batches(cx));
-        // The replica has queued itself again, so the log is still full.
-        if !shard.waiting.blocked.is_empty() {
-            break;
+    /// Reports corrupt records that no other replica can supply. Rolls the active segment if they
+    /// are in it.
+    fn report_corruption(&mut self, group: GroupId, range: &Range<Offset>) {
+        self.env.log.roll_corrupt_segment(group, range);
+        let partition = self.view().label(group);
+        let start = self.env.log.group_stats(group).map(|stats| stats.start);
+        if let Some(replica) = self.replicas.get_mut(&group) {
+            replica.maintenance.report_corruption(&partition, range);
+        } else if let Some(controller) = &mut self.controller
+            && group == GroupId::METADATA
+            // Entries below the log start are never read again.
+            && start.is_some_and(|start| start < range.end)
+        {
+            controller.report_corruption(range);
         }
     }
-    shard.waiting.blocked.append(&mut waiting);
-}
 
-/// Replaces the corrupt log of an internal partition that has no other voter. Only reports the
-/// corruption if its coordinator is serving and the log has no space.
-fn rescue_or_report(
-    shard: &mut Shard,
-    group: GroupId,
-    corrupt: &Range<Offset>,
-    effects: &mut Effects,
-) {
-    if shard.coordinators.rescues.is_in_progress(group) {
-        return;
+    /// Whether this core has a replica of the group, and its topic is internal or no longer in the
+    /// image.
+    fn is_internal_partition(&self, group: GroupId) -> bool {
+        self.replicas.get(&group).is_some_and(|replica| {
+            let topic = self.image.topic(replica.assignment.key.topic);
+            topic.is_none_or(|topic| is_internal(&topic.name))
+        })
     }
-    // A new log could accept no records now. Meanwhile the coordinator serves from memory, and the
-    // next scrub finds the corruption again.
-    if shard.coordinators.is_loaded(group) && shard.check_capacity(group, effects).is_err() {
-        return report_corruption(shard, group, corrupt);
+
+    /// Retries the appends that wait for space in the log, in queue order. A replica that is
+    /// blocked again stays at the front, so that each gets its turn.
+    pub(super) fn release_blocked(&mut self, effects: &mut Effects) {
+        let mut waiting = std::mem::take(&mut self.waiting.blocked);
+        while let Some(group) = waiting.pop_front() {
+            self.with_replica(group, effects, |replica, cx| replica.retry_held_batches(cx));
+            // The replica has queued itself again, so the log is still full.
+            if !self.waiting.blocked.is_empty() {
+                break;
+            }
+        }
+        self.waiting.blocked.append(&mut waiting);
     }
-    rescue::replace_corrupt_log(shard, group, corrupt, effects);
+
+    /// Replaces the corrupt log of an internal partition that has no other voter. Only reports the
+    /// corruption if its coordinator is serving and the log has no space.
+    fn rescue_or_report(&mut self, group: GroupId, corrupt: &Range<Offset>, effects: &mut Effects) {
+        if self.coordinators.rescues.is_in_progress(group) {
+            return;
+        }
+        // A new log could accept no records now. Meanwhile the coordinator serves from memory, and
+        // the next scrub finds the corruption again.
+        if self.coordinators.is_loaded(group) && self.check_capacity(group, effects).is_err() {
+            return self.report_corruption(group, corrupt);
+        }
+        self.replace_corrupt_log(group, corrupt, effects);
+    }
 }

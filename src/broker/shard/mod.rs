@@ -41,7 +41,4 @@ mod waiting;
 
 pub(crate) use checkpoints::CheckpointSource;
 pub use checkpoints::spill_files;
-pub(crate) use log_events::handle_log_events;
-pub(crate) use outputs::flush_consensus;
-pub(crate) use repairs::{detach_for_snapshot, run_repair_step};
 pub(crate) use shard::Shard;

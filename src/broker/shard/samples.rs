@@ -19,7 +19,7 @@ impl Shard {
     /// add with [`Shard::sample_replica`]. Copying 10,000 ids takes about 20 µs.
     pub(crate) fn begin_sample(&mut self) -> (CoreSample, Vec<GroupId>) {
         let leaders = &self.leaders;
-        let node = Some(self.site.node);
+        let node = Some(self.env.node);
         self.meter
             .retain_probes(|group| leaders.get(group).leader == node);
         let mut sample = self.meter.take_sample();
@@ -35,7 +35,7 @@ impl Shard {
         let Some(replica) = self.replicas.get_mut(&group) else {
             return 1;
         };
-        let log = self.site.log.group_stats(group).unwrap_or_default();
+        let log = self.env.log.group_stats(group).unwrap_or_default();
         let leads = replica.partition().leading_epoch().is_some();
         let out_of_sync = self.status.out_of_sync(group);
         sample.replicas.push(ReplicaSample {
@@ -44,7 +44,7 @@ impl Shard {
             is_in_sync: leads
                 || out_of_sync
                     .iter()
-                    .all(|lagging| lagging.node != self.site.node),
+                    .all(|lagging| lagging.node != self.env.node),
             log_start: replica.partition().visible_start(),
             high_watermark: replica.partition().high_watermark(),
             records_end: replica.records_end,
@@ -52,7 +52,7 @@ impl Shard {
             traffic: std::mem::take(&mut replica.traffic),
         });
         if leads && !replica.assignment.is_sole_replica() {
-            let now = self.site.rt.now();
+            let now = self.env.rt.now();
             survey::add_follower_lags(
                 &self.raft.consensus,
                 now,

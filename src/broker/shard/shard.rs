@@ -24,7 +24,7 @@ use crate::replica::condition::{self, ReplicaConditions};
 use crate::replica::core_env::CoreEnv;
 use crate::replica::{
     Appender, BatchAppend, MaintenanceSchedule, Replica, ReplicaContext, ReplicaEnv, ReplicaEvent,
-    ReplicaReader, Replicas, raft_leadership,
+    ReplicaReader, Replicas,
 };
 use crate::replication::{self, ReplicationState};
 use crate::sample::ShardMeter;
@@ -47,7 +47,7 @@ const LEADER_LEASE: Duration = Duration::from_millis(400);
 /// field is a type that guards its own state.
 pub(crate) struct Shard {
     /// This core's runtime, log, clock and node settings.
-    pub(super) site: CoreEnv,
+    pub(super) env: CoreEnv,
     /// The committed metadata, which all cores of this node share.
     pub(super) image: Arc<MetadataImage>,
     /// The controller, which exists only on the metadata core.
@@ -71,7 +71,7 @@ pub(crate) struct Shard {
     pub(super) replication: ReplicationState,
     pub(super) repairs: RepairState,
     /// The schedule of periodic upkeep, and the permit to delete.
-    pub(super) rounds: MaintenanceSchedule,
+    pub(super) maintenance: MaintenanceSchedule,
     /// The health problems and warnings that this core has recorded.
     pub(super) findings: Findings,
     pub(super) counters: ShardCounters,
@@ -87,10 +87,10 @@ pub(crate) struct Shard {
 macro_rules! view {
     ($shard:expr) => {
         $crate::view::View {
-            node: $shard.site.node,
-            core: $shard.site.core(),
-            cores: $shard.site.cores,
-            outside: &$shard.site,
+            node: $shard.env.node,
+            core: $shard.env.core(),
+            cores: $shard.env.cores,
+            env: &$shard.env,
             image: &$shard.image,
             boot: &$shard.boot,
             consensus: &$shard.raft.consensus,
@@ -109,17 +109,17 @@ impl Shard {
     /// Creates a shard without replicas. `seed` seeds the randomness of consensus.
     /// `redial_interval` is how often peers retry a connection.
     pub(crate) fn new(
-        mut site: CoreEnv,
+        mut env: CoreEnv,
         seed: u64,
         image: MetadataImage,
         boot: BootState,
         redial_interval: Duration,
     ) -> Self {
-        site.update_clock();
+        env.update_clock();
         Self {
-            raft: RaftGroups::new(Consensus::new(seed, site.node)),
-            rounds: MaintenanceSchedule::new(site.rt.now(), redial_interval),
-            site,
+            raft: RaftGroups::new(Consensus::new(seed, env.node)),
+            maintenance: MaintenanceSchedule::new(env.rt.now(), redial_interval),
+            env,
             image: Arc::new(image),
             controller: None,
             boot,
@@ -150,7 +150,7 @@ impl Shard {
         step: impl FnOnce(&mut Self, &mut Effects) -> O,
     ) -> O {
         let result = step(self, effects);
-        self.raft.step(|| self.site.rt.now(), effects);
+        self.raft.step(|| self.env.rt.now(), effects);
         result
     }
 
@@ -184,8 +184,8 @@ impl Shard {
         let replica = self.replicas.get_mut(&group)?;
         let mut events = std::mem::take(&mut self.event_buffer);
         let mut cx = ReplicaContext {
-            node: self.site.node,
-            env: &self.site,
+            node: self.env.node,
+            env: &self.env,
             image: &self.image,
             consensus: &self.raft.consensus,
             counters: &mut self.counters,
@@ -241,7 +241,7 @@ impl Shard {
     /// Returns the time until which no other node can lead this partition. Returns `None` if this
     /// replica doesn't lead, or no quorum has acknowledged it yet.
     fn leader_lease_end(&mut self, group: GroupId) -> Option<Monotonic> {
-        let now = self.site.rt.now();
+        let now = self.env.rt.now();
         if self.replicas.get(&group)?.assignment.is_sole_replica() {
             Some(now + LEADER_LEASE)
         } else {
@@ -251,7 +251,7 @@ impl Shard {
 
     /// Whether this replica's leader lease is valid, so that no other node can have newer records.
     pub(super) fn has_leader_lease(&mut self, group: GroupId) -> bool {
-        let now = self.site.rt.now();
+        let now = self.env.rt.now();
         self.leader_lease_end(group).is_some_and(|end| now <= end)
     }
 
@@ -261,7 +261,7 @@ impl Shard {
         if self.deleted_topics.has_group(group) {
             Error::UnknownPartition
         } else {
-            self.leadership(group).not_leader_error(self.site.node)
+            self.leadership(group).not_leader_error(self.env.node)
         }
     }
 
@@ -276,8 +276,8 @@ impl Shard {
             .ok_or_else(|| self.no_replica_error(group))?;
         Ok(ReplicaReader {
             replica,
-            node: self.site.node,
-            env: &self.site,
+            node: self.env.node,
+            env: &self.env,
         })
     }
 
@@ -287,7 +287,7 @@ impl Shard {
         let appender = append.appender;
         let bytes = append.batch.len() as u64;
         self.replication.yielding.record_produce(group, bytes);
-        self.site.log.record_producer();
+        self.env.log.record_producer();
         let appended = self.with_replica(group, effects, |replica, cx| replica.append(append, cx));
         if appended.is_none() {
             self.handle_replica_event(
@@ -313,16 +313,16 @@ impl Shard {
         let epoch = leading_epoch.unwrap_or(self.leadership(group).epoch);
         let offset_floor = replica.map(|replica| replica.assignment.offset_floor);
         self.coordinators.get_mut(group)?;
-        let now = self.site.rt.now();
+        let now = self.env.rt.now();
         let lease_end = self.leader_lease_end(group);
         let hosted = self.coordinators.get_mut(group)?;
         let settings = coordinators::coordinator_settings(&self.image);
         let mut cx = coordinators::CoordinatorContext {
             step: CoordinatorEnv {
                 now,
-                wall: self.site.wall(),
-                steady: self.site.steady_time(),
-                deletion_time: self.rounds.permit_time(),
+                wall: self.env.wall(),
+                steady: self.env.steady_time(),
+                deletion_time: self.maintenance.permit_time(),
                 topics: &ImageTopics(&self.image, &self.leaders),
                 settings: &settings,
             },
@@ -358,7 +358,7 @@ impl Shard {
         self.coordinators.unhost(group, effects);
         // A coordinator replies from memory, so its leader lease must not lapse by quiescing.
         self.raft.consensus.keep_awake(group);
-        let machine = kind.new_coordinator(self.site.rt.random());
+        let machine = kind.new_coordinator(self.env.rt.random());
         let partition = partition_label(&self.image, replica.assignment.key);
         let deleted_topics = self
             .deleted_topics
@@ -459,7 +459,7 @@ impl Shard {
     /// Returns the placement of a partition's replica, if the metadata assigns one to this core.
     pub(super) fn placement_of(&self, key: PartitionKey) -> Option<ReplicaPlacement> {
         let partition = self.image.topic(key.topic)?.partition(key.partition)?;
-        ReplicaPlacement::new(key.topic, partition, &self.site)
+        ReplicaPlacement::new(key.topic, partition, &self.env)
     }
 
     /// Starts a group's Raft engine, and sets the replica's condition from `state_loss`. A corrupt
@@ -489,7 +489,7 @@ impl Shard {
         if self.reuses_leased_name(request.without_envelope()) {
             return self.waiting.postpone_creation(reply_to, request, effects);
         }
-        let rt = &self.site.rt;
+        let rt = &self.env.rt;
         match &mut self.controller {
             Some(controller) => {
                 controller.handle_admin_request(reply_to, request, &|| rt.random(), effects)
@@ -521,7 +521,7 @@ impl Shard {
     /// # Errors
     /// `NotController` unless this core has the active controller.
     pub(super) fn describe_quorum(&self) -> Result<QuorumStatus> {
-        let last = self.site.log.last_position(GroupId::METADATA);
+        let last = self.env.log.last_position(GroupId::METADATA);
         // Prefer the voters in consensus. The image may name a target that is not reached yet.
         let configuration = self.raft.consensus.configuration(GroupId::METADATA);
         let voters =
@@ -533,7 +533,7 @@ impl Shard {
     }
 
     fn not_controller_error(&self) -> Error {
-        not_controller_error(self.leadership(GroupId::METADATA), self.site.node)
+        not_controller_error(self.leadership(GroupId::METADATA), self.env.node)
     }
 
     /// Returns the last known leader and epoch of a group.
@@ -547,9 +547,9 @@ impl Shard {
     /// node is gone, consensus has no change to report.
     pub(crate) fn reannounce_sole_leaders(&mut self, effects: &mut Effects) {
         for (group, replica) in &self.replicas {
-            let leadership = raft_leadership(replica);
+            let leadership = replica.raft_leadership();
             if replica.assignment.is_sole_replica()
-                && leadership.leader == Some(self.site.node)
+                && leadership.leader == Some(self.env.node)
                 && self.leaders.get(*group).leader.is_none()
                 && replica.partition().is_ready()
             {
@@ -564,7 +564,7 @@ impl Shard {
         let elected = self.leadership(group).epoch;
         let replica = self.replicas.get(&group);
         replica.map_or(elected, |replica| {
-            raft_leadership(replica).epoch.max(elected)
+            replica.raft_leadership().epoch.max(elected)
         })
     }
 

@@ -15,7 +15,7 @@ impl Shard {
     /// Returns the cache of downloads, and creates it at the first call.
     pub(crate) fn tier_cache(&mut self) -> &mut TierCache {
         self.tier_cache
-            .get_or_insert_with(|| Box::new(TierCache::new(&self.site.tier_options)))
+            .get_or_insert_with(|| Box::new(TierCache::new(&self.env.tier_options)))
     }
 
     /// Frees the cached ranges that have expired or can no longer be read, and wakes the
@@ -32,64 +32,64 @@ impl Shard {
             self.end_watches(group, effects);
         }
     }
-}
 
-/// Adds the cached batches to a leader's result for an offset that only the bucket has. On a miss,
-/// the download starts and the result stays [`RecordLocation::Downloading`].
-#[inline(never)]
-pub(super) fn read_tiered(
-    shard: &mut Shard,
-    item: &FetchItem,
-    options: PartitionReadOptions,
-    mut fetched: FetchedPartition,
-) -> Result<PartitionRead> {
-    let group = item.group;
-    let partition = shard.reader(group)?.replica.partition();
-    let local_start = partition.local_start();
-    let source = CacheSource {
-        group,
-        epoch: partition
-            .leading_epoch()
-            .expect("only a leader reads from the bucket"),
-    };
-    let limit = ReadLimit {
-        bytes_max: item.bytes_max,
-        min_one_batch: options.min_one_batch,
-    };
-    let now = shard.site.rt.now();
-    match shard
-        .tier_cache()
-        .read(source, item.offset..local_start, limit, now)?
-    {
-        CacheRead::Downloading => {}
-        CacheRead::Hit {
-            batches,
-            next,
-            range,
-        } => {
-            if options.isolation == Isolation::Committed && !batches.is_empty() {
-                fetched.aborted = range.aborted_within(&(item.offset..next));
+    /// Adds the cached batches to a leader's result for an offset that only the bucket has. On a
+    /// miss, the download starts and the result stays [`RecordLocation::Downloading`].
+    #[inline(never)]
+    pub(super) fn read_tiered(
+        &mut self,
+        item: &FetchItem,
+        options: PartitionReadOptions,
+        mut fetched: FetchedPartition,
+    ) -> Result<PartitionRead> {
+        let group = item.group;
+        let partition = self.reader(group)?.replica.partition();
+        let local_start = partition.local_start();
+        let source = CacheSource {
+            group,
+            epoch: partition
+                .leading_epoch()
+                .expect("only a leader reads from the bucket"),
+        };
+        let limit = ReadLimit {
+            bytes_max: item.bytes_max,
+            min_one_batch: options.min_one_batch,
+        };
+        let now = self.env.rt.now();
+        match self
+            .tier_cache()
+            .read(source, item.offset..local_start, limit, now)?
+        {
+            CacheRead::Downloading => {}
+            CacheRead::Hit {
+                batches,
+                next,
+                range,
+            } => {
+                if options.isolation == Isolation::Committed && !batches.is_empty() {
+                    fetched.aborted = range.aborted_within(&(item.offset..next));
+                }
+                fetched.batches = batches;
+                fetched.has_more = next < fetched.read_end(options.isolation);
+                fetched.location = RecordLocation::Bucket;
             }
-            fetched.batches = batches;
-            fetched.has_more = next < fetched.read_end(options.isolation);
-            fetched.location = RecordLocation::Bucket;
-        }
-        CacheRead::ContinuesLocally => {
-            let item = FetchItem {
-                offset: local_start,
-                ..*item
-            };
-            let mut read = shard.reader(group)?.fetch(&item, options)?;
-            if let PartitionRead::Done(Ok(local))
-            | PartitionRead::NeedsDisk { fetched: local, .. }
-            | PartitionRead::NeedsAborted { fetched: local, .. } = &mut read
-            {
-                // Both still describe the requested offset.
-                local.location = RecordLocation::Bucket;
-                local.log_start = fetched.log_start;
+            CacheRead::ContinuesLocally => {
+                let item = FetchItem {
+                    offset: local_start,
+                    ..*item
+                };
+                let mut read = self.reader(group)?.fetch(&item, options)?;
+                if let PartitionRead::Done(Ok(local))
+                | PartitionRead::NeedsDisk { fetched: local, .. }
+                | PartitionRead::NeedsAborted { fetched: local, .. } = &mut read
+                {
+                    // Both still describe the requested offset.
+                    local.location = RecordLocation::Bucket;
+                    local.log_start = fetched.log_start;
+                }
+                return Ok(read);
             }
-            return Ok(read);
         }
+        Ok(PartitionRead::Done(Ok(fetched)))
     }
-    Ok(PartitionRead::Done(Ok(fetched)))
 }

@@ -6,12 +6,8 @@ use corelog_base::{CollectTree, GroupId, ProducerId};
 use corelog_cluster::{LEVEL_OF_SAFETY_RULES, ObservedState};
 use corelog_consensus::ConsensusInput;
 
-use super::clocks;
-use super::lifecycle::acknowledge_overdue_updates;
-use super::log_events::release_blocked;
-use super::outputs::{advance_metadata_log_start, flush_consensus};
 use super::shard::Shard;
-use crate::replica::{self, COMMIT_WAIT_MAX, DeletionPermit, DeletionPlan, execute_deletion};
+use crate::replica::{COMMIT_WAIT_MAX, DeletionPermit, DeletionPlan};
 use crate::status::findings::{Finding, FindingKind, FindingSubject};
 use crate::step::effects::Effects;
 use crate::step::message::METADATA_CORE;
@@ -32,241 +28,244 @@ const NODE_LOST_AFTER: Duration = Duration::from_secs(600);
 /// core also has producers to serve.
 const COORDINATOR_TICK_BUDGET: Duration = Duration::from_millis(5);
 
-/// Advances the timers of consensus, the controller and the coordinators, and retries postponed
-/// topic creations.
-pub(crate) fn tick(shard: &mut Shard, effects: &mut Effects) {
-    acknowledge_overdue_updates(shard, effects);
-    effects.consensus_inputs.push(ConsensusInput::Tick);
-    let now = shard.site.rt.now();
-    let is_stalled = shard.site.log.is_waiting_for_space();
-    // A single node can't hand its leaderships to another one.
-    let is_stuck = shard.view().has_peers() && shard.site.log.is_stuck();
-    if shard.raft.consensus.is_disk_stuck() != is_stuck {
-        effects
-            .consensus_inputs
-            .push(ConsensusInput::DiskStuck(is_stuck));
-    }
-    shard.deleted_topics.tick(now);
-    if let Some(controller) = &mut shard.controller {
-        controller.expire_index_waiters(now, effects);
-        controller.plan_automatic_changes(effects);
-        for (reply_to, request) in std::mem::take(&mut shard.waiting.postponed_creations) {
-            shard.handle_admin_request(reply_to, request, effects);
+impl Shard {
+    /// Advances the timers of consensus, the controller and the coordinators, and retries postponed
+    /// topic creations.
+    pub(crate) fn tick(&mut self, effects: &mut Effects) {
+        self.acknowledge_overdue_updates(effects);
+        effects.consensus_inputs.push(ConsensusInput::Tick);
+        let now = self.env.rt.now();
+        let is_stalled = self.env.log.is_waiting_for_space();
+        // A single node can't hand its leaderships to another one.
+        let is_stuck = self.view().has_peers() && self.env.log.is_stuck();
+        if self.raft.consensus.is_disk_stuck() != is_stuck {
+            effects
+                .consensus_inputs
+                .push(ConsensusInput::DiskStuck(is_stuck));
         }
-    }
-    for group in shard.coordinators.due_for_tick(now, is_stalled) {
-        let capacity = shard.check_coordinator_capacity(group, effects);
-        shard.with_coordinator(group, effects, |hosted, cx| hosted.tick(capacity, cx));
-        shard.coordinators.mark_ticked(group);
-        if shard.site.rt.now().since(now) >= COORDINATOR_TICK_BUDGET {
-            break;
+        self.deleted_topics.tick(now);
+        if let Some(controller) = &mut self.controller {
+            controller.expire_index_waiters(now, effects);
+            controller.plan_automatic_changes(effects);
+            for (reply_to, request) in std::mem::take(&mut self.waiting.postponed_creations) {
+                self.handle_admin_request(reply_to, request, effects);
+            }
         }
+        for group in self.coordinators.due_for_tick(now, is_stalled) {
+            let capacity = self.check_coordinator_capacity(group, effects);
+            self.with_coordinator(group, effects, |hosted, cx| hosted.tick(capacity, cx));
+            self.coordinators.mark_ticked(group);
+            if self.env.rt.now().since(now) >= COORDINATOR_TICK_BUDGET {
+                break;
+            }
+        }
+        self.flush_consensus(effects);
     }
-    flush_consensus(shard, effects);
-}
 
-/// Runs the periodic maintenance: timeouts, clocks, metadata snapshots, and retention and expiry
-/// for a part of the replicas. Returns the deletions that wait for a permit.
-pub(crate) fn upkeep(shard: &mut Shard, effects: &mut Effects) -> Vec<(GroupId, DeletionPlan)> {
-    debug_assert!(
-        !shard
+    /// Runs the periodic maintenance: timeouts, clocks, metadata snapshots, and retention and
+    /// expiry for a part of the replicas. Returns the deletions that wait for a permit.
+    pub(crate) fn upkeep(&mut self, effects: &mut Effects) -> Vec<(GroupId, DeletionPlan)> {
+        debug_assert!(
+            !self
+                .replicas
+                .values()
+                .any(|replica| replica.has_unchecked_change()),
+            "a replica has changed outside `Self::with_replica`"
+        );
+
+        self.expire_produce_requests(effects);
+        self.release_blocked(effects);
+        self.raft
+            .consensus
+            .set_low_on_space(self.env.log.is_short_of_space());
+        if self.env.log.is_waiting_for_space() {
+            for group in self.replicas.keys().copied().collect::<Vec<_>>() {
+                self.with_replica(group, effects, |replica, cx| {
+                    replica.fail_stalled_appends(cx)
+                });
+            }
+        }
+        let next_producer = ProducerId(self.image.next_producer());
+        let next_producer = self.boot.is_complete().then_some(next_producer);
+        self.check_host_clock();
+        if self.view().has_peers() {
+            self.env.log.persist_commit_indexes();
+        }
+        let permit = self.single_node_permit();
+        self.warn_if_no_permit();
+        let settings = self.image.broker_settings();
+        let mut pending_deletions = Vec::new();
+        let round = self.maintenance.next_round(
+            self.env.rt.now(),
+            self.steady_time(),
+            settings,
+            next_producer,
+        );
+        for group in self.maintenance.take_due(self.replicas.keys().copied()) {
+            self.with_replica(group, effects, |replica, cx| {
+                match (replica.run_maintenance(&round, cx), permit) {
+                    (Some(deletion), Some(permit)) => {
+                        replica.execute_deletion(deletion, permit, cx)
+                    }
+                    (Some(deletion), None) => pending_deletions.push((group, deletion)),
+                    (None, _) => {}
+                }
+            });
+        }
+        if let Some(controller) = &mut self.controller {
+            let now = self.env.rt.now();
+            let node = self.env.node;
+            let voters = self
+                .raft
+                .consensus
+                .voter_statuses(GroupId::METADATA, now, Duration::ZERO);
+            let mut peers = voters.iter().filter(|voter| voter.member.node != node);
+            controller.share_corruption(
+                peers.any(|voter| voter.is_corrupt && !voter.is_unreachable),
+                effects,
+            );
+            controller.snapshot_if_due(effects);
+            self.advance_metadata_log_start(effects);
+        }
+        pending_deletions
+    }
+
+    /// Replies to the produce requests that have timed out, so that their batches release their
+    /// memory.
+    fn expire_produce_requests(&mut self, effects: &mut Effects) {
+        let now = self.env.rt.now();
+        let timed_out = self.waiting.produces.timed_out(now);
+        let oldest = self.waiting.produces.oldest_start();
+        // A core may have many thousands of replicas, so scan them only if a request is overdue.
+        if timed_out.is_empty() && oldest.is_none_or(|since| now.since(since) < COMMIT_WAIT_MAX) {
+            return;
+        }
+        let waiting = self
             .replicas
-            .values()
-            .any(|replica| replica.has_unchecked_change()),
-        "a replica has changed outside `Shard::with_replica`"
-    );
-
-    expire_produce_requests(shard, effects);
-    release_blocked(shard, effects);
-    shard
-        .raft
-        .consensus
-        .set_low_on_space(shard.site.log.is_short_of_space());
-    if shard.site.log.is_waiting_for_space() {
-        for group in shard.replicas.keys().copied().collect::<Vec<_>>() {
-            shard.with_replica(group, effects, |replica, cx| {
-                replica.fail_stalled_appends(cx)
+            .iter()
+            .filter(|(_, replica)| replica.has_pending_appends());
+        let has_timed_out = |item: RequestItemId| timed_out.contains(&item.request_id());
+        for group in waiting.map(|(group, _)| *group).collect::<Vec<_>>() {
+            self.with_replica(group, effects, |replica, cx| {
+                replica.expire_appends(&has_timed_out, cx)
             });
         }
     }
-    let next_producer = ProducerId(shard.image.next_producer());
-    let next_producer = shard.boot.is_complete().then_some(next_producer);
-    clocks::check_host_clock(shard);
-    if shard.view().has_peers() {
-        shard.site.log.persist_commit_indexes();
-    }
-    let permit = single_node_permit(shard);
-    warn_if_no_permit(shard);
-    let settings = shard.image.broker_settings();
-    let mut pending_deletions = Vec::new();
-    let round = shard.rounds.next_round(
-        shard.site.rt.now(),
-        shard.steady_time(),
-        settings,
-        next_producer,
-    );
-    for group in shard.rounds.take_due(shard.replicas.keys().copied()) {
-        shard.with_replica(group, effects, |replica, cx| {
-            match (replica.run_maintenance(&round, cx), permit) {
-                (Some(deletion), Some(permit)) => execute_deletion(replica, deletion, permit, cx),
-                (Some(deletion), None) => pending_deletions.push((group, deletion)),
-                (None, _) => {}
-            }
-        });
-    }
-    if let Some(controller) = &mut shard.controller {
-        let now = shard.site.rt.now();
-        let node = shard.site.node;
-        let voters = shard
-            .raft
-            .consensus
-            .voter_statuses(GroupId::METADATA, now, Duration::ZERO);
-        let mut peers = voters.iter().filter(|voter| voter.member.node != node);
-        controller.share_corruption(
-            peers.any(|voter| voter.is_corrupt && !voter.is_unreachable),
-            effects,
-        );
-        controller.snapshot_if_due(effects);
-        advance_metadata_log_start(shard, effects);
-    }
-    pending_deletions
-}
 
-/// Replies to the produce requests that have timed out, so that their batches release their memory.
-fn expire_produce_requests(shard: &mut Shard, effects: &mut Effects) {
-    let now = shard.site.rt.now();
-    let timed_out = shard.waiting.produces.timed_out(now);
-    let oldest = shard.waiting.produces.oldest_start();
-    // A core may have many thousands of replicas, so scan them only if a request is overdue.
-    if timed_out.is_empty() && oldest.is_none_or(|since| now.since(since) < COMMIT_WAIT_MAX) {
-        return;
+    /// Returns the permit to delete that a single node grants itself. Returns `None` if the node
+    /// has peers, its metadata is not current, or unknown peers have not had time to connect.
+    fn single_node_permit(&mut self) -> Option<DeletionPermit> {
+        let is_own_quorum = !self.view().has_peers() && self.has_current_settings();
+        let now = self.env.rt.now();
+        let time = self.steady_time();
+        (is_own_quorum && self.maintenance.is_startup_grace_over(now))
+            .then(|| self.maintenance.grant_local_permit(now, time))
     }
-    let waiting = shard
-        .replicas
-        .iter()
-        .filter(|(_, replica)| replica::has_pending_appends(replica));
-    let has_timed_out = |item: RequestItemId| timed_out.contains(&item.request_id());
-    for group in waiting.map(|(group, _)| *group).collect::<Vec<_>>() {
-        shard.with_replica(group, effects, |replica, cx| {
-            replica::expire_appends(replica, &has_timed_out, cx)
-        });
+
+    /// Whether startup has replayed all metadata, and recorded the edits to this node's
+    /// configuration file. Nothing may be deleted before that.
+    fn has_current_settings(&self) -> bool {
+        self.boot.is_complete() && self.image.are_settings_safe_for_deletion()
     }
-}
 
-/// Returns the permit to delete that a single node grants itself. Returns `None` if the node has
-/// peers, its metadata is not current, or unknown peers have not had time to connect.
-fn single_node_permit(shard: &mut Shard) -> Option<DeletionPermit> {
-    let is_own_quorum = !shard.view().has_peers() && has_current_settings(shard);
-    let now = shard.site.rt.now();
-    let time = shard.steady_time();
-    (is_own_quorum && shard.rounds.is_startup_grace_over(now))
-        .then(|| shard.rounds.grant_local_permit(now, time))
-}
-
-/// Whether startup has replayed all metadata, and recorded the edits to this node's configuration
-/// file. Nothing may be deleted before that.
-fn has_current_settings(shard: &Shard) -> bool {
-    shard.boot.is_complete() && shard.image.are_settings_safe_for_deletion()
-}
-
-/// Sets or clears the warning that this core has long had no permit to delete. Without a permit the
-/// disk fills.
-fn warn_if_no_permit(shard: &mut Shard) {
-    if shard.rounds.time_since_permit(shard.site.rt.now()) < NO_PERMIT_WARNING_DELAY {
-        return shard.findings.clear(NO_PERMIT, FindingSubject::Node);
-    }
-    let cause = if shard.boot.is_complete() && !has_current_settings(shard) {
-        "the cluster has not recorded which retention settings apply. Give all nodes the same retention settings \
-                 in their configuration files"
-    } else {
-        "no controller quorum confirms that its metadata is current. Check that it reaches a majority of the \
-                  controller quorum"
-    };
-    let message = format!(
-        "it has had no permit to delete for over {} minutes, so retention, compaction and expiry are paused and its \
-         disk may fill: {cause}",
-        NO_PERMIT_WARNING_DELAY.as_secs() / 60
-    );
-    let is_new = shard
-        .findings
-        .message(NO_PERMIT, FindingSubject::Node)
-        .is_none();
-    if is_new && shard.site.core() == METADATA_CORE {
-        tracing::warn!(node = shard.site.node.0, "{message}");
-    }
-    shard
-        .findings
-        .set(NO_PERMIT, FindingSubject::Node, Finding::new(message));
-}
-
-/// Returns whether the caller should start a quorum read for a permit to delete now, and if so
-/// records it as started. `waiting_count` replicas wait for the permit.
-pub(crate) fn start_quorum_read(shard: &mut Shard, waiting_count: usize) -> bool {
-    let may_read = shard.view().has_peers() && has_current_settings(shard);
-    may_read
-        && shard
-            .rounds
-            .try_start_quorum_read(shard.site.rt.now(), waiting_count)
-}
-
-/// Ends a quorum read, and carries out the `due` deletions if it has yielded a permit. Otherwise
-/// the replicas request one again in their next round.
-pub(crate) fn end_quorum_read(
-    shard: &mut Shard,
-    permit: Option<DeletionPermit>,
-    due: Vec<(GroupId, DeletionPlan)>,
-    effects: &mut Effects,
-) {
-    shard.rounds.finish_quorum_read(permit);
-    let Some(permit) = permit else {
-        return;
-    };
-    for (group, deletion) in due {
-        shard.with_replica(group, effects, |replica, cx| {
-            execute_deletion(replica, deletion, permit, cx)
-        });
-    }
-}
-
-/// Reports unreachable nodes, leaderless partitions and out-of-sync replicas to the controller,
-/// which then plans the cluster's automatic changes.
-pub(crate) fn observe_cluster(shard: &mut Shard, effects: &mut Effects) {
-    let view = shard.view();
-    let now = view.now();
-    let mut observed = ObservedState::default();
-    for (node, lost_at) in view.status.unreachable_nodes() {
-        observed.unreachable.insert(node);
-        if now.since(lost_at) >= NODE_LOST_AFTER {
-            observed.lost.insert(node);
+    /// Sets or clears the warning that this core has long had no permit to delete. Without a permit
+    /// the disk fills.
+    fn warn_if_no_permit(&mut self) {
+        if self.maintenance.time_since_permit(self.env.rt.now()) < NO_PERMIT_WARNING_DELAY {
+            return self.findings.clear(NO_PERMIT, FindingSubject::Node);
         }
-    }
-    if let Some(configuration) = view.consensus.configuration(GroupId::METADATA) {
-        // A node that the last change has demoted may be needed until all members have received
-        // that change.
-        let needed = if configuration.is_final {
-            configuration.voters.clone()
+        let cause = if self.boot.is_complete() && !self.has_current_settings() {
+            "the cluster has not recorded which retention settings apply. Give all nodes the same retention settings \
+                     in their configuration files"
         } else {
-            configuration.members()
+            "no controller quorum confirms that its metadata is current. Check that it reaches a majority of the \
+                      controller quorum"
         };
-        observed.needed_voters = needed.iter().map(|member| member.node).collect_tree();
+        let message = format!(
+            "it has had no permit to delete for over {} minutes, so retention, compaction and expiry are paused and its \
+             disk may fill: {cause}",
+            NO_PERMIT_WARNING_DELAY.as_secs() / 60
+        );
+        let is_new = self
+            .findings
+            .message(NO_PERMIT, FindingSubject::Node)
+            .is_none();
+        if is_new && self.env.core() == METADATA_CORE {
+            tracing::warn!(node = self.env.node.0, "{message}");
+        }
+        self.findings
+            .set(NO_PERMIT, FindingSubject::Node, Finding::new(message));
     }
-    let has_leader = |group| {
-        let leader = view.leadership(group).leader;
-        leader.is_some_and(|leader| !observed.unreachable.contains(&leader))
-    };
-    if view.leads_metadata() {
-        let partitions = view.image.topics().flat_map(|topic| topic.partitions());
-        let groups = partitions.map(|partition| partition.group);
-        observed.leaderless = groups.filter(|group| !has_leader(*group)).collect_tree();
+
+    /// Returns whether the caller should start a quorum read for a permit to delete now, and if so
+    /// records it as started. `waiting_count` replicas wait for the permit.
+    pub(crate) fn start_quorum_read(&mut self, waiting_count: usize) -> bool {
+        let may_read = self.view().has_peers() && self.has_current_settings();
+        may_read
+            && self
+                .maintenance
+                .try_start_quorum_read(self.env.rt.now(), waiting_count)
     }
-    if view.has_controller {
-        for (group, replicas) in view.status.all_out_of_sync() {
-            let replicas = replicas.iter().map(|replica| (group, replica.node));
-            observed.out_of_sync.extend(replicas);
+
+    /// Ends a quorum read, and carries out the `due` deletions if it has yielded a permit.
+    /// Otherwise the replicas request one again in their next round.
+    pub(crate) fn end_quorum_read(
+        &mut self,
+        permit: Option<DeletionPermit>,
+        due: Vec<(GroupId, DeletionPlan)>,
+        effects: &mut Effects,
+    ) {
+        self.maintenance.finish_quorum_read(permit);
+        let Some(permit) = permit else {
+            return;
+        };
+        for (group, deletion) in due {
+            self.with_replica(group, effects, |replica, cx| {
+                replica.execute_deletion(deletion, permit, cx)
+            });
         }
     }
-    observed.expects_disk_reports = view.image.feature_level() >= LEVEL_OF_SAFETY_RULES;
-    if let Some(controller) = &mut shard.controller {
-        controller.observe_and_plan(now, observed, effects);
+
+    /// Reports unreachable nodes, leaderless partitions and out-of-sync replicas to the controller,
+    /// which then plans the cluster's automatic changes.
+    pub(crate) fn observe_cluster(&mut self, effects: &mut Effects) {
+        let view = self.view();
+        let now = view.now();
+        let mut observed = ObservedState::default();
+        for (node, lost_at) in view.status.unreachable_nodes() {
+            observed.unreachable.insert(node);
+            if now.since(lost_at) >= NODE_LOST_AFTER {
+                observed.lost.insert(node);
+            }
+        }
+        if let Some(configuration) = view.consensus.configuration(GroupId::METADATA) {
+            // A node that the last change has demoted may be needed until all members have received
+            // that change.
+            let needed = if configuration.is_final {
+                configuration.voters.clone()
+            } else {
+                configuration.members()
+            };
+            observed.needed_voters = needed.iter().map(|member| member.node).collect_tree();
+        }
+        let has_leader = |group| {
+            let leader = view.leadership(group).leader;
+            leader.is_some_and(|leader| !observed.unreachable.contains(&leader))
+        };
+        if view.leads_metadata() {
+            let partitions = view.image.topics().flat_map(|topic| topic.partitions());
+            let groups = partitions.map(|partition| partition.group);
+            observed.leaderless = groups.filter(|group| !has_leader(*group)).collect_tree();
+        }
+        if view.has_controller {
+            for (group, replicas) in view.status.all_out_of_sync() {
+                let replicas = replicas.iter().map(|replica| (group, replica.node));
+                observed.out_of_sync.extend(replicas);
+            }
+        }
+        observed.expects_disk_reports = view.image.feature_level() >= LEVEL_OF_SAFETY_RULES;
+        if let Some(controller) = &mut self.controller {
+            controller.observe_and_plan(now, observed, effects);
+        }
     }
 }

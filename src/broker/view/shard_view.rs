@@ -24,7 +24,7 @@ pub(crate) struct View<'a> {
     /// The number of cores of the local node.
     pub(crate) cores: u16,
     /// The shard's environment, such as its clock.
-    pub(crate) outside: &'a dyn ReplicaEnv,
+    pub(crate) env: &'a dyn ReplicaEnv,
     pub(crate) image: &'a MetadataImage,
     /// The progress of the shard's startup.
     pub(crate) boot: &'a BootState,
@@ -43,7 +43,7 @@ pub(crate) struct View<'a> {
 
 impl View<'_> {
     pub(crate) fn now(&self) -> Monotonic {
-        self.outside.now()
+        self.env.now()
     }
 
     /// Returns whether a local replica of `group` would belong to this core.

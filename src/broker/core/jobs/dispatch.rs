@@ -12,7 +12,6 @@ use crate::core::health;
 use crate::core::tier::checks::reply_to_check;
 use crate::core::tier::status::report_status;
 use crate::repair::{batches, blocks, kept_logs, scrub, segments, snapshot};
-use crate::replica::handle_producer_ids_result;
 use crate::replication::catch_up;
 use crate::step::job::{DurableReply, FlushAndReplyJob, Job, SyncProducerIdsJob};
 use crate::step::message::ShardReply;
@@ -108,7 +107,7 @@ async fn catch_up_producer_ids(core: &Rc<Core>, job: SyncProducerIdsJob) {
     let is_caught_up = catch_up_metadata(core).await;
     core.run(|shard, effects| {
         shard.with_replica(job.group, effects, |replica, cx| {
-            handle_producer_ids_result(replica, &job, is_caught_up, cx);
+            replica.handle_producer_ids_result(&job, is_caught_up, cx);
         });
     });
 }

@@ -17,7 +17,6 @@ use crate::core::core::Core;
 use crate::remote::{PeerResponse, SegmentRequest, SegmentResponse};
 use crate::repair::RepairDriver;
 use crate::repair::blocks::{FETCH_TIMEOUT, REPAIR_ATTEMPTS_MAX, RETRY_DELAY};
-use crate::shard::rescue::learners;
 
 /// The factor by which a read shrinks after a learner has refused it with a storage error.
 const READ_SHRINK_FACTOR: u32 = 4;
@@ -47,7 +46,7 @@ pub(super) async fn read_from_learners(
         from: lost.end,
         batches: Vec::new(),
     };
-    if core.shard.with(|shard| learners(shard, group).is_empty()) {
+    if core.shard.with(|shard| shard.learners(group).is_empty()) {
         return Ok(earliest);
     }
     // Retry, because a connection may not be open yet, and a disk error may be transient.
@@ -86,7 +85,7 @@ async fn read_from_any_learner(
     wanted: Range<Offset>,
 ) -> Result<Vec<LearnerBatch>, CoordinatorLogError> {
     let mut silent_node = None;
-    for learner in core.shard.with(|shard| learners(shard, group)) {
+    for learner in core.shard.with(|shard| shard.learners(group)) {
         if core.is_shutting_down() {
             return Err(CoordinatorLogError::Stopping);
         }

@@ -14,7 +14,6 @@ use crate::api::{Leadership, ProducedBatch, QuorumStatus};
 use crate::core::testing::{CoreFixture, TOPIC, check, member};
 use crate::metadata::UpdateContent;
 use crate::remote::PeerResponse;
-use crate::shard::lifecycle::handle_update_applied;
 
 const CONTROLLER: NodeId = NodeId(2);
 const OLD_LEADER: NodeId = NodeId(3);
@@ -90,7 +89,7 @@ fn check_marked(old_outcome: Result<ProducedBatch, Error>, trigger: NodeId) {
         for version in 1..=2 {
             bench
                 .core
-                .run(|shard, effects| handle_update_applied(shard, CoreId(1), version, effects));
+                .run(|shard, effects| shard.handle_update_applied(CoreId(1), version, effects));
         }
         bench.add_topic_led_by(&[OLD_LEADER.0]);
         set_leader(&bench, GroupId::METADATA, CONTROLLER);

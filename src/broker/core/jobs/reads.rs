@@ -12,7 +12,7 @@ use crate::api::{FetchedPartition, Isolation, OffsetLookupResult};
 use crate::core::core::Core;
 use crate::core::tier::time_search::TimeSearch;
 use crate::replica::PartitionReadOptions;
-use crate::shard::{Shard, fetches, requests};
+use crate::shard::Shard;
 use crate::step::job::{FetchJob, ListOffsetsJob, OffsetLookup, PartitionRead};
 use crate::step::message::{ReplyTo, ShardReply};
 use crate::util::fair_semaphore::FairPermit;
@@ -37,7 +37,7 @@ pub(super) async fn run_fetch(core: &Rc<Core>, mut job: FetchJob) {
         .zip(parts)
         .map(async |(read, part)| {
             let outcome = complete_read(core, &job, &read.item, part).await;
-            let add_backlog = |shard: &mut Shard| fetches::with_backlog(shard, &read.item, outcome);
+            let add_backlog = |shard: &mut Shard| shard.with_backlog(&read.item, outcome);
             core.shard.with(add_backlog)
         });
     let outcomes = join_limited(reads, PARTITIONS_PER_REQUEST_MAX).await;
@@ -75,7 +75,7 @@ async fn complete_read(
         };
         let repeated = core.shard.with(|shard| {
             let is_overtaken = shard.reader(item.group).ok()?.is_only_in_bucket(plan.from);
-            is_overtaken.then(|| fetches::read_partition(shard, item, options))
+            is_overtaken.then(|| shard.read_partition(item, options))
         });
         match repeated {
             Some(repeated) => part = repeated,
@@ -188,7 +188,7 @@ async fn look_up_offset(
         Ok(Some((offset, timestamp))) => Ok(OffsetLookupResult {
             offset,
             timestamp,
-            epoch: requests::epoch_at(shard, group, offset),
+            epoch: shard.epoch_at(group, offset),
         }),
         Err(error) => Err(map_read_error(shard, group, None, &error)),
     })

@@ -18,9 +18,6 @@ use crate::coordinators::{RescueFile, RescuedRecords};
 use crate::core::core::Core;
 use crate::replication::ReplicationDriver;
 use crate::shard::Shard;
-use crate::shard::rescue::{
-    begin_rescue, finish_rescue, leave_consensus, rescue_path_and_term, restart_empty,
-};
 use crate::step::job::{LoadCoordinatorJob, RescueJob};
 
 /// The maximum size of one read of a coordinator's partition.
@@ -65,7 +62,7 @@ pub(crate) async fn run(core: &Rc<Core>, job: RescueJob) {
 /// empty one.
 async fn try_rescue(core: &Rc<Core>, job: &RescueJob) -> Result<(), CoordinatorLogError> {
     let group = job.group;
-    let Some((path, term)) = core.shard.with(|shard| rescue_path_and_term(shard, group)) else {
+    let Some((path, term)) = core.shard.with(|shard| shard.rescue_path_and_term(group)) else {
         return Ok(());
     };
     // An earlier attempt or start has written the file, and the old log may be gone already.
@@ -236,13 +233,13 @@ pub(crate) async fn reset_log(
     group: GroupId,
     term: Term,
 ) -> Result<(), CoordinatorLogError> {
-    let Some(key) = core.run(|shard, effects| leave_consensus(shard, group, effects)) else {
+    let Some(key) = core.run(|shard, effects| shard.leave_consensus(group, effects)) else {
         return Ok(());
     };
     core.log
         .remove_group(group, key.topic, key.partition)
         .await?;
-    core.run(|shard, effects| restart_empty(shard, group, term, effects));
+    core.run(|shard, effects| shard.restart_empty(group, term, effects));
     Ok(())
 }
 
@@ -257,11 +254,11 @@ pub(crate) async fn restore_rescued_records(
     if !core.shard.with(may_have_file) {
         return Ok(true);
     }
-    let Some((path, _)) = core.shard.with(|shard| rescue_path_and_term(shard, group)) else {
+    let Some((path, _)) = core.shard.with(|shard| shard.rescue_path_and_term(group)) else {
         return Ok(false);
     };
     let Some(saved) = read_rescue_file(core, &path).await? else {
-        core.run(|shard, effects| finish_rescue(shard, group, effects));
+        core.run(|shard, effects| shard.finish_rescue(group, effects));
         return Ok(true);
     };
     // The new log of a partition that was once recovered begins with fillers up to its floor.
@@ -269,7 +266,7 @@ pub(crate) async fn restore_rescued_records(
     if job.until > floor.unwrap_or_default() {
         // An earlier start has appended a part of the file, so the log must be reset again. Leave
         // that to a rescue job, so that two tasks never reset the same log.
-        core.run(|shard, effects| begin_rescue(shard, group, None, None, effects));
+        core.run(|shard, effects| shard.begin_rescue(group, None, None, effects));
         return Ok(false);
     }
     for batch in corelog_record::iter_batches(&saved.batches) {
@@ -315,7 +312,7 @@ pub(crate) async fn restore_rescued_records(
         }
         core.rt.sleep(REMOVE_RETRY_INTERVAL).await;
     }
-    core.run(|shard, effects| finish_rescue(shard, group, effects));
+    core.run(|shard, effects| shard.finish_rescue(group, effects));
     let partition = core.view(|view| view.label(group));
     tracing::info!(
         partition,

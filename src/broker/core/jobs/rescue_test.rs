@@ -18,8 +18,6 @@ use crate::api::PartitionKey;
 use crate::core::testing::{CoreFixture, check, grow_to_three_replicas};
 use crate::metadata::UpdateContent;
 use crate::repair::RepairDriver;
-use crate::shard::handle_log_events;
-use crate::shard::rescue::export_coordinator_state;
 
 const GROUP_COUNT: i64 = 300;
 
@@ -105,7 +103,7 @@ fn report_corruption(bench: &CoreFixture, group: GroupId) {
     let events = vec![LogEvent::Corrupt { group, range }];
     bench
         .core
-        .run(|shard, effects| handle_log_events(shard, events, effects));
+        .run(|shard, effects| shard.handle_log_events(events, effects));
 }
 
 /// The coordinator still has the corrupt records in memory, since it wrote or loaded them.
@@ -195,12 +193,12 @@ fn a_rescue_that_was_interrupted_ends_although_others_are_added() {
         };
         assert_eq!(core.shard.with(member_count), Some(3));
         let batches = core
-            .run(|shard, effects| export_coordinator_state(shard, group, effects))
+            .run(|shard, effects| shard.export_coordinator_state(group, effects))
             .unwrap()
             .batches;
         let (path, term) = core
             .shard
-            .with(|shard| rescue_path_and_term(shard, group))
+            .with(|shard| shard.rescue_path_and_term(group))
             .unwrap();
         let batches = batches.concat();
         core.rt

@@ -17,10 +17,7 @@ use corelog_tier::{
 
 use super::lost_objects::report_lost_object;
 use crate::core::core::Core;
-use crate::replica::{
-    RetentionReadOutcome, RetentionReadRequest, begin_retention_reads, finish_retention_reads,
-    needs_retention_reads,
-};
+use crate::replica::{RetentionReadOutcome, RetentionReadRequest};
 
 /// How often the replicas are checked for requests. Maintenance makes them once per second.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -37,7 +34,7 @@ pub(super) async fn retention_read_loop(core: Rc<Core>) {
         let now = core.rt.now();
         let groups: Vec<GroupId> = core.view(|view| {
             let replicas = view.replicas.iter();
-            let waiting = replicas.filter(|(_, replica)| needs_retention_reads(replica, now));
+            let waiting = replicas.filter(|(_, replica)| replica.needs_retention_reads(now));
             waiting.map(|(group, _)| *group).collect()
         });
         for group in groups {
@@ -58,7 +55,7 @@ async fn read_for_partition(core: &Rc<Core>, group: GroupId) {
     };
     let request = core.run(|shard, effects| {
         shard.with_replica(group, effects, |replica, cx| {
-            begin_retention_reads(replica, cx.env.now())
+            replica.begin_retention_reads(cx.env.now())
         })
     });
     let Some(RetentionReadRequest {
@@ -89,7 +86,7 @@ async fn read_for_partition(core: &Rc<Core>, group: GroupId) {
     }
     core.run(|shard, effects| {
         shard.with_replica(group, effects, |replica, cx| {
-            finish_retention_reads(replica, epoch, outcome, cx)
+            replica.finish_retention_reads(epoch, outcome, cx)
         })
     });
 }

@@ -9,9 +9,6 @@ use corelog_tier::{
 };
 
 use super::leader::UploadingLeader;
-use crate::replica::retention_reads::upload_again;
-use crate::replica::uncommitted::partition_label;
-use crate::replica::{may_propose_tier_state, propose_tier_state};
 
 /// The objects that a leader expected in the bucket when an audit or a plan began.
 pub(crate) struct BucketView {
@@ -49,7 +46,7 @@ impl UploadingLeader<'_, '_> {
             return;
         };
 
-        let partition = partition_label(self.replica, self.cx);
+        let partition = self.replica.partition_label(self.cx);
         self.progress_mut().record_failed_read(lost, &partition);
     }
 
@@ -86,7 +83,7 @@ impl UploadingLeader<'_, '_> {
                 .plan_audit(self.now + self.options.upload_delay_max);
         }
 
-        let partition = partition_label(self.replica, self.cx);
+        let partition = self.replica.partition_label(self.cx);
         let found = report.losses.iter().cloned();
         self.progress_mut()
             .replace_losses(&view.losses, found, &partition);
@@ -129,8 +126,8 @@ impl UploadingLeader<'_, '_> {
         }
 
         self.check_current(view)?;
-        if may_propose_tier_state(self.replica) {
-            propose_tier_state(self.replica, state, self.cx);
+        if self.replica.may_propose_tier_state() {
+            self.replica.propose_tier_state(state, self.cx);
         }
         Some(false)
     }
@@ -165,21 +162,21 @@ impl UploadingLeader<'_, '_> {
         let losses = progress.losses.clone();
         let leftover_bytes = progress.leftover_bytes;
         if self.may_upload()
-            && may_propose_tier_state(self.replica)
+            && self.replica.may_propose_tier_state()
             && let Some(lost) = losses.iter().find_map(|lost| lost.within(&local))
         {
-            upload_again(self.replica, &lost, self.cx);
+            self.replica.upload_again(&lost, self.cx);
         }
 
         let stored = self.state().findings();
         let has_changed = stored.losses != losses || stored.leftover_bytes != leftover_bytes;
         if has_changed
             && self.footer_format() == FooterFormat::Checked
-            && may_propose_tier_state(self.replica)
+            && self.replica.may_propose_tier_state()
         {
             let mut state = self.state().clone();
             state.record_findings(losses, leftover_bytes);
-            propose_tier_state(self.replica, state, self.cx);
+            self.replica.propose_tier_state(state, self.cx);
         }
     }
 

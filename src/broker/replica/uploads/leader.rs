@@ -15,10 +15,7 @@ use corelog_tier::{
 use super::arrivals::ArrivalTimes;
 use super::chores::{Chore, ChoreSchedule, DeletableObjects};
 use super::pipeline::UploadPipeline;
-use crate::replica::{
-    Replica, ReplicaContext, TierProgress, UploadObstacle, local_retention_demand,
-    may_propose_tier_state, propose_tier_state, row_retention_time,
-};
+use crate::replica::{Replica, ReplicaContext, TierProgress, UploadObstacle};
 
 /// The divisor of the upload delay that gives the most by which a leader cuts earlier. Partitions
 /// that begin together thus drift apart.
@@ -118,7 +115,7 @@ impl Replica {
         }
         let epoch = epoch?;
         if self.uploads.is_none() {
-            self.tier_progress = Some(Box::new(TierProgress::new(committed_state(self))));
+            self.tier_progress = Some(Box::new(TierProgress::new(self.committed_state())));
         }
 
         let begin = || {
@@ -143,6 +140,11 @@ impl Replica {
         let output = step(&mut leader);
         self.uploads = Some(uploads);
         Some(output)
+    }
+
+    fn committed_state(&self) -> &TierState {
+        let state = self.partition.tier_state();
+        state.expect("an uploading leader has a tier state")
     }
 }
 
@@ -178,7 +180,7 @@ impl UploadingLeader<'_, '_> {
 
     /// Returns the committed tier state.
     pub(crate) fn state(&self) -> &TierState {
-        committed_state(self.replica)
+        self.replica.committed_state()
     }
 
     /// Returns the approximate size of the stable records that no object has yet.
@@ -237,8 +239,7 @@ impl UploadingLeader<'_, '_> {
             prefix: self.prefix(),
             epoch: self.uploads.epoch,
             random,
-            retention_time: row_retention_time(
-                self.replica,
+            retention_time: self.replica.row_retention_time(
                 builder.end(),
                 timestamp_max,
                 self.cx.env,
@@ -335,8 +336,8 @@ impl UploadingLeader<'_, '_> {
         let may_upload = self.may_upload();
         if let Some(pipeline) = &mut self.uploads.pipeline {
             pipeline.rebase(
-                committed_state(self.replica),
-                may_propose_tier_state(self.replica),
+                self.replica.committed_state(),
+                self.replica.may_propose_tier_state(),
             );
             if !may_upload || pipeline.is_drained() {
                 self.uploads.pipeline = None;
@@ -377,7 +378,7 @@ impl UploadingLeader<'_, '_> {
     }
 
     fn pipeline_mut(&mut self) -> &mut UploadPipeline {
-        let begin = || Box::new(UploadPipeline::new(committed_state(self.replica)));
+        let begin = || Box::new(UploadPipeline::new(self.replica.committed_state()));
         self.uploads.pipeline.get_or_insert_with(begin)
     }
 
@@ -414,7 +415,10 @@ impl UploadingLeader<'_, '_> {
         let group = self.replica.assignment.group;
         start < end
             && (start < self.uploads.inherited_end
-                || local_retention_demand(self.replica).is_some_and(|wanted| start < wanted)
+                || self
+                    .replica
+                    .local_retention_demand()
+                    .is_some_and(|wanted| start < wanted)
                 || self.uploads.arrivals.age_of(start, self.now) >= self.uploads.delay
                 || self.log.estimate_bytes(group, start..end) >= self.options.object_bytes_max)
     }
@@ -430,13 +434,13 @@ impl UploadingLeader<'_, '_> {
     fn propose_if_due(&mut self) {
         if let Some(pipeline) = &mut self.uploads.pipeline
             && self.now >= self.uploads.propose_at
-            && may_propose_tier_state(self.replica)
+            && self.replica.may_propose_tier_state()
             && let Some(state) = pipeline.take_proposal(self.replica.partition.local_start())
         {
             // The interval grows with the term, so a short term keeps half of its uploads.
             let term_length = self.now.since(self.uploads.began_at);
             self.uploads.propose_at = self.now + term_length.min(self.options.commit_interval());
-            propose_tier_state(self.replica, state, self.cx);
+            self.replica.propose_tier_state(state, self.cx);
         }
     }
 
@@ -492,9 +496,4 @@ impl UploadingLeader<'_, '_> {
         let first_open = is_blocked.then(|| partition.producers().first_unstable());
         first_open.flatten().map(UploadObstacle::OpenTransaction)
     }
-}
-
-fn committed_state(replica: &Replica) -> &TierState {
-    let state = replica.partition.tier_state();
-    state.expect("an uploading leader has a tier state")
 }
