@@ -22,6 +22,7 @@ fn check(index: u64, offset: i64) {
     in_temp_dir(move |rt, path| async move {
         let log = first(&rt, &path).await;
         write(&log, 1..=250, SIZE).await;
+
         let start = LogStart {
             index: LogIndex(index),
             term_before: Term(1),
@@ -41,9 +42,11 @@ fn check(index: u64, offset: i64) {
             Some(checkpoint.clone()),
         );
         begun.await.unwrap();
+
         let begins = (start, Offset(offset));
         assert_eq!(log.offset_at_start(GROUP).await.unwrap(), begins);
         assert_eq!(log.last_position(GROUP).unwrap().index, LogIndex(index - 1));
+
         log.close().await.unwrap();
         drop(log);
 
@@ -54,6 +57,7 @@ fn check(index: u64, offset: i64) {
         assert_eq!(group.terms[0].term, Term(1));
         let kept = group.checkpoint.as_ref().unwrap();
         assert_eq!((kept.index, &kept.data), (LogIndex(index - 1), &checkpoint));
+
         let log = open(&rt, path.clone(), found, &[JournalId(1)]).await;
         let entries: Vec<LogEntry> = (index..index + 200)
             .map(|at| entry_from((index, offset), at))
@@ -61,9 +65,11 @@ fn check(index: u64, offset: i64) {
         let last = LogIndex(index + 199);
         log.append(GROUP, entries.clone(), None).unwrap();
         commit_through(&log, last).await;
+
         let data: Vec<u8> = entries.iter().flat_map(|e| e.data.to_vec()).collect();
         let end = offset + 200 * RECORDS;
         assert!(read_all(&log, offset, end).await == data);
+
         log.close().await.unwrap();
         drop(log);
 
@@ -72,6 +78,7 @@ fn check(index: u64, offset: i64) {
         assert_eq!(log.offset_at_start(GROUP).await.unwrap(), begins);
         assert!(read_all(&log, offset, end).await == data);
         assert_eq!(verify(&rt, &path).await.unwrap(), vec![]);
+
         log.close().await.unwrap();
     });
 }
@@ -90,16 +97,20 @@ fn a_damaged_group_is_sound_again() {
         let found = scan(&rt, &path, &[]).await.unwrap();
         let log = open(&rt, path.clone(), found, &[JournalId(1)]).await;
         log.create_corrupt_group(GROUP, TOPIC, PARTITION).unwrap();
+
         let entry = |index| entry_from((1, 0), index);
         let refused = log.append(GROUP, vec![entry(1)], None);
         assert_eq!(refused.unwrap_err().kind, ErrorKind::Corrupt);
+
         let start = LogStart::default();
         let begun = log.install_snapshot(GROUP, start, Offset(0), HardState::default(), None);
         begun.await.unwrap();
+
         log.append(GROUP, vec![entry(1), entry(2)], None).unwrap();
         commit_through(&log, LogIndex(2)).await;
         log.close().await.unwrap();
         drop(log);
+
         let log = again(&rt, &path).await;
         assert_eq!(log.last_position(GROUP).unwrap().index, LogIndex(2));
         log.close().await.unwrap();

@@ -62,6 +62,7 @@ async fn reopen(rt: &Runtime, path: &Path, bytes_per_second: u64) -> Log {
     let ids = [JournalId(1)];
     let found = scan(rt, path, &ids).await.unwrap();
     let share = found.split_by_core(&ids, 1, |_| CoreId(0)).remove(0);
+
     let log = Log::open(rt.clone(), options, share, Box::new(Owner));
     let log = log.await.unwrap();
     log.configure(GROUP, config());
@@ -71,16 +72,19 @@ async fn reopen(rt: &Runtime, path: &Path, bytes_per_second: u64) -> Log {
 /// Leaves a closed log of several segments with the file, and gives the file's path.
 async fn write(rt: &Runtime, path: &Path) -> PathBuf {
     open(rt, path, true).await.close().await.unwrap();
+
     let log = reopen(rt, path, 0).await;
     let topic = crate::TOPIC;
     let partition = crate::PARTITION;
     log.create_group(GROUP, topic, partition, config()).unwrap();
+
     write_from(&log, 1, 200).await;
     log.settle_all(GROUP).await.unwrap();
     log.write_spill_file(GROUP, FILE.last, b"rows")
         .await
         .unwrap();
     log.close().await.unwrap();
+
     let first = &segments(path)[0].1;
     first.with_file_name(format!("{:020}.aside", FILE.last.0))
 }
@@ -104,17 +108,21 @@ fn a_list_that_is_lost_or_corrupt_is_named_refused_and_stops_compaction() {
     in_temp_dir(|rt, path| async move {
         let file = write(&rt, &path).await;
         assert_eq!(findings(&rt, &path).await, []);
+
         let sound = fs::read(&file).unwrap();
         let flipped = [&sound[..sound.len() - 1], b"z"].concat();
         let flaws = [None, Some(&flipped[..]), Some(&sound[..7])];
+
         for bytes in flaws {
             match bytes {
                 Some(bytes) => fs::write(&file, bytes).unwrap(),
                 None => fs::remove_file(&file).unwrap(),
             }
+
             let flaw = bytes.map_or("missing", |_| "corrupt");
             let what = format!("the list of aborted transactions is {flaw}");
             assert_eq!(findings(&rt, &path).await, [(file.clone(), what)]);
+
             // A pass finds it by itself, if it comes before the check of the start.
             let log = reopen(&rt, &path, 0).await;
             while log.core_stats().compaction.given_up == 0 {
@@ -122,12 +130,14 @@ fn a_list_that_is_lost_or_corrupt_is_named_refused_and_stops_compaction() {
             }
             assert_eq!(log.compacted_end(GROUP), Offset(0));
             log.close().await.unwrap();
+
             // A start finds it, though the scrubber is off.
             let log = reopen(&rt, &path, 0).await;
             log.start_scrubber();
             is_named(&log).await;
             let read = log.read_spill_file(GROUP, FILE.last).await;
             assert_eq!(read.unwrap_err().kind, ErrorKind::Corrupt);
+
             // Another replica that is being rebuilt gets an error for the names, or for the
             // contents.
             assert_eq!(log.list_spill_files(GROUP).await.is_err(), bytes.is_none());
@@ -141,16 +151,20 @@ fn the_scrubber_finds_a_list_that_goes_later_and_that_comes_back() {
     in_temp_dir(|rt, path| async move {
         let file = write(&rt, &path).await;
         let log = reopen(&rt, &path, 1 << 30).await;
+
         log.start_scrubber();
         while log.core_stats().scrub.passes == 0 {
             rt.sleep(Duration::from_millis(1)).await;
         }
         assert_eq!(log.core_stats().scrub.corrupt, 0);
+
         let sound = fs::read(&file).unwrap();
         fs::remove_file(&file).unwrap();
         is_named(&log).await;
+
         fs::write(&file, sound).unwrap();
         compact(&rt, &log).await;
+
         log.close().await.unwrap();
     });
 }
@@ -163,8 +177,10 @@ fn a_list_may_be_gone_once_its_records_are_deleted_or_compacted() {
             let path = path.join(way);
             let file = write(&rt, &path).await;
             let log = reopen(&rt, &path, 0).await;
+
             log.remove_spill_files(GROUP, FILE.last).await.unwrap();
             assert!(file.exists(), "it is still needed");
+
             if way == "compacted" {
                 compact(&rt, &log).await;
             } else {
@@ -173,8 +189,10 @@ fn a_list_may_be_gone_once_its_records_are_deleted_or_compacted() {
             }
             log.remove_spill_files(GROUP, FILE.last).await.unwrap();
             assert!(!file.exists());
+
             log.close().await.unwrap();
             assert_eq!(findings(&rt, &path).await, []);
+
             let log = reopen(&rt, &path, 0).await;
             assert_eq!(log.read_spill_file(GROUP, FILE.last).await.unwrap(), None);
             assert_eq!(log.list_spill_files(GROUP).await.unwrap(), []);

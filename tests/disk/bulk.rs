@@ -28,6 +28,7 @@ fn bulk_goes_on_from_segment_to_segment() {
         options.bulk.bytes_ahead_min = 1 << 16;
         options.bulk.bytes_per_second_min = 0;
         let log = create(&rt, options, 300 << 10).await;
+
         // Alone, each goes by way of the journal; then there is a segment.
         for index in 1..=3 {
             write_ahead(&log, index..=index, SIZE).await;
@@ -35,11 +36,13 @@ fn bulk_goes_on_from_segment_to_segment() {
         while log.group_stats(GROUP).unwrap().segments == 0 {
             rt.sleep(Duration::from_millis(1)).await;
         }
+
         // Nothing waits for the next segment, and a busy machine takes its time to begin it.
         for index in 4..=60 {
             log.settle_all(GROUP).await.unwrap();
             write_ahead(&log, index..=index, SIZE).await;
         }
+
         let all: Vec<u8> = (1..=60)
             .flat_map(|i| batch_entry(i, SIZE).data.to_vec())
             .collect();
@@ -48,8 +51,10 @@ fn bulk_goes_on_from_segment_to_segment() {
         assert!(bulk > all.len() as u64 / 3 * 2, "{:?}", log.core_stats());
         assert!(log.group_stats(GROUP).unwrap().segments > 8);
         assert!(read_all(&log, 0, 180).await == all);
+
         log.close().await.unwrap();
         drop(log);
+
         let log = again(&rt, &path).await;
         assert!(read_all(&log, 0, 180).await == all);
         log.close().await.unwrap();
@@ -68,27 +73,33 @@ fn batches_outlive_the_map_of_a_segment_in_which_nothing_is_settled() {
         let log = create(&rt, options, 1 << 20).await;
         write_ahead(&log, 1..=1, SIZE).await;
         log.settle_all(GROUP).await.unwrap();
+
         // The first segment is closed for its age, and an empty one begins.
         while log.group_stats(GROUP).unwrap().segments < 2 {
             log.request_compaction(GROUP, TimestampMs(i64::MAX / 2), Offset(0));
             rt.sleep(Duration::from_millis(1)).await;
         }
+
         let entries = (2..=6).map(|index| batch_entry(index, SIZE)).collect();
         log.append(GROUP, entries, None).unwrap();
         let is_last = |e: &LogEvent| matches!(e, LogEvent::Persisted { index, .. } if index.0 == 6);
         while !log.events().await.iter().any(is_last) {}
         assert!(log.core_stats().bulk_bytes_written > 0);
+
         log.close().await.unwrap();
         drop(log);
+
         let newest = crate::mend::segments(&path).pop().unwrap().1;
         fs::remove_file(newest.with_extension("map")).unwrap();
         again(&rt, &path).await.close().await.unwrap();
+
         let log = again(&rt, &path).await;
         log.commit(GROUP, LogIndex(6));
         log.settle_all(GROUP).await.unwrap();
         log.close().await.unwrap();
         drop(log);
         assert_eq!(verify(&rt, &path).await.unwrap(), vec![]);
+
         let log = again(&rt, &path).await;
         let all = (1..=6).flat_map(|index| batch_entry(index, SIZE).data.to_vec());
         assert!(read_all(&log, 0, 6 * RECORDS).await == all.collect::<Vec<u8>>());
@@ -107,10 +118,12 @@ fn a_kept_log_ends_behind_the_batches_that_no_map_names() {
         let log = create(&rt, options, 1 << 20).await;
         write_ahead(&log, 1..=1, SIZE).await;
         log.settle_all(GROUP).await.unwrap();
+
         let entries = (2..=6).map(|index| batch_entry(index, SIZE)).collect();
         log.append(GROUP, entries, None).unwrap();
         let is_last = |e: &LogEvent| matches!(e, LogEvent::Persisted { index, .. } if index.0 == 6);
         while !log.events().await.iter().any(is_last) {}
+
         let segment = crate::mend::segments(&path).pop().unwrap().1;
         let kept = corelog_log::KeptLog {
             topic: TOPIC,
@@ -121,6 +134,7 @@ fn a_kept_log_ends_behind_the_batches_that_no_map_names() {
             log.kept_log_end(&kept).await.unwrap().unwrap().offset,
             Offset(6 * RECORDS)
         );
+
         log.close().await.unwrap();
     });
 }

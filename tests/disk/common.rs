@@ -21,6 +21,7 @@ pub(crate) fn in_temp_dir<F: Future<Output = ()> + 'static>(
 ) {
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let path = dir.path().to_path_buf();
+
     let (sender, receiver) = mpsc::channel();
     let plan = CorePlan {
         core: CoreId(0),
@@ -39,6 +40,7 @@ pub(crate) fn in_temp_dir<F: Future<Output = ()> + 'static>(
             }
         },
     );
+
     cores.expect("io_uring is allowed here").join();
     receiver.recv().expect("the test body ran to completion");
 }

@@ -52,6 +52,7 @@ pub(crate) fn entry(index: u64) -> LogEntry {
     common::batch_entry(index, RECORDS, |base| {
         let mut builder = BatchBuilder::new(Codec::None);
         builder.stamp(Offset(base), LeaderEpoch(1));
+
         for at in base..base + RECORDS {
             let key = (at * 7 % KEYS).to_le_bytes();
             let value = vec![(at % 251) as u8; 200];
@@ -59,6 +60,7 @@ pub(crate) fn entry(index: u64) -> LogEntry {
                 .push(TimestampMs(1000 + at), Some(&key), Some(&value), &[])
                 .unwrap();
         }
+
         builder.finish().freeze()
     })
 }
@@ -78,6 +80,7 @@ pub(crate) async fn open_with(rt: &Runtime, options: LogOptions, is_first: bool)
     let log = Log::open(rt.clone(), options, share, Box::new(NoProducerState))
         .await
         .unwrap();
+
     if is_first {
         log.create_group(GROUP, TOPIC, PARTITION, config()).unwrap()
     } else {
@@ -99,6 +102,7 @@ pub(crate) async fn write_from(log: &Log, first: u64, count: u64) {
             commit: LogIndex(0),
         });
         log.append(GROUP, vec![entry(index)], state).unwrap();
+
         loop {
             let events = log.events().await;
             let done =
@@ -107,6 +111,7 @@ pub(crate) async fn write_from(log: &Log, first: u64, count: u64) {
                 break;
             }
         }
+
         log.commit(GROUP, LogIndex(index));
     }
 }
@@ -149,6 +154,7 @@ pub(crate) async fn read_all(log: &Log) -> BTreeMap<i64, Vec<u8>> {
     let mut from = Offset(0);
     let end = Offset(ENTRIES as i64 * RECORDS);
     let mut found = BTreeMap::new();
+
     while from < end {
         let bytes = read(log, from, end).await.concat();
         for batch in iter_batches(&bytes) {
@@ -160,6 +166,7 @@ pub(crate) async fn read_all(log: &Log) -> BTreeMap<i64, Vec<u8>> {
             }
         }
     }
+
     found
 }
 
@@ -193,35 +200,41 @@ fn the_last_of_each_key_is_left_read_found_by_time_verified_and_salvaged() {
     in_temp_dir(|rt, path| async move {
         let log = written(&rt, &path).await;
         let before = log.group_stats(GROUP).unwrap();
+
         compact(&rt, &log).await;
         let compacted = log.compacted_end(GROUP);
         assert!(compacted > Offset(1000), "{compacted}");
         let expected = expected(compacted.0);
         assert!(read_all(&log).await == expected, "the last of each key");
         assert!(log.group_stats(GROUP).unwrap().bytes * 2 < before.bytes);
+
         // A read in the gap begins with the next that is left; so does a look by time.
         let first = *expected.keys().next().unwrap();
         assert!(first > 500, "the gap is large: {first}");
         let found = read(&log, Offset(5), Offset(ENTRIES as i64 * RECORDS)).await;
         let header = iter_batches(&found[0]).next().unwrap().unwrap().0;
         assert!(header.base_offset.0 <= first && header.next_offset().0 > first);
+
         let upto = Offset(ENTRIES as i64 * RECORDS);
         let found = log.offset_at_time(GROUP, TimestampMs(1005), upto).await;
         assert_eq!(
             found.unwrap(),
             Some((Offset(first), TimestampMs(1000 + first)))
         );
+
         let last = ENTRIES as i64 * RECORDS - 1;
         let found = log.max_timestamp(GROUP, upto).await.unwrap();
         assert_eq!(found, Some((Offset(last), TimestampMs(1000 + last))));
         let found = log.max_timestamp(GROUP, compacted).await.unwrap();
         assert_eq!(found.map(|f| f.0), Some(Offset(compacted.0 - 1)));
+
         log.close().await.unwrap();
         drop(log);
 
         assert_eq!(verify(&rt, &path).await.unwrap(), vec![]);
         let saved = salvage(&rt, &path, &path.join("out")).await.unwrap();
         assert_eq!(saved[0].lost, vec![], "a gap is no loss");
+
         let log = open(&rt, &path, false).await;
         assert_eq!(log.compacted_end(GROUP), compacted);
         assert_eq!(read_all(&log).await, expected);
@@ -266,15 +279,18 @@ fn what_was_cut_short_is_removed_and_damage_is_named() {
             .iter()
             .map(|n| (n.clone(), fs::read(folder(&path).join(n)).unwrap()))
             .collect();
+
         compact(&rt, &log).await;
         let expected = expected(log.compacted_end(GROUP).0);
         log.close().await.unwrap();
         drop(log);
+
         let sound = names(&path);
         assert!(
             sound.iter().any(|n| n.ends_with(".00000001.log")),
             "{sound:?}"
         );
+
         // Killed behind the rename: what was replaced is still there. Killed before another:
         // a file that no map names.
         for (name, bytes) in &old {
@@ -288,13 +304,16 @@ fn what_was_cut_short_is_removed_and_damage_is_named() {
         )
         .unwrap();
         assert!(names(&path).len() > sound.len());
+
         check_kept_without_replacement(&rt, &path).await;
         assert_eq!(verify(&rt, &path).await.unwrap(), vec![]);
+
         let log = open(&rt, &path, false).await;
         assert_eq!(names(&path), sound);
         assert_eq!(read_all(&log).await, expected);
         log.close().await.unwrap();
         drop(log);
+
         let of_some = |n: &&String| {
             let bytes = fs::metadata(folder(&path).join(n)).unwrap().len();
             n.ends_with(".00000001.log") && bytes > 0
@@ -304,6 +323,7 @@ fn what_was_cut_short_is_removed_and_damage_is_named() {
         let middle = bytes.len() / 2;
         bytes[middle] ^= 1;
         fs::write(folder(&path).join(name), bytes).unwrap();
+
         let findings = verify(&rt, &path).await.unwrap();
         assert!(!findings.is_empty(), "a flipped bit is found");
         let saved = salvage(&rt, &path, &path.join("out")).await.unwrap();
@@ -317,6 +337,7 @@ async fn check_kept_without_replacement(rt: &Runtime, path: &Path) {
     let compacted = all.iter().filter(|n| n.ends_with(".00000001.log"));
     let mut files = compacted.map(|name| folder(path).join(name));
     let file = files.find(|f| fs::metadata(f).unwrap().len() > 0).unwrap();
+
     let bytes = fs::read(&file).unwrap();
     let mut flipped = bytes.clone();
     flipped[bytes.len() / 2] ^= 1;
@@ -324,6 +345,7 @@ async fn check_kept_without_replacement(rt: &Runtime, path: &Path) {
         fs::write(&file, damaged).unwrap();
         open(rt, path, false).await.close().await.unwrap();
     }
+
     fs::write(&file, bytes).unwrap();
     assert_eq!(names(path), all);
 }
@@ -337,24 +359,29 @@ fn a_map_that_is_missing_is_made_anew() {
         let expected = expected(log.compacted_end(GROUP).0);
         log.close().await.unwrap();
         drop(log);
+
         let sound = names(&path);
         let maps = || {
             let compacted = sound.iter().filter(|n| n.ends_with(".00000001.log"));
             compacted.map(|name| folder(&path).join(&name[..20]).with_extension("map"))
         };
         assert!(maps().count() > 0, "{sound:?}");
+
         for map in maps() {
             fs::remove_file(&map).unwrap();
             assert_ne!(verify(&rt, &path).await.unwrap(), vec![]);
             let saved = salvage(&rt, &path, &path.join("out")).await.unwrap();
             assert_eq!(saved[0].lost, vec![]);
+
             let log = open(&rt, &path, false).await;
             assert_eq!(read_all(&log).await, expected);
             log.close().await.unwrap();
             drop(log);
+
             assert_eq!(names(&path), sound);
             assert_eq!(verify(&rt, &path).await.unwrap(), vec![]);
         }
+
         // One that is damaged, too, stays for salvage.
         let segment = |map: &PathBuf| map.with_extension("00000001.log");
         let is_empty = |map: &PathBuf| fs::metadata(segment(map)).unwrap().len() == 0;
@@ -365,6 +392,7 @@ fn a_map_that_is_missing_is_made_anew() {
         let middle = bytes.len() / 2;
         bytes[middle] ^= 1;
         fs::write(&segment, &bytes).unwrap();
+
         let log = open(&rt, &path, false).await;
         log.close().await.unwrap();
         assert_eq!(fs::read(&segment).unwrap(), bytes);
@@ -376,6 +404,7 @@ fn a_map_that_is_missing_is_made_anew() {
 fn a_pass_runs_although_segments_keep_closing() {
     crate::common::in_simulation(|rt, path| async move {
         let log = open(&rt, &path, true).await;
+
         let mut next = 1;
         for _ in 0..20 {
             let segments = |log: &Log| log.group_stats(GROUP).unwrap().segments;
@@ -384,15 +413,18 @@ fn a_pass_runs_although_segments_keep_closing() {
                 write_from(&log, next, 10).await;
                 next += 10;
             }
+
             if log.core_stats().compaction.passes > 0 {
                 return log.close().await.unwrap();
             }
+
             if let Some(start) =
                 log.request_compaction(GROUP, TimestampMs(i64::MAX / 2), Offset(i64::MAX))
             {
                 log.advance_log_start(GROUP, start);
             }
         }
+
         panic!("no pass has ended: {:?}", log.core_stats().compaction);
     });
 }
@@ -405,15 +437,18 @@ fn a_pass_outlives_its_oldest_segment() {
         while log.core_stats().compaction.read_bytes == 0 {
             ask_to_compact(&rt, &log).await;
         }
+
         let (start, _) = log.offset_at_start(GROUP).await.unwrap();
         let offset = log.segment_end(GROUP, Offset(0));
         log.advance_log_start(GROUP, corelog_base::LogStart { offset, ..start });
+
         let stats = || log.core_stats().compaction;
         while stats().passes + stats().given_up == 0 {
             rt.yield_now().await;
         }
         assert_eq!((stats().passes, stats().given_up), (1, 0));
         assert!(stats().removed_records > 0);
+
         log.close().await.unwrap();
     });
 }

@@ -23,9 +23,11 @@ async fn source(rt: &Runtime, path: &Path, compacts: bool) -> Log {
         drop(log);
         return open(rt, path, false).await;
     }
+
     let log = open(rt, path, true).await;
     log.configure(GROUP, larger());
     write(&log).await;
+
     let end = Offset(ENTRIES as i64 * RECORDS);
     loop {
         if let Some(start) = log.request_compaction(GROUP, TimestampMs(i64::MAX / 2), end) {
@@ -39,6 +41,7 @@ async fn source(rt: &Runtime, path: &Path, compacts: bool) -> Log {
 async fn copy(from: &Log, to: &Log, file: SegmentFile) {
     let map = from.segment_map_to_copy(GROUP, file).await.unwrap();
     let mut copy = to.copy_segment(GROUP, &map).await.unwrap();
+
     loop {
         let read =
             from.read_segment_to_copy(GROUP, file, copy.position(), PIECE_BYTES, Urgency::Awaited);
@@ -46,10 +49,12 @@ async fn copy(from: &Log, to: &Log, file: SegmentFile) {
         if bytes.is_empty() {
             return copy.finish().await.unwrap();
         }
+
         let mut flipped = bytes.to_vec();
         flipped[bytes.len() / 2] ^= 1;
         let refused = copy.write(&flipped).await;
         assert_eq!(refused.unwrap_err().kind, ErrorKind::Corrupt);
+
         copy.write(&bytes).await.unwrap();
     }
 }
@@ -60,10 +65,12 @@ async fn begin(from: &Log, to: &Log, gap: i64) -> Result<LogStart, ErrorKind> {
     let (start, next_offset) = from.start_after_sealed(GROUP).await.unwrap_or(at_start);
     let files = from.segments_to_copy(GROUP).await.unwrap();
     assert!(!files.is_empty());
+
     to.begin_copy(GROUP).await.unwrap();
     for file in files {
         copy(from, to, file).await;
     }
+
     let state = HardState {
         term: Term(1),
         vote: 0,
@@ -81,23 +88,29 @@ fn check(compacts: bool) {
         let from = source(&rt, &path, compacts).await;
         let expected = read_all(&from).await;
         assert_eq!(expected.len() < 1000, compacts);
+
         // It has segments of the same names, with other bytes.
         let other = path.join("other");
         std::fs::create_dir(&other).unwrap();
         let to = written(&rt, &other).await;
         let before = read_all(&to).await;
+
         assert_eq!(begin(&from, &to, 1).await, Err(ErrorKind::OutOfRange));
         assert!(read_all(&to).await == before, "the old log stays");
+
         let start = begin(&from, &to, 0).await.unwrap();
         let rest: Vec<LogEntry> = (start.index.0..=ENTRIES).map(entry).collect();
         to.append(GROUP, rest, None).unwrap();
         assert!(to.flush().await);
         to.commit(GROUP, LogIndex(ENTRIES));
+
         assert!(read_all(&to).await == expected);
         assert_eq!(to.compacted_end(GROUP), from.compacted_end(GROUP));
+
         to.close().await.unwrap();
         drop(to);
         assert_eq!(verify(&rt, &other).await.unwrap(), vec![]);
+
         let to = open(&rt, &other, false).await;
         assert!(read_all(&to).await == expected);
         assert_eq!(to.group_stats(GROUP).unwrap().start, Offset(0));
@@ -112,6 +125,7 @@ fn check(compacts: bool) {
             .read_segment_to_copy(GROUP, replaced, 0, 1, Urgency::Awaited)
             .await;
         assert_eq!(gone.unwrap_err().kind, ErrorKind::OutOfRange);
+
         from.close().await.unwrap();
     });
 }
@@ -136,13 +150,16 @@ fn a_log_of_copied_sealed_segments_has_all_their_entries() {
             "compaction may merge them"
         );
         from.configure(GROUP, GroupConfig::default());
+
         let other = path.join("other");
         std::fs::create_dir(&other).unwrap();
         let to = open(&rt, &other, true).await;
+
         let start = begin(&from, &to, 0).await.unwrap();
         assert!(start.index.0 > ENTRIES / 2);
         to.close().await.unwrap();
         drop(to);
+
         let to = open(&rt, &other, false).await;
         assert_eq!(to.log_start(GROUP), from.log_start(GROUP));
         let Ok(EntryRead::Disk(plan)) = to.read_entries(GROUP, LogIndex(1), LogIndex(3), u32::MAX)
@@ -150,6 +167,7 @@ fn a_log_of_copied_sealed_segments_has_all_their_entries() {
             panic!("they are in a segment");
         };
         assert_eq!(plan.run(&to).await.unwrap(), [entry(1), entry(2)]);
+
         to.close().await.unwrap();
         from.close().await.unwrap();
     });
@@ -167,13 +185,16 @@ async fn compact_during_a_copy(rt: &Runtime, log: &Log) -> Vec<SegmentFile> {
         }
     };
     log.advance_log_start(GROUP, start);
+
     let files = log.segments_to_copy(GROUP).await.unwrap();
     assert!(files.len() > 2);
+
     let until = rt.now() + Duration::from_millis(300);
     while rt.now() < until {
         assert!(compact().is_none() || log.is_short_of_space());
         poll_pause(rt).await;
     }
+
     files
 }
 
@@ -182,9 +203,11 @@ async fn compact_during_a_copy(rt: &Runtime, log: &Log) -> Vec<SegmentFile> {
 fn compaction_waits_for_a_copy() {
     in_simulation(|rt, path| async move {
         let log = written(&rt, &path).await;
+
         for file in compact_during_a_copy(&rt, &log).await {
             log.segment_map_to_copy(GROUP, file).await.unwrap();
         }
+
         assert!(!log.is_short_of_space());
         assert_eq!(log.core_stats().compaction.passes, 0);
         log.close().await.unwrap();
@@ -196,8 +219,10 @@ fn compaction_waits_for_no_copy_where_room_is_short() {
     in_simulation(|rt, path| async move {
         rt.host().disk(|disk| disk.faults.foreign_bytes = 1 << 50);
         let log = written(&rt, &path).await;
+
         compact_during_a_copy(&rt, &log).await;
         assert!(log.is_short_of_space());
+
         let is_compacted = corelog_rt::timeout(&rt, Duration::from_secs(2), compact(&rt, &log));
         is_compacted.await.unwrap();
         log.close().await.unwrap();
@@ -208,6 +233,7 @@ fn compaction_waits_for_no_copy_where_room_is_short() {
 fn what_was_copied_goes_with_its_group() {
     in_temp_dir(|rt, path| async move {
         let log = written(&rt, &path).await;
+
         log.begin_copy(GROUP).await.unwrap();
         log.copy_spill_file(GROUP, Offset(1), b"rows")
             .await
@@ -215,6 +241,7 @@ fn what_was_copied_goes_with_its_group() {
         let topic = path.join("topics").join(TOPIC.to_string());
         let folders = || std::fs::read_dir(&topic).unwrap().count();
         assert_eq!(folders(), 2);
+
         log.remove_group(GROUP, TOPIC, PARTITION).await.unwrap();
         assert_eq!(folders(), 0);
         log.close().await.unwrap();

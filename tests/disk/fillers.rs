@@ -31,6 +31,7 @@ async fn write_batches(log: &Log, batches: &[Bytes]) -> Vec<LogEntry> {
         }
     };
     let all = Vec::from_iter((1..).zip(batches).map(entry));
+
     log.append(GROUP, all.clone(), Some(hard_state(0))).unwrap();
     commit_through(log, LogIndex(all.len() as u64)).await;
     all
@@ -71,6 +72,7 @@ fn clients_read_past_fillers_and_replicas_and_tools_see_them() {
             let log = create(&rt, options(&path), segment_bytes_max).await;
             let all = write_mirror(&log).await;
             check(&log, &all).await;
+
             // Closes the segment, so that the reads after the start go to disk.
             while log.segment_end(GROUP, Offset(END - 1)) != Offset(END) {
                 log.request_compaction(GROUP, TimestampMs(i64::MAX / 2), Offset(0));
@@ -78,6 +80,7 @@ fn clients_read_past_fillers_and_replicas_and_tools_see_them() {
             }
             log.close().await.unwrap();
             drop(log);
+
             assert_eq!(verify(&rt, &path).await.unwrap(), vec![]);
             let saved = corelog_log::salvage(&rt, &path, &path.join("out"))
                 .await
@@ -86,6 +89,7 @@ fn clients_read_past_fillers_and_replicas_and_tools_see_them() {
                 (saved[0].offsets.end, saved[0].lost.len()),
                 (Offset(END), 0)
             );
+
             let log = again(&rt, &path).await;
             check(&log, &all).await;
             log.close().await.unwrap();
@@ -97,6 +101,7 @@ fn clients_read_past_fillers_and_replicas_and_tools_see_them() {
 fn compaction_removes_empty_batches_but_for_the_one_that_reaches_the_end() {
     common::in_simulation(|rt, path| async move {
         let log = compact::open(&rt, &path, true).await;
+
         let mut marker = BatchBuilder::new(Codec::None);
         marker
             .control()
@@ -108,6 +113,7 @@ fn compaction_removes_empty_batches_but_for_the_one_that_reaches_the_end() {
             filler_batch(Offset(GAP + 1), 9),
         ];
         let all = write_batches(&log, &all.map(Bytes::from)).await;
+
         while log.core_stats().compaction.passes == 0 {
             if let Some(start) =
                 log.request_compaction(GROUP, TimestampMs(i64::MAX / 2), Offset(END))
@@ -116,6 +122,7 @@ fn compaction_removes_empty_batches_but_for_the_one_that_reaches_the_end() {
             }
             common::poll_pause(&rt).await;
         }
+
         assert_eq!(read(&log, 0, 1 << 20).await, all[2].data);
         assert_eq!(
             log.group_stats(GROUP).unwrap().bytes,
@@ -130,6 +137,7 @@ fn a_filler_has_no_time_that_would_make_records_expire() {
     common::in_simulation(|rt, path| async move {
         let log = first(&rt, &path).await;
         write_mirror(&log).await;
+
         let start_at = |now| {
             let ages = RetentionTimes {
                 now: TimestampMs(now),
@@ -138,6 +146,7 @@ fn a_filler_has_no_time_that_would_make_records_expire() {
             };
             log.check_retention(GROUP, &ages).map(|start| start.offset)
         };
+
         // The times of these records are about their offsets.
         assert_eq!(start_at(2 * GAP), None);
         assert_eq!(start_at(i64::MAX / 2), Some(Offset(END)));

@@ -27,6 +27,7 @@ async fn write_by_turns(log: &Log) {
     let config = GroupConfig::default();
     let created = log.create_group(OTHER, TOPIC, PartitionIndex(5), config);
     created.unwrap();
+
     for (group, index) in (1..=30).flat_map(|index| [(GROUP, index), (OTHER, index)]) {
         let state = (index == 1).then(|| hard_state(0));
         log.append(group, vec![entry(index, SIZE)], state).unwrap();
@@ -42,9 +43,11 @@ fn a_lost_frame_costs_what_was_in_it() {
         write_by_turns(&log).await;
         log.close().await.unwrap();
         drop(log);
+
         let journal = path.join("journal/0000000000000001/00000000.journal");
         let written = fs::read(&journal).unwrap();
         let frames = frames(&written);
+
         // Where nothing was before, and where another frame was.
         for stale in [false, true] {
             let mut lost = Vec::new();
@@ -56,11 +59,13 @@ fn a_lost_frame_costs_what_was_in_it() {
                     vec![0; *bytes]
                 };
                 changed[*at..*at + *bytes].copy_from_slice(&old);
+
                 if changed != written {
                     fs::write(&journal, changed).unwrap();
                     lost.extend(lost_by(&rt, &path).await);
                 }
             }
+
             // The first one has the record, without which nobody knows the group.
             let each = |group| (2..=30).map(move |index| (group, index));
             let expected: Vec<(GroupId, u64)> = each(GROUP)
@@ -81,8 +86,10 @@ fn a_lost_frame_is_missed_if_only_a_record_follows() {
         write_by_turns(&log).await;
         log.close().await.unwrap();
         drop(log);
+
         let journal = path.join("journal/0000000000000001/00000000.journal");
         let before = frames(&fs::read(&journal).unwrap());
+
         let log = crate::compact::open(&rt, &path, false).await;
         let vote = HardState {
             term: Term(9),
@@ -91,12 +98,14 @@ fn a_lost_frame_is_missed_if_only_a_record_follows() {
         log.append(OTHER, Vec::new(), Some(vote)).unwrap();
         log.close().await.unwrap();
         drop(log);
+
         // From the frame with the last entry of that group up to the seals behind it.
         let from = before[before.len() - 3].0;
         let (at, bytes, _) = before[before.len() - 1];
         let mut changed = fs::read(&journal).unwrap();
         changed[from..at + bytes].fill(0);
         fs::write(&journal, changed).unwrap();
+
         let found = scan(&rt, &path, &[JournalId(1)]).await.unwrap();
         let group = found.groups().iter().find(|g| g.group == OTHER).unwrap();
         assert!(group.last().index < LogIndex(30), "the entry is gone");
@@ -122,10 +131,12 @@ fn a_lost_block_of_128_kib_is_missed() {
         }
         log.close().await.unwrap();
         drop(log);
+
         let journal = path.join("journal/0000000000000001/00000000.journal");
         let mut changed = fs::read(&journal).unwrap();
         changed[BLOCK..2 * BLOCK].fill(0);
         fs::write(&journal, changed).unwrap();
+
         let found = scan(&rt, &path, &[JournalId(1)]).await.unwrap();
         assert_eq!(found.groups().len(), 2);
         for group in found.groups() {

@@ -64,6 +64,7 @@ fn entry(index: u64, size: usize) -> LogEntry {
     } else {
         (EntryKind::Batch, batch(before, size), before + RECORDS)
     };
+
     LogEntry {
         index: LogIndex(index),
         term: Term(1 + index / 100),
@@ -87,6 +88,7 @@ async fn write(log: &Log, indexes: std::ops::RangeInclusive<u64>, size: usize) {
     for index in indexes {
         let state = (index == 1 || index.is_multiple_of(100)).then(|| hard_state(index));
         log.append(GROUP, vec![entry(index, size)], state).unwrap();
+
         loop {
             let events = log.events().await;
             let done = events.iter().any(
@@ -96,6 +98,7 @@ async fn write(log: &Log, indexes: std::ops::RangeInclusive<u64>, size: usize) {
                 break;
             }
         }
+
         log.commit(GROUP, LogIndex(index));
     }
 }
@@ -133,6 +136,7 @@ async fn commit_through(log: &Log, last: LogIndex) {
 async fn create(rt: &Runtime, options: LogOptions, segment_bytes_max: u64) -> Log {
     let found = scan(rt, &options.dir, &[]).await.unwrap();
     let log = open_with(rt, options, found, &[JournalId(1)]).await;
+
     let config = GroupConfig {
         segment_bytes_max,
         ..GroupConfig::default()
@@ -155,6 +159,7 @@ async fn again(rt: &Runtime, dir: &Path) -> Log {
 async fn read_all(log: &Log, from: i64, upto: i64) -> Vec<u8> {
     let mut next = Offset(from);
     let mut bytes = Vec::new();
+
     while next < Offset(upto) {
         let read = log.read(GROUP, next, Offset(upto), 40 << 10, true).unwrap();
         let parts = match read {
@@ -162,6 +167,7 @@ async fn read_all(log: &Log, from: i64, upto: i64) -> Vec<u8> {
             BatchRead::Disk(plan) => plan.run(log).await.unwrap(),
         };
         assert!(!parts.is_empty(), "nothing at {next}");
+
         for part in parts {
             for found in corelog_record::iter_batches(&part) {
                 next = found.unwrap().0.next_offset();
@@ -169,6 +175,7 @@ async fn read_all(log: &Log, from: i64, upto: i64) -> Vec<u8> {
             bytes.extend_from_slice(&part);
         }
     }
+
     bytes
 }
 
@@ -193,6 +200,7 @@ fn what_is_settled_is_read_back_before_and_after_a_restart() {
     in_temp_dir(|rt, path| async move {
         let log = first(&rt, &path).await;
         write(&log, 1..=900, 1500).await;
+
         let end = entry(900, 1).base_offset.0;
         let written = expected(1..=900, 1500);
         let stats = log.group_stats(GROUP).unwrap();
@@ -200,14 +208,18 @@ fn what_is_settled_is_read_back_before_and_after_a_restart() {
         assert!(read_all(&log, 0, end).await == written);
         let entries = entries_all(&log, 1, 901).await;
         assert!(entries == (1..=900).map(|i| entry(i, 1500)).collect::<Vec<_>>());
+
         log.close().await.unwrap();
         drop(log);
+
         let log = again(&rt, &path).await;
         assert!(read_all(&log, 0, end).await == written);
         assert_eq!(entries_all(&log, 1, 901).await.len(), 900);
+
         write(&log, 901..=1000, 1500).await;
         let end = entry(1000, 1).base_offset.0;
         assert!(read_all(&log, 0, end).await == expected(1..=1000, 1500));
+
         log.close().await.unwrap();
         assert_eq!(verify(&rt, &path).await.unwrap(), vec![]);
     });
@@ -224,9 +236,11 @@ fn a_backlog_larger_than_the_journal_gets_through() {
         let log = open_with(&rt, options, found, &[JournalId(1)]).await;
         log.create_group(GROUP, TOPIC, PARTITION, GroupConfig::default())
             .unwrap();
+
         for index in 1..=LAST {
             log.append(GROUP, vec![entry(index, 30_000)], None).unwrap();
         }
+
         let all = commit_through(&log, LogIndex(LAST));
         let done = corelog_rt::timeout(&rt, std::time::Duration::from_secs(60), all).await;
         assert!(done.is_ok(), "{:?}", log.core_stats());
@@ -240,19 +254,24 @@ fn records_are_found_by_time_in_segments_and_in_memory() {
         let log = first(&rt, &path).await;
         write(&log, 1..=500, 1000).await;
         let end = entry(500, 1).base_offset;
+
         for at in [0, 1, 2, 700, end.0 - 2, end.0 - 1] {
             let found = log.offset_at_time(GROUP, TimestampMs(1000 + at), end).await;
             assert_eq!(found.unwrap(), Some((Offset(at), TimestampMs(1000 + at))));
         }
+
         let early = log.offset_at_time(GROUP, TimestampMs(5), end).await;
         assert_eq!(early.unwrap(), Some((Offset(0), TimestampMs(1000))));
         let late = log.offset_at_time(GROUP, TimestampMs(9_000), end).await;
         assert_eq!(late.unwrap(), None);
+
         let last = (Offset(end.0 - 1), TimestampMs(999 + end.0));
         assert_eq!(log.max_timestamp(GROUP, end).await.unwrap(), Some(last));
+
         let cut = Offset(300);
         let found = log.max_timestamp(GROUP, cut).await.unwrap();
         assert_eq!(found, Some((Offset(299), TimestampMs(1299))));
+
         log.close().await.unwrap();
     });
 }
@@ -263,6 +282,7 @@ fn a_moved_start_frees_whole_segments() {
         let log = first(&rt, &path).await;
         write(&log, 1..=900, 1500).await;
         let before = log.group_stats(GROUP).unwrap();
+
         let start = log
             .log_start_for(GROUP, Offset(1000), LogIndex(u64::MAX))
             .unwrap();
@@ -270,12 +290,14 @@ fn a_moved_start_frees_whole_segments() {
         log.advance_log_start(GROUP, start);
         let below = log.read(GROUP, Offset(999), Offset(2000), 1, true);
         assert_eq!(below.err().unwrap().kind, ErrorKind::OutOfRange);
+
         while log.group_stats(GROUP).unwrap().segments == before.segments {
             rt.sleep(std::time::Duration::from_millis(5)).await;
         }
         let end = entry(900, 1).base_offset.0;
         let all = read_all(&log, 1000, end).await;
         assert!(expected(1..=900, 1500).ends_with(&all));
+
         // Everything goes; what is appended next is there.
         let start = LogStart {
             index: LogIndex(901),
@@ -285,6 +307,7 @@ fn a_moved_start_frees_whole_segments() {
         log.advance_log_start(GROUP, start);
         write(&log, 901..=990, 1500).await;
         log.close().await.unwrap();
+
         let log = again(&rt, &path).await;
         assert!(log.group_stats(GROUP).unwrap().start == Offset(end));
         let upto = entry(990, 1).base_offset.0;
@@ -298,12 +321,14 @@ fn retention_asks_for_whole_segments() {
     in_temp_dir(|rt, path| async move {
         let log = first(&rt, &path).await;
         write(&log, 1..=900, 1500).await;
+
         let config = GroupConfig {
             retention_bytes: Some(1 << 20),
             retention_age: None,
             ..GroupConfig::default()
         };
         log.configure(GROUP, config.clone());
+
         // Written long ago.
         let at = |now| RetentionTimes {
             now: TimestampMs(now),
@@ -314,6 +339,7 @@ fn retention_asks_for_whole_segments() {
         let left = log.group_stats(GROUP).unwrap().end.0 - start.offset.0;
         let bytes = left * 1500;
         assert!((1 << 20..2 << 20).contains(&bytes), "{bytes}");
+
         let config = GroupConfig {
             retention_bytes: None,
             retention_age: Some(std::time::Duration::from_secs(1)),
@@ -328,6 +354,7 @@ fn retention_asks_for_whole_segments() {
         );
         let all = log.check_retention(GROUP, &at(100_000)).unwrap();
         assert_eq!(all.offset, log.group_stats(GROUP).unwrap().end);
+
         log.close().await.unwrap();
     });
 }
@@ -339,6 +366,7 @@ fn a_removed_group_leaves_no_file() {
         write(&log, 1..=200, 1500).await;
         let folder = path.join("topics").join(TOPIC.to_string()).join("2");
         assert!(folder.exists());
+
         log.remove_group(GROUP, TOPIC, PARTITION).await.unwrap();
         assert!(!folder.exists());
         log.close().await.unwrap();
@@ -351,13 +379,16 @@ fn every_flipped_byte_of_a_segment_is_found_by_read_and_by_verify() {
         let log = first(&rt, &path).await;
         write(&log, 1..=300, 1500).await;
         log.close().await.unwrap();
+
         let folder = path.join("topics").join(TOPIC.to_string()).join("2");
         let segment = folder.join(format!("{:020}.log", 0));
         let sound = fs::read(&segment).unwrap();
+
         for at in [0, 100, 70_000, sound.len() - 1] {
             let mut bytes = sound.clone();
             bytes[at] ^= 4;
             fs::write(&segment, &bytes).unwrap();
+
             let findings = verify(&rt, &path).await.unwrap();
             assert!(
                 findings
@@ -365,6 +396,7 @@ fn every_flipped_byte_of_a_segment_is_found_by_read_and_by_verify() {
                     .any(|f| f.path == segment && f.bytes.contains(&(at as u64))),
                 "{at}: {findings:?}"
             );
+
             let log = again(&rt, &path).await;
             let mut damaged = 0;
             let mut next = Offset(0);
@@ -382,9 +414,11 @@ fn every_flipped_byte_of_a_segment_is_found_by_read_and_by_verify() {
                 }
                 next = Offset(next.0 + RECORDS);
             }
+
             assert!(damaged > 0 || at > 90 * 1600, "{at}");
             log.close().await.unwrap();
         }
+
         fs::write(&segment, &sound).unwrap();
         assert_eq!(verify(&rt, &path).await.unwrap(), vec![]);
     });
@@ -400,14 +434,17 @@ fn damage_below_the_log_start_loses_nothing() {
             .unwrap();
         log.advance_log_start(GROUP, start);
         log.close().await.unwrap();
+
         let folder = path.join("topics").join(TOPIC.to_string()).join("2");
         let segment = folder.join(format!("{:020}.log", 0));
         let sound = fs::read(&segment).unwrap();
+
         // In a chunk below the start, and in the one that holds it.
         for (at, lost) in [(100, None), (70_000, Some(Offset(60)))] {
             let mut bytes = sound.clone();
             bytes[at] ^= 4;
             fs::write(&segment, &bytes).unwrap();
+
             let findings = verify(&rt, &path).await.unwrap();
             assert!(!findings.is_empty());
             for finding in findings {

@@ -33,6 +33,7 @@ pub(crate) fn segments(path: &Path) -> Vec<(Offset, PathBuf)> {
         // It may have gone since it was listed.
         is_segment && fs::metadata(path).is_ok_and(|file| file.len() > 0)
     });
+
     let base = |path: &Path| path.file_stem().unwrap().to_str().unwrap().parse();
     let mut segments: Vec<(Offset, PathBuf)> = files
         .map(|path| (Offset(base(&path).unwrap()), path))
@@ -59,6 +60,7 @@ fn corruption(path: &Path) {
         change(&mut bytes);
         fs::write(path, bytes).unwrap();
     };
+
     change(0, |bytes| bytes[100_000] ^= 4);
     change(1, |bytes| bytes.fill(0));
     change(2, |bytes| bytes.truncate(bytes.len() / 2 + 1));
@@ -69,24 +71,31 @@ fn what_another_log_has_fills_the_holes() {
     in_temp_dir(|rt, path| async move {
         let other = log(&rt, &path.join("other")).await;
         let expected = read_all(&other).await;
+
         let path = path.join("damaged");
         let damaged = log(&rt, &path).await;
         assert_eq!(holes(&damaged, &path).await, []);
+
         corruption(&path);
         let found = holes(&damaged, &path).await;
         assert!(found.len() >= 3, "{found:?}");
+
         for hole in found {
             let read =
                 other.read_for_repair(GROUP, hole.offsets.start, hole.skip_bytes, hole.bytes);
             let bytes = read.await.unwrap();
+
             let mut flipped = bytes.to_vec();
             flipped[bytes.len() / 2] ^= 1;
             let refused = damaged.repair_hole(hole.clone(), flipped.into()).await;
             assert_eq!(refused.unwrap_err().kind, ErrorKind::Corrupt);
+
             damaged.repair_hole(hole, bytes).await.unwrap();
         }
+
         assert_eq!(holes(&damaged, &path).await, []);
         assert!(read_all(&damaged).await == expected);
+
         damaged.close().await.unwrap();
         assert_eq!(verify(&rt, &path).await.unwrap(), vec![]);
         other.close().await.unwrap();
@@ -101,6 +110,7 @@ fn what_cannot_be_read_is_named() {
         let segments = segments(&path);
         fs::remove_file(&segments[0].1).unwrap();
         fs::write(segments[1].1.with_extension("map"), []).unwrap();
+
         for ((from, _), kind) in segments
             .into_iter()
             .zip([ErrorKind::Io, ErrorKind::Corrupt])
@@ -109,9 +119,11 @@ fn what_cannot_be_read_is_named() {
                 panic!("it is in no memory");
             };
             assert_eq!(plan.run(&log).await.unwrap_err().kind, kind);
+
             let is_named = |event: &LogEvent| matches!(event, LogEvent::Unreadable { group: GROUP, range } if range.start == from);
             while !log.events().await.iter().any(is_named) {}
         }
+
         log.close().await.unwrap();
     });
 }
@@ -124,6 +136,7 @@ fn what_clients_have_deleted_is_mended_too() {
         let other = log(&rt, &path.join("other")).await;
         let path = path.join("damaged");
         let damaged = log(&rt, &path).await;
+
         let start = LogStart {
             index: LogIndex(101),
             term_before: Term(1),
@@ -132,15 +145,18 @@ fn what_clients_have_deleted_is_mended_too() {
         for log in [&other, &damaged] {
             log.advance_log_start(GROUP, start);
         }
+
         let (_, file) = &segments(&path)[0];
         let mut bytes = fs::read(file).unwrap();
         for chunk in [0, 2] {
             bytes[(chunk << 16) + 5_000] ^= 1;
         }
         fs::write(file, bytes).unwrap();
+
         let found = holes(&damaged, &path).await;
         let is_needed: Vec<bool> = found.iter().map(|hole| hole.is_needed).collect();
         assert_eq!(is_needed, [false, true]);
+
         for hole in found {
             assert!(hole.offsets.start < start.offset);
             let read =
@@ -151,6 +167,7 @@ fn what_clients_have_deleted_is_mended_too() {
                 .unwrap();
         }
         assert_eq!(holes(&damaged, &path).await, []);
+
         damaged.close().await.unwrap();
         other.close().await.unwrap();
     });
@@ -165,10 +182,12 @@ fn what_a_log_has_given_up_fills_the_holes_of_others_until_it_is_whole() {
         let expected = read_all(&damaged).await;
         corruption(&path);
         let found = holes(&damaged, &path).await;
+
         log(&rt, &others).await.close().await.unwrap();
         fs::write(segments(&others)[1].1.with_extension("map"), []).unwrap();
         let mut other = open(&rt, &others, false).await;
         other.commit(GROUP, LogIndex(ENTRIES));
+
         let folder = segments(&others)[0].1.parent().unwrap().to_path_buf();
         let old = folder.with_extension("old");
         for has_begun in [false, true, true] {
@@ -183,6 +202,7 @@ fn what_a_log_has_given_up_fills_the_holes_of_others_until_it_is_whole() {
                 assert_eq!(other.last_position(GROUP).unwrap().index, LogIndex(0));
             }
             assert_eq!(old.exists(), has_begun);
+
             for hole in &found {
                 let read =
                     other.read_for_repair(GROUP, hole.offsets.start, hole.skip_bytes, hole.bytes);
@@ -191,10 +211,12 @@ fn what_a_log_has_given_up_fills_the_holes_of_others_until_it_is_whole() {
             }
             assert!(read_all(&damaged).await == expected);
         }
+
         other.set_lost_state(GROUP, false);
         while old.exists() {
             crate::common::poll_pause(&rt).await;
         }
+
         other.close().await.unwrap();
         damaged.close().await.unwrap();
     });
@@ -209,16 +231,20 @@ fn nobody_walks_twice_through_a_segment_without_a_map() {
         crate::write(&log, 1..=59, 30_000).await;
         log.close().await.unwrap();
         drop(log);
+
         let (_, file) = segments(&path).remove(0);
         let log = open(&rt, &path, false).await;
         fs::write(file.with_extension("map"), []).unwrap();
+
         let late = crate::entry(58, 1).base_offset;
         let read = async || log.read_for_repair(GROUP, late, 0, 1000).await;
         let found = read().await.unwrap();
+
         let mut bytes = fs::read(&file).unwrap();
         bytes[8] ^= 1;
         fs::write(&file, bytes).unwrap();
         assert_eq!(read().await.unwrap(), found);
+
         log.close().await.unwrap();
     });
 }
@@ -243,15 +269,18 @@ fn a_log_that_was_given_up_stays_if_it_has_more_than_the_present_one() {
             let folder = segments(&path)[0].1.parent().unwrap().to_path_buf();
             let old = folder.with_extension("old");
             let kept = folder.with_extension("kept");
+
             log.commit(GROUP, LogIndex(ENTRIES));
             log.set_lost_state(GROUP, true);
             let start = LogStart::default();
             let begun = log.install_snapshot(GROUP, start, Offset(0), HardState::default(), None);
             begun.await.unwrap();
+
             let count = if is_whole { ENTRIES } else { ENTRIES / 2 };
             write_from(&log, 1, count).await;
             log.commit(GROUP, LogIndex(count));
             assert!(old.exists());
+
             if !has_map {
                 empty_map_files(&old);
             }
@@ -259,12 +288,14 @@ fn a_log_that_was_given_up_stays_if_it_has_more_than_the_present_one() {
             while old.exists() {
                 crate::common::poll_pause(&rt).await;
             }
+
             let found = log.kept_logs(Some(TOPIC)).await.unwrap().remove(0);
             // Without its map, a segment may end within a batch's header.
             let end = log.kept_log_end(&found).await.unwrap();
             assert!(end.is_some() || !has_map);
             let confirmed = end.filter(|end| log.has_committed(GROUP, *end));
             assert_eq!(confirmed.is_some(), is_whole, "{end:?}");
+
             if let Some(end) = confirmed {
                 let mut other = end;
                 other.term.0 += 1;
@@ -277,20 +308,24 @@ fn a_log_that_was_given_up_stays_if_it_has_more_than_the_present_one() {
                     .await
                     .unwrap();
             }
+
             log.close().await.unwrap();
             assert_eq!(kept.exists(), !is_whole);
             if is_whole {
                 continue;
             }
+
             // Killed just before.
             fs::rename(&kept, &old).unwrap();
             let log = open(&rt, &path, false).await;
             while old.exists() {
                 crate::common::poll_pause(&rt).await;
             }
+
             // It moves to another node.
             log.remove_group(GROUP, TOPIC, PARTITION).await.unwrap();
             log.close().await.unwrap();
+
             let saved = salvage(&rt, &path, &path.join("out")).await.unwrap();
             let saved: Vec<_> = saved.iter().filter(|s| s.name.ends_with(".kept")).collect();
             // The map has the last block's bytes.
@@ -313,17 +348,20 @@ fn a_confirmed_end_says_nothing_of_the_former_log() {
         let log = log(&rt, &path).await;
         log.commit(GROUP, LogIndex(ENTRIES));
         let before = log.log_end(GROUP);
+
         log.set_lost_state(GROUP, true);
         let start = LogStart::default();
         let begun = log.install_snapshot(GROUP, start, Offset(0), HardState::default(), None);
         begun.await.unwrap();
         let end = log.log_end(GROUP);
         assert_eq!(end.unwrap().offset, Offset(0));
+
         let removed = log.set_group_aside(GROUP, TOPIC, PARTITION, end);
         removed.await.unwrap();
         let kept = log.kept_logs(Some(TOPIC)).await.unwrap();
         assert_eq!(kept.len(), 1);
         assert_eq!(log.kept_log_end(&kept[0]).await.unwrap(), before);
+
         // Nobody can confirm a log whose end is unknown.
         log.create_corrupt_group(GROUP, TOPIC, PARTITION).unwrap();
         assert_eq!(log.log_end(GROUP), None);
@@ -338,15 +376,18 @@ fn nothing_is_added_to_a_damaged_chunk() {
         let log = open(&rt, &path, true).await;
         write_from(&log, 1, 30).await;
         log.close().await.unwrap();
+
         let file = &segments(&path)[0].1;
         let mut bytes = fs::read(file).unwrap();
         bytes[100] ^= 1;
         fs::write(file, bytes).unwrap();
+
         let log = open(&rt, &path, false).await;
         let damaged = Offset(0)..Offset(1);
         log.roll_corrupt_segment(GROUP, &damaged);
         write_from(&log, 31, 30).await;
         log.close().await.unwrap();
+
         let log = open(&rt, &path, false).await;
         let from = 30 * RECORDS;
         let end = 60 * RECORDS;
@@ -369,8 +410,10 @@ fn what_has_gone_is_empty_and_what_is_to_come_is_refused() {
         while segments(&path)[0].0 == Offset(0) {
             crate::common::poll_pause(&rt).await;
         }
+
         let gone = log.read_for_repair(GROUP, Offset(0), 0, 100).await;
         assert!(gone.unwrap().is_empty());
+
         let early = log.read_for_repair(GROUP, END, 0, 100).await;
         assert_eq!(early.unwrap_err().kind, ErrorKind::OutOfRange);
         log.close().await.unwrap();
@@ -386,6 +429,7 @@ fn a_segment_that_is_gone_is_not_whole() {
         let lost = found[1].0;
         let next = found[2].0;
         fs::remove_file(found[1].1.with_extension("map")).unwrap();
+
         let log = open(&rt, &path, false).await;
         let error = log.find_holes(GROUP, lost..END).await.unwrap_err();
         assert_eq!(
@@ -408,9 +452,11 @@ fn a_log_that_has_lost_a_file_unnoticed_does_not_have_all_files() {
         for (number, lose) in losses.into_iter().enumerate() {
             let path = path.join(number.to_string());
             let log = log(&rt, &path).await;
+
             // Files and maps are in the caches from now on.
             assert_eq!(holes(&log, &path).await, []);
             assert!(log.has_all_files(GROUP).await);
+
             lose(&segments(&path)[1].1);
             assert!(!log.has_all_files(GROUP).await, "loss {number}");
             log.close().await.unwrap();
@@ -426,11 +472,14 @@ fn a_log_whose_newest_segment_ends_inside_a_block_has_all_files() {
         crate::write(&log, 1..=900, 1_501).await;
         log.close().await.unwrap();
         drop(log);
+
         let log = crate::again(&rt, &path).await;
         assert!(log.has_all_files(GROUP).await);
+
         let (_, newest) = segments(&path).pop().unwrap();
         let bytes = fs::metadata(&newest).unwrap().len();
         assert!(bytes.is_multiple_of(512), "it is not sealed: {bytes}");
+
         fs::write(newest, []).unwrap();
         assert!(!log.has_all_files(GROUP).await);
         log.close().await.unwrap();
@@ -445,6 +494,7 @@ fn members_that_a_log_never_reaches_give_way_to_its_next_ones() {
         let log = log(&rt, &path).await;
         log.set_members(GROUP, Some((LogIndex(ENTRIES + 50), "lost".into())));
         log.backdate_members(GROUP, |members| members == "lost");
+
         let next = corelog_base::LogEntry {
             index: LogIndex(ENTRIES + 1),
             term: Term(1),
@@ -458,6 +508,7 @@ fn members_that_a_log_never_reaches_give_way_to_its_next_ones() {
         log.commit(GROUP, next.index);
         log.settle_all(GROUP).await.unwrap();
         log.close().await.unwrap();
+
         let found = corelog_log::scan(&rt, &path, &[corelog_log::JournalId(1)]).await;
         assert_eq!(
             found.unwrap().groups()[0].members,

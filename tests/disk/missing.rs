@@ -17,11 +17,13 @@ async fn write_on(log: &Log, first: u64, count: u64, is_lost: bool) -> Offset {
     let mut sound_from = Offset(0);
     let mut next = first;
     let mut durable = LogIndex(first - 1);
+
     while durable.0 < first + count - 1 || is_lost && sound_from == Offset(0) {
         if next < first + count && durable.next().0 == next {
             log.append(GROUP, vec![entry(next)], None).unwrap();
             next += 1;
         }
+
         for event in log.events().await {
             match event {
                 LogEvent::Persisted { index, .. } => {
@@ -33,6 +35,7 @@ async fn write_on(log: &Log, first: u64, count: u64, is_lost: bool) -> Offset {
             }
         }
     }
+
     sound_from
 }
 
@@ -46,6 +49,7 @@ fn a_missing_file_costs_no_more_than_its_records() {
             write_from(&log, 1, 30).await;
             log.close().await.unwrap();
             drop(log);
+
             let newest = segments(&path)[0].1.clone();
             let log = open(&rt, &path, false).await;
             for ending in lost {
@@ -54,11 +58,13 @@ fn a_missing_file_costs_no_more_than_its_records() {
             if lost.is_empty() {
                 fs::remove_dir_all(newest.parent().unwrap()).unwrap();
             }
+
             let is_lost = lost != ["map"];
             let sound_from = write_on(&log, 31, 60, is_lost).await;
             assert!(sound_from <= Offset(30 * RECORDS) && (sound_from > Offset(0)) == is_lost);
             log.close().await.unwrap();
             drop(log);
+
             let log = open(&rt, &path, false).await;
             let found = crate::read_all(&log, sound_from.0, 90 * RECORDS).await;
             let first = (sound_from.0 / RECORDS) as u64 + 1;
@@ -77,12 +83,15 @@ fn a_segment_without_a_map_stays_for_salvage() {
         let log = crate::mend::log(&rt, &data).await;
         log.close().await.unwrap();
         drop(log);
+
         let second = segments(&data)[1].1.clone();
         fs::remove_file(second.with_extension("map")).unwrap();
+
         let log = open(&rt, &data, false).await;
         log.close().await.unwrap();
         drop(log);
         assert!(second.exists());
+
         let saved = salvage(&rt, &data, &path.join("out")).await.unwrap();
         assert_eq!(saved[0].lost, []);
     });
@@ -116,9 +125,11 @@ fn a_deleted_segment_is_not_served_once_it_is_missed() {
         let log = crate::mend::log(&rt, &path).await;
         let (first, file) = segments(&path)[0].clone();
         assert_eq!(refused(&log, first).await, None);
+
         fs::remove_file(file).unwrap();
         log.start_scrubber();
         assert_eq!(missed(&log, first).await[0].start, first);
+
         assert_eq!(refused(&log, first).await, Some(ErrorKind::Io));
         let holes = log.find_holes(GROUP, first..first.plus(1)).await;
         assert!(holes.unwrap_err().is_missing());
@@ -134,22 +145,27 @@ fn a_start_names_what_is_gone_of_segments() {
         let found = segments(&path);
         let third = found[2].0;
         let fourth = found[3].0;
+
         for (_, file) in &found[..2] {
             fs::remove_file(file.with_extension("map")).unwrap();
             fs::remove_file(file).unwrap();
         }
         fs::remove_file(&found[2].1).unwrap();
+
         let (newest, last) = found.last().unwrap();
         let bytes = fs::metadata(last).unwrap().len();
         let file = fs::File::options().write(true).open(last).unwrap();
         file.set_len(bytes / 2).unwrap();
+
         let offsets = verify(&rt, &path).await.unwrap().into_iter();
         let offsets: Vec<Range<Offset>> = offsets.filter_map(|found| found.offsets).collect();
         assert!(offsets.contains(&(Offset(0)..third)), "{offsets:?}");
+
         let log = open(&rt, &path, false).await;
         log.start_scrubber();
         let missed = missed(&log, *newest).await;
         assert_eq!(missed[..2], [Offset(0)..third, third..fourth]);
+
         // Not behind the end: a consumer would go on somewhere else.
         assert_eq!(refused(&log, Offset(0)).await, Some(ErrorKind::Corrupt));
         assert!(log.find_holes(GROUP, Offset(0)..third).await.is_err());
@@ -164,8 +180,10 @@ fn a_trim_passes_a_segment_without_a_map() {
         written(&rt, &path).await.close().await.unwrap();
         let found = segments(&path);
         let log = open(&rt, &path, false).await;
+
         fs::remove_file(found[0].1.with_extension("map")).unwrap();
         assert!(log.segments_to_copy(GROUP).await.is_err());
+
         log.advance_log_start(
             GROUP,
             log.log_start_for(GROUP, found[1].0, LogIndex(u64::MAX))
@@ -206,27 +224,33 @@ fn a_gap_is_named_at_the_start_and_neither_compacted_nor_copied() {
         for lost in [&["map"][..], &["map", "log"]] {
             let path = path.join(lost.concat());
             written(&rt, &path).await.close().await.unwrap();
+
             let found = segments(&path);
             let gap = found[2].0..found[3].0;
             let file = &found[2].1;
             for ending in lost {
                 fs::remove_file(file.with_extension(ending)).unwrap();
             }
+
             for _ in 0..2 {
                 let log = start(&rt, &path).await;
                 assert_eq!(missed(&log, gap.start).await, std::slice::from_ref(&gap));
+
                 // All ends are known, so a sound log would ask for a new start index now.
                 let now = TimestampMs(i64::MAX / 2);
                 let end = Offset(i64::MAX);
                 assert_eq!(log.request_compaction(GROUP, now, end), None);
+
                 let listed = log.segments_to_copy(GROUP).await;
                 assert_eq!(listed.unwrap_err().range, Some(gap.clone()));
                 assert_eq!(refused(&log, gap.start).await, Some(ErrorKind::Corrupt));
                 log.close().await.unwrap();
             }
+
             assert_eq!(file.exists(), lost == ["map"]);
             let findings = verify(&rt, &path).await.unwrap();
             assert_eq!(findings[0].offsets, Some(gap.clone()));
+
             // Below the log start, a gap is no corruption.
             let log = start(&rt, &path).await;
             missed(&log, gap.start).await;
@@ -249,6 +273,7 @@ fn a_start_names_older_segments_that_are_too_short() {
                 compact(&rt, &log).await;
             }
             log.close().await.unwrap();
+
             let files = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap());
             let files = files.filter(|entry| entry.metadata().unwrap().len() > 0);
             let files = files.map(|entry| entry.path());
@@ -256,8 +281,10 @@ fn a_start_names_older_segments_that_are_too_short() {
             let first = logs.min().unwrap();
             let is_compacted = first.to_str().unwrap().ends_with(".00000001.log");
             assert_eq!(is_compacted, way == "compacted");
+
             let file = fs::File::options().write(true).open(first).unwrap();
             file.set_len(100).unwrap();
+
             let log = start(&rt, &path).await;
             assert_eq!(missed(&log, Offset(0)).await.len(), 1);
             log.close().await.unwrap();
@@ -272,11 +299,13 @@ fn a_start_misses_the_newest_segment_before_anybody_reads() {
         write_from(&log, 1, 30).await;
         log.close().await.unwrap();
         drop(log);
+
         fs::remove_file(&segments(&path)[0].1).unwrap();
         let mut options = options(&path);
         options.scrub.bytes_per_second = 0;
         let log = open_with(&rt, options, false).await;
         log.start_scrubber();
+
         let is_missed = |event: &LogEvent| matches!(event, LogEvent::Unreadable { .. });
         let missed = async { while !log.events().await.iter().any(is_missed) {} };
         let limit = std::time::Duration::from_secs(30);

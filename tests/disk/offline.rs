@@ -27,6 +27,7 @@ fn files(dir: &Path) -> Vec<(PathBuf, Vec<u8>)> {
             all.push((path.clone(), fs::read(path).unwrap()))
         }
     }
+
     all.sort();
     all
 }
@@ -40,13 +41,16 @@ fn all_entries_are_read_and_nothing_is_written() {
         log.append(GROUP, vec![entry(150, SIZE)], None).unwrap();
         assert!(log.flush().await);
         log.close().await.unwrap();
+
         let before = files(&path);
         let (groups, log) = peek(&rt, &path).await;
         assert!(groups[0].settled.index > LogIndex(0) && !groups[0].entries.is_empty());
         let last = entry(150, SIZE);
         assert_eq!(groups[0].last().index, last.index);
+
         let all: Vec<LogEntry> = (1..=150).map(|index| entry(index, SIZE)).collect();
         assert!(entries_all(&log, 1, 151).await == all);
+
         let refused = log.append(GROUP, vec![entry(151, SIZE)], None);
         assert_eq!(refused.unwrap_err().kind, ErrorKind::Closed);
         assert!(files(&path) == before);
@@ -58,10 +62,12 @@ fn all_that_is_committed_is_settled_on_demand() {
     in_temp_dir(|rt, path| async move {
         let log = first(&rt, &path).await;
         write(&log, 1..=10, SIZE).await;
+
         log.settle_all(GROUP).await.unwrap();
         // Nothing is left to do.
         log.settle_all(GROUP).await.unwrap();
         log.close().await.unwrap();
+
         let (groups, _) = peek(&rt, &path).await;
         assert_eq!(
             (groups[0].settled.index, groups[0].entries.len()),
@@ -76,10 +82,12 @@ fn a_damaged_log_hears_of_its_members() {
         let log = first(&rt, &path).await;
         log.create_corrupt_group(DAMAGED, TOPIC, PartitionIndex(3))
             .unwrap();
+
         let members = (LogIndex(1), Bytes::from_static(b"me"));
         log.force_term_and_members(DAMAGED, Term(70), members.clone());
         assert!(log.flush().await);
         log.close().await.unwrap();
+
         let (groups, _) = peek(&rt, &path).await;
         let found = &groups[0];
         assert!(!found.corruption.is_empty());

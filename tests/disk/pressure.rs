@@ -36,6 +36,7 @@ fn short_memory_is_settled_at_once() {
         let options = short(&path);
         let half = options.unsettled_bytes_max / 2;
         let log = create(&rt, options, 16 << 20).await;
+
         let started = rt.now();
         for time in 0..TIMES {
             let first = time * EACH + 1;
@@ -44,8 +45,10 @@ fn short_memory_is_settled_at_once() {
                 rt.sleep(Duration::from_millis(1)).await;
             }
         }
+
         let took = rt.now().since(started);
         assert!(took < Duration::from_millis(TIMES * 500), "{took:?}");
+
         log.close().await.unwrap();
     });
 }
@@ -59,12 +62,14 @@ fn whoever_is_refused_is_told_of_room() {
         let options = short(&path);
         let budget = options.unsettled_bytes_max;
         let log = create(&rt, options, 16 << 20).await;
+
         for (first, bytes) in [(1, budget), (6, budget - 30_000)] {
             write_ahead(&log, first..=first + 4, SIZE).await;
             let used = log.core_stats().unsettled_bytes;
             assert!(0 < used && used < budget / 2, "{used}");
             refused_then_taken(&rt, &log, bytes).await;
         }
+
         log.close().await.unwrap();
     });
 }
@@ -77,6 +82,7 @@ fn many_small_groups_make_room() {
         let options = short(&path);
         let budget = options.unsettled_bytes_max;
         let log = create(&rt, options, 16 << 20).await;
+
         for number in 100..100 + GROUPS {
             let group = GroupId(number);
             let partition = PartitionIndex(number as i32);
@@ -84,6 +90,7 @@ fn many_small_groups_make_room() {
                 .unwrap();
             log.append(group, vec![batch_entry(1, 1000)], None).unwrap();
         }
+
         let mut persisted = 0;
         while persisted < GROUPS {
             for event in log.events().await {
@@ -93,6 +100,7 @@ fn many_small_groups_make_room() {
                 }
             }
         }
+
         refused_then_taken(&rt, &log, budget).await;
         log.close().await.unwrap();
     });
@@ -105,6 +113,7 @@ fn entries_without_records_make_room() {
         let options = short(&path);
         let budget = options.unsettled_bytes_max;
         let log = create(&rt, options, 16 << 20).await;
+
         let opening = LogEntry {
             kind: EntryKind::Opening,
             next_offset: Offset(0),
@@ -113,6 +122,7 @@ fn entries_without_records_make_room() {
         };
         log.append(GROUP, vec![opening], None).unwrap();
         commit_through(&log, LogIndex(1)).await;
+
         refused_then_taken(&rt, &log, budget).await;
         log.close().await.unwrap();
     });

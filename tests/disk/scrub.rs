@@ -27,6 +27,7 @@ async fn open_at(rt: &Runtime, path: &Path, bytes_per_second: u64) -> Log {
         scrub,
         ..options(path)
     };
+
     let log = open_with(rt, options, false).await;
     log.start_scrubber();
     log
@@ -56,9 +57,11 @@ fn damage_is_told_before_anybody_reads() {
         let log = open(&rt, &path).await;
         pass(&rt, &log).await;
         assert_eq!(log.core_stats().scrub.corrupt, 0);
+
         let found = segments(&path);
         flip(&found[0].1, &[100_000]);
         flip(&found[1].1, &[5, 140_000]);
+
         let mut told = BTreeSet::new();
         while told.len() < 3 {
             for event in log.events().await {
@@ -68,12 +71,14 @@ fn damage_is_told_before_anybody_reads() {
                 }
             }
         }
+
         // The index has one offset for each 64 KiB.
         let [first, second, third] = told.into_iter().collect::<Vec<_>>()[..] else {
             panic!("three places are damaged");
         };
         assert_eq!((first, second), (Offset(0), found[1].0));
         assert!(second < third && third < found[2].0, "{third}");
+
         log.close().await.unwrap();
     });
 }
@@ -85,6 +90,7 @@ fn a_pass_ends_although_a_partition_grows_faster() {
         let mut log = crate::create(&rt, crate::options(&path), 300 << 10).await;
         crate::write(&log, 1..=16, 30_000).await;
         log.close().await.unwrap();
+
         log = open_at(&rt, &path, 4 << 20).await;
         let grows = async {
             // Each entry fills a segment.
@@ -96,8 +102,10 @@ fn a_pass_ends_although_a_partition_grows_faster() {
                 rt.sleep(Duration::from_millis(10)).await;
             }
         };
+
         let ended = timeout(&rt, Duration::from_secs(10), grows).await;
         assert!(ended.is_ok(), "{:?}", log.core_stats().scrub);
+
         log.close().await.unwrap();
     });
 }
@@ -110,21 +118,25 @@ fn damage_in_a_segment_that_went_meanwhile_counts_for_nothing() {
         crate::write(&log, 1..=60, 30_000).await;
         log.close().await.unwrap();
         drop(log);
+
         let found = segments(&path);
         let first = &found[0].1;
         let second = found[1].0;
         let bytes = fs::metadata(first).unwrap().len() as usize;
         flip(first, &[bytes / 4 * 3]);
+
         let log = open_at(&rt, &path, 4 << 20).await;
         // The first piece was read.
         while log.core_stats().scrub.read_bytes < 256 << 10 {
             rt.sleep(Duration::from_millis(1)).await;
         }
+
         let start = log
             .log_start_for(GROUP, second, LogIndex(u64::MAX))
             .unwrap();
         log.advance_log_start(GROUP, start);
         pass(&rt, &log).await;
+
         assert!(!first.exists());
         assert_eq!(log.core_stats().scrub.corrupt, 0);
         log.close().await.unwrap();
@@ -145,19 +157,24 @@ fn what_a_damaged_journal_holds_is_written_again() {
         };
         let log = open_with(&rt, options(scrub), true).await;
         crate::compact::write_from(&log, 1, 20).await;
+
         let journal = path.join("journal/0000000000000001/00000000.journal");
         // In the first frame, which nothing settles.
         flip(&journal, &[700]);
+
         log.start_scrubber();
         while log.core_stats().scrub.repaired == 0 {
             rt.sleep(Duration::from_millis(1)).await;
         }
+
         let damaged = log.core_stats().scrub.corrupt;
         pass(&rt, &log).await;
         assert_eq!(log.core_stats().scrub.corrupt, damaged, "it is whole");
+
         crate::compact::write_from(&log, 21, 20).await;
         log.close().await.unwrap();
         drop(log);
+
         assert_eq!(verify(&rt, &path).await.unwrap(), vec![]);
         let log = open(&rt, &path).await;
         assert_eq!(log.last_position(GROUP).unwrap().index, LogIndex(40));
@@ -172,6 +189,7 @@ fn what_the_disk_does_not_give_counts_as_damage() {
         let found = segments(&path);
         fs::remove_file(&found[0].1).unwrap();
         fs::write(found[1].1.with_extension("map"), []).unwrap();
+
         let log = open(&rt, &path).await;
         pass(&rt, &log).await;
         assert!(log.core_stats().scrub.corrupt >= 2);
@@ -184,12 +202,14 @@ fn what_the_disk_does_not_give_counts_as_damage() {
 fn a_map_with_one_sound_copy_is_written_anew() {
     in_temp_dir(|rt, path| async move {
         log(&rt, &path).await.close().await.unwrap();
+
         for (at, (_, segment)) in segments(&path).iter().enumerate() {
             let map = segment.with_extension("map");
             let half = fs::read(&map).unwrap().len() / 2;
             flip(&map, &[at % 2 * half + 20]);
         }
         assert_ne!(verify(&rt, &path).await.unwrap(), vec![]);
+
         let log = open(&rt, &path).await;
         pass(&rt, &log).await;
         assert_eq!(verify(&rt, &path).await.unwrap(), vec![]);
@@ -204,13 +224,16 @@ fn a_map_of_which_nothing_is_left_comes_from_memory() {
     in_temp_dir(|rt, path| async move {
         log(&rt, &path).await.close().await.unwrap();
         let log = open(&rt, &path).await;
+
         let newest = segments(&path).pop().unwrap().1.with_extension("map");
         fs::write(&newest, []).unwrap();
         pass(&rt, &log).await;
+
         let end = log.last_position(GROUP).unwrap();
         crate::compact::write_from(&log, end.index.0 + 1, 100).await;
         log.close().await.unwrap();
         assert_eq!(verify(&rt, &path).await.unwrap(), vec![]);
+
         let log = crate::compact::open(&rt, &path, false).await;
         assert_eq!(log.last_position(GROUP).unwrap().index.0, end.index.0 + 100);
         log.close().await.unwrap();

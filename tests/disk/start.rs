@@ -11,6 +11,7 @@ fn a_start_finds_the_log_start_that_is_settled() {
     in_temp_dir(|rt, path| async move {
         let log = first(&rt, &path).await;
         write(&log, 1..=29, SIZE).await;
+
         let deleted = Offset(30);
         let start = LogEntry {
             kind: EntryKind::LogStart,
@@ -19,11 +20,13 @@ fn a_start_finds_the_log_start_that_is_settled() {
         };
         log.append(GROUP, vec![start], None).unwrap();
         write(&log, 31..=200, SIZE).await;
+
         while log.settled_end(GROUP) < entry(31, SIZE).next_offset {
             crate::common::poll_pause(&rt).await;
         }
         log.close().await.unwrap();
         drop(log);
+
         let found = scan(&rt, &path, &[JournalId(1)]).await.unwrap();
         let group = &found.groups()[0];
         assert!(group.settled.index > LogIndex(30));
@@ -40,6 +43,7 @@ fn a_start_finds_the_bound_of_compaction_that_is_settled() {
     in_temp_dir(|rt, path| async move {
         let log = first(&rt, &path).await;
         write(&log, 1..=29, SIZE).await;
+
         let bound = LogEntry {
             kind: EntryKind::LogStart,
             data: Bytes::copy_from_slice(&(-20i64).to_le_bytes()),
@@ -47,11 +51,13 @@ fn a_start_finds_the_bound_of_compaction_that_is_settled() {
         };
         log.append(GROUP, vec![bound], None).unwrap();
         write(&log, 31..=200, SIZE).await;
+
         while log.settled_end(GROUP) < entry(31, SIZE).next_offset {
             crate::common::poll_pause(&rt).await;
         }
         log.close().await.unwrap();
         drop(log);
+
         let found = scan(&rt, &path, &[JournalId(1)]).await.unwrap();
         let group = &found.groups()[0];
         assert!(group.settled.index > LogIndex(30));
@@ -68,6 +74,7 @@ fn a_journal_that_is_gone_is_not_a_new_one() {
     in_temp_dir(|rt, path| async move {
         let ids = [JournalId(1)];
         let look = async || scan(&rt, &path, &ids).await.unwrap();
+
         for last in [0, 200] {
             let log = first(&rt, &path).await;
             if last > 0 {
@@ -76,6 +83,7 @@ fn a_journal_that_is_gone_is_not_a_new_one() {
             log.close().await.unwrap();
             drop(log);
             assert!(!look().await.is_incomplete());
+
             fs::remove_dir_all(path.join("journal")).unwrap();
             let found = look().await;
             assert!(found.is_incomplete());
@@ -85,12 +93,14 @@ fn a_journal_that_is_gone_is_not_a_new_one() {
                     .iter()
                     .all(|group| !group.corruption.is_empty())
             );
+
             let log = open(&rt, path.clone(), found, &ids).await;
             // Before its first frame, if it has nothing to say.
             assert!(look().await.is_incomplete());
             log.close().await.unwrap();
             drop(log);
             assert!(look().await.is_incomplete());
+
             fs::remove_dir_all(path.join("journal")).unwrap();
         }
     });
@@ -104,6 +114,7 @@ fn the_end_of_a_map_comes_from_the_journal() {
         write(&log, 1..=200, SIZE).await;
         log.close().await.unwrap();
         drop(log);
+
         let expected = expected(1..=200, SIZE);
         let end = entry(200, SIZE).next_offset.0;
         for is_whole in [false, true] {
@@ -112,6 +123,7 @@ fn the_end_of_a_map_comes_from_the_journal() {
             let maps = maps.map(|file| file.unwrap().path());
             let map = maps.filter(|path| path.extension().is_some_and(|end| end == "map"));
             let map = map.max().unwrap();
+
             let mut bytes = fs::read(&map).unwrap();
             let records = (0..bytes.len()).step_by(4096);
             let records = records.filter(|at| bytes[*at..].starts_with(b"CLGSGMAP"));
@@ -123,6 +135,7 @@ fn the_end_of_a_map_comes_from_the_journal() {
             };
             bytes[from..].fill(0);
             fs::write(&map, bytes).unwrap();
+
             let log = again(&rt, &path).await;
             assert!(read_all(&log, 0, end).await == expected);
             log.close().await.unwrap();
@@ -140,13 +153,16 @@ fn verify_takes_an_empty_map_for_a_loss_only_if_the_journal_lacks_its_entries() 
         write(&log, 1..=200, SIZE).await;
         log.close().await.unwrap();
         drop(log);
+
         let topic_dir = path.join("topics").join(TOPIC.to_string());
         let files = fs::read_dir(topic_dir.join(PARTITION.to_string())).unwrap();
         let files = files.map(|file| file.unwrap().path());
         let maps = files.filter(|path| path.extension().is_some_and(|end| end == "map"));
         let newest = maps.max().unwrap();
+
         fs::write(&newest, []).unwrap();
         assert_eq!(verify(&rt, &path).await.unwrap(), vec![]);
+
         fs::remove_dir_all(path.join("journal")).unwrap();
         fs::create_dir(path.join("journal")).unwrap();
         let findings = verify(&rt, &path).await.unwrap();

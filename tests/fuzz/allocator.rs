@@ -69,7 +69,9 @@ pub fn measure<T>(code: impl FnOnce() -> T) -> (T, MemoryUsage) {
         });
         counters
     });
+
     let value = code();
+
     // Restore the overall peak, in case this call is nested in another measurement.
     let after = COUNTERS.with(|cell| {
         let counters = cell.get();
@@ -79,6 +81,7 @@ pub fn measure<T>(code: impl FnOnce() -> T) -> (T, MemoryUsage) {
         });
         counters
     });
+
     let usage = MemoryUsage {
         allocations: after.allocations - before.allocations,
         peak_bytes: after

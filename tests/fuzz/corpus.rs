@@ -22,6 +22,7 @@ pub fn read_corpus(path: &Path) -> Vec<Seed> {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Vec::new(),
         Err(error) => panic!("{}: {error}", path.display()),
     };
+
     let lines = text
         .lines()
         .filter(|line| !line.is_empty() && !line.starts_with('#'));
@@ -45,6 +46,7 @@ pub(crate) fn parse_seed(line: &str) -> Option<Seed> {
         [high, low] => u8::try_from(high * 16 + low).ok(),
         _ => None,
     });
+
     Some(Seed {
         label: label.to_owned(),
         bytes: pairs.collect::<Option<_>>()?,
@@ -70,6 +72,7 @@ mod tests {
             (seed.label.as_str(), hex(&seed.bytes).as_str()),
             ("v3", "00ff7a")
         );
+
         assert_eq!(parse_seed("empty").map(|s| s.bytes), Some(vec![]));
         assert_eq!(parse_seed("odd 00f"), None);
         assert_eq!(parse_seed("not hex"), None);

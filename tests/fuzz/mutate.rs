@@ -37,6 +37,7 @@ pub fn mutate(random: &mut Random, input: &[u8], donor: &[u8]) -> Vec<u8> {
 fn mutate_once(random: &mut Random, bytes: &mut Vec<u8>, donor: &[u8]) {
     let position = random_index(random, bytes.len() + 1);
     let end = position + random_index(random, (bytes.len() - position).min(16) + 1);
+
     match random.below(8) {
         0 => bytes.truncate(position),
         1 => drop(bytes.drain(position..end)),
@@ -98,6 +99,7 @@ mod tests {
             }
             bytes
         };
+
         assert_eq!(run(7), run(7));
     }
 }

@@ -86,13 +86,16 @@ pub fn check_recorded(file: &str, samples: &[FrameSample]) {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../released/frames");
     let path = dir.join(file);
     let text = fs::read_to_string(&path).unwrap_or_else(|error| panic!("{file}: {error}"));
+
     let expected = with_unreleased(&text, samples);
     let expected =
         expected.unwrap_or_else(|mismatches| panic!("{file}:\n{}", mismatches.join("\n")));
+
     if text != expected && std::env::var_os("CORELOG_REWRITE").is_some() {
         fs::write(&path, expected).unwrap_or_else(|error| panic!("{file}: {error}"));
         return;
     }
+
     assert!(
         text == expected,
         "{file} is outdated: run this test with CORELOG_REWRITE=1. Frames that no release wrote:{}",
@@ -106,6 +109,7 @@ fn with_unreleased(text: &str, samples: &[FrameSample]) -> Result<String, Vec<St
     let released = text.lines().take_while(|line| *line != UNRELEASED);
     let released = released.collect::<Vec<_>>().join("\n");
     let frames = parse_frames(&released);
+
     let mut mismatches = Vec::new();
     for (release, Seed { label, bytes }) in &frames {
         let mismatch = match samples.iter().find(|sample| sample.name == *label) {
@@ -114,11 +118,13 @@ fn with_unreleased(text: &str, samples: &[FrameSample]) -> Result<String, Vec<St
         };
         mismatches.extend(mismatch.map(|problem| format!("{release} {label} {problem}")));
     }
+
     let mut names = BTreeSet::new();
     let mut unreleased = String::new();
     for sample in samples {
         let name = &sample.name;
         assert!(names.insert(name), "two samples are named {name}");
+
         let latest = frames.iter().rfind(|(_, frame)| frame.label == *name);
         if latest.is_none_or(|(_, frame)| frame.bytes != sample.bytes) {
             // A frame must survive a round trip before it is recorded.
@@ -127,9 +133,11 @@ fn with_unreleased(text: &str, samples: &[FrameSample]) -> Result<String, Vec<St
             unreleased += &format!("{name} {}\n", hex(&sample.bytes));
         }
     }
+
     if !mismatches.is_empty() {
         return Err(mismatches);
     }
+
     if !unreleased.is_empty() {
         unreleased = format!("\n{UNRELEASED}\n{unreleased}");
     }

@@ -79,6 +79,7 @@ impl Fuzz {
                 mutate(random, input, donor)
             }
         };
+
         self.run_generated(name, seeds.len() as u64, generate, target)
     }
 
@@ -97,6 +98,7 @@ impl Fuzz {
         let mut random = Random::new(self.seed);
         let start = Instant::now();
         let mut stats = RunStats::default();
+
         while stats.inputs < fixed_count
             || !self.has_reached_limit(stats.inputs - fixed_count, start)
         {
@@ -106,12 +108,14 @@ impl Fuzz {
             stats.excess_bytes = stats.excess_bytes.max(excess);
             stats.inputs += 1;
         }
+
         if let RunLimit::Mutations(_) = self.limit {
             let inputs = stats.inputs;
             let excess = stats.excess_bytes;
             let elapsed = start.elapsed();
             eprintln!("{name}: {inputs} inputs, 4 x input + {excess} bytes at most, {elapsed:.1?}");
         }
+
         stats.inputs
     }
 
@@ -147,6 +151,7 @@ fn check_input(name: &str, seed: u64, input: &[u8], target: &mut impl FnMut(&[u8
         input,
         passed: Cell::new(false),
     };
+
     let ((), usage) = measure(|| target(input));
     let allowed = input.len() * MEMORY_PER_INPUT_BYTE + MEMORY_BASE_BYTES;
     assert!(
@@ -155,6 +160,7 @@ fn check_input(name: &str, seed: u64, input: &[u8], target: &mut impl FnMut(&[u8
         usage.peak_bytes,
         input.len(),
     );
+
     report.passed.set(true);
     usage.peak_bytes
 }
@@ -207,12 +213,14 @@ mod tests {
             label: "seed".to_owned(),
             bytes: vec![1, 2, 3],
         };
+
         let mut inputs = Vec::new();
         let runs = fuzz.run("target", std::slice::from_ref(&seed), |input| {
             inputs.push(input.len())
         });
         assert_eq!((runs, inputs.len()), (2_001, 2_001));
         assert_eq!(inputs[0], 3);
+
         let mut lengths = 0..;
         let generate = |_: &mut Random| vec![0; lengths.next().unwrap_or(0)];
         assert_eq!(fuzz.run_generated("target", 3, generate, |_| ()), 2_003);

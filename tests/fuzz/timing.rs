@@ -15,12 +15,15 @@ pub fn time<T>(name: &str, mut code: impl FnMut() -> T) {
         (0..calls).for_each(|_| drop(black_box(code())));
         start.elapsed()
     };
+
     let mut calls = 1;
     while round(calls) < ROUND_DURATION_MIN {
         calls *= 2;
     }
+
     let mut times = [(); ROUNDS].map(|()| round(calls) / calls);
     times.sort();
+
     let fastest = times[0];
     let median = times[ROUNDS / 2];
     let slowest = times[ROUNDS - 1];

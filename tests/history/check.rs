@@ -24,6 +24,7 @@ pub fn check(history: &History) -> Vec<Anomaly> {
             checker.mark_ordered(operation.process);
         }
     }
+
     let mut anomalies = Vec::new();
     for (key, facts) in &mut checker.partitions {
         facts.is_compacted = history.is_compacted(*key);
@@ -34,6 +35,7 @@ pub fn check(history: &History) -> Vec<Anomaly> {
             anomalies.push(Anomaly { kind, key, details });
         }
     }
+
     anomalies.extend(checker.anomalies());
     anomalies.sort();
     anomalies
@@ -74,16 +76,19 @@ impl HistoryChecker {
     /// Returns the anomalies in the operations added so far, sorted and without duplicates.
     pub fn anomalies(&self) -> Vec<Anomaly> {
         let transactions = self.infer_transaction_outcomes();
+
         let mut anomalies = Vec::new();
         for (key, facts) in &self.partitions {
             let mut report = |kind, details| {
                 let key = *key;
                 anomalies.push(Anomaly { kind, key, details });
             };
+
             facts.count_reused_offsets();
             facts.check_offsets(&mut report);
             facts.check_send_order(&self.ordered_processes, &mut report);
             facts.check_read_origins(&transactions, &mut report);
+
             let views: BTreeSet<ReadIsolation> = facts.runs.iter().map(|run| run.view).collect();
             for view in views {
                 let expected = ExpectedRecords::new(facts, view, &transactions);
@@ -97,6 +102,7 @@ impl HistoryChecker {
                 expected.check_polls(&mut report);
             }
         }
+
         anomalies.sort();
         anomalies.dedup();
         anomalies
@@ -137,11 +143,13 @@ impl PartitionFacts {
                 .or_default()
                 .insert(read.offset);
         }
+
         for ((_, value), offsets) in &by_value {
             if offsets.len() > 1 && !is_waived(self.excuse_for_copies(*value, offsets.len())) {
                 report(AnomalyKind::Duplicate, format!("{value:?} at {offsets:?}"));
             }
         }
+
         for ObservedRecord {
             time,
             offset,
@@ -150,6 +158,7 @@ impl PartitionFacts {
         {
             let era = self.era_at(*time);
             by_offset.entry((era, *offset)).or_default().insert(*value);
+
             let later_reads =
                 (era..=self.losses.len()).filter_map(|era| by_value.get(&(era, *value)));
             for read in later_reads.filter(|read| !read.contains(offset)) {
@@ -158,10 +167,12 @@ impl PartitionFacts {
                 if is_earlier && is_waived(self.excuse_for_copies(*value, read.len() + 1)) {
                     continue;
                 }
+
                 let details = format!("{value:?} acknowledged at {offset}, read at {read:?}");
                 report(AnomalyKind::InconsistentOffsets, details);
             }
         }
+
         for ((_, offset), values) in &by_offset {
             if values.len() > 1 {
                 report(
@@ -193,12 +204,14 @@ impl PartitionFacts {
                 report(AnomalyKind::Altered, details());
                 continue;
             };
+
             if sent.is_in_doubt {
                 Excuse::SendInDoubt.count_needed();
             }
             if sent.failed {
                 report(AnomalyKind::G1a, details());
             }
+
             if view == ReadIsolation::All {
                 continue;
             }
@@ -219,6 +232,7 @@ impl PartitionFacts {
     /// expire before any consumer has read it.
     fn keys_with_unplaced_tombstone(&self, transactions: &TransactionOutcomes) -> Vec<u64> {
         let placed = BTreeSet::from_iter(self.acknowledged.iter().map(|record| record.value));
+
         let mut keys = Vec::new();
         for (value, sent) in self.sent.iter().filter(|(value, _)| value.is_tombstone()) {
             Excuse::TombstoneGoneWithKey.count_applied();
@@ -376,6 +390,7 @@ impl<'a> ExpectedRecords<'a> {
         let facts = self.facts;
         let highest = full_read.highest_offset();
         let survivors = self.highest_surviving_offsets(full_read);
+
         let mut report_missing = |value: Value, kind, details| {
             let is_torn = self.view == ReadIsolation::Committed
                 && self.transactions.was_read(facts.transaction_of(value));
@@ -388,6 +403,7 @@ impl<'a> ExpectedRecords<'a> {
                 details,
             );
         };
+
         for (record, since) in &self.records {
             let ObservedRecord {
                 time,
@@ -403,6 +419,7 @@ impl<'a> ExpectedRecords<'a> {
             {
                 continue;
             }
+
             let kind = if *offset < highest {
                 AnomalyKind::LostWrite
             } else {
@@ -455,6 +472,7 @@ impl<'a> ExpectedRecords<'a> {
     fn check_polls(&self, report: &mut impl FnMut(AnomalyKind, String)) {
         let facts = self.facts;
         let final_read = facts.final_read(self.view);
+
         for era in 0..=facts.losses.len() {
             // Expect the records of this era, and those of earlier eras that survived.
             let is_expected = |record: &&ObservedRecord| {
@@ -465,6 +483,7 @@ impl<'a> ExpectedRecords<'a> {
             };
             let expected = self.records().filter(is_expected);
             let expected = BTreeMap::from_iter(expected.map(|record| (record.offset, record)));
+
             let runs = facts.runs.iter();
             for run in runs.filter(|run| run.era == era && run.view == self.view) {
                 self.check_run(run, &expected, report);

@@ -154,6 +154,7 @@ fn lost_write() {
     script()
         .final_read(&[(0, 10), (2, 12)])
         .assert_anomalies(&[AnomalyKind::LostWrite, AnomalyKind::PollSkip]);
+
     // A record that was read must persist, even if it was never acknowledged.
     script()
         .send(2, &[13], Outcome::Unknown)
@@ -192,11 +193,13 @@ fn inconsistent_offsets() {
         .poll(2, &[(0, 10)])
         .final_read(&[(0, 11), (1, 10)])
         .assert_anomalies(&[AnomalyKind::Duplicate, AnomalyKind::InconsistentOffsets]);
+
     // The value is read at another offset than the acknowledged one.
     script()
         .sent(1, &[10], 5)
         .final_read(&[(6, 10)])
         .assert_anomalies(&[AnomalyKind::InconsistentOffsets]);
+
     // Two values are acknowledged at the same offset.
     script()
         .sent(1, &[10], 0)
@@ -277,6 +280,7 @@ fn what_is_trimmed_may_be_missing() {
             .trim(2, outcome)
             .final_read(&[(2, 12)])
     };
+
     script(Outcome::Done).assert_anomalies(&[]);
     script(Outcome::Unknown).assert_anomalies(&[]);
     script(Outcome::Failed).assert_anomalies(&[AnomalyKind::LostWrite]);
@@ -300,6 +304,7 @@ fn a_loss_removes_only_the_tail() {
             .sent(1, &[13, 14], 1)
             .poll(2, &[(1, 13), (2, 14)])
     };
+
     script()
         .final_read(&[(0, 10), (1, 13), (2, 14)])
         .assert_anomalies(&[]);
@@ -310,6 +315,7 @@ fn a_loss_removes_only_the_tail() {
         .sent(1, &[15], 3)
         .final_read(&[(1, 13), (2, 14), (3, 15)])
         .assert_anomalies(&[]);
+
     // All records before a surviving record must have survived too.
     script()
         .sent(1, &[15], 3)
@@ -341,6 +347,7 @@ fn a_partition_is_compacted() {
         script.history.mark_compacted(KEY);
         script.poll(2, &[(1, 8), (2, 14)]).final_read(last)
     };
+
     assert_eq!(Value(7).record_key(), Value(14).record_key());
     script(&[(1, 8), (2, 14)]).assert_anomalies(&[]);
     script(&[(0, 7), (2, 14)]).assert_anomalies(&[AnomalyKind::LostWrite, AnomalyKind::PollSkip]);
@@ -364,6 +371,7 @@ fn an_idempotent_process_writes_in_order() {
     let script = |script: HistoryBuilder, bases: [i64; 2]| {
         let mut script = script;
         script.history.mark_ordered(Process(1));
+
         let sends = [10, 11].map(|value| Action::Send {
             key: KEY,
             values: vec![Value(value)],
@@ -373,14 +381,17 @@ fn an_idempotent_process_writes_in_order() {
             let now = script.tick();
             script.history.invoke(now, Process(1), send)
         });
+
         for (id, base) in ids.into_iter().zip(bases) {
             let now = script.tick();
             script.history.complete(now, id, Outcome::Sent { base });
         }
+
         let mut records = [(bases[0], 10), (bases[1], 11)];
         records.sort_unstable();
         script.final_read(&records)
     };
+
     script(HistoryBuilder::default(), [0, 1]).assert_anomalies(&[]);
     script(HistoryBuilder::default(), [1, 0]).assert_anomalies(&[AnomalyKind::NonmonotonicSend]);
 
@@ -427,6 +438,7 @@ fn a_loss_spares_flushed_records() {
         let flushed_before = script.tick();
         script.sent(1, &[11], 1).allow_loss_from(flushed_before)
     };
+
     script().final_read(&[(0, 10)]).assert_anomalies(&[]);
     script()
         .final_read(&[])
@@ -510,6 +522,7 @@ fn readers_of_committed_transactions() {
     };
     let both: &[_] = &[(0, 10), (1, 11)];
     let plain_only: &[_] = &[(1, 11)];
+
     for (committed, outcome, last, expected) in [
         (true, Outcome::Done, both, &[][..]),
         (true, Outcome::Done, plain_only, &[AnomalyKind::LostWrite]),
@@ -525,6 +538,7 @@ fn readers_of_committed_transactions() {
             .final_read_as(ReadIsolation::Committed, last);
         script.assert_anomalies(expected);
     }
+
     script(true, Outcome::Done)
         .final_read(both)
         .poll_as(ReadIsolation::Committed, 3, both)
@@ -567,6 +581,7 @@ fn a_poll_starts_at_the_offset_of_the_last_seek() {
             .poll(2, &[read])
             .final_read(&records)
     };
+
     script((0, 10)).assert_anomalies(&[AnomalyKind::NonmonotonicPoll]);
     script((1, 11)).assert_anomalies(&[]);
     script((2, 12)).assert_anomalies(&[AnomalyKind::PollSkip]);
@@ -584,7 +599,9 @@ fn a_full_read_must_contain_what_was_observed_before_it() {
             .operation(2, full_read, read_outcome(records));
         script.sent(1, &[11], 1).final_read(&[(0, 10), (1, 11)])
     };
+
     script(&[(0, 10)]).assert_anomalies(&[]);
+
     // This is an anomaly although the final read contains the record.
     script(&[]).assert_anomalies(&[AnomalyKind::Unseen]);
 }

@@ -320,6 +320,7 @@ impl PartitionFacts {
             sent.failed = failed;
             sent.is_in_doubt = is_in_doubt;
         }
+
         match operation.completed {
             Some((time, Outcome::Sent { base })) => {
                 let records = values
@@ -331,6 +332,7 @@ impl PartitionFacts {
                         value: *value,
                     });
                 self.acknowledged.extend(records);
+
                 let batches = self.batches.entry(operation.process).or_default();
                 batches.extend(values.first().map(|first| AcknowledgedBatch {
                     first_value: *first,
@@ -406,6 +408,7 @@ impl PartitionFacts {
                 self.visible_since(view, record.value, record.time, transactions)?,
             ))
         };
+
         let reads = self
             .reads()
             .filter(|(read_view, _)| view == ReadIsolation::All || *read_view == view);

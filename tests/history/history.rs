@@ -237,6 +237,7 @@ impl History {
                 facts.add(operation);
             }
         }
+
         facts.may_be_overtaken(process, value, Monotonic(u64::MAX))
     }
 
@@ -259,6 +260,7 @@ impl History {
                 _ => {}
             }
         }
+
         counts
     }
 }
@@ -360,6 +362,7 @@ impl fmt::Display for Action {
                 write!(f, r#""f":"trim","key":{},"before":{before}"#, key.0)?;
             }
         }
+
         Ok(())
     }
 }

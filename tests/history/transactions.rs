@@ -59,6 +59,7 @@ impl TransactionOutcomes {
             let confirmed = Monotonic(0);
             return TransactionOutcome::Committed { invoked, confirmed };
         };
+
         let reported = *self
             .reported
             .get(&transaction)

@@ -131,6 +131,7 @@ impl PartitionFacts {
             let Some(position) = run.offset_before_loss else {
                 continue;
             };
+
             let is_passed = |batch: &AcknowledgedBatch| {
                 self.era_at(batch.invoked) == run.era && batch.base_offset < position
             };

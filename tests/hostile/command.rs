@@ -91,10 +91,12 @@ async fn run(arguments: Arguments) -> Result<AttackReport, String> {
             RunLength::Long
         },
     };
+
     let report = arguments.name.run(&plan).await?;
     if report.is_clean() {
         remove_dir_if_exists(&plan.dir)?;
     }
+
     Ok(report)
 }
 
@@ -103,6 +105,7 @@ async fn main() -> ExitCode {
     let arguments = Arguments::parse();
     // Print the seed first, so that it is available however the run ends.
     eprintln!("corelog-hostile: --seed {}", arguments.seed);
+
     match run(arguments).await {
         Ok(report) => {
             println!("{report}");

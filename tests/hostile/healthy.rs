@@ -77,6 +77,7 @@ impl HealthyClient {
             stats: Arc::clone(&stats),
             acknowledged_records: 0,
         };
+
         Self {
             stats,
             stop,
@@ -119,6 +120,7 @@ impl HealthyWorker {
                 pause(ROUND_PAUSE * 10).await;
             }
         }
+
         self.acknowledged_records
     }
 
@@ -129,14 +131,17 @@ impl HealthyWorker {
     /// Produces, fetches and requests metadata over one connection, until an error or the stop.
     async fn run_connection(&mut self, stopped: &watch::Receiver<bool>) -> io::Result<()> {
         let mut socket = RawConnection::connect(self.port).await?;
+
         while !*stopped.borrow() {
             let started = Instant::now();
             let offset = self.produce(&mut socket).await?;
             self.update_stats(|stats| stats.produce.record_since(started));
             self.acknowledged_records += 1;
+
             let started = Instant::now();
             read_back(&mut socket, offset).await?;
             self.update_stats(|stats| stats.fetch.record_since(started));
+
             if self
                 .acknowledged_records
                 .is_multiple_of(RECORDS_PER_METADATA_REQUEST)
@@ -145,8 +150,10 @@ impl HealthyWorker {
                 request_metadata(&mut socket).await?;
                 self.update_stats(|stats| stats.metadata.record_since(started));
             }
+
             pause(ROUND_PAUSE).await;
         }
+
         Ok(())
     }
 
@@ -158,6 +165,7 @@ impl HealthyWorker {
             single_record_batch(Codec::None, &record_value(self.acknowledged_records)),
         );
         let body = socket.request(PRODUCE_VERSION, &request).await?;
+
         let (code, offset) = decode_produce_response(&body)?;
         match code {
             ErrorCode::NONE => Ok(offset),
@@ -186,6 +194,7 @@ pub(crate) fn decode_produce_response(body: &Bytes) -> io::Result<(ErrorCode, i6
 async fn read_back(socket: &mut RawConnection, offset: i64) -> io::Result<()> {
     let request = fetch_request(HEALTHY_TOPIC, 0, offset, 4096);
     let body = socket.request(FETCH_VERSION, &request).await?;
+
     let (code, bytes, _) = decode_fetch_response(&body)?;
     if code != ErrorCode::NONE || bytes == 0 {
         return Err(io::Error::other(format!(
@@ -214,6 +223,7 @@ async fn request_metadata(socket: &mut RawConnection) -> io::Result<()> {
         ..Default::default()
     };
     let body = socket.request(METADATA_VERSION, &request).await?;
+
     let response = MetadataResponse::decode(METADATA_VERSION, &body).map_err(io::Error::other)?;
     match response.brokers.len() {
         0 => Err(io::Error::other("the metadata lists no broker")),

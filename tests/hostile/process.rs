@@ -23,6 +23,7 @@ impl ProcessMonitor {
     pub fn memory(self) -> Result<MemoryUsage, String> {
         let path = format!("/proc/{}/status", self.0);
         let text = fs::read_to_string(&path).map_err(|e| format!("{path}: {e}"))?;
+
         let field = |name: &str| {
             let line = text.lines().find_map(|line| line.strip_prefix(name))?;
             let kib: u64 = line.trim().strip_suffix(" kB")?.parse().ok()?;
@@ -30,6 +31,7 @@ impl ProcessMonitor {
         };
         let sizes = field("VmRSS:").zip(field("VmHWM:"));
         let (resident, peak) = sizes.ok_or_else(|| format!("{path} lacks VmRSS or VmHWM"))?;
+
         Ok(MemoryUsage {
             resident_bytes: resident,
             peak_bytes: peak,
@@ -53,6 +55,7 @@ impl ProcessMonitor {
     pub(crate) fn scheduler_times(self) -> Result<(Duration, Duration), String> {
         let path = format!("/proc/{}/task", self.0);
         let threads = fs::read_dir(&path).map_err(|e| format!("{path}: {e}"))?;
+
         let mut running_ns = 0;
         let mut waiting_ns = 0;
         for thread in threads.flatten() {
@@ -62,6 +65,7 @@ impl ProcessMonitor {
             running_ns += times.next().unwrap_or(0);
             waiting_ns += times.next().unwrap_or(0);
         }
+
         Ok((
             Duration::from_nanos(running_ns),
             Duration::from_nanos(waiting_ns),
@@ -88,10 +92,12 @@ mod tests {
         let process = ProcessMonitor(std::process::id());
         let memory = process.memory().unwrap();
         assert!(memory.resident_bytes > 0 && memory.peak_bytes >= memory.resident_bytes);
+
         let before = process.descriptor_count().unwrap();
         let file = fs::File::open("/proc/self/status").unwrap();
         assert!(process.descriptor_count().unwrap() >= before);
         drop(file);
+
         assert!(process.scheduler_times().unwrap().0 > Duration::ZERO);
         assert!(ProcessMonitor(u32::MAX).memory().is_err());
         assert!(ProcessMonitor(u32::MAX).scheduler_times().is_err());

@@ -53,10 +53,12 @@ impl fmt::Display for AttackReport {
         for failure in &self.failures {
             writeln!(f, "  {}: {failure}", self.name)?;
         }
+
         write!(f, "{}:", self.name)?;
         for (name, value) in &self.stats {
             write!(f, " {name} {value};")?;
         }
+
         let verdict = if self.is_clean() { "PASSED" } else { "FAILED" };
         write!(f, " {verdict}")
     }
@@ -73,9 +75,11 @@ mod tests {
         report.add_stat("n", 3);
         assert!(report.is_clean());
         assert_eq!(report.to_string(), "x: n 3; PASSED");
+
         let mut sum = AttackReport::new("y");
         sum.merge(&report);
         assert_eq!(sum.to_string(), "y: n 3; PASSED");
+
         report.require(false, "too slow");
         assert!(!report.is_clean());
         assert_eq!(report.to_string(), "  x: too slow\nx: n 3; FAILED");

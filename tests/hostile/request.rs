@@ -23,6 +23,7 @@ pub(crate) fn produce_request(topic: &str, partition: i32, batch: Bytes) -> Prod
         topic_id: TopicId::ZERO,
         partition_data: vec![data].into(),
     };
+
     ProduceRequest {
         acks: -1,
         timeout_ms: 30_000,
@@ -49,6 +50,7 @@ pub(crate) fn fetch_request(
         partitions: vec![partition].into(),
         ..Default::default()
     };
+
     FetchRequest {
         max_bytes: bytes_max,
         topics: vec![topic].into(),
@@ -73,6 +75,7 @@ pub(crate) fn create_topic_request<'a>(
         configs: configs.collect(),
         ..Default::default()
     };
+
     CreateTopicsRequest {
         topics: vec![topic].into(),
         timeout_ms: 30_000,

@@ -117,12 +117,14 @@ impl RawConnection {
                 _ => Err(error),
             };
         }
+
         let length = usize::try_from(i32::from_be_bytes(prefix)).unwrap_or(usize::MAX);
         if length > FRAME_BYTES_MAX {
             return Err(io::Error::other(format!(
                 "a response of {length} bytes is too large"
             )));
         }
+
         let mut frame = vec![0; length];
         self.stream.read_exact(&mut frame).await?;
         Ok(Some(frame.into()))
@@ -155,6 +157,7 @@ impl RawConnection {
     async fn read_response(&mut self, api: ApiKey, version: i16) -> io::Result<Bytes> {
         let frame = self.read_frame().await?;
         let frame = frame.ok_or_else(|| io::Error::from(io::ErrorKind::UnexpectedEof))?;
+
         let decoded = ResponseHeader::decode(api, version, &frame).map_err(io::Error::other)?;
         let (header, body) = decoded;
         if header.correlation_id != self.correlation_id {
@@ -162,6 +165,7 @@ impl RawConnection {
                 "the response has the wrong correlation id",
             ));
         }
+
         Ok(frame.slice(frame.len() - body.len()..))
     }
 }

@@ -39,6 +39,7 @@ pub(crate) fn prepare_broker(
 ) -> Result<BrokerSetup, String> {
     remove_dir_if_exists(&plan.dir)?;
     fs::create_dir_all(&plan.dir).map_err(|e| format!("create {}: {e}", plan.dir.display()))?;
+
     let mut all_settings: BrokerSettings = vec![
         ("log.journal_file_bytes", "16MiB".into()),
         ("log.disk_reserve_bytes", "64MiB".into()),
@@ -46,6 +47,7 @@ pub(crate) fn prepare_broker(
     ];
     all_settings.extend(crate::tls::prepare(plan)?);
     all_settings.extend(settings);
+
     Ok(BrokerSetup {
         binary: plan.binary.clone(),
         data_dir: plan.dir.join("data"),
@@ -74,6 +76,7 @@ pub(crate) async fn create_topic(
         .request(CREATE_TOPICS_VERSION, &request)
         .await
         .map_err(failed)?;
+
     let response = CreateTopicsResponse::decode(CREATE_TOPICS_VERSION, &body);
     let response = response.map_err(|e| format!("create {name}: {e}"))?;
     match response.topics.first().map(|topic| topic.error_code) {
@@ -99,12 +102,14 @@ impl Testbed {
     pub(crate) async fn start_with(setup: BrokerSetup, name: &str) -> Result<Self, String> {
         let (broker, _) = setup.start_and_wait().await?;
         create_topic(setup.port, HEALTHY_TOPIC, 1, &[]).await?;
+
         let healthy = HealthyClient::start(setup.port);
         pause(BASELINE_DURATION).await;
         let baseline = healthy.take_stats();
         if let Some(error) = &baseline.first_error {
             return Err(format!("before the attack: {error}"));
         }
+
         let testbed = Self {
             report: AttackReport::new(name),
             setup,
@@ -146,9 +151,11 @@ impl Testbed {
             if status != 200 {
                 return Err(format!("HTTP {path} returned {status}: {body}"));
             }
+
             slowest = slowest.max(started.elapsed());
             text = body;
         }
+
         Ok((text, slowest))
     }
 
@@ -184,6 +191,7 @@ impl Testbed {
             if Instant::now() > deadline {
                 return Err(format!("{name} is still {value} after {wait:?}"));
             }
+
             pause(Duration::from_millis(100)).await;
         }
     }
@@ -198,10 +206,12 @@ impl Testbed {
         } else {
             latency_max
         };
+
         let stats = self.healthy.take_stats();
         let report = &mut self.report;
         let baseline = self.baseline.produce.per_mille(990);
         report.add_stat("produce p99 before", format_args!("{baseline:.1?}"));
+
         let kinds = [
             ("produce", &stats.produce),
             ("fetch", &stats.fetch),
@@ -212,17 +222,20 @@ impl Testbed {
             let max = samples.per_mille(1000);
             let summary = format!("p99 {p99:.1?} max {max:.1?} of {}", samples.count());
             report.add_stat(name, summary);
+
             report.require(max <= latency_max, format_args!("{name} took {max:?}"));
             // A short attack may end before the first metadata request.
             let has_samples = samples.count() > 0 || name == "metadata";
             report.require(has_samples, format_args!("no {name} request completed"));
         }
+
         let failed = stats.failed_requests;
         let error = stats.first_error.clone().unwrap_or_default();
         report.require(
             failed == 0,
             format_args!("{failed} requests failed: {error}"),
         );
+
         stats
     }
 
@@ -236,6 +249,7 @@ impl Testbed {
         let descriptors = self.process().descriptor_count()?;
         self.report.add_size("peak RSS", memory.peak_bytes);
         self.report.add_stat("descriptors", descriptors);
+
         let peak_mib = memory.peak_bytes >> 20;
         self.report.require(
             memory.peak_bytes <= bytes_max,
@@ -275,6 +289,7 @@ impl Testbed {
         let acknowledged = self.healthy.stop().await?;
         let running = self.broker.is_running();
         self.report.require(running, "the broker has exited");
+
         let failed = |e: std::io::Error| format!("after the attack: {e}");
         let mut socket = RawConnection::connect(self.setup.port)
             .await
@@ -285,18 +300,21 @@ impl Testbed {
             .await
             .map_err(failed)?;
         let (code, _, high_watermark) = decode_fetch_response(&body).map_err(failed)?;
+
         let stored = u64::try_from(high_watermark).unwrap_or(0);
         self.report.require(
             code == ErrorCode::NONE && stored >= acknowledged,
             format_args!("{acknowledged} records were acknowledged, {stored} are stored: {code:?}"),
         );
         drop(socket);
+
         self.broker.drain().await?;
         let alarms = error_lines(&self.setup.log_path)?;
         self.report.require(
             alarms.is_empty(),
             format_args!("the broker's log has {alarms:?}"),
         );
+
         Ok(self.report)
     }
 }

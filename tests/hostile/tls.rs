@@ -41,6 +41,7 @@ pub(crate) fn prepare(plan: &AttackPlan) -> Result<Vec<(&'static str, String)>, 
             file.write_all(authority.issue("broker", &[HOST]).pem().as_bytes())
         });
         written.map_err(|e| format!("write {}: {e}", path.display()))?;
+
         let options = TlsClientOptions {
             trust: Some(authority.trust()),
             ..TlsClientOptions::default()
@@ -51,6 +52,7 @@ pub(crate) fn prepare(plan: &AttackPlan) -> Result<Vec<(&'static str, String)>, 
             ("ssl.keystore.location", path.display().to_string()),
         ];
     }
+
     let mut connectors = CONNECTORS.lock().unwrap_or_else(PoisonError::into_inner);
     connectors.extend((plan.port..=plan.port + 2).map(|port| (port, connector.clone())));
     Ok(settings)

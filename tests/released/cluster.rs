@@ -32,9 +32,11 @@ pub(crate) fn in_own_network(test: &str, check: impl Future<Output = ()>) {
         if has_passed_in_own_network(test) {
             return;
         }
+
         let lock = Path::new(env!("CARGO_TARGET_TMPDIR")).join("released.lock");
         turn.insert(File::create(lock).unwrap()).lock().unwrap();
     }
+
     tokio::runtime::Runtime::new().unwrap().block_on(check);
 }
 
@@ -45,6 +47,7 @@ fn has_passed_in_own_network(test: &str) -> bool {
         unshare.args([flags, "sh", "-c", "ip link set lo up && exec \"$@\"", "-"]);
         unshare
     };
+
     let works = |flags: &&str| {
         let probe = unshare(flags).arg("true").output();
         probe.is_ok_and(|probe| probe.status.success())
@@ -53,10 +56,12 @@ fn has_passed_in_own_network(test: &str) -> bool {
     let Some(flags) = ["-n", "-rn"].into_iter().find(works) else {
         return false;
     };
+
     let mut again = unshare(flags);
     again.arg(std::env::current_exe().unwrap());
     let ended = again.args(["--exact", test]).env(ENTERED, "1").output();
     let ended = ended.unwrap();
+
     let said = [ended.stderr, ended.stdout].concat();
     let said = String::from_utf8_lossy(&said);
     assert!(ended.status.success(), "{said}");
@@ -83,6 +88,7 @@ fn start(facts: &Value, variant: &str, dir: &Path, node: u16) -> NodeProcess {
         1 => facts["variants"][variant]["file"].clone(),
         _ => Value::Null,
     };
+
     NodeProcess::start(dir, port(node), &file, &line.split(' ').collect::<Vec<_>>())
 }
 
@@ -105,6 +111,7 @@ pub(crate) async fn until_done(command: &mut Command) -> String {
         if ended.status.success() {
             return String::from_utf8(ended.stdout).unwrap();
         }
+
         let said = [ended.stdout, ended.stderr].concat();
         let said = String::from_utf8_lossy(&said);
         assert!(since.elapsed() < WITHIN, "{command:?}: {said}");
@@ -116,6 +123,7 @@ pub(crate) async fn until_done(command: &mut Command) -> String {
 async fn write_later(node: u16, number: u16) {
     let node = NodeClient::connect(port(node)).await;
     let producer = Producer::new(&node.client, ProducerOptions::default()).unwrap();
+
     let record = NewRecord {
         topic: "later".to_owned(),
         value: Some(number.to_string().into()),
@@ -137,6 +145,7 @@ async fn refusal(mut process: NodeProcess) -> i32 {
         if let Some(code) = process.exit_code() {
             return code;
         }
+
         assert!(since.elapsed() < WITHIN, "the node does not end");
         pause(Duration::from_millis(50)).await;
     }
@@ -149,17 +158,21 @@ pub(crate) async fn together(facts: &Value, variant: &str) {
     let start_member = |n| start(facts, variant, &data(n), n);
     let expected = &facts["variants"][variant];
     let name = format!("{} {variant}", facts["name"]);
+
     let mut running = BTreeMap::from(MEMBERS.map(|n| (n, start_member(n))));
     assert!(
         running.values_mut().all(NodeProcess::wait_until_ready),
         "{name}"
     );
     until_healthy().await;
+
     let node = NodeClient::connect(port(1)).await;
     check_cluster(&name, &node, expected).await;
     compare(&name, &node, expected).await;
+
     let removed = start(facts, variant, &dir.path().join("removed"), 4);
     assert_eq!(refusal(removed).await, 2, "{name}");
+
     until(
         1,
         "topic create later --partitions 1 --replicas 3 --if-not-exists",
@@ -169,26 +182,31 @@ pub(crate) async fn together(facts: &Value, variant: &str) {
         let name = format!("{name} without node {away}");
         let other = away % 3 + 1;
         running.remove(&away).unwrap().stop();
+
         let mut served = expected.clone();
         keep_topics(&mut served, |nodes| {
             nodes.len() == MEMBERS.len() || !nodes.contains(&json!(away))
         });
         compare(&name, &NodeClient::connect(port(other)).await, &served).await;
         write_later(other, away).await;
+
         if away == 2 {
             let replaced = start(facts, variant, &dir.path().join("replaced"), away);
             assert_ne!(refusal(replaced).await, 0, "{name}");
         }
+
         let back = running.entry(away).or_insert_with(|| start_member(away));
         assert!(back.wait_until_ready(), "{name}");
         until_healthy().await;
     }
+
     until(1, "cluster upgrade finalize").await;
     until_healthy().await;
     let node = NodeClient::connect(port(1)).await;
     compare(&format!("{name} finalized"), &node, expected).await;
     check_pinned(&name, &node, expected).await;
     assert_eq!(until(1, "consume later -e").await, "1\n2\n3\n");
+
     running.into_values().for_each(NodeProcess::stop);
     for id in MEMBERS {
         check_files(&format!("{name} node {id}"), &data(id), expected, id);
@@ -200,6 +218,7 @@ async fn check_pinned(name: &str, node: &NodeClient, expected: &Value) {
     let metadata = node.client.metadata(TopicFilter::All).await.unwrap();
     let pinned = expected["pinned"].as_array().into_iter().flatten();
     let pinned = pinned.map(|topic| topic.as_str().unwrap());
+
     for topic in pinned.filter(|topic| !is_moving(expected, topic)) {
         let partitions = metadata.topics[topic].partitions.values();
         let found: Vec<Vec<_>> = partitions
@@ -224,6 +243,7 @@ fn check_files(name: &str, data: &Path, expected: &Value, node: u16) {
         let counter = u64::from_le_bytes(age[28..36].try_into().unwrap());
         assert!(before < counter && counter < AGE_JUMP, "{name}: {counter}");
     }
+
     for (path, sum) in expected["kept"][&key].as_object().into_iter().flatten() {
         let mut crc = flate2::Crc::new();
         crc.update(&fs::read(data.join(path)).expect("the kept log is there"));
@@ -236,8 +256,10 @@ async fn check_cluster(name: &str, node: &NodeClient, expected: &Value) {
     let upgrade = until(1, "cluster upgrade --format json").await;
     let upgrade: Value = serde_json::from_str(&upgrade).unwrap();
     assert_eq!(upgrade["level"], expected["level"], "{name}");
+
     let metadata = node.client.metadata(TopicFilter::All).await.unwrap();
     assert_eq!(expected["cluster_id"], json!(metadata.cluster_id), "{name}");
+
     for id in MEMBERS.map(|id| NodeId(id.into())) {
         let key = id.to_string();
         let rack = &metadata.brokers[&id].rack;
@@ -245,10 +267,12 @@ async fn check_cluster(name: &str, node: &NodeClient, expected: &Value) {
         let made = node.settings_of(id).await;
         assert_eq!(expected["broker_settings"][&key], made, "{name} node {id}");
     }
+
     for (topic, placed) in expected["copies"].as_object().unwrap() {
         if is_moving(expected, topic) {
             continue;
         }
+
         let partitions = metadata.topics[topic].partitions.values();
         for (found, placed) in partitions.zip(placed.as_array().unwrap()) {
             let placed = placed.as_array().unwrap();
@@ -267,11 +291,13 @@ pub(crate) async fn alone(facts: &Value, variant: &str) {
     for id in MEMBERS {
         let name = format!("{} {variant} node {id} alone", facts["name"]);
         let data = dir.path().join(format!("{variant}/node{id}"));
+
         if variant == "killed" {
             // Under another boot, the start would take the kill for a power loss.
             let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap();
             fs::write(data.join("boot"), boot.trim_end()).unwrap();
         }
+
         let lost = format!("{},{}", id % 3 + 1, (id + 1) % 3 + 1);
         let mut recover = Command::new(BINARY);
         // The recorded facts include the end of each partition.
@@ -280,14 +306,17 @@ pub(crate) async fn alone(facts: &Value, variant: &str) {
             .arg(&data);
         let ended = recover.output().unwrap();
         assert!(ended.status.success(), "{name}: {ended:?}");
+
         let mut process = start(facts, variant, &data, id);
         assert!(process.wait_until_ready(), "{name}");
         let node = NodeClient::connect(port(id)).await;
+
         let mut expected = held_by(&facts["variants"][variant], id);
         if let Some(hanging) = expected.pointer_mut("/topics/hanging/partitions/0") {
             records::check_hanging_is_aborted(&name, &node, hanging).await;
             hanging["more"] = json!(true);
         }
+
         compare(&name, &node, &expected).await;
         groups::check_share(&name, &node, &expected).await;
         groups::check_letters(&name, &node, &expected).await;
@@ -304,21 +333,25 @@ fn held_by(expected: &Value, node: u16) -> Value {
             part.extend(instead.as_object().unwrap().clone());
             part.retain(|_, value| !value.is_null());
         }
+
         let topics = held["topics"].clone();
         let absent = held["absent"]["topics"].as_array_mut().unwrap();
         absent.retain(|topic| topics.get(topic.as_str().unwrap()).is_none());
     }
+
     // These settings come from node 1, which is no member after the recovery of another node.
     if node != 1 {
         held["cluster_settings"] = Value::Null;
     }
     keep_topics(&mut held, |nodes| nodes.contains(&json!(node)));
+
     // What was acknowledged under load is whole on two nodes, but perhaps not on this one.
     let is_certain = |of: &Value| of["more"] != true && of["partitions"][0]["more"] != true;
     for part in ["topics", "groups"] {
         let part = held[part].as_object_mut().unwrap();
         part.retain(|_, of| is_certain(of));
     }
+
     held
 }
 

@@ -28,9 +28,11 @@ pub(crate) async fn check(name: &str, node: &NodeClient, expected: &Value) {
     for absent in expected["absent"]["groups"].as_array().unwrap() {
         assert!(!kinds.contains_key(absent.as_str().unwrap()), "{absent}");
     }
+
     for (group, expected) in expected["groups"].as_object().unwrap() {
         let name = format!("{name} group {group}");
         assert_eq!(expected["type"], json!(kinds[group]), "{name}");
+
         let found = match kinds[group].as_str() {
             "share" => share_offsets(node, group).await,
             _ => offsets(node, group).await,
@@ -42,10 +44,12 @@ pub(crate) async fn check(name: &str, node: &NodeClient, expected: &Value) {
             assert_eq!(expected["offsets"], json!(found), "{name}");
         }
     }
+
     let listed = node.client.list_transactions(&[]).await.unwrap();
     for (id, expected) in expected["transactions"].as_object().unwrap() {
         let found = listed.iter().find(|listed| listed.id == *id).unwrap();
         assert_eq!(expected["producer_id"], json!(found.producer.0), "{id}");
+
         // One that was open has run out of time by now, and its coordinator ends it.
         let state = found.state.as_str();
         let ended = expected["state"] == "Ongoing" && state.ends_with("Abort");
@@ -63,15 +67,18 @@ pub(crate) async fn offsets(node: &NodeClient, group: &str) -> Vec<Committed> {
         groups: vec![asked].into(),
         ..Default::default()
     };
+
     // Version 10 names topics by id only.
     let reply = node.request_to(Recipient::Coordinator(group), 8..=9, &request, |reply| {
         let response: OffsetFetchResponse<'_> = reply.decode().unwrap();
         response.groups.first().unwrap().error_code
     });
     let reply = reply.await;
+
     let response: OffsetFetchResponse<'_> = reply.decode().unwrap();
     let found = response.groups.first().unwrap();
     assert_eq!(found.error_code, ErrorCode::NONE, "{group}");
+
     let mut all = Vec::new();
     for topic in found.topics.iter() {
         for at in topic.partitions.iter() {
@@ -81,6 +88,7 @@ pub(crate) async fn offsets(node: &NodeClient, group: &str) -> Vec<Committed> {
             all.push((topic, at.partition_index, at.committed_offset, metadata));
         }
     }
+
     all.sort();
     all
 }
@@ -93,6 +101,7 @@ async fn share_offsets(node: &NodeClient, group: &str) -> Vec<Committed> {
     let request = DescribeShareGroupOffsetsRequest {
         groups: vec![asked].into(),
     };
+
     let reply = node.request_to(
         Recipient::Coordinator(group),
         0..=i16::MAX,
@@ -103,9 +112,11 @@ async fn share_offsets(node: &NodeClient, group: &str) -> Vec<Committed> {
         },
     );
     let reply = reply.await;
+
     let response: DescribeShareGroupOffsetsResponse<'_> = reply.decode().unwrap();
     let found = response.groups.first().unwrap();
     assert_eq!(found.error_code, ErrorCode::NONE, "{group}");
+
     let mut all = Vec::new();
     for topic in found.topics.iter() {
         for at in topic.partitions.iter() {
@@ -113,6 +124,7 @@ async fn share_offsets(node: &NodeClient, group: &str) -> Vec<Committed> {
             all.push((topic, at.partition_index, at.start_offset, String::new()));
         }
     }
+
     all
 }
 
@@ -131,12 +143,15 @@ pub(crate) async fn check_letters(name: &str, node: &NodeClient, expected: &Valu
     let Some(letters) = expected.get("letters") else {
         return;
     };
+
     let [group, topic, dead] = ["group", "topic", "dead"].map(|key| letters[key].as_str().unwrap());
     let ends = [topic, dead].map(|topic| &expected["topics"][topic]["partitions"][0]["end"]);
     let [offset, dead_offset] = ends.map(|end| end.as_i64().unwrap());
+
     let value = b"to be rejected".as_slice();
     let written = records::write_value(node, topic, value).await;
     assert_eq!(written.code, ErrorCode::NONE, "{name}");
+
     let (acquired, session) = take(node, group, topic, 1).await;
     assert_eq!(acquired, [offset], "{name}");
     let rejection = AcknowledgementBatch {
@@ -145,6 +160,7 @@ pub(crate) async fn check_letters(name: &str, node: &NodeClient, expected: &Valu
         acknowledge_types: vec![REJECT].into(),
     };
     acquire(node, group, session, vec![rejection]).await;
+
     let dead = TopicPartition::new(dead, PartitionIndex(0));
     let range = (dead_offset, dead_offset + 1);
     let read = records::read(node, &dead, Isolation::Uncommitted, range);
@@ -167,12 +183,14 @@ async fn take(
     while !join(node, group, topic, &mut epoch).await {
         corelog_faults::poll_pause();
     }
+
     let mut acquired = Vec::new();
     let mut session = 0;
     while acquired.len() < count {
         acquired.extend(acquire(node, group, (id, session), Vec::new()).await);
         session += 1;
     }
+
     (acquired, (id, session))
 }
 
@@ -185,11 +203,13 @@ async fn join(node: &NodeClient, group: &str, topic: &str, epoch: &mut i32) -> b
         ..Default::default()
     };
     let reply = node.request(&request).await;
+
     let response: ShareGroupHeartbeatResponse<'_> = reply.decode().unwrap();
     if response.error_code == ErrorCode::COORDINATOR_LOAD_IN_PROGRESS {
         return false;
     }
     assert_eq!(response.error_code, ErrorCode::NONE);
+
     *epoch = response.member_epoch;
     let assigned = response.assignment;
     assigned.is_some_and(|assigned| !assigned.topic_partitions.is_empty())
@@ -220,9 +240,11 @@ async fn acquire(
         topics: vec![topic].into(),
         ..Default::default()
     };
+
     let reply = node.request(&request).await;
     let response: ShareFetchResponse<'_> = reply.decode().unwrap();
     assert_eq!(response.error_code, ErrorCode::NONE);
+
     let mut acquired = Vec::new();
     for topic in response.responses.iter() {
         for found in topic.partitions.iter() {
@@ -232,5 +254,6 @@ async fn acquire(
             acquired.extend(runs.flat_map(|run| run.first_offset..=run.last_offset));
         }
     }
+
     acquired
 }

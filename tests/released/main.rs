@@ -67,6 +67,7 @@ fn every_variant_of_a_cluster_has_a_test() {
             found.insert((facts["name"].as_str().unwrap(), variant.as_str()));
         }
     }
+
     assert_eq!(found, TESTED.iter().copied().collect::<BTreeSet<_>>());
 }
 
@@ -116,6 +117,7 @@ async fn compare(name: &str, node: &NodeClient, expected: &Value) {
 async fn data_of_every_release_opens_whole() {
     let (_, archives) = archives();
     assert!(!archives.is_empty());
+
     for facts in &archives {
         let dir = unpack(facts, &[]);
         // Both were written by two cores.
@@ -130,6 +132,7 @@ async fn data_of_every_release_opens_whole() {
             groups::check_letters(&name, &node, expected).await;
             process.stop();
         }
+
         let (process, node) =
             NodeClient::start(&dir.path().join("damaged"), "1", &facts["damaged"]).await;
         records::check_damage(&node, &facts["damaged"]).await;

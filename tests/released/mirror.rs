@@ -35,6 +35,7 @@ pub(crate) async fn check(facts: &Value, variant: &str) {
     let dir = unpacked.path().join(variant);
     let keys = dir.join("security");
     let expected = &facts["variants"][variant];
+
     // The node would refuse all writes because of this rival, if it weren't dismissed.
     let dismissed = expected["dismissed"].as_str().unwrap();
     let rival = format!("another node knows this one as node 1 of cluster {dismissed}.");
@@ -53,16 +54,20 @@ pub(crate) async fn check(facts: &Value, variant: &str) {
         &expected["source"],
     )
     .await;
+
     for side in [&destination, &source] {
         side.compare().await;
         side.check_writes().await;
     }
+
     check_tokens(&keys, &expected["tokens"]).await;
     check_twins(&destination.node).await;
     check_mirroring(&dir, &source, &destination).await;
+
     for step in ["reissue", "drop"] {
         security(&keys, &["authority", step]).await;
     }
+
     destination.process.stop();
     source.process.stop();
 }
@@ -81,13 +86,16 @@ impl<'a> Side<'a> {
         let peers = facts["mirror"][folder]["name"].as_str().unwrap();
         let stored_ms = believed_ms(data);
         assert_eq!(expected["clock"], stored_ms, "{folder}");
+
         let started = Instant::now();
         let flags = [&["--cores", "1", "--listen-peers", peers], flags].concat();
         let mut process = NodeProcess::start(data, port(number), &Value::Null, &flags);
         assert!(process.wait_until_ready(), "{folder} opens");
+
         eventually("a new `clock`", async || believed_ms(data) != stored_ms).await;
         let passed_ms = u128::try_from(believed_ms(data) - stored_ms).unwrap();
         assert!(passed_ms <= started.elapsed().as_millis(), "{folder}");
+
         Self {
             name: folder.to_owned(),
             number,
@@ -104,11 +112,13 @@ impl<'a> Side<'a> {
             expected,
             ..
         } = self;
+
         node.check_identity(name, expected).await;
         node.check_topics(name, expected).await;
         node.check_inherited(name, expected).await;
         records::check(name, node, expected).await;
         groups::check(name, node, expected).await;
+
         let level = node
             .client
             .describe_feature(NodeId(1), LEVEL_FEATURE)
@@ -117,6 +127,7 @@ impl<'a> Side<'a> {
         assert_eq!(json!(level.unwrap().finalized), expected["level"], "{name}");
         assert_eq!(roles(node).await, expected["roles"], "{name}");
         assert_eq!(mechanisms(node).await, expected["users"], "{name}");
+
         let quotas = until(self.number, "quota list --format json").await;
         let quotas: Value = serde_json::from_str(&quotas).unwrap();
         assert_eq!(quotas, expected["quotas"], "{name}");
@@ -167,6 +178,7 @@ pub(crate) async fn roles(node: &NodeClient) -> Value {
             indexes.map(|index| TopicPartition::new(&topic.name, PartitionIndex(index)));
         let partitions: Vec<_> = partitions.collect();
         let standings = node.client.mirror_statuses(&partitions).await;
+
         let partitions = standings.into_values().map(|standing| {
             let standing = standing.unwrap();
             json!({
@@ -177,6 +189,7 @@ pub(crate) async fn roles(node: &NodeClient) -> Value {
                 "last_stable": standing.last_stable.0,
             })
         });
+
         let target = json!({
             "role": topic.target.role.name(),
             "generation": topic.target.generation,
@@ -188,6 +201,7 @@ pub(crate) async fn roles(node: &NodeClient) -> Value {
         });
         found.insert(topic.name, target);
     }
+
     found.into()
 }
 
@@ -225,6 +239,7 @@ async fn check_tokens(keys: &Path, expected: &Value) {
         let tokens = tokens.filter(|token| token["expires_ms"].as_i64().unwrap() > now_ms);
         tokens.cloned().collect::<Value>()
     };
+
     // A token that expires during the command may be listed or not.
     loop {
         let before = unexpired();
@@ -240,11 +255,13 @@ async fn check_mirroring(dir: &Path, source: &Side<'_>, destination: &Side<'_>) 
     let properties = dir.join("source.properties");
     let servers = format!("bootstrap.servers=127.0.0.1:{}\n", port(SOURCE));
     fs::write(&properties, servers).unwrap();
+
     let topics = destination.expected["roles"].as_object().unwrap().keys();
     let topics = topics.cloned().collect::<Vec<_>>().join(",");
     let mut run = command_at(DESTINATION, &format!("mirror run --topics {topics}"));
     let run = run.arg("--source").arg(&properties).spawn().unwrap();
     let _killed_when_dropped = corelog_faults::ChildGuard::from(run);
+
     for (topic, from, to) in [
         ("mirrored", source, destination),
         ("returned", source, destination),
@@ -254,6 +271,7 @@ async fn check_mirroring(dir: &Path, source: &Side<'_>, destination: &Side<'_>) 
         let offset = records::end(&from.node, &partition).await;
         let written = records::write_value(&from.node, topic, b"goes on").await;
         assert_eq!(written.code, ErrorCode::NONE, "{topic}");
+
         let has_arrived = async || records::end(&to.node, &partition).await > offset;
         eventually(&format!("a record of {topic}"), has_arrived).await;
         let range = (offset, offset + 1);
@@ -263,6 +281,7 @@ async fn check_mirroring(dir: &Path, source: &Side<'_>, destination: &Side<'_>) 
         let commit = vec![(partition, Offset(offset))];
         let committed = from.node.client.commit_offsets("readers", None, commit);
         committed.await.unwrap().remove(0).1.unwrap();
+
         let has_arrived = async || {
             let offsets = groups::offsets(&to.node, "readers").await;
             offsets.contains(&(topic.to_owned(), 0, offset, String::new()))

@@ -78,6 +78,7 @@ impl NodeClient {
             "the broker did not start on {}",
             dir.display()
         );
+
         (process, Self::connect(port).await)
     }
 
@@ -129,6 +130,7 @@ impl NodeClient {
             ErrorCode::COORDINATOR_NOT_AVAILABLE,
             ErrorCode::NOT_COORDINATOR,
         ];
+
         let started = Instant::now();
         let wait = Duration::from_secs(30);
         loop {
@@ -138,6 +140,7 @@ impl NodeClient {
             if !RETRIABLE.contains(&code_of(&reply)) || started.elapsed() > RESPONSE_TIMEOUT {
                 return reply;
             }
+
             corelog_faults::pause(Duration::from_millis(50)).await;
         }
     }
@@ -197,10 +200,12 @@ impl NodeClient {
         for absent in expected["absent"]["topics"].as_array().unwrap() {
             assert!(!metadata.contains_key(absent.as_str().unwrap()), "{absent}");
         }
+
         for (topic, expected) in expected["topics"].as_object().unwrap() {
             let actual = &metadata[topic];
             let partitions = expected["partitions"].as_array().unwrap().len();
             assert_eq!(actual.partitions.len(), partitions, "{name} {topic}");
+
             // The expected data has no id and no settings for the topics of the last load.
             if let Some(id) = expected["id"].as_str() {
                 assert_eq!(actual.id.to_string(), id, "{name} {topic}");

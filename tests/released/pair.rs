@@ -44,6 +44,7 @@ async fn patterns(node: &NodeClient) -> Value {
             "findings": findings.collect::<Value>(),
         });
     }
+
     found
 }
 
@@ -68,6 +69,7 @@ async fn check_topic_configs(name: &str, node: &NodeClient, expected: &Value) {
             };
             excluded[&topic] = json!({"reason": reason, "source": source.to_string()});
         }
+
         for (key, setting) in &config.source_settings {
             settings[&topic][key] = json!({
                 "value": setting.value,

@@ -49,6 +49,7 @@ impl Sum {
         self.crc.update(&record.timestamp.0.to_be_bytes());
         self.bytes(record.key.as_deref());
         self.bytes(record.value.as_deref());
+
         let headers = i32::try_from(record.headers.len()).unwrap();
         self.crc.update(&headers.to_be_bytes());
         for (name, value) in &record.headers {
@@ -85,6 +86,7 @@ pub(crate) async fn read(
     if first >= end {
         return records;
     }
+
     let start = ConsumerStart::Offset(Offset(first));
     let assignment = Assignment {
         partition: partition.clone(),
@@ -97,6 +99,7 @@ pub(crate) async fn read(
     let mut consumer = Consumer::assign(&node.client, options, vec![assignment])
         .await
         .unwrap();
+
     while consumer.position(partition).unwrap() < Offset(end) {
         let found = consumer.poll().await.unwrap();
         records.extend(found.into_iter().filter(|record| record.offset.0 < end));
@@ -196,6 +199,7 @@ pub(crate) async fn check_sums(
     let all = read(node, partition, Isolation::Uncommitted, (first, end)).await;
     let committed = (first, end.min(last_stable));
     let committed = read(node, partition, Isolation::Committed, committed).await;
+
     for (what, records, expected) in [
         ("all records", &all, expected),
         ("committed records", &committed, &expected["committed"]),
@@ -205,12 +209,14 @@ pub(crate) async fn check_sums(
         if expected.get("crc32").is_none() {
             continue;
         }
+
         let mut sum = Sum::default();
         records.iter().for_each(|record| sum.add(record));
         let (count, crc) = sum.told();
         assert_eq!(count, expected["records"], "{what} of {name}");
         assert_eq!(crc, expected["crc32"], "{what} of {name}");
     }
+
     if let Some(expected) = expected.get("latest") {
         let (count, crc) = latest(&committed).told();
         assert_eq!(count, expected["keys"], "keys of {name}");
@@ -224,6 +230,7 @@ fn latest(records: &[ConsumedRecord]) -> Sum {
     for record in records {
         values.insert(record.key.as_ref().unwrap(), record.value.as_ref());
     }
+
     let mut sum = Sum::default();
     for (key, value) in values {
         if let Some(value) = value {
@@ -250,6 +257,7 @@ async fn check_epochs(name: &str, node: &NodeClient, partition: &TopicPartition,
             topics: vec![topic].into(),
             ..Default::default()
         };
+
         let answer = |reply: &Reply| {
             let response: OffsetForLeaderEpochResponse<'_> = reply.decode().unwrap();
             let topic = response.topics.first().unwrap();
@@ -260,6 +268,7 @@ async fn check_epochs(name: &str, node: &NodeClient, partition: &TopicPartition,
                 found.end_offset,
             )
         };
+
         let to = Recipient::Leader(&partition.topic, partition.partition.0);
         let reply = node.request_to(to, 0..=i16::MAX, &request, |reply| answer(reply).0);
         let expected = (ErrorCode::NONE, epoch, end);
@@ -285,6 +294,7 @@ async fn write(node: &NodeClient, topic: &str, partition: i32, batch: Bytes) -> 
         topic_data: vec![topic].into(),
         ..Default::default()
     };
+
     let answer = |reply: &Reply| {
         let response: ProduceResponse<'_> = reply.decode().unwrap();
         let topic = response.responses.first().unwrap();
@@ -295,6 +305,7 @@ async fn write(node: &NodeClient, topic: &str, partition: i32, batch: Bytes) -> 
         };
         (outcome, found.base_offset)
     };
+
     // Later versions name topics by id only.
     let reply = node.request_to(to, 3..=12, &request, |reply| answer(reply).0.code);
     answer(&reply.await)
@@ -315,6 +326,7 @@ pub(crate) async fn check_producers(name: &str, node: &NodeClient, expected: &Va
         let index = i32::try_from(sent["partition"].as_i64().unwrap()).unwrap();
         let partition = TopicPartition::new(topic, PartitionIndex(index));
         let before = end(node, &partition).await;
+
         let batch = STANDARD.decode(sent["batch"].as_str().unwrap()).unwrap();
         let (outcome, offset) = write(node, topic, index, batch.into()).await;
         let expected = (ErrorCode::NONE, sent["offset"].as_i64().unwrap());
@@ -327,6 +339,7 @@ pub(crate) async fn check_producers(name: &str, node: &NodeClient, expected: &Va
 pub(crate) async fn check_damage(node: &NodeClient, expected: &Value) {
     let topic = expected["topic"].as_str().unwrap();
     let partition = TopicPartition::new(topic, PartitionIndex(0));
+
     for sound in expected["sound"].as_array().unwrap() {
         let range = ["first", "end"].map(|field| sound[field].as_i64().unwrap());
         let range = (range[0], range[1]);
@@ -338,6 +351,7 @@ pub(crate) async fn check_damage(node: &NodeClient, expected: &Value) {
             (sound["records"].clone(), sound["crc32"].clone())
         );
     }
+
     let lost = [0, 1].map(|at| expected["lost"][at].as_i64().unwrap());
     for offset in lost[0]..lost[1] {
         assert_eq!(
@@ -345,6 +359,7 @@ pub(crate) async fn check_damage(node: &NodeClient, expected: &Value) {
             ErrorCode::KAFKA_STORAGE_ERROR
         );
     }
+
     let refused = write_value(node, topic, b"behind the damage").await.code;
     assert_eq!(refused, ErrorCode::KAFKA_STORAGE_ERROR);
 }
@@ -369,6 +384,7 @@ pub(crate) async fn fetch(node: &NodeClient, topic: &str, offset: i64) -> Outcom
         topics: vec![topic].into(),
         ..Default::default()
     };
+
     let answer = |reply: &Reply| {
         let response: FetchResponse<'_> = reply.decode().unwrap();
         let topic = response.responses.first().unwrap();
@@ -377,6 +393,7 @@ pub(crate) async fn fetch(node: &NodeClient, topic: &str, offset: i64) -> Outcom
             throttle_time_ms: response.throttle_time_ms,
         }
     };
+
     // Later versions name topics by id only.
     let reply = node.request_to(to, 4..=12, &request, |reply| answer(reply).code);
     answer(&reply.await)

@@ -34,33 +34,40 @@ pub(crate) async fn check(facts: &Value, variant: &str) {
     let unpacked = unpack(facts, &[variant]);
     let dir = unpacked.path().join(variant);
     let expected = &facts["variants"][variant];
+
     let mut running = MEMBERS.map(|node| start(facts, &dir, node));
     assert!(running.iter_mut().all(NodeProcess::wait_until_ready));
     let keys = dir.join("security1");
     assert_eq!(stages(&keys).await, expected["stages"]);
+
     let clients = Clients { keys, expected };
     for node in MEMBERS {
         clients.until(node, "cluster health").await;
     }
+
     let admin = clients.of("admin", "any").await;
     let cluster = admin.client.describe_cluster().await.unwrap();
     assert_eq!(json!(cluster.cluster_id), expected["cluster_id"]);
     records::check(variant, &admin, expected).await;
+
     assert_eq!(users(&admin).await, expected["users"]);
     assert_eq!(acls(&admin).await, expected["acls"]);
     let quotas = clients.until(1, "quota list --format json").await;
     let quotas: Value = serde_json::from_str(&quotas).unwrap();
     assert_eq!(quotas, expected["quotas"]);
+
     for row in expected["attempts"].as_array().unwrap() {
         let [user, action, name] = words(row);
         let done = attempt(&clients.of(user, "any").await, action, name).await;
         let code = done.as_ref().map_or_else(Error::code, |code| Some(*code));
         assert_eq!(json!(code.map(|code| code.0)), row[3], "{row}: {done:?}");
     }
+
     for node in MEMBERS {
         clients.check_logins(node).await;
     }
     clients.check_throttled().await;
+
     running.into_iter().for_each(NodeProcess::stop);
 }
 
@@ -70,6 +77,7 @@ fn start(facts: &Value, dir: &Path, node: u16) -> NodeProcess {
     let join = MEMBERS.map(name).join(",");
     let line =
         format!("--cores 1 --listen-peers {own} --join {join} -s log.journal_file_bytes=2MiB");
+
     let [data, keys] = ["node", "security"].map(|kind| dir.join(format!("{kind}{node}")));
     let mut more: Vec<&str> = line.split(' ').collect();
     more.extend(["--security-dir", keys.to_str().unwrap()]);
@@ -134,6 +142,7 @@ impl Clients<'_> {
             let error = self.connect(node, login, "any").await.err();
             assert!(error.is_none(), "node {node} {login:?}: {error:?}");
         }
+
         for row in self.expected["refused"].as_array().unwrap() {
             let error = self.connect(node, words(row), "any").await.err();
             let code = error.as_ref().and_then(Error::code);
@@ -153,6 +162,7 @@ impl Clients<'_> {
                 "read" => records::fetch(&node, "bulky", 0).await,
                 _ => panic!("unknown action {action}"),
             };
+
             assert_eq!(outcome.code, ErrorCode::NONE, "{row}");
             assert_eq!(row[3], outcome.throttle_time_ms > 0, "{row}");
         }
@@ -176,6 +186,7 @@ pub(crate) async fn users(admin: &NodeClient) -> Value {
             rows.map(|(hash, count)| (format!("SCRAM-SHA-{}", 8 * hash.digest_bytes()), count));
         found.insert(user.name, rows.collect::<Vec<_>>());
     }
+
     json!(found)
 }
 
@@ -198,6 +209,7 @@ async fn acls(admin: &NodeClient) -> Value {
             acl.host,
         ]);
     }
+
     rows.sort();
     json!(rows)
 }
@@ -209,6 +221,7 @@ async fn attempt(node: &NodeClient, action: &str, name: &str) -> Result<ErrorCod
         // A user without any permission on a topic is not told its leader.
         client.topics(TopicFilter::Named(&[name])).await?;
     }
+
     match action {
         "read" => return Ok(records::fetch(node, name, 0).await.code),
         "write" => return Ok(records::write_value(node, name, b"tried").await.code),
@@ -230,5 +243,6 @@ async fn attempt(node: &NodeClient, action: &str, name: &str) -> Result<ErrorCod
         }
         _ => panic!("unknown action {action}"),
     }
+
     Ok(ErrorCode::NONE)
 }

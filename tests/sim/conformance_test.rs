@@ -33,6 +33,7 @@ impl Harness for Simulated {
         let sim = Sim::new(self.0, SimOptions::default());
         let host = sim.add_host();
         let finished_cores = Rc::new(Cell::new(0));
+
         for core in (0..cores).map(CoreId) {
             let rt = host.runtime(core);
             let task_rt = rt.clone();
@@ -44,6 +45,7 @@ impl Harness for Simulated {
                 task_rt.host().stop_core(task_rt.core());
             });
         }
+
         while finished_cores.get() < cores {
             assert!(sim.step(), "deadlock");
         }

@@ -23,6 +23,7 @@ async fn run_client(rt: Runtime, server: std::net::SocketAddr) {
         .open(Path::new("/log"), OpenMode::CreateNew)
         .await
         .unwrap();
+
     for round in 0..50u8 {
         stream
             .send(vec![Bytes::from(vec![round; 100])])
@@ -30,6 +31,7 @@ async fn run_client(rt: Runtime, server: std::net::SocketAddr) {
             .unwrap();
         let (result, _) = stream.recv(BytesMut::with_capacity(1000)).await;
         assert!(result.unwrap() > 0);
+
         file.commit(page(round), u64::from(round) * 4096)
             .await
             .0
@@ -43,6 +45,7 @@ fn run_two_hosts(seed: u64) -> u64 {
     let sim = Sim::new(seed, SimOptions::default());
     let client = sim.add_host();
     let server = sim.add_host();
+
     server.start(2, |rt| async move {
         let listener = rt.listen("10.0.0.2:9092".parse().unwrap()).await.unwrap();
         while let Ok(stream) = listener.accept().await {
@@ -57,10 +60,13 @@ fn run_two_hosts(seed: u64) -> u64 {
         }
     });
     sim.run_for(Duration::from_millis(1));
+
     let rt = client.runtime(CoreId(0));
     sim.block_on(&client, run_client(rt, "10.0.0.2:9092".parse().unwrap()));
+
     client.power_loss();
     sim.run_for(Duration::from_secs(1));
+
     sim.shut_down();
     sim.trace_hash()
 }
@@ -84,6 +90,7 @@ fn crash_while_writing(seed: u64, loses_power: bool) -> (Option<u8>, Option<u8>)
     let driver = sim.add_host();
     let host = sim.add_host();
     let path = Path::new("/f");
+
     let rt = host.runtime(CoreId(0));
     let file = {
         let rt = rt.clone();
@@ -93,6 +100,7 @@ fn crash_while_writing(seed: u64, loses_power: bool) -> (Option<u8>, Option<u8>)
             file
         })
     };
+
     let committed = corelog_rt::Shared::new(None);
     let progress = committed.clone();
     rt.spawn(async move {
@@ -102,6 +110,7 @@ fn crash_while_writing(seed: u64, loses_power: bool) -> (Option<u8>, Option<u8>)
             progress.with(|progress| *progress = Some(round));
         }
     });
+
     let mut random = sim.fork_random();
     sim.run_for(Duration::from_micros(random.below(30_000)));
     if loses_power {
@@ -109,11 +118,13 @@ fn crash_while_writing(seed: u64, loses_power: bool) -> (Option<u8>, Option<u8>)
     } else {
         host.kill()
     }
+
     let rt = host.runtime(CoreId(0));
     let content = sim.block_on(&driver, async move { rt.read_small(path).await.unwrap() });
     let committed = committed.with(|c| *c);
     let stored = content.get(4095).copied().filter(|b| *b > 0);
     sim.shut_down();
+
     // The file holds the last committed round, or the round that was in flight.
     if let Some(round) = committed {
         assert!(
@@ -126,6 +137,7 @@ fn crash_while_writing(seed: u64, loses_power: bool) -> (Option<u8>, Option<u8>)
             assert!(second.iter().all(|b| *b >= round && *b <= round + 1));
         }
     }
+
     (committed, stored)
 }
 
@@ -140,6 +152,7 @@ fn commits_survive_everything_and_writes_survive_a_kill() {
             .iter()
             .any(|(committed, stored)| stored > committed)
     );
+
     for seed in 0..200 {
         crash_while_writing(seed, false);
     }
@@ -152,9 +165,11 @@ fn a_dead_process_does_nothing_more() {
     let host = sim.add_host();
     let dead_rt = host.runtime(CoreId(0));
     host.kill();
+
     let has_run = corelog_rt::Shared::new(false);
     let flag = has_run.clone();
     dead_rt.spawn(async move { flag.with(|t| *t = true) });
+
     let rt = driver.runtime(CoreId(0));
     sim.block_on(&driver, async move {
         let limit = Duration::from_secs(5);

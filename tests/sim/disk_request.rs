@@ -155,6 +155,7 @@ impl InFlightRequest {
             }
             _ => Vec::new(),
         };
+
         let site = self.site;
         let removal = |file| FileRemoval { file, site };
         files.into_iter().map(removal).collect()
@@ -207,6 +208,7 @@ fn execute_request(
     random: &mut Random,
 ) -> io::Result<DiskReply> {
     let done = |()| DiskReply::Done;
+
     // A failed write or flush still changes the disk, so its own arm below handles the failure.
     let fails_partially = matches!(
         request,
@@ -215,6 +217,7 @@ fn execute_request(
     if must_fail && !fails_partially {
         return Err(injected_io_error());
     }
+
     match request {
         DiskRequest::Length(file) => Ok(DiskReply::Length(disk.file_len(*file))),
         DiskRequest::Read {
@@ -244,6 +247,7 @@ fn execute_request(
                 disk.fail_flush(*file, through, random);
                 return Err(injected_io_error());
             }
+
             if disk.faults.ignores_flushes {
                 disk.write(*file, data.clone()).map(done)
             } else {
@@ -255,6 +259,7 @@ fn execute_request(
                 disk.fail_flush(*file, *through, random);
                 return Err(injected_io_error());
             }
+
             disk.allocate_metadata(random)
                 .inspect_err(|_| disk.fail_flush(*file, *through, random))?;
             if !disk.faults.ignores_flushes {
@@ -280,6 +285,7 @@ fn execute_file_system_request(
     ) {
         disk.allocate_metadata(random)?;
     }
+
     match request {
         DiskRequest::Open { path, mode } => disk.open(path, *mode).map(DiskReply::Opened),
         DiskRequest::Rename { from, to } => disk.rename(from, to).map(done),
@@ -418,10 +424,12 @@ impl SimRuntime {
                 if world.host(rt.host).generation != rt.generation {
                     return false;
                 }
+
                 world.trace(fingerprint(&request));
                 if let DiskRequest::Flush { file, through } = &mut request {
                     *through = world.host(rt.host).disk.last_sequence(*file);
                 }
+
                 let slowness = world.host(rt.host).disk.faults.slowness.max(1);
                 let now = world.now;
                 let latency = random_latency(world, &request);
@@ -431,10 +439,12 @@ impl SimRuntime {
                 let latency = fixed_latency(disk, &request).unwrap_or(latency) + outlier_delay;
                 let service_time = queue_transfer(disk, now, &request) + latency * slowness;
                 let delay = disk.occupy_thread(now, service_time);
+
                 world.last_io_id += 1;
                 let operation = world.last_io_id;
                 let host = rt.host;
                 world.schedule_after(delay, ScheduledEvent::Disk { host, operation });
+
                 let host = world.host(host);
                 let in_flight = InFlightRequest {
                     request,
@@ -445,6 +455,7 @@ impl SimRuntime {
                 host.in_flight.insert(operation, in_flight);
                 true
             });
+
             if submitted && let Some(result) = rx.await {
                 return result;
             }
@@ -468,6 +479,7 @@ impl Sim {
                 );
                 return None;
             }
+
             let host = &mut world.hosts[host];
             let in_flight = host.in_flight.remove(&operation)?;
             let removals = in_flight.removals(host);
@@ -479,6 +491,7 @@ impl Sim {
             );
             Some((in_flight, result, removals))
         });
+
         if let Some((in_flight, result, removals)) = completed {
             self.report_removals(host, &removals);
             // The caller may have dropped its future.

@@ -76,6 +76,7 @@ impl Sim {
             // The loop below holds the receiver.
             let _ = tx.send(output);
         });
+
         let mut context = Context::from_waker(Waker::noop());
         loop {
             match std::pin::Pin::new(&mut rx).poll(&mut context) {
@@ -110,10 +111,12 @@ impl Sim {
                 let waker = Waker::from(waker);
                 let mut context = Context::from_waker(&waker);
                 let poll = AssertUnwindSafe(|| future.as_mut().poll(&mut context).is_ready());
+
                 let done = catch_unwind(poll).unwrap_or_else(|panic| {
                     self.handle_task_panic(panic);
                     true
                 });
+
                 // The task may have killed its own process during the poll. A future is dropped
                 // only after the borrow has ended, because its destructors may access the world.
                 let to_drop = self.0.with(|world| match world.tasks.get_mut(&task) {
@@ -127,6 +130,7 @@ impl Sim {
                 drop(to_drop);
             }
         }
+
         self.0.with(|world| world.assert_within_limits());
         true
     }
@@ -158,6 +162,7 @@ impl Sim {
             let index = world.core_index(host, core);
             (world.host(host).generation, index)
         });
+
         SimRuntime {
             sim: self.clone(),
             host,
@@ -182,6 +187,7 @@ impl Sim {
                 });
                 removed.collect::<Vec<_>>()
             });
+
             if removed
                 .iter()
                 .all(|(tasks, listeners)| tasks.is_empty() && listeners.is_empty())
@@ -189,6 +195,7 @@ impl Sim {
                 break;
             }
         }
+
         let events_and_disks = self.0.with(World::take_events_and_disks);
         drop(events_and_disks);
     }

@@ -62,6 +62,7 @@ impl SimFile {
     ) -> impl Future<Output = (io::Result<()>, AlignedBuf)> + use<> + 'static {
         self.assert_aligned(position);
         self.assert_aligned(buf.len() as u64);
+
         let writable = self.writable;
         // Don't move this into a closure: `#[track_caller]` would report the closure as the call
         // site.
@@ -73,6 +74,7 @@ impl SimFile {
         } else {
             None
         };
+
         async move {
             match reply {
                 Some(reply) => (reply.await.map(expect_done), buf),
@@ -106,6 +108,7 @@ impl FileBackend for SimFile {
     ) -> impl Future<Output = (io::Result<u32>, AlignedBuf)> + 'static {
         self.assert_aligned(position);
         self.assert_aligned(buf.capacity() as u64);
+
         let reply = self.rt.submit(DiskRequest::Read {
             file: self.inode,
             position,

@@ -122,17 +122,21 @@ impl Host {
             host.lost_power = kind == CrashKind::PowerLoss;
             let listeners = std::mem::take(&mut host.listeners);
             let in_flight = std::mem::take(&mut host.in_flight);
+
             for operation in in_flight.values() {
                 removals.extend(operation.removals(host));
                 operation.interrupt(&mut host.disk, &mut world.random);
             }
+
             if kind == CrashKind::PowerLoss {
                 host.power_losses += 1;
                 host.disk.power_loss(&mut world.random);
             }
+
             world.trace(self.index as u64);
             (world.take_host_tasks(self.index), in_flight, listeners)
         });
+
         // Drop these after the borrow has ended, because their destructors may access the world.
         drop(to_drop);
         self.sim.report_removals(self.index, &removals);

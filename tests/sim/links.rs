@@ -123,6 +123,7 @@ impl Links {
         if from == to || self.exempt_hosts.contains(&from) || self.exempt_hosts.contains(&to) {
             return Duration::ZERO;
         }
+
         let mut micros = random.below(u64::from(faults.delay_us_max) + 1);
         if random.chance(u64::from(faults.lost_per_mille)) {
             micros += RETRANSMIT_DELAY_US;
@@ -130,6 +131,7 @@ impl Links {
         if random.chance(u64::from(faults.late_per_mille)) {
             micros += random.below(LATE_DELAY_US_MAX);
         }
+
         Duration::from_micros(micros)
             + self
                 .extra_latencies
@@ -145,6 +147,7 @@ impl Links {
         if random.chance(u64::from(faults.lost_per_mille)) {
             return Vec::new();
         }
+
         let copies = 1 + usize::from(random.chance(u64::from(faults.duplicated_per_mille)));
         (0..copies)
             .map(|_| {
@@ -176,6 +179,7 @@ impl Sim {
                 world.links.delivery_delays(&mut world.random)
             }
         });
+
         for delay in delays {
             let message = message.clone();
             let deliver = deliver.clone();

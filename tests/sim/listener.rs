@@ -55,6 +55,7 @@ impl Drop for ListenSocket {
                 }
             }
         });
+
         let unaccepted = self
             .backlog
             .with(|backlog| std::mem::take(&mut backlog.connections));
@@ -80,19 +81,23 @@ impl SimListener {
             socket_id,
             ..Backlog::default()
         });
+
         rt.sim.0.with(|world| {
             let host = world.host(rt.host);
             if host.descriptors_exhausted || host.generation != rt.generation {
                 return Err(too_many_files_error());
             }
+
             if address.port() == 0 {
                 host.last_ephemeral_port += 1;
                 address.set_port(host.last_ephemeral_port);
             }
+
             let sockets = host.listeners.entry(address.port()).or_default();
             sockets.push(backlog.clone());
             Ok(())
         })?;
+
         Ok(Self(Rc::new(ListenSocket {
             rt,
             address,
@@ -120,6 +125,7 @@ impl ListenerBackend for SimListener {
             {
                 return Poll::Ready(Err(too_many_files_error()));
             }
+
             backlog.with(|backlog| match backlog.connections.pop_front() {
                 Some(stream) => Poll::Ready(Ok(stream)),
                 None => {
@@ -151,6 +157,7 @@ fn try_connect(
     if world.links.is_cut(from, to) || world.links.is_cut(to, from) || !has_power(world, to) {
         return None;
     }
+
     let Some(sockets) = world.hosts[to].listeners.get(&port) else {
         return Some(Err(io::ErrorKind::ConnectionRefused.into()));
     };
@@ -163,6 +170,7 @@ pub(crate) async fn connect(rt: SimRuntime, address: SocketAddr) -> io::Result<S
     let Some(host) = rt.host_of(address) else {
         return Err(io::ErrorKind::HostUnreachable.into());
     };
+
     let mut retry_delay = SYN_RETRY_DELAY_MIN;
     let backlog = loop {
         let latency = rt.sim.0.with(|world| world.latency(20, 200));
@@ -174,12 +182,14 @@ pub(crate) async fn connect(rt: SimRuntime, address: SocketAddr) -> io::Result<S
         {
             break result?;
         }
+
         if retry_delay > SYN_RETRY_DELAY_MAX {
             return Err(io::ErrorKind::TimedOut.into());
         }
         rt.sleep(retry_delay).await;
         retry_delay *= 2;
     };
+
     let (client, server) = SimStream::pair(&rt, host, address);
     let wakers = backlog.with(|backlog| {
         backlog.connections.push_back(server);
@@ -188,5 +198,6 @@ pub(crate) async fn connect(rt: SimRuntime, address: SocketAddr) -> io::Result<S
     for waker in wakers {
         waker.wake();
     }
+
     Ok(client)
 }

@@ -31,10 +31,12 @@ pub(crate) async fn resolve(rt: SimRuntime, host: String) -> io::Result<Vec<IpAd
     if let Ok(address) = host.parse() {
         return Ok(vec![address]);
     }
+
     if let Some(wait) = rt.sim.name_server(|names| names.outage) {
         rt.sleep(wait).await;
         return Err(io::Error::other("Temporary failure in name resolution"));
     }
+
     rt.sleep(rt.sim.0.with(|world| world.latency(50, 500)))
         .await;
     let addresses = rt

@@ -89,6 +89,7 @@ impl Pipe {
         if self.receiver_closed {
             return Poll::Ready(Ok(BytesMut::new()));
         }
+
         if self.receive_buffer.is_empty() && !self.fin_received {
             if self.is_reset {
                 return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
@@ -96,6 +97,7 @@ impl Pipe {
             self.receiver_waker = Some(cx.waker().clone());
             return Poll::Pending;
         }
+
         let count = self.receive_buffer.len().min(bytes_max);
         Poll::Ready(Ok(self.receive_buffer.split_to(count)))
     }
@@ -137,6 +139,7 @@ impl TcpEndpoint {
         };
         let forward = pipe(hosts[0], hosts[1]);
         let reverse = pipe(hosts[1], hosts[0]);
+
         let generations = sim.0.with(|world| {
             let connections = &mut world.links.connections;
             // Prune the connections that no longer exist.
@@ -144,6 +147,7 @@ impl TcpEndpoint {
             connections.push(WeakConnection([forward.downgrade(), reverse.downgrade()]));
             hosts.map(|host| world.hosts[host].generation)
         });
+
         let end = |outgoing: &Shared<Pipe>, incoming: &Shared<Pipe>, generation| Self {
             sim: sim.clone(),
             outgoing: outgoing.clone(),
@@ -169,6 +173,7 @@ impl TcpEndpoint {
             self.incoming.with(|pipe| pipe.receiver_lost_power = true);
             return;
         }
+
         let is_first_close = self.outgoing.with(|pipe| {
             let is_first_close = !std::mem::replace(&mut pipe.sender_closed, true);
             if is_first_close {
@@ -176,16 +181,19 @@ impl TcpEndpoint {
             }
             is_first_close
         });
+
         let outgoing = self.outgoing.with(Pipe::take_wakers);
         let incoming = self.incoming.with(|pipe| {
             pipe.receiver_closed = true;
             pipe.receiver_waker.take()
         });
+
         if is_first_close {
             // The first arrival carries the FIN. The second makes the peer's writes fail.
             self.schedule_arrival(0);
             self.reversed().schedule_arrival(0);
         }
+
         wake_all(outgoing.into_iter().chain([incoming]));
     }
 
@@ -199,6 +207,7 @@ impl TcpEndpoint {
                 WRITE_BYTES_MAX
             }
         });
+
         let accepted = self.outgoing.with(|pipe| {
             if pipe.is_reset {
                 return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
@@ -206,11 +215,13 @@ impl TcpEndpoint {
             if pipe.sender_closed || pipe.is_broken {
                 return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
             }
+
             let count = pipe.free_bytes().min(part.len()).min(bytes_max);
             if count == 0 {
                 pipe.sender_waker = Some(cx.waker().clone());
                 return Poll::Pending;
             }
+
             // Copy the bytes as a kernel does, so that the pipe holds no reference to the sender's
             // buffer.
             let chunk = Bytes::copy_from_slice(&part.split_to(count));
@@ -218,6 +229,7 @@ impl TcpEndpoint {
             pipe.in_flight.push_back(Some(chunk));
             Poll::Ready(Ok(count))
         });
+
         accepted.map_ok(|count| self.schedule_arrival(count))
     }
 
@@ -238,6 +250,7 @@ impl TcpEndpoint {
         let (departure, arrival) = self
             .outgoing
             .with(|pipe| (pipe.last_departure, pipe.last_arrival));
+
         let end = self.clone();
         let (departure, arrival) = self.sim.0.with(|world| {
             let departure =
@@ -249,6 +262,7 @@ impl TcpEndpoint {
             world.schedule_at(arrival, ScheduledEvent::Call(arrive));
             (departure, arrival)
         });
+
         self.outgoing.with(|pipe| {
             pipe.last_departure = departure;
             pipe.last_arrival = arrival;
@@ -278,6 +292,7 @@ impl TcpEndpoint {
             let next = next.map_or(0, Bytes::len);
             (pipe.from, pipe.to, pipe.unacknowledged_bytes + next)
         });
+
         let (can_deliver, acknowledged) = self.sim.0.with(|world| {
             let reverse = !world.links.is_cut(to, from);
             let forward = !world.links.is_cut(from, to) && has_power(world, to);
@@ -288,19 +303,23 @@ impl TcpEndpoint {
                 reverse,
             )
         });
+
         if !can_deliver {
             self.schedule_retransmit();
             return false;
         }
+
         if self.outgoing.with(|pipe| pipe.receiver_lost_power) {
             // The receiver has rebooted, and responds to the unknown connection with a reset.
             reset_connection([&self.outgoing, &self.incoming]);
             return false;
         }
+
         let (wakers, has_more) = self.outgoing.with(|pipe| {
             pipe.retransmit_delay = None;
             pipe.unacknowledged_bytes = if acknowledged { 0 } else { unacknowledged };
             pipe.due_chunks = pipe.due_chunks.saturating_sub(1);
+
             match pipe.in_flight.pop_front() {
                 Some(Some(chunk)) => {
                     pipe.in_flight_bytes -= chunk.len();
@@ -309,10 +328,12 @@ impl TcpEndpoint {
                 Some(None) => pipe.fin_received = true,
                 None => {}
             }
+
             pipe.is_broken |= pipe.receiver_closed;
             let sender = pipe.is_broken.then(|| pipe.sender_waker.take()).flatten();
             ([sender, pipe.receiver_waker.take()], pipe.due_chunks > 0)
         });
+
         wake_all(wakers);
         has_more
     }
@@ -326,6 +347,7 @@ impl TcpEndpoint {
             pipe.retransmit_delay = Some(delay);
             delay
         });
+
         let end = self.clone();
         let retransmit = ScheduledEvent::Call(Box::new(move |_: &Sim| end.deliver_due()));
         self.sim
@@ -367,6 +389,7 @@ impl Sim {
             });
             connections.collect::<Vec<_>>()
         });
+
         for [forward, reverse] in &connections {
             let hosts = forward.with(|pipe| [pipe.from, pipe.to]);
             if hosts == [host, peer] || hosts == [peer, host] {

@@ -122,6 +122,7 @@ impl SimRuntime {
         let file = self.clone().open_file(path, OpenMode::Read).await?;
         let bytes = file.bytes().await?.max(1);
         let capacity = bytes.next_multiple_of(u64::from(file.alignment()));
+
         let (result, buf) = file
             .read(AlignedBuf::with_capacity(capacity as usize), 0)
             .await;
@@ -136,6 +137,7 @@ impl SimRuntime {
         let mut temporary = path.clone().into_os_string();
         temporary.push(".tmp");
         let temporary = PathBuf::from(temporary);
+
         let opened = self
             .clone()
             .open_file(temporary.clone(), OpenMode::CreateNew)
@@ -150,10 +152,12 @@ impl SimRuntime {
             }
             other => other?,
         };
+
         if !bytes.is_empty() {
             self.submit(file.whole_file_write(&bytes)).await?;
         }
         file.sync_all().await?;
+
         self.rename(&temporary, &path).await?;
         self.sync_dir(&dir).await
     }

@@ -24,6 +24,7 @@ pub(crate) fn print_on_panic(seed: u64) {
             }
         }));
     });
+
     SEED.set(Some(seed));
 }
 
@@ -48,11 +49,13 @@ mod tests {
             let sim = Sim::new(4711, SimOptions::default());
             sim.block_on(&sim.add_host(), async { abort_by_a_panic() });
         }
+
         let child = Command::new(std::env::current_exe().unwrap())
             .args(["a_panic_that_aborts_names_its_seed", "--nocapture"])
             .env(CHILD, "1")
             .output()
             .unwrap();
+
         let stderr = String::from_utf8_lossy(&child.stderr);
         assert!(child.status.signal().is_some(), "{stderr}");
         assert!(stderr.contains("the simulation has seed 4711"), "{stderr}");

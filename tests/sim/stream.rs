@@ -30,12 +30,14 @@ impl SimStream {
     /// stream and the server's stream.
     pub(crate) fn pair(rt: &SimRuntime, host: usize, address: SocketAddr) -> (Self, Self) {
         let [client, server] = TcpEndpoint::pair(&rt.sim, [rt.host, host]);
+
         let client_port = rt.sim.0.with(|world| world.random.below(20_000)) as u16 + 1024;
         let client_ip = if address.ip().is_loopback() {
             Ipv4Addr::LOCALHOST
         } else {
             host_address(rt.host)
         };
+
         let socket = |endpoint, peer| Self(Rc::new(ConnectedSocket { endpoint, peer }));
         let server = socket(server, SocketAddr::from((client_ip, client_port)));
         (socket(client, address), server)
@@ -66,6 +68,7 @@ impl Stream for SimStream {
         async move {
             let spare_bytes = buf.capacity() - buf.len();
             assert!(spare_bytes > 0, "the receive buffer is full");
+
             let bytes_max = if endpoint
                 .sim
                 .0
@@ -75,12 +78,14 @@ impl Stream for SimStream {
             } else {
                 spare_bytes
             };
+
             let received = poll_fn(|cx| {
                 endpoint
                     .incoming
                     .with(|pipe| pipe.poll_receive(cx, bytes_max))
             })
             .await;
+
             // The read may have freed buffer space for a blocked sender.
             wake_all([endpoint.incoming.with(Pipe::take_sender_waker)]);
             let count = received.map(|received| {
@@ -101,6 +106,7 @@ impl Stream for SimStream {
                     poll_fn(|cx| endpoint.poll_send(&mut part, cx)).await?;
                 }
             }
+
             Ok(())
         }
     }

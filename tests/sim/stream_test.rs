@@ -53,8 +53,10 @@ fn connected() -> ConnectedHosts {
         };
         assert!(tx.send(client).is_ok());
     });
+
     let server = sim.block_on(&server_host, accept(server_host.runtime(CoreId(0))));
     let client = sim.block_on(&client_host, rx).unwrap();
+
     ConnectedHosts {
         sim,
         client_host,
@@ -91,6 +93,7 @@ async fn receive_bytes(stream: TcpStream, bytes: usize) -> Result<usize, ErrorKi
             break;
         }
     }
+
     Ok(buf.len())
 }
 
@@ -99,6 +102,7 @@ fn a_cut_delays_and_loses_nothing() {
     let pair = connected();
     let client = pair.client.clone();
     let server = pair.server.clone();
+
     pair.sim.links(|links| links.cut(0, 1));
     pair.sim
         .block_on(
@@ -106,6 +110,7 @@ fn a_cut_delays_and_loses_nothing() {
             async move { send_bytes(&client, 1000).await },
         )
         .unwrap();
+
     let early = run_with_timeout(
         &pair.sim,
         &pair.server_host,
@@ -113,6 +118,7 @@ fn a_cut_delays_and_loses_nothing() {
         receive_bytes(server.clone(), 1000),
     );
     assert!(early.is_err());
+
     pair.sim.links(|links| links.heal());
     // The retransmission backoff has grown to several seconds by now.
     let late = run_with_timeout(
@@ -129,6 +135,7 @@ fn without_acknowledgements_little_arrives() {
     let pair = connected();
     let client = pair.client.clone();
     let server = pair.server.clone();
+
     pair.sim.links(|links| links.cut(1, 0));
     pair.sim
         .block_on(&pair.client_host, async move {
@@ -136,6 +143,7 @@ fn without_acknowledgements_little_arrives() {
         })
         .unwrap();
     pair.sim.run_for(SECOND);
+
     let some = run_with_timeout(
         &pair.sim,
         &pair.server_host,
@@ -159,15 +167,18 @@ fn a_reset_is_an_error_at_both_ends() {
     let pair = connected();
     let client = pair.client.clone();
     let server = pair.server.clone();
+
     let rt = pair.client_host.runtime(CoreId(0));
     let (tx, rx) = corelog_rt::oneshot();
     rt.spawn(async move { tx.send(receive_bytes(client, 1).await).unwrap() });
     pair.sim.run_for(SECOND);
+
     pair.sim.reset_streams(1, 0);
     assert_eq!(
         pair.sim.block_on(&pair.client_host, rx),
         Some(Err(ErrorKind::ConnectionReset))
     );
+
     let sent = pair.sim.block_on(
         &pair.server_host,
         async move { send_bytes(&server, 1).await },
@@ -180,12 +191,14 @@ fn a_kill_closes_connections_and_a_power_loss_does_not() {
     let pair = connected();
     let client = pair.client.clone();
     let server = pair.server;
+
     // Move the stream into a task, so that it is dropped with the process.
     pair.server_host.runtime(CoreId(0)).spawn(async move {
         std::future::pending::<()>().await;
         drop(server);
     });
     pair.sim.run_for(SECOND);
+
     pair.server_host.power_loss();
     let receiving = run_with_timeout(
         &pair.sim,
@@ -194,9 +207,11 @@ fn a_kill_closes_connections_and_a_power_loss_does_not() {
         receive_bytes(client.clone(), 1),
     );
     assert!(receiving.is_err(), "the connection is half open");
+
     let connecting = pair.client_host.runtime(CoreId(0)).connect(address());
     let connecting = run_with_timeout(&pair.sim, &pair.client_host, SECOND * 60, connecting);
     assert!(connecting.is_err(), "the host does not respond");
+
     // Boot the machine again. It has lost the state of the connection.
     pair.server_host.runtime(CoreId(0));
     let sender = client.clone();
@@ -218,6 +233,7 @@ fn a_kill_closes_connections_and_a_power_loss_does_not() {
         drop(server);
     });
     pair.sim.run_for(SECOND);
+
     pair.server_host.kill();
     let rt = pair.client_host.runtime(CoreId(0));
     let received = run_with_timeout(
@@ -227,6 +243,7 @@ fn a_kill_closes_connections_and_a_power_loss_does_not() {
         receive_bytes(pair.client, 1),
     );
     assert_eq!(received, Ok(Ok(0)));
+
     let refused = pair.sim.block_on(&pair.client_host, rt.connect(address()));
     assert_eq!(
         refused.err().map(|e| e.kind()),
@@ -238,6 +255,7 @@ fn a_kill_closes_connections_and_a_power_loss_does_not() {
 fn a_bandwidth_limit_applies_to_one_direction() {
     let pair = connected();
     pair.sim.links(|links| links.limit_bandwidth(0, 1, 1 << 20));
+
     let start = pair.sim.now();
     let client = pair.client.clone();
     let server = pair.server.clone();
@@ -249,11 +267,13 @@ fn a_bandwidth_limit_applies_to_one_direction() {
             .block_on(&pair.server_host, receive_bytes(server, 2 << 20)),
         Ok(2 << 20)
     );
+
     let elapsed = pair.sim.now().since(start);
     assert!(
         (SECOND * 2..SECOND * 21 / 10).contains(&elapsed),
         "{elapsed:?}"
     );
+
     // The reverse direction is as fast as before.
     let start = pair.sim.now();
     let client = pair.client.clone();
@@ -277,8 +297,10 @@ fn connecting_waits_until_the_link_is_healed() {
     rt.clone().spawn(async move {
         accept(rt).await;
     });
+
     let rt = client_host.runtime(CoreId(0));
     assert!(run_with_timeout(&sim, &client_host, SECOND * 5, rt.connect(address())).is_err());
+
     let healing = sim.clone();
     rt.spawn({
         let pause = rt.sleep(SECOND * 2);
@@ -287,6 +309,7 @@ fn connecting_waits_until_the_link_is_healed() {
             healing.links(|links| links.heal());
         }
     });
+
     let start = sim.now();
     assert!(sim.block_on(&client_host, rt.connect(address())).is_ok());
     let elapsed = sim.now().since(start);

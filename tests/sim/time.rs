@@ -68,17 +68,20 @@ impl Future for Sleep {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         // Each poll replaces the timer, so that the latest waker is used.
         self.cancel();
+
         let deadline = self.deadline;
         let waker = cx.waker().clone();
         let event = self.sim.0.with(|world| {
             if world.now >= deadline {
                 return None;
             }
+
             // A timer may fire late, but never early.
             let jitter = Duration::from_nanos(world.random.below(TIMER_JITTER_NS_MAX));
             Some(world.schedule_at(deadline + jitter, ScheduledEvent::Wake(waker)))
         });
         self.event = event;
+
         match event {
             Some(_) => Poll::Pending,
             None => Poll::Ready(()),
@@ -111,6 +114,7 @@ impl Future for Yield {
         if self.yielded {
             return Poll::Ready(());
         }
+
         self.yielded = true;
         let waker = cx.waker().clone();
         let core = self.rt.core_index;

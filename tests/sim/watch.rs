@@ -69,12 +69,14 @@ mod tests {
     fn a_watcher_sees_removed_files_and_a_snapshot_restores_them() {
         let sim = Sim::new(1, SimOptions::default());
         let host = sim.add_host();
+
         let removed = Shared::new(Vec::new());
         let recorder = removed.clone();
         host.watch_removals(move |removal| {
             let first_byte = removal.file.pages().next().map(|page| page[0]);
             recorder.with(|recorder| recorder.extend(first_byte));
         });
+
         let rt = host.runtime(CoreId(0));
         let machine = host.clone();
         let snapshot = sim.block_on(&host, async move {
@@ -83,6 +85,7 @@ mod tests {
                 rt.write_small(Path::new(path), vec![byte]).await.unwrap();
             }
             let snapshot = machine.disk(|disk| disk.snapshot());
+
             rt.remove_file(Path::new("/d/a")).await.unwrap();
             rt.write_small(Path::new("/d/b"), vec![9]).await.unwrap();
             let file = rt.open(Path::new("/d/c"), OpenMode::ReadWrite).await;
@@ -91,9 +94,11 @@ mod tests {
             snapshot
         });
         assert_eq!(removed.with(|removed| removed.clone()), [1, 2, 3, 4]);
+
         host.disk(|disk| disk.restore(&snapshot));
         host.disk(|disk| disk.delete(Path::new("/d/a"))).unwrap();
         host.power_loss();
+
         let read = |path| host.disk(|disk| disk.peek(Path::new(path)));
         let contents = ["/d/a", "/d/b", "/d/e/f"].map(read);
         assert_eq!(contents, [None, Some(vec![2]), Some(vec![4])]);

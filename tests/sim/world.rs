@@ -295,6 +295,7 @@ impl World {
             let core = &self.cores[*core];
             core.host == host && core.id == id && core.generation == generation
         });
+
         existing.unwrap_or_else(|| {
             self.cores.push(SimCore {
                 host,
@@ -311,12 +312,14 @@ impl World {
     pub(crate) fn spawn(&mut self, core: usize, future: TaskFuture) {
         let task = self.next_task_id;
         self.next_task_id += 1;
+
         let waker = Arc::new(TaskWaker {
             task_id: task,
             queued: AtomicBool::new(false),
             woken: Arc::clone(&self.woken),
         });
         waker.wake_by_ref();
+
         let cell = TaskCell {
             core,
             future: Some(future),
@@ -343,6 +346,7 @@ impl World {
             .copied()
             .filter(is_on_host)
             .collect();
+
         self.running_cores.retain(|core| !host_cores.contains(core));
         let cells = host_cores.iter().flat_map(|core| self.take_tasks(*core));
         cells.collect()
@@ -361,6 +365,7 @@ impl World {
                 host.panic_watcher.take(),
             )
         });
+
         (events, disks.collect::<Vec<_>>())
     }
 
@@ -398,6 +403,7 @@ impl World {
         loop {
             self.enqueue_woken();
             self.steps += 1;
+
             if self
                 .events
                 .first_key_value()
@@ -407,6 +413,7 @@ impl World {
                 self.trace(key.1 ^ self.now.0);
                 return NextStep::Fire(event);
             }
+
             let ready = |core: &&usize| self.cores[**core].is_ready(self.now);
             let ready_count = self.running_cores.iter().filter(ready).count();
             if ready_count == 0 {
@@ -416,6 +423,7 @@ impl World {
                 self.now = key.0;
                 continue;
             }
+
             let pick = self.random.below(ready_count as u64) as usize;
             let chosen = self.running_cores.iter().filter(ready).nth(pick).copied();
             if let Some(next) = chosen.and_then(|core| self.take_next_task(core)) {
@@ -429,12 +437,14 @@ impl World {
     fn take_next_task(&mut self, core_index: usize) -> Option<NextStep> {
         // Each poll takes between 100 ns and 1 µs of simulated time.
         self.now = Monotonic(self.now.0 + 100 + self.random.below(900));
+
         if self.random.below(1_000_000) < u64::from(self.options.stalls_ppm) {
             let until = self.now + Duration::from_micros(self.random.below(1000));
             self.cores[core_index].stalled_until = until;
             self.schedule_at(until, ScheduledEvent::Resume);
             return None;
         }
+
         let core = &mut self.cores[core_index];
         if core.current_round.is_empty() {
             for waker in core.yields_due.drain(..) {
@@ -442,16 +452,19 @@ impl World {
             }
             core.yields_due = std::mem::take(&mut core.yields);
             core.current_round = std::mem::take(&mut core.next_round);
+
             // Fisher-Yates shuffle.
             for index in (1..core.current_round.len()).rev() {
                 let other = self.random.below(index as u64 + 1) as usize;
                 core.current_round.swap(index, other);
             }
         }
+
         let task = core.current_round.pop()?;
         let cell = self.tasks.get_mut(&task)?;
         let future = cell.future.take()?;
         let waker = Arc::clone(&cell.waker);
+
         self.poll_tracker.set(self.now, self.cores[core_index].host);
         self.trace(task ^ self.now.0.rotate_left(20));
         Some(NextStep::Poll {
@@ -468,6 +481,7 @@ impl World {
             elapsed < self.options.time_max,
             "still running after {elapsed:?}"
         );
+
         let steps = self.steps;
         assert!(
             steps < self.options.steps_max,

@@ -28,6 +28,7 @@ pub(crate) fn random_batch(
 ) -> (Bytes, i64) {
     let mut builder = BatchBuilder::new(Codec::None);
     builder.stamp(base_offset, LeaderEpoch::of(term));
+
     let count = 1 + random.below(3);
     for _ in 0..count {
         let extra_bytes = match random.below(100) {
@@ -36,14 +37,17 @@ pub(crate) fn random_batch(
             1..=10 => random.below(9_000),
             _ => random.below(400),
         };
+
         // At least eight random bytes make each value unique.
         let mut value = vec![0; extra_bytes as usize + 8];
         random.fill(&mut value);
+
         let time = TimestampMs(now.0 - random.below(3000) as i64);
         builder
             .push(time, None, Some(&value), &[])
             .expect("a small record fits");
     }
+
     let bytes = builder.finish();
     (bytes.freeze(), count as i64)
 }
@@ -99,6 +103,7 @@ pub(crate) fn map_delivered<T>(
         .iter()
         .map(|aborted_range| (aborted_range.first_offset, aborted_range.producer));
     let mut aborted = AbortedFilter::new(transactions.collect());
+
     let bytes = fetched.batches.concat();
     let mut visible = Vec::new();
     for batch in iter_batches(&bytes) {
@@ -108,6 +113,7 @@ pub(crate) fn map_delivered<T>(
             .iter()
             .map(|record| record.expect("a valid record"))
             .collect();
+
         let is_control = header.attributes.is_control();
         let control_key = records
             .first()
@@ -121,5 +127,6 @@ pub(crate) fn map_delivered<T>(
             );
         }
     }
+
     visible
 }

@@ -82,6 +82,7 @@ impl JournalPlacement {
             rest.is_empty() && !words.is_empty(),
             "the placement file is truncated"
         );
+
         let mut words = words.iter().map(|word| u64::from_le_bytes(*word));
         Self {
             epoch: words.next().unwrap_or(0) as u32,
@@ -173,10 +174,12 @@ pub(crate) async fn scan_data_dir(
     let dir = Path::new(DATA_DIR);
     rt.create_dir_all(dir).await?;
     rt.sync_dir(Path::new("/")).await?;
+
     let stored = JournalPlacement::read(rt).await?;
     // A kill may have come between the rename of the placement file and the flush of its directory.
     rt.sync_dir(dir).await?;
     remove_retired_journals(rt, dir, &stored.journals).await?;
+
     let scanned = scan(rt, dir, &stored.journals).await?;
     Ok((stored.for_cores(rt, core_count), scanned))
 }

@@ -38,12 +38,14 @@ pub fn run_seeds<T: Send>(
     let next_seed = || seeds.lock().ok()?.next();
     let results = Mutex::new((Vec::new(), Vec::<SeedFailure>::new()));
     let threads = thread::available_parallelism().map_or(1, usize::from);
+
     let worker = || {
         while let Some(seed) = next_seed() {
             let failed = results.lock().map_or(0, |results| results.1.len());
             if failed >= failures_max {
                 return;
             }
+
             let outcome = catch_unwind(AssertUnwindSafe(|| run(seed)));
             if outcome.is_err() {
                 eprintln!(
@@ -51,6 +53,7 @@ pub fn run_seeds<T: Send>(
                      just sim --workload {workload} --seeds 1 --seed {seed}"
                 );
             }
+
             let Ok(mut results) = results.lock() else {
                 return;
             };
@@ -63,11 +66,13 @@ pub fn run_seeds<T: Send>(
             }
         }
     };
+
     thread::scope(|scope| {
         for _ in 0..threads {
             scope.spawn(worker);
         }
     });
+
     let (mut reports, mut failures) = results.into_inner().unwrap_or_default();
     reports.sort_by_key(|report| report.0);
     failures.sort();

@@ -55,6 +55,7 @@ pub async fn bombs(plan: &AttackPlan) -> Result<AttackReport, String> {
         create_topic(stage.kafka_port(), topic, PARTITIONS, &[(name, value)]).await?;
     }
     let before = stage.process().memory()?.resident_bytes;
+
     let sizes = plan.pick(
         vec![CAP - (1 << 20), CAP + (1 << 20)],
         vec![CAP / 2, CAP - (1 << 20), CAP + (1 << 20), 8 * CAP],
@@ -63,6 +64,7 @@ pub async fn bombs(plan: &AttackPlan) -> Result<AttackReport, String> {
     let mut refused = 0;
     let mut ratio = 0;
     let mut slowest = Duration::ZERO;
+
     for codec in [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
         for size in &sizes {
             let bomb = bomb(codec, *size);
@@ -73,11 +75,13 @@ pub async fn bombs(plan: &AttackPlan) -> Result<AttackReport, String> {
                 plan.print_progress(format_args!(
                     "{count} bombs, {refused} refused: {codec} of {size} to {topic}"
                 ));
+
                 count += codes.len();
                 refused += codes
                     .iter()
                     .filter(|code| **code != ErrorCode::NONE)
                     .count();
+
                 // What has the topic's codec already is stored as it came.
                 let is_walked = topic != "plain" && topic != format!("to-{codec}");
                 let is_refused = codes.iter().all(|code| *code != ErrorCode::NONE);
@@ -88,14 +92,17 @@ pub async fn bombs(plan: &AttackPlan) -> Result<AttackReport, String> {
             }
         }
     }
+
     stage.report.add_stat("bombs", count);
     stage.report.add_stat("refused", refused);
     stage.report.add_stat("best ratio", ratio);
     stage
         .report
         .add_stat("slowest request", format_args!("{slowest:.1?}"));
+
     let lookups = look_up(stage.kafka_port()).await?;
     stage.report.add_stat("lookups", lookups);
+
     stage.check_memory(before + GROWTH_MAX)?;
     stage.check_latency(LATENCY_MAX);
     stage.finish().await
@@ -110,6 +117,7 @@ fn bomb(codec: Codec, size: usize) -> Bytes {
         let pushed = builder.push(at, Some(b"key"), Some(&zeros), &[]);
         pushed.expect("it is less than 1 GiB");
     }
+
     builder.finish().freeze()
 }
 
@@ -131,6 +139,7 @@ async fn throw(port: u16, topic: &str, bomb: &Bytes) -> Result<(Duration, Vec<Er
         topic_data: vec![topic].into(),
         ..Default::default()
     };
+
     let failed = |e: io::Error| format!("throw a bomb: {e}");
     let mut socket = RawConnection::connect(port).await.map_err(failed)?;
     let began = Instant::now();
@@ -139,6 +148,7 @@ async fn throw(port: u16, topic: &str, bomb: &Bytes) -> Result<(Duration, Vec<Er
         .await
         .map_err(failed)?;
     let took = began.elapsed();
+
     let response = ProduceResponse::decode(PRODUCE_VERSION, &body);
     let response = response.map_err(|e| format!("throw a bomb: {e}"))?;
     let partitions = response
@@ -153,6 +163,7 @@ async fn throw(port: u16, topic: &str, bomb: &Bytes) -> Result<(Duration, Vec<Er
 async fn look_up(port: u16) -> Result<usize, String> {
     let failed = |e: io::Error| format!("look up times: {e}");
     let mut socket = RawConnection::connect(port).await.map_err(failed)?;
+
     let mut answered = 0;
     for (topic, ..) in TOPICS {
         for back in [0, 500, 2_000, 10_000] {
@@ -170,6 +181,7 @@ async fn look_up(port: u16) -> Result<usize, String> {
                 topics: vec![topic].into(),
                 ..Default::default()
             };
+
             let body = socket.request(LIST, &request).await.map_err(failed)?;
             let response = ListOffsetsResponse::decode(LIST, &body);
             let response = response.map_err(|e| format!("look up times: {e}"))?;
@@ -177,5 +189,6 @@ async fn look_up(port: u16) -> Result<usize, String> {
             answered += topic.map_or(0, |topic| topic.partitions.len());
         }
     }
+
     Ok(answered)
 }

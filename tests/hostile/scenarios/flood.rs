@@ -25,18 +25,21 @@ pub async fn flood(plan: &AttackPlan) -> Result<AttackReport, String> {
     let settings = vec![("kafka.connections_max", cap.to_string())];
     let mut stage = Testbed::start(plan, "flood", settings).await?;
     let before = stage.process().memory()?.resident_bytes;
+
     let held = hold(stage.kafka_port(), count).await?;
     let refused = u64::try_from(count - held.len()).unwrap_or(0);
     let (_, http) = stage.probe_http().await?;
     let open = stage.metric("connections").await?;
     stage.report.add_stat("connections", count);
     stage.report.add_stat("held", held.len());
+
     let cap = cap as u64;
     let told = |value| value >= refused;
     let counted = stage
         .until_metric("connections_refused_total", told, ANSWER_WAIT)
         .await?;
     stage.report.add_stat("refused", counted);
+
     stage.report.require(
         open <= cap && held.len() as u64 <= cap,
         format_args!("{open} connections are open, and {cap} may be"),
@@ -48,17 +51,20 @@ pub async fn flood(plan: &AttackPlan) -> Result<AttackReport, String> {
         .report
         .add_stat("HTTP meanwhile", format_args!("{http:.1?}"));
     stage.check_memory(before + cap * CONNECTION_BYTES + OTHER_BYTES)?;
+
     drop(held);
     let open = stage
         .until_metric("connections", |open| open <= 2, ANSWER_WAIT)
         .await?;
     stage.report.add_stat("open after", open);
+
     let shakes = shake(&stage, plan.pick(2_000, 200_000)).await?;
     stage.report.add_stat("handshakes", shakes);
     let (_, http) = stage.probe_http().await?;
     stage
         .report
         .add_stat("HTTP after", format_args!("{http:.1?}"));
+
     stage.check_latency(LATENCY_MAX);
     stage.finish().await
 }
@@ -79,6 +85,7 @@ async fn hold(port: u16, count: usize) -> Result<Vec<RawConnection>, String> {
             held
         });
     }
+
     let mut held = Vec::new();
     while let Some(some) = attacks.join_next().await {
         held.extend(some.map_err(|e| e.to_string())?);
@@ -108,10 +115,12 @@ async fn shake(stage: &Testbed, wanted: usize) -> Result<u64, String> {
             count
         });
     }
+
     let mut count = 0;
     while let Some(some) = attacks.join_next().await {
         count += some.map_err(|e| e.to_string())?;
     }
+
     match count {
         0 => Err("no handshake at all".into()),
         count => Ok(count),

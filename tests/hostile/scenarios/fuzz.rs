@@ -56,9 +56,11 @@ pub async fn fuzz(plan: &AttackPlan) -> Result<AttackReport, String> {
     )
     .await?;
     let before = stage.process().memory()?.resident_bytes;
+
     let (seeds, apis) = seeds(stage.kafka_port()).await?;
     let frames = plan.pick(12_000, 2_000_000);
     let began = Instant::now();
+
     let mut attacks = JoinSet::new();
     for attacker in 0..ATTACKERS {
         let seed = plan.seed * 1000 + attacker;
@@ -74,6 +76,7 @@ pub async fn fuzz(plan: &AttackPlan) -> Result<AttackReport, String> {
         let count = frames / ATTACKERS;
         attacks.spawn(native::attack(stage.native_port(), seed, count));
     }
+
     let mut seen = Seen::default();
     while let Some(one) = attacks.join_next().await {
         let one = one.map_err(|e| e.to_string())??;
@@ -82,6 +85,7 @@ pub async fn fuzz(plan: &AttackPlan) -> Result<AttackReport, String> {
         seen.closed += one.closed;
         seen.waited += one.waited;
     }
+
     stage.report.add_stat("seed", plan.seed);
     stage.report.add_stat("APIs", apis);
     stage.report.add_stat("seeds", seeds.len());
@@ -92,6 +96,7 @@ pub async fn fuzz(plan: &AttackPlan) -> Result<AttackReport, String> {
     stage
         .report
         .add_stat("took", format_args!("{:.1?}", began.elapsed()));
+
     stage.report.require(
         seen.answered > 0 && seen.closed > 0,
         "mutants of one kind only",
@@ -110,6 +115,7 @@ async fn seeds(port: u16) -> Result<(Seeds, usize), String> {
     let body = body.map_err(failed)?;
     let served = ApiVersionsResponse::decode(0, &body);
     let served = served.map_err(|e| format!("ask for versions: {e}"))?;
+
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../src/wire/corpus");
     let mut seeds = Seeds::new();
     for api in served.api_keys.iter() {
@@ -125,6 +131,7 @@ async fn seeds(port: u16) -> Result<(Seeds, usize), String> {
             }
         }
     }
+
     let apis = served.api_keys.len();
     if seeds.len() < apis {
         Err(format!("{} seeds for {apis} APIs", seeds.len()))
@@ -140,6 +147,7 @@ fn request(key: ApiKey, version: i16, body: &[u8]) -> Vec<u8> {
     if key.is_flexible(version) {
         bytes.push(0);
     }
+
     bytes.extend_from_slice(body);
     bytes
 }
@@ -148,6 +156,7 @@ async fn attack(port: u16, seeds: Seeds, seed: u64, frames: u64) -> Result<Seen,
     let mut random = Random::new(seed);
     let mut seen = Seen::default();
     let mut socket = None;
+
     while seen.frames < frames {
         let mut open = match socket.take() {
             Some(open) => open,
@@ -156,8 +165,10 @@ async fn attack(port: u16, seeds: Seeds, seed: u64, frames: u64) -> Result<Seen,
                 connected.map_err(|e| format!("frame {} of seed {seed}: {e}", seen.frames))?
             }
         };
+
         let mutant = mutant(&mut random, &seeds);
         seen.frames += 1;
+
         let asked = async {
             open.write(&mutant).await?;
             // Its answer comes behind the mutant's, if there is one.
@@ -167,6 +178,7 @@ async fn attack(port: u16, seeds: Seeds, seed: u64, frames: u64) -> Result<Seen,
                 &ApiVersionsRequest::default(),
             ))
             .await?;
+
             loop {
                 match open.read_frame().await? {
                     None => return Err(io::Error::from(io::ErrorKind::UnexpectedEof)),
@@ -177,6 +189,7 @@ async fn attack(port: u16, seeds: Seeds, seed: u64, frames: u64) -> Result<Seen,
                 }
             }
         };
+
         match timeout(ANSWER_WAIT, asked).await {
             Ok(Ok(())) => {
                 seen.answered += 1;
@@ -186,6 +199,7 @@ async fn attack(port: u16, seeds: Seeds, seed: u64, frames: u64) -> Result<Seen,
             Err(_) => seen.waited += 1,
         }
     }
+
     Ok(seen)
 }
 
@@ -195,6 +209,7 @@ fn mutant(random: &mut Random, seeds: &Seeds) -> Vec<u8> {
         let at = usize::try_from(random.below(seeds.len() as u64)).unwrap_or(0);
         seeds.get(at).map_or(&[][..], Vec::as_slice)
     };
+
     let bytes = match random.below(10) {
         0 | 1 => {
             return encode_request(
@@ -230,6 +245,7 @@ fn mutant(random: &mut Random, seeds: &Seeds) -> Vec<u8> {
             mutate(random, one, other)
         }
     };
+
     let length = u32::try_from(bytes.len()).unwrap_or(0);
     [&length.to_be_bytes()[..], &bytes].concat()
 }
@@ -243,6 +259,7 @@ fn mutated_batch(random: &mut Random) -> Bytes {
         b"a value that is compressed, compressed, compressed",
     );
     let mut bytes = BytesMut::from(&mutate(random, &valid, &valid)[..]);
+
     if random.chance(800) && bytes.len() > BatchHeader::BYTES {
         let length = u32::try_from(bytes.len() - 12).unwrap_or(0);
         bytes[8..12].copy_from_slice(&length.to_be_bytes());
@@ -251,5 +268,6 @@ fn mutated_batch(random: &mut Random) -> Bytes {
             stamp_append_time(&mut bytes, now());
         }
     }
+
     bytes.freeze()
 }

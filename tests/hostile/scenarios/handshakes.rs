@@ -38,8 +38,10 @@ pub async fn handshakes(plan: &AttackPlan) -> Result<AttackReport, String> {
     let mut stage = Testbed::start(plan, "handshakes", settings).await?;
     let resident = stage.process().memory()?.resident_bytes;
     let hello = Arc::new(hello(stage.kafka_port())?);
+
     pause(phase).await;
     let before = stage.check_latency(LATENCY_MAX);
+
     let port = stage.kafka_port();
     let bytes = Arc::clone(&hello);
     let flooding = tokio::task::spawn_blocking(move || flood(port, &bytes, phase));
@@ -48,6 +50,7 @@ pub async fn handshakes(plan: &AttackPlan) -> Result<AttackReport, String> {
     let (_, http) = stage.probe_http().await?;
     let answered = flooding.await.map_err(|e| e.to_string())??;
     let during = stage.check_latency(LATENCY_MAX);
+
     stage.report.require(answered > 0, "no handshake at all");
     stage
         .report
@@ -56,6 +59,7 @@ pub async fn handshakes(plan: &AttackPlan) -> Result<AttackReport, String> {
         .report
         .add_stat("HTTP meanwhile", format_args!("{http:.1?}"));
     compare(&mut stage.report, &before, &during);
+
     let mut random = Random::new(plan.seed);
     for port in [stage.kafka_port(), stage.native_port(), stage.http_port()] {
         let mutants = (0..plan.pick(40, 400)).map(|_| mutate(&mut random, &hello, &hello));
@@ -69,6 +73,7 @@ pub async fn handshakes(plan: &AttackPlan) -> Result<AttackReport, String> {
             format_args!("{open} handshakes at port {port} are open after {bound:?}"),
         );
     }
+
     stage.check_memory(resident + GROWTH_MAX)?;
     stage.check_latency(LATENCY_MAX);
     stage.finish().await
@@ -84,6 +89,7 @@ fn compare(report: &mut AttackReport, before: &ClientStats, during: &ClientStats
         let before = before.per_mille(990);
         let during = during.per_mille(990);
         let ratio = during.as_secs_f64() / before.as_secs_f64();
+
         let figure =
             format!("{before:.2?} before, {during:.2?} during the flood: {ratio:.1} times");
         report.add_stat(format!("{name} p99"), figure);
@@ -108,6 +114,7 @@ fn flood(port: u16, hello: &Arc<Vec<u8>>, duration: Duration) -> Result<u64, Str
         .enable_all()
         .build();
     let end = Instant::now() + duration;
+
     runtime.map_err(|e| e.to_string())?.block_on(async {
         let mut attacks = JoinSet::new();
         for _ in 0..ATTACKERS {
@@ -123,6 +130,7 @@ fn flood(port: u16, hello: &Arc<Vec<u8>>, duration: Duration) -> Result<u64, Str
                 count
             });
         }
+
         Ok(attacks.join_all().await.into_iter().sum())
     })
 }
@@ -149,6 +157,7 @@ async fn stall(
             socket.write(&start).await.is_ok() && !socket.is_closed_within(bound).await
         });
     }
+
     Ok(waits
         .join_all()
         .await

@@ -39,6 +39,7 @@ pub async fn hoarders(plan: &AttackPlan) -> Result<AttackReport, String> {
     create_topic(stage.kafka_port(), TOPIC, 1, &[]).await?;
     create_topic(stage.kafka_port(), EMPTY, 1, &[]).await?;
     let before = stage.process().memory()?.resident_bytes;
+
     let (stop, stopped) = watch::channel(false);
     let mut attacks = JoinSet::new();
     for _ in 0..plan.pick(4, 8) {
@@ -50,6 +51,7 @@ pub async fn hoarders(plan: &AttackPlan) -> Result<AttackReport, String> {
         }
     }
     pause(Duration::from_secs(1)).await;
+
     let rounds = plan.pick(2, 30);
     let mut slowest = Duration::ZERO;
     for round in 0..rounds {
@@ -58,6 +60,7 @@ pub async fn hoarders(plan: &AttackPlan) -> Result<AttackReport, String> {
         ));
         slowest = slowest.max(produce_large(stage.kafka_port()).await?);
     }
+
     stage.report.add_stat(
         "large requests",
         format_args!("{rounds}, at most {slowest:.1?}"),
@@ -66,10 +69,13 @@ pub async fn hoarders(plan: &AttackPlan) -> Result<AttackReport, String> {
         slowest <= LARGE_MAX,
         format_args!("a request took {slowest:?}"),
     );
+
     let expired = stage.metric("connections_expired_total").await?;
     stage.report.add_stat("expired", expired);
+
     stage.check_memory(before + GROWTH_MAX)?;
     stage.check_latency(LATENCY_MAX);
+
     // Nobody may listen any more.
     let _ = stop.send(true);
     attacks.abort_all();
@@ -102,6 +108,7 @@ fn polls() -> [Vec<u8>; 4] {
         poll.topics = vec![topic].into();
         encode_request(FETCH_VERSION, 1, &poll)
     };
+
     let large = produce_request(
         TOPIC,
         0,
@@ -141,6 +148,7 @@ async fn produce_large(port: u16) -> Result<Duration, String> {
         .request(PRODUCE_VERSION, &request)
         .await
         .map_err(failed)?;
+
     match decode_produce_response(&body).map_err(failed)? {
         (ErrorCode::NONE, _) => Ok(began.elapsed()),
         (code, _) => Err(format!("a large request: {code:?}")),

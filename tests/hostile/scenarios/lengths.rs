@@ -21,11 +21,13 @@ const GROWTH_MAX: u64 = 16 << 20;
 pub async fn lengths(plan: &AttackPlan) -> Result<AttackReport, String> {
     let mut stage = Testbed::start(plan, "lengths", Vec::new()).await?;
     let before = stage.process().memory()?.resident_bytes;
+
     // Each frame has a connection of its own, and so a handshake.
     let rounds = plan.pick(if plan.tls { 5 } else { 60 }, 2_000);
     let (forged, native) = (forged(), native::forged());
     let port = stage.kafka_port();
     let native_port = stage.native_port();
+
     for round in 0..rounds {
         plan.print_progress(format_args!("round {round} of {rounds}"));
         for (name, bytes) in &forged {
@@ -35,11 +37,13 @@ pub async fn lengths(plan: &AttackPlan) -> Result<AttackReport, String> {
             attack(&mut stage, native_port, name, bytes).await?;
         }
     }
+
     stage
         .report
         .add_stat("frames", rounds * (forged.len() + native.len()));
     let longest = forged.iter().map(|(_, bytes)| bytes.len()).max();
     stage.report.add_stat("longest sent", longest.unwrap_or(0));
+
     stage.check_memory(before + GROWTH_MAX)?;
     stage.check_latency(LATENCY_MAX);
     stage.finish().await
@@ -48,8 +52,10 @@ pub async fn lengths(plan: &AttackPlan) -> Result<AttackReport, String> {
 async fn attack(stage: &mut Testbed, port: u16, name: &str, bytes: &[u8]) -> Result<(), String> {
     let socket = RawConnection::connect(port).await;
     let mut socket = socket.map_err(|e| format!("{name}: {e}"))?;
+
     // The broker may close while it is written to.
     let _ = socket.write(bytes).await;
+
     let closed = socket.is_closed_within(CLOSE_WAIT).await;
     stage
         .report
@@ -63,6 +69,7 @@ fn forged() -> Vec<(&'static str, Vec<u8>)> {
     valid.truncate(valid.len() - 3);
     let short = u32::try_from(valid.len() - 4).expect("it is short");
     valid[..4].copy_from_slice(&short.to_be_bytes());
+
     let mut forged = vec![("a Fetch that is cut", valid)];
     forged.extend(no_lengths());
     forged.extend(plain_counts());
@@ -90,6 +97,7 @@ fn no_lengths() -> Vec<(&'static str, Vec<u8>)> {
 fn plain_counts() -> Vec<(&'static str, Vec<u8>)> {
     let twice = [[0xff; 4], [0x7f; 4]].concat();
     let frame = |key, version, body: &[u8]| whole(header(key, version), body);
+
     vec![
         (
             "topics of Metadata",
@@ -129,6 +137,7 @@ fn compact_counts() -> Vec<(&'static str, Vec<u8>)> {
         head.push(0);
         whole(head, body)
     };
+
     let tags = varint(20_000_000);
     let many = varint(0x7fff_ffff);
     let software = [&[2, b'a', 2, b'1'], &tags[..]].concat();

@@ -52,6 +52,7 @@ fn limited(
     lower: &str,
 ) -> Result<BrokerSetup, String> {
     let mut setup = prepare_broker(plan, settings)?;
+
     let script = plan.dir.join("limited");
     let failed = |e: io::Error| format!("write {}: {e}", script.display());
     let binary = fs::canonicalize(&plan.binary).map_err(failed)?;
@@ -61,6 +62,7 @@ fn limited(
     );
     fs::write(&script, text).map_err(failed)?;
     fs::set_permissions(&script, fs::Permissions::from_mode(0o755)).map_err(failed)?;
+
     setup.binary = script;
     Ok(setup)
 }
@@ -75,6 +77,7 @@ async fn refused(
     let mut broker = start.map_err(|e| format!("start {}: {e}", setup.binary.display()))?;
     let outcome = broker.wait_ready().await;
     broker.wait();
+
     let log = fs::read_to_string(&setup.log_path).map_err(|e| format!("the log: {e}"))?;
     report.require(
         outcome.is_err() && log.contains(words),
@@ -88,10 +91,12 @@ async fn memlock(plan: &AttackPlan, report: &mut AttackReport) -> Result<(), Str
     let settings = vec![("runtime", "glommio".into())];
     let setup = limited(plan, settings, "ulimit -l 64")?;
     refused(report, &setup, "memlock").await?;
+
     let setup = limited(plan, BrokerSettings::new(), "ulimit -l 0")?;
     let (broker, _) = setup.start_and_wait().await?;
     create_topic(setup.port, TOPIC, 1, &[]).await?;
     broker.drain().await?;
+
     report.add_stat("memlock", "refused by glommio, not needed by ring");
     Ok(())
 }
@@ -100,6 +105,7 @@ async fn memlock(plan: &AttackPlan, report: &mut AttackReport) -> Result<(), Str
 async fn descriptors(plan: &AttackPlan, report: &mut AttackReport) -> Result<(), String> {
     let few = limited(plan, BrokerSettings::new(), "ulimit -n 512")?;
     refused(report, &few, "may open 512 files").await?;
+
     let setup = limited(
         plan,
         BrokerSettings::new(),
@@ -109,6 +115,7 @@ async fn descriptors(plan: &AttackPlan, report: &mut AttackReport) -> Result<(),
     let mut early = RawConnection::connect(stage.kafka_port())
         .await
         .map_err(|e| e.to_string())?;
+
     let mut held = Vec::new();
     for _ in 0..2 * DESCRIPTORS {
         // Refused by the broker, or never taken out of the kernel's queue.
@@ -116,12 +123,14 @@ async fn descriptors(plan: &AttackPlan, report: &mut AttackReport) -> Result<(),
             held.push(socket);
         }
     }
+
     // The log needs descriptors of its own: files of many topics, written and read back.
     for number in 0..plan.pick(5, 200) {
         let topic = format!("files-{number}");
         let written = write_files(&mut early, &topic).await;
         written.map_err(|e| format!("{topic}: {e}"))?;
     }
+
     let (_, http) = stage.probe_http().await?;
     let used = stage.process().descriptor_count()?;
     report.add_stat(
@@ -137,6 +146,7 @@ async fn descriptors(plan: &AttackPlan, report: &mut AttackReport) -> Result<(),
         (100..1000).contains(&held.len()),
         format_args!("{} clients are held", held.len()),
     );
+
     drop(held);
     let open = |open| open <= 2;
     stage.until_metric("connections", open, ANSWER_WAIT).await?;
@@ -145,6 +155,7 @@ async fn descriptors(plan: &AttackPlan, report: &mut AttackReport) -> Result<(),
         matches!(again, Ok(Some(_))),
         "nobody is served after the others have gone",
     );
+
     stage.check_latency(LATENCY_MAX);
     report.merge(&stage.finish().await?);
     Ok(())
@@ -160,6 +171,7 @@ async fn write_files(socket: &mut RawConnection, topic: &str) -> io::Result<()> 
     if code != Some(ErrorCode::NONE) {
         return Err(io::Error::other(format!("create: {code:?}")));
     }
+
     for _ in 0..6 {
         let request = produce_request(
             topic,
@@ -172,6 +184,7 @@ async fn write_files(socket: &mut RawConnection, topic: &str) -> io::Result<()> 
             return Err(io::Error::other(format!("produce: {code:?}")));
         }
     }
+
     let body = socket
         .request(FETCH_VERSION, &fetch_request(topic, 0, 0, 1 << 20))
         .await?;
@@ -204,12 +217,14 @@ impl Cgroup {
             ("/sys/fs/cgroup/memory", "memory.limit_in_bytes", false),
             ("/sys/fs/cgroup", "memory.max", true),
         ];
+
         roots.into_iter().find_map(|(root, file, is_second)| {
             let dir = Path::new(root).join(name);
             let known = Path::new(root).join("cgroup.procs").exists();
             if !known || fs::create_dir_all(&dir).is_err() {
                 return None;
             }
+
             let cgroup = Self { dir, is_second };
             let limit = fs::write(cgroup.dir.join(file), bytes.to_string());
             limit.is_ok().then_some(cgroup)
@@ -223,6 +238,7 @@ impl Cgroup {
         } else {
             "memory.oom_control"
         };
+
         let text = fs::read_to_string(self.dir.join(file)).ok()?;
         let line = text.lines().find_map(|line| line.strip_prefix("oom_kill "));
         line?.trim().parse().ok()
@@ -274,23 +290,28 @@ async fn read_slowly(
 ) -> Result<(), String> {
     let mut stage = Testbed::start_with(setup, "limits").await?;
     fill(stage.kafka_port(), TOPIC, BATCH_BYTES, 64).await?;
+
     let (stop, stopped) = watch::channel(false);
     let mut readers = JoinSet::new();
     for number in 0..plan.pick(300, 3_000) {
         let request = fetch_request(TOPIC, 0, number % 64, 8 << 20);
         readers.spawn(read(stage.kafka_port(), request, stopped.clone()));
     }
+
     for _ in 0..plan.pick(8, 60) {
         pause(Duration::from_secs(1)).await;
         plan.print_progress(format_args!("{:?}", stage.process().memory()?));
     }
+
     let kills = cgroup.kills().unwrap_or(0);
     let open = stage.metric("connections").await?;
     report.add_stat("cgroup", format_args!("{} MiB", CGROUP_BYTES >> 20));
     report.add_size("peak RSS in it", stage.process().memory()?.peak_bytes);
     report.add_stat("connections in it", open);
+
     report.require(kills == 0, format_args!("the kernel killed {kills} times"));
     stage.check_latency(LATENCY_MAX);
+
     // Nobody may listen any more.
     let _ = stop.send(true);
     while readers.join_next().await.is_some() {}

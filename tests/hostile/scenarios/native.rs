@@ -68,6 +68,7 @@ fn valid() -> Vec<Vec<u8>> {
             bytes: batch.len() as u32,
         }],
     };
+
     let fetch = v1::FetchRequest {
         wait_max_ms: 1,
         bytes_min: 1,
@@ -79,6 +80,7 @@ fn valid() -> Vec<Vec<u8>> {
         bytes_max: 1 << 20,
         parts: parts(),
     };
+
     let metadata = v1::MetadataRequest {
         topics: Some(vec!["fuzzed".into()]),
         create: false,
@@ -102,6 +104,7 @@ fn valid() -> Vec<Vec<u8>> {
         subscription: 1,
         bytes: 1,
     };
+
     vec![
         hello(1),
         frame(
@@ -159,6 +162,7 @@ fn of_groups() -> Vec<Vec<u8>> {
             partitions: vec![0, 1],
         }],
     };
+
     vec![
         frame(1, &find, Vec::new()),
         frame(1, &beat(0), Vec::new()),
@@ -198,6 +202,7 @@ fn of_transactions() -> Vec<Vec<u8>> {
         producer,
         commit: true,
     };
+
     vec![
         frame(1, &init, Vec::new()),
         frame(1, &produce, vec![batch]),
@@ -213,8 +218,10 @@ pub(super) fn forged() -> Vec<(&'static str, Vec<u8>)> {
         header[at..at + bytes.len()].copy_from_slice(bytes);
         header
     };
+
     let mut flipped = request();
     flipped[HEADER_BYTES] ^= 1;
+
     vec![
         ("a native archive of 4 GiB", with(16, &[0xff; 4])),
         (
@@ -248,6 +255,7 @@ async fn answer(socket: &mut RawConnection, left: &mut Vec<u8>) -> io::Result<Na
             left.drain(..header.frame_bytes());
             return Ok(header);
         }
+
         match socket.read(&mut buffer).await? {
             0 => return Err(io::ErrorKind::UnexpectedEof.into()),
             count => left.extend_from_slice(&buffer[..count]),
@@ -261,6 +269,7 @@ pub(super) async fn attack(port: u16, seed: u64, frames: u64) -> Result<Seen, St
     let valid = [valid(), of_groups(), of_transactions()].concat();
     let mut seen = Seen::default();
     let mut socket = None;
+
     while seen.frames < frames {
         let (mut open, mut left) = match socket.take() {
             Some(open) => open,
@@ -271,11 +280,14 @@ pub(super) async fn attack(port: u16, seed: u64, frames: u64) -> Result<Seen, St
                 (connected, Vec::new())
             }
         };
+
         let mutant = mutant(&mut random, &valid);
         seen.frames += 1;
+
         let asked = async {
             open.write(&mutant).await?;
             open.write(&hello(LAST)).await?;
+
             loop {
                 let header = answer(&mut open, &mut left).await?;
                 if header.correlation == LAST && header.flags & FLAG_MORE == 0 {
@@ -283,6 +295,7 @@ pub(super) async fn attack(port: u16, seed: u64, frames: u64) -> Result<Seen, St
                 }
             }
         };
+
         match timeout(ANSWER_WAIT, asked).await {
             Ok(Ok(())) => {
                 seen.answered += 1;
@@ -292,6 +305,7 @@ pub(super) async fn attack(port: u16, seed: u64, frames: u64) -> Result<Seen, St
             Err(_) => seen.waited += 1,
         }
     }
+
     Ok(seen)
 }
 
@@ -301,23 +315,27 @@ fn mutant(random: &mut Random, valid: &[Vec<u8>]) -> Vec<u8> {
         let at = usize::try_from(random.below(valid.len() as u64)).unwrap_or(0);
         valid.get(at).map_or(&[][..], Vec::as_slice)
     };
+
     let one = pick(random);
     let other = pick(random);
     if random.chance(200) {
         return mutate(random, one, other);
     }
+
     let (head, rest) = one.split_at(one.len().min(HEADER_BYTES));
     let mut frame = [head, &mutate(random, rest, other)].concat();
     if random.chance(300) {
         let place = usize::try_from(random.below(HEADER_BYTES as u64)).unwrap_or(0);
         frame[place] ^= 1 << random.below(8);
     }
+
     // What is promised is sent, unless it is much: a broker that waits for the rest tells nothing.
     if let Ok(header) = NativeHeader::parse(&frame, LIMITS)
         && header.frame_bytes() <= PADDED_BYTES_MAX
     {
         frame.resize(header.frame_bytes(), 0);
     }
+
     let meta_bytes = frame.get(16..20).and_then(|bytes| bytes.try_into().ok());
     let meta_bytes = meta_bytes.map_or(0, u32::from_le_bytes) as usize;
     if let Some(end) = HEADER_BYTES.checked_add(meta_bytes)
@@ -327,5 +345,6 @@ fn mutant(random: &mut Random, valid: &[Vec<u8>]) -> Vec<u8> {
         let sum = crc32c(&frame[..end]);
         frame[28..32].copy_from_slice(&sum.to_le_bytes());
     }
+
     frame
 }

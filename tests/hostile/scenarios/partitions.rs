@@ -54,6 +54,7 @@ fn ranges(count: i32) -> Vec<(String, i32, i32)> {
         if left <= 0 {
             break;
         }
+
         let own = left.min(TOPIC_PARTITIONS);
         for from in (0..own).step_by(usize::try_from(REQUEST_PARTITIONS).unwrap_or(1)) {
             let name = format!("many-{number}");
@@ -61,6 +62,7 @@ fn ranges(count: i32) -> Vec<(String, i32, i32)> {
         }
         left -= own;
     }
+
     ranges
 }
 
@@ -71,6 +73,7 @@ async fn measure(
     count: i32,
 ) -> Result<AttackReport, String> {
     let before = stage.process().memory()?.resident_bytes;
+
     let began = Instant::now();
     let ranges = ranges(count);
     for (name, from, _) in ranges.iter().filter(|range| range.1 == 0) {
@@ -83,12 +86,14 @@ async fn measure(
         format!("{count}: created in"),
         format_args!("{:.1?}", began.elapsed()),
     );
+
     let grown = stage
         .process()
         .memory()?
         .resident_bytes
         .saturating_sub(before);
     report.add_size("memory", grown);
+
     let began = Instant::now();
     let failed = |e: io::Error| format!("write to {count} partitions: {e}");
     let mut socket = RawConnection::connect(stage.kafka_port())
@@ -99,8 +104,10 @@ async fn measure(
         write(&mut socket, name, *from, *to).await.map_err(failed)?;
     }
     report.add_stat("written in", format_args!("{:.1?}", began.elapsed()));
+
     stage.check_latency(LATENCY_MAX);
     report.merge(&stage.report);
+
     let setup = stage.setup.clone();
     stage.kill().await?;
     restart(plan, &setup, &mut report, count).await?;
@@ -120,12 +127,15 @@ async fn write(socket: &mut RawConnection, topic: &str, from: i32, to: i32) -> i
         partition_data: data.collect(),
     };
     request.topic_data = vec![topic].into();
+
     let body = socket.request(PRODUCE_VERSION, &request).await?;
     let response = ProduceResponse::decode(PRODUCE_VERSION, &body).map_err(io::Error::other)?;
+
     let topic = response.responses.first();
     let partitions = topic.map(|topic| topic.partition_responses);
     let partitions = partitions.iter().flat_map(|all| all.iter());
     let codes: Vec<ErrorCode> = partitions.map(|partition| partition.error_code).collect();
+
     let refused = codes.iter().find(|code| **code != ErrorCode::NONE);
     match refused {
         None if codes.len() == usize::try_from(to - from).unwrap_or(0) => Ok(()),
@@ -154,10 +164,12 @@ async fn read(socket: &mut RawConnection, topic: &str, from: i32, to: i32) -> io
         ..Default::default()
     };
     request.topics = vec![asked].into();
+
     let body = socket.request(FETCH_VERSION, &request).await?;
     let response = FetchResponse::decode(FETCH_VERSION, &body).map_err(io::Error::other)?;
     let found = response.responses.first().map(|topic| topic.partitions);
     let partitions = found.iter().flat_map(|all| all.iter());
+
     let is_whole = |index: i32, bytes: &[u8]| {
         let value = format!("{topic} {index}");
         bytes.windows(value.len()).any(|at| at == value.as_bytes())
@@ -166,6 +178,7 @@ async fn read(socket: &mut RawConnection, topic: &str, from: i32, to: i32) -> io
         let bytes = partition.records.bytes().unwrap_or_default();
         partition.error_code == ErrorCode::NONE && is_whole(partition.partition_index, bytes)
     });
+
     Ok(i32::try_from(whole.count()).unwrap_or(i32::MAX))
 }
 
@@ -179,12 +192,14 @@ async fn restart(
     plan.print_progress(format_args!("{count}: start after a kill"));
     let (broker, took) = setup.start_and_wait().await?;
     let process = ProcessMonitor(broker.pid());
+
     report.add_stat("ready after a kill in", format_args!("{took:.1?}"));
     report.add_size("RSS then", process.memory()?.resident_bytes);
     report.require(
         took <= READY_MAX,
         format_args!("{count}: ready after {took:?}"),
     );
+
     let healthy = HealthyClient::start(setup.port);
     let began = Instant::now();
     let failed = |e: io::Error| format!("read {count} partitions: {e}");
@@ -194,21 +209,25 @@ async fn restart(
         plan.print_progress(format_args!("{count}: read {name} from {from}"));
         whole += read(&mut socket, &name, from, to).await.map_err(failed)?;
     }
+
     report.add_stat("read in", format_args!("{:.1?}", began.elapsed()));
     report.require(
         whole == count,
         format_args!("{count}: {whole} gave their record back"),
     );
+
     let seen = healthy.take_stats();
     healthy.stop().await?;
     report.add_stat(
         "produce p99 meanwhile",
         format_args!("{:.1?}", seen.produce.per_mille(990)),
     );
+
     let memory = process.memory()?;
     let descriptors = process.descriptor_count()?;
     report.add_size("peak", memory.peak_bytes);
     report.add_stat("descriptors", descriptors);
+
     report.require(
         descriptors <= DESCRIPTORS_MAX,
         format_args!("{count}: {descriptors} descriptors"),
@@ -218,5 +237,6 @@ async fn restart(
         memory.peak_bytes <= fair,
         format_args!("{count}: {} MiB", memory.peak_bytes >> 20),
     );
+
     broker.drain().await
 }

@@ -23,6 +23,7 @@ pub async fn slow_loris(plan: &AttackPlan) -> Result<AttackReport, String> {
         ("http.wait_seconds", wait.to_string()),
     ];
     let mut stage = Testbed::start(plan, "slow_loris", settings).await?;
+
     let count = plan.pick(50, 1000);
     let mut attacks = JoinSet::new();
     for (name, listener, bytes) in beginnings() {
@@ -36,7 +37,9 @@ pub async fn slow_loris(plan: &AttackPlan) -> Result<AttackReport, String> {
             attacks.spawn(async move { (name, feed.await) });
         }
     }
+
     let (_, http) = stage.probe_http().await?;
+
     // The sweep is late by a second at most, and what it goes by by another; the machine is busy.
     let bound = Duration::from_secs(wait + 10);
     let mut slowest = Duration::ZERO;
@@ -44,6 +47,7 @@ pub async fn slow_loris(plan: &AttackPlan) -> Result<AttackReport, String> {
     while let Some(ended) = attacks.join_next().await {
         let (name, took) = ended.map_err(|e| e.to_string())?;
         let took = took.map_err(|e| format!("{name}: {e}"))?;
+
         slowest = slowest.max(took);
         closed += 1;
         plan.print_progress(format_args!(
@@ -53,12 +57,14 @@ pub async fn slow_loris(plan: &AttackPlan) -> Result<AttackReport, String> {
             .report
             .require(took <= bound, format_args!("{name} lasted {took:?}"));
     }
+
     stage.report.add_stat("closed", closed);
     stage.report.add_stat("deadline", format_args!("{wait} s"));
     stage
         .report
         .add_stat("slowest close", format_args!("{slowest:.1?}"));
     stage.report.add_stat("HTTP", format_args!("{http:.1?}"));
+
     stage.check_memory(512 << 20)?;
     stage.check_latency(LATENCY_MAX);
     stage.finish().await
@@ -101,16 +107,19 @@ async fn feed(port: u16, begin: Vec<u8>, every: Duration) -> io::Result<Duration
     let began = Instant::now();
     let mut socket = RawConnection::connect(port).await?;
     socket.write(&begin).await?;
+
     // At most as many bytes as the length has that was promised.
     let mut drops = 0;
     while !socket.is_closed_within(every).await {
         if drops < 40 && socket.write(b"0").await.is_err() {
             break;
         }
+
         drops += 1;
         if began.elapsed() > Duration::from_secs(300) {
             break;
         }
     }
+
     Ok(began.elapsed())
 }

@@ -45,12 +45,15 @@ pub async fn slow_readers(plan: &AttackPlan) -> Result<AttackReport, String> {
         ("log.block_cache_bytes", "8MiB".into()),
     ];
     let mut stage = Testbed::start(plan, "slow_readers", settings).await?;
+
     let batches = plan.pick(64, 512);
     for (topic, batch_bytes, _) in &TOPICS[..2] {
         fill(stage.kafka_port(), topic, *batch_bytes, batches).await?;
     }
+
     stage.process().reset_peak()?;
     let before = stage.process().memory()?.resident_bytes;
+
     let count: u32 = plan.pick(300, 1_000);
     let (stop, stopped) = watch::channel(false);
     let mut readers = JoinSet::new();
@@ -60,11 +63,13 @@ pub async fn slow_readers(plan: &AttackPlan) -> Result<AttackReport, String> {
         let request = fetch_request(topic, 0, offset, *bytes_max);
         readers.spawn(read(stage.kafka_port(), request, stopped.clone()));
     }
+
     let seconds = plan.pick(6, 120);
     for second in 0..seconds {
         pause(Duration::from_secs(1)).await;
         plan.print_progress(format_args!("{second} of {seconds} s"));
     }
+
     let open = stage.metric("connections").await?;
     let free = stage.metric("frame_bytes_free").await?;
     let (_, http) = stage.probe_http().await?;
@@ -72,9 +77,11 @@ pub async fn slow_readers(plan: &AttackPlan) -> Result<AttackReport, String> {
     stage.report.add_stat("connections", open);
     stage.report.add_size("frame pool free", free);
     stage.report.add_stat("HTTP", format_args!("{http:.1?}"));
+
     let readers_bytes = u64::from(count) * CONNECTION_BYTES;
     stage.check_memory(before + POOLS + readers_bytes)?;
     stage.check_latency(LATENCY_MAX);
+
     // Nobody may listen any more.
     let _ = stop.send(true);
     while readers.join_next().await.is_some() {}
@@ -89,6 +96,7 @@ pub(super) async fn fill(
     batches: u64,
 ) -> Result<(), String> {
     create_topic(port, topic, 1, &[]).await?;
+
     let failed = |e: std::io::Error| format!("fill {topic}: {e}");
     let mut socket = RawConnection::connect(port).await.map_err(failed)?;
     let batch: Bytes = single_record_batch(Codec::None, &vec![3; batch_bytes]);
@@ -103,6 +111,7 @@ pub(super) async fn fill(
             return Err(format!("fill {topic}: {code:?}"));
         }
     }
+
     Ok(())
 }
 
@@ -118,10 +127,12 @@ pub(super) async fn read(
             pause(Duration::from_millis(100)).await;
             continue;
         };
+
         let asked: Vec<u8> = (0..100)
             .flat_map(|n| encode_request(FETCH_VERSION, n, &request))
             .collect();
         let mut is_open = socket.write(&asked).await.is_ok();
+
         for _ in 0..CONNECTION_SECONDS {
             is_open = is_open && matches!(socket.read(&mut [0]).await, Ok(1..));
             if !is_open || *stopped.borrow() {

@@ -16,10 +16,12 @@ fn check(name: &str, scenario: impl AsyncFnOnce(&AttackPlan) -> Result<AttackRep
         length: RunLength::Short,
         tls: name.starts_with("tls-"),
     };
+
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let report = runtime.block_on(scenario(&plan)).unwrap();
     println!("{report}");
     assert!(report.is_clean(), "{report}");
+
     remove_dir_if_exists(&plan.dir).unwrap();
 }
 

@@ -45,6 +45,7 @@ mod tests {
             let delay = disk.transfer(Monotonic(at_ms * 1_000_000), bytes);
             delay.as_millis()
         };
+
         assert_eq!(
             [
                 transfer_ms(0, 10_000),

@@ -91,12 +91,14 @@ impl FileContent {
             end: data.end,
         });
         mixed.write_pages_partially(data, random);
+
         // The interrupted write may or may not have extended the file.
         let end = if random.chance(500) {
             data.end
         } else {
             data.end.min(self.visible.len_bytes())
         };
+
         let is_in_file = |index: usize| (index * PAGE_BYTES) as u64 <= end;
         let pages = data.pages.iter().filter(|(index, _)| is_in_file(*index));
         let pages = pages.map(|(index, _)| (*index, mixed.page_at(*index)));
@@ -112,6 +114,7 @@ impl FileContent {
     pub(crate) fn commit(&mut self, data: &WriteData) {
         self.visible.write_pages(data);
         self.visible.extend_to(data.end);
+
         // Older unflushed writes must not overwrite these pages when they become durable.
         for pending in &mut self.unflushed {
             if let FileChange::Write(older) = &mut pending.change {
@@ -121,6 +124,7 @@ impl FileContent {
                     .retain(|(index, _)| newer.binary_search_by_key(index, |p| p.0).is_err());
             }
         }
+
         if data.end > self.durable.len_bytes() {
             // Length changes become durable in order, so apply the earlier ones first.
             let durable = &mut self.durable;
@@ -133,6 +137,7 @@ impl FileContent {
             });
             durable.extend_to(data.end);
         }
+
         self.durable.write_pages(data);
         self.last_sequence += 1;
     }

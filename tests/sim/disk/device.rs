@@ -138,6 +138,7 @@ impl Disk {
         if self.is_failure_disarmed {
             return false;
         }
+
         let count = self.call_counts.entry(site).or_default();
         *count += 1;
         let must_fail = self.faults.fail_at == Some((site, *count));
@@ -173,6 +174,7 @@ impl Disk {
             }
             return self.tree.create(path);
         }
+
         let inode = self.tree.find(path)?;
         if self.tree.is_dir(inode) {
             Err(io::ErrorKind::IsADirectory.into())
@@ -192,6 +194,7 @@ impl Disk {
             let message = "the file is open for writing elsewhere";
             return Err(io::Error::new(io::ErrorKind::ResourceBusy, message));
         }
+
         let token = Arc::new(());
         self.write_locks
             .insert(inode.0, (generation, Arc::downgrade(&token)));
@@ -325,6 +328,7 @@ impl Disk {
             .filter_map(|inode| self.files.get(&inode.0))
             .map(|content| content.visible().len_bytes().next_multiple_of(page_bytes))
             .sum();
+
         FileSystemSpace {
             free_bytes: total_bytes.saturating_sub(used) + self.faults.withheld_bytes,
             total_bytes: total_bytes + self.faults.withheld_bytes + self.faults.foreign_bytes,

@@ -46,6 +46,7 @@ fn flushed_bytes_stay() {
         let through = disk.last_sequence(file);
         disk.flush(file, through);
     });
+
     assert!(
         contents
             .iter()
@@ -59,12 +60,14 @@ fn unflushed_bytes_are_kept_dropped_and_torn() {
         disk.commit(file, &data(0, 1, 2)).unwrap();
         disk.write(file, data(0, 2, 2)).unwrap();
     });
+
     let count = |byte: u8| {
         let uniform = vec![byte; 2 * PAGE_BYTES];
         contents.iter().filter(|bytes| **bytes == uniform).count()
     };
     assert!(count(1) > 30 && count(2) > 30, "dropped, kept");
     assert!(count(1) + count(2) < 270, "torn");
+
     for bytes in &contents {
         assert_eq!(bytes.len(), 2 * PAGE_BYTES);
         for sector in bytes.chunks(512) {
@@ -83,6 +86,7 @@ fn a_later_write_may_survive_an_earlier_one() {
         disk.write(file, data(0, 1, 1)).unwrap();
         disk.write(file, data(1, 2, 1)).unwrap();
     });
+
     let first = vec![0; PAGE_BYTES];
     let second = vec![2; PAGE_BYTES];
     assert!(contents.contains(&[first, second].concat()));
@@ -94,6 +98,7 @@ fn a_commit_keeps_its_own_bytes_only_and_they_are_not_undone() {
         disk.write(file, data(0, 1, 2)).unwrap();
         disk.commit(file, &data(1, 2, 1)).unwrap();
     });
+
     for bytes in &contents {
         assert_eq!(bytes.len(), 2 * PAGE_BYTES, "the length covers a commit");
         assert!(bytes[PAGE_BYTES..].iter().all(|b| *b == 2));
@@ -110,6 +115,7 @@ fn a_flush_covers_only_what_was_completed_before_it_began() {
         disk.write(file, data(0, 2, 1)).unwrap();
         disk.flush(file, through);
     });
+
     assert!(
         contents.iter().any(|b| b.contains(&1)),
         "the second is not kept"
@@ -128,10 +134,12 @@ fn a_failed_flush_is_not_repaired_by_the_next() {
         disk.write(file, data(0, 2, 1)).unwrap();
         let through = disk.last_sequence(file);
         disk.fail_flush(file, through, &mut Random::new(4));
+
         let through = disk.last_sequence(file);
         disk.flush(file, through);
         assert_eq!(disk.read(file, 0, 1), [2], "reads see the new data");
     });
+
     let same = contents.iter().all(|bytes| *bytes == contents[0]);
     assert!(
         same && contents[0].contains(&1),
@@ -151,6 +159,7 @@ fn a_truncation_is_durable_after_a_flush() {
             }
         })
     };
+
     assert!(truncate(true).iter().all(|bytes| *bytes == vec![1; 100]));
     let unflushed = truncate(false);
     assert!(unflushed.iter().any(|bytes| bytes.len() == 100));
@@ -167,25 +176,30 @@ fn names_are_durable_after_a_flush_of_their_directory() {
             disk.commit(file, &data(0, 1, 1)).unwrap();
             prepare(&mut disk);
             disk.power_loss(&mut Random::new(seed));
+
             let exists = |name| disk.peek(Path::new(name)).is_some();
             counts[usize::from(exists("/d/f")) + 2 * usize::from(exists("/d/g"))] += 1;
         }
         counts
     };
+
     let f = Path::new("/d/f");
     let g = Path::new("/d/g");
     let [none, old, new, both] = survives(&|disk| disk.rename(f, g).unwrap());
     assert!(none == 0 && both == 0 && old > 0 && new > 0, "atomic");
+
     let flushed = survives(&|disk| {
         disk.rename(f, g).unwrap();
         disk.sync_dir(Path::new("/d")).unwrap();
     });
     assert_eq!(flushed, [0, 0, 200, 0]);
+
     let elsewhere = survives(&|disk| {
         disk.rename(f, g).unwrap();
         disk.sync_dir(Path::new("/")).unwrap();
     });
     assert!(elsewhere[1] > 0, "flushing another directory has no effect");
+
     let removed = survives(&|disk| disk.remove_file(f).unwrap());
     assert!(removed[0] > 0 && removed[1] > 0);
 }
@@ -196,14 +210,17 @@ fn a_full_disk_writes_only_what_fits() {
     disk.faults.capacity_bytes = Some(2 * PAGE_BYTES as u64);
     disk.write(file, data(0, 1, 2)).unwrap();
     disk.write(file, data(0, 2, 2)).unwrap();
+
     let error = disk.write(file, data(1, 3, 2)).unwrap_err();
     assert_eq!(error.kind(), std::io::ErrorKind::StorageFull);
     assert_eq!(
         disk.read(file, 0, 3 * PAGE_BYTES),
         [[2; PAGE_BYTES], [3; PAGE_BYTES]].concat()
     );
+
     let error = disk.open(Path::new("/d/g"), OpenMode::CreateNew);
     assert_eq!(error.unwrap_err().kind(), std::io::ErrorKind::StorageFull);
+
     disk.remove_file(Path::new("/d/f")).unwrap();
     assert_eq!(disk.space().free_bytes, 2 * PAGE_BYTES as u64);
 }

@@ -23,6 +23,7 @@ fn page_from_bytes(bytes: &[u8]) -> Page {
         // Copy directly to the heap, without an array on the stack.
         return Rc::<[u8]>::from(bytes).try_into().ok();
     }
+
     let mut page = [0; PAGE_BYTES];
     page[..bytes.len()].copy_from_slice(bytes);
     Some(Rc::new(page))
@@ -135,12 +136,14 @@ impl FileImage {
                 .unwrap_or_else(|| Rc::new([0; PAGE_BYTES]));
             let zeros = [0; PAGE_BYTES];
             let new = page.as_deref().unwrap_or(&zeros);
+
             for sector in 0..SECTORS_PER_PAGE {
                 let range = sector * SECTOR_BYTES..(sector + 1) * SECTOR_BYTES;
                 if survives(random) {
                     torn[range.clone()].copy_from_slice(&new[range]);
                 }
             }
+
             self.set_page(*index, page_from_bytes(&torn));
         }
     }
@@ -164,6 +167,7 @@ impl FileImage {
         let page_bytes = PAGE_BYTES as u64;
         self.pages
             .truncate(self.len_bytes.div_ceil(page_bytes) as usize);
+
         let tail_bytes = (self.len_bytes % page_bytes) as usize;
         let last_index = (self.len_bytes / page_bytes) as usize;
         if tail_bytes > 0
@@ -180,6 +184,7 @@ impl FileImage {
             .saturating_sub(position)
             .min(bytes_max as u64) as usize;
         let mut buffer = vec![0; count];
+
         let mut copied = 0;
         while copied < count {
             let cursor = position + copied as u64;
@@ -191,6 +196,7 @@ impl FileImage {
             }
             copied += chunk_bytes;
         }
+
         buffer
     }
 
@@ -199,6 +205,7 @@ impl FileImage {
         if position >= self.len_bytes {
             return;
         }
+
         let index = (position / PAGE_BYTES as u64) as usize;
         let mut page = *self
             .page_at(index)

@@ -47,6 +47,7 @@ impl Disk {
     /// Durably replaces the content of the disk with `snapshot`. No process may be using the disk.
     pub fn restore(&mut self, snapshot: &DiskSnapshot) {
         self.replace();
+
         let invariant = "the paths of a snapshot form a tree";
         for dir in &snapshot.dirs {
             self.tree.create_dir_all(dir).expect(invariant);
@@ -56,6 +57,7 @@ impl Disk {
             self.files
                 .insert(inode.0, FileContent::from_durable(file.image.clone()));
         }
+
         let dirs = snapshot.dirs.iter().map(PathBuf::as_path);
         for dir in dirs.chain([Path::new("/")]) {
             self.tree.sync_dir(dir).expect(invariant);

@@ -87,6 +87,7 @@ fn path_components(path: &Path) -> io::Result<Vec<OsString>> {
             }
         }
     }
+
     Ok(names)
 }
 
@@ -168,6 +169,7 @@ impl DirectoryTree {
                 }
             };
         }
+
         if self.is_dir(current) {
             Ok(())
         } else {
@@ -185,6 +187,7 @@ impl DirectoryTree {
         {
             return Err(io::ErrorKind::DirectoryNotEmpty.into());
         }
+
         if from != to {
             self.apply_change(EntryChange {
                 removed: Some(from),
@@ -218,10 +221,12 @@ impl DirectoryTree {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             other => other?,
         };
+
         let mut entries = Vec::new();
         self.collect_entries(inode, &mut entries);
         entries.push(self.parent_and_name(path)?);
         entries.truncate(limit);
+
         for entry in entries {
             self.unlink(entry);
         }
@@ -268,6 +273,7 @@ impl DirectoryTree {
             }
             flushed = connected;
         }
+
         let durable = &mut self.durable;
         self.unflushed.retain(|change| {
             let keep = !change.affected_dirs().any(|dir| flushed.contains(&dir));
@@ -276,6 +282,7 @@ impl DirectoryTree {
             }
             keep
         });
+
         Ok(())
     }
 
@@ -294,6 +301,7 @@ impl DirectoryTree {
                 change.apply(&mut self.durable);
             }
         }
+
         self.visible = self.durable.clone();
     }
 
@@ -321,6 +329,7 @@ impl DirectoryTree {
                 entries.push((path, *inode));
             }
         }
+
         entries.sort();
         entries
     }

@@ -62,9 +62,11 @@ impl SimCluster {
                 .disk(|disk| disk.faults.foreign_bytes = foreign_bytes);
             node.start(1 + self.random.below(2) as u16, &self.rt);
         }
+
         let keys = self.bootstrap().await;
         let cx = self.client_context(keys, false);
         self.set_short_segment_ms(&cx).await;
+
         let absent_node = cx.random_node(&mut self.random);
         let mut quiet_producer = LockstepProducer::new(&cx, Process(0)).await;
         let mut busy_producer = LockstepProducer::new(&cx, Process(1)).await;
@@ -81,6 +83,7 @@ impl SimCluster {
         )
         .await;
         busy_producer.write_rounds(2).await;
+
         self.rt.sleep(CLEANUP_WAIT).await;
         let passed = segments_start_after(&cx, end_before_absence);
         assert!(
@@ -102,11 +105,13 @@ impl SimCluster {
             );
         }
         let catch_up_time = self.rt.now().since(restarted_at);
+
         self.make_leader(&cx, &absent_node).await;
         for producer in [&mut quiet_producer, &mut busy_producer] {
             producer.resend_last_batches(&absent_node).await;
             producer.write_rounds(1).await;
         }
+
         // The final reads go to the preferred leader, which is now the node that was absent.
         self.run_final_checks(&cx, false).await;
         catch_up_time
@@ -122,6 +127,7 @@ impl SimCluster {
         let mut names: Vec<&str> = cx.topics.iter().map(|topic| topic.name).collect();
         names.dedup();
         let resource = |name: &str| (ConfigResource::Topic(name.into()), vec![change.clone()]);
+
         let request = AdminRequest::AlterConfigs {
             resources: names.into_iter().map(resource).collect(),
             replace: false,
@@ -145,6 +151,7 @@ impl SimCluster {
     async fn make_leader(&self, cx: &ClientContext, node: &ClusterNode) {
         let mut nodes: Vec<_> = self.nodes.iter().map(|node| node.id).collect();
         nodes.sort_by_key(|id| *id != node.id);
+
         let partitions = cx.keys.iter().zip(&cx.topics);
         let partitions = partitions.map(|(key, topic)| Reassignment {
             topic: topic.name.into(),
@@ -156,6 +163,7 @@ impl SimCluster {
             keeps_replication_factor: true,
         };
         assert_done(&self.admin(request).await);
+
         let deadline = self.rt.now() + RECOVERY_TIMEOUT;
         while !cx.keys.iter().all(|key| is_leader(node, *key)) {
             assert!(self.rt.now() < deadline, "node {} never leads", node.id);
@@ -185,6 +193,7 @@ fn segments_start_after(cx: &ClientContext, offset: i64) -> Vec<bool> {
             .expect("two of three nodes are up, so there is a leader")
             .host
             .disk(|disk| disk.files());
+
         let partition_dir = format!("{}/{}", key.topic, key.partition);
         let paths = files.iter().map(|(path, _)| path);
         let paths = paths.filter(|path| {
@@ -196,6 +205,7 @@ fn segments_start_after(cx: &ClientContext, offset: i64) -> Vec<bool> {
         let base_offsets = segments.filter_map(|name| name.get(..20)?.parse::<i64>().ok());
         base_offsets.min().is_some_and(|base| base > offset)
     };
+
     let keys = cx.keys.iter().zip(&cx.topics);
     let trimmed = keys.filter(|(_, topic)| !topic.is_compacted);
     trimmed.map(|(key, _)| has_passed(*key)).collect()
@@ -221,6 +231,7 @@ where
         }
         cx.rt.sleep(Duration::from_millis(20)).await;
     }
+
     panic!("the request for {key:?} succeeds on no node");
 }
 
@@ -230,11 +241,13 @@ async fn trim_partitions(cx: &ClientContext, before: i64) {
         if cx.topics[index as usize].is_compacted {
             continue;
         }
+
         let action = Action::Trim {
             key: Key(index),
             before,
         };
         let operation = cx.invoke(Process(2), action);
+
         let before = Some(Offset(before));
         let request = |broker: BrokerHandle| async move {
             broker
@@ -303,6 +316,7 @@ impl LockstepProducer {
                     transaction: None,
                 };
                 let operation = cx.invoke(self.process, send);
+
                 let batch = ProducerBatch {
                     key,
                     producer,
@@ -312,6 +326,7 @@ impl LockstepProducer {
                 cx.complete(operation, Outcome::Sent { base: base.0 });
                 self.last_batches.push((batch, base));
             }
+
             self.next_sequence += RECORDS_PER_BATCH as i32;
             cx.rt.sleep(ROUND_INTERVAL).await;
         }
@@ -348,6 +363,7 @@ impl ProducerBatch {
             header: BatchHeader::parse(&batch).expect("a valid batch"),
             batch,
         };
+
         let request = ProduceRequest {
             acks: Acks::InSync,
             timeout: REQUEST_TIMEOUT,

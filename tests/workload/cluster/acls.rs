@@ -58,6 +58,7 @@ pub(super) async fn create(cluster: &SimCluster) {
         let reply = cluster.admin(AdminRequest::Policy(request)).await;
         assert_eq!(reply, AdminReply::Done(vec![Ok(()); 4]));
     }
+
     cluster.wait_until_all_ready().await;
     let mut expected = allow_all_acls(client_host);
     expected.sort();

@@ -19,6 +19,7 @@ pub fn bulk_percent(seed: u64) -> Vec<u64> {
         let keys = create_replicated_topic(&cluster).await;
         let load = SteadyLoad::new(&cluster, &keys, RECORD_BYTES as usize);
         load.produce_during(cluster.rt.sleep(LOAD_DURATION)).await;
+
         let percent = |node: &ClusterNode| {
             100 * node.bulk_counts().bytes / (load.acknowledged_count() * RECORD_BYTES)
         };

@@ -35,6 +35,7 @@ pub(super) async fn run_operator(
         )
         .await;
     }
+
     for node in testbed.nodes.iter() {
         let undrain = || {
             operator::run_command(
@@ -46,6 +47,7 @@ pub(super) async fn run_operator(
             testbed.sleep_ms(200).await;
         }
     }
+
     match testbed.below(3) {
         0 => remove_random_node(&testbed).await,
         1 => add_spare_node(&testbed),
@@ -72,6 +74,7 @@ async fn make_random_change(testbed: &Testbed, topic: &'static str, replicas_min
             return operator::reassign(testbed, topic, partition, nodes, replicas_min).await;
         }
     };
+
     operator::run_command(testbed, command).await;
 }
 
@@ -110,6 +113,7 @@ fn finished_move_count(nodes: &[ClusterNode]) -> Option<u32> {
     let brokers = nodes.iter().filter_map(|node| node.broker(0));
     // A removed node may not have received the latest reassignments.
     let latest = brokers.max_by_key(|broker| broker.image(MetadataImage::reconfiguration_count))?;
+
     latest.image(|image| {
         let membership_matches = |node: &ClusterNode| {
             let registered = image.node(node.id);

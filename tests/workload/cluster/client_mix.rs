@@ -74,6 +74,7 @@ pub(super) fn choose(options: &ClusterRunOptions, random: &mut Random) -> Vec<Cl
     } else {
         kinds.extend(EXTRA_PRODUCERS);
     }
+
     kinds
 }
 
@@ -111,12 +112,14 @@ impl SimCluster {
                     }
                 }
             });
+
             clients.push(RunningClient {
                 process,
                 kind,
                 ended,
             });
         }
+
         clients
     }
 
@@ -124,6 +127,7 @@ impl SimCluster {
     pub(super) async fn join_clients(&self, clients: Vec<RunningClient>) {
         for client in clients {
             let ended = timeout(&self.rt, RECOVERY_TIMEOUT, client.ended).await;
+
             let process = client.process;
             let kind = client.kind;
             let is_done = ended == Ok(Some(()));

@@ -33,13 +33,16 @@ impl SimCluster {
             node.start(2, &self.rt);
         }
         self.bootstrap().await;
+
         let mut longest = Duration::ZERO;
         for _ in 0..CUT_COUNT {
             self.rt.sleep(LEADER_BALANCE_WAIT).await;
+
             let first = random.below(NODE_COUNT as u64) as usize;
             let minority = [first, (first + 1) % NODE_COUNT];
             // 0 cuts the minority's incoming links, 1 its outgoing links, and 2 both.
             let direction = random.below(3);
+
             self.rt.sim().links(|links| {
                 for other in (0..NODE_COUNT).filter(|other| !minority.contains(other)) {
                     for isolated in minority {
@@ -54,6 +57,7 @@ impl SimCluster {
             });
             let cut_ms = random.below(CUT_MS_MAX);
             self.rt.sleep(Duration::from_millis(cut_ms)).await;
+
             self.rt.sim().links(|links| links.heal());
             let healed_at = self.rt.now();
             for node in &self.nodes {
@@ -61,6 +65,7 @@ impl SimCluster {
             }
             longest = longest.max(self.rt.now().since(healed_at));
         }
+
         longest
     }
 }

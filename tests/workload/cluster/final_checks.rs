@@ -26,6 +26,7 @@ impl SimCluster {
             self.check_share_deliveries(cx);
         }
         check_history(&cx.history);
+
         for node in &self.nodes {
             let healthy = node.wait_for_healthy_cluster(&self.rt);
             let is_healthy = timeout(&self.rt, RECOVERY_TIMEOUT, healthy).await.is_ok();
@@ -35,10 +36,12 @@ impl SimCluster {
                 node.id,
                 node.health()
             );
+
             let sharing =
                 timeout(&self.rt, RECOVERY_TIMEOUT, self.wait_for_shared_image(node)).await;
             assert!(sharing.is_ok(), "node {} has several images", node.id);
         }
+
         if cx.has_bit_rot {
             let repaired = self.nodes[0].wait_for_intact_segments(&self.rt);
             let is_repaired = timeout(&self.rt, RECOVERY_TIMEOUT, repaired).await.is_ok();
@@ -51,12 +54,14 @@ impl SimCluster {
     pub(super) async fn check_topic_churn(&mut self, churn: &TopicChurnOutcome) {
         self.read_all_partitions(&churn.cx).await;
         check_history(&churn.cx.history);
+
         let first_offsets = churn.first_offsets();
         let starts_at_zero = first_offsets.iter().all(|offset| *offset == 0);
         assert!(
             starts_at_zero,
             "the records of a new topic begin at {first_offsets:?}"
         );
+
         let removal = timeout(
             &self.rt,
             RECOVERY_TIMEOUT,
@@ -75,6 +80,7 @@ impl SimCluster {
             returned.is_ok(),
             "the preferred leaders do not take over: {health:?}"
         );
+
         for key in cx.all_keys() {
             for isolation in [ReadIsolation::All, ReadIsolation::Committed] {
                 let reading = client::final_read(cx, key, isolation, &mut self.random);
@@ -116,6 +122,7 @@ impl SimCluster {
                 preferred.is_some() && broker.leadership(*key).leader == preferred
             })
         };
+
         while !keys.iter().all(has_preferred_leader) {
             self.rt.sleep(Duration::from_millis(100)).await;
         }
@@ -133,6 +140,7 @@ impl SimCluster {
                 cx.history
                     .with(|history| final_read_records(history, key, isolation))
             };
+
             // Each replica is compacted independently. The group may have read a replica that had
             // dropped a replaced or aborted record, while the final read went to one that still has
             // it.
@@ -141,6 +149,7 @@ impl SimCluster {
             } else {
                 final_records(ReadIsolation::All)
             };
+
             let is_missing = |offset: &i64| {
                 !self
                     .deliveries
@@ -171,6 +180,7 @@ fn final_read_records(history: &History, key: Key, isolation: ReadIsolation) -> 
                 view: isolation,
             }
     });
+
     match read.and_then(|read| read.completed.as_ref()) {
         Some((_, Outcome::Read { records })) => records.clone(),
         _ => panic!("{key:?} has no final read"),
@@ -197,9 +207,11 @@ fn check_history(history: &Shared<History>) {
         if anomalies.is_empty() {
             return;
         }
+
         if let Ok(path) = std::env::var("CORELOG_SIM_HISTORY") {
             std::fs::write(path, history.to_string()).expect("write the history");
         }
+
         let reported = anomalies.iter().take(REPORTED_ANOMALIES_MAX);
         let lines: Vec<String> = reported.map(ToString::to_string).collect();
         panic!("{}", lines.join("\n"));

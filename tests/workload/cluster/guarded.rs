@@ -50,6 +50,7 @@ impl FaultModel for GuardedNemesis {
         let may_lose_disk = !self.keeps_disks
             && self.fault_counts.with(|counts| counts.lost_disks == 0)
             && self.nodes.len() > 2;
+
         let process_end = match damage {
             Damage::Bit(..) => return inflict(),
             _ if !node.is_member() => return,
@@ -58,6 +59,7 @@ impl FaultModel for GuardedNemesis {
             Damage::Disk if may_lose_data && may_lose_disk => ProcessEnd::PowerLoss,
             _ => return,
         };
+
         inflict();
         self.crashes.record(node, process_end);
         if process_end == ProcessEnd::PowerLoss {
@@ -85,11 +87,13 @@ impl GuardedNemesis {
             } else {
                 self.random_step(self.random_node()).await
             }
+
             if self.has_bit_rot {
                 Excuse::ReadOfFlippedBits.count_applied();
                 inject_fault(&self, &self.nodes[0], Fault::Rot);
             }
         }
+
         nemesis::heal_all_faults(&self);
         self.start_all();
         // A node that is still stopping can only be started after it has exited.
@@ -126,6 +130,7 @@ impl GuardedNemesis {
             13 => Fault::LoseDisk,
             _ => return self.start_all(),
         };
+
         inject_fault(self, node, fault);
     }
 
@@ -137,14 +142,17 @@ impl GuardedNemesis {
         let mut nodes = self.nodes.to_vec();
         nodes.rotate_left(self.below(self.nodes.len() as u64) as usize);
         let (cut_off, connected) = nodes.split_at(self.nodes_lacking_data_max);
+
         nemesis::cut_off(self, cut_off);
         self.sleep_ms(100 + self.below(2000)).await;
+
         // The plain testbed as the fault model kills the node without restarting it.
         inject_fault(&&self.testbed, &connected[0], Fault::Kill);
         self.crashes.record(&connected[0], ProcessEnd::Kill);
         connected[1..]
             .iter()
             .for_each(|node| inject_fault(self, node, Fault::PowerLoss));
+
         nemesis::heal_links(self);
     }
 
@@ -154,9 +162,11 @@ impl GuardedNemesis {
         if !node.may_stop() {
             return;
         }
+
         self.log_step(format!("stop {}", node.id));
         self.fault_counts.with(|counts| counts.stops += 1);
         self.stops_in_progress.with(|stops| *stops += 1);
+
         let testbed = self.testbed.clone();
         let stops = self.stops_in_progress.clone();
         let crashes = self.crashes.clone();
@@ -165,14 +175,17 @@ impl GuardedNemesis {
             if is_stopped {
                 crashes.record(&node, ProcessEnd::Stop);
             }
+
             if is_stopped && testbed.chance(300) {
                 node.host.power_loss();
             }
             if is_stopped && testbed.chance(700) {
                 operator::start_node(&testbed, &node, RESIZE_PER_MILLE);
             }
+
             stops.with(|stops| *stops -= 1);
         };
+
         match self.nodes.len() {
             1 => stopping.await,
             _ => self.rt.spawn(stopping),

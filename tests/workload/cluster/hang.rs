@@ -25,9 +25,11 @@ pub fn measure_disk_hang(seed: u64) -> ProduceLatency {
                 node.host.disk(|disk| disk.faults.slowness = 1);
             };
             load.produce_during(hangs).await;
+
             // An operation that was submitted during the hang may take far longer than the hang.
             cluster.rt.sleep(LEADER_BALANCE_WAIT).await;
         }
+
         load.latency()
     })
 }

@@ -111,6 +111,7 @@ pub(super) fn inject_fault(testbed: &dyn FaultModel, node: &ClusterNode, fault: 
         testbed.log_step(format!("{fault:?} of {}: {drawn}", node.id));
         drawn
     };
+
     match fault {
         Fault::Kill => destroy(testbed, node, Damage::Process),
         Fault::PowerLoss => destroy(testbed, node, Damage::Unflushed),
@@ -227,6 +228,7 @@ pub(super) fn heal_all_faults(testbed: &Testbed) {
     heal_links(testbed);
     testbed.with_links(|links| links.packet_faults = PacketFaults::default());
     testbed.rt.sim().name_server(|names| names.outage = None);
+
     for node in testbed.nodes.iter() {
         node.setup.with(|setup| setup.heal_count += 1);
         node.host.disk(|disk| {
@@ -294,10 +296,12 @@ fn delete_random_file(testbed: &dyn FaultModel, node: &ClusterNode) {
     else {
         return;
     };
+
     if path.extension().is_some_and(|actual| actual == "journal") {
         destroy(testbed, node, Damage::Process);
         path.pop();
     }
+
     destroy(testbed, node, Damage::File(&path));
 }
 
@@ -306,11 +310,13 @@ fn delete_random_file(testbed: &dyn FaultModel, node: &ClusterNode) {
 fn flip_random_bit(testbed: &dyn FaultModel, node: &ClusterNode) {
     let mut files = files_with_extension(node, testbed.one_of(["log", "log", "log", "log", "map"]));
     files.retain(|(_, bytes)| *bytes > 0);
+
     if testbed.chance(500) {
         // Keep only the last file of each directory.
         files.reverse();
         files.dedup_by(|file, previous| file.0.parent() == previous.0.parent());
     }
+
     // All bytes are equally likely, whatever the size of their file.
     let mut position = testbed.below(files.iter().map(|(_, bytes)| bytes).sum::<u64>().max(1));
     for (path, bytes) in files {
@@ -356,6 +362,7 @@ fn skew_clock(testbed: &Testbed, node: &ClusterNode, skew_ms: i64) {
         node.id,
         skew_ms.abs() / HOUR_MS
     ));
+
     testbed.fault_counts.with(|counts| counts.clock_jumps += 1);
     node.host.set_wall_skew(skew_ms);
     node.setup.with(|setup| setup.skew_ms = skew_ms);
@@ -372,6 +379,7 @@ fn repeat_until_healed(
     let testbed = testbed.clone();
     let node = node.clone();
     let initial_count = heal_count(&node);
+
     testbed.rt.clone().spawn(async move {
         while heal_count(&node) == initial_count {
             action(&node);
@@ -394,11 +402,14 @@ fn inject_link_fault(testbed: &Testbed, node: &ClusterNode, fault: Fault) {
     if !affects_all_peers {
         peers = Vec::from_iter(testbed.pick(&peers));
     }
+
     let host = node.host.index();
     let is_outgoing = testbed.chance(500);
     let lag = Duration::from_millis(100 + testbed.below(900));
+
     testbed.log_step(format!("{fault:?} of {host} and {peers:?}"));
     testbed.fault_counts.with(|counts| counts.link_faults += 1);
+
     let cut = |from, to| testbed.with_links(|links| links.cut(from, to));
     for peer in peers {
         match fault {

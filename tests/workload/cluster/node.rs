@@ -103,10 +103,12 @@ impl NodeLifecycle {
                     "expelled: nobody has removed node {}",
                     host.index()
                 );
+
                 self.must_keep_directory = !is_guarded && message.contains("corelog log salvage");
                 if !self.must_keep_directory {
                     host.disk(|disk| disk.replace());
                 }
+
                 self.membership_flags = None;
                 self.may_lack_data = false;
                 self.removal_count += 1;
@@ -155,12 +157,14 @@ impl ClusterNode {
             }),
             lifecycle: lifecycle.clone(),
         };
+
         node.watch_exits(move |stage, brokers| {
             lifecycle.with(|lifecycle| {
                 lifecycle.bulk = lifecycle.total_bulk_counts(brokers);
                 lifecycle.record_exit(&host, stage, guarded_node_count.is_some());
             })
         });
+
         node
     }
 
@@ -273,11 +277,13 @@ impl ClusterNode {
         let Some(membership_flags) = membership_flags.filter(|_| !self.is_running()) else {
             return;
         };
+
         let config_flags = self.setup.with(|setup| {
             setup.cores = cores;
             setup.restart_token += 1;
             setup.config_flags.clone()
         });
+
         let random = &mut Random::new(driver.random());
         let log_options = match self.guarded_node_count {
             Some(node_count) => settings::random_log_options(random, node_count),
@@ -287,8 +293,10 @@ impl ClusterNode {
             },
             None => settings::eager_log_options(random),
         };
+
         let flags = format!("{membership_flags} --cores {cores} {config_flags}");
         self.serve(&flags, self.log_options.clone().unwrap_or(log_options));
+
         if self.guarded_node_count == Some(1) {
             let node = self.clone();
             let generation = self.generation();
@@ -318,11 +326,13 @@ impl ClusterNode {
         if !self.may_stop() {
             return false;
         }
+
         let generation = self.generation();
         self.terminate();
         while self.last_alive_at(generation).is_none() {
             driver.sleep(Duration::from_millis(1)).await;
         }
+
         self.generation() == generation && self.stage() == ProcessStage::Exited(Ok(()))
     }
 
@@ -372,6 +382,7 @@ impl ClusterNode {
             if findings.is_ok_and(|findings| !findings.iter().any(has_corrupt_records)) {
                 return;
             }
+
             client_rt.sleep(Duration::from_secs(1)).await;
         }
     }

@@ -89,6 +89,7 @@ pub(super) async fn drain(testbed: &Testbed, node: NodeId, remaining_nodes: usiz
         OperatorCommand::SetNode(node, DesiredNodeState::Drained),
     )
     .await;
+
     let topics = any_terminal(testbed)
         .topics_with_more_replicas(remaining_nodes)
         .await

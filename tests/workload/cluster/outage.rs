@@ -42,12 +42,14 @@ pub fn measure_outages(seed: u64, kind: OutageKind) -> ProduceLatency {
                     "node {} leads no partition",
                     node.id
                 );
+
                 run_outage(&cluster, node, kind).await;
                 node.wait_until_ready(&cluster.rt).await;
                 node.wait_for_healthy_cluster(&cluster.rt).await;
                 cluster.rt.sleep(LEADER_RETURN_WAIT).await;
             }
         };
+
         load.produce_during(rounds).await;
         load.latency()
     })
@@ -68,6 +70,7 @@ async fn run_outage(cluster: &SimCluster, node: &ClusterNode, kind: OutageKind) 
             rt.sim().links(|links| links.split(node_count, &side));
         }
     }
+
     rt.sleep(OUTAGE_DURATION).await;
     rt.sim().links(|links| links.heal());
     if !node.is_running() {

@@ -84,6 +84,7 @@ pub fn check_deletion_permits(seed: u64, hazard: DeletionHazard) {
 /// lifts the topic's limit.
 async fn check_cut_off_replicas(cluster: &SimCluster, cleanup: CleanupKind) {
     let topic = ScenarioTopic::create_with_cleanup(cluster, cleanup).await;
+
     cluster.rt.sim().links(|links| {
         for (isolated, other) in
             (0..2).flat_map(|isolated| (2..5).map(move |other| (isolated, other)))
@@ -95,8 +96,10 @@ async fn check_cut_off_replicas(cluster: &SimCluster, cleanup: CleanupKind) {
     topic
         .alter_config(&cluster.nodes[3], cleanup.disabling_config())
         .await;
+
     let deleted_before = topic.deletion_progress().await;
     topic.write_batches(5).await;
+
     let part = TrimPart {
         key: topic.key,
         before: None,
@@ -107,6 +110,7 @@ async fn check_cut_off_replicas(cluster: &SimCluster, cleanup: CleanupKind) {
         .call(&cluster.rt, REQUEST_TIMEOUT, trim)
         .await;
     assert_eq!(trimmed, Some(Err(Error::TimedOut)));
+
     cluster.rt.sleep(CLEANUP_WAIT).await;
     cluster.rt.sim().links(|links| links.heal());
     cluster.rt.sleep(CLEANUP_WAIT).await;
@@ -117,6 +121,7 @@ async fn check_cut_off_replicas(cluster: &SimCluster, cleanup: CleanupKind) {
 /// lifted.
 async fn check_early_start(cluster: &SimCluster, cleanup: CleanupKind) {
     let topic = ScenarioTopic::create_with_cleanup(cluster, cleanup).await;
+
     // A start replays the metadata as far as an earlier process has settled it. So restart each
     // node while the limit is set.
     for node in &cluster.nodes {
@@ -124,12 +129,14 @@ async fn check_early_start(cluster: &SimCluster, cleanup: CleanupKind) {
         node.start(2, &cluster.rt);
         cluster.wait_until_all_ready().await;
     }
+
     topic
         .alter_config(&cluster.nodes[3], cleanup.disabling_config())
         .await;
     cluster.rt.sleep(CLEANUP_WAIT).await;
     topic.write_batches(5).await;
     let start = topic.deletion_progress().await.log_start;
+
     for node in &cluster.nodes {
         assert!(node.stop(&cluster.rt).await);
     }
@@ -137,6 +144,7 @@ async fn check_early_start(cluster: &SimCluster, cleanup: CleanupKind) {
         nodes.iter().for_each(|node| node.start(2, &cluster.rt));
         cluster.rt.sleep(CLEANUP_WAIT).await;
     }
+
     let compacted = 0;
     assert_eq!(
         topic.deletion_progress().await,
@@ -160,6 +168,7 @@ pub fn compaction_without_a_replica(seed: u64, wait_end: CompactionWaitEnd) {
         topic
             .alter_config(leader, ("delete.retention.ms", "60000"))
             .await;
+
         assert!(absent_node.stop(&cluster.rt).await);
         if wait_end == CompactionWaitEnd::TimeoutAfterElection {
             assert!(leader.stop(&cluster.rt).await);
@@ -168,6 +177,7 @@ pub fn compaction_without_a_replica(seed: u64, wait_end: CompactionWaitEnd) {
                 cluster.rt.sleep(Duration::from_millis(100)).await;
             }
         }
+
         let before: Vec<u64> = cluster.nodes[..2]
             .iter()
             .map(compacted_record_count)
@@ -177,6 +187,7 @@ pub fn compaction_without_a_replica(seed: u64, wait_end: CompactionWaitEnd) {
         topic.write_batches(5).await;
         cluster.rt.sleep(CLEANUP_WAIT).await;
         assert_eq!(have_compacted(), [false; 2]);
+
         match wait_end {
             // One wait and a few rounds of the cleaner. Two waits would take 120 s.
             CompactionWaitEnd::Timeout | CompactionWaitEnd::TimeoutAfterElection => {
@@ -192,6 +203,7 @@ pub fn compaction_without_a_replica(seed: u64, wait_end: CompactionWaitEnd) {
             }
         }
         assert_eq!(have_compacted(), [true; 2]);
+
         absent_node.start(2, &cluster.rt);
         cluster.wait_until_all_ready().await;
         let repaired = leader.wait_for_healthy_cluster(&cluster.rt);
@@ -206,6 +218,7 @@ pub fn compaction_without_a_replica(seed: u64, wait_end: CompactionWaitEnd) {
 fn run_scenario(seed: u64, node_count: usize, scenario: impl AsyncFnOnce(&SimCluster) + 'static) {
     let sim = Sim::new(seed, corelog_sim::SimOptions::default());
     let (cluster, driver) = SimCluster::new(&sim, &ClusterRunOptions::new(node_count));
+
     sim.block_on(&driver, async move {
         for node in &cluster.nodes {
             node.start(2, &cluster.rt);
@@ -213,6 +226,7 @@ fn run_scenario(seed: u64, node_count: usize, scenario: impl AsyncFnOnce(&SimClu
         cluster.wait_until_all_ready().await;
         scenario(&cluster).await;
     });
+
     sim.shut_down();
 }
 
@@ -221,18 +235,22 @@ fn run_scenario(seed: u64, node_count: usize, scenario: impl AsyncFnOnce(&SimClu
 async fn check_clock_ahead(cluster: &SimCluster) {
     let topic = ScenarioTopic::create(cluster, ("retention.ms", "604800000")).await;
     topic.write_batches(2).await;
+
     let leader = &cluster.nodes[0];
     assert!(leader.stop(&cluster.rt).await);
     leader.host.set_wall_skew(8 * DAY_MS);
     leader.start(2, &cluster.rt);
+
     cluster.rt.sleep(FIRST_RETENTION_CHECK_WAIT).await;
     assert_eq!(topic.deletion_progress().await.log_start, Offset(0));
+
     let is_warned = |node: &ClusterNode| {
         let findings = node.brokers()[0].findings();
         findings.iter().any(|finding| finding.kind == "clock")
     };
     let warned: Vec<bool> = cluster.nodes.iter().map(is_warned).collect();
     assert_eq!(warned, [true, false, false]);
+
     topic.alter_config(leader, ("retention.ms", "60000")).await;
     cluster.rt.sleep(CLEANUP_WAIT).await;
     assert_eq!(topic.deletion_progress().await.log_start, Offset(2));
@@ -284,6 +302,7 @@ impl<'a> ScenarioTopic<'a> {
                 .map(|(name, value)| (name.into(), Some(value.into())))
                 .into(),
         };
+
         let request = AdminRequest::CreateTopics {
             topics: vec![spec],
             validate_only: false,
@@ -291,6 +310,7 @@ impl<'a> ScenarioTopic<'a> {
         let AdminReply::Created(mut created) = cluster.admin(request).await else {
             panic!("unexpected reply to CreateTopics")
         };
+
         let topic = created.remove(0).expect("the topic is created").id;
         let key = PartitionKey { topic, partition };
         Self { cluster, key }
@@ -302,6 +322,7 @@ impl<'a> ScenarioTopic<'a> {
         let topic = Self::create(cluster, cleanup.enabling_config()).await;
         topic.write_batches(5).await;
         cluster.rt.sleep(CLEANUP_WAIT).await;
+
         let has_deleted = match cleanup {
             CleanupKind::Retention => topic.deletion_progress().await.log_start > Offset(0),
             CleanupKind::Compaction => cluster.nodes[..3]
@@ -309,6 +330,7 @@ impl<'a> ScenarioTopic<'a> {
                 .all(|node| compacted_record_count(node) > 0),
         };
         assert!(has_deleted, "{cleanup:?} deletes nothing");
+
         topic
     }
 
@@ -325,6 +347,7 @@ impl<'a> ScenarioTopic<'a> {
             replace: false,
             validate_only: false,
         };
+
         let alter = |broker: BrokerHandle| {
             let request = request.clone();
             async move { broker.admin(request, REQUEST_TIMEOUT).await }
@@ -344,6 +367,7 @@ impl<'a> ScenarioTopic<'a> {
                 has_keys: true,
             };
             let batch = value_batch(&[Value(1)], &options, broker.runtime().wall(), 50);
+
             let part = ProducePart {
                 key,
                 verified: TransactionVerification::Unverified,
@@ -357,6 +381,7 @@ impl<'a> ScenarioTopic<'a> {
             };
             broker.produce(request).await.remove(0)
         };
+
         for _ in 0..count {
             self.call_until_ok(&self.cluster.nodes[0], send).await;
             self.cluster.rt.sleep(WRITE_INTERVAL).await;
@@ -373,6 +398,7 @@ impl<'a> ScenarioTopic<'a> {
         };
         let request =
             |broker: BrokerHandle| async move { broker.list_offsets(vec![part]).await.remove(0) };
+
         DeletionProgress {
             log_start: self
                 .call_until_ok(&self.cluster.nodes[0], request)

@@ -58,28 +58,34 @@ pub fn measure_repair(seed: u64, repair_limit: RepairLimit) -> RepairReport {
     on_three_nodes(seed, async move |cluster, _| {
         let rt = &cluster.rt;
         let node = &cluster.nodes[seed as usize % 3];
+
         let keys = create_replicated_topic(&cluster).await;
         let fill = SteadyLoad::new(&cluster, &keys, FILL_RECORD_BYTES);
         fill.produce_during(rt.sleep(FILL_DURATION)).await;
+
         node.kill();
         node.replace_disk();
         limit_repair_rate(&cluster, node, repair_limit).await;
+
         let load_before = SteadyLoad::new(&cluster, &keys, RECORD_BYTES);
         // A percentile needs at least 500 records.
         load_before
             .produce_during(rt.sleep(600 * RECORD_INTERVAL))
             .await;
+
         let load_during = SteadyLoad::new(&cluster, &keys, RECORD_BYTES);
         let started_at = rt.now();
         load_during
             .produce_during(rebuild_node(&cluster, node, &keys, repair_limit))
             .await;
         let elapsed_ms = rt.now().since(started_at).as_millis() as u64;
+
         let replica_bytes = fill.acknowledged_count() * FILL_RECORD_BYTES as u64
             + (load_before.acknowledged_count() + load_during.acknowledged_count())
                 * RECORD_BYTES as u64;
         let log_stats = node.broker(0).expect("the node is serving").stats().log;
         let written_bytes = log_stats.settled_bytes_written + log_stats.bulk_bytes_written;
+
         RepairReport {
             latency_before: load_before.latency(),
             latency_during: load_during.latency(),
@@ -102,6 +108,7 @@ pub(super) async fn create_replicated_topic(cluster: &SimCluster) -> Vec<Partiti
             .map(|(name, value)| (name.into(), Some(value.into())))
             .into(),
     };
+
     let request = AdminRequest::CreateTopics {
         topics: vec![topic],
         validate_only: false,
@@ -109,6 +116,7 @@ pub(super) async fn create_replicated_topic(cluster: &SimCluster) -> Vec<Partiti
     let AdminReply::Created(mut created) = cluster.admin(request).await else {
         panic!("unexpected reply to CreateTopics")
     };
+
     let topic = created.remove(0).expect("the topic is created").id;
     let key = |partition| PartitionKey { topic, partition };
     (0..PARTITION_COUNT).map(PartitionIndex).map(key).collect()
@@ -150,10 +158,12 @@ async fn rebuild_node(
     let rt = &cluster.rt;
     node.start(1, rt);
     node.wait_until_ready(rt).await;
+
     if repair_limit == RepairLimit::NetworkWithRetention {
         let topic = ConfigResource::Topic("filled".into());
         set_config(cluster, topic, "retention.bytes", 1).await;
     }
+
     let broker = node.broker(0).expect("the node is serving");
     let in_sync = async {
         while node.may_lack_data() {
@@ -168,6 +178,7 @@ async fn rebuild_node(
             assert!(!led.any(|key| lacks(*key)), "an out-of-sync replica leads");
             rt.sleep(RECORD_INTERVAL).await;
         }
+
         if repair_limit == RepairLimit::NetworkWithRetention {
             assert!(
                 is_trimmed(cluster, keys[0]).await,
@@ -176,6 +187,7 @@ async fn rebuild_node(
         }
         node.wait_for_healthy_cluster(rt).await;
     };
+
     let in_sync = timeout(rt, RECOVERY_TIMEOUT, in_sync).await;
     in_sync.expect("the replicas get in sync");
 }
@@ -188,6 +200,7 @@ async fn is_trimmed(cluster: &SimCluster, key: PartitionKey) -> bool {
         leader_epoch: None,
         query: OffsetQuery::Earliest,
     };
+
     for node in &cluster.nodes {
         let request = |broker: BrokerHandle| async move { broker.list_offsets(vec![part]).await };
         let results = node.call(&cluster.rt, RECOVERY_TIMEOUT, request).await;
@@ -195,6 +208,7 @@ async fn is_trimmed(cluster: &SimCluster, key: PartitionKey) -> bool {
             return start.offset.0 > 0;
         }
     }
+
     false
 }
 
@@ -210,6 +224,7 @@ async fn set_config(cluster: &SimCluster, resource: ConfigResource, name: &str, 
         replace: false,
         validate_only: false,
     };
+
     let reply = cluster.admin(request).await;
     let is_set = matches!(&reply, AdminReply::Done(results) if results.iter().all(Result::is_ok));
     assert!(is_set, "{name}: {reply:?}");

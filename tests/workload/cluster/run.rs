@@ -151,6 +151,7 @@ pub fn run(seed: u64, options: &ClusterRunOptions) -> ClusterReport {
     let sim = Sim::new(seed, corelog_sim::SimOptions::default());
     let _logging = super::logging::init_from_env(&sim);
     let (cluster, _) = SimCluster::new(&sim, options);
+
     let intruder = acls::are_enforced(seed).then(|| {
         let host = sim.add_host();
         sim.links(|links| links.exempt_from_delays(host.index()));
@@ -160,6 +161,7 @@ pub fn run(seed: u64, options: &ClusterRunOptions) -> ClusterReport {
         }
         host.runtime(CoreId(0))
     });
+
     let mut report = cluster
         .testbed
         .clone()
@@ -203,6 +205,7 @@ impl SimCluster {
         } else {
             &[]
         };
+
         let nodes: Vec<ClusterNode> = (0..options.node_count)
             .map(|_| {
                 let host = sim.add_host();
@@ -210,15 +213,18 @@ impl SimCluster {
                 ClusterNode::guarded(host, options.node_count, settings::config_flags(configs))
             })
             .collect();
+
         let testbed = Testbed::new(sim, nodes.clone());
         let driver = testbed.rt.host();
         let mut random = sim.fork_random();
+
         // If the membership changes, the last node may join later.
         let has_spare_node = options.changes_cluster && random.chance(500);
         let initial_members = options.node_count - usize::from(has_spare_node);
         for node in &nodes[..initial_members] {
             node.set_join_nodes(&nodes[..initial_members]);
         }
+
         let cluster = Self {
             topics: if options.is_bounded {
                 topics::bounded()
@@ -247,16 +253,20 @@ impl SimCluster {
             draw_monotonic_clock(&self.testbed, node);
             node.start(1 + self.random.below(3) as u16, &self.rt);
         }
+
         let keys = self.bootstrap().await;
         let cx = self.client_context(keys.clone(), options.has_bit_rot);
+
         if intruder.is_some() {
             acls::create(&self).await;
         }
         let refusals = intruder.map(|rt| run_on_core(&rt, run_intruder(rt.clone(), cx.clone())));
+
         let client_kinds = client_mix::choose(&options, &mut self.random);
         let clients = self.start_clients(&cx, client_kinds);
         self.rt
             .spawn(watch_leaders(cx.clone(), self.leaders.clone()));
+
         // If one disk is lost while another is corrupt, no intact replica of a record may be left.
         let keeps_disks = options.has_bit_rot || options.changes_cluster && self.random.chance(500);
         let changes = options
@@ -272,6 +282,7 @@ impl SimCluster {
             stops_in_progress: Shared::new(0),
         };
         nemesis.inject_faults(options.fault_duration).await;
+
         cx.ending.with(|ending| *ending = true);
         // Share consumers finish last, because they must receive every record.
         let is_share_consumer = |client: &RunningClient| client.kind == ClientKind::ShareConsumer;
@@ -281,12 +292,14 @@ impl SimCluster {
         self.join_clients(others).await;
         cx.writers_done.with(|done| *done = true);
         self.join_clients(share_consumers).await;
+
         self.wait_until_all_ready().await;
         let change_counts = match changes {
             Some(changes) => self.finish_changes(changes).await,
             None => ChangeCounts::default(),
         };
         self.run_final_checks(&cx, has_share_group).await;
+
         let mut report = self.build_report(change_counts);
         if let Some(refusals) = refusals {
             report.acl_refusals = refusals.await.expect("the intruder's machine stays up");
@@ -332,9 +345,11 @@ impl SimCluster {
     async fn finish_changes(&mut self, changes: ChangeTasks) -> ChangeCounts {
         let ended = timeout(&self.rt, RECOVERY_TIMEOUT, changes.operator).await;
         assert_eq!(ended, Ok(Some(())), "the operator does not finish");
+
         let churn = timeout(&self.rt, RECOVERY_TIMEOUT, changes.topic_churn).await;
         let churn = churn.ok().flatten();
         let churn = churn.expect("a topic can be created and deleted after healing");
+
         let moves_done = timeout(
             &self.rt,
             RECOVERY_TIMEOUT,
@@ -342,6 +357,7 @@ impl SimCluster {
         );
         let moves = moves_done.await.expect("moves never end");
         self.wait_until_all_ready().await;
+
         self.check_topic_churn(&churn).await;
         ChangeCounts {
             moves,
@@ -359,11 +375,13 @@ impl SimCluster {
             is_done
                 && matches!(operation.action, Action::EndTransaction { committed, .. } if committed)
         };
+
         self.history.with(|history| {
             for operation in history.operations() {
                 let completed = operation.completed.as_ref().map_or(0, |(time, _)| time.0);
                 sim.trace(operation.invoked.0 ^ completed.rotate_left(32));
             }
+
             ClusterReport {
                 trace_hash: 0,
                 counts: history.counts(),
@@ -383,17 +401,20 @@ impl SimCluster {
         let per_partition =
             |topic: &TopicProfile| vec![topic.clone(); PARTITIONS_PER_TOPIC as usize];
         let topics: Vec<TopicProfile> = self.topics.iter().flat_map(per_partition).collect();
+
         self.history.with(|history| {
             let keys = (0..).map(Key).zip(&topics);
             let compacted = keys.filter(|(_, topic)| topic.is_compacted);
             compacted.for_each(|(key, _)| history.mark_compacted(key));
         });
+
         topics
     }
 
     /// Waits until the cluster has formed, and creates the topics. Returns their partitions.
     pub(super) async fn bootstrap(&mut self) -> Vec<PartitionKey> {
         self.wait_until_all_ready().await;
+
         let random = &mut self.random;
         let specs = self.topics.iter().map(|topic| topic.spec(random));
         let request = AdminRequest::CreateTopics {
@@ -403,6 +424,7 @@ impl SimCluster {
         let AdminReply::Created(created) = self.admin(request).await else {
             panic!("unexpected reply to CreateTopics")
         };
+
         let mut keys = Vec::new();
         for topic in created {
             let topic = topic.expect("the topic is created");
@@ -413,6 +435,7 @@ impl SimCluster {
                 });
             }
         }
+
         keys
     }
 
@@ -429,6 +452,7 @@ impl SimCluster {
                 _ => self.rt.sleep(Duration::from_millis(20)).await,
             }
         }
+
         panic!("no controller replies to an admin request");
     }
 
@@ -475,6 +499,7 @@ impl SimCluster {
 async fn watch_leaders(cx: ClientContext, leaders: LeadersByEpoch) {
     // A single node can't disagree with another, so it is only polled to count its elections.
     let interval_ms = if cx.nodes.len() == 1 { 100 } else { 5 };
+
     loop {
         cx.rt.sleep(Duration::from_millis(interval_ms)).await;
         for node in &cx.nodes {

@@ -23,6 +23,7 @@ pub(super) fn random_log_options(random: &mut Random, node_count: usize) -> LogO
         compaction_bytes_max: 64 << 10,
         ..small
     };
+
     let mut pick = |choices: &[u64]| choices[random.below(choices.len() as u64) as usize];
     LogOptions {
         journal: JournalOptions {

@@ -58,6 +58,7 @@ pub(super) fn on_three_nodes_with<T: 'static>(
     let sim = Sim::new(seed, options);
     let (mut cluster, driver) = SimCluster::new(&sim, &ClusterRunOptions::new(3));
     cluster.nodes.iter_mut().for_each(configure);
+
     let output = sim.block_on(&driver, async move {
         for node in &cluster.nodes {
             node.start(1, &cluster.rt);
@@ -66,6 +67,7 @@ pub(super) fn on_three_nodes_with<T: 'static>(
         cluster.rt.sleep(LEADER_BALANCE_WAIT).await;
         scenario(cluster, keys).await
     });
+
     sim.shut_down();
     output
 }
@@ -90,6 +92,7 @@ pub(super) async fn create_topic(
             .map(|&(config, value)| (config.into(), Some(value.into())))
             .collect(),
     };
+
     let request = AdminRequest::CreateTopics {
         topics: vec![topic],
         validate_only: false,
@@ -97,6 +100,7 @@ pub(super) async fn create_topic(
     let AdminReply::Created(mut created) = cluster.admin(request).await else {
         panic!("unexpected reply to CreateTopics")
     };
+
     let topic = created.remove(0).expect("the topic is created").id;
     let key = |partition| PartitionKey { topic, partition };
     partitions.map(key).collect()
@@ -155,6 +159,7 @@ impl SteadyLoad {
                 load.rt.sleep(load.interval).await;
             }
         });
+
         work.await;
         writes.close().await;
     }
@@ -171,6 +176,7 @@ impl SteadyLoad {
             latencies.len() >= SAMPLES_MIN,
             "too few records for a percentile"
         );
+
         latencies.sort_unstable();
         ProduceLatency {
             longest: latencies[latencies.len() - 1],
@@ -195,8 +201,10 @@ impl SteadyLoad {
                     Some(Err(error)) => panic!("a record is not written: {error:?}"),
                 }
             }
+
             self.rt.sleep(RECORD_INTERVAL).await;
         }
+
         let latency = self.rt.now().since(started_at);
         self.latencies.with(|latencies| latencies.push(latency));
     }
@@ -226,8 +234,10 @@ impl SteadyLoad {
             // An even value is no tombstone, and every third one has a key of its own.
             Value(2 * self.acknowledged_count())
         };
+
         let padding_bytes = self.value_bytes - size_of::<Value>();
         let batch = value_batch(&[value], &options, self.rt.wall(), padding_bytes);
+
         let part = ProducePart {
             key,
             verified: TransactionVerification::Unverified,

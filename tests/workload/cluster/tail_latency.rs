@@ -35,16 +35,19 @@ pub fn measure_tail_latency(seed: u64) -> ProduceLatency {
             ..LogOptions::default()
         });
     };
+
     on_three_nodes_with(seed, configure, async |cluster, _| {
         let replicas =
             |partition| Vec::from([0, 1, 2].map(|index| NodeId((partition + index) % 3)));
         let keys = create_topic(&cluster, "wide", (0..PARTITION_COUNT).map(replicas), &[]).await;
+
         let [warm_up, measured] = [(); 2].map(|()| {
             let mut load = SteadyLoad::new(&cluster, &keys, BATCH_BYTES);
             // Each byte is written twice, so half of the rate is a quarter of the bandwidth.
             load.interval = 4 * DISK.transfer_time(BATCH_BYTES as u64);
             load
         });
+
         warm_up.produce_during(cluster.rt.sleep(WARM_UP)).await;
         measured
             .produce_during(cluster.rt.sleep(MEASUREMENT_DURATION))

@@ -155,10 +155,12 @@ impl Testbed {
             if self.rt.now() >= deadline {
                 return false;
             }
+
             // The pause grows by a millisecond every 20 polls.
             self.sleep_ms(1 + polls / 20).await;
             polls += 1;
         }
+
         true
     }
 

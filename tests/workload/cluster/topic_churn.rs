@@ -47,9 +47,11 @@ impl TopicChurn {
         loop {
             let cx = self.create_topic().await;
             let clients = self.start_clients(&cx);
+
             let lifetime_ms = self.random.below(TOPIC_LIFETIME_MS_MAX);
             self.cx.rt.sleep(Duration::from_millis(lifetime_ms)).await;
             cx.ending.with(|ending| *ending = true);
+
             if self.cx.is_ending() {
                 for client in clients {
                     client.await.expect("clients live as long as their machine");
@@ -57,6 +59,7 @@ impl TopicChurn {
                 let deleted = self.deleted;
                 return TopicChurnOutcome { cx, deleted };
             }
+
             // Some of the topic's clients still have requests in flight.
             self.delete_topic(cx.keys[0].topic).await;
         }
@@ -72,6 +75,7 @@ impl TopicChurn {
                 topics: vec![topic.spec(&mut self.random)],
                 validate_only: false,
             };
+
             let created = match self.send_admin_request(request).await {
                 Some(AdminReply::Created(outcomes)) => outcomes.into_iter().next(),
                 _ => None,
@@ -84,11 +88,13 @@ impl TopicChurn {
                 }
                 _ => None,
             };
+
             match id {
                 Some(id) => break (topic, id),
                 None => self.cx.rt.sleep(RETRY_BACKOFF).await,
             }
         };
+
         let partitions = (0..PARTITIONS_PER_TOPIC).map(PartitionIndex);
         let key = |partition| PartitionKey {
             topic: id,
@@ -124,6 +130,7 @@ impl TopicChurn {
                 self.cx.rt.sleep(RETRY_BACKOFF).await;
                 continue;
             };
+
             match results.into_iter().next().expect("one result per topic") {
                 Ok(()) => return,
                 Err(Error::Cluster(error)) if error.kind == ErrorKind::UnknownTopicId => return,
@@ -158,6 +165,7 @@ impl TopicChurn {
             });
             ended
         });
+
         clients.collect()
     }
 }
@@ -187,6 +195,7 @@ impl TopicChurnOutcome {
             let mut names = files.iter().map(|(path, _)| path.to_string_lossy());
             names.any(|name| dirs.iter().any(|dir| name.contains(dir.as_str())))
         };
+
         while nodes.iter().any(has_leftovers) {
             self.cx.rt.sleep(Duration::from_millis(100)).await;
         }

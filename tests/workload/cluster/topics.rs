@@ -53,6 +53,7 @@ pub(super) fn choose(
         ..topic("compacted", replication)
     };
     let all_nodes = node_count as i16;
+
     if acks_before_flush {
         // Every node has a replica, so a minority of the nodes is also a minority of the replicas.
         let weaker = |topic, durability| TopicProfile {
@@ -65,9 +66,11 @@ pub(super) fn choose(
             weaker(compacted(all_nodes), Durability::Written),
         ];
     }
+
     if all_nodes > 1 {
         return vec![topic("all", all_nodes), topic("some", 3), compacted(3)];
     }
+
     let durabilities = [Durability::Disk, Durability::Written, Durability::Memory];
     let quick = TopicProfile {
         durability: durabilities[random.below(3) as usize],
@@ -110,15 +113,18 @@ impl TopicProfile {
     pub(super) fn spec(&self, random: &mut Random) -> TopicSpec {
         let mut configs = Vec::new();
         let mut set = |name: &str, value: &str| configs.push((name.into(), Some(value.into())));
+
         set("durability", self.durability.name());
         // The clocks of nodes jump by days, and those of clients don't.
         set("message.timestamp.after.max.ms", &i64::MAX.to_string());
+
         match (self.size_limit, random.below(3)) {
             (Some((name, value)), _) => set(name, &value.to_string()),
             (None, 0) => set("max.message.bytes", "2000"),
             (None, 1) => set("max.message.bytes", "20000"),
             _ => {}
         }
+
         if self.is_compacted {
             set("cleanup.policy", "compact");
             set("min.cleanable.dirty.ratio", "0");
@@ -130,6 +136,7 @@ impl TopicProfile {
         if self.is_compacted || self.size_limit.is_some() || random.chance(700) {
             set("segment.ms", "300");
         }
+
         TopicSpec {
             name: self.name.into(),
             partitions: PARTITIONS_PER_TOPIC,

@@ -95,6 +95,7 @@ pub fn measure_yielding(seed: u64, scenario: TransferScenario) -> TransferReport
             ..LogOptions::default()
         });
     };
+
     on_three_nodes_with(seed, configure, async move |cluster, _| {
         let keys = prepare_topics(&cluster, scenario).await;
         for node in &cluster.nodes {
@@ -104,9 +105,11 @@ pub fn measure_yielding(seed: u64, scenario: TransferScenario) -> TransferReport
                 disk.faults.slowness = DISK_SLOWDOWN;
             });
         }
+
         let loads = [(); 2].map(|()| SteadyLoad::new(&cluster, &keys, RECORD_BYTES));
         let mut report = None;
         let work = async { report = Some(run_transfer(&cluster, scenario).await) };
+
         let has_producers = !matches!(
             scenario,
             TransferScenario::NoProducers | TransferScenario::Trickle
@@ -121,11 +124,13 @@ pub fn measure_yielding(seed: u64, scenario: TransferScenario) -> TransferReport
         } else {
             work.await;
         }
+
         if scenario != TransferScenario::NeededForQuorum {
             let healthy = cluster.nodes[0].wait_for_healthy_cluster(&cluster.rt);
             let healthy = timeout(&cluster.rt, RECOVERY_TIMEOUT, healthy).await;
             healthy.expect("the replicas get in sync");
         }
+
         TransferReport {
             latencies: has_producers.then(|| loads.map(|load| load.latency())),
             ..report.expect("the work has ended")
@@ -151,6 +156,7 @@ async fn produce_at_double_rate(
 async fn prepare_topics(cluster: &SimCluster, scenario: TransferScenario) -> Vec<PartitionKey> {
     let rt = &cluster.rt;
     let receiver = &cluster.nodes[1];
+
     let (nodes, configs): (&[i32], &[_]) = match scenario {
         TransferScenario::NewDisk | TransferScenario::NeededForQuorum => (&[0, 2, 1], &[]),
         TransferScenario::SnapshotSegments => (
@@ -167,15 +173,18 @@ async fn prepare_topics(cluster: &SimCluster, scenario: TransferScenario) -> Vec
         | TransferScenario::Trickle => (&[0], &[]),
     };
     let filled = create_topic_on(cluster, "filled", nodes, configs).await;
+
     let produced = match scenario {
         TransferScenario::NewDisk => filled.clone(),
         TransferScenario::Trickle => create_topic_on(cluster, "other", &[1, 0], &[]).await,
         _ => create_topic_on(cluster, "other", &[1], &[]).await,
     };
+
     if scenario == TransferScenario::NeededForQuorum {
         cluster.rt.sim().links(|links| links.cut(0, 1));
         cluster.rt.sim().links(|links| links.cut(1, 0));
     }
+
     let mut fill = SteadyLoad::new(cluster, &filled, FILL_RECORD_BYTES);
     fill.has_unique_keys = true;
     // Segments transfer faster, so fill for longer: a percentile needs enough records.
@@ -185,10 +194,12 @@ async fn prepare_topics(cluster: &SimCluster, scenario: TransferScenario) -> Vec
         2
     };
     produce_at_double_rate(cluster, &fill, rt.sleep(FILL_DURATION / 2 * halves)).await;
+
     if scenario == TransferScenario::NewDisk {
         receiver.kill();
         receiver.replace_disk();
     }
+
     // Wait for compaction to finish.
     rt.sleep(Duration::from_secs(10)).await;
     produced
@@ -200,6 +211,7 @@ async fn run_transfer(cluster: &SimCluster, scenario: TransferScenario) -> Trans
     let rt = &cluster.rt;
     let receiver = &cluster.nodes[1];
     let target_bytes = segment_bytes(&cluster.nodes[0]) / 5 * 4;
+
     match scenario {
         TransferScenario::NewDisk => {
             receiver.start(1, rt);
@@ -219,29 +231,35 @@ async fn run_transfer(cluster: &SimCluster, scenario: TransferScenario) -> Trans
             cluster.admin(request).await;
         }
     }
+
     if scenario == TransferScenario::SlowerDisk {
         receiver.host.disk(|disk| disk.faults.slowness *= 4);
     }
+
     let written = || receiver.host.disk(|disk| disk.written_bytes);
     let initial_bytes = segment_bytes(receiver);
     let mut measurement_start = None;
     let mut has_yielded = false;
     let deadline = rt.now() + RECOVERY_TIMEOUT;
+
     while segment_bytes(receiver) < initial_bytes + target_bytes {
         assert!(rt.now() < deadline, "the transfer does not finish");
         rt.sleep(POLL_INTERVAL).await;
+
         // The measurement leaves out the first tenth of the transfer.
         if segment_bytes(receiver) > initial_bytes + target_bytes / 10 {
             measurement_start.get_or_insert((rt.now(), segment_bytes(receiver), written()));
             has_yielded |= is_yielding(cluster, &cluster.nodes[0]).await;
         }
     }
+
     let (started_at, bytes_at_start, written_at_start) =
         measurement_start.expect("the measurement has started");
     let bandwidth_bytes =
         DISK_BYTES_PER_SECOND * rt.now().since(started_at).as_millis() as u64 / 1_000;
     let log_stats = receiver.broker(0).expect("the node is serving").stats().log;
     let appended_bytes = log_stats.settled_bytes_written + log_stats.bulk_bytes_written;
+
     TransferReport {
         appended_percent: 100 * appended_bytes / segment_bytes(receiver),
         latencies: None,

@@ -59,6 +59,7 @@ impl CompactionChecker {
         if expected_log.end_offset <= start {
             return;
         }
+
         let from = start.plus(random.below((expected_log.end_offset.0 - start.0) as u64) as i64);
         let bytes_max = [100, 3_000, 50_000][random.below(3) as usize];
         match self.read(from, expected_log.end_offset, bytes_max).await {
@@ -88,6 +89,7 @@ impl CompactionChecker {
         let id = self.id;
         let mut next = from;
         let bytes = parts.concat();
+
         for batch in iter_batches(&bytes) {
             let (header, batch) = batch.expect("complete batches");
             assert!(
@@ -98,12 +100,15 @@ impl CompactionChecker {
             let has_same_offsets = written == Some(&header.next_offset());
             assert!(has_same_offsets, "{id:?}: {header:?} was never written");
             corelog_record::verify_batch(batch).expect("a valid batch");
+
             next = header.next_offset();
             scanned.headers.push(header);
+
             if header.attributes.is_control() {
                 EndMarker::parse(&header, batch).expect("a valid marker");
                 continue;
             }
+
             for record in decode_records(batch) {
                 let written = expected_log.records.get(&record.offset);
                 assert!(
@@ -114,6 +119,7 @@ impl CompactionChecker {
                 scanned.records.insert(record.offset, record);
             }
         }
+
         next
     }
 
@@ -132,6 +138,7 @@ impl CompactionChecker {
             .last()
             .map_or(from, |(header, _)| header.next_offset());
         let compacted_end = self.log.compacted_end(self.id);
+
         // An aborted transaction that ended in the compacted segments has no records left.
         let overlaps = |range: &&AbortedRange| {
             range.last >= from && range.first < end && range.last >= compacted_end
@@ -144,11 +151,13 @@ impl CompactionChecker {
             .collect();
         aborted.sort_by_key(|range| range.first);
         let mut aborted = aborted.into_iter().peekable();
+
         let mut aborted_producers: BTreeSet<ProducerId> = BTreeSet::new();
         for (header, batch) in read_batches {
             while let Some(next) = aborted.next_if(|range| range.first <= header.last_offset()) {
                 aborted_producers.insert(next.producer);
             }
+
             if header.attributes.is_control() {
                 let marker = EndMarker::parse(&header, batch).expect("a valid marker");
                 if marker.is_some_and(|marker| !marker.committed) {
@@ -156,10 +165,12 @@ impl CompactionChecker {
                 }
                 continue;
             }
+
             let is_transactional = header.attributes.is_transactional();
             if is_transactional && aborted_producers.contains(&header.producer_id) {
                 continue;
             }
+
             let records = decode_records(batch)
                 .into_iter()
                 .filter(|record| record.offset >= from);
@@ -175,6 +186,7 @@ impl CompactionChecker {
         };
         let id = self.id;
         let last_stable = expected_log.last_stable_offset().max(start);
+
         let mut scanned = ScannedLog::default();
         let mut from = start;
         while from < expected_log.end_offset {
@@ -186,6 +198,7 @@ impl CompactionChecker {
             }
             from = next;
         }
+
         let mut from = start;
         while from < last_stable {
             let parts = self
@@ -199,6 +212,7 @@ impl CompactionChecker {
                 None => break,
             }
         }
+
         let expected = expected_log.latest_values(start, last_stable);
         let stale = scanned
             .committed_values
@@ -212,6 +226,7 @@ impl CompactionChecker {
             .keys()
             .find(|key| !scanned.committed_values.contains_key(*key));
         assert!(lost.is_none(), "{id:?}: a value is lost: {lost:?}");
+
         self.check_producers(&expected_log, start, &scanned);
         self.check_offset_lookups(&expected_log, start, &scanned, random)
             .await;
@@ -251,6 +266,7 @@ impl CompactionChecker {
             if expected_log.end_offset <= start {
                 return;
             }
+
             let from =
                 start.plus(random.below((expected_log.end_offset.0 - start.0) as u64) as i64);
             let parts = self
@@ -262,6 +278,7 @@ impl CompactionChecker {
                 .flatten()
                 .next()
                 .map(|(header, _)| header.base_offset);
+
             let expected = scanned
                 .headers
                 .iter()
@@ -287,10 +304,12 @@ impl CompactionChecker {
         let is_marker = |offset: &Offset| !scanned.records.contains_key(offset);
         // The log start may lie inside a batch.
         let remaining = || scanned.records.range(start..).map(|(_, record)| record);
+
         for _ in 0..5 {
             let Some(time) = times.get(random.below(times.len().max(1) as u64) as usize) else {
                 return;
             };
+
             let actual = self
                 .log
                 .offset_at_time(self.id, *time, expected_log.end_offset)
@@ -298,6 +317,7 @@ impl CompactionChecker {
             let actual = actual.expect("a lookup in an idle log succeeds");
             let expected = remaining().find(|record| record.timestamp >= *time);
             let expected = expected.map(|record| (record.offset, record.timestamp));
+
             // A transaction marker has a timestamp too, so the lookup may return it.
             let is_at_marker = actual.is_some_and(|(offset, _)| is_marker(&offset));
             assert!(
@@ -306,6 +326,7 @@ impl CompactionChecker {
                 self.id
             );
         }
+
         let largest = self
             .log
             .max_timestamp(self.id, expected_log.end_offset)
@@ -327,6 +348,7 @@ impl CompactionChecker {
         let Some((expected_log, start)) = self.expected_log() else {
             return 0;
         };
+
         let end = self.log.compacted_end(self.id);
         let mut last_offsets: BTreeMap<&[u8], Offset> = BTreeMap::new();
         let written = expected_log.records.range(..end);
@@ -335,6 +357,7 @@ impl CompactionChecker {
                 last_offsets.insert(&record.key, *offset);
             }
         }
+
         let mut scanned = ScannedLog::default();
         let mut from = start;
         while from < end {
@@ -348,6 +371,7 @@ impl CompactionChecker {
             }
             from = next;
         }
+
         for (offset, record) in scanned.records.range(start..end.max(start)) {
             let is_last = last_offsets.get(&record.key[..]) == Some(offset);
             assert!(
@@ -356,6 +380,7 @@ impl CompactionChecker {
                 self.id
             );
         }
+
         let removed = written.filter(|(offset, _)| !scanned.records.contains_key(*offset));
         removed.count() as u64
     }

@@ -67,6 +67,7 @@ impl ExpectedLog {
                 expected.add_batch(entry);
             }
         }
+
         expected
     }
 
@@ -75,12 +76,14 @@ impl ExpectedLog {
         let header = BatchHeader::parse(&entry.data).expect("a valid batch");
         self.batch_ends
             .insert(header.base_offset, header.next_offset());
+
         let producer = header.producer_id;
         let marker = EndMarker::parse(&header, &entry.data).expect("a valid marker");
         if let Some(marker) = marker {
             self.end_transaction(&header, marker);
             return;
         }
+
         if producer != ProducerId::NONE {
             let last = LastProducerWrite {
                 epoch: header.producer_epoch,
@@ -103,12 +106,14 @@ impl ExpectedLog {
             offset: None,
         };
         self.producers.entry(producer).or_insert(without_batch);
+
         let Some(first) = self.open_transactions.remove(&producer) else {
             return;
         };
         if marker.committed {
             return;
         }
+
         self.aborted_transactions.push(AbortedRange {
             producer,
             first,
@@ -136,6 +141,7 @@ impl ExpectedLog {
             if header.attributes.is_control() {
                 continue;
             }
+
             let contains_batch = |range: &AbortedRange| {
                 let inside = (range.first..range.last).contains(&header.base_offset);
                 range.producer == header.producer_id && inside
@@ -143,6 +149,7 @@ impl ExpectedLog {
             let is_transactional = header.attributes.is_transactional();
             let is_aborted =
                 is_transactional && expected.aborted_transactions.iter().any(contains_batch);
+
             for record in decode_records(&entry.data) {
                 if is_aborted {
                     expected.aborted_records.insert(record.offset);
@@ -150,6 +157,7 @@ impl ExpectedLog {
                 expected.records.insert(record.offset, record);
             }
         }
+
         expected
     }
 

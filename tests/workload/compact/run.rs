@@ -89,6 +89,7 @@ pub fn run(seed: u64, run_options: &CompactionRunOptions) -> CompactionReport {
     let driver = sim.add_host();
     let host = sim.add_host();
     let mut random = sim.fork_random();
+
     let boot_config = BootConfig {
         options: random_log_options(&mut random),
         config: random_group_config(&mut random),
@@ -104,6 +105,7 @@ pub fn run(seed: u64, run_options: &CompactionRunOptions) -> CompactionReport {
         report: CompactionReport::default(),
         random,
     };
+
     let mut report = sim.block_on(&driver, node.run());
     sim.shut_down();
     report.trace_hash = sim.trace_hash();
@@ -136,9 +138,11 @@ impl CompactionRun {
                 group.set_durability(random_durability(random));
             }
         });
+
         for _ in 0..3 + self.random.below(4) {
             self.run_round().await;
         }
+
         let log = self
             .start(None)
             .await
@@ -147,6 +151,7 @@ impl CompactionRun {
         self.compact_all(&log).await;
         self.check_all(&log).await;
         self.check_compacted(&log).await;
+
         self.report.acknowledged = self.model.with(|model| model.acknowledged);
         self.report
     }
@@ -158,16 +163,19 @@ impl CompactionRun {
             let delay_us = self.random.below(20_000);
             Duration::from_micros(delay_us)
         });
+
         if let Some(log) = self.start(interrupt_after).await {
             self.check_all(&log).await;
             self.spawn_writers(&log);
             let work_ms = 1 + self.random.below(150);
             self.driver.sleep(Duration::from_millis(work_ms)).await;
+
             let stats = log.core_stats();
             assert!(!stats.fenced, "the log is fenced on a healthy disk");
             self.report.passes += stats.compaction.passes;
             self.report.abandoned_passes += stats.compaction.given_up;
         }
+
         if self.run_options.keeps_power || self.random.chance(350) {
             self.report.kills += 1;
             self.host.kill();
@@ -187,6 +195,7 @@ impl CompactionRun {
             // The driver drops the receiver after its timeout.
             let _ = tx.send(booting.await);
         });
+
         match timeout(&self.driver, interrupt_after.unwrap_or(HANG_TIMEOUT), rx).await {
             Ok(Some(Ok(logs))) => logs.into_iter().next(),
             Ok(Some(Err(error))) => panic!("start: {error}"),
@@ -213,6 +222,7 @@ impl CompactionRun {
         let writer = self.writer(log);
         let compaction_seed = self.random.next_u64();
         let writer_seed = self.random.next_u64();
+
         rt.spawn(writer.clone().handle_events());
         rt.spawn(
             writer
@@ -268,6 +278,7 @@ impl CompactionRun {
             }
             log.configure(id, config);
         }
+
         // These passes request a new log start, which removes segments whose records were deleted
         // earlier. So one pass per group may find that its segments are gone.
         let group_count = self.groups().len() as u64;
@@ -275,11 +286,13 @@ impl CompactionRun {
         let mut idle_rounds = 0;
         let stats_before = log.core_stats().compaction;
         let mut passes = stats_before.passes;
+
         while idle_rounds < IDLE_ROUNDS_MIN {
             let requester = writer.clone();
             self.on_core(async move { requester.request_compaction() })
                 .await;
             self.driver.sleep(Duration::from_millis(200)).await;
+
             let stats = log.core_stats().compaction;
             idle_rounds = if stats.passes == passes {
                 idle_rounds + 1
@@ -287,6 +300,7 @@ impl CompactionRun {
                 0
             };
             passes = stats.passes;
+
             let abandoned = stats.given_up - stats_before.given_up;
             assert!(
                 abandoned <= group_count,
@@ -294,6 +308,7 @@ impl CompactionRun {
             );
             assert!(passes < PASSES_MAX, "compaction does not finish");
         }
+
         self.report.passes += passes;
     }
 }

@@ -62,6 +62,7 @@ impl KeyedWriter {
             for event in &events {
                 self.model.with(|model| model.handle_event(event));
             }
+
             for id in self.groups() {
                 let index = self.with_group(id, |group| {
                     group.committed = group.committed.max(group.committable_index());
@@ -91,6 +92,7 @@ impl KeyedWriter {
                 ExpectedLog::without_records(group.committed_entries()).last_stable_offset()
             });
             let Some(stable) = stable else { continue };
+
             if let Some(start) = self.log.request_compaction(id, self.rt.wall(), stable) {
                 self.with_group(id, |group| group.set_log_start(start));
                 self.log.advance_log_start(id, start);
@@ -113,6 +115,7 @@ impl KeyedWriter {
     async fn random_step(&self, random: &mut Random) {
         let groups = self.groups();
         let id = groups[random.below(groups.len() as u64) as usize];
+
         match random.below(1000) {
             0..=5 => self.trim(id, random),
             6..=150 => {
@@ -138,6 +141,7 @@ impl KeyedWriter {
         let Some(target) = target.flatten() else {
             return;
         };
+
         if let Some(start) = self.log.log_start_for(id, target, LogIndex(u64::MAX)) {
             self.with_group(id, |group| group.set_log_start(start));
             self.log.advance_log_start(id, start);
@@ -155,6 +159,7 @@ impl KeyedWriter {
         let Some((index, term, expected)) = next.flatten() else {
             return;
         };
+
         let term = Term(term.0.max(1) + u64::from(random.chance(20)));
         let (kind, mut data, count) = self.random_payload(&expected, random);
         if kind == EntryKind::Batch {
@@ -162,6 +167,7 @@ impl KeyedWriter {
             stamp(&mut bytes, expected.end_offset, LeaderEpoch::of(term));
             data = bytes.freeze();
         }
+
         let entry = LogEntry {
             index,
             term,
@@ -180,6 +186,7 @@ impl KeyedWriter {
             assert!(is_valid_refusal(error.kind), "admit: {error}");
             return;
         }
+
         let hard_state = self.with_group(id, |group| {
             let old = group.hard_state();
             (entry.term > old.term).then_some(HardState {
@@ -189,6 +196,7 @@ impl KeyedWriter {
             })
         });
         let hard_state = hard_state.flatten();
+
         match self.log.append(id, vec![entry.clone()], hard_state) {
             Ok(()) => drop(self.with_group(id, |group| group.append(&[entry], hard_state))),
             Err(error) => assert!(is_valid_refusal(error.kind), "append: {error}"),
@@ -205,6 +213,7 @@ impl KeyedWriter {
         if random.chance(30) {
             return (EntryKind::Opening, Bytes::new(), 0);
         }
+
         // 0 stands for no producer id, 1 is idempotent, and the others write transactions.
         let producer = ProducerId(random.below(5) as i64);
         let is_open = expected.open_transactions.contains_key(&producer);
@@ -216,6 +225,7 @@ impl KeyedWriter {
             let batch = marker.to_batch(producer, PRODUCER_EPOCH, self.rt.wall());
             return (EntryKind::Batch, batch.freeze(), 1);
         }
+
         let codec = if random.chance(500) {
             Codec::None
         } else {
@@ -232,6 +242,7 @@ impl KeyedWriter {
         if producer.0 > 1 {
             builder.transactional();
         }
+
         let records_max = if random.chance(100) { 30 } else { 4 };
         let count = 1 + random.below(records_max);
         for _ in 0..count {
@@ -246,6 +257,7 @@ impl KeyedWriter {
         let mut value = vec![0; 8 + random.below(600) as usize];
         random.fill(&mut value);
         let value = (!random.chance(200)).then_some(&value[..]);
+
         let time = self.rt.wall().0 - random.below(50) as i64;
         builder
             .push(TimestampMs(time), Some(&key), value, &[])

@@ -89,6 +89,7 @@ impl Totals {
         self.power_losses += u64::from(counts.power_losses);
         self.kills += u64::from(counts.kills);
         self.acknowledged += counts.acknowledged;
+
         if self.last_printed.elapsed() >= PROGRESS_INTERVAL {
             self.last_printed = Instant::now();
             eprintln!("{} of {seed_count} seeds, {self}", self.seeds);
@@ -120,6 +121,7 @@ fn parse_arguments() -> Option<Arguments> {
         failures_max: 10,
         required_steps: Vec::new(),
     };
+
     let mut words = std::env::args().skip(1);
     while let Some(flag) = words.next() {
         let value = words.next()?;
@@ -132,6 +134,7 @@ fn parse_arguments() -> Option<Arguments> {
             _ => return None,
         }
     }
+
     let name = parsed.workload.as_str();
     let is_known = CHECKED_WORKLOADS.contains(&name) || MEASURED_WORKLOADS.contains(&name);
     let can_select =
@@ -143,6 +146,7 @@ fn parse_arguments() -> Option<Arguments> {
 fn measure(name: &str, seed: u64) -> String {
     let pause = |kind| format!("{:?}", cluster::measure_outages(seed, kind));
     let repair = |limit| format!("{:?}", cluster::measure_repair(seed, limit));
+
     match name {
         "hang" => format!("{:?}", cluster::measure_disk_hang(seed)),
         "cut" => format!("{:?}", cluster::measure_cut_recovery(seed)),
@@ -175,6 +179,7 @@ fn run_seed(name: &str, seed: u64, add_counts: &dyn Fn(SeedCounts)) -> String {
         "five" => 5,
         _ => 3,
     };
+
     match name {
         _ if MEASURED_WORKLOADS.contains(&name) => measure(name, seed),
         "log" | "moved" => {
@@ -238,6 +243,7 @@ fn print_reports(reports: &[(u64, (String, ExcuseCounts))], seed_count: u64) {
         }
         total.add(excuses);
     }
+
     print!("{total}");
 }
 
@@ -255,8 +261,10 @@ fn main() -> ExitCode {
         );
         return ExitCode::from(2);
     };
+
     let name = arguments.workload.as_str();
     let started_at = Instant::now();
+
     let has_steps = |seed: &u64| {
         arguments
             .required_steps
@@ -277,6 +285,7 @@ fn main() -> ExitCode {
         );
         return ExitCode::from(2);
     }
+
     let selected_seeds = (arguments.first_seed..)
         .filter(has_steps)
         .take(arguments.seed_count as usize);
@@ -286,13 +295,16 @@ fn main() -> ExitCode {
             totals.add(counts, arguments.seed_count);
         }
     };
+
     let (reports, failures) = run_seeds(name, selected_seeds, arguments.failures_max, |seed| {
         ExcuseCounts::of_run(|| run_seed(name, seed, &add))
     });
+
     print_reports(&reports, arguments.seed_count);
     for failure in &failures {
         println!("seed {} FAILED: {}", failure.seed, failure.message);
     }
+
     let failed = failures.len();
     let seconds = started_at.elapsed().as_secs_f64();
     let passed = reports.len();

@@ -31,6 +31,7 @@ pub(crate) async fn boot(
 ) -> BootResult {
     let (placement, scan) = scan_data_dir(&rt, cores).await?;
     assert!(!scan.is_incomplete(), "a frame is lost");
+
     for (group, references) in scan.reference_flags() {
         // The journal's references to bulk writes must precede its other entries. Otherwise a node
         // that is rolled back would seal the segment before them, and lose them.
@@ -40,12 +41,14 @@ pub(crate) async fn boot(
             "{group:?} has references behind data"
         );
     }
+
     let recovered: Vec<_> = model.with(|model| {
         let groups = scan.groups().iter();
         groups
             .filter_map(|group| check_restored_group(model, group))
             .collect()
     });
+
     let mut opening = Vec::new();
     for (core, share) in (0..).map(CoreId).zip(placement.distribute(scan)) {
         let rt = rt.host().runtime(core);
@@ -59,14 +62,17 @@ pub(crate) async fn boot(
         });
         opening.push(rx);
     }
+
     let mut logs = Vec::new();
     for task in opening {
         logs.push(task.await.expect("the core's task runs to its end")?);
     }
+
     placement.commit(&rt).await?;
     model.with(|model| reset_model(model, &recovered));
     reconcile_groups(&logs, &model, &boot_config.config).await?;
     logs.iter().for_each(Log::start_scrubber);
+
     // Background work is paced in about half of the starts, so that crashes also come between its
     // pieces.
     let users = DiskUsers {
@@ -80,6 +86,7 @@ pub(crate) async fn boot(
     for log in &logs {
         log.exchange_load(users);
     }
+
     Ok(logs)
 }
 
@@ -107,6 +114,7 @@ fn reset_model(model: &mut LogModel, recovered: &[RecoveredGroup]) {
             group.reset_to(state);
         }
     }
+
     for (id, group) in &mut model.groups {
         if !recovered.iter().any(|(recovered_id, _)| recovered_id == id) {
             assert!(group.may_be_missing(), "{id:?} is gone");
@@ -124,12 +132,14 @@ async fn reconcile_groups(
 ) -> Result<(), BootError> {
     let cores = logs.len() as u16;
     let log = |group| &logs[usize::from(owning_core(group, cores).0)];
+
     let expected: Vec<_> = model.with(|model| {
         let groups = model.groups.iter();
         groups
             .map(|(id, group)| (*id, group.topic, group.partition, group.durability()))
             .collect()
     });
+
     for (id, topic, partition, durability) in expected {
         let config = GroupConfig {
             durability,
@@ -140,10 +150,12 @@ async fn reconcile_groups(
             None => log(id).create_group(id, topic, partition, config)?,
         }
     }
+
     let removed = model.with(|model| model.removed.clone());
     for (id, (topic, partition)) in removed {
         log(id).remove_group(id, topic, partition).await?;
         model.with(|model| model.removed.remove(&id));
     }
+
     Ok(())
 }

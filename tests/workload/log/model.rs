@@ -129,6 +129,7 @@ impl GroupModel {
             data: Bytes::new(),
         });
         let placeholders: Vec<LogEntry> = placeholders.collect();
+
         let mut replaced = self.replaced_entries.clone();
         replaced.extend(self.entries.iter().map(|entry| (entry.index, entry.term)));
         replaced.extend(
@@ -136,6 +137,7 @@ impl GroupModel {
                 .iter()
                 .map(|appended| (appended.entry.index, appended.entry.term)),
         );
+
         let checkpoint = snapshot.checkpoint.clone();
         self.pending_snapshot = Some(Box::new(Self {
             entries: placeholders.clone(),
@@ -240,6 +242,7 @@ impl GroupModel {
         for appended in &self.appended {
             persisted = persisted.min(appended.entry.index.0 as usize - 1);
         }
+
         let reported = self.appended[..self.durable.persisted].iter();
         let not_truncated =
             reported.filter(|appended| self.entry(appended.entry.index) == Some(&appended.entry));
@@ -275,6 +278,7 @@ impl GroupModel {
         {
             let durability = self.appended[position].durability;
             let count = position + 1;
+
             let durable = &mut self.durable;
             durable.persisted = durable.persisted.max(count);
             if durability != Durability::Memory {
@@ -285,6 +289,7 @@ impl GroupModel {
             }
             return;
         }
+
         let is_known = self
             .entries_at_boot
             .get(index.0 as usize - 1)
@@ -304,6 +309,7 @@ impl GroupModel {
             // The event may come from a log that a snapshot has replaced.
             return;
         }
+
         assert!(index <= self.committed, "settled beyond the commit");
         if let Some(position) = self
             .appended
@@ -335,6 +341,7 @@ impl GroupModel {
         {
             return;
         }
+
         let position = self
             .hard_states
             .iter()
@@ -369,10 +376,12 @@ impl LogModel {
     pub(crate) fn add_group(&mut self) -> GroupId {
         self.last_group_id += 1;
         let id = GroupId(self.last_group_id);
+
         let mut topic = TopicId::default();
         // Four consecutive ids are the partitions of one topic.
         topic.0[..8].copy_from_slice(&(1 + id.0 / 4).to_be_bytes());
         let partition = PartitionIndex((id.0 % 4) as i32);
+
         self.groups.insert(id, GroupModel::new(topic, partition));
         id
     }

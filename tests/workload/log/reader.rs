@@ -64,6 +64,7 @@ impl ReadLimit {
             .filter(|entry| entry.kind == EntryKind::Batch);
         let first = batches.find(|entry| entry.next_offset > from);
         let first_bytes = first.map_or(0, |entry| entry.data.len());
+
         let bytes = parts.concat().len();
         let bytes_max = self.bytes_max as usize;
         let bytes_min = if self.min_one_batch { first_bytes } else { 0 };
@@ -71,6 +72,7 @@ impl ReadLimit {
             bytes <= bytes_max.max(bytes_min),
             "{bytes} bytes exceed the limit of {bytes_max} at offset {from}"
         );
+
         let may_be_empty = !self.min_one_batch && first_bytes > bytes_max;
         assert!(
             bytes > 0 || may_be_empty,
@@ -121,10 +123,12 @@ impl ReadChecker {
             let group = model.groups.get(&self.id);
             group.is_none_or(|group| group.log_start().offset > from)
         });
+
         let is_disk_fault = disk == DiskCondition::Faulty && error.kind == ErrorKind::Io;
         if is_disk_fault && !is_deleted {
             Excuse::FailedByDiskError.count_needed();
         }
+
         assert!(
             is_deleted || is_disk_fault,
             "{:?}: read at {from}: {error}",
@@ -142,12 +146,14 @@ impl ReadChecker {
         if end <= start {
             return;
         }
+
         let mut from = start.plus(random.below((end.0 - start.0) as u64) as i64);
         if random.chance(200) {
             self.check_timestamp_lookup(&entries, start, random, disk)
                 .await;
             return;
         }
+
         let generation = self.generation();
         for _ in 0..=random.below(6) {
             let upper_bound = [100, 5_000, 100_000][random.below(3) as usize];
@@ -156,10 +162,12 @@ impl ReadChecker {
                 min_one_batch: random.chance(500),
             };
             let result = self.read(from, end, limit).await;
+
             // If a snapshot has interfered, the result may come from another log.
             if generation.is_none() || self.generation() != generation {
                 return;
             }
+
             match result {
                 Ok(parts) => {
                     let next = self.check_batches(&entries, from, &parts);
@@ -171,6 +179,7 @@ impl ReadChecker {
                 }
                 Err(error) => return self.assert_error_is_allowed(&error, from, disk),
             }
+
             if from >= end {
                 return;
             }
@@ -198,6 +207,7 @@ impl ReadChecker {
         let is_expected =
             |entry: &&LogEntry| entry.kind == EntryKind::Batch && entry.next_offset > from;
         let mut expected = entries.iter().filter(is_expected);
+
         let mut checked_bytes = 0;
         let mut end = from;
         for batch in iter_batches(&bytes) {
@@ -208,9 +218,11 @@ impl ReadChecker {
                 "{id:?} read at {from}"
             );
             assert!(batch == &entry.data[..], "{id:?}: other bytes at {from}");
+
             checked_bytes += batch.len();
             end = entry.next_offset;
         }
+
         assert_eq!(
             checked_bytes,
             bytes.len(),
@@ -228,6 +240,7 @@ impl ReadChecker {
         disk: DiskCondition,
     ) {
         let Some(last) = entries.last() else { return };
+
         let random_entry = &entries[random.below(entries.len() as u64) as usize];
         let batch = iter_batches(&random_entry.data).flatten().next();
         let time = batch.map_or(TimestampMs(0), |(header, _)| header.max_timestamp);
@@ -235,12 +248,14 @@ impl ReadChecker {
             .iter()
             .filter(|entry| entry.kind == EntryKind::Batch && entry.next_offset > start)
             .find_map(|entry| first_record_from(entry, start, time));
+
         let generation = self.generation();
         let result = self.log.offset_at_time(self.id, time, last.next_offset);
         let result = result.await;
         if generation.is_none() || self.generation() != generation {
             return;
         }
+
         match result {
             Ok(actual) => {
                 let start_has_moved = self.model.with(|model| {
@@ -263,6 +278,7 @@ impl ReadChecker {
         let id = self.id;
         let is_expected = disk == DiskCondition::Corrupt && error.kind == ErrorKind::Corrupt;
         assert!(is_expected, "{id:?} is read at rest: {error}");
+
         Excuse::ReadOfFlippedBits.count_needed();
         self.model.with(|model| model.corrupt_reads += 1);
         let range = error
@@ -283,6 +299,7 @@ impl ReadChecker {
         let Some((expected_entries, start, end)) = modelled else {
             return;
         };
+
         let mut next = start.index;
         let last = LogIndex(expected_entries.len() as u64);
         assert_eq!(
@@ -290,6 +307,7 @@ impl ReadChecker {
             Some(last),
             "{id:?}"
         );
+
         while next <= last {
             let read = self.log.read_entries(id, next, last.next(), 20_000);
             let read = match read.expect("the log has the model's entries") {
@@ -303,6 +321,7 @@ impl ReadChecker {
                 },
             };
             assert!(!read.is_empty(), "{id:?}: no entry at {next:?}");
+
             for entry in read {
                 let expected = &expected_entries[next.0 as usize - 1];
                 assert!(entry == *expected, "{id:?}: {entry:?} is not {expected:?}");
@@ -310,6 +329,7 @@ impl ReadChecker {
                 next = next.next();
             }
         }
+
         let index_before_start = LogIndex(start.index.0 - 1);
         if last >= index_before_start {
             assert_eq!(
@@ -318,6 +338,7 @@ impl ReadChecker {
                 "{id:?}"
             );
         }
+
         self.check_records(&expected_entries, start.offset, end, disk)
             .await;
     }
@@ -345,6 +366,7 @@ impl ReadChecker {
                     continue;
                 }
             };
+
             self.check_batches(entries, from, &parts);
             let bytes = parts.concat();
             let last = iter_batches(&bytes)

@@ -74,6 +74,7 @@ pub fn disk_call_sites(seed: u64) -> BTreeMap<DiskCallSite, u64> {
         failing_operation: Some((nowhere, 0)),
         ..LogRunOptions::default()
     };
+
     run_with_call_sites(seed, &run_options).1
 }
 
@@ -81,6 +82,7 @@ pub fn disk_call_sites(seed: u64) -> BTreeMap<DiskCallSite, u64> {
 fn random_log_options(random: &mut Random) -> LogOptions {
     let small = small_log_options();
     let mut pick = |choices: &[u64]| choices[random.below(choices.len() as u64) as usize];
+
     LogOptions {
         journal: JournalOptions {
             file_bytes: pick(&[1 << 20, 1 << 20, 2 << 20]),
@@ -128,6 +130,7 @@ fn run_with_call_sites(
         disk.faults.ignores_flushes = run_options.forgets_flushes;
         disk.faults.fail_at = run_options.failing_operation;
     });
+
     let random = sim.fork_random();
     let node = LogRun {
         driver: driver.runtime(CoreId(0)),
@@ -138,10 +141,12 @@ fn run_with_call_sites(
         report: LogReport::default(),
         random,
     };
+
     let mut report = sim.block_on(&driver, node.run());
     let (has_broken, sites) =
         host.disk(|disk| (disk.has_injected_failure, disk.call_counts.clone()));
     report.has_injected_failure = has_broken;
+
     sim.shut_down();
     report.trace_hash = sim.trace_hash();
     (report, sites)
@@ -174,12 +179,14 @@ impl LogRun {
             self.draw_disk_faults();
             self.run_round(core_count).await;
         }
+
         self.host.disk(|disk| {
             disk.faults.slowness = 1;
             disk.is_failure_disarmed = true;
             disk.faults.fail_at = None;
         });
         self.clear_io_errors();
+
         let logs = self
             .start(core_count, None)
             .await
@@ -190,6 +197,7 @@ impl LogRun {
             DiskCondition::Healthy
         };
         self.check_all(&logs, disk).await;
+
         self.report.corrupt_reads = self.model.with(|model| model.corrupt_reads);
         self.report.acknowledged = self.model.with(|model| model.acknowledged);
         self.report.fenced = self.model.with(|model| model.fenced_events);
@@ -208,6 +216,7 @@ impl LogRun {
         let has_errors = random.chance(100);
         let errors_ppm = [100, 1000, 20_000][random.below(3) as usize];
         let operation = random.below(3);
+
         self.host.disk(|disk| {
             disk.faults.slowness = slowness;
             if has_errors {
@@ -234,6 +243,7 @@ impl LogRun {
             let delay_us = self.random.below(30_000);
             Duration::from_micros(delay_us)
         });
+
         if self.is_disk_faulty() {
             Excuse::FencedByDiskError.count_applied();
             Excuse::FailedByDiskError.count_applied();
@@ -244,13 +254,16 @@ impl LogRun {
             if self.random.chance(300) && !self.is_disk_faulty() {
                 self.check_all(logs, DiskCondition::Healthy).await;
             }
+
             self.spawn_writers(logs);
             let work_ms = 1 + self.random.below(400);
             self.driver.sleep(Duration::from_millis(work_ms)).await;
+
             let bulk = logs
                 .iter()
                 .map(|log| BulkCounts::from_stats(&log.core_stats()));
             self.report.bulk = bulk.chain([self.report.bulk]).sum();
+
             let is_fenced = logs.iter().any(|log| log.core_stats().fenced);
             assert!(
                 !is_fenced || self.is_waived_by_disk(Excuse::FencedByDiskError),
@@ -264,9 +277,11 @@ impl LogRun {
                 "data is unreadable on a healthy disk"
             );
         }
+
         if logs.is_some() && !self.is_disk_faulty() && self.random.chance(300) {
             self.wait_until_persisted().await;
         }
+
         self.clear_io_errors();
         match self.random.below(10) {
             0..=1 if logs.is_some() => {
@@ -281,12 +296,14 @@ impl LogRun {
     /// writes.
     async fn wait_until_persisted(&self) {
         self.model.with(|model| model.stops_writers = true);
+
         let deadline = self.driver.now() + PERSIST_TIMEOUT;
         loop {
             let waiting = self.model.with(|model| model.unpersisted_groups());
             if waiting.is_empty() {
                 break;
             }
+
             let is_late = self.driver.now() >= deadline;
             assert!(
                 !is_late,
@@ -294,6 +311,7 @@ impl LogRun {
             );
             self.driver.sleep(Duration::from_millis(10)).await;
         }
+
         self.model.with(|model| model.stops_writers = false);
     }
 
@@ -355,6 +373,7 @@ impl LogRun {
             let alignment = 4096 << (2 * self.random.below(3));
             self.host.disk(|disk| disk.alignment = alignment);
         }
+
         let rt = self.host.runtime(CoreId(0));
         let (tx, rx) = oneshot();
         let boot_config = random_boot_config(&mut self.random);
@@ -363,6 +382,7 @@ impl LogRun {
             // The driver drops the receiver after its timeout.
             let _ = tx.send(booting.await);
         });
+
         let time_limit = interrupt_after.unwrap_or(READY_TIMEOUT);
         match timeout(&self.driver, time_limit, rx).await {
             Ok(Some(Ok(logs))) => Some(logs),
@@ -415,12 +435,14 @@ impl LogRun {
             let core = owning_core(id, logs.len() as u16);
             let log = logs[usize::from(core.0)].clone();
             let reader = ReadChecker::new(log, id, self.model.clone());
+
             let (tx, rx) = oneshot();
             self.host.runtime(core).spawn(async move {
                 reader.check_all(disk).await;
                 // The driver drops the receiver after its timeout.
                 let _ = tx.send(());
             });
+
             let checked = timeout(&self.driver, HANG_TIMEOUT, rx).await;
             assert_eq!(checked, Ok(Some(())), "reading {id:?} hangs");
         }
@@ -435,6 +457,7 @@ impl LogRun {
                 .iter()
                 .for_each(|writer| writer.flood(&mut self.random));
         }
+
         for (core, log) in (0..).map(CoreId).zip(logs) {
             let (tx, rx) = oneshot();
             let closing = log.clone();
@@ -442,6 +465,7 @@ impl LogRun {
                 // The driver drops the receiver after its timeout.
                 let _ = tx.send(closing.close().await);
             });
+
             let closed = timeout(&self.driver, HANG_TIMEOUT, rx).await;
             match closed {
                 Ok(Some(Ok(()))) => {
@@ -453,6 +477,7 @@ impl LogRun {
                 _ => panic!("closing hangs"),
             }
         }
+
         self.report.clean_closes += 1;
         if self.random.chance(500) {
             self.host.kill()

@@ -61,6 +61,7 @@ impl CoreWriter {
             for event in &events {
                 self.model.with(|model| model.handle_event(event));
             }
+
             for id in self.local_groups() {
                 if random.chance(600) {
                     self.commit(id, &mut random);
@@ -79,6 +80,7 @@ impl CoreWriter {
             group.committed = group.committed.max(LogIndex(persisted.0 - lag));
             group.committed
         });
+
         if let Some(index) = index.filter(|index| index.0 > 0) {
             self.log.commit(id, index);
         }
@@ -94,6 +96,7 @@ impl CoreWriter {
             let pause = Duration::from_micros(random.below(3000));
             self.rt.sleep(pause).await;
         }
+
         // Change some durabilities while the last entries may still be in flight.
         for id in self.local_groups() {
             if random.chance(300) {
@@ -109,6 +112,7 @@ impl CoreWriter {
             self.create_group(random);
             return;
         }
+
         let id = groups[random.below(groups.len() as u64) as usize];
         match random.below(1000) {
             0..=699 => self.append(id, RecordSizes::Mixed, random),
@@ -139,6 +143,7 @@ impl CoreWriter {
             let group = &model.groups[&id];
             (id, group.topic, group.partition)
         });
+
         match self.log.create_group(id, topic, partition, group_config()) {
             Ok(()) => self.change_durability(id, random),
             Err(error) => {
@@ -167,6 +172,7 @@ impl CoreWriter {
         }) else {
             return;
         };
+
         let term = Term(term.0.max(1));
         let from = AppendPosition {
             index: last.next(),
@@ -208,6 +214,7 @@ impl CoreWriter {
             let from = AppendPosition { index, offset };
             (from, Term(group.term().0 + 1))
         });
+
         if let Some((from, term)) = truncation {
             self.append_at(id, from, term, RecordSizes::Mixed, random);
         }
@@ -233,11 +240,13 @@ impl CoreWriter {
             };
             entries.push(entry);
         }
+
         let bytes: u64 = entries.iter().map(|entry| entry.data.len() as u64).sum();
         if let Err(error) = self.log.admit(id, bytes) {
             assert!(is_valid_refusal(error.kind), "admit: {error}");
             return;
         }
+
         let hard_state = self.with_group(id, |group| {
             let old = group.hard_state();
             let new = HardState {
@@ -252,6 +261,7 @@ impl CoreWriter {
             (term > old.term || random.chance(300)).then_some(new)
         });
         let hard_state = hard_state.flatten();
+
         match self.log.append(id, entries.clone(), hard_state) {
             Ok(()) => {
                 self.with_group(id, |group| group.append(&entries, hard_state));
@@ -282,6 +292,7 @@ impl CoreWriter {
                 (EntryKind::Batch, bytes, count)
             }
         };
+
         LogEntry {
             index,
             term,
@@ -300,6 +311,7 @@ impl CoreWriter {
             commit: group.committed,
         });
         let Some(hard_state) = hard_state else { return };
+
         match self.log.append(id, Vec::new(), Some(hard_state)) {
             Ok(()) => {
                 self.with_group(id, |group| group.append(&[], Some(hard_state)));
@@ -319,6 +331,7 @@ impl CoreWriter {
             let offset = entry
                 .base_offset
                 .plus(random.below(record_count.max(1) as u64) as i64);
+
             let start = LogStart {
                 index,
                 term_before: group.term_at(LogIndex(index.0 - 1)),
@@ -327,6 +340,7 @@ impl CoreWriter {
             group.set_log_start(start);
             Some(start)
         });
+
         if let Some(start) = start.flatten() {
             self.log.advance_log_start(id, start);
         }
@@ -337,6 +351,7 @@ impl CoreWriter {
         let snapshot = self.with_group(id, |group| {
             // An earlier snapshot is still pending only if the log is fenced.
             group.generation()?;
+
             let index = LogIndex(1 + random.below(group.last_index().0 + 40));
             let term = group.term();
             let next_offset = match index.0 {
@@ -347,6 +362,7 @@ impl CoreWriter {
                 1 => Term(0),
                 _ => Term(1 + random.below(term.0 + 1)),
             };
+
             let snapshot = LogSnapshot {
                 start: LogStart {
                     index,
@@ -369,11 +385,13 @@ impl CoreWriter {
         let Some(snapshot) = snapshot.flatten() else {
             return;
         };
+
         let reader = ReadChecker::new(self.log.clone(), id, self.model.clone());
         let disk = disk_condition(&self.rt);
         let mut reader_random = Random::new(random.next_u64());
         self.rt
             .spawn(async move { reader.check_random_reads(&mut reader_random, disk).await });
+
         let LogSnapshot {
             start,
             next_offset,
@@ -387,6 +405,7 @@ impl CoreWriter {
         if let Err(error) = &result {
             assert!(is_valid_refusal(error.kind), "install a snapshot: {error}");
         }
+
         // If the log was fenced, only the next recovery shows which of the two logs is valid.
         let is_undecided = result
             .as_ref()

@@ -120,6 +120,7 @@ impl std::fmt::Display for BatchQueue {
             )?;
             f.write_str(if in_doubt { " in doubt" } else { "" })?;
         }
+
         Ok(())
     }
 }
@@ -182,6 +183,7 @@ impl BatchQueue {
         if self.has_gap {
             return None;
         }
+
         let index = self
             .batches
             .iter()
@@ -191,6 +193,7 @@ impl BatchQueue {
         if batch.state == BatchState::Abandoned || must_wait {
             return None;
         }
+
         batch.state = BatchState::InFlight;
         batch.was_sent = true;
         Some(OutgoingBatch {
@@ -215,6 +218,7 @@ impl BatchQueue {
         let index = position.expect("a batch stays queued until its response");
         let batch = &mut self.batches[index];
         batch.state = BatchState::Waiting;
+
         match response {
             BatchResponse::Written => {
                 self.batches.remove(index);
@@ -275,6 +279,7 @@ impl BatchQueue {
             .batches
             .remove(index)
             .expect("the index is in the queue");
+
         let mut sequence = original.base_sequence;
         for (part_index, (operation, content)) in (index..).zip(parts) {
             let count = content.values.len() as i32;
@@ -313,6 +318,7 @@ impl BatchQueue {
         {
             return false;
         }
+
         let mut needs_new_epoch = self.has_gap;
         while let Some(first) = self.batches.front()
             && first.state == BatchState::Abandoned
@@ -324,6 +330,7 @@ impl BatchQueue {
             }
             self.batches.pop_front();
         }
+
         needs_new_epoch
     }
 
@@ -334,6 +341,7 @@ impl BatchQueue {
         self.next_sequence = 0;
         self.may_have_gap = false;
         self.has_gap = false;
+
         for batch in &mut self.batches {
             batch.base_sequence = self.next_sequence;
             // Nothing is written under the new epoch yet.

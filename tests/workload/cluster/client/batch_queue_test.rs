@@ -26,9 +26,11 @@ impl ModelPartition {
         let epoch = batch.epoch;
         let sequence = batch.base_sequence;
         let values = &batch.content.values;
+
         if values.len() > records_max {
             return BatchResponse::TooLarge;
         }
+
         let is_same_batch = |(record_epoch, record_sequence, _): &&(i16, i32, Value)| {
             (*record_epoch, *record_sequence) == (epoch, sequence)
         };
@@ -36,12 +38,14 @@ impl ModelPartition {
             assert_eq!(*first, values[0], "another batch with the same sequence");
             return BatchResponse::Written;
         }
+
         if epoch > self.epoch && sequence == 0 {
             (self.epoch, self.next_sequence) = (epoch, 0);
         }
         if (epoch, sequence) != (self.epoch, self.next_sequence) {
             return BatchResponse::SequenceGap;
         }
+
         let numbered = values.iter().zip(sequence..);
         self.log
             .extend(numbered.map(|(value, record_sequence)| (epoch, record_sequence, *value)));
@@ -84,6 +88,7 @@ impl QueueFixture {
             .map(|index| Value(self.next_value + index))
             .collect();
         self.next_value += count;
+
         let operation = self.invoke_send(&values);
         let content = BatchContent {
             values,
@@ -117,6 +122,7 @@ impl QueueFixture {
         } else {
             1
         };
+
         for (operation, response) in self
             .pending_responses
             .drain(..count.min(self.pending_responses.len()))
@@ -169,11 +175,13 @@ fn everything_is_written_once_and_in_order() {
             acknowledged: Vec::new(),
             abandoned: Vec::new(),
         };
+
         let mut epoch = 0;
         let mut step = 0;
         while step < 600 || !fixture.queue.is_empty() {
             step += 1;
             assert!(step < 5_000, "seed {seed} does not finish");
+
             match fixture.random.below(4) {
                 0 if step < 600 && fixture.queue.len() < 8 => fixture.push_batch(),
                 1 => fixture.receive(),
@@ -183,10 +191,12 @@ fn everything_is_written_once_and_in_order() {
                 }
                 _ => fixture.send(),
             }
+
             if fixture.random.chance(10) {
                 fixture.records_max = 1 + fixture.random.below(5) as usize;
             }
         }
+
         let log: Vec<Value> = fixture
             .partition
             .log
@@ -202,6 +212,7 @@ fn everything_is_written_once_and_in_order() {
         assert!(!fixture.abandoned.iter().any(is_in_log), "seed {seed}");
         acknowledged[seed as usize % 2] += fixture.acknowledged.len();
     }
+
     // Both retry styles make progress, with dozens of records per seed.
     assert!(
         acknowledged.iter().all(|count| *count > 15_000),

@@ -40,14 +40,17 @@ impl DecodedFetch {
         let mut aborted_transactions = fetched.aborted.iter().peekable();
         // A producer is in this set from the start of an aborted transaction until its marker.
         let mut aborted_producers: BTreeSet<ProducerId> = BTreeSet::new();
+
         for batch in iter_batches(&fetched.batches) {
             let (header, batch) = batch.expect("complete batches");
             decoded.next_offset = header.next_offset().0;
+
             while let Some((producer, _)) = aborted_transactions
                 .next_if(|(_, first_offset)| *first_offset <= header.last_offset())
             {
                 aborted_producers.insert(*producer);
             }
+
             let marker = EndMarker::parse(&header, batch).expect("a valid marker");
             if let Some(marker) = marker {
                 if !marker.committed {
@@ -55,6 +58,7 @@ impl DecodedFetch {
                 }
                 continue;
             }
+
             let is_transactional = header.attributes.is_transactional();
             if isolation == ReadIsolation::Committed
                 && is_transactional
@@ -62,17 +66,20 @@ impl DecodedFetch {
             {
                 continue;
             }
+
             let records = read_records(batch, DECOMPRESSED_BYTES_MAX).expect("a valid batch");
             for record in records.iter() {
                 let record = record.expect("a valid record");
                 let value = record.value.or_else(|| record.headers().next()?.value);
                 let value = value.and_then(|value| value.first_chunk());
                 let value = Value(u64::from_le_bytes(*value.expect("eight bytes")));
+
                 if record.offset.0 >= fetch_offset {
                     decoded.records.push((record.offset.0, value));
                 }
             }
         }
+
         decoded
     }
 }
@@ -91,6 +98,7 @@ async fn fetch(
         let upper_bound = [100, 3_000, 60_000, 2_000_000][random.below(4) as usize];
         1 + random.below(upper_bound)
     };
+
     let parts = positions.iter().map(|(key, offset)| FetchPart {
         partition: cx.partition(*key),
         offset: Offset(*offset),
@@ -105,11 +113,13 @@ async fn fetch(
         bytes_max: random_limit(random),
         parts,
     };
+
     let node = cx.likely_leader(first_key, random);
     // The next connection may lead to another core.
     if random.chance(100) {
         sessions.close(node.id);
     }
+
     let call = sessions.call(cx, &node, |connection| connection.fetch(&request));
     let response = call.await?;
 
@@ -118,6 +128,7 @@ async fn fetch(
             cx.check_storage_error(node.id, *key);
         }
     }
+
     Some(response)
 }
 
@@ -146,6 +157,7 @@ pub(in crate::cluster) async fn consume(
             let offset = random.below(consumer.positions[&key] as u64 + 1) as i64;
             consumer.seek(key, offset);
         }
+
         consumer.poll(&mut random).await;
         cx.random_pause(&mut random).await;
     }
@@ -199,6 +211,7 @@ impl<'a> Consumer<'a> {
         for key in cx.all_keys() {
             consumer.seek(key, 0);
         }
+
         consumer
     }
 
@@ -276,6 +289,7 @@ pub(in crate::cluster) async fn final_read(
             view: isolation,
         },
     );
+
     let mut all_records = Vec::new();
     let mut offset = 0;
     let mut sessions = NodeConnections::default();
@@ -286,6 +300,7 @@ pub(in crate::cluster) async fn final_read(
                 let decoded = DecodedFetch::new(&fetched, offset, isolation);
                 offset = decoded.next_offset;
                 all_records.extend(decoded.records);
+
                 if offset >= fetched.high_watermark.0 {
                     break;
                 }
@@ -300,6 +315,7 @@ pub(in crate::cluster) async fn final_read(
             _ => cx.random_pause(random).await,
         }
     }
+
     cx.complete(
         operation,
         Outcome::Read {

@@ -121,6 +121,7 @@ impl ClientContext {
         if self.nodes.len() == 1 || random.chance(150) {
             return random_node;
         }
+
         let leader = random_node
             .broker(random.next_u64())
             .and_then(|broker| broker.leadership(self.partition_key(key)).leader);

@@ -43,10 +43,12 @@ impl CoordinatorClient {
     ) -> Option<Result<T, ErrorCode>> {
         let node = self.find_node().await?;
         let result = self.sessions.call(&self.cx, &node, request).await?.body;
+
         // The next connection may lead to another core.
         if self.random.chance(50) {
             self.sessions.close(node.id);
         }
+
         self.cached_node = result.is_ok().then_some(node);
         match result {
             Err(code) if self.cx.is_retriable(code) => None,
@@ -73,6 +75,7 @@ impl CoordinatorClient {
         let cx = &self.cx;
         let cached_node = self.cached_node.take();
         let random_node = cx.random_serving_node(&mut self.random);
+
         // A former coordinator must also get requests after its successor has taken over.
         if cx.nodes.len() > 1 && self.random.chance(100) {
             return Some(random_node);
@@ -80,6 +83,7 @@ impl CoordinatorClient {
         if cached_node.is_some() && self.random.chance(900) {
             return cached_node;
         }
+
         let response = self
             .sessions
             .call(cx, &random_node, |connection| match &self.key {
@@ -89,6 +93,7 @@ impl CoordinatorClient {
         let assert_retriable =
             |code: &ErrorCode| assert!(cx.is_retriable(*code), "no coordinator: {code}");
         let address = response.await?.body.inspect_err(assert_retriable).ok()?;
+
         let coordinator = cx.nodes.iter().find(|node| node.address() == address);
         Some(
             coordinator

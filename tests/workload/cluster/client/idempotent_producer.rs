@@ -18,6 +18,7 @@ pub(in crate::cluster) async fn produce_idempotently(
     let Some(id) = init_producer_id(&cx, &mut random).await else {
         return;
     };
+
     let mut sender = BatchSender::new(cx.clone(), process, random, id);
     loop {
         if !cx.is_ending() {
@@ -28,6 +29,7 @@ pub(in crate::cluster) async fn produce_idempotently(
         } else if sender.is_done() {
             return;
         }
+
         sender.send_and_receive().await;
         cx.random_pause(&mut sender.random).await;
     }
@@ -43,5 +45,6 @@ async fn init_producer_id(cx: &ClientContext, random: &mut Random) -> Option<Pro
         }
         cx.random_pause(random).await;
     }
+
     None
 }

@@ -20,6 +20,7 @@ const ATTEMPT_INTERVAL: Duration = Duration::from_millis(20);
 pub(in crate::cluster) async fn run_intruder(rt: Runtime, cx: ClientContext) -> u64 {
     let mut random = Random::new(rt.random());
     let mut refusals = 0;
+
     for node in cx.nodes.iter().cycle().take_while(|_| !cx.is_ending()) {
         rt.sleep(ATTEMPT_INTERVAL).await;
         let is_starting = !node.is_serving();
@@ -27,6 +28,7 @@ pub(in crate::cluster) async fn run_intruder(rt: Runtime, cx: ClientContext) -> 
         let Ok(Ok(connection)) = opening.await else {
             continue;
         };
+
         let keys = cx.all_keys();
         let partition = cx.partition(keys[random.below(keys.len() as u64) as usize]);
         let requests =
@@ -35,6 +37,7 @@ pub(in crate::cluster) async fn run_intruder(rt: Runtime, cx: ClientContext) -> 
             refusals += 1;
         }
     }
+
     refusals
 }
 
@@ -48,6 +51,7 @@ async fn assert_requests_refused(
     random: &mut Random,
 ) -> Option<()> {
     const FORBIDDEN: Option<ErrorCode> = Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
+
     let (batch, _) = random_batch(random, RecordSizes::Mixed, Offset(0), Term(0), rt.wall());
     let produce = ProduceParams {
         acks: Acks::Leader,
@@ -57,11 +61,13 @@ async fn assert_requests_refused(
     };
     let produce_result = connection.produce(&produce).await?.body.remove(0);
     let refusal = produce_result.err().map(|refusal| refusal.code);
+
     // A node that recovers its log has no ACLs yet.
     if is_starting && refusal == Some(ErrorCode::LEADER_NOT_AVAILABLE) {
         return None;
     }
     assert_eq!(refusal, FORBIDDEN, "an intruder writes");
+
     let part = FetchPart {
         partition,
         offset: Offset(0),
@@ -80,6 +86,7 @@ async fn assert_requests_refused(
         FORBIDDEN,
         "an intruder reads"
     );
+
     let metadata = connection.metadata(partition).await?.body;
     assert_eq!(metadata.leader, None, "an intruder sees a topic");
     Some(())

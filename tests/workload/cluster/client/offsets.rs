@@ -80,6 +80,7 @@ impl OffsetCommitter {
             connection.commit_offset_in_transaction(producer, group, partition, offset)
         };
         self.coordinator.send_with_retries(commit).await?;
+
         self.pending.insert(key, offset.0);
         Ok(())
     }
@@ -117,6 +118,7 @@ impl OffsetCommitter {
             "{}: {committed} is committed for {key:?}, which may have {possible:?}",
             self.group
         );
+
         // An offset that the coordinator has returned must never change back.
         *self.possible_offsets_mut(key) = BTreeSet::from([committed]);
         committed
@@ -147,13 +149,16 @@ pub(in crate::cluster) async fn commit_offsets(
         let key = cx.random_key(&mut random);
         let offset = committer.next_offset();
         committer.commit(&cx, key, offset).await;
+
         if random.chance(100) {
             committer.check_all(&cx, &mut random).await;
         } else if random.chance(500) {
             // A coordinator that was just replaced would lack only this latest commit.
             committer.check_partition(&cx, key, &mut random).await;
         }
+
         cx.random_pause(&mut random).await;
     }
+
     committer.check_all(&cx, &mut random).await;
 }

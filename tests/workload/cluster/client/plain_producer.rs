@@ -28,10 +28,12 @@ pub(in crate::cluster) async fn produce(cx: ClientContext, process: Process, mut
             transaction: None,
             batches: Vec::new(),
         };
+
         let first_key = cx.random_key(&mut random);
         let node = cx.likely_leader(first_key, &mut random);
         let all_keys = cx.all_keys().into_iter();
         let keys = all_keys.filter(|key| *key == first_key || random.chance(200));
+
         for key in keys.collect::<Vec<_>>() {
             let (count, padding_bytes) = random_batch_shape(&mut random);
             let values = cx.next_values(count);
@@ -42,6 +44,7 @@ pub(in crate::cluster) async fn produce(cx: ClientContext, process: Process, mut
             };
             let batch = value_batch(&values, &options, cx.rt.wall(), padding_bytes);
             request.batches.push((cx.partition(key), batch.freeze()));
+
             let send = Action::Send {
                 key,
                 values,
@@ -49,6 +52,7 @@ pub(in crate::cluster) async fn produce(cx: ClientContext, process: Process, mut
             };
             operations.push(cx.invoke(process, send));
         }
+
         match sessions
             .call(&cx, &node, |connection| connection.produce(&request))
             .await
@@ -64,6 +68,7 @@ pub(in crate::cluster) async fn produce(cx: ClientContext, process: Process, mut
                 }
             }
         }
+
         // The next connection may lead to another core.
         if random.chance(100) {
             sessions.close(node.id);

@@ -73,11 +73,13 @@ impl BatchSender {
     ) -> Self {
         // The checker then requires this producer's records to be written in order.
         cx.history.with(|history| history.mark_ordered(process));
+
         let retry_style = if random.chance(600) {
             RetryStyle::OneByOne
         } else {
             RetryStyle::AllAtOnce
         };
+
         let keys = cx.all_keys().into_iter();
         Self {
             queues: keys
@@ -108,6 +110,7 @@ impl BatchSender {
         if queue.len() >= QUEUED_BATCHES_MAX {
             return;
         }
+
         let (count, padding_bytes) = random_batch_shape(&mut self.random);
         let content = BatchContent {
             values: self.cx.next_values(count),
@@ -115,6 +118,7 @@ impl BatchSender {
             timestamp: self.cx.rt.wall(),
         };
         let operation = self.invoke_send(key, &content.values);
+
         let queue = self.queues.get_mut(&key).expect("one queue per partition");
         queue.push(operation, content);
     }
@@ -138,11 +142,13 @@ impl BatchSender {
                 RetryStyle::AllAtOnce => self.bump_all_epochs_after_gap(),
             }
         }
+
         while !self.must_abort
             && !self.is_draining
             && self.in_flight.len() < IN_FLIGHT_MAX
             && self.send_request().await
         {}
+
         match self.in_flight.pop_front() {
             Some(request) => self.receive_response(request).await,
             None => self.cx.random_pause(&mut self.random).await,
@@ -209,6 +215,7 @@ impl BatchSender {
         while !self.in_flight.is_empty() {
             self.send_and_receive().await;
         }
+
         for (operation, was_sent) in self.queues.values_mut().flat_map(BatchQueue::clear) {
             let outcome = if was_sent {
                 Outcome::Unknown
@@ -217,6 +224,7 @@ impl BatchSender {
             };
             self.cx.complete(operation, outcome);
         }
+
         self.must_abort = false;
     }
 
@@ -226,18 +234,22 @@ impl BatchSender {
         let mut target = None;
         let mut request = self.empty_request();
         let mut batches = Vec::new();
+
         let mut keys = self.cx.all_keys();
         let first = self.random.below(keys.len() as u64) as usize;
         keys.rotate_left(first);
+
         for key in keys {
             let node = self.cx.likely_leader(key, &mut self.random);
             if target.is_some_and(|target| target != node.id) {
                 continue;
             }
+
             let queue = self.queues.get_mut(&key).expect("one queue per partition");
             let Some(next) = queue.next_to_send() else {
                 continue;
             };
+
             let options = BatchOptions {
                 producer: BatchProducer {
                     id: self.id,
@@ -257,15 +269,18 @@ impl BatchSender {
                 .batches
                 .push((self.cx.partition(key), batch.freeze()));
             batches.push((key, next.operation));
+
             target = Some(node.id);
             if self.random.chance(300) {
                 break;
             }
         }
+
         let Some(target) = target else { return false };
         if !self.sessions.is_connected(target) {
             self.disconnect(target);
         }
+
         let node = &self.cx.nodes[target.0 as usize];
         let Some(session) = self.sessions.connect(&self.cx, node).await else {
             for (key, operation) in batches {
@@ -273,6 +288,7 @@ impl BatchSender {
             }
             return false;
         };
+
         let response = session.send(|connection| connection.produce(&request));
         self.in_flight.push_back(InFlightRequest {
             node: target,
@@ -307,6 +323,7 @@ impl BatchSender {
             .into_iter()
             .partition(|request| request.node == node);
         self.in_flight = kept;
+
         let lost: VecDeque<InFlightRequest> = lost;
         for (key, operation) in lost.into_iter().flat_map(|request| request.batches) {
             self.handle_batch_response(key, operation, BatchResponse::Unknown);
@@ -317,6 +334,7 @@ impl BatchSender {
     /// refusal or a lost response.
     async fn receive_response(&mut self, request: InFlightRequest) {
         let received = timeout(&self.cx.rt, REQUEST_TIMEOUT, request.response).await;
+
         // Drop an occasional response, as if the connection had broken.
         let response = received.ok().flatten().filter(|_| !self.random.chance(20));
         let Some(response) = response else {
@@ -326,6 +344,7 @@ impl BatchSender {
             self.disconnect(request.node);
             return self.cx.random_pause(&mut self.random).await;
         };
+
         let mut is_refused = false;
         for ((key, operation), result) in request.batches.into_iter().zip(response.body) {
             let batch_response = match result {
@@ -341,12 +360,14 @@ impl BatchSender {
                 }
                 Err(refusal) => self.handle_error(refusal.code),
             };
+
             is_refused |= matches!(
                 batch_response,
                 BatchResponse::Refused | BatchResponse::SequenceGap
             );
             self.handle_batch_response(key, operation, batch_response);
         }
+
         if is_refused {
             self.cx.random_pause(&mut self.random).await;
         }
@@ -424,6 +445,7 @@ impl BatchSender {
     /// Splits a batch that is too large into two halves, or sometimes into single records.
     fn split_batch(&mut self, key: Key, operation: OperationId) {
         self.cx.complete(operation, Outcome::Split);
+
         let content = self.queues[&key].content(operation);
         let half = content.values.len().div_ceil(2);
         let records_max = if self.random.chance(300) { 1 } else { half };
@@ -435,6 +457,7 @@ impl BatchSender {
             (self.invoke_send(key, values), content)
         });
         let parts = parts.collect();
+
         let queue = self.queues.get_mut(&key).expect("one queue per partition");
         queue.split(operation, parts);
     }

@@ -50,6 +50,7 @@ impl NodeConnections {
             self.0
                 .insert(node.id, session.is_connected().then_some(session)?);
         }
+
         self.0.get(&node.id)
     }
 
@@ -104,6 +105,7 @@ impl NodeConnection {
         let call = request(&self.connection);
         let node = self.node.clone();
         let generation = self.generation;
+
         Box::pin(async move {
             let TimedResponse {
                 received_at: time,

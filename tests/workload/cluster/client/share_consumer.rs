@@ -92,6 +92,7 @@ pub(in crate::cluster) async fn run_share_consumer(
     {
         cx.random_pause(&mut random).await;
     }
+
     let mut consumer = ShareConsumer {
         cx: cx.clone(),
         member: ShareMember {
@@ -103,6 +104,7 @@ pub(in crate::cluster) async fn run_share_consumer(
         random,
         deliveries,
     };
+
     let keys: Vec<Key> = cx
         .all_keys()
         .into_iter()
@@ -119,6 +121,7 @@ pub(in crate::cluster) async fn run_share_consumer(
             cx.random_pause(&mut consumer.random).await;
         }
     }
+
     for key in keys {
         while consumer.poll(key).await || !consumer.is_fully_consumed(key).await {
             cx.random_pause(&mut consumer.random).await;
@@ -173,6 +176,7 @@ impl ShareConsumer {
             7..26 => Acknowledgement::Release,
             _ => Acknowledgement::Accept,
         };
+
         let call = self.sessions.call(&self.cx, node, |connection| {
             connection.share_acknowledge(
                 &self.member,
@@ -181,6 +185,7 @@ impl ShareConsumer {
                 acknowledgement,
             )
         });
+
         if let Some(response) = call.await
             && response.body.is_ok()
             && acknowledgement == Acknowledgement::Accept
@@ -197,6 +202,7 @@ impl ShareConsumer {
         let partition = self.cx.partition(key);
         let describe = |connection: &Connection| connection.share_start_offset(GROUP, partition);
         let start = self.coordinator.send_with_retries(describe).await;
+
         // Fetches need no assignment, but a group can only be described after a member has joined.
         if start == Err(ErrorCode::GROUP_ID_NOT_FOUND) {
             let join =
@@ -207,6 +213,7 @@ impl ShareConsumer {
         let Some(start) = ok_or_retry(cx, start) else {
             return false;
         };
+
         let node = cx.likely_leader(key, &mut self.random);
         let end = self
             .sessions

@@ -34,12 +34,14 @@ pub(in crate::cluster) async fn produce_transactionally(
         },
         sender: BatchSender::new(cx, process, random, ProducerId::NONE),
     };
+
     while let Some(producer) = transactor.init_transactions().await {
         transactor.sender.start_epoch(producer.id, producer.epoch.0);
         while transactor.run_transaction().await {
             transactor.random_pause().await;
         }
     }
+
     let TransactionalProducer {
         mut sender,
         mut offsets,
@@ -93,6 +95,7 @@ impl TransactionalProducer {
             }
             cx.random_pause(&mut self.sender.random).await;
         }
+
         None
     }
 
@@ -103,9 +106,11 @@ impl TransactionalProducer {
         if cx.is_ending() {
             return false;
         }
+
         let transaction = cx.next_transaction();
         self.sender.transaction = Some((transaction, self.config.clone()));
         let may_commit = self.write_records().await;
+
         if self.sender.random.chance(80) {
             // Act as a producer that crashes or hangs: leave the transaction open.
             self.sender.abandon_batches().await;
@@ -114,15 +119,18 @@ impl TransactionalProducer {
             self.random_pause().await;
             return false;
         }
+
         let committed = may_commit && self.sender.random.chance(700);
         let is_all_written = self.sender.is_done();
         if !committed {
             self.sender.abandon_batches().await;
         }
+
         let next_session = self.end_transaction(transaction, committed).await;
         self.offsets
             .end_transaction(committed && next_session.is_some());
         self.sender.transaction = None;
+
         match next_session {
             // Like librdkafka, keep the epoch after an abort, unless dropped batches leave gaps.
             Some(_) if !self.config.has_epoch_per_transaction => is_all_written,
@@ -143,6 +151,7 @@ impl TransactionalProducer {
         for _ in 0..1 + self.sender.random.below(6) {
             let key = cx.random_key(&mut self.sender.random);
             let is_new = keys.insert(key);
+
             if is_new && !self.config.has_epoch_per_transaction {
                 let producer = self.session();
                 let add = |connection: &Connection| {
@@ -152,14 +161,17 @@ impl TransactionalProducer {
                     return false;
                 }
             }
+
             self.sender.enqueue_batch(key);
             if self.sender.random.chance(500) {
                 self.sender.send_and_receive().await;
             }
         }
+
         if self.sender.random.chance(300) && !self.commit_offset().await {
             return false;
         }
+
         while !self.sender.is_done() && !self.sender.must_abort {
             self.sender.send_and_receive().await;
         }
@@ -172,9 +184,11 @@ impl TransactionalProducer {
         let cx = self.cx();
         let producer = self.session();
         let key = cx.random_key(&mut self.sender.random);
+
         let add = |connection: &Connection| connection.add_offsets(&producer, &self.offsets.group);
         let is_added = self.config.has_epoch_per_transaction
             || is_transaction_alive(self.coordinator.send_with_retries(add).await);
+
         is_added
             && is_transaction_alive(
                 self.offsets
@@ -196,9 +210,11 @@ impl TransactionalProducer {
             committed,
         };
         let operation = cx.invoke(self.sender.process, end);
+
         let producer = self.session();
         let end = |connection: &Connection| connection.end_transaction(&producer, committed);
         let result = self.coordinator.send_with_retries(end).await;
+
         let outcome = match result {
             Ok(_) => Outcome::Done,
             // If an earlier attempt had succeeded, the retry would have succeeded too.

@@ -60,6 +60,7 @@ pub(super) async fn watch_disks(
         .collect();
     // Keyed by node id and directory.
     let mut last_within_bound: BTreeMap<(i32, String), Monotonic> = BTreeMap::new();
+
     loop {
         cx.rt.sleep(DISK_CHECK_INTERVAL).await;
         let now = cx.rt.now();
@@ -73,9 +74,11 @@ pub(super) async fn watch_disks(
                 } else {
                     (REPLICA_BYTES_MAX, RETENTION_DELAY_MAX)
                 };
+
                 if bytes_max == REPLICA_BYTES_MAX && !victim.has_bad_disk(node) {
                     peak_replica_bytes.with(|peak| *peak = bytes.max(*peak));
                 }
+
                 let since = last_within_bound
                     .entry((node.id.0, dir.clone()))
                     .or_insert(now);
@@ -106,6 +109,7 @@ fn bytes_by_dir(node: &ClusterNode) -> BTreeMap<String, u64> {
         let name = dir.split('.').next().unwrap_or_default();
         *sizes.entry(name.to_owned()).or_default() += bytes;
     }
+
     sizes
 }
 
@@ -130,6 +134,7 @@ pub(super) fn kill_and_measure_memory(node: &ClusterNode, held_bytes: fn() -> is
     let bytes_before = held_bytes();
     node.kill();
     let bytes = u64::try_from(bytes_before - held_bytes()).unwrap_or(0) / cores;
+
     assert!(
         bytes <= CORE_MEMORY_BYTES_MAX,
         "node {} holds {bytes} bytes per core",

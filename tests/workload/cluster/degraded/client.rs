@@ -69,6 +69,7 @@ impl PartitionClient {
         let mut random = Random::new(rt.random());
         let first = random.below(bootstrap.len() as u64) as usize;
         bootstrap.rotate_left(first);
+
         Self {
             rt: rt.clone(),
             random,
@@ -104,6 +105,7 @@ impl PartitionClient {
             transaction: None,
             batches: vec![(self.partition, batch)],
         };
+
         self.retry("can't write", async |client| {
             let leader = client.find_leader().await?;
             let response = client
@@ -137,6 +139,7 @@ impl PartitionClient {
                     bytes_max: FETCH_BYTES_MAX,
                 }],
             };
+
             match client
                 .send(leader, |connection| connection.fetch(&request))
                 .await?
@@ -175,10 +178,12 @@ impl PartitionClient {
                 .send(broker, |connection| connection.find_coordinator(group))
                 .await?;
             let coordinator = lookup.map_err(|code| client.handle_error_code(broker, code))?;
+
             let commit =
                 |connection: &Connection| connection.commit_offset(group, partition, offset);
             let response = client.send(coordinator, commit).await?;
             response.map_err(|code| client.handle_error_code(coordinator, code))?;
+
             let fetch = |connection: &Connection| connection.committed_offset(group, partition);
             let response = client.send(coordinator, fetch).await?;
             response.map_err(|code| client.handle_error_code(coordinator, code))
@@ -198,8 +203,10 @@ impl PartitionClient {
     ) -> T {
         let started = self.rt.now();
         let mut reasons = BTreeMap::<String, u32>::new();
+
         loop {
             let result = attempt(self).await;
+
             let now = self.rt.now();
             let Partition { name, index, .. } = self.partition;
             let elapsed = now.since(started);
@@ -209,6 +216,7 @@ impl PartitionClient {
                 self.bootstrap[0],
                 now.0 as f64 / 1e9,
             );
+
             match result {
                 Ok(output) => {
                     self.latency_max.with(|max| *max = elapsed.max(*max));
@@ -216,6 +224,7 @@ impl PartitionClient {
                 }
                 Err(reason) => *reasons.entry(reason).or_default() += 1,
             }
+
             self.rt.sleep(RETRY_BACKOFF).await;
         }
     }
@@ -236,6 +245,7 @@ impl PartitionClient {
         if !self.needs_metadata {
             return Ok(());
         }
+
         let broker = self.choose_broker();
         let partition = self.partition;
         let metadata = self
@@ -245,15 +255,18 @@ impl PartitionClient {
             self.brokers.clear();
             return Err(self.disconnect(broker, "names no broker"));
         }
+
         let is_listed =
             |address: &SocketAddr| metadata.brokers.values().any(|listed| listed == address);
         self.connections.retain(|address, _| is_listed(address));
         self.brokers = metadata.brokers;
+
         match metadata.leader {
             Some(leader) if leader.epoch < self.leader_epoch => {}
             Some(leader) => self.set_leader(leader),
             None => self.leader = None,
         }
+
         self.needs_metadata = false;
         Ok(())
     }
@@ -268,6 +281,7 @@ impl PartitionClient {
     fn choose_broker(&mut self) -> SocketAddr {
         self.connections
             .retain(|_, connection| connection.is_open());
+
         let mut candidates: Vec<SocketAddr> = self.connections.keys().copied().collect();
         let is_untried = |address: &&SocketAddr| !self.failed_addresses.contains(address);
         if candidates.is_empty() {
@@ -281,6 +295,7 @@ impl PartitionClient {
             self.failed_addresses.clear();
             candidates.clone_from(&self.bootstrap);
         }
+
         candidates[self.random.below(candidates.len() as u64) as usize]
     }
 
@@ -301,6 +316,7 @@ impl PartitionClient {
             };
             self.connections.insert(address, opened);
         }
+
         let call = request(&self.connections[&address]);
         match timeout(&self.rt, REQUEST_TIMEOUT, call).await {
             Ok(Some(response)) => {
@@ -346,6 +362,7 @@ impl PartitionClient {
             self.set_leader(leader);
             self.needs_metadata = false;
         }
+
         reason
     }
 }

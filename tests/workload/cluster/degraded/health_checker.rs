@@ -94,6 +94,7 @@ impl HealthChecker<'_> {
             }
             None => return false,
         }
+
         let claim = self.log_verdict(queried_node, "that the cluster is healthy");
         for key in cx.all_keys() {
             let offset = self.load.run_short_lived_client(key).await;
@@ -102,6 +103,7 @@ impl HealthChecker<'_> {
                 replicas.len() >= BOUNDED_REPLICAS,
                 "{claim}, and {key:?} lacks a replica"
             );
+
             for node in replicas {
                 let arrival = timeout(
                     &cx.rt,
@@ -116,6 +118,7 @@ impl HealthChecker<'_> {
                 );
             }
         }
+
         true
     }
 
@@ -125,6 +128,7 @@ impl HealthChecker<'_> {
         if !self.victim.is_faulty_node(node) || !matches!(self.victim.fault, Fault::SlowDisk(..)) {
             return false;
         }
+
         let health = terminal(self.bed, queried_node).health().await;
         health.is_ok_and(|health| {
             let partitions = health.unhealthy_partitions.iter();
@@ -155,20 +159,24 @@ impl HealthChecker<'_> {
             }
             None => return false,
         }
+
         // Mostly leave the victim running. Frequent stops would replace the fault under test.
         let is_victim = self.victim.is_faulty_node(node);
         if !node.is_running() || is_victim && self.bed.chance(800) {
             return true;
         }
+
         self.log_verdict(queried_node, &format!("that node {} may stop", node.id));
         // A very slow disk exceeds the time limit of a clean stop. A full disk must not.
         let is_slow = is_victim && matches!(self.victim.fault, Fault::SlowDisk(..));
         if is_slow || self.bed.chance(300) || !node.stop(&cx.rt).await {
             node.kill();
         }
+
         for key in cx.all_keys() {
             self.load.run_short_lived_client(key).await;
         }
+
         node.restart(&cx.rt);
         true
     }
@@ -208,6 +216,7 @@ impl HealthChecker<'_> {
                 bytes_max: 1,
                 parts: vec![part],
             };
+
             let fetch = |broker: BrokerHandle| async move { broker.fetch(request).await };
             let response = node.call(&cx.rt, OPERATION_TIME_MAX, fetch).await;
             match response.and_then(|mut results| results.pop()) {
@@ -229,6 +238,7 @@ fn replica_nodes(queried_node: &ClusterNode, load: &ClientLoad, key: Key) -> Vec
         .into_iter()
         .next()
         .expect("the node has just responded");
+
     broker.image(|image| {
         let partition = image
             .topic(key.topic)

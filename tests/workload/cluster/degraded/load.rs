@@ -91,6 +91,7 @@ impl ClientLoad {
         let mut producer = self.new_producer(key, &mut client).await;
         let offset = self.write(&mut producer, &mut client, 0).await;
         let next_offset = Offset(offset.0 + 1);
+
         // Use a new client, because the producer's has already found a node that works.
         self.read(
             producer.process,
@@ -99,6 +100,7 @@ impl ClientLoad {
             offset..next_offset,
         )
         .await;
+
         let group = format!("group {}", producer.process.0);
         assert_eq!(
             self.new_client(key)
@@ -107,6 +109,7 @@ impl ClientLoad {
             next_offset,
             "{group}"
         );
+
         offset
     }
 
@@ -138,6 +141,7 @@ impl ClientLoad {
     async fn run_producer(self, key: Key, gate: Gate) {
         let mut client = self.new_client(key);
         let mut producer = self.new_producer(key, &mut client).await;
+
         while !gate.is_closed() {
             let offset = self.write(&mut producer, &mut client, RECORD_BYTES).await;
             self.progress.with(|partitions| {
@@ -145,6 +149,7 @@ impl ClientLoad {
                 progress.acknowledged_count += 1;
                 progress.end = Offset(offset.0 + 1);
             });
+
             self.cx.rt.sleep(PRODUCE_PAUSE).await;
         }
     }
@@ -154,6 +159,7 @@ impl ClientLoad {
         let mut client = self.new_client(key);
         let process = self.next_process();
         let mut position = Offset(0);
+
         while !gate.is_closed() {
             let end = self
                 .progress
@@ -201,10 +207,12 @@ impl ClientLoad {
     ) -> Offset {
         let cx = &self.cx;
         let key = producer.key;
+
         // Compaction bounds the size of a partition only if its keys repeat.
         let mut values = cx.next_values(2);
         values.retain(|value| value.shares_its_key());
         values.truncate(1);
+
         let kind = BatchOptions {
             producer: BatchProducer {
                 id: producer.id,
@@ -216,6 +224,7 @@ impl ClientLoad {
         };
         producer.next_sequence += 1;
         let batch = value_batch(&values, &kind, cx.rt.wall(), bytes as usize);
+
         let within = None;
         let send = cx.invoke(
             producer.process,
@@ -249,6 +258,7 @@ impl ClientLoad {
         let view = ReadIsolation::All;
         let poll = self.cx.invoke(process, Action::Poll { key, view });
         let (from, fetched) = client.read(acknowledged.start, acknowledged.end).await;
+
         let DecodedFetch {
             records: found,
             next_offset: next,

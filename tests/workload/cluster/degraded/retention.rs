@@ -54,5 +54,6 @@ fn time_of_reaching<'a>(
             return Some(batch.sent_at);
         }
     }
+
     None
 }

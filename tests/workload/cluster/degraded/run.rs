@@ -55,6 +55,7 @@ pub struct DegradedReport {
 pub fn degraded(seed: u64, held_bytes: fn() -> isize) -> DegradedReport {
     let sim = Sim::new(seed, corelog_sim::SimOptions::default());
     let _logging = logging::init_from_env(&sim);
+
     let node_count = if sim.fork_random().chance(250) { 5 } else { 3 };
     let (cluster, _) = SimCluster::new(&sim, &ClusterRunOptions::bounded(node_count));
     let bed = cluster.testbed.clone();
@@ -63,6 +64,7 @@ pub fn degraded(seed: u64, held_bytes: fn() -> isize) -> DegradedReport {
         fault: LASTING_FAULTS[seed as usize % LASTING_FAULTS.len()],
         is_faulty: false.into(),
     });
+
     let report = bed.run(run_with_fault(cluster, victim, held_bytes));
     DegradedReport {
         trace_hash: sim.trace_hash(),
@@ -81,11 +83,14 @@ async fn run_with_fault(
     let rt = &bed.rt;
     let nodes = &bed.nodes;
     let mut random = Random::new(cluster.random.next_u64());
+
     let keys = form_cluster(&mut cluster, &mut random).await;
     let load = ClientLoad::new(cluster.client_context(keys, false));
+
     let peak_bytes = Shared::new(0);
     let watcher = watch_disks(load.cx.clone(), Rc::clone(&victim), peak_bytes.clone());
     rt.spawn(watcher);
+
     let mut checker = HealthChecker {
         load: &load,
         victim: &victim,
@@ -93,16 +98,19 @@ async fn run_with_fault(
         verdicts: HealthVerdictCounts::default(),
     };
     let mut clients = load.start();
+
     // In the other runs, the fault begins even before the offsets topic exists.
     if random.chance(700) {
         rt.sleep(LOAD_BEFORE_FAULT).await;
     }
+
     victim.is_faulty.set(true);
     nemesis::inject_fault(&&bed, &victim.node, victim.fault);
     let counts_before = load.acknowledged_counts();
     rt.sleep(FAULT_DETECTION_TIME).await;
     let is_written = || has_written_enough(&load, &counts_before);
     checker.check_until(is_written).await;
+
     let mut memory_bytes = None;
     if random.chance(500) {
         clients.close().await;
@@ -112,22 +120,26 @@ async fn run_with_fault(
             .max();
         assert!(memory_bytes > Some(0), "no counting allocator is installed");
     }
+
     end_fault(&cluster, &victim);
     if clients.is_closed() {
         clients = load.start();
     }
     let deadline = rt.now() + LOAD_AFTER_FAULT;
     checker.check_until(|| rt.now() >= deadline).await;
+
     let recovered = timeout(rt, RECOVERY_TIMEOUT, checker.wait_for_positive_verdicts()).await;
     assert!(
         recovered.is_ok(),
         "the verdict stays negative after healing: {:?}",
         nodes[0].health()
     );
+
     clients.close().await;
     cluster.wait_until_all_ready().await;
     load.written.with(|all| record_expiries(&load.cx, all));
     cluster.run_final_checks(&load.cx, false).await;
+
     let counts = load.cx.history.with(|history| history.counts());
     DegradedReport {
         trace_hash: 0,

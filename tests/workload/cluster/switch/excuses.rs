@@ -233,6 +233,7 @@ impl FailoverScope<'_> {
                 .any(|values| values.get(key).is_none_or(|value| value == actual)),
             AnomalyKind::TopicBack | AnomalyKind::TransactionOpen => false,
         };
+
         is_recent_change.then_some(Excuse::UnmirroredTopicChange)
     }
 

@@ -146,6 +146,7 @@ impl SwitchLedger {
         self.offsets = view.offsets.clone();
         self.offsets
             .retain(|(_, topic_partition), _| self.topics.contains_key(&*topic_partition.topic));
+
         for (name, topic) in &mut self.topics {
             let actual_topic = &view.topics[*name];
             topic.settings = actual_topic.settings.clone();
@@ -216,6 +217,7 @@ impl SwitchLedger {
                 state.ends.insert(partition, log.end);
             }
         }
+
         state
     }
 

@@ -113,6 +113,7 @@ impl SwitchOperator {
         let source = self.check_primary("before the failover").await;
         self.note_paired_topics();
         self.note_recreated_topics();
+
         if !is_caught_up && self.scenario.pair.bed.chance(300) {
             self.try_write().await;
         }
@@ -120,6 +121,7 @@ impl SwitchOperator {
         let mirrored_until = self.mirrored_until();
         self.scenario.pair.lose_source();
         let standby = self.scenario.pair.read_view(ClusterSide::Destination).await;
+
         let output = self.run_until_success(SwitchSubcommand::Failover).await;
         self.counts.failovers += 1;
 
@@ -135,6 +137,7 @@ impl SwitchOperator {
             output: &output,
             failover: Some(scope),
         };
+
         let promoted = self
             .move_clients(SwitchSubcommand::Failover, &excuses)
             .await;
@@ -337,6 +340,7 @@ impl SwitchOperator {
             };
             anomalies.push(SwitchAnomaly { topic, kind });
         }
+
         anomalies
     }
 
@@ -365,10 +369,12 @@ impl SwitchOperator {
             .expect("a healthy cluster reports its status");
         let text = format!("{status:?}");
         pair.bed.log_step(&text);
+
         for name in ledger.topics.keys().filter(|name| !text.contains(**name)) {
             pair.bed
                 .record_violation(format!("topic-unnamed: the status lacks {name}"));
         }
+
         let view = pair.read_view(ClusterSide::Destination).await;
         for (key, commit) in &ledger.offsets {
             let (group, partition) = key;
@@ -378,6 +384,7 @@ impl SwitchOperator {
                 .any(|row| row.group == *group && row.safe_to_move);
             let is_mirrored = status.topics.iter().any(|row| row.topic == partition.topic);
             let expected = ledger.standby_offsets.get(key).unwrap_or(commit);
+
             if is_safe && is_mirrored && view.offsets.get(key) != Some(expected) {
                 pair.bed.record_violation(format!(
                     "falsely-safe: {group} lacks {expected:?} in {partition}"
@@ -407,12 +414,14 @@ impl SwitchOperator {
         let output = Shared::new(SwitchOutput::default());
         let mut accept = self.accepted_kinds.clone();
         self.scenario.abandon_transaction();
+
         let mut outcome = self.attempt_with_faults(switch, &accept, &output).await;
         let mut deadline = bed.rt.now() + SWITCH_TIME_MAX;
         for attempt in 0..RETRIES_MAX {
             let Err(refusal) = &outcome else { break };
             bed.log_step(format!("{switch:?} fails: {refusal}"));
             self.counts.refused += 1;
+
             if self.resolve_refusal(refusal, &mut accept).await {
                 deadline = bed.rt.now() + SWITCH_TIME_MAX;
             } else if bed.rt.now() > deadline {
@@ -431,6 +440,7 @@ impl SwitchOperator {
                 deadline = bed.rt.now() + SWITCH_TIME_MAX;
                 continue;
             }
+
             let pair = &self.scenario.pair;
             bed.log_step(format!("{switch:?}, accepting {accept:?}"));
             outcome = pair
@@ -438,12 +448,14 @@ impl SwitchOperator {
                 .switch(&pair.mirror_rt, switch, accept.clone(), output.clone())
                 .await;
         }
+
         if let Err(refusal) = outcome {
             panic!(
                 "stuck: {switch:?} of a healthy pair: {}",
                 refusal.replace('\n', " ")
             );
         }
+
         self.counts.accepted += u32::from(!accept.is_empty());
         let output = output.with(mem::take);
         bed.log_step(format!("{switch:?} succeeds: {output:?}"));
@@ -461,6 +473,7 @@ impl SwitchOperator {
         let scenario = &self.scenario;
         let bed = scenario.pair.bed.clone();
         bed.log_step(format!("{switch:?} with faults, accepting {accept:?}"));
+
         let rt = scenario.pair.mirror_rt.clone();
         let command = scenario
             .pair
@@ -473,16 +486,19 @@ impl SwitchOperator {
             10 * SWITCH_TIME_MAX
         };
         let running = Task::spawn(&rt, async move |rt| timeout(rt, kill_after, command).await);
+
         for _ in 0..6 {
             bed.rt.sleep(bed.random_duration(500)).await;
             if running.is_finished() {
                 break;
             }
+
             if self.scenario.is_enabled(SwitchStep::HarmNode) && bed.chance(100) {
                 self.scenario.inject_node_fault();
             }
             self.try_write().await;
         }
+
         running.await.unwrap_or_else(|_| {
             self.counts.killed += 1;
             Err("the command was killed".into())

@@ -80,6 +80,7 @@ impl ClusterPair {
             2 => [1, 3],
             _ => [1, 1],
         };
+
         // Retention and compaction act within seconds.
         let config = [
             ("log.retention.check.interval.ms", "1000"),
@@ -101,6 +102,7 @@ impl ClusterPair {
                 node
             }))
         });
+
         let bed = Testbed::new(sim, nodes.concat());
         let addresses = nodes
             .each_ref()
@@ -109,10 +111,12 @@ impl ClusterPair {
             .clone()
             .map(|addresses| SimAdminClient::new(&bed.rt, addresses));
         let [source, destination] = addresses;
+
         let follow_deletes = bed.chance(400);
         bed.log_step(format!(
             "{node_counts:?} nodes, --follow-deletes is {follow_deletes}"
         ));
+
         Self {
             commands: MirrorCommands {
                 source,
@@ -141,6 +145,7 @@ impl ClusterPair {
                 node.restart(&self.bed.rt);
             }
         }
+
         self.await_end_of_faults().await;
         // The controller raises the feature level once all nodes have registered.
         self.bed.sleep_ms(300).await;
@@ -161,6 +166,7 @@ impl ClusterPair {
     /// If it still fails after [`UNAVAILABILITY_MAX`].
     pub(super) async fn send(&mut self, side: ClusterSide, request: AdminChange) {
         self.bed.log_step(format!("{side:?}: {request:?}"));
+
         let deadline = self.bed.rt.now() + UNAVAILABILITY_MAX;
         while let Err(error) = self.admins[side as usize].send(request.clone()).await {
             assert!(
@@ -267,11 +273,14 @@ impl ClusterPair {
         let Some(node) = bed.random_serving_node() else {
             return;
         };
+
         let duration = Duration::from_millis(bed.below(4000));
         self.faults_end = self.faults_end.max(Some(bed.rt.now() + duration));
         self.note_fault_until(bed.rt.now() + duration);
+
         let fault = bed.one_of([Fault::Kill, Fault::PowerLoss, Fault::CutOff]);
         nemesis::inject_fault(&bed, &node, fault);
+
         if fault != Fault::CutOff {
             let turn = node.setup.with(|setup| setup.restart_token);
             return bed.run_after(duration, move |bed| {
@@ -282,6 +291,7 @@ impl ClusterPair {
                 }
             });
         }
+
         let node_host = node.host.index();
         let mirror_host = self.mirror_rt.host().index();
         for (from, to) in [(node_host, mirror_host), (mirror_host, node_host)] {
@@ -290,6 +300,7 @@ impl ClusterPair {
                 bed.with_links(|links| links.cut(from, to));
             }
         }
+
         bed.run_after(duration, nemesis::heal_links);
     }
 
@@ -314,6 +325,7 @@ impl ClusterPair {
                 .iter()
                 .all(|node| topics(node).is_some() && topics(node) == topics(&nodes[0]))
         };
+
         assert!(
             self.bed.wait_until(UNAVAILABILITY_MAX, agree).await,
             "unavailable: a node lacks metadata"

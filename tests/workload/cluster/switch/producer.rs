@@ -63,6 +63,7 @@ pub(super) async fn delete_oldest_key(
     let present = latest_by_key
         .into_values()
         .filter(|record| record.value.is_some());
+
     if let Some(oldest) = present.min_by_key(|record| record.offset) {
         let tombstone = OwnedRecord {
             key: oldest.key.clone(),
@@ -104,6 +105,7 @@ impl OpenTransaction {
             id: rt.now().0.to_string(),
             has_epoch_per_transaction: true,
         };
+
         let initializing = async {
             let coordinator = connect_to_coordinator(pair, &config).await?;
             coordinator
@@ -113,11 +115,13 @@ impl OpenTransaction {
                 .ok()
         };
         let producer = timeout(rt, REQUEST_TIMEOUT, initializing).await.ok()??;
+
         pair.bed
             .log_step(format!("begin a transaction in {partition}"));
         let mut records = [unique_record(pair)];
         ledger.transactional_keys.extend(records[0].key.clone());
         ledger.uncommitted_keys.extend(records[0].key.clone());
+
         produce(
             pair,
             pair.primary,
@@ -145,6 +149,7 @@ impl OpenTransaction {
                 .uncommitted_keys
                 .retain(|key| Some(key) != self.record.key.as_ref());
         }
+
         let ending = async {
             let coordinator = connect_to_coordinator(pair, &self.producer.config).await?;
             coordinator
@@ -160,6 +165,7 @@ impl OpenTransaction {
         pair.bed.log_step(format!(
             "end the transaction: commits {commits}, succeeds {has_ended}"
         ));
+
         if commits && has_ended {
             ledger.acknowledge(&self.partition, self.record);
         }
@@ -188,6 +194,7 @@ async fn write_until_acknowledged(
         );
         pair.bed.sleep_ms(RETRY_PAUSE_MS).await;
     }
+
     for record in records {
         ledger.acknowledge(partition, record);
     }
@@ -230,6 +237,7 @@ async fn produce(
         transaction: producer.map(|producer| producer.config.clone()),
         batches: vec![(partition, build_batch(records, producer))],
     };
+
     let send = async |address| {
         Some(
             Connection::open(rt, address)
@@ -247,6 +255,7 @@ async fn produce(
         }
     };
     let base_offset = timeout(rt, REQUEST_TIMEOUT, sending).await.ok()??;
+
     tracing::info!(
         "==== {side:?}: {target} takes {} records at {base_offset}",
         records.len()
@@ -267,6 +276,7 @@ fn build_batch(records: &[OwnedRecord], producer: Option<&ProducerSession>) -> B
             base_sequence: 0,
         });
     }
+
     for record in records {
         batch
             .push(
@@ -277,6 +287,7 @@ fn build_batch(records: &[OwnedRecord], producer: Option<&ProducerSession>) -> B
             )
             .expect("a small record fits");
     }
+
     batch.finish().freeze()
 }
 
@@ -288,6 +299,7 @@ async fn connect_to_coordinator(
 ) -> Option<Connection> {
     let node = pair.bed.pick(pair.nodes(pair.primary))?;
     let connection = Connection::open(&pair.bed.rt, node.address()).await.ok()?;
+
     loop {
         let response = connection.find_transaction_coordinator(&config.id).await?;
         pair.bed.sleep_ms(50).await;

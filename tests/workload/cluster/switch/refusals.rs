@@ -178,6 +178,7 @@ fn accept_offer(line: &str, accept: &mut Vec<DifferenceKind>) -> bool {
         DifferenceKind::Partitions,
         DifferenceKind::Groups,
     ];
+
     let offered = kinds
         .into_iter()
         .find(|kind| !accept.contains(kind) && line.contains(&format!("--accept {}", kind.name())));

@@ -66,11 +66,13 @@ async fn switch_repeatedly(operator: &mut SwitchOperator) {
     let bed = operator.scenario.pair.bed.clone();
     operator.scenario.pair.start_mirror();
     bed.sleep_ms(bed.below(6000)).await;
+
     for switches_left in (0..bed.one_of([2, 2, 2, 3, 3, 4])).rev() {
         operator.scenario.take_steps(bed.below(10)).await;
         if bed.chance(250) {
             operator.scenario.lift_retention().await;
         }
+
         let switch = match operator.scenario.pair.primary {
             ClusterSide::Destination => SwitchSubcommand::Failback,
             ClusterSide::Source if bed.chance(300) => SwitchSubcommand::Failover,
@@ -79,20 +81,24 @@ async fn switch_repeatedly(operator: &mut SwitchOperator) {
             }
             ClusterSide::Source => SwitchSubcommand::PromoteReverse,
         };
+
         if switch != SwitchSubcommand::Failover {
             operator.run_planned_switch(switch).await;
             continue;
         }
+
         if bed.chance(400) {
             operator.let_mirror_catch_up().await;
         }
         operator.fail_over().await;
+
         operator.scenario.take_steps(bed.below(5)).await;
         if bed.chance(500) {
             operator.scenario.outlast_retention().await;
         }
         operator.start_reverse_mirroring().await;
     }
+
     operator.scenario.take_steps(2).await;
     bed.sleep_ms(FINAL_WAIT_MS).await;
     operator.check_primary("in the end").await;

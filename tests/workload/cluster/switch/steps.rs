@@ -88,9 +88,11 @@ impl SwitchScenario {
             SwitchStep::Outage,
             SwitchStep::HarmNode,
         ];
+
         steps.retain(|_| pair.bed.chance(500));
         steps.extend([SwitchStep::Write, SwitchStep::Commit]);
         pair.bed.log_step(format!("{steps:?}"));
+
         Self {
             pair,
             ledger: SwitchLedger::default(),
@@ -114,6 +116,7 @@ impl SwitchScenario {
         )
         .await;
         self.create_topic(TOPICS[1], COMPACTED_SETTINGS).await;
+
         for step in [
             SwitchStep::Write,
             SwitchStep::Write,
@@ -239,6 +242,7 @@ impl SwitchScenario {
         let primary = self.pair.primary;
         let partition = self.random_partition();
         let topic = static_topic_name(&partition.topic);
+
         match step {
             SwitchStep::Write => {
                 for partition in self.partitions() {
@@ -299,6 +303,7 @@ impl SwitchScenario {
             SwitchStep::HarmNode => self.inject_node_fault(),
             SwitchStep::DeleteRecords | SwitchStep::CreateTopic | SwitchStep::DeleteTopic => {}
         }
+
         self.ledger.record_state(bed.rt.now());
     }
 
@@ -308,6 +313,7 @@ impl SwitchScenario {
         self.enabled_steps
             .retain(|step| *step != SwitchStep::Outage);
         self.pair.kill_mirror();
+
         for _ in 0..3 {
             let step = self
                 .pair
@@ -318,6 +324,7 @@ impl SwitchScenario {
                 self.take_step(step).await;
             }
         }
+
         self.outlast_retention().await;
         self.ledger.note_mirror_outage();
         self.pair.start_mirror();
@@ -338,12 +345,14 @@ impl SwitchScenario {
             bed.one_of([random_offset, random_offset, end]),
             bed.one_of(["", "", "note"]).to_owned(),
         );
+
         let key = (group, partition.clone());
         if side == self.pair.primary {
             self.ledger.offsets.insert(key, commit.clone());
         } else {
             self.ledger.note_standby_commit(key, commit.clone());
         }
+
         self.pair
             .send(side, AdminChange::CommitOffset(group, partition, commit))
             .await;
@@ -379,6 +388,7 @@ impl SwitchScenario {
         let Some(standby) = self.pair.standby() else {
             return;
         };
+
         let view = self.pair.read_view(standby).await;
         let topic = view.topics.get(&partition.topic);
         let Some(log) =
@@ -386,6 +396,7 @@ impl SwitchScenario {
         else {
             return;
         };
+
         if self.pair.bed.chance(600) {
             self.commit_random_offset(standby, partition, log.start..=log.end)
                 .await;
@@ -403,6 +414,7 @@ impl SwitchScenario {
                 AdminChange::AlterTopicConfig(topic, change),
             )
             .await;
+
         self.ledger.note_possible_cleanup(self.pair.bed.rt.wall());
         self.ledger
             .topic_mut(topic)
@@ -420,6 +432,7 @@ impl SwitchScenario {
         if self.ledger.topics.contains_key(name) || self.ledger.abandoned_topics.contains(name) {
             return;
         }
+
         let settings = bed.one_of([UNLIMITED_SETTINGS, EXPIRING_SETTINGS, COMPACTED_SETTINGS]);
         if self.pair.primary == ClusterSide::Destination {
             self.ledger.note_unpaired(name);
@@ -433,6 +446,7 @@ impl SwitchScenario {
                 )
                 .await;
         }
+
         self.create_topic(name, settings).await;
     }
 
@@ -444,10 +458,12 @@ impl SwitchScenario {
             partitions: vec![Default::default()],
             ..Default::default()
         };
+
         self.pair
             .send(self.pair.primary, AdminChange::CreateTopic(topic))
             .await;
         self.ledger.topics.insert(name, expected);
+
         producer::write_unique(
             &self.pair,
             &mut self.ledger,

@@ -86,10 +86,12 @@ impl TieredOptions {
             ("transaction.state.log.num.partitions", "1"),
         ];
         let mut flags = format!("{} {}", settings::broker_flags(common.iter()), self.flags);
+
         let host = sim.add_host();
         if self.has_racks {
             flags += &format!(" --rack rack-{}", host.index());
         }
+
         let mut node = ClusterNode::unguarded(host, flags);
         node.log_options = Some(self.log.clone());
         node.setup.with(|setup| setup.cores = self.cores);
@@ -108,6 +110,7 @@ pub fn run_tiered(
 ) {
     let sim = Sim::new(seed, SimOptions::default());
     let _logging = logging::init_from_env(&sim);
+
     let nodes = Vec::from_iter((0..options.node_count).map(|_| options.new_node(&sim)));
     let bed = Testbed::new(&sim, nodes.clone());
     let cluster = TieredCluster {
@@ -117,6 +120,7 @@ pub fn run_tiered(
         nodes,
         options,
     };
+
     let workload = async move {
         cluster.form().await;
         if cluster.options.inits_tier {
@@ -125,6 +129,7 @@ pub fn run_tiered(
         }
         scenario(&cluster).await;
     };
+
     // The testbed's own panic is silent, because `run_seeds` prints its message.
     if let Err(panic) = catch_unwind(AssertUnwindSafe(|| bed.run(workload))) {
         panic!("{}", panic_message(panic));
@@ -283,10 +288,12 @@ impl TieredCluster {
             topics: vec![spec],
             validate_only: false,
         };
+
         let create = async move |broker: Broker| broker.admin(request, REQUEST_TIMEOUT).await;
         let reply = self.call_until_ok(self.serving_index(), create).await;
         let is_created = matches!(&reply, AdminReply::Created(created) if created[0].is_ok());
         assert!(is_created, "{name} is not created: {reply:?}");
+
         self.topic(name).await
     }
 
@@ -302,6 +309,7 @@ impl TieredCluster {
                 .await,
             partition: PartitionIndex(0),
         };
+
         let topic = TieredTopic::new(self, name, key);
         topic.wait_for_leader().await;
         topic
@@ -325,11 +333,13 @@ impl TieredCluster {
         let [original] = &self.nodes[..] else {
             panic!("only a single node can be cloned")
         };
+
         let snapshot = original.host.disk(|disk| disk.snapshot());
         let mut cluster = self.with_new_host();
         cluster.options.tier = tier;
         cluster.nodes[0].id = original.id;
         cluster.nodes[0].host.disk(|disk| disk.restore(&snapshot));
+
         cluster.form().await;
         cluster
     }
@@ -349,6 +359,7 @@ impl TieredCluster {
             node.set_join_nodes(&self.nodes);
             self.start(index);
         }
+
         self.wait_until_healthy().await;
         // The controller raises the feature level once all nodes have registered.
         self.sleep_ms(300).await;

@@ -143,6 +143,7 @@ impl TieredTopic {
         let offset = self
             .append(value, BatchProducer::NONE, padding_bytes)
             .await?;
+
         self.written.with(|written| {
             written.in_doubt.remove(&value);
             written.committed.insert(offset, value);
@@ -158,6 +159,7 @@ impl TieredTopic {
             .cluster
             .retry(async || self.call_leader(allocate).await)
             .await;
+
         let mut records = RecordValues::new();
         for base_sequence in 0..count {
             let value = self.cluster.rt.random();
@@ -169,6 +171,7 @@ impl TieredTopic {
             let append = async || self.append(value, producer, PADDING_BYTES).await;
             records.insert(self.cluster.retry(append).await, value);
         }
+
         self.written
             .with(|written| written.open.insert(id, records));
         id
@@ -206,12 +209,14 @@ impl TieredTopic {
             if offsets.local_start >= end {
                 return Ok(());
             }
+
             let produced = self.try_produce(0).await;
             self.cluster.sleep_ms(1000).await;
             Err(format!(
                 "offsets below {end} are local: {offsets:?}, {produced:?}"
             ))
         };
+
         self.cluster.retry(attempt).await;
     }
 
@@ -254,6 +259,7 @@ impl TieredTopic {
             leader_epoch: None,
             query,
         };
+
         let list = async move |broker: Broker| broker.list_offsets(vec![part]).await.remove(0);
         self.cluster
             .retry(async || self.call_leader(list).await)
@@ -277,10 +283,12 @@ impl TieredTopic {
                 Err(error @ Error::OffsetOutOfRange { .. }) => panic!("offset {next}: {error}"),
                 Err(error) => Err(format!("offset {next}: {error}")),
             };
+
             let (delivered, end) = self.cluster.retry(attempt).await;
             records.extend(delivered.range(next..offsets.end));
             next = end;
         }
+
         records
     }
 
@@ -304,6 +312,7 @@ impl TieredTopic {
         let mut read = self.read(start..end).await;
         self.written
             .with(|written| read.retain(|_, value| !written.in_doubt.contains(value)));
+
         let expected = self.committed_records().split_off(&start);
         let offsets = expected.keys().chain(read.keys());
         let wrong = BTreeSet::from_iter(offsets.filter(|at| read.get(at) != expected.get(at)));
@@ -350,6 +359,7 @@ impl TieredTopic {
                 batch,
             }],
         };
+
         let produce = async move |broker: Broker| broker.produce(request).await.remove(0);
         Ok(self.call_leader(produce).await?.base_offset)
     }
@@ -366,10 +376,12 @@ impl TieredTopic {
             },
             epoch_rule: MarkerEpochRule::Above,
         };
+
         let write = async move |broker: Broker| broker.write_markers(vec![part]).await.remove(0);
         self.cluster
             .retry(async || self.call_leader(write).await)
             .await;
+
         let records = self.written.with(|written| written.open.remove(&producer));
         records.expect("the transaction is open")
     }

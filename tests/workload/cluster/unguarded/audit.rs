@@ -47,6 +47,7 @@ impl DiskRecords {
             journals: journals.records,
             ..Self::default()
         };
+
         let topics = WorkloadTopic::ALL.into_iter();
         for file in
             topics.flat_map(|topic| topic_files(&node.host, scenario.partition_key(topic).topic))
@@ -54,6 +55,7 @@ impl DiskRecords {
             let extension = |path: &Path| Some(path.extension()?.to_str()?.to_owned());
             let dir_extension = file.path.parent().and_then(extension);
             let file_extension = extension(&file.path);
+
             let marks = match (dir_extension.as_deref(), file_extension.as_deref()) {
                 (None, Some("log")) => &mut records.segments,
                 (None, Some("map")) => &mut records.maps,
@@ -62,6 +64,7 @@ impl DiskRecords {
             };
             marks.extend(find_in_file(&file));
         }
+
         scenario.ledger.with(|ledger| {
             records.separate_unfinished_writes(ledger, node.id, &journals.log_ends);
             records.separate_earlier_attempts(ledger, &journals.log_ends);
@@ -108,6 +111,7 @@ impl DiskRecords {
                     && !ledger.forked_nodes.contains(&node)
             })
         };
+
         self.incoming
             .extend(self.segments.extract_if(.., is_unfinished));
     }
@@ -139,11 +143,13 @@ impl DiskRecords {
         {
             return RecordClaim::Nothing;
         }
+
         let is_in_journal =
             self.journals.contains(&id) && !partition.unlinked_writers.contains_key(&node);
         let is_in_log = is_in_journal || self.segments.contains(&id);
         let is_intact = !partition.quorum.corrupt.contains(&node);
         let is_served = is_intact && (is_in_log || self.maps.contains(&id));
+
         let assignment = &partition.assignment;
         match (assignment.target.contains(&node), is_served) {
             (true, true) => RecordClaim::Served,
@@ -254,11 +260,13 @@ fn weaken_claims(
                 Vec::from_iter(disks.iter().filter_map(|(node, disk)| {
                     Some((disk, disk.first_served(&owed, *node, ledger)?))
                 }));
+
             for id in owed {
                 let support = |(node, disk): (&NodeId, &DiskRecords)| {
                     disk.supported_claim(id, *node, &partition)
                 };
                 let mut claim = disks.iter().map(support).max();
+
                 if uploaded.contains(&id) {
                     let offset = ledger.records[id as usize].offset;
                     let dropped = local_starts
@@ -271,6 +279,7 @@ fn weaken_claims(
                         .filter(|_| !ledger.shares_offset(id));
                     claim = claim.max(through_replica).max(Some(RecordClaim::OnDisk));
                 }
+
                 ledger.weaken_claim(id, claim.unwrap_or(RecordClaim::Nothing), excuse);
             }
 
@@ -278,6 +287,7 @@ fn weaken_claims(
                 ledger.excuse_reuse_of_tail(*topic, Excuse::UnflushedOnAllReplicas);
             }
         }
+
         ledger.note_lost_quorums();
     });
 }
@@ -332,6 +342,7 @@ pub(super) fn apply_power_loss(
 pub(super) fn archive_disk(scenario: &UnguardedScenario, node: &ClusterNode) {
     scenario.log_step(format!("keep the disk of {}", node.id));
     let records = DiskRecords::scan(scenario, node);
+
     scenario.ledger.with(|ledger| {
         for id in 0..ledger.records.len() as RecordId {
             let partition = ledger.partition_mut(ledger.records[id as usize].topic);
@@ -347,6 +358,7 @@ pub(super) fn archive_disk(scenario: &UnguardedScenario, node: &ClusterNode) {
             }
         }
     });
+
     node.kill();
     node.host.disk(|disk| disk.replace());
 }
@@ -362,12 +374,14 @@ pub(super) fn give_up_replicas(
 ) {
     let mut disks = scan_and_check_disks(scenario);
     disks.retain(|node, _| !lost.contains(node));
+
     scenario.ledger.with(|ledger| {
         let partition = ledger.partition_mut(topic);
         partition.declared_lost.extend(unreachable);
         partition.quorum.may_need_operator = true;
         partition.quorum.may_refuse_writes = true;
     });
+
     weaken_claims(scenario, &[topic], &disks, Excuse::DeclaredLost);
     excuse_missing_rows(scenario, topic, &disks.into_keys().collect());
 }
@@ -410,6 +424,7 @@ pub(super) fn check_removal(scenario: &UnguardedScenario, node_id: NodeId, remov
     else {
         return;
     };
+
     let mut missing = find_in_file(&removal.file);
     let retain_owed = |missing: &mut RecordIds| {
         scenario
@@ -417,12 +432,14 @@ pub(super) fn check_removal(scenario: &UnguardedScenario, node_id: NodeId, remov
             .with(|ledger| missing.retain(|id| ledger.effective_claim(*id) >= RecordClaim::OnDisk));
     };
     retain_owed(&mut missing);
+
     let mut uploaded = bucket_records(scenario, key.topic);
     while !missing.is_empty()
         && let Some(id) = uploaded.next()
     {
         missing.remove(&id);
     }
+
     // Search the same disk and the same segment first, because most records are found there.
     let mut nodes = scenario.nodes.to_vec();
     nodes.sort_by_key(|node| node.id != node_id);
@@ -430,6 +447,7 @@ pub(super) fn check_removal(scenario: &UnguardedScenario, node_id: NodeId, remov
         if missing.is_empty() {
             return;
         }
+
         let mut files = topic_files(&node.host, key.topic);
         files.sort_by_key(|file| file.path.file_prefix() != path.file_prefix());
         for file in files {
@@ -438,14 +456,17 @@ pub(super) fn check_removal(scenario: &UnguardedScenario, node_id: NodeId, remov
             }
         }
     }
+
     scenario.update_ledger();
     retain_owed(&mut missing);
+
     // The journals come last, because each scan needs a simulation of its own.
     for node in nodes {
         if !missing.is_empty() {
             missing = &missing - &find_in_journals(&node, scenario.seed).records;
         }
     }
+
     let site = removal.site;
     let path = path.display();
     let describe = || {
@@ -477,6 +498,7 @@ pub(super) fn check_object_deletion(
     let Some((prefix, name)) = parse_object_key(key) else {
         return;
     };
+
     scenario.ledger.with(|ledger| {
         for partition in &mut ledger.partitions {
             if partition.key.topic == prefix.topic_id {
@@ -485,6 +507,7 @@ pub(super) fn check_object_deletion(
         }
     });
     tiering.counts.with(|counts| counts.deletions += 1);
+
     scenario.update_ledger();
     let claim = |id: &RecordId| scenario.ledger.with(|ledger| ledger.effective_claim(*id));
     let mut owed = Vec::from_iter(find_in_object(&tiering.bucket, key, content));
@@ -492,6 +515,7 @@ pub(super) fn check_object_deletion(
     if owed.is_empty() {
         return;
     }
+
     let records = scenario
         .ledger
         .with(|ledger| ledger.describe_records(&owed));
@@ -499,6 +523,7 @@ pub(super) fn check_object_deletion(
     if owed.iter().any(|id| claim(id) > RecordClaim::OnDisk) {
         scenario.record_violation(format!("needed: {deletion}"));
     }
+
     scenario.log_step(deletion);
     check_nothing_destroyed(scenario);
 }
@@ -516,12 +541,14 @@ pub(super) fn check_ready(
     scenario.update_ledger();
     let records = DiskRecords::scan(scenario, node);
     let may_be_forked = scenario.notes.with(|notes| notes.may_be_forked);
+
     scenario.ledger.with(|ledger| {
         // Until the cluster is healthy again, replicas may have diverged. Those wait for the
         // operator.
         if may_be_forked && ledger.metadata.may_need_operator {
             return;
         }
+
         for topic in WorkloadTopic::ALL {
             let mut missing = ledger.owed_records(topic, RecordClaim::Served);
             missing.retain(|id| *id < sent_before_start && !records.contains(*id));
@@ -529,6 +556,7 @@ pub(super) fn check_ready(
                 let in_bucket = Some(replica.topic_start)..Some(replica.local_start);
                 missing.retain(|id| !in_bucket.contains(&ledger.records[*id as usize].offset));
             }
+
             let partition = ledger.partition_mut(topic);
             let assignment = &partition.assignment;
             let node_id = node.id;

@@ -101,6 +101,7 @@ impl AgeFile {
                 (&peer[20..]).get_uint_le(3),
             )
         };
+
         bytes.map_or_else(Self::default, |bytes| Self {
             counter: (&bytes[COUNTER_POSITION..]).get_u64_le(),
             peer_counters: bytes[PEERS_POSITION..]
@@ -123,6 +124,7 @@ impl Backup {
             .iter()
             .flatten()
             .map(|member| NodeId(member["node"].as_i64().expect("an id") as i32));
+
         scenario.log_step(format!("back up {}", node.id));
         Some(Self {
             node: node.clone(),
@@ -158,6 +160,7 @@ impl Backup {
         {
             return;
         }
+
         scenario.log_step(format!(
             "restore {}, from a cluster of {}",
             node.id, self.voter_count
@@ -169,10 +172,12 @@ impl Backup {
                 .ledger
                 .with(|ledger| ledger.note_lost_state(node.id));
         });
+
         scenario.notes.with(|notes| {
             notes.restore_count += 1;
             notes.producer_restarts += 1;
         });
+
         if self.voter_count == 1 {
             scenario.ledger.with(|ledger| {
                 ledger.forked_nodes.insert(node.id);
@@ -192,6 +197,7 @@ impl Backup {
                 entries.find(|(id, received, _)| *id == node.id && *received > counter)?;
             Some((peer.id, process))
         };
+
         let restore = UndetectedRestore {
             node: node.id,
             directory_id: self.directory_id,
@@ -287,6 +293,7 @@ impl UndetectedRestore {
                     .ledger
                     .with(|ledger| ledger.forked_nodes.contains(&node.id));
         }
+
         self.witnesses.retain(|(peer, process)| {
             AgeFile::read(scenario.node(*peer))
                 .peer_counters
@@ -295,6 +302,7 @@ impl UndetectedRestore {
                     (*id, sender) == (node.id, process) && *received > self.counter
                 })
         });
+
         let is_reachable = |(peer, _): &(NodeId, u64)| {
             // The node refuses a member's new directory until it has learned of the replacement.
             let is_replaced =
@@ -304,6 +312,7 @@ impl UndetectedRestore {
                 .is_none_or(|known| known.contains(peer) && !is_replaced)
                 && scenario.can_communicate(node, scenario.node(*peer))
         };
+
         let takes_part = !node.brokers().is_empty();
         if self.witnesses.is_empty() || takes_part && !self.witnesses.iter().any(is_reachable) {
             // Everything that was committed since the backup may now be replaced.
@@ -315,8 +324,10 @@ impl UndetectedRestore {
                 excuse_second_history(ledger, &topics, self.taken_at, Excuse::UndetectedRestore);
                 ledger.metadata.may_need_operator = true;
             });
+
             scenario.note_metadata_rollback();
             scenario.notes.with(|notes| notes.may_be_forked = true);
+
             // The restored metadata may lack the nodes that have joined since.
             let is_new = |other: &ClusterNode| {
                 !other.is_blank()
@@ -330,6 +341,7 @@ impl UndetectedRestore {
                 .iter()
                 .for_each(|node| scenario.excuse_expulsion(node));
         }
+
         !self.witnesses.is_empty()
     }
 }

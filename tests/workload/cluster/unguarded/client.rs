@@ -72,6 +72,7 @@ pub(super) async fn try_write(scenario: &UnguardedScenario, topic: WorkloadTopic
     if let Some(mirror) = scenario.mirror_of(topic) {
         return mirror.try_write(scenario).await;
     }
+
     match topic {
         WorkloadTopic::Offsets => groups::try_commit(scenario, WorkloadTopic::Kept).await,
         WorkloadTopic::Transactions => transactions::run_transaction(scenario).await,
@@ -105,18 +106,21 @@ pub(super) async fn is_writable(scenario: &UnguardedScenario, topic: TopicId) ->
         topic,
         partition: PartitionIndex(0),
     };
+
     for node in scenario.nodes.iter() {
         let mut builder = BatchBuilder::new(Codec::None);
         builder
             .push(scenario.rt.wall(), None, None, &[])
             .expect("a small record fits");
         let request = produce_request(key, builder.finish());
+
         let produce =
             |broker: BrokerHandle| async move { broker.produce(request).await[0].is_ok() };
         if node.call(&scenario.rt, REQUEST_TIMEOUT, produce).await == Some(true) {
             return true;
         }
     }
+
     false
 }
 
@@ -194,6 +198,7 @@ pub(super) async fn fill_metadata(scenario: &UnguardedScenario) {
             replace: false,
             validate_only: false,
         };
+
         match scenario.send_admin_request(request).await {
             Some(reply) => assert_eq!(reply, AdminReply::Done(vec![Ok(())])),
             None => return,
@@ -205,6 +210,7 @@ pub(super) async fn fill_metadata(scenario: &UnguardedScenario) {
 pub(super) async fn abort_many_transactions(scenario: &UnguardedScenario, topic: WorkloadTopic) {
     let key = scenario.partition_key(topic);
     let timestamp = scenario.rt.wall();
+
     let epoch = |round: i64| ProducerEpoch(round as i16);
     let batch = |id: ProducerId, round: i64| {
         let mut builder = BatchBuilder::new(Codec::None);
@@ -217,6 +223,7 @@ pub(super) async fn abort_many_transactions(scenario: &UnguardedScenario, topic:
         pushed.expect("a small record fits");
         produce_part(key, builder.finish(), TransactionVerification::ByEpoch)
     };
+
     let marker = |producer: ProducerId, round: i64| MarkerPart {
         key,
         producer,
@@ -228,11 +235,13 @@ pub(super) async fn abort_many_transactions(scenario: &UnguardedScenario, topic:
         epoch_rule: MarkerEpochRule::Above,
     };
     let producers = || (0..ABORTS_PER_ROUND).map(ProducerId);
+
     let reserved = scenario.send_admin_request(AdminRequest::ReserveProducerIds);
     assert!(
         reserved.await.is_some(),
         "a healthy cluster reserves producer ids"
     );
+
     for round in 0..ABORT_COUNT / ABORTS_PER_ROUND {
         let request = ProduceRequest {
             acks: Acks::InSync,
@@ -248,6 +257,7 @@ pub(super) async fn abort_many_transactions(scenario: &UnguardedScenario, topic:
                 .iter()
                 .all(Result::is_ok)
         };
+
         let leader = scenario
             .leader(topic)
             .expect("a healthy partition has a leader");
@@ -294,6 +304,7 @@ pub(super) async fn read_offsets(
 ) -> Result<BTreeMap<Offset, RecordId>, String> {
     let mut ids_by_offset = BTreeMap::new();
     let mut next = offsets.start;
+
     while next < offsets.end {
         let fetched = match fetch_across_tiers(scenario, node, topic, isolation, next).await {
             None => {
@@ -310,9 +321,11 @@ pub(super) async fn read_offsets(
             Some(Err(error)) => return Err(format!("refuses offset {next}: {error}")),
             Some(Ok(fetched)) => fetched,
         };
+
         let Some(end) = fetched.next_offset().filter(|end| *end > next) else {
             break;
         };
+
         // A record without a mark belongs to an aborted transaction.
         for (offset, id) in map_delivered(&fetched, |value| marks::find_in_bytes(value?).next()) {
             let node_id = node.id;
@@ -324,8 +337,10 @@ pub(super) async fn read_offsets(
             );
             ids_by_offset.extend(id.map(|id| (offset, id)));
         }
+
         next = end;
     }
+
     Ok(ids_by_offset)
 }
 
@@ -339,6 +354,7 @@ pub(super) async fn fetch_across_tiers(
     offset: Offset,
 ) -> Option<Result<FetchedPartition, Error>> {
     let fetched = fetch(scenario, node, topic, isolation, offset).await?;
+
     let key = scenario.partition_key(topic);
     let is_in_bucket = node
         .replica_offsets(key)
@@ -346,17 +362,20 @@ pub(super) async fn fetch_across_tiers(
     if !is_in_bucket || fetched.as_ref().is_ok_and(|fetched| fetched.bytes() > 0) {
         return Some(fetched);
     }
+
     let leader = scenario.node(node.broker(0)?.leadership(key).leader?);
     let request = FetchRequest {
         wait_max: DOWNLOAD_WAIT_MAX,
         bytes_min: 1,
         ..fetch_request(key, isolation, offset)
     };
+
     let started = scenario.rt.now();
     loop {
         let fetched = send_fetch(scenario, leader, request.clone()).await?;
         let is_waiting = fetched.as_ref().is_ok_and(FetchedPartition::is_downloading);
         let waited = scenario.rt.now().since(started);
+
         // No fault of the bucket lasts half as long.
         if !is_waiting && waited > CACHE_WAIT_MAX / 2 {
             Excuse::FullTierCache.count_needed();

@@ -66,6 +66,7 @@ fn note_corrupt_replicas(scenario: &UnguardedScenario, node: &ClusterNode, path:
         "node {} gets corrupt replicas of {topics:?}",
         node.id
     ));
+
     scenario.ledger.with(|ledger| {
         for topic in &topics {
             ledger.partition_mut(*topic).quorum.corrupt.insert(node.id);
@@ -79,6 +80,7 @@ fn note_corrupt_replicas(scenario: &UnguardedScenario, node: &ClusterNode, path:
 /// Notes in the ledger that the nemesis is about to delete a node's file.
 fn note_deletion(scenario: &UnguardedScenario, node: &ClusterNode, path: &Path) {
     note_corrupt_replicas(scenario, node, path);
+
     let newest = files_with_extension(node, "log")
         .into_iter()
         .rfind(|(other, _)| other.parent() == path.parent());
@@ -104,6 +106,7 @@ fn note_bit_flip(scenario: &UnguardedScenario, node: &ClusterNode, path: &Path, 
             .unwrap_or_default()
     };
     let segment = peek("log");
+
     let mut end = 0;
     let hit_batch = iter_batches(&segment)
         .map_while(Result::ok)
@@ -112,6 +115,7 @@ fn note_bit_flip(scenario: &UnguardedScenario, node: &ClusterNode, path: &Path, 
             end = records.end;
             (records.contains(&position) && path.extension()? == "log").then_some(batch)
         });
+
     let mut lost = RecordIds::from_iter(marks::find_in_bytes(hit_batch.unwrap_or_default()));
     if lost.is_empty() {
         note_corrupt_replicas(scenario, node, path);
@@ -123,6 +127,7 @@ fn note_bit_flip(scenario: &UnguardedScenario, node: &ClusterNode, path: &Path, 
             affected_topics(scenario, path)
         ))
     }
+
     scenario.ledger.with(|ledger| {
         lost.iter()
             .for_each(|id| ledger.note_corrupt_record(*id, node.id))

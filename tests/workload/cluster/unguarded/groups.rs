@@ -29,6 +29,7 @@ pub(super) async fn connect_to_coordinator(
         WorkloadTopic::Offsets => bootstrap.find_coordinator("any"),
         _ => bootstrap.find_transaction_coordinator("any"),
     };
+
     let address = lookup.await?.body.ok()?;
     let node = scenario
         .nodes
@@ -76,6 +77,7 @@ pub(super) async fn check_offsets(scenario: &UnguardedScenario, topic: WorkloadT
     scenario
         .ledger
         .with(|ledger| owed.retain(|id| ledger.records[*id as usize].subject_topic == topic));
+
     if let Ok(offsets) = fetch_offsets(scenario, &owed).await
         && let Err(reason) = scenario
             .ledger
@@ -108,6 +110,7 @@ pub(super) async fn fetch_offsets(
         }
         Some(offsets)
     };
+
     let read = timeout(&scenario.rt, REQUEST_TIMEOUT, reading).await;
     read.ok()
         .flatten()

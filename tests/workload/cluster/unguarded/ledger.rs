@@ -328,6 +328,7 @@ impl ClaimLedger {
             missed_recovery: NodeSet::new(),
             newest_value: None,
         });
+
         self.is_renewed_deleted = false;
     }
 
@@ -673,12 +674,14 @@ impl ClaimLedger {
     pub(super) fn note_healthy(&mut self) {
         self.lost_state.clear();
         self.filled_disks.clear();
+
         for quorum in self.quorums_mut() {
             quorum.configurations.clear();
             quorum.lost_unflushed.clear();
             quorum.may_need_operator = false;
             quorum.may_refuse_writes = false;
         }
+
         for partition in &mut self.partitions {
             partition.declared_lost.clear();
             partition.missed_recovery.clear();
@@ -689,6 +692,7 @@ impl ClaimLedger {
     /// may have returned to an earlier state, and so to any earlier setting.
     pub(super) fn reopen_deletion_windows(&mut self) {
         self.is_deletion_in_doubt |= self.was_renewed_deleted;
+
         let altered = &mut self.partitions[WorkloadTopic::Altered as usize];
         for window in [
             &mut altered.retention,
@@ -716,6 +720,7 @@ impl ClaimLedger {
             let is_present = offset.and_then(|offset| read.get(&offset)) == Some(id);
             !is_present && self.effective_claim(*id) >= RecordClaim::ServedAfterMove
         };
+
         match &Vec::from_iter(owed.iter().copied().filter(is_missing))[..] {
             [] => Ok(()),
             missing => Err(format!("lacks {}", self.describe_records(missing))),
@@ -751,6 +756,7 @@ impl ClaimLedger {
                 )
             }
         });
+
         let first = offsets().min();
         let last = offsets().max();
         format!(

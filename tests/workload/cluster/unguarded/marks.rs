@@ -71,6 +71,7 @@ pub(super) fn find_in_object(bucket: &SimBucket, key: &str, content: &[u8]) -> R
     else {
         return find_in_bytes(content).collect();
     };
+
     let rows = IndexObject::parse(prefix, name, content)
         .into_iter()
         .flat_map(|index| index.rows_within(&index.row));
@@ -114,15 +115,18 @@ pub(super) struct JournalContents {
 pub(super) fn find_in_journals(node: &SimNode, seed: u64) -> JournalContents {
     let journals = node.journals();
     let snapshot = node.host.disk(|disk| disk.snapshot());
+
     let sim = Sim::new(seed, SimOptions::default());
     let copy = sim.add_host();
     copy.disk(|disk| disk.restore(&snapshot));
+
     let rt = copy.runtime(CoreId(0));
     let scanning = async move {
         let mut contents = JournalContents::default();
         if let Ok(scan) = corelog_log::scan(&rt, Path::new(DATA_DIR), &journals).await {
             let entries = scan.groups().iter().flat_map(|group| &group.entries);
             entries.for_each(|entry| contents.records.extend(find_in_bytes(&entry.data)));
+
             let intact = scan
                 .groups()
                 .iter()
@@ -133,6 +137,7 @@ pub(super) fn find_in_journals(node: &SimNode, seed: u64) -> JournalContents {
         }
         contents
     };
+
     let quiet = tracing::subscriber::NoSubscriber::new();
     let contents = tracing::subscriber::with_default(quiet, || sim.block_on(&copy, scanning));
     sim.shut_down();

@@ -107,6 +107,7 @@ impl MirrorWorkload {
     /// Spawns one task per actor. Each acts after random pauses until `is_ending` is set.
     pub(super) fn spawn_actors(&self, scenario: &UnguardedScenario, is_ending: &Shared<bool>) {
         scenario.log_step(format!("{:?} is a mirror", self.topic));
+
         let [first, second] = self.holder_ids.map(MirrorActor::Feeder);
         let actors = [
             (first, 400),
@@ -115,6 +116,7 @@ impl MirrorWorkload {
             (MirrorActor::Operator, scenario.one_of([1000, 5000, 15_000])),
             (MirrorActor::Reader, 4000),
         ];
+
         for (actor, pause_ms_max) in actors {
             let mirror = self.clone();
             let scenario = scenario.clone();
@@ -169,6 +171,7 @@ impl MirrorWorkload {
         let Some((_, status)) = self.query_status(scenario).await else {
             return false;
         };
+
         if status.role != MirrorRole::Writable {
             for holder in self.holder_ids {
                 if mirror_feeder::feed_once(scenario, self, holder).await {
@@ -178,6 +181,7 @@ impl MirrorWorkload {
             operator::run_command(scenario, OperatorCommand::SetRole(MirrorRole::Writable)).await;
             scenario.sleep_ms(1000).await;
         }
+
         self.produce_locally(scenario).await
     }
 
@@ -194,6 +198,7 @@ impl MirrorWorkload {
             id.filter(|id| state.reused_producer_ids.insert(*id))
         });
         let producer = id.map_or(BatchProducer::NONE, initial_producer_state);
+
         let is_acknowledged = client::send_as_producer(scenario, self.topic, producer, 200).await;
         self.state
             .with(|state| state.counts.reused_ids += u64::from(is_acknowledged && id.is_some()));
@@ -212,6 +217,7 @@ impl MirrorWorkload {
             broker.mirror_statuses(vec![key]).await.pop()?.ok()
         };
         let status = leader.call(&scenario.rt, REQUEST_TIMEOUT, query).await??;
+
         // The local producer uses no transactions, so an open one must be the source's.
         if status.role == MirrorRole::Writable && status.last_stable < status.end {
             scenario.record_violation(format!(
@@ -219,6 +225,7 @@ impl MirrorWorkload {
                 status.last_stable
             ));
         }
+
         Some((leader, status))
     }
 
@@ -243,8 +250,10 @@ impl MirrorWorkload {
             Some(Err(Error::OffsetOutOfRange { start, .. })) => Some(start),
             _ => None,
         };
+
         // Without the log start, any missing record may have been deleted.
         let log_start = log_start_at(Offset(0)).await.unwrap_or(Offset(i64::MAX));
+
         let mut checked = self.state.with(|state| {
             let copied = read
                 .values()
@@ -252,6 +261,7 @@ impl MirrorWorkload {
             state.counts.checked_records += copied.count() as u64;
             state.histories.check_replica(read, log_start)
         });
+
         if checked.is_err() && scenario.tiering.is_some() {
             // The leader serves the bucket, and may have applied a trim before this replica.
             let log_start = log_start_at(log_start).await.unwrap_or(log_start);
@@ -259,6 +269,7 @@ impl MirrorWorkload {
                 .state
                 .with(|state| state.histories.check_replica(read, log_start));
         }
+
         if let Err(anomaly) = checked {
             scenario.record_violation(format!("{anomaly}, on node {}", node.id));
         }

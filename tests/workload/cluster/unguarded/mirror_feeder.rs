@@ -30,6 +30,7 @@ pub(super) async fn feed_once(
     else {
         return false;
     };
+
     FeederRound {
         scenario,
         mirror,
@@ -59,11 +60,13 @@ impl FeederRound<'_> {
     async fn run(&self) -> Option<()> {
         // An empty append comes first, so that only the partition's holder continues.
         self.append(&[], None).await?;
+
         let last = self.fetch_last_batch().await?;
         let (bytes, log_start) = self
             .mirror
             .state
             .with(|state| self.fetch_from_source(state, last))?;
+
         // A delayed request may meet another log end, role or generation.
         let delay_ms_max = self.scenario.one_of([10, 10, 3000]);
         self.scenario
@@ -71,6 +74,7 @@ impl FeederRound<'_> {
             .sleep(self.scenario.random_duration(delay_ms_max))
             .await;
         self.append(&bytes, log_start).await?;
+
         self.mirror.state.with(|state| {
             for (header, _) in iter_batches(&bytes).flatten() {
                 state.counts.fillers += u64::from(header.is_filler());
@@ -79,6 +83,7 @@ impl FeederRound<'_> {
                 }
             }
         });
+
         (!bytes.is_empty()).then_some(())
     }
 
@@ -90,6 +95,7 @@ impl FeederRound<'_> {
         let Some(last) = rules::last_mirrored_offset(status) else {
             return Some(None);
         };
+
         let fetching = client::fetch(
             self.scenario,
             &self.leader,
@@ -111,18 +117,21 @@ impl FeederRound<'_> {
     ) -> Option<(Bytes, Option<Offset>)> {
         let scenario = self.scenario;
         let end = self.status.end;
+
         let period = (self.status.generation, self.status.role_offset);
         let source = state.sources.entry(period).or_insert_with(|| {
             state.counts.failbacks += u64::from(period.1 > Offset(0));
             SourceModel::new(scenario, self.mirror.topic, period)
         });
         source.step(scenario, &mut state.histories);
+
         let has_truncated = source.branch == HistoryBranch::Rewritten;
         let source_batch = header_at(&source.fetch(end.plus(-1), 1), end.plus(-1));
         let both = destination_batch.zip(source_batch);
         let has_diverged = both.is_some_and(|(destination_batch, source_batch)| {
             rules::check_same_batch(&destination_batch, &source_batch).is_err()
         });
+
         if self.mirror.feeder_mode == FeederMode::StopOnDivergence
             && (has_diverged || source.log_end < end)
         {
@@ -134,6 +143,7 @@ impl FeederRound<'_> {
             state.counts.stops += 1;
             return None;
         }
+
         let fetched = RawPartitionData {
             batches: source.fetch(end, 1 + scenario.below(8) as usize),
             // The model has nothing before this period, but a real source has.
@@ -146,6 +156,7 @@ impl FeederRound<'_> {
             last_stable: source.log_end,
             aborted: Vec::new(),
         };
+
         let position = rules::MirrorPosition {
             log_start: self.status.log_start,
             end,
@@ -174,6 +185,7 @@ impl FeederRound<'_> {
             progress: None,
             detail: None,
         };
+
         let ids = RecordIds::from_iter(marks::find_in_bytes(bytes));
         let offsets = self.mirror.state.with(|state| {
             Vec::from_iter(
@@ -182,6 +194,7 @@ impl FeederRound<'_> {
             )
         });
         self.update_unacknowledged(&ids, |record| record.sent_at = scenario.rt.now());
+
         let ledger = scenario.ledger.clone();
         let append = move |broker: BrokerHandle| async move {
             // Without a connection no feeder keeps the other out, so they race.
@@ -193,6 +206,7 @@ impl FeederRound<'_> {
                 .submit_mirror(holder, vec![part], REQUEST_TIMEOUT)
                 .await;
             broker.finish_mirror(submitted).await.pop()?.ok()?;
+
             // Update the ledger on the broker's core, so that no fault can come between the
             // acknowledgement and its entry.
             for (id, offset) in offsets {
@@ -200,11 +214,13 @@ impl FeederRound<'_> {
             }
             Some(())
         };
+
         let appended = self
             .leader
             .call(&scenario.rt, REQUEST_TIMEOUT, append)
             .await
             .flatten();
+
         // Unacknowledged records are sent again, and the audit can't distinguish the bytes of an
         // uncommitted attempt from those of the next one.
         self.update_unacknowledged(&ids, |record| record.claim = RecordClaim::Nothing);

@@ -56,10 +56,12 @@ impl SourceHistories {
         let mut seen = BTreeSet::new();
         let mut previous_period = None;
         let mut last_by_period = BTreeMap::<MirrorPeriod, RecordOrigin>::new();
+
         for (offset, id) in read {
             if !seen.insert(*id) {
                 return Err(format!("doubled: offset {offset} repeats a record"));
             }
+
             let origin = self.origins.get(id).copied();
             let preceding =
                 std::mem::replace(&mut previous_period, origin.map(|origin| origin.period));
@@ -67,6 +69,7 @@ impl SourceHistories {
             if origin.offset != *offset {
                 return Err(format!("shifted: offset {offset} has {origin:?}"));
             }
+
             let Some(last) = last_by_period.insert(origin.period, origin) else {
                 continue;
             };
@@ -78,6 +81,7 @@ impl SourceHistories {
                 return Err(format!("spliced: {origin:?} follows {last:?}"));
             }
         }
+
         let is_required = |origin: &RecordOrigin| {
             last_by_period.get(&origin.period).is_some_and(|last| {
                 (origin.branch == HistoryBranch::Common || origin.branch == last.branch)
@@ -120,6 +124,7 @@ mod tests {
         let histories = SourceHistories {
             origins: (0..).zip(written.map(origin)).collect(),
         };
+
         let read = read
             .iter()
             .map(|(offset, id)| (Offset(*offset), *id))

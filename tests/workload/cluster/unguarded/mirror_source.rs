@@ -39,6 +39,7 @@ impl SourceBatch {
         if !self.is_superseded {
             return true;
         }
+
         let section = &self.batch[BatchHeader::BYTES..];
         let compacted = match (
             scenario.below(4),
@@ -52,6 +53,7 @@ impl SourceBatch {
             }
             _ => return false,
         };
+
         self.batch = compacted.expect("a valid batch").freeze();
         self.header = BatchHeader::parse(&self.batch).expect("the batch was just built");
         true
@@ -97,6 +99,7 @@ impl SourceModel {
         } else {
             period.1
         };
+
         Self {
             topic,
             period,
@@ -127,6 +130,7 @@ impl SourceModel {
             (1..=5, HistoryBranch::Common) => {
                 (0..6).for_each(|_| self.write_random_batch(scenario, histories));
                 self.log.retain_mut(|stored| stored.compact(scenario));
+
                 // Leave a gap in the offsets, which may be wider than one batch can span.
                 if scenario.chance(50) {
                     self.log_end = self.log_end.plus(scenario.below(1 << 33) as i64);
@@ -145,6 +149,7 @@ impl SourceModel {
         if dirty_count == 0 {
             return;
         }
+
         let kept_count = self.compacted_count + scenario.below(dirty_count as u64) as usize;
         let former_end = self.log_end;
         self.log_end = self.log[kept_count].header.base_offset;
@@ -153,11 +158,13 @@ impl SourceModel {
             "the source truncates from {former_end} to {}",
             self.log_end
         ));
+
         for origin in histories.origins.values_mut() {
             if origin.period == self.period && origin.offset >= self.log_end {
                 origin.branch = HistoryBranch::Truncated;
             }
         }
+
         self.branch = HistoryBranch::Rewritten;
         while self.log_end <= former_end {
             self.write_random_batch(scenario, histories);
@@ -182,6 +189,7 @@ impl SourceModel {
             idempotent,
             idempotent,
         ]);
+
         if scenario.chance(if producer == idempotent { 50 } else { 400 }) {
             let marker = EndMarker {
                 committed: producer == COMMITTING_PRODUCER,
@@ -193,6 +201,7 @@ impl SourceModel {
             }
             return self.append(batch, false);
         }
+
         let mut builder = BatchBuilder::new(Codec::None);
         builder.producer(initial_producer_state(producer));
         if producer != idempotent {
@@ -201,6 +210,7 @@ impl SourceModel {
                 ..initial_producer_state(producer)
             });
         }
+
         // A failover may abort any transaction, and then compaction removes its records.
         let is_superseded = producer != idempotent || scenario.chance(400);
         for offset in self.log_end.0..=self.log_end.0 + scenario.below(2) as i64 {
@@ -209,6 +219,7 @@ impl SourceModel {
                 is_transactional: producer != idempotent,
                 ..TrackedRecord::new(self.topic, scenario.rt.now())
             };
+
             // An aborted record has no mark.
             let id = (producer != ABORTING_PRODUCER)
                 .then(|| scenario.ledger.with(|ledger| ledger.add_record(record)));
@@ -219,6 +230,7 @@ impl SourceModel {
                 may_be_compacted: is_superseded,
             };
             histories.origins.extend(id.map(|id| (id, origin)));
+
             let key = id.filter(|_| !is_superseded).unwrap_or(RecordId::MAX);
             let value = id.map_or_else(Vec::new, |id| {
                 marks::marked_value(id, scenario.below(200) as usize)
@@ -231,6 +243,7 @@ impl SourceModel {
             );
             pushed.expect("a small record fits");
         }
+
         self.append(builder.finish(), is_superseded);
     }
 
@@ -238,6 +251,7 @@ impl SourceModel {
     fn append(&mut self, mut batch: BytesMut, is_superseded: bool) {
         stamp(&mut batch, self.log_end, LeaderEpoch(40));
         let header = BatchHeader::parse(&batch).expect("the batch was just built");
+
         self.log_end = header.next_offset();
         self.written_count += 1;
         self.log.push(SourceBatch {

@@ -36,11 +36,13 @@ pub(super) async fn add_node(scenario: &UnguardedScenario, file: NodeConfigFile)
     else {
         return;
     };
+
     retention::set_config_file(scenario, node, file);
     if scenario.notes.with(|notes| notes.has_large_data) {
         client::fill_metadata(scenario).await;
         scenario.inflict_temporarily(node, SLOW_NETWORK);
     }
+
     operator::add_node(scenario, node, 0);
     scenario
         .wait_until(REQUEST_TIMEOUT, || node.is_serving())
@@ -69,6 +71,7 @@ pub(super) async fn reassign(scenario: &UnguardedScenario, topic: WorkloadTopic)
 /// Restarts a node with a random configuration file.
 pub(super) async fn edit_config_file(scenario: &UnguardedScenario, node: &ClusterNode) {
     end_process(scenario, node).await;
+
     scenario.notes.with(|notes| {
         notes
             .unreported_edits
@@ -77,6 +80,7 @@ pub(super) async fn edit_config_file(scenario: &UnguardedScenario, node: &Cluste
     retention::set_config_file(scenario, node, scenario.one_of(NodeConfigFile::ALL));
     scenario.notes.with(|notes| notes.is_file_edited = true);
     scenario.update_ledger();
+
     scenario.start(node);
 }
 
@@ -114,6 +118,7 @@ pub(super) async fn damage_file(scenario: &UnguardedScenario, node: &ClusterNode
 /// If a partition that accepted writes before doesn't accept them without the node.
 pub(super) async fn stop_if_allowed(scenario: &UnguardedScenario, node: &ClusterNode) {
     scenario.rt.sleep(HEALTH_WAIT_MAX).await;
+
     let mut topics = Vec::new();
     for topic in WorkloadTopic::ALL {
         // The cluster may not have detected a deleted file yet.
@@ -123,9 +128,11 @@ pub(super) async fn stop_if_allowed(scenario: &UnguardedScenario, node: &Cluster
         });
         topics.extend((is_intact && client::try_write(scenario, topic).await).then_some(topic));
     }
+
     if operator::any_terminal(scenario).may_stop(node.id).await == Ok(Some(true)) {
         let full_before = nodes_with_full_disk(scenario);
         operator::stop_node(scenario, node).await;
+
         let deadline = scenario.rt.now() + 2 * HEALTH_WAIT_MAX;
         for topic in topics {
             // A disk that fills after the verdict is a new fault.
@@ -140,6 +147,7 @@ pub(super) async fn stop_if_allowed(scenario: &UnguardedScenario, node: &Cluster
                 scenario.sleep_ms(200).await;
             }
         }
+
         scenario.start_later(node);
     }
 }
@@ -193,6 +201,7 @@ pub(super) async fn change_retention(scenario: &UnguardedScenario) {
     }
     retention::enable_cleanup(scenario).await;
     scenario.sleep_ms(scenario.below(2000)).await;
+
     let replicas = scenario.ledger.with(|ledger| {
         ledger
             .partition_mut(WorkloadTopic::Altered)
@@ -202,6 +211,7 @@ pub(super) async fn change_retention(scenario: &UnguardedScenario) {
     });
     let mut majority = scenario.nodes_where(|node| replicas.contains(&node.id));
     majority.truncate(replicas.len() / 2 + 1);
+
     let is_cut = scenario.chance(400);
     if is_cut {
         nemesis::cut_off(scenario, &majority);
@@ -215,12 +225,14 @@ pub(super) async fn change_retention(scenario: &UnguardedScenario) {
                 .await;
         }
     }
+
     for _ in 0..3 {
         if retention::disable_cleanup(scenario).await {
             break;
         }
     }
     scenario.sleep_ms(scenario.below(5000)).await;
+
     if is_cut {
         nemesis::heal_links(scenario);
     } else if scenario.chance(500) {
@@ -233,12 +245,14 @@ pub(super) async fn change_retention(scenario: &UnguardedScenario) {
 pub(super) async fn lose_nodes_and_recover(scenario: &UnguardedScenario, victim: &ClusterNode) {
     let mut others = scenario.members();
     others.retain(|other| other.id != victim.id);
+
     let lagging = scenario.pick(&others).filter(|_| scenario.chance(500));
     if let Some(lagging) = &lagging {
         others.retain(|other| other.id != lagging.id);
         inject_fault(scenario, lagging, Fault::Kill);
         scenario.sleep_ms(scenario.below(3000)).await;
     }
+
     let lost = scenario
         .nodes_where(|node| node.id == victim.id || node.is_running() && scenario.chance(200));
     for node in &lost {
@@ -249,15 +263,18 @@ pub(super) async fn lose_nodes_and_recover(scenario: &UnguardedScenario, victim:
         }
         node.cancel_pending_restart();
     }
+
     // The replica with the most records may be corrupt.
     if let Some(corrupt) = scenario.pick(&others).filter(|_| scenario.chance(400)) {
         end_process(scenario, &corrupt).await;
         (0..3).for_each(|_| inject_fault(scenario, &corrupt, Fault::LoseFile));
         scenario.start(&corrupt);
     }
+
     lagging.inspect(|lagging| scenario.start(lagging));
     scenario.sleep_ms(2000 + scenario.below(2000)).await;
     recovery::recover_partitions(scenario).await;
+
     for node in &lost {
         if scenario.chance(300) {
             operator::remove_node(scenario, node, scenario.members().len() - 1).await;

@@ -60,6 +60,7 @@ impl ClaimLedger {
                 ));
             }
         }
+
         Ok(())
     }
 

@@ -42,6 +42,7 @@ impl HealthAdvice {
                 for finding in health.problems.iter().chain(&health.warnings) {
                     advice.text += &format!("{} {:?}", finding.message, finding.command);
                 }
+
                 advice.degraded_topics.extend(
                     health
                         .unhealthy_partitions
@@ -54,6 +55,7 @@ impl HealthAdvice {
                 advice.problems.extend(health.problems);
             }
         }
+
         advice
     }
 
@@ -77,6 +79,7 @@ impl HealthAdvice {
             .text
             .split_once("give an empty data directory to node ");
         let id = parts.and_then(|(_, rest)| rest.split_once(',')?.0.parse().ok());
+
         id.inspect(|id| {
             assert!(
                 scenario.may_metadata_differ(),
@@ -96,6 +99,7 @@ impl HealthAdvice {
                 .iter()
                 .any(|(name, _)| name == topic.name())
         };
+
         let kinds = self
             .problems
             .iter()
@@ -287,8 +291,10 @@ pub(super) async fn recover_partitions(scenario: &UnguardedScenario) -> Vec<Work
     let Some(queried_node) = scenario.random_serving_node() else {
         return Vec::new();
     };
+
     let mut recovered = Vec::new();
     let terminal = operator::terminal(scenario, &queried_node);
+
     // Like the command, list the partitions again while a replica is still reading its log.
     for _ in 0..4 * WorkloadTopic::ALL.len() {
         let mut offline = terminal.offline_partitions().await.unwrap_or_default();
@@ -304,8 +310,10 @@ pub(super) async fn recover_partitions(scenario: &UnguardedScenario) -> Vec<Work
         let Some(candidate) = offline.pop() else {
             break;
         };
+
         let topic = WorkloadTopic::from_name(&candidate.partition.topic);
         scenario.log_step(format!("recover {topic:?}: {}", candidate.description));
+
         let lost: NodeSet = candidate.lost_nodes.iter().copied().map(NodeId).collect();
         let is_unreachable = |node: &NodeId| {
             queried_node
@@ -313,6 +321,7 @@ pub(super) async fn recover_partitions(scenario: &UnguardedScenario) -> Vec<Work
                 .is_none_or(|broker| !broker.can_reach(*node))
         };
         let unreachable: NodeSet = lost.iter().copied().filter(is_unreachable).collect();
+
         for node in &lost {
             check_listed_as_lost(scenario, topic, *node);
         }
@@ -321,15 +330,18 @@ pub(super) async fn recover_partitions(scenario: &UnguardedScenario) -> Vec<Work
 
         let numbering = scenario.notes.with(|notes| notes.planted.numbering());
         let elected = terminal.force_election(candidate.clone(), numbering).await;
+
         // The command line repeats a request whose response is lost. That must cost no record.
         if elected == Ok(true) && scenario.chance(250) {
             let repeated = terminal.force_election(candidate, numbering).await;
             scenario.log_step(format!("  repeated: {repeated:?}"));
         }
+
         if elected.map_err(|error| scenario.log_step(format!("  not done: {error}"))) != Ok(false) {
             recovered.push(topic);
         }
     }
+
     recovered
 }
 
@@ -367,6 +379,7 @@ pub(super) async fn recover_alone(scenario: &UnguardedScenario) -> bool {
         inject_fault(scenario, &node, Fault::Kill);
         node.cancel_pending_restart();
         heal_fault(scenario, &node, Fault::FullDisk(0, 0));
+
         match node.recover(None, OffsetNumbering::Jump).await {
             // A node that has only just joined may not have the topics yet. No operator would
             // choose it.
@@ -378,6 +391,7 @@ pub(super) async fn recover_alone(scenario: &UnguardedScenario) -> bool {
             Err(error) => check_refused_recovery(scenario, node.id, &error),
         }
     }
+
     false
 }
 
@@ -392,6 +406,7 @@ pub(super) async fn restart_as_single_node(
         other.cancel_pending_restart();
         inject_fault(scenario, &other, Fault::LoseDisk);
     }
+
     // The command probes whether the lost nodes are alive, so it must resolve their names.
     heal_fault(scenario, node, Fault::NameServer);
     let lost = retained
@@ -425,6 +440,7 @@ pub(super) async fn restart_as_single_node(
             ledger.note_recovery(topic, missing_jump);
         });
     }
+
     scenario.note_metadata_rollback();
     scenario.start(node);
 }

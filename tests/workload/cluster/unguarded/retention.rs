@@ -44,6 +44,7 @@ async fn alter_cleanup(
                 .map(|&(name, value)| (name, value.into())),
         );
     }
+
     let is_done = operator::run_command(
         scenario,
         OperatorCommand::AlterTopic(WorkloadTopic::Altered.name(), values),
@@ -64,6 +65,7 @@ pub(super) async fn enable_cleanup(scenario: &UnguardedScenario) {
             ledger.partition_mut(WorkloadTopic::Altered).retention = DeletionWindow::Open;
         }
     });
+
     let altered = if compacts {
         alter_cleanup(scenario, "-1", "compact", &TIERING_OFF).await
     } else {
@@ -85,6 +87,7 @@ pub(super) async fn disable_cleanup(scenario: &UnguardedScenario) -> bool {
         .await
         .is_ok()
         && !has_fork;
+
     if is_done {
         scenario.ledger.with(|ledger| {
             let altered = ledger.partition_mut(WorkloadTopic::Altered);
@@ -92,6 +95,7 @@ pub(super) async fn disable_cleanup(scenario: &UnguardedScenario) -> bool {
             altered.compaction.close(scenario.rt.now());
         });
     }
+
     is_done
 }
 
@@ -153,6 +157,7 @@ pub(super) async fn recreate_topic(scenario: &UnguardedScenario) -> bool {
             .with(|ledger| ledger.is_deletion_in_doubt = true);
         return false;
     }
+
     if let Err(error) = scenario
         .create_topic(WorkloadTopic::Renewed, scenario.members().len())
         .await
@@ -184,6 +189,7 @@ pub(super) async fn consider_finalizing(scenario: &UnguardedScenario) {
     {
         return;
     }
+
     scenario.log_step("health suggests finalizing");
     if scenario.chance(600)
         && operator::run_command(scenario, OperatorCommand::Finalize(FEATURE_LEVEL_MAX)).await

@@ -83,9 +83,11 @@ pub fn unguarded(seed: u64) -> UnguardedReport {
 pub fn mirrored(seed: u64, feeder_mode: FeederMode) -> (UnguardedReport, MirrorCounts) {
     let sim = Sim::new(seed, corelog_sim::SimOptions::default());
     let _logging = logging::init_from_env(&sim);
+
     let (mut scenario, initial_count) = set_up(&sim, seed);
     let mirror = MirrorWorkload::random(&scenario, feeder_mode);
     scenario.mirror = Some(mirror.clone());
+
     (
         run_and_report(&sim, &scenario, initial_count),
         mirror.counts(),
@@ -105,12 +107,15 @@ fn run_and_report(
             audit::check_object_deletion(&scenario, &tiering, request, content);
         })));
     }
+
     let outcome = scenario.run(run_workload(scenario.clone(), initial_count));
+
     let tier = scenario.tiering.as_ref().map(|tiering| {
         // The watcher refers to the bucket, and would keep the whole run in memory.
         tiering.bucket.set_deletion_watcher(None);
         tiering.counts.with(|counts| *counts)
     });
+
     let FaultCounts {
         kills,
         power_losses,
@@ -123,6 +128,7 @@ fn run_and_report(
             .filter(|record| record.offset.is_some());
         let owed = WorkloadTopic::ALL
             .map(|topic| ledger.owed_records(topic, RecordClaim::OnDisk).len() as u64);
+
         UnguardedReport {
             trace_hash: sim.trace_hash(),
             outcome,
@@ -200,6 +206,7 @@ pub(super) fn watch_machines(scenario: &UnguardedScenario) {
             .host
             .watch_removals(move |removal| audit::check_removal(&scenario, node, removal));
     }
+
     for machine in scenario.nodes.iter() {
         let scenario = scenario.clone();
         let node = machine.clone();
@@ -213,6 +220,7 @@ pub(super) fn watch_machines(scenario: &UnguardedScenario) {
 async fn run_workload(scenario: UnguardedScenario, initial_count: usize) -> UnguardedOutcome {
     let mut steps = StepRunner::random(&scenario, initial_count);
     scenario.log_step(steps.describe_plan());
+
     let kinds = &steps.kinds;
     let level = if kinds.contains(&StepKind::Finalize) {
         InitialLevel::Upgraded
@@ -221,6 +229,7 @@ async fn run_workload(scenario: UnguardedScenario, initial_count: usize) -> Ungu
     };
     form_cluster(&scenario, initial_count, level).await;
     scenario.rt.spawn(scenario.clone().monitor());
+
     // So many transactions would fill thousands of small objects.
     let has_small_objects = scenario
         .tiering
@@ -230,10 +239,12 @@ async fn run_workload(scenario: UnguardedScenario, initial_count: usize) -> Ungu
         scenario.log_step("abort many transactions in Kept");
         client::abort_many_transactions(&scenario, WorkloadTopic::Kept).await;
     }
+
     if steps.kinds.contains(&StepKind::LoseDisk) && scenario.chance(250) {
         scenario.log_step("records and metadata are large");
         scenario.notes.with(|notes| notes.has_large_data = true);
     }
+
     // Retention deletes from the start of a log, so the timestamps of the first records matter
     // most.
     if kinds.contains(&StepKind::Clock) && scenario.chance(500) {
@@ -243,15 +254,18 @@ async fn run_workload(scenario: UnguardedScenario, initial_count: usize) -> Ungu
             .await;
         scenario.sleep_ms(scenario.below(8000)).await;
     }
+
     let is_ending = Shared::new(false);
     spawn_clients(&scenario, &is_ending);
     scenario.sleep_ms(500 + scenario.below(3000)).await;
+
     steps.take_initial_steps().await;
     if scenario.chance(500) {
         scenario
             .wait_until(4 * REQUEST_TIMEOUT, || scenario.is_healthy())
             .await;
     }
+
     let deadline = scenario.rt.now() + FAULT_PHASE_MAX;
     for _ in 0..3 + scenario.below(10) {
         if scenario.rt.now() < deadline && !scenario.nodes.iter().all(ClusterNode::is_blank) {
@@ -263,9 +277,11 @@ async fn run_workload(scenario: UnguardedScenario, initial_count: usize) -> Ungu
             steps.take_random_step().await;
         }
     }
+
     // Timers end the last faults, and retention and compaction get their rounds.
     scenario.sleep_ms(2000 + scenario.below(4000)).await;
     is_ending.with(|is_ending| *is_ending = true);
+
     let outcome = verdict::run_final_checks(&scenario).await;
     if let Some(tiering) = &scenario.tiering {
         tiering.count_requests();
@@ -273,6 +289,7 @@ async fn run_workload(scenario: UnguardedScenario, initial_count: usize) -> Ungu
             tier_restore::check_restore(&scenario, tiering).await;
         }
     }
+
     outcome
 }
 
@@ -330,6 +347,7 @@ pub(super) async fn form_cluster(
 ) {
     let is_upgraded = initial_level != InitialLevel::Latest;
     let initial_nodes = &scenario.nodes[..initial_count];
+
     let start = async |level: u16| {
         #[cfg(debug_assertions)]
         corelog_simkafka::planted::cap_feature_level(level);
@@ -339,9 +357,11 @@ pub(super) async fn form_cluster(
             initial_nodes.iter().all(ClusterNode::is_serving)
         });
         assert!(is_formed.await, "the cluster does not form");
+
         // The controller raises the feature level once all nodes have registered.
         scenario.sleep_ms(300).await;
     };
+
     initial_nodes
         .iter()
         .for_each(|node| node.set_join_nodes(initial_nodes));
@@ -351,6 +371,7 @@ pub(super) async fn form_cluster(
         FEATURE_LEVEL_MAX
     })
     .await;
+
     if let Some(tiering) = &scenario.tiering {
         tiering.init(scenario).await;
     }
@@ -364,6 +385,7 @@ pub(super) async fn form_cluster(
                 .expect("a healthy cluster creates topics")
         }
     }
+
     if is_upgraded {
         scenario.log_step(format!("upgrade a cluster of {}", initial_nodes.len()));
         for node in initial_nodes {
@@ -371,9 +393,11 @@ pub(super) async fn form_cluster(
         }
         start(FEATURE_LEVEL_MAX).await;
     }
+
     if initial_level == InitialLevel::Upgraded {
         retention::consider_finalizing(scenario).await;
     }
+
     let have_leaders = || {
         WorkloadTopic::ALL
             .iter()
@@ -391,6 +415,7 @@ pub(super) async fn form_cluster(
 /// Creates an internal topic by looking up its coordinator, and adds it to the ledger.
 async fn create_internal_topic(scenario: &UnguardedScenario, topic: WorkloadTopic) {
     groups::connect_to_coordinator(scenario, topic).await;
+
     let id = || {
         scenario.nodes[0]
             .broker(0)?

@@ -202,6 +202,7 @@ impl UnguardedScenario {
         let scenario = self.clone();
         let node = node.clone();
         let scheduled_turn = turn(&node);
+
         self.run_after(self.random_fault_duration(), move |_| {
             if turn(&node) == scheduled_turn {
                 scenario.start(&node);
@@ -234,6 +235,7 @@ impl UnguardedScenario {
         if self.is_tiered(topic) {
             tiering::configure_new_topic(self, topic, &mut spec);
         }
+
         let id = match self.mirror_of(topic) {
             Some(_) => {
                 terminal
@@ -242,6 +244,7 @@ impl UnguardedScenario {
             }
             None => terminal.create_topic(spec).await?,
         };
+
         self.track_topic(topic, id);
         Ok(())
     }
@@ -273,6 +276,7 @@ impl UnguardedScenario {
             topic: id,
             partition: PartitionIndex(0),
         };
+
         self.ledger.with(|ledger| {
             ledger.add_topic(topic, key);
             // A node that starts without a journal can't determine that this partition was created
@@ -284,6 +288,7 @@ impl UnguardedScenario {
                 .filter(|node| !self.node(**node).is_serving());
             ledger.partition_mut(topic).quorum.corrupt = unstarted.copied().collect();
         });
+
         self.update_ledger();
     }
 
@@ -336,6 +341,7 @@ impl UnguardedScenario {
                 .and_then(|broker| broker.leadership(key).leader);
             leader == Some(node.id)
         };
+
         self.pick(&self.nodes_where(leads))
     }
 
@@ -368,6 +374,7 @@ impl UnguardedScenario {
                     && !node.lacks_state()
             })
         };
+
         let members = self.members();
         members.iter().all(ClusterNode::is_serving) && members.iter().all(reports_healthy)
     }
@@ -417,12 +424,14 @@ impl UnguardedScenario {
         {
             return;
         }
+
         let mut restores = self
             .notes
             .with(|notes| std::mem::take(&mut notes.undetected_restores));
         restores.retain_mut(|restore| restore.update_ledger(self));
         self.notes
             .with(|notes| notes.undetected_restores = restores);
+
         let is_forked = self.lower_recency_after_rollback();
         // A node that is starting may lead the metadata, and what it has applied is committed.
         for node in self
@@ -434,10 +443,12 @@ impl UnguardedScenario {
                 broker.image(|image| self.observe_image(image));
             }
         }
+
         let members = self.members();
         // Both calls update the notes, so this must not short-circuit.
         let is_time_wrong = self.may_use_wrong_time(&members, Ordering::Greater)
             | self.may_use_wrong_time(&members, Ordering::Less);
+
         let keeps = |member: &ClusterNode| {
             self.notes.with(|notes| {
                 notes
@@ -448,12 +459,14 @@ impl UnguardedScenario {
         };
         let is_edited = self.notes.with(|notes| notes.is_file_edited);
         let is_default_changed = is_edited && !members.iter().any(keeps);
+
         self.ledger.with(|ledger| {
             for partition in &mut ledger.partitions {
                 partition
                     .unlinked_writers
                     .retain(|node, life| self.node(*node).generation() == *life);
             }
+
             for topic in [WorkloadTopic::Aged, WorkloadTopic::Offsets] {
                 let window = &mut ledger.partition_mut(topic).retention;
                 if is_time_wrong {
@@ -462,6 +475,7 @@ impl UnguardedScenario {
                     window.close(self.rt.now() + CLOCK_LAG)
                 }
             }
+
             if is_default_changed {
                 ledger.partition_mut(WorkloadTopic::Inherited).retention = DeletionWindow::Open;
             }
@@ -490,11 +504,13 @@ impl UnguardedScenario {
             .filter(is_skewed)
             .map(|node| (node.id, direction))
             .collect();
+
         self.notes.with(|notes| {
             let blank = self.nodes.iter().filter(is_skewed).filter(has_no_time);
             notes
                 .trusted_wrong_clocks
                 .extend(blank.map(|node| (node.id, direction)));
+
             let trusting_count = skewed
                 .iter()
                 .filter(|clock| notes.trusted_wrong_clocks.contains(clock))
@@ -535,6 +551,7 @@ impl UnguardedScenario {
         let altered = image.topic(self.partition_key(WorkloadTopic::Altered).topic);
         let tag = altered.and_then(|topic| topic.configs().get("retention.bytes"));
         let recency = image_recency(image);
+
         let (has_late_change, is_latest) = self.notes.with(|notes| {
             let count = notes.pending_change_tags.len();
             notes
@@ -546,6 +563,7 @@ impl UnguardedScenario {
             }
             (notes.pending_change_tags.len() < count, is_latest)
         });
+
         if has_late_change {
             self.ledger.with(ClaimLedger::reopen_deletion_windows);
         }
@@ -574,6 +592,7 @@ fn update_assignments(ledger: &mut ClaimLedger, image: &MetadataImage) {
         .metadata
         .configurations
         .insert(node_ids(image.voters()));
+
     for topic in WorkloadTopic::ALL {
         let entry = image.topic(ledger.partition_mut(topic).key.topic);
         if let Some(partition) = entry.and_then(|entry| entry.partition(PartitionIndex(0))) {

@@ -52,6 +52,7 @@ pub(super) async fn lose_disks(
     scenario
         .wait_until(limit, || victims.iter().all(is_in_cluster))
         .await;
+
     // A blank machine that was waiting may have joined them.
     let outsiders = scenario.nodes_where(|node| {
         !is_in_cluster(node)
@@ -66,6 +67,7 @@ pub(super) async fn lose_disks(
             .is_some_and(|broker| broker.image(|image| image.node(node.id).is_some()));
         is_in_cluster(member) && is_known && scenario.can_communicate(member, node)
     };
+
     for node in outsiders.iter().filter(|node| node.is_serving()) {
         let is_contacted = scenario
             .nodes
@@ -77,6 +79,7 @@ pub(super) async fn lose_disks(
             if !client::is_writable(scenario, id).await {
                 continue;
             }
+
             if !is_contacted {
                 Excuse::SecondCluster.count_needed();
             } else {
@@ -106,6 +109,7 @@ fn dissolve_second_cluster(scenario: &UnguardedScenario, outsiders: &[ClusterNod
         exits::check_exits(scenario, node);
         inject_fault(scenario, node, Fault::LoseDisk);
     }
+
     scenario
         .notes
         .with(|notes| notes.may_form_second_cluster.clear());

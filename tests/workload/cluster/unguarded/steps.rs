@@ -150,11 +150,13 @@ impl StepRunner {
                 .filter(|(_, per_mille)| scenario.chance(*per_mille));
             kinds = drawn.map(|(kind, _)| *kind).collect();
         }
+
         if scenario.mirror.is_some() {
             // Roles need the latest feature level. A move after a trim starts with a snapshot.
             kinds.retain(|kind| *kind != StepKind::Finalize);
             kinds.extend([StepKind::Trim, StepKind::Move]);
         }
+
         if scenario.tiering.is_some() {
             // Tiering needs the latest feature level.
             kinds.retain(|kind| *kind != StepKind::Finalize);
@@ -163,6 +165,7 @@ impl StepRunner {
                 .filter(|(_, per_mille)| scenario.chance(*per_mille));
             kinds.extend(drawn.map(|(kind, _)| *kind));
         }
+
         Self {
             scenario: scenario.clone(),
             kinds,
@@ -195,6 +198,7 @@ impl StepRunner {
                     .filter_map(|node| Backup::take(scenario, node)),
             );
         }
+
         if self.initial_count < 3 && scenario.chance(900) {
             while scenario.chance(200) {
                 self.take_random_step().await;
@@ -229,12 +233,14 @@ impl StepRunner {
         if self.remaining_kinds.is_empty() {
             self.remaining_kinds.clone_from(&self.kinds);
         }
+
         let index = self.scenario.below(self.remaining_kinds.len() as u64) as usize;
         let kind = if self.scenario.chance(700) {
             self.remaining_kinds.remove(index)
         } else {
             self.remaining_kinds[index]
         };
+
         if !matches!(kind, StepKind::Passing(_)) {
             self.start_overlapping_faults();
         }
@@ -250,6 +256,7 @@ impl StepRunner {
                 .filter(|_| self.may_configs_differ);
             add_node(scenario, file.unwrap_or(NodeConfigFile::KeepsAll)).await;
         }
+
         let topics: Vec<WorkloadTopic> = WorkloadTopic::ALL
             .into_iter()
             .filter(|_| scenario.chance(900))
@@ -289,6 +296,7 @@ impl StepRunner {
         let topic = scenario.random_topic();
         let node = &self.choose_victim();
         let members = scenario.members();
+
         match kind {
             StepKind::Restart => restart(scenario, node).await,
             StepKind::RestartAll => restart_all(scenario).await,
@@ -374,12 +382,14 @@ impl StepRunner {
         if scenario.chance(250) {
             return scenario.start_later(node);
         }
+
         let has_large_data = scenario.notes.with(|notes| notes.has_large_data);
         if has_large_data {
             scenario.inflict_temporarily(node, SLOW_NETWORK);
         } else if scenario.chance(400) {
             scenario.inflict_temporarily(node, SLOW_DISK);
         }
+
         scenario.start(node);
         scenario
             .wait_until(HEALTH_WAIT_MAX, || !node.brokers().is_empty())
@@ -389,6 +399,7 @@ impl StepRunner {
                 .wait_until(REQUEST_TIMEOUT, || node.is_serving())
                 .await;
         }
+
         for _ in 0..scenario.below(3) {
             let extra_ms = if has_large_data {
                 scenario.below(2000)
@@ -399,6 +410,7 @@ impl StepRunner {
                 .rt
                 .sleep(scenario.random_duration(300) + Duration::from_millis(extra_ms))
                 .await;
+
             let other = if scenario.chance(500) {
                 node.clone()
             } else {
@@ -422,10 +434,12 @@ impl StepRunner {
             if scenario.chance(500) {
                 scenario.inflict_temporarily(&node, SLOW_DISK);
             }
+
             let sent_count = scenario
                 .ledger
                 .with(|ledger| ledger.records.len() as RecordId);
             scenario.start(&node);
+
             let deadline = scenario.rt.now() + HEALTH_WAIT_MAX;
             while node.unready_reason().is_some() {
                 if scenario.rt.now() >= deadline {
@@ -433,6 +447,7 @@ impl StepRunner {
                 }
                 scenario.sleep_ms(10).await;
             }
+
             audit::check_ready(scenario, &node, sent_count);
         }
     }
@@ -450,6 +465,7 @@ impl StepRunner {
             if !is_stopped && scenario.chance(700) {
                 end_process(scenario, node).await;
             }
+
             scenario.start(node);
             scenario
                 .wait_until(REQUEST_TIMEOUT, || node.is_serving())
@@ -459,10 +475,12 @@ impl StepRunner {
                 return;
             }
         }
+
         let Some(backup) = self.backups.pop() else {
             return;
         };
         self.maybe_wait_until_healthy().await;
+
         let mut others = scenario.members();
         others.retain(|other| other.id != backup.node.id);
         if let Some(lagging) = scenario.pick(&others).filter(|_| scenario.chance(600)) {
@@ -474,6 +492,7 @@ impl StepRunner {
             }
             nemesis::heal_links(scenario);
         }
+
         let kept_count = scenario.one_of([0, self.backups.len()]);
         for backup in self.backups.drain(kept_count..).chain([backup]) {
             backup.restore(scenario);

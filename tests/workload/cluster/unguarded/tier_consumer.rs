@@ -89,8 +89,10 @@ async fn trim_in_bucket(scenario: &UnguardedScenario, tiering: &TieringWorkload)
     let replica = scenario
         .leader(topic)?
         .replica_offsets(scenario.partition_key(topic))?;
+
     let distance_max = (replica.local_start.0 - replica.topic_start.0) as u64;
     let distance = (distance_max > 0).then(|| scenario.below(distance_max))?;
+
     retention::trim_before(scenario, topic, replica.topic_start.plus(distance as i64)).await;
     Some(())
 }

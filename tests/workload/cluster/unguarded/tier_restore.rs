@@ -36,11 +36,13 @@ pub(super) async fn check_restore(scenario: &UnguardedScenario, tiering: &Tierin
     let Some(topic) = scenario.pick(&topics) else {
         return;
     };
+
     let state = wait_for_uploads(scenario, topic).await;
     let owed = restorable_records(scenario, topic, &state).await;
     if owed.is_empty() {
         return;
     }
+
     for node in scenario.nodes.iter() {
         node.cancel_pending_restart();
         node.kill();
@@ -52,12 +54,14 @@ pub(super) async fn check_restore(scenario: &UnguardedScenario, tiering: &Tierin
         restored.last_stable, restored.end,
         "restored: a transaction is open"
     );
+
     let mut read = BTreeMap::new();
     for record in &restored.records {
         let id = marks::find_in_bytes(record.value.as_deref().unwrap_or_default()).next();
         let id = id.unwrap_or_else(|| panic!("restored: offset {} was aborted", record.offset));
         read.insert(record.offset, id);
     }
+
     let checked = scenario.ledger.with(|ledger| {
         ledger
             .check_offsets(&read)
@@ -67,6 +71,7 @@ pub(super) async fn check_restore(scenario: &UnguardedScenario, tiering: &Tierin
     if let Err(anomaly) = checked {
         scenario.record_violation(format!("restored: the topic {anomaly}"));
     }
+
     tiering
         .counts
         .with(|counts| counts.restored_records = owed.len() as u64);
@@ -79,6 +84,7 @@ async fn wait_for_uploads(scenario: &UnguardedScenario, topic: WorkloadTopic) ->
         if let Some(state) = try_wait_for_uploads(scenario, topic).await {
             return state;
         }
+
         assert!(
             scenario.rt.now() < deadline,
             "behind: requests for {topic:?} keep failing"
@@ -96,11 +102,13 @@ async fn try_wait_for_uploads(
     tiering::enable_uploads(scenario, topic)
         .await
         .then_some(())?;
+
     let key = scenario.partition_key(topic);
     let leader = scenario.leader(topic)?;
     let end = leader.replica_offsets(key)?.high_watermark;
     let fetched = client::fetch(scenario, &leader, topic, Isolation::Committed, end).await;
     let last_stable = fetched?.ok()?.last_stable;
+
     let state = || scenario.leader(topic)?.replica_offsets(key)?.tier_state;
     let is_uploaded = || state().is_some_and(|state| state.uploaded_end() >= last_stable);
     assert!(
@@ -129,6 +137,7 @@ async fn restorable_records(
     {
         committed = read;
     }
+
     scenario.ledger.with(|ledger| {
         let mut owed = ledger.owed_records(topic, RecordClaim::Served);
         owed.retain(|id| {

@@ -93,6 +93,7 @@ impl TieringWorkload {
             object_bytes_max: scenario.one_of([1 << 10, 4 << 10, LARGE_OBJECT_BYTES]),
             upload_delay_max: Duration::from_secs(scenario.one_of([3, 6, 12])),
         };
+
         let mut topics = vec![
             WorkloadTopic::Aged,
             WorkloadTopic::Inherited,
@@ -100,6 +101,7 @@ impl TieringWorkload {
         ];
         topics.retain(|_| scenario.chance(500));
         topics.extend([WorkloadTopic::Kept, WorkloadTopic::Altered]);
+
         Self::new(scenario, bucket, options, topics)
     }
 
@@ -126,6 +128,7 @@ impl TieringWorkload {
     /// Runs `tier init` on a cluster that has just formed.
     pub(super) async fn init(&self, scenario: &UnguardedScenario) {
         scenario.log_step(format!("tier {:?} with {:?}", self.topics, self.options));
+
         let init =
             |broker: BrokerHandle| async move { broker.init_tier(SimBucket::location()).await };
         let outcome = scenario.nodes[0]
@@ -157,6 +160,7 @@ impl TieringWorkload {
         };
         let duration = Duration::from_millis(scenario.below(2 * FAULT_MS_MAX));
         scenario.log_step(format!("{faults:?} for {duration:?}"));
+
         self.bucket.faults(|current| *current = faults);
         let bucket = self.bucket.clone();
         scenario.run_after(duration, move |_| bucket.heal());
@@ -175,6 +179,7 @@ impl TieringWorkload {
         let Some(key) = scenario.pick(&keys).filter(|_| is_first) else {
             return;
         };
+
         self.destroy_object(scenario, topic, &key);
     }
 
@@ -194,6 +199,7 @@ impl TieringWorkload {
                 ledger.weaken_claim(id, RecordClaim::Nothing, Excuse::LostObject);
             }
         });
+
         if scenario.chance(500) {
             scenario.log_step(format!("{topic:?} loses {key}"));
             self.bucket.lose(key);
@@ -218,6 +224,7 @@ impl TieringWorkload {
                 .await;
             scenario.sleep_ms(scenario.below(3000)).await;
         }
+
         enable_uploads(scenario, topic).await;
     }
 
@@ -234,6 +241,7 @@ impl TieringWorkload {
                 .map(|replica| replica.local_start)
                 .max()
                 .unwrap_or_default();
+
             self.local_starts.with(|starts| {
                 let counted = starts.entry(key.topic).or_default();
                 self.counts
@@ -388,6 +396,7 @@ fn enabling_configs(
         WorkloadTopic::Altered | WorkloadTopic::Inherited => 300,
         _ => 500 + scenario.below(3000),
     };
+
     let local_limit = if scenario.chance(600) {
         ("local.retention.ms", age_ms.to_string())
     } else {
@@ -396,6 +405,7 @@ fn enabling_configs(
             (1 + scenario.below(8000)).to_string(),
         )
     };
+
     vec![
         ("remote.storage.enable", "true".into()),
         ("remote.log.copy.disable", "false".into()),

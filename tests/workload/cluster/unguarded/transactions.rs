@@ -33,6 +33,7 @@ pub(super) async fn run_transaction(scenario: &UnguardedScenario) -> bool {
         has_epoch_per_transaction: true,
     };
     let mut is_initialized = false;
+
     let transacting = async {
         let (_, coordinator) =
             groups::connect_to_coordinator(scenario, WorkloadTopic::Transactions).await?;
@@ -42,6 +43,7 @@ pub(super) async fn run_transaction(scenario: &UnguardedScenario) -> bool {
             .body
             .ok()?;
         is_initialized = true;
+
         let record = TrackedRecord {
             is_transactional: true,
             ..TrackedRecord::new(WorkloadTopic::Kept, scenario.rt.now())
@@ -50,6 +52,7 @@ pub(super) async fn run_transaction(scenario: &UnguardedScenario) -> bool {
             .chance(700)
             .then(|| scenario.ledger.with(|ledger| ledger.add_record(record)));
         write_record(scenario, &producer, id).await?;
+
         scenario.rt.sleep(scenario.random_duration(1000)).await;
         coordinator
             .end_transaction(&producer, id.is_some())
@@ -58,6 +61,7 @@ pub(super) async fn run_transaction(scenario: &UnguardedScenario) -> bool {
             .ok()?;
         id
     };
+
     if let Ok(Some(id)) = timeout(&scenario.rt, REQUEST_TIMEOUT, transacting).await {
         scenario
             .ledger
@@ -77,6 +81,7 @@ pub(super) async fn begin(scenario: &UnguardedScenario) -> Option<()> {
     let response = coordinator
         .init_transactions(&config, TRANSACTION_TIMEOUT)
         .await?;
+
     write_record(scenario, &response.body.ok()?, None).await
 }
 
@@ -97,6 +102,7 @@ async fn write_record(
     batch
         .push(scenario.rt.wall(), None, value.as_deref(), &[])
         .expect("a small record fits");
+
     let leader = scenario.leader(WorkloadTopic::Kept)?;
     let connection = Connection::open(&scenario.rt, leader.address())
         .await
@@ -111,6 +117,7 @@ async fn write_record(
         )],
     });
     let offset = response.await?.body[0].ok()?;
+
     if let Some(id) = id {
         scenario
             .ledger

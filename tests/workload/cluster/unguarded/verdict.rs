@@ -36,16 +36,19 @@ type UnservedTopic = (WorkloadTopic, String);
 /// If a property of the workload does not hold.
 pub(super) async fn run_final_checks(scenario: &UnguardedScenario) -> UnguardedOutcome {
     check_deletion_frees_space(scenario).await;
+
     nemesis::heal_all_faults(scenario);
     if let Some(tiering) = &scenario.tiering {
         tiering.bucket.heal();
     }
     check_without_dead_node(scenario).await;
     correct_clocks(scenario).await;
+
     let outcome = recover_cluster(scenario).await;
     if outcome != UnguardedOutcome::Healed || scenario.chance(500) {
         return outcome;
     }
+
     // Some damage shows only at the next start.
     for node in scenario.nodes_where(ClusterNode::is_serving) {
         exits::check_stop(scenario, &node).await;
@@ -63,14 +66,17 @@ pub(super) async fn run_final_checks(scenario: &UnguardedScenario) -> UnguardedO
 async fn recover_cluster(scenario: &UnguardedScenario) -> UnguardedOutcome {
     let mut outcome = UnguardedOutcome::Healed;
     let mut topics = WorkloadTopic::ALL.to_vec();
+
     for round in 1..=RECOVERY_ROUNDS_MAX {
         let is_last = round == RECOVERY_ROUNDS_MAX;
         let unserved = wait_until_served(scenario, &topics, is_last).await;
         audit::check_nothing_destroyed(scenario);
+
         let Some((_, reason)) = unserved.first() else {
             check_histories(scenario, &topics).await;
             return outcome;
         };
+
         assert!(!is_last, "stuck: after all commands, {reason}");
         check_may_wait(scenario, &unserved);
 
@@ -80,6 +86,7 @@ async fn recover_cluster(scenario: &UnguardedScenario) -> UnguardedOutcome {
         if advice.replace_contradicted_disk(scenario) {
             continue;
         }
+
         let is_forked = scenario.notes.with(|notes| notes.may_be_forked)
             && advice.suggests_command("log recover");
         if is_forked || !has_controller(scenario).await {
@@ -90,6 +97,7 @@ async fn recover_cluster(scenario: &UnguardedScenario) -> UnguardedOutcome {
                 is_excused,
                 "stuck: a quorum of the metadata's disks is intact, and {reason}"
             );
+
             if !recovery::recover_alone(scenario).await {
                 return UnguardedOutcome::MetadataLost;
             }
@@ -100,10 +108,12 @@ async fn recover_cluster(scenario: &UnguardedScenario) -> UnguardedOutcome {
             }
             continue;
         }
+
         advice.run_suggested_commands(scenario).await;
         if round > 1 && !advice.suggests_command("cluster recover") {
             check_no_recovery_needed(scenario, &advice).await;
         }
+
         for (topic, reason) in unserved {
             assert!(
                 !advice.problem_kinds(topic).is_empty(),
@@ -121,6 +131,7 @@ async fn recover_cluster(scenario: &UnguardedScenario) -> UnguardedOutcome {
             }
         }
     }
+
     unreachable!("the last round ends the run")
 }
 
@@ -219,6 +230,7 @@ async fn has_controller(scenario: &UnguardedScenario) -> bool {
         }
         scenario.sleep_ms(500).await;
     }
+
     false
 }
 
@@ -229,9 +241,11 @@ async fn check_deletion_frees_space(scenario: &UnguardedScenario) {
     if !scenario.nodes.iter().any(is_small) {
         return;
     }
+
     scenario.sleep_ms(FAULT_MS_MAX).await;
     let advice = HealthAdvice::collect(scenario).await;
     let old_topic_id = scenario.partition_key(WorkloadTopic::Renewed).topic;
+
     if advice
         .problems
         .iter()
@@ -256,6 +270,7 @@ async fn correct_clocks(scenario: &UnguardedScenario) {
     if skewed.is_empty() || scenario.chance(250) {
         return;
     }
+
     for node in &skewed {
         nemesis::heal_fault(scenario, node, nemesis::Fault::Clock { days_max: 0 });
         if scenario.chance(700) {
@@ -263,6 +278,7 @@ async fn correct_clocks(scenario: &UnguardedScenario) {
             scenario.start(node);
         }
     }
+
     scenario.sleep_ms(FAULT_MS_MAX).await;
 }
 
@@ -276,6 +292,7 @@ async fn check_writable_despite_corruption(scenario: &UnguardedScenario, topic: 
             && !partition.quorum.may_refuse_writes
             && partition.assignment.members.len() == 1
     });
+
     if must_accept && !topic.is_internal() && !client::try_write(scenario, topic).await {
         scenario.record_violation(format!(
             "read only: {} takes no record after a flipped bit in a segment",
@@ -293,12 +310,14 @@ async fn check_without_dead_node(scenario: &UnguardedScenario) {
     let Some(dead) = scenario.ledger.with(|ledger| ledger.dead_node) else {
         return;
     };
+
     let has_quorum = |topic: &WorkloadTopic| {
         scenario
             .ledger
             .with(|ledger| ledger.has_quorum_without(*topic, dead))
     };
     let topics = Vec::from_iter(WorkloadTopic::ALL.into_iter().filter(has_quorum));
+
     let mut unserved = wait_until_served(scenario, &topics, true).await;
     if !unserved.is_empty()
         && HealthAdvice::collect(scenario)
@@ -312,11 +331,13 @@ async fn check_without_dead_node(scenario: &UnguardedScenario) {
     if trim_lost_objects(scenario, &unserved).await {
         unserved = wait_until_served(scenario, &topics, true).await;
     }
+
     if let Some((_, reason)) = unserved.iter().find(|(topic, _)| has_quorum(topic)) {
         scenario.record_violation(format!(
             "unserved: a quorum is intact without the dead node {dead}, and {reason}"
         ));
     }
+
     scenario.ledger.with(|ledger| ledger.dead_node = None);
 }
 
@@ -331,9 +352,11 @@ async fn trim_lost_objects(scenario: &UnguardedScenario, unserved: &[UnservedTop
         {
             continue;
         }
+
         let advice = HealthAdvice::collect(scenario).await;
         has_trimmed |= advice.run_suggested_trims(scenario, *topic).await;
     }
+
     has_trimmed
 }
 
@@ -348,6 +371,7 @@ async fn wait_until_served(
 ) -> Vec<UnservedTopic> {
     let started = scenario.rt.now();
     let mut remaining = topics.to_vec();
+
     loop {
         start_members(scenario);
         let waited = scenario.rt.now().since(started);
@@ -356,6 +380,7 @@ async fn wait_until_served(
             .rt
             .sleep(pause.min(HEALING_TIME_MAX.saturating_sub(waited)))
             .await;
+
         let mut unserved = Vec::new();
         for topic in remaining {
             unserved.extend(
@@ -369,6 +394,7 @@ async fn wait_until_served(
         if remaining.is_empty() {
             return unserved;
         }
+
         let advice = HealthAdvice::collect(scenario).await;
         let needs_operator = !is_last
             && remaining
@@ -379,6 +405,7 @@ async fn wait_until_served(
         } else {
             HEALING_TIME_MAX
         };
+
         if scenario.rt.now().since(started) >= limit {
             // List first the partitions that should have recovered without the operator.
             unserved.sort_by_key(|(topic, _)| may_need_operator(scenario, *topic));
@@ -394,6 +421,7 @@ async fn wait_until_served(
             };
             return unserved.into_iter().map(describe).collect();
         }
+
         stop_nodes_with_failed_flush(scenario, &advice).await;
     }
 }
@@ -439,6 +467,7 @@ async fn check_served(scenario: &UnguardedScenario, topic: WorkloadTopic) -> Res
     if scenario.ledger.with(|ledger| ledger.may_be_deleted(topic)) {
         return Ok(());
     }
+
     let (assignment, dead) = scenario.ledger.with(|ledger| {
         (
             ledger.partition_mut(topic).assignment.clone(),
@@ -459,6 +488,7 @@ async fn check_served(scenario: &UnguardedScenario, topic: WorkloadTopic) -> Res
     if assignment.replicas != assignment.target && dead.is_none() {
         return Err(format!("its move does not end; {assignment}"));
     }
+
     let owed = scenario
         .ledger
         .with(|ledger| ledger.owed_records(topic, RecordClaim::ServedAfterMove));
@@ -485,6 +515,7 @@ async fn check_served(scenario: &UnguardedScenario, topic: WorkloadTopic) -> Res
             read.map_err(|reason| format!("node {node} {reason}"))?,
         );
     }
+
     compare_replicas(scenario, topic, &reads);
     Ok(())
 }

@@ -48,6 +48,7 @@ impl GroupModel {
                 ..next.check_recovered(id, restored)
             };
         }
+
         assert_eq!(restored.corruption, [], "{id:?} is damaged");
         if Some(restored.settled.index) == self.checkpoint.as_ref().map(|c| c.index) {
             assert_eq!(restored.checkpoint, self.checkpoint, "{id:?}");
@@ -56,6 +57,7 @@ impl GroupModel {
             (restored.topic, restored.partition),
             (self.topic, self.partition)
         );
+
         let hard_states = &self.hard_states[self.flushed_hard_state_index..];
         // The commit index may differ: a crash may lose it, and settled entries may raise it.
         let has_same_vote = |hard_state: &HardState| {
@@ -67,12 +69,14 @@ impl GroupModel {
             "{id:?} has {:?}, none of {hard_states:?}",
             restored.hard_state
         );
+
         assert!(
             self.log_starts.contains(&restored.start) || self.is_clamped_log_start(restored.start),
             "{id:?} starts at {:?}, none of {:?}",
             restored.start,
             self.log_starts
         );
+
         // Replay the appends one by one. Any prefix that includes the durable ones is valid.
         let mut entries = self.entries_at_boot.clone();
         let mut candidates = Vec::new();
@@ -95,6 +99,7 @@ impl GroupModel {
                 candidates.push(last);
             }
         }
+
         panic!(
             "{id:?} was found settled to {:?} with {:?}, last {:?}; a crash may leave one of {candidates:?}",
             restored.settled,
@@ -121,6 +126,7 @@ impl GroupModel {
             let end = (entry.index.next(), entry.term, entry.next_offset);
             end == (start.index, start.term_before, start.offset)
         };
+
         self.log_starts[0].index <= start.index
             && self
                 .log_starts
@@ -133,14 +139,17 @@ impl GroupModel {
     /// makes that state durable.
     pub(crate) fn reset_to(&mut self, recovered: &RecoveredState) {
         self.finish_snapshot(recovered.is_from_snapshot);
+
         let mut entries = std::mem::take(&mut self.entries_at_boot);
         for appended in &self.appended[..recovered.appended_count] {
             append_truncating(&mut entries, &appended.entry);
         }
+
         self.committed = self.committed.min(LogIndex(entries.len() as u64));
         self.entries = entries.clone();
         self.entries_at_boot = entries;
         self.appended.clear();
+
         // The new process reports no events for the replaced logs.
         self.replaced_entries.clear();
         self.durable = DurableCounts::default();
@@ -161,12 +170,14 @@ fn matches_restored(expected: &[LogEntry], restored: &RestoredGroup) -> bool {
     {
         return false;
     }
+
     let settled = restored.settled.index.0 as usize;
     if let Some(entry) = settled.checked_sub(1).and_then(|index| expected.get(index))
         && (entry.term, entry.next_offset) != (restored.settled.term, restored.settled.next_offset)
     {
         return false;
     }
+
     let first = restored.start.index.0 as usize - 1;
     let from = settled.max(first);
     let entries = restored

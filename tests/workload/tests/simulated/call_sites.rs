@@ -24,6 +24,7 @@ fn each_operation_may_fail_once() {
             all.entry(site).or_default().push((seed, count));
         }
     }
+
     let writes = ["write", "commit", "flush", "flush folder"];
     let count_sites = |of: &dyn Fn(&DiskCallSite) -> bool| all.keys().filter(|s| of(s)).count();
     let written = count_sites(&|s| writes.contains(&s.operation));
@@ -33,6 +34,7 @@ fn each_operation_may_fail_once() {
         all.len()
     );
     assert!(written >= 20 && read >= 4, "{:#?}", all.keys());
+
     // Where in a run an operation fails: early, in the middle, late.
     let cases: Vec<(DiskCallSite, u64, u64)> = all
         .iter()
@@ -44,6 +46,7 @@ fn each_operation_may_fail_once() {
             })
         })
         .collect();
+
     let (reports, failures) = run_seeds("log", 0..cases.len() as u64, 3, |case| {
         let (site, seed, at) = cases[case as usize];
         let setting = log::LogRunOptions {
@@ -53,11 +56,13 @@ fn each_operation_may_fail_once() {
         let report = log::run(seed, &setting);
         (site, report.has_injected_failure)
     });
+
     let lines: Vec<String> = failures
         .iter()
         .map(|f| format!("{:?}: {}", cases[f.seed as usize], f.message))
         .collect();
     assert!(lines.is_empty(), "{}", lines.join("\n"));
+
     for site in all.keys() {
         let broke = reports.iter().any(|(_, (of, broke))| of == site && *broke);
         assert!(broke, "{site:?} never failed");

@@ -9,9 +9,11 @@ fn the_others_go_on_with_each_fault_of_one_node() {
     let run = |seed| degraded(seed, corelog_fuzz::held_bytes);
     let (reports, failures) = run_seeds("degraded", 0..count, 3, run);
     assert_eq!(failures, []);
+
     let faults: Vec<Fault> = reports.iter().map(|(_, report)| report.fault).collect();
     assert_eq!(faults, LASTING_FAULTS);
     assert!(reports.iter().any(|(_, r)| r.memory_bytes.is_some()));
+
     let sum = |of: fn(&HealthVerdictCounts) -> u32| {
         reports
             .iter()
@@ -23,6 +25,7 @@ fn the_others_go_on_with_each_fault_of_one_node() {
     assert!(sum(|answers| answers.may_stop) > count);
     assert!(sum(|answers| answers.not_healthy) > count);
     assert!(sum(|answers| answers.may_not_stop) > count);
+
     // The command line's client runs on tokio, and still a seed replays.
     assert_eq!(run(0), reports[0].1);
 }

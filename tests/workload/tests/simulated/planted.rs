@@ -18,6 +18,7 @@ fn check_caught<T: Send>(name: &str, words: &[&str], run: impl Fn(u64) -> T + Sy
             return;
         }
     }
+
     panic!("nobody sees it; what failed says {said:#?}");
 }
 

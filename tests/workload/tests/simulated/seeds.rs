@@ -15,6 +15,7 @@ const FAILURES_MAX: usize = 3;
 /// Runs the seeds and fails with each seed that broke a promise, and how to replay it.
 fn check<T: Send>(name: &str, run: impl Fn(u64) -> T + Sync) -> Vec<(u64, T)> {
     let (reports, failures) = run_seeds(name, 0..SEEDS, FAILURES_MAX, run);
+
     let lines: Vec<String> = failures
         .iter()
         .map(|failure| {
@@ -25,6 +26,7 @@ fn check<T: Send>(name: &str, run: impl Fn(u64) -> T + Sync) -> Vec<(u64, T)> {
         .collect();
     assert!(lines.is_empty(), "replay with\n{}", lines.join("\n\n"));
     assert_eq!(reports.len() as u64, SEEDS);
+
     reports
 }
 
@@ -32,6 +34,7 @@ fn check<T: Send>(name: &str, run: impl Fn(u64) -> T + Sync) -> Vec<(u64, T)> {
 fn check_cluster(name: &str, nodes: usize) {
     let setting = cluster::ClusterRunOptions::new(nodes);
     let reports = check(name, |seed| cluster::run(seed, &setting));
+
     let sum =
         |of: fn(&cluster::ClusterReport) -> u64| reports.iter().map(|(_, r)| of(r)).sum::<u64>();
     assert!(sum(|r| r.counts.acknowledged as u64) > 100 * SEEDS);
@@ -50,16 +53,19 @@ fn check_cluster(name: &str, nodes: usize) {
         sum(|r| r.leader_epochs as u64) > 4 * SEEDS,
         "leaders change"
     );
+
     let bulk: BulkCounts = reports.iter().map(|(_, r)| r.bulk).sum();
     println!("{bulk:?}");
     assert!(bulk.bytes > SEEDS << 16, "{bulk:?}");
     assert!(bulk.catch_ups > SEEDS, "{bulk:?}");
+
     // About one seed in fifty has that, so more of them run if these had none.
     let truncates = |seed| cluster::run(seed, &setting).bulk.truncations > 0;
     assert!(
         nodes == 1 || bulk.truncations > 0 || (SEEDS..10 * SEEDS).any(truncates),
         "by a new leader"
     );
+
     // A lone node has nobody to wait for: the run ends before it compacts anything.
     assert!(nodes == 1 || sum(|r| r.compaction_passes) > SEEDS);
 }
@@ -68,12 +74,14 @@ fn check_cluster(name: &str, nodes: usize) {
 fn a_log_keeps_its_promise() {
     let setting = log::LogRunOptions::default();
     let reports = check("log", |seed| log::run(seed, &setting));
+
     let sum = |of: fn(&log::LogReport) -> u64| reports.iter().map(|(_, r)| of(r)).sum::<u64>();
     assert!(sum(|r| r.acknowledged) > 100 * SEEDS);
     assert!(sum(|r| u64::from(r.kills)) > SEEDS / 2);
     assert!(sum(|r| u64::from(r.power_losses)) > SEEDS / 2);
     assert!(sum(|r| u64::from(r.clean_closes)) > SEEDS / 10);
     assert!(sum(|r| r.fenced) > 0);
+
     let bulk: BulkCounts = reports.iter().map(|(_, r)| r.bulk).sum();
     println!("{bulk:?}");
     assert!(bulk.bytes > SEEDS << 15, "{bulk:?}");
@@ -119,6 +127,7 @@ fn a_compacted_log_keeps_its_promise() {
     let run = |seed| compact::run(seed, &setting);
     let (reports, failures) = run_seeds("compact", 0..COMPACTED_SEEDS, FAILURES_MAX, run);
     assert_eq!(failures, []);
+
     let sum =
         |of: fn(&compact::CompactionReport) -> u64| reports.iter().map(|(_, r)| of(r)).sum::<u64>();
     assert!(sum(|r| r.passes) > 5 * COMPACTED_SEEDS);
@@ -149,6 +158,7 @@ fn three_nodes_mend_a_rotten_disk() {
     let run = |seed| cluster::run(seed, &setting);
     let (reports, failures) = run_seeds("rotten", 0..WRITTEN_SEEDS, FAILURES_MAX, run);
     assert_eq!(failures, []);
+
     let flips = reports
         .iter()
         .map(|(_, r)| u64::from(r.fault_counts.bit_flips));
@@ -175,6 +185,7 @@ fn a_cluster_whose_members_and_topics_change_keeps_its_promise() {
     let run = |seed| cluster::run(seed, &cluster::ClusterRunOptions::members());
     let (reports, failures) = run_seeds("members", 0..WRITTEN_SEEDS, FAILURES_MAX, run);
     assert_eq!(failures, []);
+
     let sum = |of: fn(&cluster::ChangeCounts) -> u32| {
         let all = reports.iter().map(|(_, r)| u64::from(of(&r.change_counts)));
         all.sum::<u64>()
@@ -192,12 +203,14 @@ fn a_seed_replays_identically() {
     let three = cluster(3);
     let five = cluster(5);
     let members = cluster::ClusterRunOptions::members();
+
     let twice = |run: &dyn Fn(u64) -> u64| {
         let first: Vec<u64> = (0..3).map(run).collect();
         let again: Vec<u64> = (0..3).map(run).collect();
         assert_eq!(first, again);
         assert_ne!(first[0], first[1], "seeds differ");
     };
+
     twice(&|seed| log::run(seed, &setting).trace_hash);
     twice(&|seed| compact::run(seed, &compact::CompactionRunOptions::default()).trace_hash);
     twice(&|seed| cluster::run(seed, &one).trace_hash);
@@ -304,6 +317,7 @@ fn check_yields(copying: TransferScenario, p99_percent_max: u32) {
     let all = figures("yielding", 7, |seed| {
         cluster::measure_yielding(seed, copying)
     });
+
     let is_mild = |done: &&TransferReport| {
         let [before, meanwhile] = done.latencies.expect("producers have written");
         meanwhile.p99 <= before.p99 * p99_percent_max / 100
@@ -317,6 +331,7 @@ fn check_yields(copying: TransferScenario, p99_percent_max: u32) {
         2 * all.iter().filter(is_fast).count() > all.len(),
         "{all:?}"
     );
+
     for done in all {
         assert!(done.has_yielded, "{done:?}");
         assert_eq!(

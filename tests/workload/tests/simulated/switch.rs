@@ -13,6 +13,7 @@ use corelog_workload::run_seeds;
 fn a_switch_changes_only_what_it_names() {
     let (reports, failures) = run_seeds("switch", 0..20, 1, switches);
     assert_eq!(failures, []);
+
     let occurs = |count: fn(SwitchCounts) -> u32| {
         reports.iter().any(|(_, report)| count(report.commands) > 0)
     };

@@ -28,11 +28,14 @@ fn a_failed_request_takes_effect_never_or_late_or_twice() {
         bucket.faults(|faults| faults.repeated_per_mille = 1000);
         assert!(client.put("repeated", Vec::new()).await.is_err());
         bucket.lose("repeated");
+
         bucket.faults(|faults| faults.late_per_mille = 1000);
         assert!(client.put("late", Vec::new()).await.is_err());
         assert_eq!(bucket.object("late"), None);
+
         bucket.faults(|faults| faults.hung_per_mille = 1000);
         assert!(client.put("hung", Vec::new()).await.is_err());
+
         rt.sleep(LATE_EFFECT_WAIT).await;
         assert_eq!(bucket.keys(""), ["late", "repeated"]);
     });
@@ -46,6 +49,7 @@ fn a_held_request_takes_effect_after_its_client_has_given_up() {
         assert_eq!(client.put("other", Vec::new()).await, Ok(()));
         assert_eq!(bucket.keys(""), ["other"]);
         assert_eq!(hold.held().len(), 1);
+
         drop(hold);
         rt.sleep(LATE_EFFECT_WAIT).await;
         assert_eq!(bucket.keys(""), ["held", "other"]);
@@ -61,6 +65,7 @@ fn short_and_empty_pages_list_each_entry_once() {
             bucket.store(&format!("{directory}b"), Bytes::new());
         }
         bucket.faults(|faults| faults.has_short_pages = true);
+
         let mut request = ListRequest {
             directory: "topic/".into(),
             depth: ListDepth::Children,
@@ -72,6 +77,7 @@ fn short_and_empty_pages_list_each_entry_once() {
             pages.push(page.directories);
             request.continuation = page.continuation;
         }
+
         assert_eq!(pages.concat(), directories);
         assert!(pages.iter().any(Vec::is_empty));
     });

@@ -58,9 +58,11 @@ fn a_fetch_without_a_wait_is_never_empty_because_of_a_download() {
         cores: 2,
         ..TieredOptions::new(1)
     };
+
     run_tiered(1, options, async |cluster| {
         let topic = topic_in_bucket(cluster, "orders", 50).await;
         let connection = connect(cluster, 0).await;
+
         let fetch = async |offset, wait_ms| {
             let response = connection
                 .fetch(&fetch_params(&topic, Offset(offset), wait_ms))
@@ -70,11 +72,14 @@ fn a_fetch_without_a_wait_is_never_empty_because_of_a_download() {
                 .map(|data| base_offset(&data.batches))
                 .map_err(|refusal| refusal.code)
         };
+
         set_latency_ms(cluster, 50);
         assert_eq!(fetch(0, 0).await, Ok(Some(Offset(0))));
+
         set_latency_ms(cluster, 1000);
         assert_eq!(fetch(10, 0).await, Err(ErrorCode::OFFSET_NOT_AVAILABLE));
         assert_eq!(fetch(10, 100).await, Ok(None));
+
         let started = cluster.rt.now();
         assert_eq!(fetch(10, 30_000).await, Ok(Some(Offset(10))));
         assert!(cluster.rt.now().since(started) < Duration::from_millis(1450));
@@ -89,6 +94,7 @@ fn a_fetch_without_a_wait_is_never_empty_because_of_a_download() {
                     assert!(error.is_retriable(), "{error}");
                     error.to_string()
                 };
+
                 let raw = client
                     .fetch_raw(&partition, Offset(20), Isolation::Committed, 1)
                     .await;
@@ -96,6 +102,7 @@ fn a_fetch_without_a_wait_is_never_empty_because_of_a_download() {
                     base_offset(&raw.map_err(describe)?.batches),
                     Some(Offset(20))
                 );
+
                 let mut headers = client
                     .fetch_first_headers(vec![(partition, Offset(30))])
                     .await;
@@ -104,6 +111,7 @@ fn a_fetch_without_a_wait_is_never_empty_because_of_a_download() {
             })
             .await
         };
+
         assert_eq!(cluster.retry(attempt).await, Some(Offset(30)));
     });
 }
@@ -115,12 +123,14 @@ fn only_the_leader_serves_the_bucket_and_other_nodes_lead_readers_there() {
         flags: "-s broker.replica.selector.class=org.apache.kafka.common.replica.RackAwareReplicaSelector".into(),
         ..TieredOptions::new(3)
     };
+
     run_tiered(2, options, async |cluster| {
         let topic = topic_in_bucket(cluster, "orders", 20).await;
         let newest = topic.produce(1).await.plus(-1);
         let leader = topic.wait_for_leader().await;
         let follower = (leader + 1) % 3;
         set_latency_ms(cluster, 50);
+
         let fetch = async |node, offset| {
             let connection = connect(cluster, node).await;
             let params = fetch_params(&topic, offset, 500);
@@ -135,6 +145,7 @@ fn only_the_leader_serves_the_bucket_and_other_nodes_lead_readers_there() {
             preferred_replica: redirect.map(|index| NodeId(index as i32)),
             has_records: redirect.is_none(),
         };
+
         assert_eq!(
             fetch(leader, newest).await,
             outcome(ErrorCode::NONE, Some(follower))
@@ -162,6 +173,7 @@ fn a_share_group_skips_no_record_during_a_download() {
     run_tiered(3, TieredOptions::new(1), async |cluster| {
         let topic = topic_in_bucket(cluster, "orders", 20).await;
         set_latency_ms(cluster, 300);
+
         let connection = connect(cluster, 0).await;
         let member = ShareMember {
             group: "workers",
@@ -191,6 +203,7 @@ fn a_share_group_skips_no_record_during_a_download() {
                     .body
             })
             .await;
+
         let params = ShareFetchParams {
             partition: partition_of(&topic),
             bytes_max: 1 << 20,

@@ -40,6 +40,7 @@ async fn wait_for_findings<T>(
         findings.retain(|finding| finding.kind.starts_with("tier_"));
         select(&findings).ok_or(format!("{findings:?}"))
     };
+
     cluster.retry(attempt).await
 }
 
@@ -63,18 +64,22 @@ fn an_outage_is_a_warning_that_blocks_no_restart_and_ends_by_itself() {
         cores: 2,
         ..TieredOptions::new(3)
     };
+
     run_tiered(1, options, async |cluster| {
         let topic = cluster.create_topic("orders", &[]).await;
         cluster.bucket.faults(|faults| faults.is_away = true);
         let end = topic.produce(20).await;
+
         let finding = wait_for_finding(cluster, "tier_bucket_failing", "kB").await;
         assert_eq!(finding.partitions, [("orders".to_owned(), 0)]);
+
         let stalled = describe_orders(cluster).await;
         assert_eq!(stalled.metrics.state.name(), "bucket_error");
         assert_eq!(
             (stalled.uploaded_end, stalled.high_watermark),
             (Offset(0), end)
         );
+
         assert!(is_healthy(cluster).await);
         assert_eq!(
             cluster.terminal().may_stop(stalled.leader).await,
@@ -84,6 +89,7 @@ fn an_outage_is_a_warning_that_blocks_no_restart_and_ends_by_itself() {
         cluster.bucket.heal();
         topic.produce_until_dropped(end).await;
         wait_for_no_finding(cluster).await;
+
         let caught_up = describe_orders(cluster).await;
         assert_eq!(
             (caught_up.metrics.state.name(), caught_up.start),
@@ -198,9 +204,11 @@ fn a_hanging_transaction_is_named_with_its_abort() {
         let topic = cluster.create_topic("orders", &[]).await;
         topic.produce(3).await;
         let producer = topic.begin_transaction(10).await;
+
         let finding = wait_for_finding(cluster, "tier_uploads_behind", "at offset 3").await;
         let abort = "corelog txn abort --hanging";
         assert_eq!(finding.command.as_deref(), Some(abort), "{finding:?}");
+
         topic.abort_transaction(producer).await;
         wait_for_no_finding(cluster).await;
     });
@@ -215,6 +223,7 @@ fn slow_uploads_are_reported_unless_the_topic_wants_none() {
             .faults(|faults| faults.latency = std::time::Duration::from_secs(8));
         topic.produce(150).await;
         wait_for_finding(cluster, "tier_uploads_behind", "no upload has failed").await;
+
         topic
             .alter(&[
                 ("remote.log.copy.disable", "true"),
@@ -236,10 +245,12 @@ fn a_lost_object_is_a_problem_until_it_is_back_or_trimmed() {
         topic.produce_until_dropped(topic.produce(20).await).await;
         let row = topic.state().unwrap().rows()[0];
         let key = topic.prefix().key(row.name);
+
         for is_put_back in [true, false] {
             let content = cluster.bucket.lose(&key);
             // Nobody reads the topic, so the daily audit must find the loss.
             cluster.sleep_ms(100_000).await;
+
             let finding = wait_for_finding(cluster, "tier_object_lost", "offsets 0 to").await;
             let give_up = format!(
                 "corelog tier give-up orders -p 0 --first 0 --last {}",
@@ -247,6 +258,7 @@ fn a_lost_object_is_a_problem_until_it_is_back_or_trimmed() {
             );
             assert_eq!(finding.command, Some(give_up));
             assert!(!is_healthy(cluster).await);
+
             if is_put_back {
                 cluster.bucket.store(&key, content);
             } else {
@@ -254,6 +266,7 @@ fn a_lost_object_is_a_problem_until_it_is_back_or_trimmed() {
             }
             wait_for_no_finding(cluster).await;
         }
+
         topic.verify_from(row.end).await;
     });
 }
@@ -270,6 +283,7 @@ fn a_clone_is_a_conflict_until_it_is_gone_and_the_prefix_is_claimed() {
             "disputed"
         );
         assert!(is_healthy(cluster).await);
+
         clone.node(0).kill();
         cluster.sleep_ms(1000).await;
         assert!(request(cluster, async |client| client.claim_tier().await).await > 0);
@@ -283,6 +297,7 @@ fn an_unknown_topics_folder_is_reported_and_stays_and_a_nested_prefix_is_ignored
         let bucket = &cluster.bucket;
         let topic = cluster.create_topic("orders", &[]).await;
         topic.wait_until_uploaded(topic.produce(10).await).await;
+
         let own_key = topic.object_keys().remove(0);
         let folder = topic_directory(TopicId([7; 16]));
         let keys = [
@@ -293,17 +308,20 @@ fn an_unknown_topics_folder_is_reported_and_stays_and_a_nested_prefix_is_ignored
         for key in &keys {
             bucket.store(key, Bytes::new());
         }
+
         wait_for_finding(cluster, "tier_unknown_prefix", &folder).await;
         let tier = cluster.options.tier;
         cluster
             .rt
             .sleep(tier.audit_interval() + tier.upload_delay_max)
             .await;
+
         let status = describe(cluster).await;
         assert_eq!(status.nodes[&NodeId(0)].ownership, "owner");
         assert_eq!(Vec::from_iter(status.unknown_prefixes), [folder]);
         assert!(keys.iter().all(|key| bucket.object(key).is_some()));
         assert!(is_healthy(cluster).await);
+
         bucket.lose(&keys[0]);
         wait_for_no_finding(cluster).await;
     });
@@ -317,6 +335,7 @@ fn a_read_only_leader_names_its_setting() {
         options.is_read_only = true;
         let clone = cluster.add_cloned_cluster(options).await;
         clone.topic("orders").await.produce(10).await;
+
         let finding = wait_for_finding(&clone, "tier_uploads_behind", "tier.read_only").await;
         assert!(
             finding.message.contains("unless it is a clone"),

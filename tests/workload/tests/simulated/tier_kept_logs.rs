@@ -28,11 +28,13 @@ fn a_log_that_a_recovery_has_passed_over_stays_until_the_topic_start_passes_it()
             .await;
         let shared_end = topic.produce(5).await;
         cluster.sleep_ms(500).await;
+
         cluster.stop(0).await;
         let lost_end = topic.produce(5).await;
         cluster.node(3).kill();
         cluster.node(4).kill();
         cluster.start(0);
+
         let recover = async || {
             let offline = cluster.terminal().offline_partitions().await?.pop();
             let elected = cluster
@@ -43,6 +45,7 @@ fn a_log_that_a_recovery_has_passed_over_stays_until_the_topic_start_passes_it()
         };
         cluster.sleep_ms(3000).await;
         cluster.retry(recover).await;
+
         topic.forget_from(shared_end);
         topic
             .alter(&[("local.retention.ms", "500"), ("min.insync.replicas", "1")])
@@ -181,11 +184,13 @@ fn a_segment_that_is_deleted_during_a_scrub_is_not_corrupt() {
 async fn corrupt_journal(cluster: &TieredCluster, topic: &TieredTopic, offset: Offset) {
     let value = topic.read(offset..offset.plus(1)).await[&offset];
     let is_value = |bytes: &[u8]| bytes == value.to_le_bytes();
+
     cluster.node(0).host.disk(|disk| {
         let place = disk.files().into_iter().find_map(|(path, _)| {
             let position = disk.peek(&path)?.windows(8).position(is_value)?;
             Some((path, position as u64))
         });
+
         let (path, position) = place.unwrap();
         assert_eq!(path.extension().unwrap(), "journal");
         disk.flip_bits(&path, position, 1);

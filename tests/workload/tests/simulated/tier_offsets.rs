@@ -20,6 +20,7 @@ async fn produce_at(cluster: &TieredCluster, topic: &TieredTopic, times: &[Times
         builder.push(*time, None, Some(&[0; 200]), &[]).unwrap();
     }
     let batch = builder.finish();
+
     let request = ProduceRequest {
         acks: Acks::InSync,
         timeout: Duration::from_secs(5),
@@ -54,17 +55,20 @@ async fn look_up(
 fn searches_by_time_agree_with_a_scan_of_all_records() {
     run_tiered(1, TieredOptions::new(1), async |cluster| {
         let topic = cluster.create_topic("orders", &[]).await;
+
         // The timestamps rise roughly, repeat, and are later than those of the testbed's records.
         let base = cluster.rt.wall().0 + 600_000;
         let time_of = |offset| TimestampMs(base + offset + (cluster.rt.random() % 40) as i64);
         let mut times = Vec::from_iter((0..330).map(time_of));
         times[199] = TimestampMs(base + 500);
         times[100] = times[199];
+
         for batch in times.chunks(3) {
             produce_at(cluster, &topic, batch).await;
         }
         topic.produce_until_dropped(Offset(330)).await;
         assert!(topic.state().unwrap().rows()[0].is_index());
+
         // One local record is later than all but the two outliers.
         times.resize(
             topic.offsets().await.high_watermark.0 as usize,
@@ -81,12 +85,14 @@ fn searches_by_time_agree_with_a_scan_of_all_records() {
                     .find(|offset| times[*offset] >= time)
                     .map_or(-1, |offset| offset as i64)
             };
+
             for time in (base..base + 520).step_by(7).map(TimestampMs) {
                 let downloads = cluster.bucket.count(BucketOperation::GetRange);
                 let found = look_up(cluster, &topic, OffsetQuery::AtTime(time)).await;
                 assert_eq!(found, Ok(first_at(time)), "from {start} at {time:?}");
                 assert!(cluster.bucket.count(BucketOperation::GetRange) <= downloads + 2);
             }
+
             let latest = *times[start..].iter().max().unwrap();
             let found = look_up(cluster, &topic, OffsetQuery::MaxTimestamp).await;
             assert_eq!(found, Ok(first_at(latest)), "from {start}");
@@ -106,11 +112,13 @@ fn only_a_search_for_an_old_time_needs_the_bucket() {
         ] {
             assert_eq!(look_up(cluster, &plain, query).await, Ok(-1));
         }
+
         let topic = topic_in_bucket(cluster, "orders", 20).await;
         cluster.bucket.faults(|faults| faults.is_away = true);
         cluster.sleep_ms(2000).await;
         let recently = cluster.rt.wall();
         let newest = topic.produce(1).await.0 - 1;
+
         let uploaded_end = topic.state().unwrap().uploaded_end().0;
         let long_ago = OffsetQuery::AtTime(TimestampMs(0));
         for (query, expected) in [
@@ -127,6 +135,7 @@ fn only_a_search_for_an_old_time_needs_the_bucket() {
         ] {
             assert_eq!(look_up(cluster, &topic, query).await, expected, "{query:?}");
         }
+
         cluster.bucket.heal();
         cluster.bucket.lose(&topic.object_keys()[0]);
         let found = look_up(cluster, &topic, long_ago).await;

@@ -185,6 +185,7 @@ fn a_read_only_clone_writes_nothing_even_without_its_original() {
         );
         assert_refused(init(&clone, 0, "").await, "tier.read_only");
         sleep_probations(&clone, 3).await;
+
         let requests = original.bucket.requests().split_off(earlier_count);
         let has_sent = |operation| {
             requests
@@ -201,11 +202,13 @@ fn a_put_that_follows_its_topics_deletion_is_deleted_by_the_next_controller() {
     let mut options = TieredOptions::new(3);
     // A "day" has 24 s.
     options.tier.upload_delay_max = Duration::from_secs(1);
+
     run_tiered(3, options, async |cluster| {
         let bucket = &cluster.bucket;
         bucket.faults(|faults| faults.has_short_pages = true);
         let topic = cluster.create_topic("orders", &[]).await;
         topic.wait_until_uploaded(topic.produce(40).await).await;
+
         let unknown = topic.object_keys()[0]
             .replace(&topic.key.topic.to_string(), &TopicId([7; 16]).to_string());
         bucket.store(&unknown, Bytes::new());
@@ -217,9 +220,11 @@ fn a_put_that_follows_its_topics_deletion_is_deleted_by_the_next_controller() {
         cluster
             .wait_until("an upload is held", || !hold.held().is_empty())
             .await;
+
         cluster.run(OperatorCommand::DeleteTopic("orders")).await;
         let is_empty = || topic.object_keys().is_empty();
         cluster.wait_until("the prefix is empty", is_empty).await;
+
         let deletion = bucket
             .requests()
             .into_iter()
@@ -234,12 +239,14 @@ fn a_put_that_follows_its_topics_deletion_is_deleted_by_the_next_controller() {
         let late_key = hold.held().remove(0).key;
         drop(hold);
         let released_at = cluster.rt.now();
+
         let is_forgotten =
             || !image(cluster, (controller + 1) % 3).is_deleted_tiered_topic(topic.key.topic);
         cluster
             .wait_until("the topic's id is dropped", is_forgotten)
             .await;
         assert!(cluster.rt.now().since(released_at) >= cluster.options.tier.audit_interval());
+
         let last = bucket
             .requests()
             .into_iter()
@@ -258,14 +265,17 @@ fn a_deleted_topic_whose_objects_cannot_be_deleted_keeps_no_others() {
         ];
         topics.sort_by_key(|topic| topic.key.topic);
         let [stuck, other] = &topics;
+
         let directory = topic_directory(stuck.key.topic);
         let _hold = cluster.bucket.hold(move |request| {
             request.operation == BucketOperation::Delete && request.key.starts_with(&directory)
         });
+
         for topic in &topics {
             topic.wait_until_uploaded(topic.produce(10).await).await;
             cluster.run(OperatorCommand::DeleteTopic(topic.name)).await;
         }
+
         cluster
             .wait_until("the other topic's objects are deleted", || {
                 other.object_keys().is_empty()
@@ -280,9 +290,11 @@ fn a_deleted_topic_whose_objects_cannot_be_deleted_keeps_no_others() {
 fn a_long_outage_of_the_bucket_leaves_no_token_that_the_cluster_has_forgotten() {
     run_tiered(4, TieredOptions::new(1), async |cluster| {
         let first = image(cluster, 0).owner_tokens()[0];
+
         cluster.bucket.faults(|faults| faults.is_away = true);
         sleep_probations(cluster, 10).await;
         cluster.bucket.heal();
+
         let is_forgotten = || !image(cluster, 0).owner_tokens().contains(&first);
         assert!(!is_forgotten());
         cluster
@@ -298,6 +310,7 @@ fn init_can_be_repeated_after_a_kill_at_each_of_its_requests() {
     run_tiered(5, without_init(1), async |cluster| {
         let outcome = Shared::new(None);
         let is_done = || outcome.with(|outcome| outcome.is_some());
+
         for kill_count in 0.. {
             let sent = Cell::new(0);
             let hold = cluster
@@ -310,6 +323,7 @@ fn init_can_be_repeated_after_a_kill_at_each_of_its_requests() {
                     slot.with(|slot| *slot = Some(response));
                 }
             });
+
             cluster
                 .wait_until("init ends or is held", || {
                     is_done() || !hold.held().is_empty()
@@ -319,12 +333,14 @@ fn init_can_be_repeated_after_a_kill_at_each_of_its_requests() {
                 assert_eq!((outcome.with(Option::take), kill_count), (Some(Ok(())), 17));
                 break;
             }
+
             cluster.node(0).kill();
             drop(hold);
             cluster.sleep_ms(100).await;
             cluster.start(0);
             cluster.wait_until_healthy().await;
         }
+
         // The response of a command that has succeeded may be lost too.
         assert_eq!(init(cluster, 0, "a").await, Some(Ok(())));
         assert_eq!(cluster.bucket.keys(""), cluster.bucket.keys("a/owner/"));
@@ -345,11 +361,13 @@ fn init_refuses_a_prefix_in_use_and_moves_only_to_one_with_the_clusters_token() 
             bucket.store("photos/cat.jpg", Bytes::new());
             assert_refused(init(cluster, 0, "photos").await, "cat.jpg");
             assert_eq!(bucket.keys(""), ["photos/cat.jpg"]);
+
             assert_eq!(init(cluster, 0, "a").await, Some(Ok(())));
             assert_refused(
                 init(&cluster.add_empty_cluster().await, 0, "a").await,
                 "is in use",
             );
+
             // Two of the three nodes forward their change to the controller.
             for (node, prefix) in [(1, "b"), (2, "c")] {
                 assert_refused(
@@ -375,6 +393,7 @@ fn of_two_clusters_that_find_a_prefix_unused_only_one_gets_it() {
         let hold = slow
             .bucket
             .hold(|request| request.host == 0 && request.operation == BucketOperation::Put);
+
         let rival = fast.clone();
         slow.rt.spawn(async move {
             rival
@@ -382,6 +401,7 @@ fn of_two_clusters_that_find_a_prefix_unused_only_one_gets_it() {
                 .await;
             assert_eq!(init(&rival, 0, "a").await, Some(Ok(())));
         });
+
         assert_refused(init(slow, 0, "a").await, "is in use");
         assert_eq!(image(slow, 0).tier_location(), None);
         assert_eq!(claim(&fast).await, 0);
@@ -393,6 +413,7 @@ fn a_recovered_node_deletes_objects_only_after_a_claim() {
     run_tiered(8, TieredOptions::new(3), async |cluster| {
         let topic = cluster.create_topic("orders", &[]).await;
         topic.wait_until_uploaded(topic.produce(10).await).await;
+
         for node in 0..3 {
             cluster.node(node).kill();
         }
@@ -402,9 +423,11 @@ fn a_recovered_node_deletes_objects_only_after_a_claim() {
             .await
             .unwrap();
         cluster.start(0);
+
         cluster.run(OperatorCommand::DeleteTopic("orders")).await;
         sleep_probations(cluster, 3).await;
         assert_eq!(cluster.bucket.count(BucketOperation::Delete), 0);
+
         assert!(claim(cluster).await > 0);
         cluster
             .wait_until("the prefix is empty", || topic.object_keys().is_empty())
@@ -417,6 +440,7 @@ fn the_mirror_of_a_tiered_topic_is_tiered_if_its_cluster_has_a_bucket() {
     run_tiered(9, without_init(1), async |source| {
         assert_eq!(init(source, 0, "a").await, Some(Ok(())));
         let standby = source.add_empty_cluster().await;
+
         let commands = MirrorCommands {
             source: vec![source.node(0).address()],
             destination: vec![standby.node(0).address()],
@@ -425,13 +449,16 @@ fn the_mirror_of_a_tiered_topic_is_tiered_if_its_cluster_has_a_bucket() {
         };
         let process = commands.run(&source.rt);
         source.rt.spawn(async { process.await.unwrap() });
+
         let mirrored_tiering = async |name| {
             source.create_topic(name, &[]).await;
             let id = standby.topic(name).await.key.topic;
             let tiering = image(&standby, 0).topic_settings(id).tiering;
             (tiering.is_enabled, tiering.local_retention_age)
         };
+
         assert_eq!(mirrored_tiering("before").await, (false, None));
+
         assert_eq!(init(&standby, 0, "b").await, Some(Ok(())));
         assert_eq!(
             mirrored_tiering("after").await,

@@ -45,15 +45,18 @@ fn the_first_old_record_takes_two_requests_and_one_per_level_of_index() {
     let mut options = TieredOptions::new(1);
     // Each object has one batch.
     options.tier.object_bytes_max = 1 << 10;
+
     run_tiered(1, options, async |cluster| {
         let topic = topic_in_bucket(cluster, "orders", 256 + 16 + 2).await;
         cluster.bucket.faults(|faults| faults.latency = LATENCY);
         let state = topic.state().unwrap();
+
         for level in 0..=2 {
             let row = state.rows().iter().find(|row| row.level == level).unwrap();
             let started = cluster.rt.now();
             let fetched = topic.fetch(row.start, Isolation::Committed).await.unwrap();
             let time = cluster.rt.now().since(started);
+
             println!("the first record below {level} levels of index: {time:?}");
             assert_eq!(fetched.next_offset(), Some(row.start.plus(1)));
             assert_eq!(
@@ -69,13 +72,16 @@ fn read_ahead_crosses_objects_and_readers_share_it() {
     let mut options = TieredOptions::new(1);
     // An object has 16 batches in four ranges.
     options.tier.object_bytes_max = 9600;
+
     run_tiered(2, options, async |cluster| {
         let topic = topic_in_bucket(cluster, "orders", 320).await;
         cluster.bucket.faults(|faults| faults.latency = LATENCY);
+
         let started = cluster.rt.now();
         corelog_rt::join_all((0..3).map(|_| topic.verify_from(Offset(0)))).await;
         let round_trips = cluster.rt.now().since(started).as_millis() / LATENCY.as_millis();
         let downloads = cluster.bucket.count(GetRange);
+
         println!("{downloads} ranges in the time of {round_trips} requests");
         assert!((80..90).contains(&downloads), "{downloads} downloads");
         // One after the other, the ranges and the footers would take 100.
@@ -119,9 +125,11 @@ fn many_readers_take_turns_in_a_small_cache() {
     let mut options = TieredOptions::new(1);
     // The cache holds six batches, and a range has one.
     options.tier.memory_bytes = 8 << 10;
+
     run_tiered(4, options, async |cluster| {
         let topic = &topic_in_bucket(cluster, "orders", 200).await;
         cluster.bucket.faults(|faults| faults.latency = LATENCY);
+
         let hold = cluster.bucket.hold(|request| request.operation == GetRange);
         let started = cluster.rt.now();
         let readers = Vec::from_iter((0..20).map(|index| {
@@ -129,13 +137,16 @@ fn many_readers_take_turns_in_a_small_cache() {
             let offsets = Offset(10 * index)..Offset(10 * index + 10);
             Task::spawn(&cluster.rt, async move |_| topic.read(offsets).await)
         }));
+
         cluster.sleep_ms(1000).await;
         assert_eq!(hold.held().len(), 6);
+
         drop(hold);
         let mut records = Vec::new();
         for reader in readers {
             records.extend(reader.await);
         }
+
         assert_eq!(
             records,
             Vec::from_iter(topic.committed_records().into_iter().take(200))
@@ -215,6 +226,7 @@ fn lost_objects_fail_exactly_their_offsets_until_they_are_back() {
     let mut options = TieredOptions::new(1);
     // An object has eight blocks of one batch, and a range has two.
     options.tier.object_bytes_max = 4800;
+
     run_tiered(7, options, async |cluster| {
         let topic = topic_in_bucket(cluster, "orders", 170).await;
         let state = topic.state().unwrap();
@@ -222,6 +234,7 @@ fn lost_objects_fail_exactly_their_offsets_until_they_are_back() {
             panic!("too few rows: {state:?}")
         };
         assert!(index.is_index());
+
         let keys = [index, missing, corrupt].map(|row| topic.prefix().key(row.name));
         let contents = keys
             .each_ref()
@@ -243,6 +256,7 @@ fn lost_objects_fail_exactly_their_offsets_until_they_are_back() {
                 outcome => panic!("offset {offset}: {outcome:?}"),
             }
         }
+
         let is_loss_reported = async || {
             cluster
                 .rt
@@ -254,10 +268,12 @@ fn lost_objects_fail_exactly_their_offsets_until_they_are_back() {
                 .iter()
                 .any(|problem| problem.kind == "tier_object_lost")
         };
+
         for (key, content) in keys.iter().zip(contents) {
             assert!(is_loss_reported().await, "{key} is still lost");
             cluster.bucket.store(key, content);
         }
+
         assert!(!is_loss_reported().await, "all objects are back");
         topic.verify_from(Offset(0)).await;
     });

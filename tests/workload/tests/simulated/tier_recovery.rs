@@ -35,6 +35,7 @@ async fn recover(
         .for_each(|index| cluster.node(*index).lose_power());
     cluster.heal(SURVIVOR, fault);
     cluster.start(SURVIVOR);
+
     let force_election = async || {
         cluster.sleep_ms(500).await;
         for offline in cluster.terminal().offline_partitions().await? {
@@ -46,6 +47,7 @@ async fn recover(
         topic.leader().ok_or("there is no leader".to_owned())
     };
     cluster.retry(force_election).await;
+
     let end = topic.list_offset(OffsetQuery::Latest).await;
     topic.forget_from(end);
     end
@@ -62,17 +64,20 @@ async fn check_both_histories(
     let old_end = topic.state().unwrap().uploaded_end();
     let mut old_records = topic.committed_records();
     old_records.split_off(&old_end);
+
     let reused = recover(cluster, topic, fault, OffsetNumbering::Keep).await;
     assert!(
         reused.plus(20) < old_end,
         "the survivor has not lagged: {reused} of {old_end}"
     );
+
     topic
         .alter(&[("local.retention.ms", "500"), ("segment.ms", "300")])
         .await;
     let new_end = topic.produce(10).await;
     topic.produce_until_dropped(new_end).await;
     topic.verify_from(gap.end).await;
+
     let mut new_records = topic.read(Offset(0)..gap.start).await;
     new_records.extend(topic.read(gap.end..new_end).await);
 
@@ -96,6 +101,7 @@ async fn check_both_histories(
         cluster.topic("new").await.read(Offset(0)..new_end).await,
         new_records
     );
+
     cluster
         .restore(following_advice("old", &output.plan.warnings[0]))
         .await
@@ -143,9 +149,11 @@ fn a_follower_with_a_full_disk_survives() {
     run_tiered(1, TieredOptions::new(5), async |cluster| {
         let topic = create_topic(cluster).await;
         let fault = Fault::FullDisk(0, 1);
+
         // The survivor gets these records, but not the entry that names their objects.
         let hold = cluster.bucket.hold(|request| request.is_for_partition());
         let dropped = topic.produce(20).await;
+
         // The leader keeps the records that the survivor will lack, so it sends no snapshot.
         topic
             .alter(&[
@@ -154,21 +162,26 @@ fn a_follower_with_a_full_disk_survives() {
             ])
             .await;
         cluster.sleep_ms(1000).await;
+
         cluster.inject(SURVIVOR, fault);
         cluster.sleep_ms(3000).await;
         topic.produce(60).await;
+
         drop(hold);
         topic.produce_until_dropped(dropped).await;
         cluster.sleep_ms(3000).await;
+
         let survivor = topic.replica(SURVIVOR).unwrap();
         let gap = survivor.tier_state.unwrap().uploaded_end()..survivor.local_start;
         assert!(!gap.is_empty(), "the survivor has freed no space: {gap:?}");
+
         check_both_histories(cluster, &topic, fault, gap.clone()).await;
 
         for offset in [gap.start, gap.end.plus(-1)] {
             let error = topic.fetch(offset, Isolation::Committed).await.err();
             assert!(matches!(error, Some(Error::Storage(_))), "{error:?}");
         }
+
         let reports_gap = async || {
             let health = cluster.terminal().health().await?;
             let mut findings = health.problems.iter().chain(&health.warnings);

@@ -37,6 +37,7 @@ async fn remove_checkpoint(cluster: &TieredCluster, topic: &TieredTopic) {
         ..cluster.options.log.clone()
     };
     let topic_id = topic.key.topic;
+
     let rewriting = run_on_core(&rt.clone(), async move {
         let scan = corelog_log::scan(&rt, &options.dir, &journals)
             .await
@@ -53,6 +54,7 @@ async fn remove_checkpoint(cluster: &TieredCluster, topic: &TieredTopic) {
         let log = Log::open(rt.clone(), options, share, Box::new(NoProducerState))
             .await
             .unwrap();
+
         let limits = LocalRetention {
             age: Some(Duration::ZERO),
             bytes: None,
@@ -64,6 +66,7 @@ async fn remove_checkpoint(cluster: &TieredCluster, topic: &TieredTopic) {
         }
         log.close().await.unwrap();
     });
+
     rewriting.await.unwrap();
     node.host.kill();
 }
@@ -101,11 +104,13 @@ fn an_only_replica_that_loses_its_checkpoint_deletes_no_earlier_object() {
 fn an_only_replica_that_loses_its_maps_finds_its_state_in_the_journal() {
     let mut options = TieredOptions::new(1);
     options.tier.upload_delay_max = Duration::from_secs(1);
+
     run_tiered(2, options, async |cluster| {
         let topic = cluster.create_topic("orders", &[]).await;
         let end = topic.produce(30).await;
         topic.produce_until_dropped(end).await;
         cluster.stop(0).await;
+
         let maps = partition_files(cluster.node(0), &topic, "map");
         assert!(!maps.is_empty());
         for (path, _) in maps {
@@ -115,11 +120,13 @@ fn an_only_replica_that_loses_its_maps_finds_its_state_in_the_journal() {
                 .disk(|disk| disk.delete(&path))
                 .unwrap();
         }
+
         cluster.start(0);
         cluster
             .rt
             .sleep(2 * cluster.options.tier.audit_interval())
             .await;
+
         let mut uploaded = topic.committed_records();
         uploaded.retain(|offset, _| *offset < end);
         assert_eq!(topic.read(Offset(0)..end).await, uploaded);
@@ -136,9 +143,11 @@ fn a_new_replica_that_loses_its_newest_map_keeps_the_rows() {
             .alter(&[("local.retention.ms", "-2"), ("segment.ms", "600000")])
             .await;
         topic.wait_until_uploaded(topic.produce(200).await).await;
+
         // The last entry with the state ends up in a sealed segment, which no replica replays.
         topic.alter(&[("segment.ms", "300")]).await;
         cluster.sleep_ms(5000).await;
+
         cluster
             .run(OperatorCommand::Reassign(
                 "orders",
@@ -158,6 +167,7 @@ fn a_new_replica_that_loses_its_newest_map_keeps_the_rows() {
         assert!(maps.len() > 1, "no segment was copied");
         let (newest, _) = maps.iter().max().unwrap();
         node.host.disk(|disk| disk.delete(newest)).unwrap();
+
         cluster.start(1);
         assert_eq!(topic.offsets().await.tier_state, state);
         topic.verify_from(Offset(0)).await;
@@ -169,6 +179,7 @@ fn a_new_replica_copies_only_the_local_bytes() {
     const RECORD_BYTES: usize = 64 << 10;
     let mut options = TieredOptions::new(3);
     options.tier.object_bytes_max = 1 << 20;
+
     run_tiered(3, options, async |cluster| {
         // Only the local limits roll segments here, and they must on the follower too.
         let topic = cluster
@@ -181,11 +192,13 @@ fn a_new_replica_copies_only_the_local_bytes() {
                     .await;
             }
         };
+
         produce(330).await;
         topic.produce_until_dropped(Offset(330)).await;
         topic.produce_until_dropped(topic.produce(1).await).await;
         topic.alter(&[("local.retention.ms", "-2")]).await;
         produce(3).await;
+
         let stored = |index| segment_bytes(cluster.node(index), &topic);
         let local_range = 2 * RECORD_BYTES as u64..4 * RECORD_BYTES as u64;
         cluster
@@ -198,6 +211,7 @@ fn a_new_replica_copies_only_the_local_bytes() {
                     .ok_or(bytes)
             })
             .await;
+
         let local_bytes = stored(0);
         let bucket_bytes = topic.state().unwrap().retained_bytes();
         assert!(
@@ -216,6 +230,7 @@ fn a_new_replica_copies_only_the_local_bytes() {
             .await;
         let has_moved = || topic.leader() == Some(2) && local_range.contains(&stored(2));
         cluster.wait_until("the new replica leads", has_moved).await;
+
         let written_bytes = written() - written_before;
         println!(
             "bytes: {bucket_bytes} uploaded, {local_bytes} local, {} copied, {written_bytes} written",

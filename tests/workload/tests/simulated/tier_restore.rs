@@ -91,6 +91,7 @@ impl ScriptedUploader {
                     batch.finish()
                 }
             };
+
             stamp(&mut batch, builder.end(), LeaderEpoch(self.epoch));
             assert!(builder.push(batch.freeze()).unwrap().is_empty());
         }
@@ -150,6 +151,7 @@ impl ScriptedUploader {
             },
             state: self.state.clone(),
         });
+
         let key = self.prefix.key(object.row.name);
         self.bucket.store(&key, object.parts.concat().into());
         object.row
@@ -193,9 +195,11 @@ pub(crate) fn following_advice(name: &str, message: &str) -> RestoreOptions {
 async fn consume(cluster: &TieredCluster, name: &'static str, partition: i32) -> String {
     let mut topic = cluster.topic(name).await;
     topic.key.partition = PartitionIndex(partition);
+
     let start = topic.list_offset(OffsetQuery::Earliest).await;
     let end = topic.list_offset(OffsetQuery::Latest).await;
     let records = topic.read(start..end).await;
+
     let symbols = (0..end.0).map(|offset| match records.get(&Offset(offset)) {
         Some(value) => char::from(*value as u8),
         None if offset < start.0 => ' ',
@@ -220,6 +224,7 @@ async fn kill_restore_at(cluster: &TieredCluster, options: RestoreOptions, key: 
     let hold = cluster
         .bucket
         .hold(move |request| request.key == key && request.operation == BucketOperation::GetRange);
+
     let outcome = timeout(
         &cluster.rt,
         Duration::from_secs(3),
@@ -238,31 +243,38 @@ fn an_empty_cluster_gets_the_uploaded_records_after_all_disks_are_lost() {
     run_tiered(1, TieredOptions::new(3), async |cluster| {
         let topic = cluster.create_topic("orders", &[]).await;
         let start = topic.produce(10).await;
+
         let aborted = topic.begin_transaction(10).await;
         let committed = topic.begin_transaction(10).await;
         topic.abort_transaction(aborted).await;
         topic.commit_transaction(committed).await;
+
         topic.wait_until_uploaded(topic.produce(120).await).await;
         topic.trim(start).await;
+
         cluster.node(topic.wait_for_leader().await).kill();
         let end = topic.produce(10).await;
         topic.begin_transaction(10).await;
         topic.wait_until_uploaded(end).await;
         assert!(topic.state().unwrap().rows()[0].is_index());
+
         (0..3).for_each(|index| cluster.node(index).kill());
 
         let empty = cluster.add_empty_cluster().await;
         let keys = cluster.bucket.keys("");
         let mut options = restore_as("orders");
         expect_refusal(&empty, options.clone(), "tier init").await;
+
         options.settings = vec![("remote.storage.enable".into(), "false".into())];
         cluster.bucket.faults(|faults| {
             faults.refused_per_mille = 200;
             faults.has_short_pages = true;
         });
         let output = empty.restore(options).await.unwrap();
+
         assert_eq!(output.partitions[0].offsets, start..end);
         assert_eq!(output.plan.warnings, [""; 0]);
+
         let restored = empty.topic("orders").await;
         assert_eq!(
             restored.read(start..end).await,
@@ -284,6 +296,7 @@ fn partitions_keep_their_starts_and_fillers_and_open_transactions_are_aborted() 
             (1, "--- 1", " ..1"),
             (0, "", ""),
         ];
+
         for (partition, (start, objects, _)) in (0..).zip(cases) {
             let mut uploader = ScriptedUploader::new(cluster);
             uploader.prefix.partition = PartitionIndex(partition);
@@ -294,8 +307,10 @@ fn partitions_keep_their_starts_and_fillers_and_open_transactions_are_aborted() 
                 uploader.state.advance_topic_start(Offset(start));
             }
         }
+
         let output = cluster.restore(restore_as("orders")).await.unwrap();
         assert!(output.plan.warnings[0].contains("5 of 6 partitions"));
+
         // The old retention would delete all records in this time.
         cluster.sleep_ms(3000).await;
         for (partition, (.., expected)) in (0..).zip(cases) {
@@ -338,6 +353,7 @@ fn a_slow_restore_keeps_its_rate_and_health_quiet_and_survives_its_leader() {
         for _ in 0..5 {
             uploader.upload("0123456789");
         }
+
         // This is one batch per second.
         let rate = Some(uploader.state.retained_bytes() / 50);
         let mut restore = cluster.restore(RestoreOptions {
@@ -350,6 +366,7 @@ fn a_slow_restore_keeps_its_rate_and_health_quiet_and_survives_its_leader() {
                 .await
                 .is_err()
         );
+
         let health = cluster.terminal().health().await.unwrap();
         assert!(
             health
@@ -360,6 +377,7 @@ fn a_slow_restore_keeps_its_rate_and_health_quiet_and_survives_its_leader() {
         );
         let topic = cluster.topic("orders").await;
         assert!(offsets(38..42).contains(&topic.offsets().await.high_watermark));
+
         cluster.node(topic.wait_for_leader().await).kill();
         restore.await.unwrap();
         assert_eq!(consume(cluster, "orders", 0).await, "0123456789".repeat(5));
@@ -398,6 +416,7 @@ fn a_corrupt_block_is_a_gap_that_grows_until_its_abort_markers_fit() {
         let keys = ["01ab", "234", "5"].map(|object| uploader.upload(object));
         keys.iter().for_each(|key| cluster.bucket.corrupt(key, 70));
         expect_refusal(cluster, restore_as("orders"), "offsets 4 to 4").await;
+
         let restored = cluster
             .restore(skipping_gaps("orders"))
             .await
@@ -465,11 +484,13 @@ fn the_operator_names_a_history_and_histories_never_mix() {
 fn the_operator_chooses_among_topics_of_one_name_and_no_other_topic_is_touched() {
     run_tiered(1, TieredOptions::new(1), async |cluster| {
         expect_refusal(cluster, restore_as("orders"), "no topic at all").await;
+
         for (id, object) in [(1, "11"), (2, "222")] {
             let mut uploader = ScriptedUploader::new(cluster);
             uploader.prefix.topic_id = TopicId([id; 16]);
             uploader.upload(object);
         }
+
         let with_id = |name, id| RestoreOptions {
             topic_id: Some(TopicId([id; 16])),
             ..restore_as(name)
@@ -478,9 +499,11 @@ fn the_operator_chooses_among_topics_of_one_name_and_no_other_topic_is_touched()
             topic: "order".into(),
             ..RestoreOptions::default()
         };
+
         expect_refusal(cluster, misspelt, "Did you mean 'orders'").await;
         expect_refusal(cluster, restore_as("orders"), "2 topics had the name").await;
         expect_refusal(cluster, with_id("orders", 3), "no objects").await;
+
         cluster.restore(with_id("orders", 2)).await.unwrap();
         cluster
             .restore(restore_as("orders"))
@@ -507,6 +530,7 @@ fn other_records_are_a_second_history_whatever_their_epoch_and_place() {
         run_tiered(1, TieredOptions::new(1), async move |cluster| {
             let mut original = ScriptedUploader::new(cluster);
             original.upload("111");
+
             let mut backup = original.fork();
             original.epoch = epoch;
             let mut last_keys = [String::new(), String::new()];
@@ -514,6 +538,7 @@ fn other_records_are_a_second_history_whatever_their_epoch_and_place() {
                 last_keys[0] = original.upload(object);
                 original.state.advance_topic_start(Offset(start));
             }
+
             cluster.sleep_ms(1000).await;
             for object in live.split(' ') {
                 last_keys[1] = backup.upload(object);

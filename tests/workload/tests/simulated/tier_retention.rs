@@ -38,6 +38,7 @@ async fn wait_for_starts(
             .replica(index)
             .map(|replica| (replica.topic_start.0, replica.local_start.0))
     };
+
     cluster
         .retry(async || {
             let actual = Vec::from_iter((0..cluster.options.node_count).map(starts));
@@ -72,19 +73,23 @@ fn a_new_leader_counts_no_byte_twice_for_retention_bytes() {
         let topic = cluster.create_topic("orders", &[]).await;
         produce_objects(cluster, &topic, 20).await;
         wait_for_starts(cluster, &topic, 0, 19).await;
+
         topic.alter(&[("local.retention.ms", "-2")]).await;
         produce_objects(cluster, &topic, 20).await;
         topic.wait_until_uploaded(Offset(40)).await;
+
         // Half of the records are in both places, and the limit falls inside an index row.
         wait_for_starts(cluster, &topic, 0, 19).await;
         let state = topic.state().unwrap();
         assert!(state.row_at(Offset(9)).is_some_and(ObjectRow::is_index));
+
         replace_leader(cluster, &topic).await;
         let limit = state.retained_bytes() / 40 * 30 + 1;
         topic
             .alter(&[("retention.bytes", &limit.to_string())])
             .await;
         wait_for_starts(cluster, &topic, 9, 19).await;
+
         replace_leader(cluster, &topic).await;
         cluster.sleep_ms(6000).await;
         assert_starts_at(&topic, 9).await;
@@ -100,15 +105,18 @@ fn a_leader_whose_clock_jumps_deletes_nothing_early() {
                 .await;
             produce_objects(cluster, &topic, 20).await;
             wait_for_starts(cluster, &topic, 0, 19).await;
+
             topic.alter(&[("local.retention.ms", "3600000")]).await;
             produce_objects(cluster, &topic, 5).await;
             topic.wait_until_uploaded(Offset(25)).await;
+
             let leader = topic.wait_for_leader().await;
             cluster.node(leader).host.set_wall_skew(30 * DAY_MS);
             cluster.sleep_ms(10_000).await;
             assert_eq!(topic.leader(), Some(leader));
             wait_for_starts(cluster, &topic, 0, 19).await;
             topic.verify_from(Offset(0)).await;
+
             // This leader does apply retention.
             topic
                 .alter(&[("local.retention.ms", "-2"), ("retention.ms", "1000")])
@@ -244,6 +252,7 @@ fn trims_in_the_bucket_and_beyond_it_survive_a_power_loss() {
             ])
             .await;
         produce_objects(cluster, &topic, 10).await;
+
         for (start, local_start) in [(5, 19), (25, 25)] {
             assert_eq!(topic.state().unwrap().uploaded_end(), Offset(20));
             topic.trim(Offset(start)).await;
@@ -251,9 +260,11 @@ fn trims_in_the_bucket_and_beyond_it_survive_a_power_loss() {
                 cluster.node(index).lose_power();
                 cluster.start(index);
             }
+
             assert_starts_at(&topic, start).await;
             wait_for_starts(cluster, &topic, start, local_start).await;
         }
+
         topic
             .alter(&[
                 ("remote.log.copy.disable", "false"),
@@ -274,9 +285,11 @@ fn a_lost_object_is_uploaded_again_before_its_records_are_dropped() {
                 .await;
             produce_objects(cluster, &topic, 20).await;
             topic.wait_until_uploaded(Offset(20)).await;
+
             let keys = topic.object_keys();
             let lost = keys[5..].iter().find(|key| key.ends_with(lost_suffix));
             cluster.bucket.lose(lost.unwrap());
+
             topic.alter(&[("local.retention.ms", "500")]).await;
             wait_for_starts(cluster, &topic, 0, 19).await;
             assert!(topic.object_keys().len() > keys.len());

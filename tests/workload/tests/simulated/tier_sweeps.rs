@@ -36,12 +36,15 @@ fn only_objects_between_the_origin_and_the_topic_start_are_deleted() {
         let origin = topic.produce(5).await;
         topic.trim(origin).await;
         topic.alter(&[("remote.storage.enable", "true")]).await;
+
         let start = topic.produce(150).await;
         topic.produce_until_dropped(topic.produce(20).await).await;
+
         cluster.bucket.faults(|faults| {
             faults.has_short_pages = true;
             faults.lost_response_per_mille = 30;
         });
+
         let foreign = topic.prefix().directory() + "0-notes.txt";
         cluster.bucket.store(&foreign, Bytes::new());
         let spared = [
@@ -51,6 +54,7 @@ fn only_objects_between_the_origin_and_the_topic_start_are_deleted() {
         ];
         let above = store_orphan(cluster, &topic, start.plus(1), 0);
         store_orphan(cluster, &topic, start, 0);
+
         let keys_below_start = || {
             let mut keys = topic.object_keys();
             keys.retain(|key| {
@@ -62,6 +66,7 @@ fn only_objects_between_the_origin_and_the_topic_start_are_deleted() {
             keys
         };
         assert!(keys_below_start().iter().any(|key| key.ends_with(".index")));
+
         topic.trim(start).await;
         cluster.sleep_ms(30_000).await;
         assert_eq!(keys_below_start(), spared);
@@ -86,6 +91,7 @@ fn a_foreign_token_that_appears_during_the_listing_stops_the_deletion() {
             .rt
             .sleep(3 * cluster.options.tier.owner_probation())
             .await;
+
         let hold = cluster.bucket.hold(|request| {
             request.operation == BucketOperation::List && request.is_for_partition()
         });
@@ -93,10 +99,12 @@ fn a_foreign_token_that_appears_during_the_listing_stops_the_deletion() {
         cluster
             .wait_until("the leader lists", || !hold.held().is_empty())
             .await;
+
         cluster.bucket.store(&owner_key(1), Bytes::new());
         drop(hold);
         cluster.sleep_ms(10_000).await;
         assert_eq!(cluster.bucket.count(BucketOperation::Delete), 0);
+
         cluster.bucket.lose(&owner_key(1));
         cluster
             .wait_until("the objects are deleted", || topic.object_keys().is_empty())
@@ -110,6 +118,7 @@ fn check_lost_objects_return(steps: [(usize, Option<usize>); 3]) {
     run_tiered(3, TieredOptions::new(1), async move |cluster| {
         let topic = cluster.create_topic("orders", &[]).await;
         topic.produce_until_dropped(topic.produce(40).await).await;
+
         let advised_command = async || {
             let findings = cluster.call(0, async |broker| broker.cluster_findings().await);
             let findings = findings.await.unwrap().into_iter();
@@ -118,9 +127,11 @@ fn check_lost_objects_return(steps: [(usize, Option<usize>); 3]) {
                 .find(|command| command.contains("tier give-up"))
         };
         assert_eq!(advised_command().await, None);
+
         let rows = topic.state().unwrap().rows()[..3].to_vec();
         let keys = Vec::from_iter(rows.iter().map(|row| topic.prefix().key(row.name)));
         let contents = Vec::from_iter(keys.iter().map(|key| cluster.bucket.lose(key)));
+
         wait_a_day(cluster).await;
         let command = advised_command().await.expect("health reports the loss");
         assert!(
@@ -132,6 +143,7 @@ fn check_lost_objects_return(steps: [(usize, Option<usize>); 3]) {
             cluster.bucket.store(&keys[index], contents[index].clone());
             let interval = cluster.options.tier.owner_interval();
             cluster.rt.sleep(2 * interval).await;
+
             let first = keys
                 .iter()
                 .position(|key| cluster.bucket.object(key).is_none());

@@ -34,6 +34,7 @@ async fn change_leader(cluster: &TieredCluster, topic: &TieredTopic) {
         let has_moved = cluster.call(leader, transfer).await == Some(true);
         has_moved.then_some(()).ok_or("the leader stays")
     };
+
     cluster.retry(attempt).await;
 }
 
@@ -79,12 +80,14 @@ fn one_partition_has_four_uploads_under_way_if_the_memory_allows() {
     for (objects_in_memory, expected) in [(100, 4), (4, 2)] {
         let mut options = TieredOptions::new(1);
         options.tier.memory_bytes = objects_in_memory * options.tier.object_bytes_max;
+
         run_tiered(2, options, async move |cluster| {
             let topic = create_idle_topic(cluster, "orders").await;
             let hold = cluster.bucket.hold(is_upload);
             let end = topic.produce(150).await;
             cluster.sleep_ms(1000).await;
             assert_eq!(hold.held().len(), expected);
+
             drop(hold);
             topic.wait_until_uploaded(end).await;
             assert!(topic.state().unwrap().rows()[0].is_index());
@@ -98,14 +101,17 @@ fn partitions_that_are_due_together_upload_at_intervals_and_keep_up() {
     const OBJECT_BYTES: usize = 4 << 20;
     const ROUNDS_PER_OBJECT: usize = 256;
     const ROUNDS: usize = 800;
+
     let mut options = TieredOptions::new(1);
     options.tier.object_bytes_max = OBJECT_BYTES as u64;
     options.log = LogOptions::default();
+
     run_tiered(4, options, async |cluster| {
         let mut topics = Vec::new();
         for name in ["a", "b", "c", "d"] {
             topics.push(create_idle_topic(cluster, name).await);
         }
+
         let began_at = cluster.rt.now();
         for topic in topics.iter().cycle().take(ROUNDS * topics.len()) {
             topic
@@ -113,11 +119,13 @@ fn partitions_that_are_due_together_upload_at_intervals_and_keep_up() {
                 .await
                 .unwrap();
         }
+
         let object_count = ROUNDS / ROUNDS_PER_OBJECT * topics.len();
         let even_interval = cluster.rt.now().since(began_at) / object_count as u32;
         let uploads = cluster.bucket.requests().into_iter().filter(is_upload);
         let times = Vec::from_iter(uploads.skip(topics.len()).map(|upload| upload.sent_at));
         let intervals = Vec::from_iter(times.windows(2).map(|pair| pair[1].since(pair[0])));
+
         assert!(times.len() >= object_count - topics.len(), "{intervals:?}");
         assert!(
             intervals
@@ -136,6 +144,7 @@ fn a_partition_with_a_backlog_takes_turns_with_others() {
         cluster
             .bucket
             .faults(|faults| faults.latency = Duration::from_secs(1));
+
         let large_end = large.produce(300).await;
         small.produce(8).await;
         small.wait_until_uploaded(Offset(2)).await;
@@ -148,6 +157,7 @@ fn an_index_object_replaces_rows_only_once_it_was_read_back() {
     run_tiered(1, TieredOptions::new(1), async |cluster| {
         let topic = cluster.create_topic("orders", &[]).await;
         topic.produce_until_dropped(topic.produce(10).await).await;
+
         let hold = cluster.bucket.hold(|request| {
             request.operation == BucketOperation::GetSuffix && request.key.ends_with(".index")
         });
@@ -155,8 +165,10 @@ fn an_index_object_replaces_rows_only_once_it_was_read_back() {
         cluster
             .wait_until("an index object is read", || !hold.held().is_empty())
             .await;
+
         cluster.bucket.corrupt(&hold.held()[0].key, 0);
         drop(hold);
+
         topic.produce_until_dropped(end).await;
         topic.verify_from(Offset(0)).await;
     });
@@ -169,11 +181,13 @@ fn uploads_stop_at_an_open_transaction() {
         let stable_end = topic.produce(3).await;
         let producer = topic.begin_transaction(20).await;
         let end = topic.produce(20).await;
+
         cluster
             .rt
             .sleep(3 * cluster.options.tier.upload_delay_max)
             .await;
         assert_eq!(topic.state().unwrap().uploaded_end(), stable_end);
+
         topic.abort_transaction(producer).await;
         topic.produce_until_dropped(end).await;
         topic.verify_from(Offset(0)).await;
@@ -184,9 +198,11 @@ fn uploads_stop_at_an_open_transaction() {
 fn frequent_restarts_do_not_postpone_an_upload() {
     let mut options = TieredOptions::new(1);
     options.tier.upload_delay_max = Duration::from_secs(20);
+
     run_tiered(5, options, async |cluster| {
         let topic = create_idle_topic(cluster, "orders").await;
         let end = topic.produce(1).await;
+
         for _ in 0..4 {
             cluster.node(0).kill();
             cluster.start(0);
@@ -195,6 +211,7 @@ fn frequent_restarts_do_not_postpone_an_upload() {
                 .sleep(cluster.options.tier.upload_delay_max / 4)
                 .await;
         }
+
         assert_eq!(topic.state().unwrap().uploaded_end(), end);
     });
 }
@@ -235,18 +252,22 @@ fn writes_resume_after_the_bucket_was_away_until_all_disks_were_full() {
     for (seed, free_kib) in [(7, &[3000][..]), (8, &[3000; 3]), (9, &[4000, 2500, 3200])] {
         let mut options = TieredOptions::new(free_kib.len());
         options.tier.object_bytes_max = 256 << 10;
+
         run_tiered(seed, options, async move |cluster| {
             let topic = cluster.create_topic("orders", &[]).await;
+
             // The journals reach their full size first.
             for _ in 0..120 {
                 topic.try_produce(RECORD_BYTES).await.unwrap();
             }
             topic.produce_until_dropped(Offset(120)).await;
             cluster.sleep_ms(3000).await;
+
             cluster.bucket.faults(|faults| faults.is_away = true);
             for (index, &kib) in free_kib.iter().enumerate() {
                 cluster.inject(index, Fault::SmallDisk(kib, kib + 1));
             }
+
             let mut written_count = 0;
             let mut written_at = cluster.rt.now();
             while cluster.rt.now().since(written_at) < Duration::from_secs(15) {
@@ -256,6 +277,7 @@ fn writes_resume_after_the_bucket_was_away_until_all_disks_were_full() {
                 }
                 cluster.sleep_ms(100).await;
             }
+
             let is_full = |index: &usize| cluster.node(*index).brokers()[0].stats().log.disk_full;
             // A node with a larger disk gets no more records once it lacks a quorum.
             assert!((0..free_kib.len()).filter(is_full).count() > free_kib.len() / 2);
@@ -268,6 +290,7 @@ fn writes_resume_after_the_bucket_was_away_until_all_disks_were_full() {
                     .await;
                 cluster.sleep_ms(50).await;
             }
+
             cluster.wait_until_healthy().await;
             topic.verify_from(Offset(0)).await;
         });
@@ -280,11 +303,13 @@ fn the_state_stays_small_and_uploads_go_on_through_five_thousand_elections_and_t
     options.tier.upload_delay_max = Duration::from_millis(2400);
     options.log.settle_bytes = 32 << 10;
     options.log.tail_cache_bytes_max = 128 << 10;
+
     run_tiered(10, options, async |cluster| {
         let topic = create_idle_topic(cluster, "orders").await;
         cluster
             .bucket
             .faults(|faults| faults.jitter = Duration::from_millis(10));
+
         let mut level_max = 0;
         for election in 0..5000 {
             let last = cluster.retry(async || topic.try_produce(0).await).await;
@@ -296,6 +321,7 @@ fn the_state_stays_small_and_uploads_go_on_through_five_thousand_elections_and_t
                 let trim = async move |broker: Broker| broker.delete_records(vec![part]).await;
                 cluster.call(topic.wait_for_leader().await, trim).await;
             }
+
             cluster.sleep_ms(cluster.rt.random() % 40).await;
             let state = topic.offsets().await.tier_state.unwrap();
             assert!(state.rows().len() <= 3 * 15, "{state:?}");
@@ -304,9 +330,11 @@ fn the_state_stays_small_and_uploads_go_on_through_five_thousand_elections_and_t
                 .rows()
                 .iter()
                 .fold(level_max, |max, row| max.max(row.level));
+
             change_leader(cluster, &topic).await;
         }
         assert!(level_max >= 2);
+
         let mut unnamed = Vec::from_iter(
             topic
                 .object_keys()
@@ -329,6 +357,7 @@ fn the_state_stays_small_and_uploads_go_on_through_five_thousand_elections_and_t
             };
             unnamed.retain(|name| *name != row.name);
         }
+
         let is_orphan =
             |name: &&ObjectName| name.kind == ObjectKind::Data && name.next > state.topic_start();
         assert!(

@@ -53,6 +53,7 @@ fn assert_tiering_is_exercised(seeds: impl Iterator<Item = TierCounts>) {
         |did| did.boundary_reads,
         |did| did.restored_records,
     ];
+
     for count in activities {
         assert!(seeds.iter().any(|did| count(did) > 0), "{seeds:?}");
     }
@@ -82,6 +83,7 @@ fn a_mirror_has_one_history_of_its_source_and_then_its_own_records() {
         mirrored(seed, FeederMode::StopOnDivergence)
     });
     assert_eq!(failures, []);
+
     let occurs =
         |count: fn(&MirrorCounts) -> u64| reports.iter().any(|(_, (_, did))| count(did) > 0);
     assert!(
@@ -114,6 +116,7 @@ fn check_found(script: UnguardedScript, anomaly: &str) {
             return;
         }
     }
+
     panic!("{script:?} passes");
 }
 

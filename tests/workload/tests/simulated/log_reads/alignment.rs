@@ -43,19 +43,23 @@ fn a_log_goes_on_whatever_its_files_are_aligned_to() {
             segment_bytes_max: 1 + random.below(2_000_000),
             ..GroupConfig::default()
         };
+
         let mut all = Vec::new();
         for _ in 0..5 {
             let alignment = 4096 << (2 * random.below(3));
             host.disk(|disk| disk.alignment = alignment);
+
             let rt = host.runtime(CoreId(0));
             let options = options.clone();
             let config = config.clone();
             let is_closed = random.chance(300);
             let is_killed = random.chance(500);
             let mut random = Random::new(random.next_u64());
+
             all = live(&host, async move {
                 let log = open(&rt, &options, &config).await;
                 read_all(&log, &all).await;
+
                 for _ in 0..3 {
                     let one = random.below(20);
                     let many = 1 + random.below(30);
@@ -63,6 +67,7 @@ fn a_log_goes_on_whatever_its_files_are_aligned_to() {
                     write_ahead(&log, &mut random, &mut all, many as usize).await;
                     rt.sleep(Duration::from_millis(random.below(50))).await;
                 }
+
                 read_all(&log, &all).await;
                 if is_closed {
                     log.close().await.unwrap();
@@ -70,6 +75,7 @@ fn a_log_goes_on_whatever_its_files_are_aligned_to() {
                 all
             })
             .await;
+
             if is_killed {
                 host.kill()
             } else {

@@ -16,6 +16,7 @@ async fn change(log: &Log, random: &mut Random) -> (LogIndex, Bytes) {
     {
         write(log, random, &mut all, 1).await;
     }
+
     let last = all.last().expect("it has a batch");
     let members = LogEntry {
         index: last.index.next(),
@@ -27,6 +28,7 @@ async fn change(log: &Log, random: &mut Random) -> (LogIndex, Bytes) {
     };
     let said = (members.index, members.data.clone());
     log.append(GROUP, vec![members], None).unwrap();
+
     let is_persisted =
         |event: &LogEvent| matches!(event, LogEvent::Persisted { index, .. } if *index == said.0);
     while !log.events().await.iter().any(is_persisted) {}
@@ -50,6 +52,7 @@ fn members_are_found_after_a_kill_when_their_segment_was_closed() {
         let mut options = options(&mut random);
         // Nothing is settled before the segment is closed.
         options.settle_bytes = 1 << 20;
+
         let (sender, receiver) = corelog_rt::oneshot();
         host.runtime(CoreId(0)).spawn(async move {
             let config = GroupConfig {
@@ -58,6 +61,7 @@ fn members_are_found_after_a_kill_when_their_segment_was_closed() {
             };
             let log = open(&rt, &options, &config).await;
             let said = change(&log, &mut random).await;
+
             let ages = RetentionTimes {
                 now: TimestampMs(i64::MAX),
                 recent_from: Offset(0),
@@ -67,10 +71,12 @@ fn members_are_found_after_a_kill_when_their_segment_was_closed() {
             rt.sleep(Duration::from_secs(1)).await;
             let _ = log.check_retention(GROUP, &ages);
             rt.sleep(Duration::from_millis(100)).await;
+
             // The test waits for it.
             let _ = sender.send(said);
         });
         let said = receiver.await.expect("it comes to its end");
+
         host.kill();
         assert!(finds(&host.runtime(CoreId(0)), &said).await);
     });
@@ -81,6 +87,7 @@ fn members_are_flushed_whatever_the_durability() {
     seeds(20, |[_, host], mut random| async move {
         let rt = host.runtime(CoreId(0));
         let options = options(&mut random);
+
         let (sender, receiver) = corelog_rt::oneshot();
         host.runtime(CoreId(0)).spawn(async move {
             let config = GroupConfig {
@@ -92,6 +99,7 @@ fn members_are_flushed_whatever_the_durability() {
             let _ = sender.send(change(&log, &mut random).await);
         });
         let said = receiver.await.expect("it comes to its end");
+
         host.power_loss();
         assert!(finds(&host.runtime(CoreId(0)), &said).await);
     });

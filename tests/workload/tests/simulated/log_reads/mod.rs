@@ -59,6 +59,7 @@ async fn open(rt: &Runtime, options: &LogOptions, config: &GroupConfig) -> Log {
     let known = if is_first { &[][..] } else { &[JOURNAL] };
     let found = scan(rt, Path::new("/data"), known).await.unwrap();
     assert!(!found.is_incomplete());
+
     let share = found.split_by_core(&[JOURNAL], 1, |_| CoreId(0)).remove(0);
     let log = Log::open(
         rt.clone(),
@@ -67,6 +68,7 @@ async fn open(rt: &Runtime, options: &LogOptions, config: &GroupConfig) -> Log {
         Box::new(NoProducerState),
     );
     let log = log.await.unwrap();
+
     match log.last_position(GROUP) {
         Some(_) => log.configure(GROUP, config.clone()),
         None => {
@@ -76,6 +78,7 @@ async fn open(rt: &Runtime, options: &LogOptions, config: &GroupConfig) -> Log {
                 .unwrap();
         }
     }
+
     log
 }
 
@@ -83,18 +86,21 @@ async fn open(rt: &Runtime, options: &LogOptions, config: &GroupConfig) -> Log {
 fn batch(random: &mut Random, base: Offset) -> (Bytes, Offset) {
     let mut builder = BatchBuilder::new(Codec::None);
     builder.stamp(base, LeaderEpoch(1));
+
     let count = 1 + random.below(5) as i64;
     let bytes = match random.below(10) {
         0 => random.below(30_000),
         1..=3 => random.below(3_000),
         _ => random.below(100),
     };
+
     for offset in base.0..base.0 + count {
         let mut value = vec![0; bytes as usize];
         random.fill(&mut value);
         let time = TimestampMs(1000 + offset + random.below(20) as i64);
         builder.push(time, None, Some(&value), &[]).unwrap();
     }
+
     (builder.finish().freeze(), base.plus(count))
 }
 
@@ -108,6 +114,7 @@ fn entry(random: &mut Random, before: &[LogEntry]) -> LogEntry {
             (EntryKind::Batch, data, next)
         }
     };
+
     LogEntry {
         index: LogIndex(before.len() as u64 + 1),
         term: Term(1),
@@ -138,6 +145,7 @@ async fn write_ahead(log: &Log, random: &mut Random, all: &mut Vec<LogEntry>, co
         all.push(entry.clone());
         log.append(GROUP, vec![entry], state).unwrap();
     }
+
     let last = LogIndex(all.len() as u64);
     let mut durable = LogIndex(0);
     while durable < last {

@@ -16,6 +16,7 @@ pub(super) fn check(
 ) -> Offset {
     let wanted = all.iter().filter(|e| e.kind == EntryKind::Batch);
     let mut wanted = wanted.filter(|e| e.next_offset > from && e.base_offset < upto);
+
     let mut left = found;
     let mut end = from;
     let mut count = 0;
@@ -27,6 +28,7 @@ pub(super) fn check(
         end = entry.next_offset;
         count += 1;
     }
+
     let fits = found.len() <= bytes_max as usize;
     assert!(fits || first_whole && count == 1, "{}", found.len());
     if count == 0
@@ -35,6 +37,7 @@ pub(super) fn check(
         let is_too_large = next.data.len() > bytes_max as usize;
         assert!(is_too_large && !first_whole, "nothing at {from}");
     }
+
     end
 }
 
@@ -49,6 +52,7 @@ fn what_is_read_is_what_was_written_without_a_gap() {
         };
         let mut log = open(&rt, &options, &config).await;
         let mut all = Vec::new();
+
         for _ in 0..3 {
             write(&log, &mut random, &mut all, 60).await;
             if random.chance(500) {
@@ -56,6 +60,7 @@ fn what_is_read_is_what_was_written_without_a_gap() {
                 log = open(&rt, &options, &config).await;
             }
             rt.sleep(Duration::from_millis(random.below(100))).await;
+
             let end = all.last().unwrap().next_offset;
             let mut from = Offset(0);
             while from < end {
@@ -71,10 +76,12 @@ fn what_is_read_is_what_was_written_without_a_gap() {
                 ];
                 let bytes_max = limits[random.below(3) as usize] as u32;
                 let first_whole = random.chance(500);
+
                 let found = read(&log, (from, upto), bytes_max, first_whole).await;
                 from = check(&all, (from, upto), (bytes_max, first_whole), &found);
             }
         }
+
         log.close().await.unwrap();
     });
 }
@@ -92,6 +99,7 @@ fn records_are_found_by_time_from_the_start_on() {
         let log = open(&rt, &options, &config).await;
         let mut all = Vec::new();
         write(&log, &mut random, &mut all, 80).await;
+
         let end = all.last().unwrap().next_offset;
         let mut times = Vec::new();
         for entry in all.iter().filter(|e| e.kind == EntryKind::Batch) {
@@ -100,6 +108,7 @@ fn records_are_found_by_time_from_the_start_on() {
                 times.push((record.offset, record.timestamp));
             }
         }
+
         let mut start = Offset(0);
         while start < end {
             let moved = log
@@ -107,14 +116,18 @@ fn records_are_found_by_time_from_the_start_on() {
                 .unwrap();
             log.advance_log_start(GROUP, moved);
             let left = || times.iter().filter(|(offset, _)| *offset >= start).copied();
+
             let time = TimestampMs(1000 + start.0 + random.below(30) as i64 - 5);
             let found = log.offset_at_time(GROUP, time, end).await.unwrap();
             assert_eq!(found, left().find(|(_, at)| *at >= time), "{start}");
+
             let found = log.max_timestamp(GROUP, end).await.unwrap();
             let largest = left().map(|(_, at)| at).max().unwrap();
             assert_eq!(found, left().find(|(_, at)| *at == largest), "{start}");
+
             start = start.plus(1 + random.below(10) as i64);
         }
+
         log.close().await.unwrap();
     });
 }
@@ -138,6 +151,7 @@ fn reads_before_damage_take_memory_once() {
         let mut all = Vec::new();
         write(&log, &mut random, &mut all, 300).await;
         rt.sleep(Duration::from_secs(1)).await;
+
         // In the second of the pieces that share a checksum.
         host.disk(|disk| {
             let files = disk.files().into_iter();
@@ -147,6 +161,7 @@ fn reads_before_damage_take_memory_once() {
             assert!(bytes > 200_000, "{bytes}");
             disk.flip_bits(&path, 100_000, 1);
         });
+
         let mut from = Offset(0);
         let end = all.last().unwrap().next_offset;
         let mut refused = 0;
@@ -160,6 +175,7 @@ fn reads_before_damage_take_memory_once() {
                 Err(_) => refused += 1,
             }
         }
+
         assert!(from > Offset(0) && from < end);
         let cached = log.core_stats().block_cache_bytes;
         assert!(cached <= 64 << 10, "{cached}");

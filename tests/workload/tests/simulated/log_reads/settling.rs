@@ -20,12 +20,14 @@ fn file_with(host: &Host, extension: &str) -> PathBuf {
 
 async fn check_all(rt: &Runtime, options: &LogOptions, all: &[LogEntry]) {
     let log = open(rt, options, &GroupConfig::default()).await;
+
     let mut from = Offset(0);
     let end = all.last().unwrap().next_offset;
     while from < end {
         let found = read(&log, (from, end), 1 << 20, true).await;
         from = check(all, (from, end), (1 << 20, true), &found);
     }
+
     log.close().await.unwrap();
 }
 

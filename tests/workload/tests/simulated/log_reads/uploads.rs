@@ -20,6 +20,7 @@ async fn filled_log(
         ..GroupConfig::default()
     };
     let log = open(&rt, &options(random), &config).await;
+
     let mut all = Vec::new();
     for _ in 0..50 {
         write_ahead(&log, random, &mut all, 20).await;
@@ -34,11 +35,13 @@ fn any_range_is_read_exactly_and_pins_hardly_more_than_its_size() {
         let segment_bytes = 1 << (19 + 2 * random.below(4));
         let (log, all) = filled_log(&host, &mut random, segment_bytes).await;
         let log_end = all.last().unwrap().next_offset;
+
         let total_bytes: usize = all.iter().map(|entry| entry.data.len()).sum();
         assert_eq!(
             log.estimate_bytes(GROUP, Offset(0)..log_end),
             total_bytes as u64
         );
+
         let reader = UploadReader::new(&log, GROUP);
         for _ in 0..100 {
             let from = Offset(random.below(log_end.0 as u64) as i64);
@@ -49,6 +52,7 @@ fn any_range_is_read_exactly_and_pins_hardly_more_than_its_size() {
                 bytes_max: 1 << (8 + random.below(18)),
                 at_least_one: random.chance(500),
             };
+
             let parts = reader.read(plan).await.unwrap();
             let found = parts.concat();
             check(
@@ -57,6 +61,7 @@ fn any_range_is_read_exactly_and_pins_hardly_more_than_its_size() {
                 (plan.bytes_max, plan.at_least_one),
                 &found,
             );
+
             let held = held_bytes();
             drop(parts);
             // Less would mean that the buffers are shared with a cache, and would pin its blocks.
@@ -70,10 +75,12 @@ fn any_range_is_read_exactly_and_pins_hardly_more_than_its_size() {
 fn a_read_ends_before_corruption_and_the_next_one_fails() {
     seeds(1, async |[host, _], mut random| {
         let (log, all) = filled_log(&host, &mut random, 1 << 30).await;
+
         let corrupt_position = 2 << 20;
         let topic = TopicId([3; 16]);
         let path = format!("/data/topics/{topic}/0/{:020}.log", 0);
         host.disk(|disk| disk.flip_bits(Path::new(&path), corrupt_position as u64, 1));
+
         let mut plan = ReadPlan {
             group: GROUP,
             from: Offset(0),
@@ -84,6 +91,7 @@ fn a_read_ends_before_corruption_and_the_next_one_fails() {
         let reader = UploadReader::new(&log, GROUP);
         let found = reader.read(plan).await.unwrap().concat();
         assert!((corrupt_position - 200_000..=corrupt_position).contains(&found.len()));
+
         plan.from = check(&all, (plan.from, plan.end), (plan.bytes_max, true), &found);
         assert_eq!(
             reader.read(plan).await.unwrap_err().kind,

@@ -8,6 +8,7 @@ async fn begins_anew(stage: &Stage, has_lost_state: bool) {
     let life = open_segments(stage).await;
     let log = life.log.clone();
     log.set_lost_state(GROUP, has_lost_state);
+
     life.rt.spawn(async move {
         let start = LogStart {
             index: LogIndex(100),
@@ -17,6 +18,7 @@ async fn begins_anew(stage: &Stage, has_lost_state: bool) {
         let begun = log.install_snapshot(GROUP, start, start.offset, HardState::default(), None);
         begun.await.unwrap();
     });
+
     let is_next = |(path, _): &(PathBuf, u64)| path.to_string_lossy().contains(".next/");
     while !stage.host.disk(|disk| disk.files().iter().any(is_next)) {
         stage.driver.sleep(Duration::from_micros(10)).await;
@@ -32,6 +34,7 @@ fn what_is_salvaged_is_what_a_start_finds() {
             let us = random.below(3_000);
             stage.driver.sleep(Duration::from_micros(us)).await;
             stage.host.kill();
+
             let saved = salvaged(&stage, "/before").await;
             stage.open(options(4), FIRST, FIRST).await;
             stage.host.kill();
@@ -50,10 +53,12 @@ fn a_start_that_loses_power_leaves_one_log_whole() {
             let mut below = |us| Duration::from_micros(random.below(us));
             stage.driver.sleep(below(1_000)).await;
             stage.host.kill();
+
             let limit = below(5_000);
             let to = JournalId(1 + seed % 2);
             stage.open_for(limit, options(4), FIRST, to).await;
             stage.host.power_loss();
+
             let found = stage.scan(FIRST).await;
             let group = &found.groups()[0];
             assert_eq!(group.corruption, []);
@@ -69,6 +74,7 @@ fn what_a_log_gives_up_is_there_after_a_crash() {
     for seed in 0..100 {
         run(seed, |stage, mut random| async move {
             begins_anew(&stage, true).await;
+
             for _ in 0..2 {
                 let us = random.below(3_000);
                 let limit = random.below(10_000);
@@ -78,10 +84,12 @@ fn what_a_log_gives_up_is_there_after_a_crash() {
                 } else {
                     stage.host.power_loss()
                 }
+
                 let limit = Duration::from_micros(limit);
                 stage.open_for(limit, options(4), FIRST, FIRST).await;
             }
             stage.host.kill();
+
             let log = stage.open(options(4), FIRST, FIRST).await.log;
             let read = async move { log.read_for_repair(GROUP, Offset(0), 7, 900_000).await };
             let read = stage.run(read).await.expect("a read ends");
@@ -95,6 +103,7 @@ async fn with_former(stage: &Stage) -> Life {
     begins_anew(stage, true).await;
     stage.driver.sleep(Duration::from_secs(1)).await;
     stage.host.kill();
+
     let options = LogOptions {
         settle_bytes: 32 << 10,
         ..options(4)
@@ -115,12 +124,14 @@ fn former_files(stage: &Stage) -> usize {
 fn a_former_log_goes_where_the_disk_only_seems_to_have_room() {
     run(1, |stage, _| async move {
         let life = with_former(&stage).await;
+
         stage.host.disk(|disk| {
             let files = disk.files();
             let used = files.iter().map(|f| f.1.next_multiple_of(4096)).sum();
             disk.faults.capacity_bytes = Some(used);
             disk.faults.withheld_bytes = 1 << 40;
         });
+
         life.append(2, 20, 20 * KIB);
         let goes = async {
             while former_files(&stage) > 0 {

@@ -33,6 +33,7 @@ impl Producer {
             persisted: Shared::new(BTreeMap::new()),
             rt,
         };
+
         for at in 0..groups {
             let group = GroupId(GROUP.0 + at);
             let partition = PartitionIndex(at as i32);
@@ -41,6 +42,7 @@ impl Producer {
                 .create_group(group, TOPIC, partition, config.clone());
             created.unwrap();
         }
+
         producer.rt.spawn(producer.clone().commit());
         producer
     }
@@ -71,6 +73,7 @@ impl Producer {
             next_offset: last.next_offset.plus(records),
             data,
         };
+
         let vote = HardState {
             term: Term(1),
             vote: 1,
@@ -134,19 +137,23 @@ fn check_share(groups: u64, segment_bytes_max: u64, sizes: Vec<usize>, percent_m
         segment_bytes_max,
         ..GroupConfig::default()
     };
+
     with_groups(groups, config, move |producer| async move {
         producer.warm_up().await;
+
         // A group's first batch makes its segment.
         for at in 0..groups {
             producer.write(GroupId(GROUP.0 + at), LARGE).await;
         }
         producer.rt.sleep(Duration::from_millis(50)).await;
+
         let before = producer.log.core_stats().bulk_bytes_written;
         for bytes in &sizes {
             for at in 0..groups {
                 producer.write(GroupId(GROUP.0 + at), *bytes).await;
             }
         }
+
         let stats = producer.log.core_stats();
         let all = groups * sizes.iter().sum::<usize>() as u64;
         let percent = 100 * (stats.bulk_bytes_written - before) / all;
@@ -203,6 +210,7 @@ fn the_way_is_chosen_by_what_waits() {
             durability,
             ..GroupConfig::default()
         };
+
         with_options(
             groups,
             (config, BulkOptions::default()),
@@ -214,6 +222,7 @@ fn the_way_is_chosen_by_what_waits() {
                     producer.write(GROUP, bytes).await;
                     producer.rt.sleep(Duration::from_millis(pause_ms)).await;
                 }
+
                 let percent = 100 * producer.log.core_stats().bulk_bytes_written
                     / (60 * groups * in_flight * bytes as u64);
                 assert!(
@@ -229,13 +238,16 @@ fn the_way_is_chosen_by_what_waits() {
 fn a_flush_covers_what_is_on_its_way_around_the_journal() {
     with_groups(1, GroupConfig::default(), |producer| async move {
         producer.warm_up().await;
+
         let before = producer.log.core_stats();
         for _ in 0..50 {
             producer.append(GROUP, LARGE);
         }
         assert!(producer.log.flush().await);
+
         let bytes = producer.log.core_stats().bulk_bytes_written - before.bulk_bytes_written;
         assert!(bytes > 49 * LARGE as u64, "{bytes}");
+
         producer.rt.sleep(Duration::from_micros(1)).await;
         let persisted = producer.persisted.with(|all| all[&GROUP]);
         assert_eq!(persisted, producer.log.last_position(GROUP).unwrap().index);
@@ -248,6 +260,7 @@ fn a_write_to_a_segment_that_hangs_is_noticed() {
     with_groups(1, GroupConfig::default(), |producer| async move {
         producer.warm_up().await;
         producer.rt.sleep(Duration::from_millis(50)).await;
+
         producer
             .rt
             .host()
@@ -255,6 +268,7 @@ fn a_write_to_a_segment_that_hangs_is_noticed() {
         producer.append(GROUP, LARGE);
         producer.rt.sleep(Duration::from_millis(500)).await;
         assert!(!producer.log.is_stuck());
+
         producer.rt.sleep(Duration::from_secs(1)).await;
         assert!(producer.log.is_stuck());
     });

@@ -19,6 +19,7 @@ async fn open_new(stage: &Stage, file_mib: u64) -> Life {
     };
     let bandwidth = Some(Bandwidth::new(500_000_000));
     stage.host.disk(|disk| disk.bandwidth = bandwidth);
+
     let life = stage.open(options, FIRST, FIRST).await;
     life.create(Durability::Disk);
     life
@@ -47,9 +48,11 @@ fn a_new_journal_under_load_from_its_start_writes_few_zeros() {
     run(1, |stage, _| async move {
         let life = open_new(&stage, 64).await;
         let at_start = stage.host.disk(|disk| disk.written_bytes);
+
         for _ in 0..400 {
             write_one(&stage, &life, 400 * KIB).await;
         }
+
         let stats = life.log.core_stats();
         let all = stage.host.disk(|d| d.written_bytes);
         let zeros = all - at_start - stats.journal_bytes_written - stats.settled_bytes_written;
@@ -68,8 +71,10 @@ fn small_frames_find_zeros_again_after_large_ones() {
         for _ in 0..50 {
             write_one(&stage, &life, 400 * KIB).await;
         }
+
         let ahead = || journal_bytes(&stage.host) - life.log.core_stats().journal_bytes_written;
         assert!(ahead() <= 4 << 20, "only the free file has zeros");
+
         for _ in 0..500 {
             write_one(&stage, &life, KIB).await;
         }
@@ -87,11 +92,13 @@ fn small_frames_are_about_as_fast_while_zeros_are_written() {
             appends_per_second: 1_000,
             ..DiskUsers::default()
         });
+
         let mut took = Vec::new();
         for _ in 0..3_000 {
             took.push(write_one(&stage, &life, 16 * KIB).await);
         }
         assert!(journal_bytes(&stage.host) > 110 << 20);
+
         took.sort_unstable();
         // By itself, a flush takes up to 0.5 ms, but for one in a hundred. A piece of zeros takes
         // as long.
@@ -112,15 +119,19 @@ fn what_was_flushed_outlives_power_losses_and_full_disks() {
                     let bytes = if random.chance(900) { 100 * KIB } else { 10 };
                     write_one(&stage, &life, bytes).await;
                 }
+
                 if random.chance(500) {
                     fill_disk(&stage.host, random.below(200) << 10);
                 }
+
                 life.append(1, 8, 100 * KIB);
                 let us = random.below(4_000);
                 stage.driver.sleep(Duration::from_micros(us)).await;
+
                 let persisted = life.persisted.with(|persisted| *persisted);
                 stage.host.power_loss();
                 stage.host.disk(|disk| disk.faults.capacity_bytes = None);
+
                 let options = LogOptions {
                     journal: JournalOptions {
                         file_bytes: 4 << 20,
@@ -161,6 +172,7 @@ fn a_disk_that_fills_while_frames_extend_a_file_takes_them_and_a_vote() {
                 ..GroupConfig::default()
             };
             life.log.configure(GROUP, config);
+
             // Until the zeros of the start are used up, and only the free file has some.
             let frames = || life.log.core_stats().journal_bytes_written;
             let mut count = 0;
@@ -170,15 +182,18 @@ fn a_disk_that_fills_while_frames_extend_a_file_takes_them_and_a_vote() {
                 life.persisted().await;
                 count += 1;
             }
+
             fill_disk(&stage.host, 0);
             write_one(&stage, &life, 300 * KIB).await;
             assert!(life.log.admit(GROUP, 1).is_err());
+
             life.append(2, 1, 10);
             let log = life.log.clone();
             assert_eq!(
                 stage.run(async move { log.flush().await }).await,
                 Some(true)
             );
+
             stage.host.power_loss();
             let found = stage.scan(FIRST).await;
             let group = &found.groups()[0];

@@ -15,6 +15,7 @@ async fn blocked(stage: &Stage, durability: Durability) -> Life {
     life.log
         .create_group(OTHER, TOPIC, PartitionIndex(1), config)
         .unwrap();
+
     stage.host.disk(|disk| disk.faults.capacity_bytes = Some(0));
     life.append_to(OTHER, 1, 300, 20 * KIB);
     stage.driver.sleep(Duration::from_secs(3)).await;
@@ -26,11 +27,13 @@ async fn blocked(stage: &Stage, durability: Durability) -> Life {
 fn a_log_start_overtakes_the_batches_of_other_groups() {
     run(1, |stage, _| async move {
         let life = blocked(&stage, Durability::Disk).await;
+
         // This one is taken along, because the log start follows it.
         life.append(1, 1, 10);
         life.begin_at_end();
         let emptied = stage.run(async move { life.emptied().await }).await;
         assert!(emptied.is_some(), "old segments stay");
+
         stage.host.power_loss();
         let found = stage.scan(FIRST).await;
         assert!(found.groups().iter().all(|g| g.corruption.is_empty()));

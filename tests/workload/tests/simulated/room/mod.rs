@@ -77,6 +77,7 @@ fn a_start_with_full_journal_files_goes_on() {
         run(1, move |stage, _| async move {
             let life = stage.open(options(6), FIRST, FIRST).await;
             life.create(Durability::Disk);
+
             // Three files and a part of a fourth. The fifth is the free one that large frames need.
             life.append(1, 164, 20 * KIB);
             let written = life.clone();
@@ -91,6 +92,7 @@ fn a_start_with_full_journal_files_goes_on() {
             let opened = life.clone();
             let opened = stage.run(async move { opened.persisted().await }).await;
             assert!(opened.is_some(), "no room for a vote");
+
             let files = async || {
                 while life.log.core_stats().journal_files > 2 {
                     stage.driver.sleep(Duration::from_millis(10)).await;
@@ -98,6 +100,7 @@ fn a_start_with_full_journal_files_goes_on() {
             };
             let small = timeout(&stage.driver, PATIENCE, files()).await;
             assert!(small.is_ok(), "{:?}", life.log.core_stats());
+
             life.append(2, 200, 20 * KIB);
             let written = life.clone();
             let written = stage.run(async move { written.persisted().await }).await;
@@ -113,10 +116,12 @@ fn closing_writes_all_that_waits() {
         let life = stage.open(options(2), FIRST, FIRST).await;
         life.create(Durability::Memory);
         life.append(1, 400, 20 * KIB);
+
         let log = life.log.clone();
         let closed = stage.run(async move { log.close().await }).await;
         closed.expect("closing ends").unwrap();
         stage.host.kill();
+
         let found = stage.scan(FIRST).await;
         assert_eq!(found.groups()[0].last().index, LogIndex(400));
     });
@@ -133,17 +138,20 @@ fn a_log_start_survives_with_what_it_follows() {
             };
             let life = stage.open(options, FIRST, FIRST).await;
             life.create(Durability::Memory);
+
             for _ in 0..1 + random.below(60) {
                 life.append(1, 1 + random.below(12), random.below(30) as usize * KIB);
                 stage.driver.yield_now().await;
                 let us = random.below(300);
                 stage.driver.sleep(Duration::from_micros(us)).await;
+
                 let last = life.log.last_position(GROUP).unwrap();
                 if random.chance(300) && life.persisted.with(|p| *p) == last.index {
                     life.begin_at_end();
                 }
             }
             stage.host.kill();
+
             let found = stage.scan(FIRST).await;
             if let Some(group) = found.groups().first() {
                 let start = group.start;
@@ -163,11 +171,13 @@ fn a_flush_is_told_after_the_durability_has_changed() {
         let life = stage.open(options(4), FIRST, FIRST).await;
         life.create(Durability::Disk);
         life.append(1, 1, 10);
+
         let config = GroupConfig {
             durability: Durability::Memory,
             ..GroupConfig::default()
         };
         life.log.configure(GROUP, config);
+
         let written = stage.run(async move { life.persisted().await }).await;
         assert!(written.is_some(), "nobody says that it is flushed");
     });
@@ -190,19 +200,23 @@ fn large_entries_whose_durability_changes_on_their_way_fence_nothing() {
         };
         let life = stage.open(options, FIRST, FIRST).await;
         life.create(Durability::Disk);
+
         while life.log.core_stats().bulk_bytes_written == 0 {
             life.append(1, 4, 20 * KIB);
             stage.driver.sleep(Duration::from_millis(1)).await;
         }
+
         stage.host.disk(|disk| disk.faults.slowness = 1000);
         life.append(1, 4, 20 * KIB);
         stage.driver.sleep(Duration::from_millis(1)).await;
+
         let config = GroupConfig {
             durability: Durability::Memory,
             ..GroupConfig::default()
         };
         life.log.configure(GROUP, config);
         life.append(1, 4, 20 * KIB);
+
         stage.driver.sleep(Duration::from_secs(5)).await;
         assert!(!life.log.core_stats().fenced);
     });
@@ -216,12 +230,14 @@ fn what_is_cut_off_goes_once_the_journal_says_so() {
         run(seed, |stage, mut random| async move {
             let life = stage.open(options(2), FIRST, FIRST).await;
             life.create(Durability::Disk);
+
             let other = GroupId(8);
             let config = GroupConfig::default();
             let created = life
                 .log
                 .create_group(other, TOPIC, PartitionIndex(1), config);
             created.unwrap();
+
             let put = |term, indexes: Range<u64>| {
                 let entries = indexes.map(|index| LogEntry {
                     index: LogIndex(index),
@@ -239,16 +255,19 @@ fn what_is_cut_off_goes_once_the_journal_says_so() {
                 let appended = life.log.append(other, entries.collect(), Some(vote));
                 appended.unwrap();
             };
+
             put(1, 1..4);
             stage.driver.sleep(Duration::from_millis(10)).await;
             put(2, 3..5);
             let mut below = |us| Duration::from_micros(random.below(us));
             stage.driver.sleep(below(300)).await;
+
             // The next one waits behind several files of the other group.
             life.append(1, 400, 20 * KIB);
             put(3, 4..5);
             stage.driver.sleep(below(20_000)).await;
             stage.host.kill();
+
             let found = stage.scan(FIRST).await;
             let group = found.groups().iter().find(|g| g.group == other);
             let group = group.expect("it was flushed");
@@ -265,11 +284,13 @@ fn a_full_disk_keeps_the_number_of_files() {
     run(1, |stage, _| async move {
         let life = stage.open(options(4), FIRST, FIRST).await;
         life.create(Durability::Disk);
+
         // Not yet the half of the first file: the second one is made later.
         life.append(1, 20, 20 * KIB);
         let first = life.clone();
         stage.run(async move { first.persisted().await }).await;
         stage.driver.sleep(Duration::from_secs(1)).await;
+
         let used: u64 = stage
             .host
             .disk(|disk| disk.files().iter().map(|f| f.1).sum());
@@ -279,13 +300,16 @@ fn a_full_disk_keeps_the_number_of_files() {
                 .disk(|disk| disk.faults.capacity_bytes = Some(bytes))
         };
         set(used + (100 << 10));
+
         for _ in 0..100 {
             life.append(1, 1, 20 * KIB);
             stage.driver.sleep(Duration::from_millis(20)).await;
         }
+
         assert!(life.log.admit(GROUP, 1).is_err());
         let files = journal_files(&stage.host);
         assert!(files <= 4, "{files} files");
+
         set(64 << 20);
         let written = stage.run(async move { life.persisted().await }).await;
         assert!(written.is_some(), "there is room, and nothing is written");
@@ -301,16 +325,19 @@ fn a_start_on_a_short_disk_goes_on_when_there_is_room() {
         life.append(1, 60, 20 * KIB);
         stage.run(async move { life.persisted().await }).await;
         stage.host.kill();
+
         let used: u64 = stage
             .host
             .disk(|disk| disk.files().iter().map(|f| f.1).sum());
         let host = stage.host.clone();
         host.disk(|disk| disk.faults.capacity_bytes = Some(used + (300 << 10)));
+
         let driver = stage.driver.clone();
         stage.driver.spawn(async move {
             driver.sleep(Duration::from_secs(20)).await;
             host.disk(|disk| disk.faults.capacity_bytes = Some(1 << 30));
         });
+
         let life = stage.open(options(4), FIRST, JournalId(2)).await;
         assert!(stage.driver.now().since(Default::default()) >= Duration::from_secs(20));
         assert_eq!(life.log.last_position(GROUP).unwrap().index, LogIndex(60));
@@ -327,18 +354,23 @@ fn a_follower_takes_no_more_than_twice_its_budget() {
         };
         let life = stage.open(options, FIRST, FIRST).await;
         life.create(Durability::Disk);
+
         let other = GroupId(8);
         let created =
             life.log
                 .create_group(other, TOPIC, PartitionIndex(1), GroupConfig::default());
         created.unwrap();
+
         life.append(1, 20, 20 * KIB);
         assert!(life.log.admits_follower_append(GROUP, LogIndex(20)));
+
         life.append(1, 10, 20 * KIB);
         assert!(!life.log.admits_follower_append(GROUP, LogIndex(30)));
+
         // It takes the place of what it has, or is all that this group gets.
         assert!(life.log.admits_follower_append(GROUP, LogIndex(29)));
         assert!(life.log.admits_follower_append(other, LogIndex(0)));
+
         while !life.log.admits_follower_append(GROUP, LogIndex(30)) {
             stage.driver.sleep(Duration::from_millis(1)).await;
         }
@@ -356,11 +388,13 @@ fn memory_that_waits_for_a_quorum_does_not_make_a_disk_stuck() {
         };
         let life = stage.open(options, FIRST, FIRST).await;
         life.create(Durability::Disk);
+
         let other = GroupId(8);
         let created =
             life.log
                 .create_group(other, TOPIC, PartitionIndex(1), GroupConfig::default());
         created.unwrap();
+
         life.append_to(other, 1, 13, 20 * KIB);
         for _ in 0..100 {
             assert!(life.log.admit(other, 20 << 10).is_err());
@@ -386,10 +420,12 @@ async fn open_segments(stage: &Stage) -> Life {
         ..GroupConfig::default()
     };
     life.log.configure(GROUP, config);
+
     life.append(1, 60, 20 * KIB);
     let written = life.clone();
     stage.run(async move { written.persisted().await }).await;
     stage.driver.sleep(Duration::from_secs(1)).await;
+
     assert!(life.log.group_stats(GROUP).unwrap().segments > 5);
     life
 }
@@ -399,6 +435,7 @@ async fn open_segments(stage: &Stage) -> Life {
 fn segments_below_the_start_go_on_a_full_disk() {
     run(1, |stage, _| async move {
         let life = open_segments(&stage).await;
+
         stage.host.disk(|disk| {
             let used = disk
                 .files()
@@ -407,6 +444,7 @@ fn segments_below_the_start_go_on_a_full_disk() {
                 .sum();
             disk.faults.capacity_bytes = Some(used);
         });
+
         life.begin_at_end();
         let emptied = stage.run(async move { life.emptied().await }).await;
         assert!(emptied.is_some(), "old segments stay");
@@ -423,10 +461,12 @@ fn segments_below_the_start_go_after_a_crash() {
             let us = random.below(4_000);
             stage.driver.sleep(Duration::from_micros(us)).await;
             stage.host.kill();
+
             let found = stage.scan(FIRST).await;
             if found.groups()[0].start.offset == Offset(0) {
                 return;
             }
+
             let life = stage.open(options(4), FIRST, FIRST).await;
             let emptied = stage.run(async move { life.emptied().await }).await;
             assert!(emptied.is_some(), "old segments stay");
@@ -441,6 +481,7 @@ fn closing_on_a_slow_disk_writes_all_that_waits() {
         let life = stage.open(options(20), FIRST, FIRST).await;
         life.create(Durability::Memory);
         life.append(1, 200, 20 * KIB);
+
         stage.host.disk(|disk| disk.faults.slowness = 10_000);
         let log = life.log.clone();
         let hour = Duration::from_secs(3600);

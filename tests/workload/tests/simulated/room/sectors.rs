@@ -15,27 +15,32 @@ fn set_errors(stage: &Stage, ppm: u32) {
 fn a_start_misses_what_it_cannot_read() {
     const LAST: u64 = 30;
     let mut whole = 0;
+
     for seed in 0..100 {
         let missed = Shared::new(0);
         let count = missed.clone();
         run(seed, |stage, _| async move {
             let life = stage.open(options(4), FIRST, FIRST).await;
             life.create(Durability::Disk);
+
             for _ in 0..LAST {
                 life.append(1, 1, 5 * KIB);
                 stage.driver.sleep(Duration::from_millis(1)).await;
             }
             let written = life.clone();
             stage.run(async move { written.persisted().await }).await;
+
             // The last frame is sealed by then.
             stage.driver.sleep(Duration::from_millis(100)).await;
             stage.host.kill();
+
             set_errors(&stage, ERRORS_PPM);
             let found = stage.scan(FIRST).await;
             let Some(group) = found.groups().first() else {
                 assert!(found.is_incomplete(), "its record is lost");
                 return;
             };
+
             let is_there = |index| group.entries.iter().any(|entry| entry.index == index);
             let is_missed = |index| {
                 let mut corruption = group.corruption.iter();
@@ -48,10 +53,12 @@ fn a_start_misses_what_it_cannot_read() {
                     found = group.corruption
                 );
             }
+
             count.with(|count| *count = group.corruption.len());
         });
         whole += u32::from(missed.with(|missed| *missed) == 0);
     }
+
     assert!(
         (10..90).contains(&whole),
         "{whole} of 100 starts miss nothing"
@@ -66,22 +73,26 @@ fn a_bad_sector_of_the_journal_refuses_no_start() {
         run(seed, |stage, mut random| async move {
             let life = stage.open(options(4), FIRST, FIRST).await;
             life.create(Durability::Disk);
+
             for _ in 0..10 {
                 life.append(1, 1, 5 * KIB);
                 let us = random.below(1_000);
                 stage.driver.sleep(Duration::from_micros(us)).await;
             }
             stage.host.kill();
+
             set_errors(&stage, ERRORS_PPM);
             let found = stage.scan(FIRST).await;
             let share = found.split_by_core(&[FIRST], 2, |_| CoreId(0)).remove(0);
             let rt = stage.host.runtime(CoreId(0));
             let open = Log::open(rt, options(4), share, Box::new(NoProducerState));
             let log = stage.run(open).await.expect("a start ends").unwrap();
+
             let other = GroupId(8);
             let config = GroupConfig::default();
             log.create_group(other, TOPIC, PartitionIndex(1), config)
                 .unwrap();
+
             let vote = HardState {
                 term: Term(1),
                 vote: 1,
@@ -107,13 +118,16 @@ fn a_bad_sector_of_a_segment_keeps_no_log_from_moving() {
             };
             let life = stage.open(options.clone(), FIRST, FIRST).await;
             life.create(Durability::Disk);
+
             life.append(1, 60, 20 * KIB);
             let us = random.below(8_000);
             stage.driver.sleep(Duration::from_micros(us)).await;
             stage.host.kill();
+
             let found = stage.scan(FIRST).await;
             let to = JournalId(2);
             let share = found.split_by_core(&[to], 3, |_| CoreId(0)).remove(0);
+
             set_errors(&stage, ERRORS_PPM);
             let rt = stage.host.runtime(CoreId(0));
             let open = Log::open(rt, options, share, Box::new(NoProducerState));

@@ -21,6 +21,7 @@ pub(crate) fn run<F: Future<Output = ()> + 'static>(
         driver: driver.runtime(CoreId(0)),
         host,
     };
+
     let random = sim.fork_random();
     sim.block_on(&driver, play(stage, random));
     sim.shut_down();
@@ -52,6 +53,7 @@ impl Stage {
         let rt = self.host.runtime(CoreId(0));
         // A first start has no journal.
         let is_first = self.host.disk(|disk| disk.files().is_empty());
+
         let scanned = self.run(async move {
             let journals = [journal];
             let journals = if is_first { &[][..] } else { &journals };
@@ -77,9 +79,11 @@ impl Stage {
         assert!(found.groups().iter().all(|g| g.corruption.is_empty()));
         let share = found.split_by_core(&[to], 1 + to.0 as u32, |_| CoreId(0));
         let share = share.into_iter().next().unwrap();
+
         let rt = self.host.runtime(CoreId(0));
         let open = Log::open(rt.clone(), options, share, Box::new(NoProducerState));
         let log = self.run_for(limit, open).await?.unwrap();
+
         let life = Life {
             rt,
             persisted: Shared::new(LogIndex(0)),
@@ -143,6 +147,7 @@ impl Life {
             vote: 1,
             commit: LogIndex(0),
         };
+
         let base = |at| last.next_offset.plus(at as i64);
         let entries = (0..count).map(|at| LogEntry {
             index: LogIndex(last.index.0 + 1 + at),
@@ -152,6 +157,7 @@ impl Life {
             next_offset: base(at + 1),
             data: batch(base(at), bytes),
         });
+
         let appended = self
             .log
             .append(group, entries.collect(), is_new.then_some(vote));

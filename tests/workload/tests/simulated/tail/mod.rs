@@ -112,9 +112,11 @@ fn pieces_follow_a_disk_that_becomes_ten_times_slower() {
     for flush_factor in [1, 10] {
         run(DiskProfile::NETWORK_VOLUME, 2, async move |mut node| {
             warm_up(&node, LOAD / 10.0).await;
+
             node.disk.flush *= flush_factor;
             node.disk.bytes_per_second /= 10;
             node.rt.host().disk(|disk| disk.set_profile(node.disk));
+
             assert!(node.produce(240 * MB, LOAD).await <= FLUSHES_MAX);
             assert!(node.unsettled_bytes() < LEVEL_BYTES);
         });
@@ -125,10 +127,12 @@ fn pieces_follow_a_disk_that_becomes_ten_times_slower() {
 fn a_write_that_hangs_holds_up_no_other_partition() {
     run(DiskProfile::NETWORK_VOLUME, 1, async |node| {
         warm_up(&node, LOAD).await;
+
         let folder = format!("/data/topics/{TOPIC}/3");
         node.rt
             .host()
             .disk(|disk| disk.stalled_dirs.push(folder.into()));
+
         assert!(node.produce(120 * MB, LOAD).await <= FLUSHES_MAX);
         assert!(node.unsettled_bytes() < LEVEL_BYTES);
     });
@@ -154,8 +158,10 @@ fn check_beside(kind: WorkKind) {
             fill_old(&node, 140 * MB).await;
             node.produce(400 * MB, LOAD).await;
             let alone = node.produce(60 * MB, LOAD).await;
+
             start(&node, kind);
             assert!(node.produce(60 * MB, LOAD).await <= 2.0 * alone);
+
             let disk_share = LOAD * node.take_done_bytes(kind) as f64 / (60 * MB) as f64;
             println!("{kind:?} has {disk_share:.2} of the disk");
             // Buffers have 1 MiB at most, so a hard disk spends much of its time on seeks.
@@ -183,10 +189,12 @@ fn uploads_keep_up_with_the_inflow_on_a_busy_disk() {
         run(disk, 1, async |node| {
             fill_old(&node, 80 * MB).await;
             node.produce(400 * MB, LOAD).await;
+
             node.logs[0].start_scrubber();
             start(&node, WorkKind::ColdRead);
             start(&node, WorkKind::Upload);
             node.produce(400 * MB, 2.0 * LOAD).await;
+
             let read_bytes = node.take_done_bytes(WorkKind::Upload);
             println!("uploads have read {} MB", read_bytes / MB);
             assert!(read_bytes > 400 * MB);
@@ -203,9 +211,11 @@ fn a_compaction_gets_much_of_the_disk_and_is_hardly_felt() {
 fn a_reader_gains_on_fast_producers_and_the_scrubber_ends_its_pass() {
     run(DiskProfile::NETWORK_VOLUME, 1, async |node| {
         fill_old(&node, 80 * MB).await;
+
         node.logs[0].start_scrubber();
         start(&node, WorkKind::ColdRead);
         node.produce(1_000 * MB, 2.0 * LOAD).await;
+
         assert!(node.take_done_bytes(WorkKind::ColdRead) > 1_200 * MB);
         assert_eq!(node.logs[0].core_stats().scrub.passes, 1);
     });
@@ -222,9 +232,11 @@ fn many_deletions_at_once_hold_up_neither_producers_nor_settling() {
             };
             (0..PARTITIONS).for_each(|at| log.configure(group(at), config.clone()));
         };
+
         set_segment_bytes(3 * BATCH_BYTES);
         node.produce(60 * MB, LOAD / 8.0).await;
         set_segment_bytes(1 << 30);
+
         for id in (0..PARTITIONS).map(group) {
             let last = log.last_position(id).unwrap();
             let start = LogStart {
@@ -234,6 +246,7 @@ fn many_deletions_at_once_hold_up_neither_producers_nor_settling() {
             };
             log.advance_log_start(id, start);
         }
+
         assert!(node.produce(400 * MB, LOAD).await <= FLUSHES_MAX);
         assert!(node.take_done_bytes(WorkKind::Deletion) > 58 * MB);
         assert!(node.unsettled_bytes() < LEVEL_BYTES);
@@ -244,13 +257,16 @@ fn many_deletions_at_once_hold_up_neither_producers_nor_settling() {
 fn a_removed_partition_is_gone_at_once_and_frees_its_space_in_pieces() {
     run(DiskProfile::NETWORK_VOLUME, 1, async |node| {
         fill_old(&node, 80 * MB).await;
+
         let began = node.rt.now();
         let partition = PartitionIndex(OLD as _);
         let removal = node.log(OLD).remove_group(group(OLD), TOPIC, partition);
         removal.await.unwrap();
         assert!(node.rt.now().since(began) < Duration::from_millis(50));
+
         let folder = format!("/data/topics/{TOPIC}/{OLD}");
         assert!(node.rt.read_dir(folder.as_ref()).await.is_err());
+
         assert!(node.produce(120 * MB, LOAD).await <= FLUSHES_MAX);
         assert!(node.take_done_bytes(WorkKind::Deletion) > 70 * MB);
     });
@@ -262,10 +278,12 @@ fn the_choice_between_journal_and_run_follows_the_disk() {
     for (disk, expects_runs) in [(FAST_DISK, true), (DiskProfile::HARD_DISK, false)] {
         run(disk, 1, async move |node| {
             warm_up(&node, LOAD).await;
+
             for _ in 0..50 {
                 (0..24).for_each(|_| node.append(0));
                 node.log(0).flush().await;
             }
+
             assert_eq!(
                 node.log(0).core_stats().bulk_bytes_written > 5 * MB,
                 expects_runs
@@ -282,6 +300,7 @@ fn check_hurries(action: impl AsyncFnOnce(&Node) + 'static) {
             node.rt.sleep(Duration::from_millis(100)).await;
         }
         assert!(node.unsettled_bytes() > 3 * MB);
+
         let began = node.rt.now();
         action(&node).await;
         assert!(node.rt.now().since(began) < Duration::from_millis(50));

@@ -69,6 +69,7 @@ pub(super) fn run_with_journal<T: 'static>(
     let sim = Sim::new(1, options);
     let host = sim.add_host();
     host.disk(|simulated| simulated.set_profile(disk));
+
     let rt = host.runtime(CoreId(0));
     let outcome = sim.block_on(&host, async move {
         scenario(Node::start(rt, disk, cores, journal).await).await
@@ -91,6 +92,7 @@ impl Node {
         };
         let journals = Vec::from_iter((1..=u64::from(cores)).map(JournalId));
         let found = scan(&rt, Path::new("/data"), &[]).await.unwrap();
+
         let mut node = Self {
             rt,
             disk,
@@ -110,12 +112,14 @@ impl Node {
             rt.spawn(node.clone().commit_what_is_durable(log.clone()));
             node.logs.push(log);
         }
+
         for partition in 0..=PARTITIONS {
             let index = PartitionIndex(partition as i32);
             let log = node.log(partition);
             let created = log.create_group(group(partition), TOPIC, index, GroupConfig::default());
             created.unwrap();
         }
+
         // Until the first journal files have their zeros.
         node.rt.sleep(Duration::from_secs(2)).await;
         node.set_producers(true);
@@ -167,6 +171,7 @@ impl Node {
                 let LogEvent::Persisted { group, index, .. } = event else {
                     continue;
                 };
+
                 log.commit(group, index);
                 self.producer.with(|producer| {
                     let batches = producer.in_flight.entry(group).or_default();
@@ -192,6 +197,7 @@ impl Node {
         let log = self.log(partition);
         let group = group(partition);
         let last = log.last_position(group).unwrap();
+
         let mut batch = BatchBuilder::new(Codec::None);
         batch.stamp(last.next_offset, LeaderEpoch(1));
         let key = last.index.0.to_le_bytes();
@@ -203,6 +209,7 @@ impl Node {
                 &[],
             )
             .unwrap();
+
         let entry = LogEntry {
             index: last.index.next(),
             term: Term(1),
@@ -216,6 +223,7 @@ impl Node {
             vote: 1,
             commit: LogIndex(0),
         });
+
         let sent = (entry.index, self.rt.now());
         self.producer
             .with(|p| p.in_flight.entry(group).or_default().push_back(sent));
@@ -229,6 +237,7 @@ impl Node {
         let transfer = self.disk.transfer_time(BATCH_BYTES);
         let mut due = self.rt.now();
         self.producer.with(|producer| producer.latencies.clear());
+
         for batch in 0..bytes / BATCH_BYTES {
             self.append(batch % PARTITIONS);
             due = due + transfer.div_f64(disk_share);
@@ -236,6 +245,7 @@ impl Node {
                 self.rt.sleep(due.since(self.rt.now())).await;
             }
         }
+
         let p99 = self.take_p99();
         let flushes = p99.div_duration_f64(self.disk.flush + transfer);
         let cores = self.logs.len();

@@ -264,12 +264,14 @@ fn a_consumer_is_reported_only_if_the_disk_keeps_it_from_catching_up() {
                         .await;
                 }
             });
+
             for _ in 0..25_000 / batch_interval_ms {
                 node.append(OLD);
                 node.rt
                     .sleep(Duration::from_millis(batch_interval_ms))
                     .await;
             }
+
             node.log(OLD).take_work_samples()[WorkKind::ColdRead as usize].starved_reader_count > 0
         })
     };

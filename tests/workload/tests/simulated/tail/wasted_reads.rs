@@ -19,6 +19,7 @@ fn take_read_bytes(node: &Node) -> u64 {
 /// Reads all partitions side by side, as a consumer does that is slower than the disk.
 async fn consume_all(node: &Node, delay: Duration) {
     node.rt.sleep(delay).await;
+
     let mut offsets = [Some(Offset(0)); PARTITIONS as usize];
     while offsets.iter().any(Option::is_some) {
         let fetches = (0..).zip(&mut offsets).map(async |(partition, offset)| {
