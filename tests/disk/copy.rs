@@ -50,6 +50,7 @@ async fn copy(from: &Log, to: &Log, file: SegmentFile) {
             return copy.finish().await.unwrap();
         }
 
+        // A piece with a flipped bit must be refused, and the copy must go on afterwards.
         let mut flipped = bytes.to_vec();
         flipped[bytes.len() / 2] ^= 1;
         let refused = copy.write(&flipped).await;

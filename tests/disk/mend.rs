@@ -240,6 +240,7 @@ fn nobody_walks_twice_through_a_segment_without_a_map() {
         let read = async || log.read_for_repair(GROUP, late, 0, 1000).await;
         let found = read().await.unwrap();
 
+        // Corrupt the first batch's length. A second walk from the start would fail there.
         let mut bytes = fs::read(&file).unwrap();
         bytes[8] ^= 1;
         fs::write(&file, bytes).unwrap();

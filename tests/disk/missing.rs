@@ -55,6 +55,7 @@ fn a_missing_file_costs_no_more_than_its_records() {
             for ending in lost {
                 fs::remove_file(newest.with_extension(ending)).unwrap();
             }
+            // An empty list stands for the loss of the whole folder.
             if lost.is_empty() {
                 fs::remove_dir_all(newest.parent().unwrap()).unwrap();
             }

@@ -206,6 +206,7 @@ fn a_map_with_one_sound_copy_is_written_anew() {
         for (at, (_, segment)) in segments(&path).iter().enumerate() {
             let map = segment.with_extension("map");
             let half = fs::read(&map).unwrap().len() / 2;
+            // The flipped bit alternates between the first and the second half of the maps.
             flip(&map, &[at % 2 * half + 20]);
         }
         assert_ne!(verify(&rt, &path).await.unwrap(), vec![]);

@@ -16,6 +16,7 @@ pub fn time<T>(name: &str, mut code: impl FnMut() -> T) {
         start.elapsed()
     };
 
+    // Double the calls per round until a round is long enough to measure.
     let mut calls = 1;
     while round(calls) < ROUND_DURATION_MIN {
         calls *= 2;

@@ -153,6 +153,7 @@ impl Testbed {
             }
 
             slowest = slowest.max(started.elapsed());
+            // The last path is `/metrics`, so its body is the one that remains.
             text = body;
         }
 

@@ -33,6 +33,7 @@ pub(crate) fn in_own_network(test: &str, check: impl Future<Output = ()>) {
             return;
         }
 
+        // Without a network namespace, the tests share the ports and must take turns.
         let lock = Path::new(env!("CARGO_TARGET_TMPDIR")).join("released.lock");
         turn.insert(File::create(lock).unwrap()).lock().unwrap();
     }

@@ -426,6 +426,7 @@ impl SimRuntime {
                 }
 
                 world.trace(fingerprint(&request));
+                // A flush covers only the writes that have completed before it is submitted.
                 if let DiskRequest::Flush { file, through } = &mut request {
                     *through = world.host(rt.host).disk.last_sequence(*file);
                 }

@@ -50,6 +50,7 @@ mod tests {
             sim.block_on(&sim.add_host(), async { abort_by_a_panic() });
         }
 
+        // An abort ends the whole process, so run this test again in a child process.
         let child = Command::new(std::env::current_exe().unwrap())
             .args(["a_panic_that_aborts_names_its_seed", "--nocapture"])
             .env(CHILD, "1")

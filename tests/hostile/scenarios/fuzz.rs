@@ -143,6 +143,7 @@ async fn seeds(port: u16) -> Result<(Seeds, usize), String> {
 fn request(key: ApiKey, version: i16, body: &[u8]) -> Vec<u8> {
     let mut bytes = key.number().to_be_bytes().to_vec();
     bytes.extend(version.to_be_bytes());
+    // The rest of the header: correlation id 1, and the client id "f".
     bytes.extend([0, 0, 0, 1, 0, 1, b'f']);
     if key.is_flexible(version) {
         bytes.push(0);
@@ -261,6 +262,7 @@ fn mutated_batch(random: &mut Random) -> Bytes {
     let mut bytes = BytesMut::from(&mutate(random, &valid, &valid)[..]);
 
     if random.chance(800) && bytes.len() > BatchHeader::BYTES {
+        // Restore the batch length and the magic byte. Stamping then recomputes the checksum.
         let length = u32::try_from(bytes.len() - 12).unwrap_or(0);
         bytes[8..12].copy_from_slice(&length.to_be_bytes());
         bytes[16] = 2;

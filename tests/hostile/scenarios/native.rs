@@ -336,6 +336,7 @@ fn mutant(random: &mut Random, valid: &[Vec<u8>]) -> Vec<u8> {
         frame.resize(header.frame_bytes(), 0);
     }
 
+    // Recompute the checksum, which covers the header and the archive.
     let meta_bytes = frame.get(16..20).and_then(|bytes| bytes.try_into().ok());
     let meta_bytes = meta_bytes.map_or(0, u32::from_le_bytes) as usize;
     if let Some(end) = HEADER_BYTES.checked_add(meta_bytes)

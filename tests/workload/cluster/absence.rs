@@ -150,6 +150,7 @@ impl SimCluster {
     /// Makes `node` the preferred leader of all partitions, and waits until it leads them.
     async fn make_leader(&self, cx: &ClientContext, node: &ClusterNode) {
         let mut nodes: Vec<_> = self.nodes.iter().map(|node| node.id).collect();
+        // `false` sorts first, so `node` becomes the first replica, which is the preferred leader.
         nodes.sort_by_key(|id| *id != node.id);
 
         let partitions = cx.keys.iter().zip(&cx.topics);

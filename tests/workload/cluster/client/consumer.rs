@@ -70,6 +70,7 @@ impl DecodedFetch {
             let records = read_records(batch, DECOMPRESSED_BYTES_MAX).expect("a valid batch");
             for record in records.iter() {
                 let record = record.expect("a valid record");
+                // A tombstone has no value, so a header carries its number.
                 let value = record.value.or_else(|| record.headers().next()?.value);
                 let value = value.and_then(|value| value.first_chunk());
                 let value = Value(u64::from_le_bytes(*value.expect("eight bytes")));

@@ -231,6 +231,7 @@ impl SourceModel {
             };
             histories.origins.extend(id.map(|id| (id, origin)));
 
+            // All superseded records share one key, so compaction may remove them.
             let key = id.filter(|_| !is_superseded).unwrap_or(RecordId::MAX);
             let value = id.map_or_else(Vec::new, |id| {
                 marks::marked_value(id, scenario.below(200) as usize)

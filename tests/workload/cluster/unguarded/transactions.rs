@@ -48,6 +48,7 @@ pub(super) async fn run_transaction(scenario: &UnguardedScenario) -> bool {
             is_transactional: true,
             ..TrackedRecord::new(WorkloadTopic::Kept, scenario.rt.now())
         };
+        // Only a transaction that will commit gets a tracked record. The others abort.
         let id = scenario
             .chance(700)
             .then(|| scenario.ledger.with(|ledger| ledger.add_record(record)));
