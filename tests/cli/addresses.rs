@@ -13,14 +13,17 @@ fn check(scenario: &str) {
         command.args(["--net", "--pid", "--kill-child", "--mount-proc"]);
         command
     };
+
     let probe = isolated().args(["ip", "link"]).output();
     if !probe.is_ok_and(|probe| probe.status.success()) {
         return report_skipped("a change of address", "needs root and iproute2");
     }
+
     let dir = scratch_dir();
     let mut command = isolated();
     command.args(["python3", "-B", SCENARIOS, scenario, BINARY]);
     command.arg(dir.path()).env_remove("CORELOG_REWRITE");
+
     let output = command.output().unwrap();
     let error = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{error}");

@@ -15,18 +15,21 @@ fn a_user_from_creation_to_deletion_leaves_no_password_behind() {
         1,
         &["exists already", "user password billing"],
     );
+
     fs::write(node.path("input"), "book\n").unwrap();
     node.assert_fails(
         "produce orders-1 -F billing.java",
         1,
         &["AUTHORIZATION_FAILED", "acl allow"],
     );
+
     node.run_ok("acl allow billing --read orders-* --write orders-* --group billing");
     node.run_ok("produce orders-1 -F billing.java");
     assert_eq!(
         node.run_ok("consume orders-1 -g billing -n 1 -F billing.librdkafka"),
         "book\n"
     );
+
     node.assert_fails(
         "consume payroll -e -F billing.java",
         1,
@@ -42,6 +45,7 @@ fn a_user_from_creation_to_deletion_leaves_no_password_behind() {
         1,
         &["CLUSTER_AUTH", "--admin"],
     );
+
     let by_plain = "topic list -F billing.librdkafka -X sasl.mechanism=PLAIN";
     assert!(node.run_ok(by_plain).contains("orders-1"));
 
@@ -55,12 +59,14 @@ fn a_user_from_creation_to_deletion_leaves_no_password_behind() {
     for line in ["topic list -F billing.java", by_plain] {
         node.assert_fails(line, 1, &["SASL_AUTHENTICATION_FAILED", "user password"]);
     }
+
     let by_file = "topic list -X sasl.username=billing -X sasl.password.file=input";
     let listed = node.run_ok(by_file);
     assert!(
         listed.contains("orders-1") && !listed.contains("payroll"),
         "{listed}"
     );
+
     node.assert_fails(
         "user delete billing nobody",
         4,
@@ -95,6 +101,7 @@ fn acls_are_added_listed_and_revoked() {
         node.run_ok(&format!("{allow} --dry"))
             .starts_with("Would add: ")
     );
+
     let (code, added, notes) = node.run(allow);
     let expected = "Added: allow User:ann read on topic a from 10.0.0.0/8\n\
                     Added: allow User:ann read on topic b-* from 10.0.0.0/8\n\
@@ -104,10 +111,12 @@ fn acls_are_added_listed_and_revoked() {
         notes.contains("no user 'ann'") && notes.contains("--group"),
         "{notes}"
     );
+
     assert_eq!(
         node.run_ok(allow),
         expected.replace("Added", "Already there")
     );
+
     let denied = node.json("acl deny * --operation DescribeConfigs --topic b-1");
     let denial = json!({
         "principal": "User:*", "permission": "deny", "operation": "describe-configs",
@@ -117,6 +126,7 @@ fn acls_are_added_listed_and_revoked() {
         denied,
         json!({ "changed": [denial], "unchanged": [], "dry": false })
     );
+
     let listed = node.json("acl list User:ann --topic b-1");
     assert_eq!(
         (&listed[0], &listed[1]["pattern"], listed.get(2)),
@@ -133,10 +143,13 @@ fn acls_are_added_listed_and_revoked() {
         4,
         &["no ACL 'allow User:ann write on topic a'"],
     );
+
     assert_eq!(node.run_ok("acl revoke ann --all").lines().count(), 2);
     assert_eq!(node.json("acl list ann"), json!([denial]));
+
     node.run_ok("acl revoke * --all --deny");
     assert_eq!(node.run_ok("acl list ann").lines().count(), 1);
+
     for wrong in [
         "",
         " --read *-a",
@@ -154,13 +167,16 @@ fn monitor_manage_and_admin_allow_what_they_say() {
     node.run_ok("topic create a");
     fs::write(node.path("input"), "secret\n").unwrap();
     node.run_ok("produce a");
+
     node.run_ok("acl allow watcher --monitor");
     node.run_ok("cluster info -F watcher.java");
     node.run_ok("topic describe a -F watcher.java");
     node.assert_fails("consume a -e -F watcher.java", 1, &["TOPIC_AUTH"]);
     node.assert_fails("topic delete a -F watcher.java", 1, &["TOPIC_AUTH"]);
+
     node.run_ok("acl allow watcher --manage a");
     node.run_ok("topic delete a -F watcher.java");
+
     node.run_ok("acl allow watcher --admin");
     node.run_ok("user create more -F watcher.java");
 }
@@ -215,6 +231,7 @@ fn spaces_and_quotes_around_a_password_are_named() {
         0,
         &["ends with a space"],
     );
+
     let list = "topic list -X sasl.username=ann -X sasl.password";
     node.run_ok(&format!("{list}.file=input"));
     node.assert_fails(&format!("{list}=\"secret\""), 1, &["password has quotes"]);

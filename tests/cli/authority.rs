@@ -28,8 +28,10 @@ fn interrupt(secured: &ClusterSecurity, name: &str, node: &mut Node, join: &str,
     fs::create_dir(&obstacle).unwrap();
     fails(secured.dir(), name, "run this command again");
     node.kill();
+
     fs::remove_dir(obstacle).unwrap();
     fails(secured.dir(), name, "each node must run");
+
     start_secured(node, join, secured.setting(1));
     node.is_ready();
 }

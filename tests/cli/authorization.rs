@@ -14,8 +14,10 @@ fn session(dir: &Path, settings: &[&str], commands: &[&[&str]]) -> (Vec<CommandO
     let serve = ServeCommand::new(BINARY).kafka(&address).args(settings);
     let serve = serve.with(|command| command.env_remove("CORELOG_REWRITE").stderr(log));
     let mut process = serve.data(dir.join("data")).start();
+
     let ended = commands.iter().map(|command| run(&address, command, "v\n"));
     let ended = ended.collect();
+
     assert!(process.stop());
     (ended, fs::read_to_string(path).unwrap())
 }
@@ -59,6 +61,7 @@ fn nothing_is_allowed_but_to_super_users_and_all_is_audited() {
         .lines()
         .map(|line| serde_json::from_str(line).unwrap())
         .collect();
+
     let has = |pairs: &[(&str, &str)]| {
         let fits = |line: &Value| pairs.iter().all(|(key, value)| line[key] == *value);
         assert!(lines.iter().any(fits), "{pairs:?}: {text}");

@@ -29,6 +29,7 @@ fn a_run_writes_and_reads_every_batch() {
     let broker = Broker::start();
     let dir = tempfile::tempdir().unwrap();
     let out = dir.path().to_str().unwrap();
+
     let load = [
         "bench",
         "run",
@@ -58,6 +59,7 @@ fn a_run_writes_and_reads_every_batch() {
         "lz4",
     ];
     let (code, text, error) = broker.run(&[&load[..], &["--out", out]].concat(), "");
+
     let result = json(&dir.path().join("result.json"));
     only_late(&result);
     assert_eq!(code, i32::from(result["valid"] == false), "{text}{error}");
@@ -65,6 +67,7 @@ fn a_run_writes_and_reads_every_batch() {
         text.contains("end to end") && error.contains("written"),
         "{text}{error}"
     );
+
     assert_eq!(result["publish_latency_us"]["samples"], 1000);
     assert_eq!(result["end_to_end_latency_us"]["samples"], 1000);
     assert_eq!(result["counted"]["batches_missing"], 0);
@@ -87,6 +90,7 @@ fn a_run_writes_and_reads_every_batch() {
     let rest = ["--rate", "max", "--out", out];
     let (code, _, error) = broker.run(&[&consume[..], &rest].concat(), "");
     assert_eq!(code, 0, "{error}");
+
     let result = json(&dir.path().join("result.json"));
     let read = result["counted"]["records_read"].as_u64().unwrap();
     assert!((2400..=2500).contains(&read), "{read}");
@@ -103,14 +107,18 @@ fn what_cannot_be_run_says_why() {
         let (code, _, error) = broker.run(&[&begin[..], arguments, &out].concat(), "");
         (code, error)
     };
+
     let (code, error) = run(&["--rate", "10", "--size", "8"]);
     assert_eq!(code, 2);
     assert!(error.contains("16 B"), "{error}");
+
     let (code, error) = run(&["--rate", "0"]);
     assert_eq!(code, 2);
     assert!(error.contains("a rate"), "{error}");
+
     let (code, _) = run(&["--rate", "10"]);
     assert!(code <= 1);
+
     let (code, error) = run(&["--rate", "10", "--partitions", "5"]);
     assert_eq!(code, 2);
     assert!(error.contains("has 1 partitions"), "{error}");
@@ -123,6 +131,7 @@ fn a_short_run_explains_itself_and_other_replicas_are_refused() {
     let native = free_address();
     let serve = ServeCommand::new(BINARY).kafka(&kafka).native(&native);
     let _broker = serve.data(data.path()).start();
+
     for (driver, address) in [("kafka", &kafka), ("native", &native)] {
         let dir = tempfile::tempdir().unwrap();
         let out = dir.path().to_str().unwrap();
@@ -141,12 +150,14 @@ fn a_short_run_explains_itself_and_other_replicas_are_refused() {
             let all: Vec<&str> = load.split(' ').chain(rest).collect();
             run(&kafka, &all, "")
         };
+
         let (_, text, error) = measure("1");
         let paths = format!("{out}/report.html\n{out}/result.json\n");
         assert!(
             text.ends_with(&paths) && text.contains("too few samples"),
             "{text}{error}"
         );
+
         let page = std::fs::read_to_string(dir.path().join("report.html")).unwrap();
         for part in [
             "too few samples",
@@ -157,6 +168,7 @@ fn a_short_run_explains_itself_and_other_replicas_are_refused() {
             assert!(page.contains(part), "{part}");
         }
         assert_eq!(page.matches("<pre>").count(), 1, "only the command");
+
         let (code, _, error) = measure("3");
         assert!(code == 2 && error.contains("factor of 1, not 3"), "{error}");
     }
@@ -210,17 +222,21 @@ fn modes_read_what_they_say() {
         let times = ["--duration", "1s", "--warmup", "0s", "--mode", mode];
         let out = ["--out", dir.path().to_str().unwrap()];
         let (_, text, error) = broker.run(&[&load[..], &times, more, &out].concat(), "");
+
         let result = json(&dir.path().join("result.json"));
         only_late(&result);
         (result, text + &error)
     };
+
     let cpu = corelog_rt::allowed_cpus()[0].to_string();
     let (first, _) = measure("produce", "1000", &["--key-bytes", "8", "--pin", &cpu]);
     assert_eq!(first["end_to_end_latency_us"], Value::Null);
     assert_eq!(first["publish_latency_us"]["samples"], 1000);
+
     let (caught, text) = measure("catch-up", "400", &["--acks", "1"]);
     assert_eq!(caught["publish_latency_us"]["samples"], 400, "{text}");
     assert_eq!(caught["counted"]["records_read"], 1000, "{text}");
+
     // Either process may be the first to start, so the producer runs for as long as the tail does.
     let mut runs = 0u64;
     let tail = std::thread::scope(|scope| {
@@ -231,6 +247,7 @@ fn modes_read_what_they_say() {
         }
         tail.join().unwrap().0
     });
+
     assert_eq!(tail["publish_latency_us"], Value::Null);
     let read = tail["end_to_end_latency_us"]["samples"].as_u64().unwrap();
     assert!((100..=1200 * runs).contains(&read), "{read}");
@@ -241,6 +258,7 @@ fn modes_read_what_they_say() {
 #[ignore = "needs an idle machine: `just test-timed` runs it"]
 fn a_run_outlives_a_node() {
     let (mut nodes, _, brokers) = cluster(3);
+
     let dir = tempfile::tempdir().unwrap();
     let kill = format!("kill -9 {}", nodes[0].process_id());
     let load = ["bench", "run", "--topic", "lasting", "--partitions", "6"];
@@ -248,8 +266,10 @@ fn a_run_outlives_a_node() {
     let times = ["--duration", "8s", "--warmup", "500ms", "--at", "2s"];
     let rest = ["--during", &kill, "--out", dir.path().to_str().unwrap()];
     let all = [&load[..], &copies, &times, &rest].concat();
+
     let (_, text, error) = run(&brokers, &all, "");
     assert!(text.contains("after an event: p50"), "{text}{error}");
+
     let result = json(&dir.path().join("result.json"));
     only_late(&result);
     assert_eq!(result["durability"]["replicas"], "3");
@@ -257,6 +277,7 @@ fn a_run_outlives_a_node() {
     let pause = result["events"][0]["pause_ms"].as_f64().unwrap();
     assert!(pause > 0.0, "{result}");
     assert!(pause <= result["longest_pause_ms"].as_f64().unwrap());
+
     assert_eq!(nodes[0].ends(), None);
     nodes[1..].iter_mut().for_each(Node::stop);
 }
@@ -270,6 +291,7 @@ fn the_native_driver_writes_to_all_leaders_and_outlives_one() {
     let joining = nodes.iter_mut().map(|node| node.join_with_native(&join));
     let addresses: Vec<String> = joining.collect();
     nodes.iter().for_each(Node::is_ready);
+
     let kafka = nodes[1].kafka();
     until_success(&kafka, &["topic", "create", "spread", "-p", "6", "-r", "3"]);
     let describe = ["topic", "describe", "spread"];
@@ -278,6 +300,7 @@ fn the_native_driver_writes_to_all_leaders_and_outlives_one() {
     until_json(&kafka, &describe, |topics| {
         all(topics).iter().all(is_preferred)
     });
+
     let measure = |mode: &str, duration: &str, more: &[&str]| {
         let dir = tempfile::tempdir().unwrap();
         let target = ["bench", "run", "--driver", "native", "-b", &addresses[0]];
@@ -290,12 +313,14 @@ fn the_native_driver_writes_to_all_leaders_and_outlives_one() {
             &[&target[..], &topic, &load, &times, &out, more].concat(),
             "",
         );
+
         assert!(dir.path().join("result.json").exists(), "{text}{error}");
         let result = json(&dir.path().join("result.json"));
         only_late(&result);
         assert_eq!(result["settings"]["target"]["driver"], "native");
         result
     };
+
     let calm = measure("both", "1s", &[]);
     assert_eq!(calm["publish_latency_us"]["samples"], 120);
     assert_eq!(calm["end_to_end_latency_us"]["samples"], 120);
@@ -309,6 +334,7 @@ fn the_native_driver_writes_to_all_leaders_and_outlives_one() {
     assert_eq!(harmed["end_to_end_latency_us"]["samples"], 600);
     assert!(harmed["event_pause_ms"]["max"].as_f64().unwrap() > 0.0);
     assert_eq!(nodes[0].ends(), None);
+
     let written = |topics: &Value| {
         let ends = all(topics).into_iter();
         ends.map(|partition| partition["high_watermark"].as_i64())
@@ -316,6 +342,7 @@ fn the_native_driver_writes_to_all_leaders_and_outlives_one() {
     };
     let topics = until_json(&kafka, &describe, |topics| written(topics).is_some());
     assert_eq!(written(&topics), Some(8 * 240));
+
     nodes[1..].iter_mut().for_each(Node::stop);
 }
 
@@ -324,6 +351,7 @@ fn two_clusters_get_one_load_in_turns() {
     let old = Broker::start();
     let new = Broker::start();
     let dir = tempfile::tempdir().unwrap();
+
     let load = [
         "bench", "run", "--topic", "turns", "--rate", "500", "--mode", "produce",
     ];
@@ -336,6 +364,7 @@ fn two_clusters_get_one_load_in_turns() {
         &old.address,
     ];
     let out = ["--out", dir.path().to_str().unwrap()];
+
     let (code, text, error) = new.run(&[&load[..], &times, &out].concat(), "");
     let compared = json(&dir.path().join("compare.json"));
     assert_eq!(code, i32::from(compared["valid"] == false), "{text}{error}");
@@ -343,6 +372,7 @@ fn two_clusters_get_one_load_in_turns() {
         text.contains("B/A") && text.contains("longest pause"),
         "{text}"
     );
+
     let of = |side: &str| json(&dir.path().join(side).join("005/result.json"));
     let asked = |side: &str| of(side)["settings"]["target"]["bootstrap"][0].clone();
     assert_eq!(

@@ -49,12 +49,14 @@ impl Site {
              native.listen=localhost:{native}\n{settings}"
         );
         self.put("server.properties", &all);
+
         let last = |key: &str| {
             all.lines()
                 .rev()
                 .find_map(|line| line.strip_prefix(key))
                 .unwrap()
         };
+
         let log = fs::File::create(self.dir.path().join("log")).unwrap();
         let serve = ServeCommand::new(BINARY)
             .kafka(last("kafka.listen="))
@@ -72,6 +74,7 @@ impl Site {
         let mut command = Command::new("timeout");
         command.args(["300", BINARY]).args(line.split(' '));
         command.env("CORELOG_BOOTSTRAP", format!("localhost:{}", self.port));
+
         let ended = self.enter(&mut command).output().unwrap();
         let text = |bytes| String::from_utf8(bytes).unwrap();
         (
@@ -113,11 +116,13 @@ fn clients_are_told_the_name_that_the_certificate_has() {
         );
         site.put("root.pem", &authority.pem());
         site.put("client", "ssl.ca.location=root.pem");
+
         let join = is_named_in_join.then(|| format!("join=127.0.0.1:{}", site.port + 2));
         let join = join.unwrap_or_default();
         let _node = site.serve(&format!(
             "protocol=SSL\nssl.keystore.location=broker.pem\n{join}"
         ));
+
         site.check("cluster info -F client", 0, "localhost");
         site.check("topic create orders -F client", 0, "orders");
         assert_eq!(site.native_topics("client").unwrap(), 1);
@@ -131,6 +136,7 @@ fn a_client_in_the_trust_store_signs_for_nobody_else() {
     let root = TestAuthority::new("root");
     let billing = TestAuthority::end_entity("billing");
     let shop = TestAuthority::new("shop");
+
     site.put(
         "broker.pem",
         &root.issue("broker", &["localhost", "127.0.0.1"]).pem(),
@@ -141,6 +147,7 @@ fn a_client_in_the_trust_store_signs_for_nobody_else() {
         "protocol=SSL\nssl.keystore.location=broker.pem\nssl.client.auth=required\n\
          ssl.truststore.location=clients.pem\nsuper.users=User:CN=admin",
     );
+
     for (shown, trusted, words) in [
         (
             billing.issue("admin", &[]),
@@ -156,6 +163,7 @@ fn a_client_in_the_trust_store_signs_for_nobody_else() {
         ));
         assert!(code != 0 && said.contains(words), "{words}: {code}: {said}");
     }
+
     assert!(site.text("log").contains("lets CN=shop sign certificates"));
 }
 
@@ -191,8 +199,10 @@ fn the_audit_log_calls_a_listener_without_a_name_by_its_protocol() {
     let site = Site::new();
     site.secure();
     let mut node = site.serve("");
+
     site.check("topic create orders", 0, "orders");
     assert!(node.stop());
+
     let audit = site.text("data/audit.log");
     assert!(
         audit.contains("\"SASL_SSL\"") && !audit.contains("PLAINTEXT"),
@@ -211,6 +221,7 @@ fn a_key_without_backslashes_is_read_and_never_printed() {
         site.port
     );
     site.put("server.properties", &settings);
+
     let (code, out, error) = site.run("config explain server.properties");
     let said = out + &error;
     let secret = key.lines().nth(1).unwrap();

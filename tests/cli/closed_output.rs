@@ -18,18 +18,21 @@ fn a_broker_serves_although_nobody_hears_it() {
         .with(|command| command.stderr(Stdio::piped()))
         .spawn()
         .unwrap();
+
     drop(process.stderr.take());
     let mut line = String::new();
     let mut out = BufReader::new(process.stdout.take().unwrap());
     out.read_line(&mut line).unwrap();
     drop(out);
     assert!(line.contains("num.io.threads"), "{line}");
+
     // The log tells of this signal.
     let until = Instant::now() + Duration::from_secs(120);
     while run(&address, &["cluster", "info"], "").0 != 0 {
         assert!(Instant::now() < until, "it has started");
         poll_pause();
     }
+
     process.signal("HUP");
     for _ in 0..3 {
         assert_eq!(run(&address, &["produce", "greetings"], "hello\n").0, 0);

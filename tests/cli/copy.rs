@@ -30,6 +30,7 @@ fn records(broker: &Broker, topic: &str) -> Vec<Value> {
     let dump = dump(broker, topic);
     let lines = dump.lines().map(|l| serde_json::from_str(l).unwrap());
     let mut records: Vec<Value> = lines.collect();
+
     for record in &mut records {
         record["topic"].take();
     }
@@ -42,6 +43,7 @@ async fn fill(address: &str) -> usize {
     let addresses = [address.to_owned()];
     let client = Client::connect(&addresses, ClientOptions::default()).await;
     let producer = Producer::new(&client.unwrap(), ProducerOptions::default()).unwrap();
+
     let odd = [
         None,
         Some(Bytes::new()),
@@ -62,6 +64,7 @@ async fn fill(address: &str) -> usize {
         };
         producer.send(record).await.unwrap().await.unwrap();
     }
+
     odd.len() * odd.len()
 }
 
@@ -108,6 +111,7 @@ fn a_copy_that_will_not_be_equal_gets_a_warning() {
         &["stamps", "-c", "message.timestamp.type=LogAppendTime"],
     );
     create(&broker, &["table", "-c", "cleanup.policy=compact"]);
+
     let line = r#"{"topic":"t","partition":0,"offset":0,"timestamp":5,"key":"k","value":"v"}"#;
     let check = |arguments: &[&str], says: &str| {
         let produce = [&["produce"], arguments].concat();
@@ -115,9 +119,11 @@ fn a_copy_that_will_not_be_equal_gets_a_warning() {
         assert!(code == 0 && error.contains(says), "{error}");
         assert_eq!(error.lines().count(), usize::from(!says.is_empty()));
     };
+
     check(&["week", "-f", "json"], "line 1 of the input is older than");
     check(&["stamps", "-f", "json"], "replaces the timestamps");
     check(&["table", "-f", "json"], "");
+
     // This flag is about the output, so the lines themselves are stored.
     check(&["lines", "--format", "json"], "add -f json");
     assert_eq!(records(&broker, "lines")[0]["value"], line);

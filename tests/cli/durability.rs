@@ -20,6 +20,7 @@ fn memory_is_described_as_written_on_a_replicated_topic() {
         ];
         let created = run(&brokers, &create, "");
         assert_eq!(created.0, 0, "{created:?}");
+
         let describe = ["topic", "describe", &name];
         let text = until_success(&brokers, &describe);
         assert_eq!(text.contains("durability  written"), is_written, "{text}");

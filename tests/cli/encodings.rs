@@ -24,6 +24,7 @@ fn a_file_of_settings_is_read_the_same() {
     let dir = scratch_dir();
     let path = dir.path().join("file");
     let file = path.to_str().unwrap();
+
     for text in [
         "rack = \"Köln\"\n# Büro\n[broker]\n\"num.partitions\" = 3\n",
         "rack = \"Köln\" # Büro\nnum.partitions = 3\n",
@@ -31,6 +32,7 @@ fn a_file_of_settings_is_read_the_same() {
     ] {
         for (encoding, bytes) in saved(text) {
             fs::write(&path, bytes).unwrap();
+
             let (code, out, error) = run("", &["config", "explain", file, "--format", "json"], "");
             assert_eq!(code, 0, "{encoding}: {error}");
             let rows: Vec<Value> = serde_json::from_str(&out).unwrap();
@@ -39,6 +41,7 @@ fn a_file_of_settings_is_read_the_same() {
             let values = [value("rack"), value("broker.num.partitions")];
             assert_eq!(values, ["Köln", "3"], "{encoding}: {text}");
         }
+
         // Latin-1 is a guess, which matters for the value and not for the comment.
         let (_, out, _) = run("", &["config", "check", file], "");
         assert!(
@@ -53,6 +56,7 @@ fn lines_are_produced_the_same_or_refused_with_the_cause() {
     let broker = Broker::start();
     let json = "{\"key\":\"jörg\",\"value\":\"a\"}\n{\"key\":\"jörg\",\"value\":\"b\"}\n";
     let mut expected = String::new();
+
     for (format, text) in [("%k:%v\\n", "jörg:a\njörg:b\n"), ("json", json)] {
         for (encoding, bytes) in saved(text) {
             let mut produce = vec!["produce", "t", "-f", format];
@@ -62,11 +66,13 @@ fn lines_are_produced_the_same_or_refused_with_the_cause() {
                 assert!(error.contains("--encoding latin-1"), "{error}");
                 produce.extend(["--encoding", "latin-1"]);
             }
+
             let (code, _, error) = run_with_bytes(&broker.address, &produce, &bytes);
             assert_eq!(code, 0, "{encoding}: {error}");
             expected += "jörg=a\njörg=b\n";
         }
     }
+
     let consume = ["consume", "t", "-e", "-f", "%k=%v\\n"];
     assert_eq!(broker.run(&consume, "").1, expected);
 }
@@ -79,9 +85,11 @@ fn binary_records_stay_as_they_are() {
         let (code, _, error) = run_with_bytes(&broker.address, &arguments, bytes);
         assert_eq!(code, 0, "{error}");
     };
+
     // The second record alone would look like Latin-1.
     produce(&[], b"\x08\x96\x01\nK\xF6ln\n");
     produce(&["--encoding", "binary"], b"\xFF\xFEa\r\n");
+
     let (_, out, _) = broker.run(&["consume", "t", "-e", "--format", "json"], "");
     let value = |line| serde_json::from_str::<Value>(line).unwrap()["value_hex"].take();
     let values: Vec<Value> = out.lines().map(value).collect();

@@ -77,9 +77,11 @@ pub(super) fn until_healthy(brokers: &str) -> String {
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();
+
     let lines = BufReader::new(watch.stdout.take().unwrap()).lines();
     let mut lines = lines.map_while(Result::ok);
     let healthy = lines.find(|line| line.starts_with("healthy"));
+
     watch.kill().unwrap();
     watch.wait().unwrap();
     healthy.expect("it says so before it ends")
@@ -108,10 +110,12 @@ fn two_replicas_get_a_warning_and_a_stop_needs_an_accepted_pause() {
     let create = ["topic", "create", "pairs", "-p", "3", "--replicas", "2"];
     let (code, _, warning) = run(&brokers, &create, "");
     assert!(code == 0 && warning.contains("needs both"), "{warning}");
+
     let id = nodes[0].identity().1.to_string();
     let accepting = ["cluster", "may-stop", &id, "--accept-pause"];
     let (_, out, _) = until_output(&brokers, &accepting, |(code, ..)| *code == 0);
     assert!(out.contains("accepted: pairs-"), "{out}");
+
     let (code, out, _) = run(&brokers, &accepting[..3], "");
     assert!(code == 1 && out.contains("quorum: 1 of 2"), "{out}");
 }
@@ -122,22 +126,27 @@ fn a_topic_with_three_copies_outlives_each_node() {
     let topic = ["topic", "create", "orders", "-p", "3"];
     // Three nodes make three copies without being told.
     assert_eq!(run(&brokers, &topic, "").0, 0);
+
     let healthy = until_healthy(&brokers);
     assert_eq!(
         healthy,
         "healthy: 3 nodes, 3 partitions, all with 3 replicas in sync"
     );
+
     let mut writer = Writer::start(&brokers);
     let ids: Vec<String> = nodes.iter().map(|n| n.identity().1.to_string()).collect();
     assert_eq!(run(&brokers, &["cluster", "may-stop", "9"], "").0, 2);
+
     for (at, node) in nodes.iter_mut().enumerate() {
         writer.write();
         until_it_may_stop(&brokers, &ids[at]);
         node.kill();
         writer.write();
+
         let (code, out, _) = run(&brokers, &["cluster", "health"], "");
         assert_eq!(code, 1, "{out}");
         assert!(out.contains("cannot be reached"), "{out}");
+
         let other = &ids[(at + 1) % 3];
         let forbidden = ["cluster", "may-stop", other, "--format", "json"];
         let (code, out, error) = run(&brokers, &forbidden, "");
@@ -145,23 +154,28 @@ fn a_topic_with_three_copies_outlives_each_node() {
         let told: Value = serde_json::from_str(&out).unwrap();
         assert_eq!(told["may_stop"], false);
         assert!(out.contains("quorum: 1 of 3"), "{out}");
+
         // Nobody waits for the node that is gone.
         let (code, _, error) = run(&brokers, &["group", "list"], "");
         assert_eq!(code, 0, "{error}");
+
         node.join(&join);
         node.is_ready();
         writer.write();
         until_healthy(&brokers);
     }
+
     let written = writer.end();
     let all = ["consume", "orders", "-o", "start", "-e"];
     let (code, out, error) = run(&brokers, &all, "");
     assert_eq!(code, 0, "{error}");
+
     let mut read: Vec<&str> = out.lines().collect();
     read.sort_unstable();
     let mut expected: Vec<String> = (0..written).map(|n| format!("v{n}")).collect();
     expected.sort_unstable();
     assert_eq!(read, expected);
+
     nodes.iter_mut().for_each(Node::stop);
 }
 
@@ -170,11 +184,13 @@ const LIST: [&str; 2] = ["group", "list"];
 /// Makes ten groups. Gives their names, in order.
 fn make_groups(brokers: &str) -> Vec<String> {
     until_success(brokers, &["topic", "create", "orders"]);
+
     let groups: Vec<String> = (0..10).map(|n| format!("group-{n}")).collect();
     for group in &groups {
         let seek = ["group", "seek", group, "--to", "start", "-t", "orders"];
         until_success(brokers, &seek);
     }
+
     until_healthy(brokers);
     groups
 }
@@ -221,10 +237,13 @@ fn a_list_of_groups_says_when_some_may_be_missing() {
         arguments.extend(["-s", "broker.offsets.topic.replication.factor=1"]);
         node.start(&arguments);
     }
+
     nodes.iter().for_each(Node::is_ready);
     until_healthy(&nodes[0].kafka());
+
     let groups = make_groups(&nodes[0].kafka());
     check_each_lists(&nodes, &groups);
+
     kill_a_coordinator(&mut nodes);
     let missing = "groups may be missing: __consumer_offsets-";
     let (code, out, error) = until_output(&nodes[0].kafka(), &LIST, |(code, _, error)| {
@@ -243,6 +262,7 @@ fn a_producer_that_asks_for_three_copies_waits_for_the_third() {
     let topic = ["topic", "create", "orders", "-c", "min.insync.replicas=3"];
     assert_eq!(run(&first, &topic, "").0, 0);
     until_healthy(&first);
+
     let (_, out, _) = run(
         &first,
         &["topic", "describe", "orders", "--format", "json"],
@@ -253,8 +273,10 @@ fn a_producer_that_asks_for_three_copies_waits_for_the_third() {
     let (leaders, followers): (Vec<&Node>, Vec<&Node>) =
         nodes.iter().partition(|node| node.identity().1 == leader);
     let leader = leaders[0].kafka();
+
     let mut writer = Writer::start(&leader);
     writer.write();
+
     followers[0].signal("-STOP");
     // One batch: the next one would wait for it, and be refused because too few copies keep up.
     writer.send(1);
@@ -262,6 +284,7 @@ fn a_producer_that_asks_for_three_copies_waits_for_the_third() {
         writer.hear(1);
         writer.end()
     });
+
     let all = (ROUND + 1).to_string();
     let (code, out, error) = run(
         &leader,
@@ -269,10 +292,12 @@ fn a_producer_that_asks_for_three_copies_waits_for_the_third() {
         "",
     );
     assert_eq!((code, out.lines().count()), (0, ROUND + 1), "{error}");
+
     let is_answered = hearing.is_finished();
     followers[0].signal("-CONT");
     assert!(!is_answered, "two disks have the records");
     assert_eq!(hearing.join().unwrap(), ROUND + 1);
+
     nodes.iter_mut().for_each(Node::stop);
 }
 
@@ -289,11 +314,15 @@ fn who_watches_a_cluster_is_told_of_its_silence() {
         let line = lines.find(|line| line.as_ref().is_ok_and(|line| line.starts_with(expected)));
         assert!(line.is_some(), "{expected}");
     };
+
     next("healthy");
+
     assert!(broker.stop());
     next("not known");
+
     broker.process = serve(broker.dir.path(), &broker.address, &[]);
     next("healthy");
+
     watch.kill().unwrap();
     watch.wait().unwrap();
 }

@@ -15,6 +15,7 @@ fn start(node: &mut Node, first: &str, settings: &[&str]) {
         arguments.extend(["--join", first]);
     }
     arguments.extend(settings.iter().flat_map(|setting| ["-s", setting]));
+
     node.start(&arguments);
     node.is_ready();
 }
@@ -57,6 +58,7 @@ fn a_node_that_joins_with_another_retention_deletes_nothing() {
         &first,
         &["broker.log.retention.ms=1", at_once],
     );
+
     // Each node gets one partition of each topic.
     for (topic, own) in [("orders", "segment.ms=60000"), ("later", "retention.ms=1")] {
         until_success(
@@ -68,6 +70,7 @@ fn a_node_that_joins_with_another_retention_deletes_nothing() {
             assert_eq!(code, 0, "{why}");
         }
     }
+
     let count = |topic| {
         until_success(&address, &["consume", topic, "-e"])
             .lines()
@@ -87,14 +90,17 @@ fn an_edit_holds_when_a_single_node_is_ready_and_in_a_cluster_once_no_file_diffe
     let first = nodes[0].name();
     start(&mut nodes[0], &first, &[A_DAY]);
     until_success(&nodes[0].kafka(), &["topic", "create", "orders"]);
+
     nodes[0].stop();
     start(&mut nodes[0], &first, &[FOR_EVER]);
     check_retention(&nodes[0], "-1");
+
     start(&mut nodes[1], &first, &[FOR_EVER]);
     nodes[0].stop();
     start(&mut nodes[0], &first, &[A_DAY]);
     check_warned(&nodes[0], &[1]);
     check_retention(&nodes[0], "-1");
+
     nodes[1].stop();
     start(&mut nodes[1], &first, &[A_DAY]);
     check_warned(&nodes[0], &[]);
@@ -111,6 +117,7 @@ fn an_upgrade_records_the_value_that_keeps_more() {
         node.start(&["-s", setting]);
     }
     nodes.iter().for_each(Node::is_ready);
+
     until_success(&nodes[0].kafka(), &["cluster", "upgrade", "finalize"]);
     check_warned(&nodes[0], &[1]);
     check_retention(&nodes[0], "-1");

@@ -62,6 +62,7 @@ impl Node {
         let serve = serve.args(arguments).data(self.dir.path());
         let serve = serve.with(|command| command.stderr(Stdio::piped()));
         let mut process = serve.spawn().unwrap();
+
         let (heard, lines) = channel();
         let outputs: [Box<dyn Read + Send>; 2] = [
             Box::new(process.stdout.take().unwrap()),
@@ -76,6 +77,7 @@ impl Node {
                 }
             });
         }
+
         self.lines = lines;
         self.has_banner.set(false);
         self.process = Some(process);
@@ -100,6 +102,7 @@ impl Node {
             }
             all.push(line);
         }
+
         panic!("{} never says {words:?}:\n{}", self.name(), all.join("\n"));
     }
 
@@ -108,6 +111,7 @@ impl Node {
         if !self.has_banner.take() {
             self.says("Try:");
         }
+
         let until = Instant::now() + WAIT_MAX;
         let mut ready = self.ready();
         while ready.1.starts_with("repairing") && Instant::now() < until {
@@ -122,8 +126,10 @@ impl Node {
         let mut http = TcpStream::connect(("127.0.0.1", self.port + 1)).unwrap();
         http.write_all(b"GET /ready HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
             .unwrap();
+
         let mut answer = String::new();
         http.read_to_string(&mut answer).unwrap();
+
         let (head, body) = answer.split_once("\r\n\r\n").unwrap();
         let code = head.split(' ').nth(1).unwrap();
         (code.parse().unwrap(), body.to_owned())
@@ -211,6 +217,7 @@ pub(super) fn cluster(count: usize) -> (Vec<Node>, String, String) {
     for node in &nodes {
         node.is_ready();
     }
+
     let brokers: Vec<String> = nodes.iter().map(Node::kafka).collect();
     (nodes, join, brokers.join(","))
 }
@@ -227,9 +234,11 @@ pub(super) fn stopped_at_level(count: usize, level: i64) -> (Vec<Node>, String) 
         node.spawn(serve, &["--join", &join, "--listen-peers", &name]);
     }
     nodes.iter().for_each(Node::is_ready);
+
     let first = nodes[0].kafka();
     super::until::until_success(&first, &["topic", "create", "orders", "-p", "1", "-r", "1"]);
     assert_eq!(run(&first, &["produce", "orders"], "a\nb\nc\n").0, 0);
+
     nodes.iter_mut().for_each(Node::kill);
     (nodes, join)
 }
@@ -250,11 +259,13 @@ fn three_nodes_found_one_cluster_and_go_back_to_it() {
     let (mut nodes, join) = nodes(3);
     nodes[0].join(&join);
     nodes[1].join(&join);
+
     let missing = format!("waits for {} (not started)", nodes[2].name());
     for node in &nodes[..2] {
         node.says(&missing);
         assert_eq!(node.ready(), (503, format!("{missing}\n")));
     }
+
     // What is killed in between keeps its place.
     nodes[1].kill();
     nodes[2].join(&join);
@@ -263,6 +274,7 @@ fn three_nodes_found_one_cluster_and_go_back_to_it() {
     for node in &nodes {
         node.is_ready();
     }
+
     let identities: Vec<_> = nodes.iter().map(Node::identity).collect();
     let (cluster, _) = &identities[0];
     assert!(identities.iter().all(|(other, _)| other == cluster));
@@ -270,16 +282,19 @@ fn three_nodes_found_one_cluster_and_go_back_to_it() {
         identities.iter().map(|i| i.1).collect::<Vec<_>>(),
         [1, 2, 3]
     );
+
     for node in &mut nodes {
         node.kill();
         assert!(node.has("boot"));
         let name = node.name();
         node.start(&["--listen-peers", &name]);
     }
+
     for (node, identity) in nodes.iter().zip(&identities) {
         node.is_ready();
         assert_eq!(node.identity(), *identity);
     }
+
     nodes[0].stop();
     assert!(
         !nodes[0].has("boot"),
@@ -296,14 +311,17 @@ fn a_node_serves_although_some_partitions_have_no_majority() {
         node.join(&join);
     }
     nodes.iter().for_each(Node::is_ready);
+
     let create = ["topic", "create", "two", "-p", "6", "-r", "2"];
     assert_eq!(run(&nodes[0].kafka(), &create, "").0, 0);
+
     nodes[1].kill();
     nodes[2].kill();
     let name = nodes[1].name();
     nodes[1].start(&["--listen-peers", &name]);
     // The metadata has its majority again, and the partitions of nodes 2 and 3 have none.
     nodes[1].is_ready();
+
     // They hold up none of the others.
     let brokers = nodes[0].kafka();
     let describe = ["topic", "describe", "two", "--format", "json"];
@@ -313,6 +331,7 @@ fn a_node_serves_although_some_partitions_have_no_majority() {
     let partitions = described[0]["partitions"].as_array().unwrap();
     let led = partitions.iter().find(|p| p["leader"].is_i64());
     let led = led.expect("one has its majority")["partition"].to_string();
+
     let commands: [(&[&str], &str, i32); 4] = [
         (&["produce", "two"], "a\nb\n", 0),
         (
@@ -338,6 +357,7 @@ fn a_signal_ends_a_node_that_waits_for_others() {
     let (mut nodes, join) = nodes(2);
     nodes[0].join(&join);
     nodes[0].says("waits for");
+
     let asked = Instant::now();
     nodes[0].signal("-TERM");
     assert_eq!(nodes[0].ends(), Some(1));
@@ -353,10 +373,12 @@ fn a_node_with_the_data_of_another_cluster_is_refused() {
         node.start(&["--listen-peers", &name]);
         node.is_ready();
     }
+
     nodes[1].stop();
     nodes[1].join(&join);
     nodes[1].says(&format!("{} belongs to cluster", nodes[0].name()));
     assert_eq!(nodes[1].ends(), Some(1));
+
     // Nobody joins a cluster over the network by accident.
     nodes[1].start(&["--join", "192.0.2.1:9292,192.0.2.2:9292"]);
     nodes[1].says("--insecure");

@@ -13,6 +13,7 @@ fn join(broker: &Broker, group: &str, topic: &str) {
         .worker_threads(1)
         .enable_all()
         .build();
+
     runtime.unwrap().block_on(async {
         let options = ClientOptions::default();
         let client = Client::connect(&[&broker.address], options).await.unwrap();
@@ -23,10 +24,12 @@ fn join(broker: &Broker, group: &str, topic: &str) {
             ..Default::default()
         };
         let node = client.group_coordinator(group).await.unwrap();
+
         loop {
             let asked = client.call_node(node, 1..=1, &request, Duration::ZERO);
             let reply = asked.await.unwrap();
             let joined: ShareGroupHeartbeatResponse<'_> = reply.decode().unwrap();
+
             // The coordinator may have to load first.
             if joined.error_code.is_none() {
                 return;
@@ -41,13 +44,16 @@ fn join(broker: &Broker, group: &str, topic: &str) {
 fn a_group_is_described_as_what_it_is() {
     let broker = Broker::start();
     assert_eq!(broker.run(&["topic", "create", "t"], "").0, 0);
+
     let (code, out, error) = broker.run(&["group", "describe", "nobody"], "");
     assert_eq!((code, out.trim()), (1, ""));
     assert!(error.contains("no such group: nobody"), "{error}");
+
     join(&broker, "workers", "t");
     let described = &broker.json(&["group", "describe", "workers"])[0];
     assert_eq!(described["type"], "share", "{described}");
     assert_eq!(described["members"][0]["id"], "member");
+
     let both = ["group", "describe", "workers", "nobody"];
     assert_eq!(broker.run(&both, "").0, 4);
 }

@@ -17,6 +17,7 @@ fn until_found(node: &str, list: &str, kind: &str) -> (i32, Value, Value) {
         if let Some(found) = all.find(|found| found["kind"] == kind) {
             return (code, found.clone(), said);
         }
+
         assert!(Instant::now() < until, "no {kind}: {out}{error}");
         poll_pause();
     }
@@ -30,10 +31,12 @@ fn says_while_it_waits(node: &str, command: &str, cause: &str) {
         .stderr(Stdio::piped())
         .spawn()
         .unwrap();
+
     let mut lines = BufReader::new(process.stderr.take().unwrap())
         .lines()
         .map_while(Result::ok);
     let is_said = lines.any(|line| line.contains("still waiting") && line.contains(cause));
+
     process.kill().unwrap();
     process.wait().unwrap();
     assert!(is_said, "{command}");
@@ -45,18 +48,22 @@ fn two_replicas_are_a_warning_and_a_lost_quorum_names_its_command() {
     let create = ["topic", "create", "pairs", "-p", "5", "-r", "2"];
     assert_eq!(run(&brokers, &create, "").0, 0);
     super::failover::until_healthy(&brokers);
+
     let (_, found, said) = until_found(&brokers, "warnings", "two_replicas");
     assert_eq!(found["partition_count"], 5);
     assert_eq!(found["command"], "corelog topic alter pairs --replicas 3");
     assert_eq!(said["warnings"].as_array().unwrap().len(), 1, "{said}");
+
     nodes[1].kill();
     nodes[2].kill();
     let left = nodes[0].kafka();
     let (code, found, _) = until_found(&left, "problems", "controller_quorum_lost");
     let message = found["message"].as_str().unwrap();
     assert!(code == 1 && message.contains("corelog log recover"));
+
     says_while_it_waits(&left, "group list", "corelog log recover");
     says_while_it_waits(&left, "topic create waiting", "corelog log recover");
+
     let options = corelog_client::ClientOptions {
         request_timeout: Duration::from_secs(2),
         retry_for: Duration::ZERO,
@@ -77,6 +84,7 @@ fn two_replicas_are_a_warning_and_a_lost_quorum_names_its_command() {
         let created = client.create_topics(&[topic], false).await;
         created.and_then(|mut outcomes| outcomes.remove(0).1)
     };
+
     // On a busy machine the client's own timeout may come before the broker's answer.
     let runtime = runtime.unwrap();
     let deadline = Instant::now() + super::until::WAIT_MAX;
@@ -100,6 +108,7 @@ fn nodes_that_advertise_one_address_are_a_problem() {
         node.start(&[&peers[..], &["--advertise-kafka", &first]].concat());
     }
     nodes.iter().for_each(Node::is_ready);
+
     let (code, found, _) = until_found(&first, "problems", "shared_address");
     assert_eq!(code, 1);
     assert!(found["message"].as_str().unwrap().contains(&first));
@@ -109,12 +118,14 @@ fn nodes_that_advertise_one_address_are_a_problem() {
 fn every_node_names_the_full_disk_of_one() {
     let (mut nodes, join, brokers) = cluster(3);
     assert_eq!(run(&brokers, &["produce", "orders"], "a\n").0, 0);
+
     let id = nodes[2].identity().1;
     let name = nodes[2].name();
     nodes[2].stop();
     let peers = ["--join", &join, "--listen-peers", &name];
     let reserve = ["--set", "log.disk_reserve_bytes=1000000000000000"];
     nodes[2].start(&[&peers[..], &reserve].concat());
+
     for node in &nodes[..2] {
         let (code, found, said) = until_found(&node.kafka(), "problems", "disk_full");
         assert_eq!((code, &found["node"]), (1, &id.into()));
@@ -175,6 +186,7 @@ fn corrupt(count: usize) -> (Vec<Node>, String) {
     assert_eq!(run(&brokers, &create, "").0, 0);
     let lines = format!("{}\n", "x".repeat(1_000)).repeat(12_000);
     assert_eq!(run(&brokers, &["produce", "logs", "-q"], &lines).0, 0);
+
     let segments = |node: &Node| {
         let topics = fs::read_dir(node.data().join("topics"));
         let folders = topics.into_iter().flatten().flatten();
@@ -184,11 +196,13 @@ fn corrupt(count: usize) -> (Vec<Node>, String) {
         files.sort();
         files
     };
+
     let until = Instant::now() + Duration::from_secs(60);
     while nodes.iter().any(|node| segments(node).len() < 3) {
         assert!(Instant::now() < until, "the first segment is closed");
         poll_pause();
     }
+
     nodes.iter_mut().for_each(Node::kill);
     for node in &mut nodes {
         let first = &segments(node)[0];
@@ -197,6 +211,7 @@ fn corrupt(count: usize) -> (Vec<Node>, String) {
         fs::write(first, bytes).unwrap();
         node.join(&join);
     }
+
     nodes.iter().for_each(|node| drop(node.says("Try:")));
     (nodes, brokers)
 }
@@ -209,6 +224,7 @@ fn until_corrupt(brokers: &str, kind: &str) -> (i32, Value, Value) {
         .spawn()
         .unwrap();
     let found = until_found(brokers, "problems", kind);
+
     let id = reader.id().to_string();
     Command::new("kill").arg(id).status().unwrap();
     reader.wait().unwrap();
@@ -224,6 +240,7 @@ fn a_corrupt_only_replica_is_a_problem_until_its_command_has_run() {
     for words in ["deletes at least 0 intact offsets", "corelog log salvage"] {
         assert!(message.contains(words), "{message}");
     }
+
     let command: Vec<&str> = found["command"].as_str().unwrap().split(' ').collect();
     assert_eq!(run(&broker, &command[1..], "").0, 0);
     super::failover::until_healthy(&broker);

@@ -34,6 +34,7 @@ fn a_password_beyond_ascii_passes_as_written_and_as_java_reads_it() {
     let _node = site.serve(&format!(
         "protocol=SASL_PLAINTEXT\ninsecure=true\n{plain} user_ann=\"Köln\" user_bob=\"K\\u00c3\\u00b6ln\";"
     ));
+
     for (user, password, passes) in [
         ("ann", "Köln", true),
         ("ann", "K\\u00c3\\u00b6ln", true),
@@ -60,6 +61,7 @@ fn give_token(endpoint: &TcpListener) -> String {
         stream.read_exact(&mut byte).unwrap();
         request.push(byte[0].into());
     }
+
     let token = TestIssuer::new(1).token("ann", TimestampMs(1 << 50));
     let body = format!(r#"{{"id_token":"{token}","expires_in":6000}}"#);
     write!(
@@ -81,6 +83,7 @@ fn a_token_is_asked_for_as_java_asks() {
         TestIssuer::ISSUER,
         TestIssuer::AUDIENCE
     ));
+
     for (urlencode, pair, scope) in [
         (true, "a+b:c%2B%2F%3D*", "x%2520y_end"),
         (false, "a b:c+/=*", "x%20y_end"),
@@ -93,8 +96,10 @@ fn a_token_is_asked_for_as_java_asks() {
             endpoint.local_addr().unwrap()
         );
         site.put("client", &settings);
+
         let request = std::thread::spawn(move || give_token(&endpoint));
         site.check("topic list -F client", 0, "");
+
         let request = request.join().unwrap();
         let header = format!("Basic {}\r\n", STANDARD.encode(pair));
         assert!(

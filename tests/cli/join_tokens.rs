@@ -28,6 +28,7 @@ pub(super) fn lists(keys: &Path, expected: &[(&str, u64)]) -> Vec<String> {
             error,
         )
     });
+
     rows(&out)
         .iter()
         .map(|row| row["id"].as_str().unwrap().to_owned())
@@ -63,6 +64,7 @@ fn the_key_follows_the_admission_and_a_token_is_used_up_or_revoked() {
     let secured = ClusterSecurity::init(BINARY, keys);
     start_secured(&mut first, &name, secured.setting(0));
     first.is_ready();
+
     start(
         &mut third,
         &name,
@@ -74,18 +76,22 @@ fn the_key_follows_the_admission_and_a_token_is_used_up_or_revoked() {
 
     let once = token(keys, &["--uses", "1"]);
     let ids = lists(keys, &[("valid", 1), ("valid", 0)]);
+
     // Its second attempt is the same use.
     start(&mut second, &name, &["--token", &once, "--node-id", "1"]);
     second.says("has a node 1 already");
     second.kill();
+
     start(&mut second, &name, &["--token", &once]);
     second.is_ready();
     assert!(second.has(KEY) && !second.has("security/join.secret"));
+
     until_done(|| security(keys, &["token", "revoke", &ids[0]]));
     lists(
         &second.data().join("security"),
         &[("revoked", 1), ("used-up", 1)],
     );
+
     for (token, at, why) in [
         (&*once, &first, "is used up"),
         (secured.token(), &second, "was revoked"),
@@ -94,6 +100,7 @@ fn the_key_follows_the_admission_and_a_token_is_used_up_or_revoked() {
         is_refused(&mut third, why, 1);
         audits(at, why);
     }
+
     for what in [
         "a short certificate",
         "the authority's key, and claims to be node 2",
@@ -105,6 +112,7 @@ fn the_key_follows_the_admission_and_a_token_is_used_up_or_revoked() {
     }
     let log = audits(&first, &format!("revoked the join token {}", ids[0]));
     assert!(!log.contains("corelog1."), "{log}");
+
     assert_eq!(security(keys, &["token", "revoke", "0123456789ab"]).0, 1);
     assert_eq!(security(keys, &["token", "--uses", "0"]).0, 2);
 }

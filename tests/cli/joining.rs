@@ -36,21 +36,26 @@ fn a_node_that_was_removed_is_told_so_and_may_join_as_a_new_one() {
     nodes[0].is_ready();
     nodes[1].join(&name);
     nodes[1].is_ready();
+
     until_success(&nodes[0].kafka(), &["cluster", "remove", "2"]);
     let ends_with = |node: &mut Node, code| {
         node.says("node 2 was removed from cluster");
         assert_eq!(node.ends(), Some(code));
     };
+
     // The unit in `tuning` starts a node again after neither of these codes.
     ends_with(&mut nodes[1], 0);
+
     // A node that was down when it was removed hears of it from a member.
     fs::remove_file(nodes[1].data().join("removed")).unwrap();
     nodes[1].join(&name);
     ends_with(&mut nodes[1], 2);
+
     // From then on it needs no member for that.
     nodes[0].stop();
     nodes[1].join(&name);
     ends_with(&mut nodes[1], 2);
+
     nodes[0].start(&["--listen-peers", &name]);
     nodes[0].is_ready();
     nodes[1].lose_data();
@@ -67,14 +72,17 @@ async fn a_large_batch_of_a_single_node_gets_a_second_replica() {
     let broker = nodes[0].kafka();
     nodes[0].start(&["--listen-peers", &name]);
     nodes[0].is_ready();
+
     let large = "max.message.bytes=100000000";
     until_success(&broker, &["topic", "create", "t", "-p", "1", "-c", large]);
     produce_large(&broker).await;
+
     nodes[1].join(&name);
     nodes[1].is_ready();
     until_success(&broker, &["topic", "alter", "t", "--replicas", "2"]);
     let is_done = |moves: &Value| moves.as_array().is_some_and(Vec::is_empty);
     until_json(&broker, &["cluster", "moves"], is_done);
+
     produce_large(&broker).await;
 }
 
@@ -87,6 +95,7 @@ async fn produce_large(broker: &str) {
         ..ProducerOptions::default()
     };
     let producer = Producer::new(&client.unwrap(), options).unwrap();
+
     let record = NewRecord {
         topic: "t".into(),
         value: Some(vec![0; 68_000_000].into()),
@@ -116,6 +125,7 @@ fn grow_and_lose_the_first(nodes: &mut [Node], join: &str, topics: &[&str]) -> u
     let ends = AtomicBool::new(false);
     // Where a node fails to join, the writer must end all the same.
     let deadline = Instant::now() + WAIT_MAX;
+
     let written = std::thread::scope(|scope| {
         let writing = scope.spawn(|| {
             let mut written = 0;
@@ -125,6 +135,7 @@ fn grow_and_lose_the_first(nodes: &mut [Node], join: &str, topics: &[&str]) -> u
             }
             written
         });
+
         for node in &mut nodes[1..] {
             node.join(join);
         }
@@ -133,14 +144,17 @@ fn grow_and_lose_the_first(nodes: &mut [Node], join: &str, topics: &[&str]) -> u
             node.is_ready();
             assert_eq!(node.identity().0, cluster);
         }
+
         let alter = [&["topic", "alter", "--replicas", "3"], topics].concat();
         until_success(&address, &alter);
         // Nobody has asked for copies of the offsets.
         let describe = [&["topic", "describe", "__consumer_offsets"], topics].concat();
         until_json(&address, &describe, has_three_copies);
+
         ends.store(true, Ordering::Relaxed);
         writing.join().unwrap()
     });
+
     // Soon all of them decide about the metadata, so each may fail.
     until_output(&address, &["cluster", "may-stop", "1"], |(code, ..)| {
         *code == 0 && nodes.iter().all(|node| node.voters() == 3)
@@ -200,9 +214,11 @@ fn a_node_with_the_data_of_the_first_release_grows() {
     let first = nodes[0].kafka();
     nodes[0].start(&["--listen-peers", &name]);
     nodes[0].is_ready();
+
     let listed = json(&first, &["topic", "list"]);
     let listed = listed.as_array().unwrap().iter();
     let topics: Vec<&str> = listed.map(|t| t["name"].as_str().unwrap()).collect();
+
     // Values may be no text, so their lengths stand for them. `orders` is counted, because it gets
     // more records.
     let mut read = vec!["consume", "-e", "-f", "%t %p %o %d %K %V %H\\n"];
@@ -215,9 +231,11 @@ fn a_node_with_the_data_of_the_first_release_grows() {
         lines.sort_unstable();
         lines
     };
+
     let count_orders = ["consume", "orders", "-e", "-f", "%o\\n"];
     let orders = |address: &str| until_success(address, &count_orders).lines().count();
     let groups = ["classic", "classic-static", "consumer"];
+
     let had = records(&first);
     let had_orders = orders(&first);
     let committed = offsets(&first, &groups);
@@ -231,6 +249,7 @@ fn a_node_with_the_data_of_the_first_release_grows() {
     assert!(has == had, "{} records, not {}", has.len(), had.len());
     assert_eq!(orders(&second), had_orders + written);
     assert_eq!(offsets(&second, &groups), committed);
+
     // It goes back to the others, and they know each other.
     nodes[0].start(&[]);
     nodes[0].is_ready();

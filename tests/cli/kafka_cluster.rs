@@ -43,6 +43,7 @@ impl Kafka {
         for node in &self.nodes {
             node.says("Try:");
         }
+
         for node in &self.nodes {
             let has_all = |info: &Value| (0..3).all(|at| info["brokers"][at]["id"] == 10 + at);
             until_json(&node.kafka(), &["cluster", "info"], has_all);
@@ -80,9 +81,11 @@ fn check_forms(quorum: fn(&[Node]) -> String) {
     for node in &kafka.nodes {
         node.says("Try:");
     }
+
     for (node, text) in kafka.nodes.iter().zip(["a\n", "b\n", "c\n"]) {
         order(node, text);
     }
+
     kafka.nodes.iter_mut().for_each(Node::kill);
     (0..3).for_each(|at| kafka.start(at, &[]));
     kafka.check_one_cluster("a\nb\nc\n");
@@ -105,12 +108,14 @@ fn a_node_with_data_stays_alone_until_the_others_join_it() {
     kafka.nodes[0].is_ready();
     order(&kafka.nodes[0], "a\n");
     kafka.nodes[0].stop();
+
     kafka.start(0, &[]);
     let warning = kafka.nodes[0].says("warning: this node stays alone");
     assert!(warning.contains("--join"), "{warning}");
     kafka.nodes[0].is_ready();
     order(&kafka.nodes[0], "b\n");
     kafka.nodes[0].stop();
+
     let join = names(&kafka.nodes);
     let name = kafka.nodes[0].name();
     kafka.start(0, &["--join", &join, "--listen-peers", &name]);
@@ -128,6 +133,7 @@ fn files_that_name_no_brokers_print_the_join_line() {
     assert!(warning.contains("--join HOST1:9292,HOST2"), "{warning}");
     assert!(code == 0 && out.contains(&warning), "{out}");
     kafka.nodes[0].is_ready();
+
     let brokers = Kafka::new(|nodes| bootstrap_servers(nodes).replace(",controller", ""));
     let (code, _, error) = check(&brokers);
     assert!(code == 2 && error.contains("--join HOST1:9292"), "{error}");

@@ -28,6 +28,7 @@ async fn create(client: &Client, node: NodeId, name: &str) {
         topics: vec![topic].into(),
         ..Default::default()
     };
+
     let reply = client.call_node(node, 7..=7, &request, WAIT_MAX);
     let reply = reply.await.unwrap();
     let response: CreateTopicsResponse<'_> = reply.decode().unwrap();
@@ -44,6 +45,7 @@ async fn describe(client: &Client, node: NodeId, name: &str) -> ErrorCode {
         allow_auto_topic_creation: false,
         ..Default::default()
     };
+
     let reply = client.call_node(node, 12..=12, &request, WAIT_MAX);
     let reply = reply.await.unwrap();
     let response: MetadataResponse<'_> = reply.decode().unwrap();
@@ -56,6 +58,7 @@ async fn delete(client: &Client, node: NodeId, name: &str) -> ErrorCode {
         timeout_ms: 60_000,
         ..Default::default()
     };
+
     let reply = client.call_node(node, 5..=5, &request, WAIT_MAX);
     let reply = reply.await.unwrap();
     let response: DeleteTopicsResponse<'_> = reply.decode().unwrap();
@@ -67,6 +70,7 @@ async fn delete(client: &Client, node: NodeId, name: &str) -> ErrorCode {
 #[test]
 fn a_topic_that_was_just_created_is_described_and_deleted_by_any_node() {
     let (nodes, ..) = cluster(3);
+
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build();
@@ -76,16 +80,20 @@ fn a_topic_that_was_just_created_is_described_and_deleted_by_any_node() {
             .await
             .unwrap();
         let id = |node: &Node| NodeId(i32::try_from(node.identity().1).unwrap());
+
         for round in 0..8 {
             let name = format!("t{round}");
             let quorum = client.controller_quorum().await.unwrap();
             let controller = quorum.unwrap().leader.unwrap();
             let late = nodes.iter().find(|node| id(node) != controller).unwrap();
+
             // This makes the connection too.
             let before = describe(&client, id(late), &name).await;
             assert_eq!(before, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
+
             late.signal("-STOP");
             create(&client, controller, &name).await;
+
             let asked = async {
                 match round % 2 {
                     0 => describe(&client, id(late), &name).await,

@@ -29,6 +29,7 @@ fn serve(dir: &Path, port: u16, settings: &[String]) -> ServeCommand {
         .append(true)
         .open(dir.join("log"))
         .unwrap();
+
     let settings = settings.iter().flat_map(|setting| ["--set", setting]);
     let serve = ServeCommand::new(BINARY)
         .listen_at("127.0.0.1", port)
@@ -54,10 +55,12 @@ fn ask<'m, M: Message<'m>>(socket: &mut TcpStream, version: i16, request: &M) ->
     socket
         .write_all(&encoder.finish().unwrap().concat())
         .unwrap();
+
     let mut length = [0; 4];
     socket.read_exact(&mut length).unwrap();
     let mut frame = vec![0; u32::from_be_bytes(length) as usize];
     socket.read_exact(&mut frame).unwrap();
+
     ResponseHeader::decode(M::API, version, &frame)
         .unwrap()
         .1
@@ -68,8 +71,10 @@ fn ask<'m, M: Message<'m>>(socket: &mut TcpStream, version: i16, request: &M) ->
 fn login(port: u16, credentials: &ClientCredentials) -> Option<TcpStream> {
     let mut socket = TcpStream::connect(("127.0.0.1", port)).unwrap();
     socket.set_read_timeout(Some(PATIENCE)).unwrap();
+
     let mechanism = credentials.mechanism().name();
     ask(&mut socket, 1, &SaslHandshakeRequest { mechanism });
+
     let (mut login, token) = ClientLogin::start(credentials);
     let mut step = ClientStep::Send(token);
     while let ClientStep::Send(token) = step {
@@ -81,6 +86,7 @@ fn login(port: u16, credentials: &ClientCredentials) -> Option<TcpStream> {
         }
         step = login.step(response.auth_bytes).unwrap();
     }
+
     Some(socket)
 }
 
@@ -106,6 +112,7 @@ fn create_topic(socket: &mut TcpStream) {
         timeout_ms: 60_000,
         ..Default::default()
     };
+
     let body = ask(socket, 7, &request);
     let made = CreateTopicsResponse::decode(7, &body).unwrap();
     assert_eq!(made.topics.first().unwrap().error_code, ErrorCode::NONE);
@@ -119,6 +126,7 @@ fn status(port: u16, path: &str, authorization: Option<&str>) -> u16 {
         "GET {path} HTTP/1.1\r\nHost: 127.0.0.1\r\n{header}Connection: close\r\n\r\n"
     )
     .unwrap();
+
     let mut answer = String::new();
     socket.read_to_string(&mut answer).unwrap();
     answer[9..12].parse().unwrap()
@@ -127,6 +135,7 @@ fn status(port: u16, path: &str, authorization: Option<&str>) -> u16 {
 /// No file of the node has any of these: not the log, the audit log, or the metadata.
 fn assert_kept_nowhere(mut process: ChildGuard, dir: &Path, secrets: &[&str]) {
     assert!(process.stop());
+
     let patterns = secrets.iter().flat_map(|secret| ["-e", secret]);
     let mut grep = Command::new("grep");
     let found = grep
@@ -152,10 +161,12 @@ fn the_first_administrator_is_made_once_and_no_file_keeps_a_password() {
         small_journal(),
     ];
     fs::write(&file, "first-pass word\r\n").unwrap();
+
     let mut node = serve(dir.path(), port, &settings).start();
     assert!(login(port, &admin(ScramHash::Sha256, "wrong-pass")).is_none());
     let mut socket = login(port, &admin(ScramHash::Sha512, "first-pass word")).unwrap();
     create_topic(&mut socket);
+
     let basic = |password| format!("Basic {}", STANDARD.encode(format!("admin:{password}")));
     let right = basic("first-pass word");
     let wrong = basic("wrong-pass");
@@ -168,11 +179,13 @@ fn the_first_administrator_is_made_once_and_no_file_keeps_a_password() {
     ] {
         assert_eq!(status(port, path, header), expected, "{path} {header:?}");
     }
+
     assert!(node.stop());
     fs::write(&file, "second-pass").unwrap();
     let node = serve(dir.path(), port, &settings).start();
     assert!(login(port, &admin(ScramHash::Sha256, "second-pass")).is_none());
     assert!(login(port, &admin(ScramHash::Sha256, "first-pass word")).is_some());
+
     assert_kept_nowhere(
         node,
         dir.path(),
@@ -184,6 +197,7 @@ fn the_first_administrator_is_made_once_and_no_file_keeps_a_password() {
             &wrong[6..],
         ],
     );
+
     let audit = fs::read_to_string(dir.path().join("data/audit.log")).unwrap();
     let count = |words: &[&str]| {
         audit
@@ -216,6 +230,7 @@ fn a_key_set_is_needed_at_the_start_and_read_again() {
         "sasl.oauth.jwks_refresh_ms=100".into(),
         small_journal(),
     ];
+
     assert!(
         !serve(dir.path(), port, &settings)
             .spawn()
@@ -227,16 +242,19 @@ fn a_key_set_is_needed_at_the_start_and_read_again() {
             .unwrap()
             .contains("sasl.oauth.jwks_url: cannot read")
     );
+
     let [old, new] = [1, 2].map(|seed| TestIssuer::new(seed).token("dave", TimestampMs(1 << 50)));
     let passes = |token: &str| {
         let token = token.into();
         let extensions = Vec::new();
         login(port, &ClientCredentials::Bearer { token, extensions }).is_some()
     };
+
     fs::write(&file, TestIssuer::new(1).key_set_json()).unwrap();
     let node = serve(dir.path(), port, &settings).start();
     assert!(passes(&old) && !passes(&new));
     assert_eq!(status(port, "/else", Some(&format!("Bearer {old}"))), 404);
+
     fs::write(&file, TestIssuer::new(2).key_set_json()).unwrap();
     let began = Instant::now();
     while !passes(&new) {
@@ -244,5 +262,6 @@ fn a_key_set_is_needed_at_the_start_and_read_again() {
         corelog_faults::poll_pause();
     }
     assert!(!passes(&old));
+
     assert_kept_nowhere(node, dir.path(), &[&old, &new]);
 }

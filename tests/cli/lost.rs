@@ -13,6 +13,7 @@ pub(super) fn until_it_says(brokers: &str, arguments: &[&str], words: &str) -> S
         if out.contains(words) {
             return out;
         }
+
         assert!(
             Instant::now() < until,
             "{arguments:?} never says {words:?}: {out}{error}"
@@ -27,20 +28,24 @@ fn partitions_without_a_majority_go_on_with_what_is_left() {
     let (mut nodes, join, brokers) = cluster(3);
     let create = ["topic", "create", "orders", "-p", "6", "-r", "2"];
     assert_eq!(run(&brokers, &create, "").0, 0);
+
     let mut writer = Writer::start(&brokers);
     (0..4).for_each(|_| writer.write());
     until_healthy(&brokers);
+
     let recover = ["cluster", "recover"];
     assert_eq!(
         run(&brokers, &recover, "").1,
         "all partitions have a leader\n"
     );
+
     let lost = nodes[2].identity().1.to_string();
     let describe = ["topic", "describe", "orders", "--format", "json"];
     let described: Value = serde_json::from_str(&run(&brokers, &describe, "").1).unwrap();
     let there = described[0]["partitions"].as_array().unwrap().iter();
     let id = nodes[2].identity().1;
     let there = there.filter(|p| p["replicas"].as_array().unwrap().contains(&id.into()));
+
     nodes[2].kill();
     // All of them are listed, whether their leaders have noticed or not.
     let said = until_it_says(&brokers, &recover, "orders:");
@@ -49,9 +54,11 @@ fn partitions_without_a_majority_go_on_with_what_is_left() {
     let line_end = format!("; lost: {lost}; new records start at offset 1000000000000\n");
     assert!(said.contains(&line_end), "{said}");
     assert!(said.ends_with(&format!("--lost {lost}\n")), "{said}");
+
     let other = nodes[0].identity().1.to_string();
     let (code, _, error) = run(&brokers, &["cluster", "recover", "--lost", &other], "");
     assert!(code == 1 && error.contains("can be reached"), "{error}");
+
     let (code, said, error) = run(&brokers, &["cluster", "recover", "--lost", &lost], "");
     assert!(
         code == 0 && said.contains("The partitions have leaders again"),
@@ -61,6 +68,7 @@ fn partitions_without_a_majority_go_on_with_what_is_left() {
         run(&brokers, &recover, "").1,
         "all partitions have a leader\n"
     );
+
     // Both copies had all that was acknowledged, and the producer goes on.
     writer.write();
     until_it_says(&brokers, &["cluster", "moves"], "no partition moves");
@@ -71,6 +79,7 @@ fn partitions_without_a_majority_go_on_with_what_is_left() {
     writer.write();
     let written = writer.end();
     until_healthy(&brokers);
+
     let (code, found, why) = run(&brokers, &["consume", "orders", "-e"], "");
     assert_eq!(code, 0, "{why}");
     let found: std::collections::BTreeSet<&str> = found.lines().collect();
@@ -81,21 +90,25 @@ fn partitions_without_a_majority_go_on_with_what_is_left() {
 #[ignore = "needs an idle machine: `just test-timed` runs it"]
 fn a_new_topic_does_without_a_node_that_is_away() {
     let (mut nodes, join, brokers) = cluster(3);
+
     nodes[2].kill();
     let lost = nodes[2].identity().1;
     until_it_says(&brokers, &["cluster", "health"], "cannot be reached");
     // The controller looks once a second who is there.
     std::thread::sleep(Duration::from_secs(2));
+
     for (topic, copies) in [("one", "1"), ("two", "2"), ("three", "3")] {
         let create = ["topic", "create", topic, "-p", "6", "-r", copies];
         let (code, _, error) = run(&brokers, &create, "");
         assert_eq!(code, 0, "{error}");
+
         for partition in 0..6 {
             let produce = ["produce", topic, "-p", &partition.to_string()];
             let (code, _, error) = run(&brokers, &produce, "a\n");
             assert_eq!(code, 0, "{error}");
         }
     }
+
     let info = run(&brokers, &["cluster", "info", "--format", "json"], "").1;
     let info: Value = serde_json::from_str(&info).unwrap();
     let brokers_known = info["brokers"].as_array().unwrap();
@@ -105,6 +118,7 @@ fn a_new_topic_does_without_a_node_that_is_away() {
         6,
         "only where there is no other node"
     );
+
     nodes[2].join(&join);
     nodes[2].is_ready();
     until_healthy(&brokers);

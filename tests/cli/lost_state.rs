@@ -64,6 +64,7 @@ fn salvaged(node: &Node, numbers: std::ops::Range<u32>) -> usize {
         .arg(node.data())
         .arg(out.path().join("out"));
     salvage.output().unwrap();
+
     let list = |dir: PathBuf| {
         fs::read_dir(dir)
             .unwrap()
@@ -72,6 +73,7 @@ fn salvaged(node: &Node, numbers: std::ops::Range<u32>) -> usize {
     let files = list(out.path().join("out")).flat_map(list);
     let bytes: Vec<u8> = files.flat_map(|file| fs::read(file).unwrap()).collect();
     let text = String::from_utf8_lossy(&bytes);
+
     numbers
         .filter(|number| text.contains(&format!("record {number}\0")))
         .count()
@@ -83,6 +85,7 @@ fn an_only_replica_on_a_lost_disk_waits_for_the_command() {
     let (mut nodes, join, brokers) = three_with("1");
     let at = holders(&nodes, &brokers)[0];
     let id = nodes[at].identity().1.to_string();
+
     nodes[at].kill();
     nodes[at].lose_data();
     for _ in 0..2 {
@@ -96,6 +99,7 @@ fn an_only_replica_on_a_lost_disk_waits_for_the_command() {
         until_it_says(&brokers, &["cluster", "recover"], &format!("--lost {id}\n"));
         nodes[at].kill();
     }
+
     nodes[at].join(&join);
     nodes[at].is_ready();
     until_it_says(
@@ -103,6 +107,7 @@ fn an_only_replica_on_a_lost_disk_waits_for_the_command() {
         &["cluster", "recover", "--lost", &id],
         "leaders again",
     );
+
     ok(&brokers, &["produce", "orders"], "new\n");
     until_healthy(&brokers);
     assert_eq!(ok(&brokers, &["consume", "orders", "-e"], ""), "new\n");
@@ -113,6 +118,7 @@ fn an_only_replica_on_a_lost_disk_waits_for_the_command() {
 fn the_first_replica_of_a_partition_that_has_grown_does_not_lead_from_an_empty_disk() {
     let (mut nodes, join, brokers) = three_with("1");
     let at = holders(&nodes, &brokers)[0];
+
     until_it_says(
         &brokers,
         &["topic", "alter", "orders", "--replicas", "3"],
@@ -120,6 +126,7 @@ fn the_first_replica_of_a_partition_that_has_grown_does_not_lead_from_an_empty_d
     );
     until_it_says(&brokers, &["cluster", "moves"], "no partition moves");
     ok(&brokers, &["produce", "orders"], &records(100..200));
+
     nodes[at].kill();
     nodes[at].lose_data();
     for _ in 0..3 {
@@ -127,9 +134,11 @@ fn the_first_replica_of_a_partition_that_has_grown_does_not_lead_from_an_empty_d
         nodes[at].says("is ready");
         nodes[at].kill();
     }
+
     nodes[at].join(&join);
     nodes[at].is_ready();
     until_healthy(&brokers);
+
     nodes[(at + 1) % 3].kill();
     assert_eq!(
         ok(&brokers, &["consume", "orders", "-e"], ""),
@@ -143,6 +152,7 @@ fn a_partition_without_any_replica_starts_empty_and_the_old_one_is_kept() {
     let (mut nodes, join, brokers) = three_with("1");
     let at = holders(&nodes, &brokers)[0];
     let id = nodes[at].identity().1.to_string();
+
     nodes[at].kill();
     until_it_says(&brokers, &["cluster", "recover"], "it would start empty");
     until_it_says(
@@ -151,6 +161,7 @@ fn a_partition_without_any_replica_starts_empty_and_the_old_one_is_kept() {
         "leaders again",
     );
     ok(&brokers, &["produce", "orders"], &records(1000..1200));
+
     nodes[at].join(&join);
     nodes[at].is_ready();
     until_healthy(&brokers);
@@ -163,12 +174,15 @@ fn a_partition_without_any_replica_starts_empty_and_the_old_one_is_kept() {
                 .all(|path| said.contains(path.to_str().unwrap())),
         "{said}"
     );
+
     nodes[at].kill();
     assert_eq!(salvaged(&nodes[at], 0..100), 100);
+
     // It goes with its topic.
     nodes[at].join(&join);
     nodes[at].is_ready();
     ok(&brokers, &["topic", "delete", "orders"], "");
+
     let until = Instant::now() + Duration::from_secs(60);
     while !kept_logs(&nodes[at]).is_empty() {
         assert!(Instant::now() < until);
@@ -185,10 +199,12 @@ fn a_recovery_gives_up_no_replica_that_nobody_has_named() {
         .iter()
         .map(|node| node.identity().1.to_string())
         .collect();
+
     nodes[1].stop();
     ok(&brokers, &["produce", "orders"], &records(100..200));
     ok(&brokers, &["produce", "orders"], "the flipped one\n");
     ok(&brokers, &["produce", "orders"], &records(200..300));
+
     nodes[2].kill();
     nodes[0].signal("-TERM");
     nodes[0].ends();
@@ -197,10 +213,12 @@ fn a_recovery_gives_up_no_replica_that_nobody_has_named() {
             flip(&file.unwrap().path(), b"the flipped one");
         }
     }
+
     nodes[..2].iter_mut().for_each(|node| node.join(&join));
     nodes[..2]
         .iter()
         .for_each(|node| drop(node.says("is ready")));
+
     let mut both = [ids[0].as_str(), &ids[2]];
     both.sort_unstable();
     let both = both.join(",");
@@ -209,11 +227,13 @@ fn a_recovery_gives_up_no_replica_that_nobody_has_named() {
         &["cluster", "recover"],
         &format!("--lost {both}\n"),
     );
+
     let (code, _, error) = run(&brokers, &["cluster", "recover", "--lost", &ids[2]], "");
     assert!(
         code != 0 && error.contains(&format!("--lost {both}")),
         "{error}"
     );
+
     until_it_says(
         &brokers,
         &["cluster", "recover", "--lost", &both],
@@ -223,6 +243,7 @@ fn a_recovery_gives_up_no_replica_that_nobody_has_named() {
         ok(&brokers, &["consume", "orders", "-e"], ""),
         records(0..100)
     );
+
     until_it_says(&brokers, &["cluster", "health"], "rm -r");
     nodes[0].kill();
     assert_eq!(salvaged(&nodes[0], 100..300), 200);
@@ -231,6 +252,7 @@ fn a_recovery_gives_up_no_replica_that_nobody_has_named() {
 /// Within the first MiB of a file, where a new journal has all of its frames.
 fn flip(path: &Path, mark: &[u8]) {
     use std::os::unix::fs::FileExt;
+
     let file = fs::OpenOptions::new()
         .read(true)
         .write(true)
@@ -238,6 +260,7 @@ fn flip(path: &Path, mark: &[u8]) {
         .unwrap();
     let mut bytes = vec![0; 1 << 20];
     let read = file.read_at(&mut bytes, 0).unwrap();
+
     if let Some(at) = bytes[..read]
         .windows(mark.len())
         .position(|bytes| bytes == mark)
@@ -252,6 +275,7 @@ fn a_replica_that_has_moved_leaves_nothing_behind() {
     let at = holders(&nodes, &brokers)[0];
     let id = nodes[at].identity().1.to_string();
     ok(&brokers, &["cluster", "drain", &id, "--watch"], "");
+
     let topics = nodes[at].data().join("topics");
     let folders = || {
         let topics = fs::read_dir(&topics)
@@ -264,11 +288,13 @@ fn a_replica_that_has_moved_leaves_nothing_behind() {
             .flat_map(|topic| fs::read_dir(topic).into_iter().flatten())
             .count()
     };
+
     let until = Instant::now() + Duration::from_secs(60);
     while folders() > 0 {
         assert!(Instant::now() < until, "{:?}", kept_logs(&nodes[at]));
         poll_pause();
     }
+
     assert_eq!(
         ok(&brokers, &["consume", "orders", "-e"], ""),
         records(0..100)
@@ -283,9 +309,11 @@ fn a_recovery_without_a_controller_quorum_names_the_command_that_helps() {
         .map(|node| node.identity().1.to_string())
         .collect();
     nodes[1..].iter_mut().for_each(Node::kill);
+
     let left = nodes[0].kafka();
     let said = until_it_says(&left, &["cluster", "recover"], "corelog log recover");
     assert!(!said.contains("the remaining replicas: --lost"), "{said}");
+
     let (code, _, error) = run(
         &left,
         &["cluster", "recover", "--lost", &lost.join(",")],

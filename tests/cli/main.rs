@@ -175,6 +175,7 @@ fn run_with_bytes(address: &str, arguments: &[&str], input: &[u8]) -> CommandOut
         .spawn()
         .unwrap();
     let mut stdin = process.stdin.take().unwrap();
+
     // Write the input while the output is being read. A command that prints something for each
     // input line stops reading once its output pipe is full.
     let output = std::thread::scope(|scope| {
@@ -182,6 +183,7 @@ fn run_with_bytes(address: &str, arguments: &[&str], input: &[u8]) -> CommandOut
         scope.spawn(move || drop(stdin.write_all(input)));
         process.wait_with_output().unwrap()
     });
+
     let text = |bytes| String::from_utf8(bytes).unwrap();
     (
         output.status.code().unwrap(),
@@ -213,6 +215,7 @@ fn records_go_in_and_come_out() {
         (created.0, created.1.as_str()),
         (0, "Created topic orders\n")
     );
+
     let produce = ["produce", "orders", "-f", "%k:%v\\n", "-H", "from:test"];
     let (code, out, _) = broker.run(
         &[&produce[..], &["-p", "1", "-z", "zstd"]].concat(),
@@ -221,12 +224,15 @@ fn records_go_in_and_come_out() {
     assert_eq!(code, 0);
     assert_eq!(out.lines().count(), 2);
     assert!(out.starts_with("Produced to partition 1 at offset 0 "));
+
     let tombstone = broker.run(&["produce", "orders", "-k", "a", "-p", "1", "-Z"], "\n");
     assert_eq!(tombstone.0, 0);
+
     let consume = ["consume", "orders", "-e", "-f", "%t/%p/%o %k=%v (%V) %h\\n"];
     let expected =
         "orders/1/0 a=1 (1) from=test\norders/1/1 b=2 (1) from=test\norders/1/2 a= (-1) \n";
     assert_eq!(broker.run(&consume, "").1, expected);
+
     let starts = [
         ("start", 3),
         ("1", 2),
@@ -240,9 +246,11 @@ fn records_go_in_and_come_out() {
         let read = broker.run(&["consume", "orders", "-e", "-o", start, "-p", "1"], "");
         assert_eq!((read.0, read.1.lines().count()), (0, count), "{start}");
     }
+
     let record = broker.json(&["consume", "orders", "-n", "1", "-o", "1", "-p", "1"]);
     assert_eq!(record["key"], "b");
     assert_eq!(record["headers"][0]["value"], "test");
+
     assert!(broker.stop(), "a broker that is asked to stop exits with 0");
     let restarted = serve(broker.dir.path(), &broker.address, &[]);
     broker.process = restarted;
@@ -263,6 +271,7 @@ fn topics_are_listed_changed_trimmed_and_deleted() {
         "retention.ms=3600000",
     ];
     assert_eq!(broker.run(&create, "").0, 0);
+
     let list = broker.json(&["topic", "list"]);
     let names: Vec<&str> = list
         .as_array()
@@ -271,6 +280,7 @@ fn topics_are_listed_changed_trimmed_and_deleted() {
         .filter_map(|t| t["name"].as_str())
         .collect();
     assert_eq!(names, ["one", "two"]);
+
     assert_eq!(
         broker
             .run(&["topic", "alter", "one", "--set", "retention.ms=7"], "")
@@ -290,6 +300,7 @@ fn topics_are_listed_changed_trimmed_and_deleted() {
             .0,
         0
     );
+
     let described = broker.json(&["topic", "describe", "one"]);
     let topic = &described[0];
     assert_eq!(topic["partitions"].as_array().unwrap().len(), 3);
@@ -298,6 +309,7 @@ fn topics_are_listed_changed_trimmed_and_deleted() {
     let configs = topic["configs"].as_array().unwrap();
     let retention = configs.iter().find(|c| c["key"] == "retention.ms").unwrap();
     assert_eq!(retention["value"], "7");
+
     assert_eq!(broker.run(&["topic", "delete", "one", "two"], "").0, 0);
     assert_eq!(broker.json(&["topic", "list"]), serde_json::json!([]));
 }
@@ -343,11 +355,13 @@ fn a_group_reads_goes_on_is_moved_and_deleted() {
 fn errors_have_a_code_and_a_next_step() {
     let broker = Broker::start();
     assert_eq!(broker.run(&["topic", "create", "there"], "").0, 0);
+
     let check = |arguments: &[&str], input: &str, code: i32, message: &str| {
         let (exit_code, _, error) = broker.run(arguments, input);
         assert_eq!(exit_code, code, "{arguments:?}: {error}");
         assert!(error.contains(message), "{arguments:?}: {error}");
     };
+
     check(
         &["topic", "create", "there"],
         "",
@@ -385,15 +399,19 @@ fn errors_have_a_code_and_a_next_step() {
     );
     check(&["produce"], "x\n", 2, "name a topic");
     check(&["topic", "alter", "there"], "", 2, "--set KEY=VALUE");
+
     let alter = ["topic", "alter", "nowhere", "--set", "retention.ms=1"];
     until::without_retries(|| check(&alter, "", 1, "corelog topic list"));
+
     let unused_address = free_address();
     let (code, _, error) = run(&unused_address, &["cluster", "info"], "");
     assert_eq!(code, 3);
     assert!(error.contains("corelog serve"), "{error}");
+
     let upgrade = broker.json(&["cluster", "upgrade"]);
     assert_eq!(upgrade["level"], upgrade["next"]);
     assert_eq!(upgrade["nodes"][0]["version"], env!("CARGO_PKG_VERSION"));
+
     let info = broker.json(&["cluster", "info"]);
     assert_eq!(info["controller"], info["brokers"][0]["id"]);
 }
@@ -403,16 +421,20 @@ fn verify_reports_corruption_in_a_stopped_node() {
     let mut broker = Broker::start();
     let small = ["topic", "create", "logs", "-c", "segment.bytes=1048576"];
     assert_eq!(broker.run(&small, "").0, 0);
+
     let lines: String = (0..20_000)
         .map(|n| format!("record {n} of many: {}\n", "x".repeat(100)))
         .collect();
     assert_eq!(broker.run(&["produce", "logs", "-q"], &lines).0, 0);
+
     let dir = broker.dir.path().to_str().unwrap().to_owned();
     let verify = ["log", "verify", &dir];
     assert_eq!(broker.run(&verify, "").0, 2, "in use");
+
     assert!(broker.stop());
     let (code, out, _) = broker.run(&verify, "");
     assert_eq!((code, out.as_str()), (0, "no corruption found\n"));
+
     let topics_dir = broker.dir.path().join("topics");
     let topic = fs::read_dir(topics_dir)
         .unwrap()
@@ -430,12 +452,14 @@ fn verify_reports_corruption_in_a_stopped_node() {
     let mut bytes = fs::read(&segment).unwrap();
     bytes[100] ^= 1;
     fs::write(&segment, bytes).unwrap();
+
     let (code, out, _) = broker.run(&verify, "");
     assert_eq!(code, 1);
     assert!(
         out.contains(segment.to_str().unwrap()) && out.contains("offsets"),
         "{out}"
     );
+
     let salvage_dir = broker.dir.path().join("copies");
     let salvage = ["log", "salvage", &dir, salvage_dir.to_str().unwrap()];
     let (code, out, _) = broker.run(&salvage, "");
@@ -458,16 +482,19 @@ fn a_compacted_topic_keeps_the_last_of_each_key() {
         .chain(configs)
         .collect();
     assert_eq!(broker.run(&create, "").0, 0);
+
     let input: String = (0..12_000)
         .map(|n| format!("k{}:{n}-{}\n", n % 100, "x".repeat(400)))
         .collect();
     let (code, _, error) = broker.run(&["produce", "kv", "-f", "%k:%v\n"], &input);
     assert_eq!(code, 0, "{error}");
+
     let deadline = Instant::now() + Duration::from_secs(60);
     loop {
         let read = ["consume", "kv", "--exit-at-end", "-f", "%o %k %v\n"];
         let (code, out, error) = broker.run(&read, "");
         assert_eq!(code, 0, "{error}");
+
         let mut last_offsets = BTreeMap::new();
         let mut previous_offset = -1;
         for line in out.lines() {
@@ -477,9 +504,11 @@ fn a_compacted_topic_keeps_the_last_of_each_key() {
             previous_offset = offset;
             last_offsets.insert(words.next().unwrap().to_owned(), offset);
         }
+
         // However far compaction has got, the last record of each key keeps its offset.
         let expected = (11_900..12_000).map(|n| (format!("k{}", n % 100), n));
         assert_eq!(last_offsets, expected.collect());
+
         let compacted = out.lines().count() < 6_000;
         if compacted {
             return;

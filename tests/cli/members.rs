@@ -68,6 +68,7 @@ fn a_member_that_is_asked_to_end_commits_and_leaves() {
         for _ in 0..lines {
             member.line();
         }
+
         assert_eq!(member.end_by(signal), Some(0), "{signal}");
         check_left(&broker, committed);
         write(&broker, "more\n");
@@ -79,6 +80,7 @@ fn a_member_whose_reader_went_away_leaves() {
     let broker = broker_with("a\n");
     let mut member = Member::start(&broker, &[]);
     assert_eq!(member.line(), "a");
+
     drop(member.lines);
     // It notices with the next record, which nobody has read.
     write(&broker, "b\n");
@@ -92,9 +94,11 @@ fn a_member_whose_reader_is_slow_stays_commits_and_ends() {
     let often = "broker.group.consumer.heartbeat.interval.ms=200";
     let broker = Broker::start_with(&["-s", often]);
     assert_eq!(broker.run(&["topic", "create", "t"], "").0, 0);
+
     // More than a pipe holds, in one batch.
     let line = format!("{}\n", "x".repeat(999));
     write(&broker, &line.repeat(500));
+
     let member = Member::start(&broker, &[]);
     let started = Instant::now();
     let committed = || {
@@ -110,9 +114,11 @@ fn a_member_whose_reader_is_slow_stays_commits_and_ends() {
         );
         corelog_faults::poll_pause();
     }
+
     kill(&member.process, "-TERM");
     let Member { mut process, lines } = member;
     assert_eq!(process.wait().unwrap().code(), Some(0));
+
     let committed = committed().unwrap();
     assert!(committed < 500, "{committed}");
     check_left(&broker, committed);
@@ -124,6 +130,7 @@ fn a_member_whose_reader_is_slow_stays_commits_and_ends() {
 fn a_group_that_begins_at_the_end_goes_on_from_there() {
     let broker = broker_with("old\n");
     let mut first = Member::start(&broker, &["-o", "end"]);
+
     // What is written before it has joined is not for it.
     let started = Instant::now();
     let is_committed = || {
@@ -137,9 +144,11 @@ fn a_group_that_begins_at_the_end_goes_on_from_there() {
         );
         corelog_faults::poll_pause();
     }
+
     write(&broker, "new\n");
     assert_eq!(first.line(), "new");
     assert_eq!(first.end_by("-TERM"), Some(0));
+
     write(&broker, "between\n");
     let mut second = Member::start(&broker, &["-o", "end"]);
     assert_eq!(second.line(), "between");
@@ -154,10 +163,12 @@ fn a_member_reads_on_where_its_topic_was_made_again() {
     for line in ["a", "b", "c"] {
         assert_eq!(member.line(), line);
     }
+
     assert_eq!(broker.run(&["topic", "delete", "t"], "").0, 0);
     assert_eq!(broker.run(&["topic", "create", "t"], "").0, 0);
     write(&broker, "d\n");
     assert_eq!(member.line(), "d");
+
     assert_eq!(member.end_by("-TERM"), Some(0));
     check_left(&broker, 1);
 }

@@ -38,6 +38,7 @@ pub(super) fn scrape_until(address: &str, holds: impl Fn(&str) -> bool) -> Strin
         if holds(&text) {
             return text;
         }
+
         assert!(Instant::now() < deadline, "{text}");
         poll_pause();
     }
@@ -55,11 +56,13 @@ fn metrics_tell_what_clients_have_done() {
         broker.run(&["produce", "orders"], &"record\n".repeat(50)).0,
         0
     );
+
     let seek = [
         "group", "seek", "billing", "--to", "20", "--topic", "orders",
     ];
     let (code, _, error) = broker.run(&seek, "");
     assert_eq!(code, 0, "{error}");
+
     assert_eq!(broker.run(&["consume", "orders", "-e"], "").0, 0);
     assert_eq!(broker.run(&["topic", "create", "orders"], "").0, 1);
 
@@ -71,6 +74,7 @@ fn metrics_tell_what_clients_have_done() {
             && value(text, "api_errors_total", refused) == Some(1.0)
             && value(text, "topic_out_bytes_total", orders) > Some(0.0)
     });
+
     let of = |name, labels| value(&text, name, labels).unwrap_or_else(|| panic!("{name}: {text}"));
     assert_eq!(of("topic_in_records_total", orders), 50.0);
     assert_eq!(of("group_lag_records", billing), 30.0);
@@ -82,6 +86,7 @@ fn metrics_tell_what_clients_have_done() {
         );
     }
     assert!(of("topic_size_bytes", orders) >= of("topic_in_bytes_total", orders));
+
     let produces = of("api_requests_total", "api=\"Produce\"");
     assert_eq!(
         of("client_produce_requests_total", "User:ANONYMOUS"),
@@ -100,6 +105,7 @@ fn metrics_tell_what_clients_have_done() {
         let count = value(&text, "request_duration_seconds_count", &labels);
         assert_eq!(count, Some(produces), "{phase}");
     }
+
     assert_eq!(of("controller_quorum_reachable", ""), 1.0);
     assert_eq!(of("leader_partitions", ""), of("partitions", ""));
     assert!(of("disk_size_bytes", "") > of("disk_free_bytes", ""));
@@ -117,10 +123,12 @@ fn the_address_of_metrics_shows_all_of_the_table_and_nothing_else() {
     let address = free_address();
     let _broker = Broker::start_with(&["-s", &format!("metrics.listen={address}")]);
     let text = scrape_until(&address, |text| value(text, "node_info", "").is_some());
+
     let told = text.lines().filter_map(|line| line.strip_prefix("# TYPE "));
     let table = corelog_node::metric_descriptions().into_iter();
     let table = table.map(|metric| format!("{} {}", metric.name, metric.kind.name()));
     assert_eq!(told.collect::<Vec<_>>(), table.collect::<Vec<_>>());
+
     for request in [
         "GET /",
         "GET /ready",
@@ -152,12 +160,14 @@ fn alerts_dashboard_and_manual_use_only_metrics_that_exist() {
             known.insert(metric.name);
         }
     }
+
     let alerts = run("", &["generate", "alerts"], "");
     let dashboard = run("", &["generate", "grafana"], "");
     assert_eq!((alerts.0, dashboard.0), (0, 0));
     assert_eq!(alerts.1.matches("- alert: ").count(), 19);
     let panels = serde_json::from_str::<Value>(&dashboard.1).unwrap()["panels"].take();
     assert!(panels.as_array().unwrap().len() > 20);
+
     for text in [
         &alerts.1,
         &dashboard.1,
@@ -179,6 +189,7 @@ fn each_alert_links_to_a_heading_of_the_manual() {
         .filter_map(|line| line.split_once("runbook_url: "));
     let links: Vec<&str> = links.map(|(_, link)| link.trim_matches('"')).collect();
     assert_eq!(links.len(), 19);
+
     for link in links {
         let (page, anchor) = link.split_once('#').unwrap();
         let page = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(page)).unwrap();
@@ -195,6 +206,7 @@ fn a_core_that_spins_is_not_busy() {
         let address = free_address();
         let listen = format!("metrics.listen={address}");
         let _broker = Broker::start_with(&["-s", &listen, "-s", runtime, "-s", "spin=true"]);
+
         let busy = |text: &str| value(text, "core_busy_seconds_total", "core=\"0\"");
         // Each interval adds to it. On a busy machine, a core may lose its CPU in the middle of its
         // work.
@@ -227,6 +239,7 @@ fn the_times_of_alerts_follow_the_scrape_interval() {
     ] {
         assert!(rules.contains(part), "{part}: {rules}");
     }
+
     let (code, _, why) = alerts(&["--scrape-interval", "0"]);
     assert!(code == 2 && why.contains("from 1s to 1h"), "{why}");
 }

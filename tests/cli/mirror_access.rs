@@ -60,6 +60,7 @@ fn a_way_back_ends_without_the_source_and_a_new_standby_takes_over() {
     let mut old = pair_with_a_record();
     let mirror = old.start_mirror(&["--topics", "t"]);
     switch(&old, "promote t --reverse");
+
     drop(mirror);
     assert!(old.source.stop());
     run_ok(&old.destination, &words("produce t"), "b\n");
@@ -70,11 +71,13 @@ fn a_way_back_ends_without_the_source_and_a_new_standby_takes_over() {
     until_output(&new.destination.address, &promote, |(code, _, error)| {
         *code == 1 && error.contains("end-reverse")
     });
+
     for line in ["mirror end-reverse t --dry-run", "mirror end-reverse t"] {
         let plan = run_ok(&new.source, &words(line), "");
         assert!(plan.contains("may lack offsets 1 to 1"), "{plan}");
         assert!(plan.contains("the source was not checked"), "{plan}");
     }
+
     assert!(
         run_ok(&new.source, &words("mirror end-reverse t"), "")
             .contains("has no reverse mirroring")
@@ -82,6 +85,7 @@ fn a_way_back_ends_without_the_source_and_a_new_standby_takes_over() {
     until_json(&new.source.address, &words("mirror status"), |status| {
         status["topics"][0]["state"] == "idle"
     });
+
     switch(&new, "promote t --reverse");
     run_ok(&new.destination, &words("produce t"), "c\n");
     await_values(&new.source.address, "t", "abc");
@@ -94,6 +98,7 @@ fn records_that_went_back_are_not_stranded_once_the_way_back_has_ended() {
     switch(&pair, "promote t --reverse");
     run_ok(&pair.destination, &words("produce t"), "b\n");
     await_values(&pair.source.address, "t", "ab");
+
     run_ok(&pair.destination, &words("mirror end-reverse t"), "");
     let (code, _, error) = pair.destination.run(
         &with_source("promote t --reverse", &pair.source_properties),
@@ -103,6 +108,7 @@ fn records_that_went_back_are_not_stranded_once_the_way_back_has_ended() {
         code == 1 && error.contains("was ended") && !error.contains("stranded"),
         "{error}"
     );
+
     // By the time a new process has mirrored another topic, it has looked at this one too.
     drop(mirror);
     run_ok(&pair.source, &words("topic create u -p 1"), "");
@@ -113,6 +119,7 @@ fn records_that_went_back_are_not_stranded_once_the_way_back_has_ended() {
         "{}",
         mirror.log()
     );
+
     run_ok(&pair.source, &words("topic delete t"), "");
     switch(&pair, "promote t --reverse");
     await_values(&pair.source.address, "t", "ab");
@@ -123,9 +130,11 @@ fn a_fence_is_lifted_while_the_destination_is_down() {
     let mut pair = pair_with_a_record();
     let mirror = pair.start_mirror(&["--topics", "t"]);
     switch(&pair, "promote t");
+
     drop(mirror);
     run_ok(&pair.destination, &words("produce t"), "b\n");
     assert!(pair.destination.stop());
+
     for (line, expected, said) in [
         ("unfence t typo", 1, "'typo' matches no topic"),
         ("unfence t --dry-run", 0, "Nothing was changed"),
@@ -140,6 +149,7 @@ fn a_fence_is_lifted_while_the_destination_is_down() {
             "{line}: {out}{error}"
         );
     }
+
     run_ok(&pair.source, &words("produce t"), "x\n");
     pair.destination.process = serve(pair.destination.dir.path(), &pair.destination.address, &[]);
     switch(&pair, "failback t --new-offsets");
@@ -209,22 +219,27 @@ fn check_standby_of_recovered_source(flags: &[&str], refusal: &str) {
     let dir = scratch_dir();
     let file = format!("{}/source.properties", dir.path().display());
     fs::write(&file, format!("bootstrap.servers={brokers}\n")).unwrap();
+
     let produce =
         |address: &str, topic, value| assert_eq!(run(address, &["produce", topic], value).0, 0);
     let survivor = nodes[0].kafka();
+
     for topic in ["kept", "cut"] {
         until_success(&brokers, &["topic", "create", topic, "-p", "1"]);
     }
     until_healthy(&brokers);
     produce(&brokers, "kept", "a\n");
     produce(&brokers, "cut", "a\n");
+
     let mirror = start_mirror(&file, &standby);
     await_values(&standby.address, "kept", "a");
+
     let others = Vec::from_iter(nodes[1..].iter().map(|node| node.identity().1.to_string()));
     until_healthy(&brokers);
     nodes[0].kill();
     produce(&brokers, "cut", "b\n");
     await_values(&standby.address, "cut", "ab");
+
     drop(mirror);
     nodes[1..].iter_mut().for_each(Node::kill);
     let mut recover = Command::new(BINARY);
@@ -233,6 +248,7 @@ fn check_standby_of_recovered_source(flags: &[&str], refusal: &str) {
         .args(flags)
         .arg(nodes[0].data());
     assert!(recover.output().unwrap().status.success());
+
     nodes[0].join(&join);
     await_values(&survivor, "kept", "a");
     await_values(&survivor, "cut", "a");
@@ -243,11 +259,14 @@ fn check_standby_of_recovered_source(flags: &[&str], refusal: &str) {
     };
     refuses("promote kept", "reattach");
     refuses("reattach *", refusal);
+
     produce(&survivor, "cut", "x\n");
     refuses("reattach cut", "has records that the source lacks");
+
     let reattach = with_source("reattach kept", &file);
     run_ok(&standby, &reattach, "");
     assert!(run_ok(&standby, &reattach, "").contains("attached already"));
+
     let _mirror = start_mirror(&file, &standby);
     produce(&survivor, "kept", "c\n");
     await_values(&standby.address, "kept", "ac");
@@ -262,12 +281,14 @@ fn a_dry_run_names_the_permissions_that_a_switch_and_its_way_back_lack() {
     source.create_user("mirror");
     source.run_ok("acl allow mirror --operation read,describe-configs --topic t");
     source.run_ok("acl allow mirror --operation describe --cluster");
+
     let file = source.path("mirror.java").display().to_string();
     let _mirror = start_mirror(&file, &destination);
     until_success(
         &destination.address,
         &with_source("promote t --no-fence --dry-run", &file),
     );
+
     let promote = with_source("promote t --reverse", &file);
     for (missing, acl) in [
         ("Alter on the cluster", "alter --cluster"),
@@ -278,6 +299,7 @@ fn a_dry_run_names_the_permissions_that_a_switch_and_its_way_back_lack() {
         assert!(code == 1 && error.contains(missing), "{out}{error}");
         source.run_ok(&format!("acl allow mirror --operation {acl}"));
     }
+
     run_ok(&destination, &promote, "");
     run_ok(&destination, &words("produce t"), "back\n");
     source.run_until("consume t -e", |(_, out, _)| out.contains("back"));

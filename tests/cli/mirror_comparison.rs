@@ -50,6 +50,7 @@ fn trim_mirror(broker: &Broker, start: i64) {
                 progress: None,
                 detail: None,
             }];
+
             let connection = client.open_connection(&broker.address).await.unwrap();
             connection.mirror_append(1, &parts).await.unwrap()[0].is_ok()
         })
@@ -62,12 +63,15 @@ fn records_that_the_mirror_has_deleted_are_named_by_every_command() {
     let a = source();
     let b = Broker::start();
     write(&a, "b");
+
     let link = Link::between(&a, &b);
     let mirror = link.mirror();
     await_records(&b, "0:a 1:b");
+
     drop(mirror);
     trim_mirror(&b, 1);
     let _mirror = link.mirror();
+
     let find = |output: &Value| {
         let mut all = output["differences"].as_array()?.iter();
         all.find(|one| one["message"].as_str().unwrap().contains(LOST))
@@ -78,16 +82,19 @@ fn records_that_the_mirror_has_deleted_are_named_by_every_command() {
         found["kind"] == "partitions" && found["severity"] == "blocking" && found["topic"] == "t"
     );
     assert!(found["age_seconds"].is_f64(), "{found}");
+
     for command in [STATUS, &["mirror", "failover", "t", "--dry-run"]] {
         let out = run_ok(&b, command, "");
         for words in [LOST, " s ago", found["remedy"].as_str().unwrap()] {
             assert!(out.contains(words), "{out}");
         }
     }
+
     link.refuses("promote t --dry-run", "add --accept partitions");
     link.refuses("promote t --yes --accept groups,settings", LOST);
     assert_eq!(link.call("promote t --accept all").0, 2);
     assert_eq!(standing(&a), Some((MirrorRole::Writable, 2)));
+
     let out = link.switch("promote t --accept partitions --format json");
     assert!(
         find(&serde_json::from_str(&out).unwrap()).is_some(),
@@ -106,12 +113,15 @@ fn a_group_is_safe_only_with_its_complete_changelog() {
     let b = Broker::start();
     until_success(&a.address, &["topic", "create", CHANGELOG, "-p", "1"]);
     commit(&a, "shop", 1);
+
     let link = Link::between(&a, &b);
     let _input = link.mirror();
     assert!(!is_safe(&b, CHANGELOG));
+
     let state = link.spawn("run --topics shop-*");
     assert!(is_safe(&b, "equal"));
     link.refuses("promote t --dry-run", CHANGELOG);
+
     drop(state);
     run_ok(&a, &["produce", CHANGELOG], "x\n");
     assert!(!is_safe(&b, CHANGELOG));
@@ -122,14 +132,17 @@ fn a_transaction_that_the_switch_cannot_abort_is_named_before_the_fence() {
     let a = source();
     let b = Broker::start();
     open_transaction(&a);
+
     let link = Link::between(&a, &b);
     let _mirror = link.mirror();
     link.await_ready("promote t");
+
     link.refuses("promote t --no-fence --dry-run", "corelog txn abort open");
     link.refuses(
         "promote t --no-fence --accept partitions --timeout 1s",
         "timed out",
     );
+
     let out = link.switch("promote t");
     assert!(out.contains("aborted the open transaction 'open'"), "{out}");
 }
@@ -141,9 +154,11 @@ fn a_full_primary_is_named_before_the_fence() {
     let link = Link::between(&a, &b);
     let _mirror = link.mirror();
     link.await_ready("promote t");
+
     assert!(a.stop());
     let reserve = ["--set", "log.disk_reserve_bytes=1000000000000000"];
     a.process = serve(a.dir.path(), &a.address, &reserve);
+
     eventually(|| {
         let (code, _, error) = link.call("promote t --dry-run");
         code == 1 && error.contains("at the source is full")
@@ -215,6 +230,7 @@ fn a_timeout_blames_no_producer_of_an_idle_source() {
     let link = Link::between(&a, &b);
     let _mirror = link.mirror();
     link.await_ready("promote t");
+
     let (code, _, error) = link.call("promote t --no-fence --timeout 2s");
     assert!(
         code == 1 && error.contains("timed out") && !error.contains("producers"),
@@ -229,11 +245,14 @@ fn a_way_back_needs_each_partition_of_the_source() {
     let link = Link::between(&a, &b);
     let mirror = link.mirror();
     await_records(&b, "0:a");
+
     drop(mirror);
     run_ok(&b, &["mirror", "failover", "t"], "");
+
     let grow = ["topic", "add-partitions", "t", "--num", "1"];
     run_ok(&a, &grow, "");
     link.refuses("promote t --reverse", "only the source has this partition");
+
     run_ok(&b, &grow, "");
     link.switch("promote t --reverse");
 }
@@ -243,11 +262,14 @@ fn a_plan_names_a_missing_user_and_a_consumer_without_membership() {
     let a = source();
     let b = Broker::start();
     run_ok(&a, &["user", "create", "billing"], "");
+
     let link = Link::between(&a, &b);
     let _mirror = link.mirror();
     link.await_ready("promote t");
+
     assert!(link.call("promote t --dry-run").1.contains("billing"));
     eventually(|| run_ok(&b, &["mirror", "failover", "t", "--dry-run"], "").contains("billing"));
+
     let mut offset = 0;
     commit(&a, "assigned", offset);
     let (_, out, error) = std::thread::scope(|scope| {
@@ -259,6 +281,7 @@ fn a_plan_names_a_missing_user_and_a_consumer_without_membership() {
         });
         plan.join().unwrap()
     });
+
     assert!(out.contains("has just committed"), "{out}{error}");
 }
 
@@ -266,19 +289,23 @@ fn a_plan_names_a_missing_user_and_a_consumer_without_membership() {
 fn new_offsets_name_tombstones_that_may_have_expired() {
     const RETURN: &str = "deleted keys may return";
     const PLAN: &str = "failback t --new-offsets --dry-run";
+
     let a = source();
     let b = Broker::start();
     let link = Link::between(&a, &b);
     let _mirror = link.mirror();
     await_records(&b, "0:a");
+
     run_ok(&b, &["mirror", "failover", "t"], "");
     write(&b, "b");
+
     let set = |setting: &str| run_ok(&b, &["topic", "alter", "t", "--set", setting], "");
     set("cleanup.policy=compact");
     eventually(|| {
         let (code, out, _) = link.call(PLAN);
         code == 0 && !out.contains(RETURN)
     });
+
     set("delete.retention.ms=1");
     eventually(|| {
         let (code, _, error) = link.call(PLAN);
@@ -292,12 +319,15 @@ fn new_offsets_name_returned_records_that_the_source_has_deleted() {
     let b = Broker::start();
     let link = Link::between(&a, &b);
     let mirror = link.mirror();
+
     link.switch("promote t --reverse");
     write(&b, "b\nc");
     await_records(&a, "0:a 1:b 2:c");
+
     drop(mirror);
     trim_mirror(&a, 2);
     await_records(&a, "2:c");
+
     run_ok(&a, &["mirror", "failover", "t"], "");
     link.refuses(
         "failback t --new-offsets --dry-run",

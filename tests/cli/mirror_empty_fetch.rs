@@ -30,6 +30,7 @@ fn start(fault: Fault, timestamps: [u32; 2]) -> (ClusterPair, Runtime) {
     let runtime = Runtime::new().unwrap();
     let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
     let proxy = listener.local_addr().unwrap().to_string();
+
     let source = Broker::start_with(&["--advertise-kafka", &proxy]);
     let address = source.address.clone();
     runtime.spawn(async move {
@@ -37,12 +38,14 @@ fn start(fault: Fault, timestamps: [u32; 2]) -> (ClusterPair, Runtime) {
             tokio::spawn(relay(client, address.clone(), fault));
         }
     });
+
     let create = "topic create t -p 1 -c cleanup.policy=compact";
     run_ok(&source, &Vec::from_iter(create.split(' ')), "");
     for timestamp in timestamps {
         let line = format!("{timestamp}000000000 key{timestamp} a\n");
         run_ok(&source, &["produce", "t", "-f", "%d %k %v\\n"], &line);
     }
+
     (ClusterPair::new(source, Broker::start()), runtime)
 }
 
@@ -52,6 +55,7 @@ async fn relay(mut client: TcpStream, address: String, fault: Fault) -> std::io:
         let request = read_frame(&mut client).await?;
         broker.write_all(&request).await?;
         let mut response = read_frame(&mut broker).await?;
+
         let (header, body) = RequestHeader::decode(&request[4..]).unwrap();
         if header.api() == Some(ApiKey::Fetch) {
             let wait_ms = FetchRequest::decode(header.version, body)
@@ -61,6 +65,7 @@ async fn relay(mut client: TcpStream, address: String, fault: Fault) -> std::io:
                 fault.apply(header.version, wait_ms, data)
             });
         }
+
         client.write_all(&response).await?;
     }
 }
@@ -81,6 +86,7 @@ fn change_response(
 ) -> Vec<u8> {
     let (_, body) = ResponseHeader::decode(ApiKey::Fetch, header.version, &frame[4..]).unwrap();
     let mut response = FetchResponse::decode(header.version, body).unwrap();
+
     let mut topics = Vec::from_iter(response.responses.iter());
     for topic in &mut topics {
         let mut partitions = Vec::from_iter(topic.partitions.iter());
@@ -88,6 +94,7 @@ fn change_response(
         topic.partitions = partitions.into();
     }
     response.responses = topics.into();
+
     let mut encoder = Encoder::response(ApiKey::Fetch, header.version, header.correlation_id);
     response.encode(header.version, &mut encoder);
     encoder.finish().unwrap().concat()
@@ -152,6 +159,7 @@ fn a_last_gap_is_named_and_only_a_promotion_fills_it() {
         partition_offsets(&pair.destination, "t", "high_watermark"),
         [1]
     );
+
     let promote = [
         "mirror",
         "promote",

@@ -27,6 +27,7 @@ const ENFORCING: &[&str] = &[
 fn service(source: &str, destination: &Broker, variables: &[(&str, &str)]) -> ChildGuard {
     let file = destination.dir.path().join("source.properties");
     fs::write(&file, format!("bootstrap.servers={source}\n")).unwrap();
+
     let mut command = Command::new(BINARY);
     command
         .args(["mirror", "run"])
@@ -70,6 +71,7 @@ fn is_safe(destination: &Broker, group: &str, words: &str) -> bool {
             .find(|one| one["group"] == group && one["why"].as_str().unwrap().contains(words));
         found?["safe_to_move"].as_bool()
     };
+
     find(&until_json(&destination.address, STATUS, |status| {
         find(status).is_some()
     }))
@@ -115,6 +117,7 @@ impl Offsets {
             .runtime
             .block_on(self.client.set_share_start_offsets("queue", starts));
         outcomes.unwrap().remove(0).1.unwrap();
+
         let group = ConfigResource::Group("queue".to_owned());
         let changes = [ConfigChange::Set(
             ISOLATION.to_owned(),
@@ -135,6 +138,7 @@ impl Offsets {
             .unwrap()
             .into_iter()
             .find(|entry| entry.name == ISOLATION);
+
         (
             starts.unwrap()[&first("orders")].0,
             isolation.unwrap().value.unwrap(),
@@ -222,12 +226,14 @@ fn an_offset_never_lies_beyond_the_end_of_a_throttled_mirror() {
     fill(&source.address, "orders", 10);
     fill(&source.address, "orders", 9990);
     Offsets::of(&source.address).set("g", "orders", 10_000);
+
     let _mirror = service(
         &source.address,
         &destination,
         &[("CORELOG_MIRROR_RATE", "20000")],
     );
     assert!(!is_safe(&destination, "g", "have not reached"));
+
     let (offset, _) = Offsets::of(&destination.address).get("g").unwrap();
     let topic = destination.json(&["topic", "describe", "orders"]);
     let end = topic[0]["partitions"][0]["high_watermark"]
@@ -243,11 +249,14 @@ fn offsets_go_on_after_their_coordinator_is_killed() {
     let destination = Broker::start();
     let old = Offsets::of(&brokers);
     let new = Offsets::of(&destination.address);
+
     fill(&brokers, "orders", 10);
     old.set("g", "orders", 3);
     until_healthy(&brokers);
+
     let _mirror = service(&brokers, &destination, &[]);
     new.reaches("g", 3);
+
     let id = old
         .runtime
         .block_on(old.client.group_coordinator("g"))
@@ -256,6 +265,7 @@ fn offsets_go_on_after_their_coordinator_is_killed() {
         .iter_mut()
         .find(|node| node.identity().1 == i64::from(id.0));
     coordinator.unwrap().kill();
+
     old.set("g", "orders", 7);
     new.reaches("g", 7);
 }
@@ -266,10 +276,12 @@ fn acls_follow_and_missing_users_are_named() {
     let destination = Broker::start_with(ENFORCING);
     let old = &source.address;
     let new = &destination.address;
+
     fill(old, "orders", 1);
     ok(old, "user create billing");
     ok(old, "acl allow billing --read orders");
     ok(new, "acl allow local --operation read --topic orders");
+
     let _mirror = service(old, &destination, &[("CORELOG_MIRROR_ACLS", "true")]);
     let status = until_json(new, STATUS, |status| {
         status["missing_users"] == json!(["billing"])
@@ -277,6 +289,7 @@ fn acls_follow_and_missing_users_are_named() {
     let extra = "allow User:local read on literal topic orders from *";
     assert_eq!(status["extra_acls"], json!([extra]));
     assert!(ok(new, "acl list").contains("billing"));
+
     ok(old, "acl revoke billing --all");
     until_output(new, &["acl", "list"], |(_, out, _)| {
         out.contains("local") && !out.contains("billing")
@@ -290,6 +303,7 @@ fn a_wrong_address_password_or_acl_is_named() {
     source.run_ok("topic create orders");
     let password = source.create_user("mirror");
     let settings = fs::read_to_string(source.path("mirror.java")).unwrap();
+
     let fails = |settings: &str, code, words: &[&str]| {
         fs::write(source.path("old.properties"), settings).unwrap();
         let line = format!(
@@ -298,6 +312,7 @@ fn a_wrong_address_password_or_acl_is_named() {
         );
         source.assert_fails(&line, code, words);
     };
+
     let nobody = free_address();
     fails("", 2, &["the source", "add bootstrap.servers"]);
     fails(
@@ -310,6 +325,7 @@ fn a_wrong_address_password_or_acl_is_named() {
         1,
         &["the source", "password", "old.properties"],
     );
+
     source.run_ok("acl allow mirror --operation read,describe-configs --topic orders");
     fails(&settings, 1, &["source", "AUTHORIZATION_FAILED"]);
 }
@@ -330,19 +346,23 @@ fn resets_deletions_and_settings_follow_in_both_directions() {
     let destination = Broker::start();
     let old = Offsets::of(&source.address);
     let new = Offsets::of(&destination.address);
+
     fill(&source.address, "orders", 10);
     for group in ["reset", "deleted", "deleted-later"] {
         old.set(group, "orders", 9);
     }
     old.set_queue(9, "read_uncommitted");
+
     let mut mirror = service(&source.address, &destination, &[]);
     for group in ["reset", "deleted", "queue"] {
         assert!(is_safe(&destination, group, "equal"));
     }
+
     assert!(mirror.stop());
     old.set("reset", "orders", 4);
     old.set_queue(4, "read_committed");
     ok(&source.address, "group delete deleted");
+
     let _mirror = service(&source.address, &destination, &[]);
     switch(&destination, "promote orders --reverse", 0);
     assert_eq!(new.get("reset").unwrap().0, Offset(4));
@@ -352,6 +372,7 @@ fn resets_deletions_and_settings_follow_in_both_directions() {
     new.set("reset", "orders", 2);
     new.set_queue(2, "read_uncommitted");
     ok(&destination.address, "group delete deleted-later");
+
     switch(&destination, "failback orders", 0);
     assert_eq!(old.get("reset").unwrap().0, Offset(2));
     assert_eq!(old.get("deleted-later"), None);
@@ -364,14 +385,17 @@ fn each_topic_of_a_group_moves_on_its_own_and_a_seek_at_the_destination_stays() 
     let destination = Broker::start();
     let old = Offsets::of(&source.address);
     let new = Offsets::of(&destination.address);
+
     for topic in ["orders", "emptied"] {
         fill(&source.address, topic, 10);
         old.set("waves", topic, 3);
     }
     old.set("sought", "orders", 5);
+
     let _mirror = service(&source.address, &destination, &[]);
     new.reaches("sought", 5);
     new.set("sought", "orders", 1);
+
     let mut consume = Command::new(BINARY);
     consume.args([
         "consume",
@@ -387,6 +411,7 @@ fn each_topic_of_a_group_moves_on_its_own_and_a_seek_at_the_destination_stays() 
         "waves",
         "members at the destination"
     ));
+
     old.set("waves", "orders", 8);
     old.set("sought", "orders", 8);
     let said = switch(&destination, "promote orders", 1);
@@ -394,6 +419,7 @@ fn each_topic_of_a_group_moves_on_its_own_and_a_seek_at_the_destination_stays() 
         said.contains("'sought': clients have committed in both"),
         "{said}"
     );
+
     switch(&destination, "promote orders --accept groups", 0);
     assert_eq!(new.get("sought").unwrap().0, Offset(1));
     let waves = new
@@ -409,8 +435,10 @@ fn a_group_below_the_log_start_of_the_mirror_is_not_safe() {
     let destination = Broker::start();
     fill(&source.address, "orders", 10);
     Offsets::of(&source.address).set("slow", "orders", 2);
+
     let _mirror = service(&source.address, &destination, &[]);
     Offsets::of(&destination.address).reaches("slow", 2);
+
     ok(&destination.address, "topic trim orders -o 6 -p 0");
     let said = switch(&destination, "promote orders --accept partitions", 1);
     assert!(
@@ -424,6 +452,7 @@ fn a_group_below_the_log_start_of_the_mirror_is_not_safe() {
 fn a_forbidden_group_is_a_warning_and_keeps_its_offsets() {
     let source = SecureNode::start(&[]);
     let destination = Broker::start();
+
     source.run_ok("topic create orders -p 1");
     source.create_user("mirror");
     source.run_ok("acl allow mirror --operation all --topic orders --cluster --transactional-id *");
@@ -431,10 +460,12 @@ fn a_forbidden_group_is_a_warning_and_keeps_its_offsets() {
     for group in ["ours", "foreign"] {
         source.run_ok(&format!("group seek {group} --to start -t orders"));
     }
+
     let file = source.path("mirror.java");
     let login = [("CORELOG_MIRROR_SOURCE", file.to_str().unwrap())];
     let _mirror = service(&source.address, &destination, &login);
     assert!(is_safe(&destination, "ours", "equal"));
+
     source.run_ok("acl revoke mirror --operation describe --group ours");
     fs::copy(&file, destination.dir.path().join("source.properties")).unwrap();
     let said = switch(&destination, "promote orders", 0);
@@ -458,6 +489,7 @@ fn a_group_whose_coordinator_is_offline_blocks_a_promotion() {
         node.start(&arguments);
     }
     nodes.iter().for_each(|node| node.is_ready());
+
     let brokers = nodes
         .iter()
         .map(|node| node.kafka())
@@ -466,11 +498,14 @@ fn a_group_whose_coordinator_is_offline_blocks_a_promotion() {
     let destination = Broker::start();
     let old = Offsets::of(&brokers);
     until_healthy(&brokers);
+
     ok(&brokers, "topic create orders -p 1 -r 3");
     fill(&brokers, "orders", 10);
     old.set("g", "orders", 3);
+
     let _mirror = service(&brokers, &destination, &[]);
     assert!(is_safe(&destination, "g", "equal"));
+
     let id = old
         .runtime
         .block_on(old.client.group_coordinator("g"))
@@ -480,6 +515,7 @@ fn a_group_whose_coordinator_is_offline_blocks_a_promotion() {
         .find(|node| node.identity().1 == i64::from(id.0));
     coordinator.unwrap().kill();
     assert!(!is_safe(&destination, "g", "can't be read at the source"));
+
     let said = switch(&destination, "promote orders", 1);
     assert!(
         said.contains("'g': it can't be read at the source"),
@@ -496,15 +532,19 @@ fn commits_that_a_failover_has_left_behind_are_named_before_they_are_replaced() 
     fill(&source.address, "orders", 10);
     old.set("further", "orders", 1);
     old.set("idle", "orders", 1);
+
     let mut mirror = service(&source.address, &destination, &[]);
     assert!(is_safe(&destination, "further", "equal") && is_safe(&destination, "idle", "equal"));
+
     assert!(mirror.stop());
     old.set("further", "orders", 9);
     old.set("new", "orders", 7);
     ok(&destination.address, "mirror failover orders --yes");
     Offsets::of(&destination.address).set("idle", "orders", 0);
+
     let said = switch(&destination, "promote orders --reverse", 1);
     assert!(said.contains("'new': its commit at the source"), "{said}");
+
     for line in [
         "failback orders --new-offsets --dry-run",
         "promote orders --reverse --accept groups",

@@ -33,6 +33,7 @@ async fn create<const N: usize>(client: &Client, names: [&str; N]) -> Vec<Mirror
         };
         (topic, target)
     });
+
     for created in client.create_mirrors(&wanted).await.unwrap() {
         created.unwrap();
     }
@@ -65,6 +66,7 @@ async fn report(connection: &Connection, topics: &[MirroredTopic]) {
             detail: None,
         })
     });
+
     let parts = Vec::from_iter(parts);
     connection.mirror_append(1, &parts).await.unwrap();
 }
@@ -73,6 +75,7 @@ async fn report(connection: &Connection, topics: &[MirroredTopic]) {
 fn reports_become_metrics_hints_and_warnings() {
     let address = free_address();
     let broker = Broker::start_with(&["-s", &format!("metrics.listen={address}")]);
+
     let rt = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -90,12 +93,14 @@ fn reports_become_metrics_hints_and_warnings() {
     let connection = rt
         .block_on(client.open_connection(&broker.address))
         .unwrap();
+
     let text = scrape_until(&address, |text| {
         rt.block_on(report(&connection, &topics));
         value(text, "hint", "mirror_stopped") == Some(2.0)
             && value(text, "hint", "mirror_stranded") == Some(1.0)
             && value(text, "mirror_lag_records", "running") == Some(40.0)
     });
+
     assert_eq!(value(&text, "mirror_lag_seconds", "running"), Some(3.0));
     assert_eq!(value(&text, "mirror_lag_seconds", "stopped"), None);
     assert_eq!(value(&text, "mirror_skipped_offsets", "running"), Some(8.0));
@@ -123,6 +128,7 @@ fn reports_become_metrics_hints_and_warnings() {
         };
         rt.block_on(client.alter_mirror(topic.id, &wanted)).unwrap();
     }
+
     until_json(&broker.address, &["cluster", "health"], |health| {
         let warnings = health["warnings"].as_array();
         warnings.is_some_and(|all| all.iter().all(|one| one["kind"] != "mirror_stopped"))
@@ -140,6 +146,7 @@ fn deleted_records_wait_for_the_way_back_across_a_restart_until_the_hold_ends() 
     let client = rt
         .block_on(Client::connect(&[&address], ClientOptions::default()))
         .unwrap();
+
     let topic = rt.block_on(create(&client, ["t"])).remove(0);
     let promoted = MirrorTarget {
         role: MirrorRole::Writable,
@@ -148,6 +155,7 @@ fn deleted_records_wait_for_the_way_back_across_a_restart_until_the_hold_ends() 
     };
     rt.block_on(client.alter_mirror(topic.id, &promoted))
         .unwrap();
+
     assert_eq!(
         broker
             .run(&["produce", "t", "--partition", "0"], "a\nb\nc\n")
@@ -160,11 +168,13 @@ fn deleted_records_wait_for_the_way_back_across_a_restart_until_the_hold_ends() 
 
     assert!(broker.stop());
     broker.process = serve(broker.dir.path(), &address, &[]);
+
     for which in [OffsetSpec::Earliest, OffsetSpec::MaxTimestamp] {
         let mut found =
             rt.block_on(client.list_offsets(vec![(at.clone(), which)], Isolation::Committed));
         assert_eq!(found.remove(0).1.unwrap().offset, Some(Offset(2)));
     }
+
     let as_consumer = client.fetch_raw(&at, Offset(0), Isolation::Committed, 1);
     assert!(rt.block_on(as_consumer).is_err());
     let read_held = || {

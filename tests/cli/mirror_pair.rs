@@ -78,6 +78,7 @@ fn mirrored() -> (ClusterPair, MirrorProcess) {
 #[test]
 fn both_switches_carry_the_last_settings_over_and_end_the_safeguards() {
     let (pair, _mirror) = mirrored();
+
     must(
         &pair.source,
         "topic alter t -s cleanup.policy=compact -s compression.type=zstd",
@@ -87,6 +88,7 @@ fn both_switches_carry_the_last_settings_over_and_end_the_safeguards() {
         "mirror status",
         "cleanup.policy of topic 't'",
     );
+
     must(&pair.source, "topic alter t -s retention.ms=-1");
     let said = command(&pair, "promote t --reverse", 0);
     assert!(said.contains("durability of topic 't'"), "{said}");
@@ -96,6 +98,7 @@ fn both_switches_carry_the_last_settings_over_and_end_the_safeguards() {
             "retention.ms=-1 cleanup.policy=compact compression.type=zstd durability=disk",
         );
     }
+
     must(
         &pair.destination,
         "topic alter t -s cleanup.policy=delete -s retention.ms=7200000",
@@ -112,17 +115,21 @@ fn a_safeguard_outlasts_a_failover_and_never_goes_back() {
     for expected in ["A planned switch sets", "A failover takes the value"] {
         until_said(&pair.destination, "mirror failover t --dry-run", expected);
     }
+
     // This change follows only after the mirror has stored the source's retention.
     must(&pair.source, "topic alter t -s max.message.bytes=1500000");
     until_setting(&pair.destination, "max.message.bytes=1500000");
+
     must(&pair.destination, "mirror failover t");
     until_said(&pair.destination, "mirror status", "still '3600000'");
+
     command(&pair, "promote t --reverse", 0);
     must(
         &pair.destination,
         "topic alter t -s max.message.bytes=2000000",
     );
     until_setting(&pair.source, "max.message.bytes=2000000");
+
     let said = command(&pair, "failback t", 0);
     assert!(said.contains("still '3600000'"), "{said}");
     assert_settings(&pair.source, "retention.ms=1800000");
@@ -164,6 +171,7 @@ fn a_name_that_is_taken_is_a_finding_until_it_is_excluded() {
     let (pair, _mirror) = mirrored();
     must(&pair.destination, "topic create taken");
     must(&pair.source, "topic create taken");
+
     let finding = "topic 'taken' is not mirrored: the destination has an ordinary topic";
     for line in [
         "cluster health",
@@ -174,9 +182,11 @@ fn a_name_that_is_taken_is_a_finding_until_it_is_excluded() {
     }
     assert_refused(&pair, "promote t*", finding);
     assert!(command(&pair, "promote t --dry-run", 0).contains(finding));
+
     for wrong in ["t", "x*", "a/b"] {
         assert_ne!(pair.destination.run(&["mirror", "exclude", wrong], "").0, 0);
     }
+
     must(&pair.destination, "mirror exclude taken");
     until_output(
         &pair.destination.address,
@@ -190,6 +200,7 @@ fn a_name_that_is_taken_is_a_finding_until_it_is_excluded() {
 fn a_new_topic_of_the_new_primary_blocks_the_failback_until_it_has_a_mirror() {
     let (pair, _mirror) = mirrored();
     command(&pair, "promote t* --reverse", 0);
+
     must(&pair.destination, "topic create two -p 1");
     must(&pair.destination, "produce two");
     assert_refused(&pair, "failback t*", "topic 'two' is not mirrored");
@@ -198,9 +209,11 @@ fn a_new_topic_of_the_new_primary_blocks_the_failback_until_it_has_a_mirror() {
         "cluster health",
         "topic 'two' is not mirrored",
     );
+
     command(&pair, "include two", 0);
     command(&pair, "promote two --reverse", 0);
     pair.until_caught_up("two");
+
     command(&pair, "failback t*", 0);
     assert_eq!(committed_records(&pair.source, "two"), ["0/0 a"]);
 }
@@ -208,6 +221,7 @@ fn a_new_topic_of_the_new_primary_blocks_the_failback_until_it_has_a_mirror() {
 #[test]
 fn a_topic_that_gets_its_mirror_during_a_switch_is_named() {
     let (pair, _mirror) = mirrored();
+
     let out = tempfile::NamedTempFile::new().unwrap();
     let until_printed = |expected: &str| {
         let deadline = Instant::now() + WAIT_MAX;
@@ -216,6 +230,7 @@ fn a_topic_that_gets_its_mirror_during_a_switch_is_named() {
             poll_pause();
         }
     };
+
     // Without a fence, the command waits 5 s after its plan.
     let child = Command::new(BINARY)
         .args(words(
@@ -231,6 +246,7 @@ fn a_topic_that_gets_its_mirror_during_a_switch_is_named() {
         .spawn();
     let promotion = ChildGuard::from(child.unwrap());
     until_printed("will become writable");
+
     promotion.signal("STOP");
     must(&pair.source, "topic create two -p 1");
     pair.until_caught_up("two");
@@ -243,9 +259,11 @@ fn a_group_does_not_move_without_its_changelog() {
     let (pair, _mirror) = mirrored();
     must(&pair.source, "topic create shop-counts-changelog -p 1");
     must(&pair.source, "group seek shop --to end --topics t");
+
     let finding = "topic 'shop-counts-changelog' belongs to group 'shop', and is not mirrored";
     assert_refused(&pair, "promote t", finding);
     until_said(&pair.destination, "mirror status", finding);
+
     let _second = pair.start_mirror(&["--topics", "shop-*"]);
     pair.until_caught_up("shop-counts-changelog");
     assert_refused(&pair, "promote t", "this switch leaves it out");
@@ -256,6 +274,7 @@ fn a_group_does_not_move_without_its_changelog() {
 fn the_variables_of_the_service_are_read_as_people_write_them() {
     let pair = ClusterPair::start();
     must(&pair.source, "topic create orders-eu payments -p 1");
+
     let log = tempfile::NamedTempFile::new().unwrap();
     let child = Command::new(BINARY)
         .args([
@@ -272,6 +291,7 @@ fn the_variables_of_the_service_are_read_as_people_write_them() {
         .stderr(log.reopen().unwrap())
         .spawn();
     let _service = ChildGuard::from(child.unwrap());
+
     pair.until_caught_up("orders-eu");
     pair.until_caught_up("payments");
     let said = fs::read_to_string(log.path()).unwrap();

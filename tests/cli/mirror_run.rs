@@ -87,6 +87,7 @@ fn native_pair() -> (ClusterPair, String) {
         .native(&native)
         .data(dir.path())
         .start();
+
     let pair = ClusterPair::new(
         Broker {
             process,
@@ -103,6 +104,7 @@ fn native_pair() -> (ClusterPair, String) {
 fn transactions_keep_their_offsets_and_outcomes() {
     let (pair, native) = native_pair();
     let _mirror = pair.start_mirror(ALL);
+
     tokio::runtime::Runtime::new().unwrap().block_on(async {
         let client = Client::builder()
             .bootstrap(&native)
@@ -115,6 +117,7 @@ fn transactions_keep_their_offsets_and_outcomes() {
             .build()
             .await
             .unwrap();
+
         for value in ["a", "aborted", "b"] {
             let mut transaction = producer.begin().await.unwrap();
             transaction
@@ -131,6 +134,7 @@ fn transactions_keep_their_offsets_and_outcomes() {
             }
         }
     });
+
     until_described(&pair, |topic| topic["partitions"][0]["high_watermark"] == 6);
     assert_eq!(
         committed_records(&pair.destination, "t"),
@@ -147,9 +151,11 @@ fn new_topics_partitions_and_effective_settings_are_followed() {
     for broker in [&pair.source, &pair.destination] {
         run_ok(broker, &["topic", "create", "own"], "");
     }
+
     let mirror = pair.start_mirror(&["--topics", "t*", "--topics", "own"]);
     mirror.until_logged("'t*' matches no topic");
     mirror.until_logged("topic 'own' is not mirrored");
+
     run_ok(
         &pair.source,
         &["topic", "create", "t", "other", "-p", "1"],
@@ -176,6 +182,7 @@ fn new_topics_partitions_and_effective_settings_are_followed() {
         ],
         "",
     );
+
     until_setting(&pair, "max.message.bytes", "2000000");
     until_state(&pair, "running", "retention.ms=3600000");
     until_setting(&pair, "retention.ms", "-1");
@@ -188,11 +195,13 @@ fn new_topics_partitions_and_effective_settings_are_followed() {
 fn the_start_of_an_idle_log_is_followed_on_request_and_outlives_a_restart() {
     let mut pair = pair_with(&["a\n", "b\nc\nd\ne\n"]);
     trim(&pair, "2");
+
     let mirror = pair.start_mirror(ALL);
     until_described(&pair, |topic| {
         topic["partitions"][0]["log_start_offset"] == 2
     });
     pair.until_caught_up("t");
+
     trim(&pair, "3");
     until_state(&pair, "running", "before offset 3");
     assert_eq!(
@@ -205,14 +214,17 @@ fn the_start_of_an_idle_log_is_followed_on_request_and_outlives_a_restart() {
     until_described(&pair, |topic| {
         topic["partitions"][0]["log_start_offset"] == 3
     });
+
     trim(&pair, "4");
     until_described(&pair, |topic| {
         topic["partitions"][0]["log_start_offset"] == 4
     });
+
     assert!(pair.destination.stop());
     restart(&mut pair.destination);
     produce(&pair, "f\n");
     pair.until_caught_up("t");
+
     assert_eq!(
         partition_offsets(&pair.destination, "t", "log_start_offset"),
         [4]
@@ -232,22 +244,26 @@ fn elections_keep_a_start_within_a_batch() {
         &brokers,
         &["--topics", "t", "--replicas", "3", "--follow-deletes"],
     );
+
     let partition_with = |key: &str, offset: i64| {
         let holds = |all: &Value| {
             all[0]["partitions"][0][key] == offset && all[0]["partitions"][0]["leader"].is_u64()
         };
         until_json(&brokers, &["topic", "describe", "t"], holds)[0]["partitions"][0].clone()
     };
+
     for (start, end, left) in [(2, 6, "2c 3d 4e 5f "), (3, 7, "3d 4e 5f 6f ")] {
         trim(&pair, &start.to_string());
         partition_with("log_start_offset", start);
         until_healthy(&brokers);
+
         let leader = partition_with("log_start_offset", start)["leader"].clone();
         let leader = nodes
             .iter_mut()
             .find(|node| leader == node.identity().1)
             .unwrap();
         leader.kill();
+
         produce(&pair, "f\n");
         partition_with("high_watermark", end);
         partition_with("log_start_offset", start);
@@ -255,6 +271,7 @@ fn elections_keep_a_start_within_a_batch() {
             until_success(&brokers, &["consume", "t", "-e", "-f", "%o%v "]),
             left
         );
+
         leader.join(&join);
         leader.is_ready();
     }
@@ -299,11 +316,13 @@ fn a_topic_that_was_created_again_stops_until_its_mirror_is_deleted() {
     let pair = pair_with(&["a\n"]);
     let _mirror = pair.start_mirror(ALL);
     pair.until_caught_up("t");
+
     run_ok(&pair.source, &["topic", "delete", "t"], "");
     run_ok(&pair.source, &["topic", "create", "t", "-p", "1"], "");
     produce(&pair, "x\ny\n");
     until_state(&pair, "stopped", "created again");
     assert_eq!(committed_records(&pair.destination, "t"), ["0/0 a"]);
+
     run_ok(&pair.destination, &["topic", "delete", "t"], "");
     pair.until_caught_up("t");
     assert_eq!(
@@ -318,15 +337,19 @@ fn the_retention_of_a_topic_that_was_created_again_is_not_followed() {
     let create =
         |name, setting| run_ok(&pair.source, &["topic", "create", name, "-c", setting], "");
     create("t", "retention.ms=-1");
+
     let mirror = pair.start_mirror(&["--topics", "*", "--follow-deletes"]);
     until_state(&pair, "running", "");
+
     mirror.process.signal("STOP");
     run_ok(&pair.source, &["topic", "delete", "t"], "");
     create("t", "retention.ms=1");
     create("later", "retention.ms=1");
+
     // The next look at the settings falls due, and starts with the old list of topics.
     std::thread::sleep(Duration::from_secs(3));
     mirror.process.signal("CONT");
+
     mirror.until_logged("created the mirror of topic 'later'");
     until_setting(&pair, "retention.ms", "-1");
 }
@@ -361,6 +384,7 @@ fn an_outage_is_waited_out_and_a_truncation_that_has_grown_back_stops() {
 fn an_overtaken_transaction_is_aborted_also_if_the_mirror_has_deleted_its_records() {
     let (pair, native) = native_pair();
     let mirror = pair.start_mirror(&["--topics", "t", "--follow-deletes"]);
+
     tokio::runtime::Runtime::new().unwrap().block_on(async {
         let client = Client::builder()
             .bootstrap(&native)
@@ -373,6 +397,7 @@ fn an_overtaken_transaction_is_aborted_also_if_the_mirror_has_deleted_its_record
             .build()
             .await
             .unwrap();
+
         let mut transaction = producer.begin().await.unwrap();
         transaction
             .send(Record::new("a"))
@@ -381,18 +406,22 @@ fn an_overtaken_transaction_is_aborted_also_if_the_mirror_has_deleted_its_record
             .await
             .unwrap();
         pair.until_caught_up("t");
+
         trim(&pair, "1");
         until_described(&pair, |topic| {
             topic["partitions"][0]["log_start_offset"] == 1
         });
+
         drop(mirror);
         transaction.commit().await.unwrap();
     });
+
     until_json(&pair.source.address, &["topic", "describe", "t"], |all| {
         all[0]["partitions"][0]["high_watermark"] == 2
     });
     trim(&pair, "2");
     produce(&pair, "b\n");
+
     let _mirror = pair.start_mirror(ALL);
     pair.until_caught_up("t");
     assert_eq!(committed_records(&pair.destination, "t"), ["0/2 b"]);
@@ -406,12 +435,14 @@ fn a_batch_above_the_request_limit_stops_until_the_limit_is_raised() {
     for bytes in [60_000, 60_000, 200_000] {
         produce(&pair, &("x".repeat(bytes) + "\n"));
     }
+
     let _mirror = pair.start_mirror(ALL);
     until_state(&pair, "stopped", "Raise socket.request.max.bytes");
     assert_eq!(
         partition_offsets(&pair.destination, "t", "high_watermark"),
         [2]
     );
+
     assert!(pair.destination.stop());
     restart(&mut pair.destination);
     pair.until_caught_up("t");
@@ -429,9 +460,11 @@ fn a_first_copy_under_a_rate_does_not_hold_up_a_topic_that_is_level() {
             &batch,
         );
     }
+
     // Each fetch has space for one batch of the archive.
     let _mirror = pair.start_mirror(&["--topics", "*", "--rate", "60KB"]);
     until_state(&pair, "running", "");
+
     for _ in 0..2 {
         produce(&pair, "a\n");
         pair.until_caught_up("t");
@@ -450,16 +483,19 @@ fn a_topic_that_a_lost_acl_hides_is_not_taken_for_deleted() {
         ));
     }
     source.run_ok("acl allow mirror --operation describe --cluster");
+
     let mut pair = ClusterPair::start();
     pair.source_properties = source.path("mirror.java").display().to_string();
     let _mirror = pair.start_mirror(ALL);
     pair.until_status("promoted", |row| row["state"] == "running");
+
     command(&pair.destination, "mirror failover promoted --yes");
     for topic in ["t", "promoted"] {
         source.run_ok(&format!(
             "acl revoke mirror --operation read,describe-configs --topic {topic}"
         ));
     }
+
     for (topic, state) in [("t", "retrying"), ("promoted", "idle")] {
         let row = pair.until_status(topic, |row| {
             row["message"].to_string().contains("lacks Read")

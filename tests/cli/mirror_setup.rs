@@ -150,6 +150,7 @@ pub(super) fn committed_records(broker: &Broker, topic: &str) -> Vec<String> {
         "-f",
         "%p/%o %v\\n",
     ];
+
     let mut lines = Vec::from_iter(
         until_success(&broker.address, &command)
             .lines()

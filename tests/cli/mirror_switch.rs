@@ -147,6 +147,7 @@ pub(super) fn open_transaction(broker: &Broker) {
     let batch = with_client(broker, async |client| {
         // This waits for the coordinator, but its timeout is too short to keep.
         client.fence_transactional_id("open").await.unwrap();
+
         let request = InitProducerIdRequest {
             transactional_id: Some("open"),
             transaction_timeout_ms: 600_000,
@@ -157,6 +158,7 @@ pub(super) fn open_transaction(broker: &Broker) {
         let reply = connection.call(0..=4, &request, WAIT_MAX).await.unwrap();
         let given: InitProducerIdResponse = reply.decode().unwrap();
         assert!(given.error_code.is_none(), "{}", given.error_code);
+
         let mut batch = batch_of("open");
         batch.transactional().producer(BatchProducer {
             id: ProducerId(given.producer_id),
@@ -165,6 +167,7 @@ pub(super) fn open_transaction(broker: &Broker) {
         });
         batch.finish().freeze()
     });
+
     produce(broker, Some("open"), &batch);
 }
 
@@ -195,12 +198,14 @@ fn produce(broker: &Broker, transactional_id: Option<&str>, batch: &Bytes) {
         timeout_ms: 30_000,
         topic_data: vec![topic].into(),
     };
+
     eventually(|| {
         let reply = with_client(broker, async |client| {
             let connection = client.open_connection(&broker.address).await.unwrap();
             // This version adds the partition to the transaction.
             connection.call(12..=12, &request, WAIT_MAX).await.unwrap()
         });
+
         let response: ProduceResponse<'_> = reply.decode().unwrap();
         let topic = response.responses.first().unwrap();
         topic
@@ -224,6 +229,7 @@ fn a_topic_goes_there_and_back_at_the_same_offsets() {
     let link = Link::between(&a, &b);
     let _mirror = link.mirror();
     await_records(&b, "0:a");
+
     link.await_ready("promote t");
     assert!(
         link.call("promote t --dry-run")
@@ -232,6 +238,7 @@ fn a_topic_goes_there_and_back_at_the_same_offsets() {
     );
     link.refuses("promote t typo --yes", "'typo'");
     assert_eq!(standing(&b), Some((MirrorRole::Mirror, 1)));
+
     std::thread::scope(|scope| {
         scope.spawn(|| link.switch("promote t --reverse"));
         link.switch("promote t --reverse");
@@ -241,12 +248,15 @@ fn a_topic_goes_there_and_back_at_the_same_offsets() {
             .contains("promoted already")
     );
     assert_eq!(standing(&a), Some((MirrorRole::Mirror, 1)));
+
     write(&b, "b");
     open_transaction(&b);
     let out = link.switch("failback t");
     assert!(out.contains("aborted the open transaction 'open'"), "{out}");
+
     link.switch("failback t");
     assert_eq!(standing(&b), Some((MirrorRole::Mirror, 4)));
+
     write(&a, "c");
     await_records(&a, "0:a 1:b 4:c");
     await_records(&b, "0:a 1:b 4:c");
@@ -257,26 +267,31 @@ fn a_killed_promotion_is_undone_or_finished_by_the_next() {
     let a = source();
     let b = Broker::start();
     let link = Link::between(&a, &b);
+
     let kill_behind_the_fence = |value, end| {
         let mirror = link.mirror();
         eventually(|| standing(&b) == Some((MirrorRole::Mirror, end - 1)));
         link.await_ready("promote t");
+
         // Its last report stays, but the promotion can't get the next record.
         drop(mirror);
         write(&a, value);
         let _promotion = link.spawn("promote t --yes --timeout 120s");
         eventually(|| standing(&a) == Some((MirrorRole::Fenced, end)));
     };
+
     kill_behind_the_fence("b", 2);
     link.refuses("failback t --yes", "a promotion has started");
     link.refuses("promote t --yes --timeout 1s", "the source is not fenced");
     assert_eq!(standing(&a), Some((MirrorRole::Writable, 2)));
+
     kill_behind_the_fence("c", 3);
     let _mirror = link.mirror();
     link.switch("promote t");
     write(&b, "d");
     await_records(&b, "0:a 1:b 2:c 3:d");
     assert_eq!(standing(&a), Some((MirrorRole::Fenced, 3)));
+
     link.refuses("failback t --yes", "promote --reverse");
     link.switch("promote t --reverse");
     await_records(&a, "0:a 1:b 2:c 3:d");
@@ -290,6 +305,7 @@ fn a_failover_names_what_is_aborted_and_stranded() {
     let link = Link::between(&a, &b);
     let _mirror = link.mirror();
     eventually(|| standing(&b) == Some((MirrorRole::Mirror, 2)));
+
     let out = fail_over(&b);
     for told in [
         "offset 2 on are lost",
@@ -299,10 +315,12 @@ fn a_failover_names_what_is_aborted_and_stranded() {
         assert!(out.contains(told), "{out}");
     }
     assert!(fail_over(&b).contains("writable already"));
+
     write(&a, "x\ny");
     write(&b, "b");
     await_records(&b, "0:a 3:b");
     link.refuses("promote t --reverse --yes", "offsets 2 to 3 are stranded");
+
     until_success(&a.address, &["topic", "delete", "t"]);
     link.switch("promote t --reverse");
     await_records(&a, "0:a 3:b");
@@ -319,15 +337,18 @@ fn a_record_that_the_source_has_aborted_goes_back() {
         &["topic", "create", "t", "-p", "1", "-c", times],
     );
     write(&a, "a");
+
     let link = Link::between(&a, &b);
     let _mirror = link.mirror();
     await_records(&b, "0:a");
+
     fail_over(&b);
     open_transaction(&a);
     with_client(&a, async |client| {
         client.fence_transactional_id("open").await.unwrap();
     });
     write_as_one_producer(&b, "open");
+
     link.switch("failback t --new-offsets");
     await_records(&a, "0:a 3:open");
 }
@@ -350,17 +371,21 @@ fn new_offsets_keep_metadata_and_spare_a_group_that_stayed_at_the_source() {
         })
         .remove(&at)
     };
+
     let a = source();
     let b = Broker::start();
     commit(&a, "stays", 0);
+
     let link = Link::between(&a, &b);
     let _mirror = link.mirror();
     await_records(&b, "0:a");
     eventually(|| committed(&b, "stays").is_some());
+
     fail_over(&b);
     commit(&a, "stays", 1);
     write(&b, "b");
     commit(&b, "moves", 2);
+
     link.switch("failback t --new-offsets");
     assert_eq!(committed(&a, "stays"), Some(entry(1)));
     assert_eq!(committed(&a, "moves"), Some(entry(2)));
@@ -371,22 +396,27 @@ fn a_record_that_the_source_has_lost_goes_back() {
     let older = scratch_dir();
     let mut a = source();
     let b = Broker::start();
+
     assert!(a.stop());
     let mut copy = Command::new("cp");
     copy.arg("-a").arg(a.dir.path().join(".")).arg(older.path());
     assert!(copy.status().unwrap().success());
+
     a.process = serve(a.dir.path(), &a.address, &[]);
     await_records(&a, "0:a");
     write(&a, "lost");
+
     let link = Link::between(&a, &b);
     let _mirror = link.mirror();
     await_records(&b, "0:a 1:lost");
     fail_over(&b);
+
     assert!(a.stop());
     a.process = serve(older.path(), &a.address, &[]);
     await_records(&a, "0:a");
     write(&a, "x");
     write(&b, "b");
+
     link.switch("failback t --new-offsets");
     await_records(&a, "0:a 1:x 2:lost 3:b");
 }
@@ -398,8 +428,10 @@ fn a_failback_fails_if_the_sources_topic_is_created_again_meanwhile() {
     let link = Link::between(&a, &b);
     let _mirror = link.mirror();
     link.switch("promote t --reverse");
+
     fail_over(&a);
     write(&b, "b");
+
     let mut failback = link.spawn("failback t --new-offsets --yes");
     // The command has passed its first checks, and waits for a running mirror to see this.
     eventually(|| {
@@ -407,11 +439,13 @@ fn a_failback_fails_if_the_sources_topic_is_created_again_meanwhile() {
             !client.mirrored_topics().await.unwrap()[0].target.reverse
         })
     });
+
     failback.signal("STOP");
     run_ok(&a, &["topic", "delete", "t"], "");
     run_ok(&a, &["topic", "create", "t"], "");
     failback.signal("CONT");
     assert_eq!(failback.wait().unwrap().code(), Some(1));
+
     write(&a, "x");
     await_records(&a, "0:x");
     write(&b, "c");
@@ -424,20 +458,25 @@ fn a_mirrored_producer_id_writes_again_along_a_chain() {
     let b = Broker::start();
     let mut c = Broker::start();
     write_as_one_producer(&a, "x");
+
     let first = Link::between(&a, &b);
     let second = Link::between(&b, &c);
     let _first = first.mirror();
     await_records(&b, "0:a 1:x");
     let _second = second.mirror();
+
     second.await_ready("promote t --no-fence");
     second.refuses("promote t --yes", "Promote it there first");
+
     first.switch("promote t");
     write_as_one_producer(&b, "y");
+
     second.switch("promote t");
     assert!(c.stop());
     c.process = serve(c.dir.path(), &c.address, &[]);
     write_as_one_producer(&c, "z");
     await_records(&c, "0:a 1:x 2:y 3:z");
+
     first.refuses("promote t --reverse --yes", "has fenced it");
 }
 
@@ -445,6 +484,7 @@ fn a_mirrored_producer_id_writes_again_along_a_chain() {
 fn a_compacted_log_with_a_gap_at_its_end_is_promoted() {
     let a = Broker::start();
     let b = Broker::start();
+
     let source = TopicId([7; 16]);
     let topic = with_client(&a, async |client| {
         let configs = vec![("cleanup.policy".to_owned(), "compact".to_owned())];
@@ -471,6 +511,7 @@ fn a_compacted_log_with_a_gap_at_its_end_is_promoted() {
         client.mirrored_topics().await.unwrap().remove(0)
     });
     eventually(|| standing(&a) == Some((MirrorRole::Mirror, 0)));
+
     let batches = vec![
         batch_of("a").finish().freeze(),
         filler_batch(Offset(1), 9).freeze(),
@@ -496,10 +537,12 @@ fn a_compacted_log_with_a_gap_at_its_end_is_promoted() {
             .unwrap();
     });
     fail_over(&a);
+
     let link = Link::between(&a, &b);
     let _mirror = link.mirror();
     link.switch("promote t");
     await_records(&b, "0:a");
+
     write_as_one_producer(&b, "b");
     await_records(&b, "0:a 10:b");
 }

@@ -14,6 +14,7 @@ use super::*;
 fn compacted_pair(delete_retention_ms: u32) -> ClusterPair {
     let start = || Broker::start_with(&["--set", "broker.log.cleaner.backoff.ms=100"]);
     let pair = ClusterPair::new(start(), start());
+
     let create = format!(
         "topic create t -p 1 -c cleanup.policy=compact -c max.compaction.lag.ms=100 \
          -c segment.ms=100 -c delete.retention.ms={delete_retention_ms}"
@@ -66,12 +67,15 @@ fn a_standby_that_was_restored_from_before_a_removed_tombstone_stops() {
     let mut pair = compacted_pair(4000);
     let _mirror = pair.start_mirror(ALL);
     pair.until_caught_up("t");
+
     assert!(pair.destination.stop());
     let backup = back_up(&pair.destination);
     restart(&mut pair.destination);
+
     run_ok(&pair.source, &["produce", "t", "-k", "other"], "c\n");
     pair.until_caught_up("t");
     delete_key(&pair.source);
+
     assert!(pair.destination.stop());
     pair.destination.dir = backup;
     restart(&mut pair.destination);
@@ -84,8 +88,10 @@ fn an_old_primary_that_returns_too_late_stops_and_the_new_one_keeps_its_topic() 
     let primary = &pair.destination;
     let _mirror = pair.start_mirror(ALL);
     pair.until_caught_up("t");
+
     command(primary, "mirror failover t --yes");
     delete_key(primary);
+
     let promote = [
         "mirror",
         "promote",
@@ -98,6 +104,7 @@ fn an_old_primary_that_returns_too_late_stops_and_the_new_one_keeps_its_topic() 
         &[&promote[..], &["--reverse", "--yes"]].concat(),
     );
     until_state(&pair, "stopped", "Keep the topic at cluster");
+
     let (_, health, _) = until_output(&primary.address, &["cluster", "health"], |(_, out, _)| {
         out.contains("Keep the topic at cluster")
     });

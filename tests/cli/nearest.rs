@@ -30,8 +30,10 @@ async fn fetch(client: &Client, node: NodeId, rack: &str) -> (ErrorCode, bool, i
         rack_id: rack,
         ..Default::default()
     };
+
     let reply = client.call_node(node, 11..=12, &request, Duration::from_secs(5));
     let reply = reply.await.unwrap();
+
     let response: FetchResponse<'_> = reply.decode().unwrap();
     let topic = response.responses.first().unwrap();
     let found = topic.partitions.first().unwrap();
@@ -48,10 +50,12 @@ fn a_consumer_reads_in_its_rack() {
         node.start(&[&placed[..], &["-s", SELECTOR]].concat());
     }
     nodes.iter().for_each(Node::is_ready);
+
     let brokers: Vec<String> = nodes.iter().map(Node::kafka).collect();
     assert_eq!(run(&brokers[0], &["topic", "create", "orders"], "").0, 0);
     until_healthy(&brokers[0]);
     assert_eq!(run(&brokers[0], &["produce", "orders"], "a\n").0, 0);
+
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build();
@@ -65,13 +69,16 @@ fn a_consumer_reads_in_its_rack() {
             .unwrap();
         let partition = &metadata.topics["orders"].partitions[&PartitionIndex(0)];
         let leader = partition.leader.unwrap();
+
         let mut others = partition.replicas.iter().filter(|node| **node != leader);
         let near = *others.next().unwrap();
         let rack_of = |node: &NodeId| metadata.brokers[node].rack.clone().unwrap();
         let rack = rack_of(&near);
+
         let none = ErrorCode::NONE;
         assert_eq!(fetch(&client, leader, &rack).await, (none, false, near.0));
         assert_eq!(fetch(&client, near, &rack).await, (none, true, -1));
+
         // It reads from the leader if that is as near, if no copy is, and if it doesn't say where
         // it is.
         for rack in [rack_of(&leader).as_str(), "elsewhere", ""] {
@@ -81,8 +88,10 @@ fn a_consumer_reads_in_its_rack() {
                 "{rack}"
             );
         }
+
         let moved = ErrorCode::NOT_LEADER_OR_FOLLOWER;
         assert_eq!(fetch(&client, near, "").await, (moved, false, -1));
     });
+
     nodes.iter_mut().for_each(Node::stop);
 }

@@ -25,11 +25,13 @@ fn host() -> Option<(TempDir, PathBuf)> {
     let top = tempfile::tempdir().unwrap();
     let etc = top.path().join("etc/corelog");
     let secret = top.path().join("secret");
+
     ClusterSecurity::init(BINARY, &etc);
     fs::write(&secret, "only_for_root = 1\n").unwrap();
     for (path, mode) in [(top.path(), 0o755), (&secret, 0o600)] {
         fs::set_permissions(path, fs::Permissions::from_mode(mode)).unwrap();
     }
+
     give_away(&etc).then_some((top, etc))
 }
 
@@ -38,6 +40,7 @@ fn root_reads_the_settings_of_the_service_as_its_user() {
     let Some((top, etc)) = host() else {
         return report_skipped("reading as another user", "needs root");
     };
+
     let root = top.path().to_str().unwrap();
     let nobody = free_address();
     let is_denied = |arguments: &[&str], words: &str| {
@@ -45,6 +48,7 @@ fn root_reads_the_settings_of_the_service_as_its_user() {
         assert!(code == 2 && error.contains(words), "{arguments:?}: {error}");
         assert!(!(out + &error).contains("only_for_root"));
     };
+
     let provider = "config.providers=d\nconfig.providers.d.class=org.apache.kafka.common.config.provider.DirectoryConfigProvider";
     let file = format!("{root}/etc/corelog/client.properties");
     let denied = "Permission denied";
@@ -66,13 +70,16 @@ fn root_reads_the_settings_of_the_service_as_its_user() {
         is_denied(&["topic", "list"], words);
         is_denied(&["topic", "list", "-F", &file], words);
     }
+
     let config = format!("{root}/etc/corelog/corelog.toml");
     symlink("../../secret", &config).unwrap();
     is_denied(&["config", "explain", &config], denied);
+
     for folder in ["sys", "proc"] {
         fs::create_dir(top.path().join(folder)).unwrap();
     }
     is_denied(&["tune", "--root", root], denied);
+
     fs::rename(config, etc.join("authority.key")).unwrap();
     is_denied(&["security", "token"], denied);
 }
@@ -82,10 +89,12 @@ fn the_folder_of_the_settings_becomes_roots_once_no_earlier_version_can_start() 
     let Some((top, etc)) = host() else {
         return report_skipped("the migration of a security directory", "needs root");
     };
+
     let [data, to, link] = ["data", "state", "link"].map(|name| top.path().join(name));
     fs::create_dir(&data).unwrap();
     fs::write(etc.join("corelog.toml"), format!("data = {data:?}")).unwrap();
     symlink("../../secret", etc.join("planted")).unwrap();
+
     let migrate = |to: &Path| security(&etc, &["migrate", "--to", to.to_str().unwrap()]);
     let owner = |path: &Path| path.metadata().unwrap().uid();
     assert!(migrate(&to).1.contains("upgrade finalize"));
@@ -96,6 +105,7 @@ fn the_folder_of_the_settings_becomes_roots_once_no_earlier_version_can_start() 
     let flags = ["--security-dir", etc.to_str().unwrap()];
     start(&mut node, &name, &flags);
     node.is_ready();
+
     until_done(|| {
         fs::copy(node.data().join("member.json"), data.join("member.json")).unwrap();
         assert!(give_away(&data) && give_away(&etc));
@@ -103,8 +113,10 @@ fn the_folder_of_the_settings_becomes_roots_once_no_earlier_version_can_start() 
         (i32::from(!error.contains("is in use")), out, error)
     });
     node.stop();
+
     symlink(top.path(), &link).unwrap();
     assert!(migrate(&link).2.contains("is a link") && owner(top.path()) == 0);
+
     let key = fs::read(etc.join("authority.key")).unwrap();
     // As kills before and after the link `state`.
     for obstacle in [&to, &etc].map(|folder| folder.join("node.pem.new")) {
@@ -112,6 +124,7 @@ fn the_folder_of_the_settings_becomes_roots_once_no_earlier_version_can_start() 
         assert_eq!((migrate(&to).0, owner(&etc)), (1, SERVICE_USER));
         fs::remove_dir(obstacle).unwrap();
     }
+
     assert!(migrate(&to).1.contains("belongs to root now"));
     assert_eq!(migrate(&to), (0, String::new(), String::new()));
     assert_eq!(
@@ -124,6 +137,7 @@ fn the_folder_of_the_settings_becomes_roots_once_no_earlier_version_can_start() 
     start(&mut node, &name, &flags);
     node.is_ready();
     assert!(to.join("node.pem").exists() && etc.join("node.pem").is_symlink());
+
     // Root's own file, which the service's user can't read.
     let password = top.path().join("password");
     fs::copy(etc.join("admin.password"), &password).unwrap();
@@ -136,13 +150,16 @@ fn root_is_told_the_remedy_for_its_keys_in_the_folder_of_another_user() {
     let Some((_top, etc)) = host() else {
         return report_skipped("root's keys in another user's folder", "needs root");
     };
+
     for name in ["authority.key", "node.pem", "client.properties"] {
         std::os::unix::fs::chown(etc.join(name), Some(0), None).unwrap();
     }
+
     // The missing file ends the command before it connects.
     let login = format!("sasl.password.file={}/missing", etc.display());
     let (_, _, error) = run_at(&etc, &free_address(), &["topic", "list", "-X", &login]);
     assert!(error.contains("chown -R root"), "{error}");
+
     let (_, _, error) = security(&etc, &["token"]);
     assert!(error.contains("chown -R"), "{error}");
 }

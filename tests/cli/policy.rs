@@ -20,6 +20,7 @@ fn ask<'a, Q: Request<'a> + Sync, O>(
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build();
+
     runtime.unwrap().block_on(async {
         let client = Client::connect(&[node.kafka()], ClientOptions::default())
             .await
@@ -42,6 +43,7 @@ fn create_user(node: &Node, name: &str) -> (ErrorCode, String) {
         upsertions: vec![upsertion].into(),
         ..Default::default()
     };
+
     ask(node, 0, &request, |response| {
         let result = response.results.first().unwrap();
         (
@@ -54,6 +56,7 @@ fn create_user(node: &Node, name: &str) -> (ErrorCode, String) {
 /// A user, an ACL and a quota with this name.
 fn create_all(node: &Node, name: &str) {
     assert_eq!(create_user(node, name).0, ErrorCode::NONE);
+
     let acl = AclCreation {
         resource_type: 2,
         resource_name: name,
@@ -70,6 +73,7 @@ fn create_all(node: &Node, name: &str) {
             ErrorCode::NONE
         );
     });
+
     let entity = ClientQuotaEntity {
         entity_type: "user",
         entity_name: Some(name),
@@ -106,6 +110,7 @@ fn counts(node: &Node) -> [usize; 3] {
     };
     let users = DescribeUserScramCredentialsRequest::default();
     let quotas = DescribeClientQuotasRequest::default();
+
     [
         ask(node, 0, &users, |response| response.results.len()),
         ask(node, 3, &every_acl, |response| response.resources.len()),
@@ -122,13 +127,16 @@ fn a_change_through_any_node_holds_on_all_and_survives_their_loss() {
             .iter()
             .for_each(|other| assert_eq!(counts(other), [count; 3]));
     }
+
     // A node has this on disk only once it has heard that the changes before it are committed.
     until_success(&nodes[0].kafka(), &["topic", "create", "later"]);
     nodes.iter_mut().for_each(Node::kill);
+
     let mut recover = Command::new(BINARY);
     recover.args(["log", "recover", "--lost", "2,3"]);
     let output = recover.arg(nodes[0].data()).output().unwrap();
     assert!(output.status.success(), "{output:?}");
+
     nodes[0].join(&join);
     nodes[0].is_ready();
     assert_eq!(counts(&nodes[0]), [3; 3]);
@@ -140,11 +148,14 @@ fn an_upgrade_must_be_finalized_first() {
     node.put_data(released("e170bba"));
     node.start(&[]);
     node.is_ready();
+
     let (code, why) = create_user(&node, "ann");
     assert_eq!(code, ErrorCode::UNSUPPORTED_VERSION);
     assert!(why.contains("`corelog cluster upgrade finalize`"), "{why}");
+
     until_success(&node.kafka(), &["cluster", "upgrade", "finalize"]);
     create_all(&node, "ann");
+
     node.stop();
     node.start(&[]);
     node.is_ready();
@@ -156,12 +167,14 @@ fn a_password_for_one_mechanism_replaces_both_credentials_of_user_create() {
     let mut node = Node::new();
     node.start(&[]);
     node.is_ready();
+
     let mechanisms =
         || super::until::json(&node.kafka(), &["user", "list"])[0]["mechanisms"].to_string();
     for command in ["create", "password"] {
         until_success(&node.kafka(), &["user", command, "billing"]);
         assert_eq!(mechanisms(), r#"["SCRAM-SHA-256","SCRAM-SHA-512"]"#);
     }
+
     assert_eq!(create_user(&node, "billing").0, ErrorCode::NONE);
     assert_eq!(mechanisms(), r#"["SCRAM-SHA-256"]"#);
 }

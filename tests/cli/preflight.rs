@@ -15,6 +15,7 @@ fn check_refuses_what_serve_refuses() {
     let file = path("meta.properties");
     let kafkas = path("");
     fs::write(&file, "version=1\n").unwrap();
+
     let join = "127.0.0.1:1,127.0.0.1:2,127.0.0.1:3";
     let cases: [(&[&str], &str); 6] = [
         (
@@ -30,6 +31,7 @@ fn check_refuses_what_serve_refuses() {
         (&["--data", &kafkas], "Apache Kafka's own data"),
         (&["--join", join], "--listen-peers"),
     ];
+
     for (flags, says) in cases {
         let (code, _, error) = run("", &[&["config", "check"], flags].concat(), "");
         assert!(code == 2 && error.contains(says), "{flags:?}: {error}");
@@ -57,6 +59,7 @@ fn a_denied_data_directory_is_reported_with_its_path_user_and_remedy() {
     let path = dir.path().canonicalize().unwrap();
     let user = path.metadata().unwrap().uid();
     fs::set_permissions(&path, fs::Permissions::from_mode(0o555)).unwrap();
+
     let mut command = Command::new("setpriv");
     if user == 0 {
         command.args(["--bounding-set=-dac_override", "--inh-caps=-dac_override"]);
@@ -65,6 +68,7 @@ fn a_denied_data_directory_is_reported_with_its_path_user_and_remedy() {
         .args([BINARY, "serve"])
         .env_remove("CORELOG_REWRITE");
     let output = command.current_dir(&path).output().unwrap();
+
     let error = String::from_utf8(output.stderr).unwrap();
     let remedy = format!("{}/corelog-data && chown -R {user}:", path.display());
     assert!(error.contains(&remedy), "{error}");
@@ -90,6 +94,7 @@ fn explain_has_the_defaults_of_the_cluster_that_would_form() {
         ];
         let (code, out, error) = run("", &[&["config", "explain"], &flags[..]].concat(), "");
         assert_eq!(code, 0, "{error}");
+
         let rows: Vec<Value> = serde_json::from_str(&out).unwrap();
         let value =
             |name: &str| rows.iter().find(|row| row["name"] == name).unwrap()["value"].clone();
@@ -114,6 +119,7 @@ fn a_variable_that_is_not_utf8_matters_only_if_it_is_read() {
             String::from_utf8(ended.stderr).unwrap(),
         )
     };
+
     assert_eq!(check("CITY"), (Some(0), String::new()));
     let refused = "corelog: environment variable CORELOG_RACK is not UTF-8\n";
     assert_eq!(check("CORELOG_RACK"), (Some(2), refused.to_owned()));
@@ -127,10 +133,12 @@ fn the_line_to_try_works_where_topics_are_not_created_automatically() {
         .says("Try: ")
         .replace("Try: ", "")
         .replace("corelog ", &format!("'{BINARY}' "));
+
     for _ in 0..2 {
         let ended = Command::new("sh").args(["-c", &line]).output().unwrap();
         assert!(ended.status.success(), "{line}: {ended:?}");
     }
+
     let (_, read, _) = run(&node.kafka(), &["consume", "greetings", "-e"], "");
     assert_eq!(read, "hello\nhello\n");
 }

@@ -51,15 +51,18 @@ fn a_record_is_told_while_the_input_goes_on() {
         .unwrap();
     let mut input = process.stdin.take().unwrap();
     let mut told = BufReader::new(process.stdout.take().unwrap()).lines();
+
     input.write_all(b"a\nb").unwrap();
     let first = told.next().unwrap().unwrap();
     assert!(first.contains("at offset 0"), "{first}");
+
     // Nobody listens any more: what comes is written all the same.
     drop(told);
     let more: String = (0..30_000).map(|n| format!("{n}\n")).collect();
     input.write_all(more.as_bytes()).unwrap();
     drop(input);
     assert_eq!(process.wait().unwrap().code(), Some(0));
+
     let described = &broker.json(&["topic", "describe", "t"])[0];
     assert_eq!(described["partitions"][0]["high_watermark"], 30_001);
 }

@@ -86,6 +86,7 @@ fn the_last_node_of_three_goes_on_and_new_ones_join_it() {
     let pairs = ["topic", "create", "pairs", "-p", "6", "-r", "2"];
     assert_eq!(run(&nodes[0].kafka(), &pairs, "").0, 0);
     is_refused(&nodes[0], &[], "in use");
+
     nodes[0].kill();
     // Only the others have these.
     writer.write();
@@ -101,9 +102,11 @@ fn the_last_node_of_three_goes_on_and_new_ones_join_it() {
         "{said}"
     );
     assert_eq!(said.matches("NO REPLICA IS HERE").count(), 2, "{said}");
+
     is_refused(&nodes[0], &["--lost", "4"], "not one of the other members");
     is_refused(&nodes[0], &["--lost", "2"], "quorum without");
     assert!(bytes(nodes[0].data()) == files, "a listing changes nothing");
+
     // One that was replaced already is not there.
     nodes[1].join(&join);
     nodes[1].says("waits for");
@@ -117,6 +120,7 @@ fn the_last_node_of_three_goes_on_and_new_ones_join_it() {
     assert!(now.0 != before.0 && now.1 == before.1);
     let alone = nodes[0].kafka();
     has(&alone, 200);
+
     // Clients that have seen later records and leaders go on.
     writer.write();
     has(&alone, 250);
@@ -124,11 +128,13 @@ fn the_last_node_of_three_goes_on_and_new_ones_join_it() {
         let produce = ["produce", "pairs", "-p", &partition.to_string()];
         assert_eq!(run(&alone, &produce, "again\n").0, 0);
     }
+
     nodes[2].join(&join);
     for node in &nodes[1..] {
         node.is_ready();
         assert!(node.identity().0 == now.0 && node.identity().1 > 3);
     }
+
     let alter = ["topic", "alter", "orders", "--replicas", "3"];
     // The controller looks once a second who is there.
     let is_final = |(code, _, why): &CommandOutput| *code == 0 || !why.contains("can be reached");
@@ -144,6 +150,7 @@ fn the_last_node_of_three_goes_on_and_new_ones_join_it() {
     let said = nodes[1].says("was recovered without this node as cluster");
     assert!(said.contains(&now.0) && said.contains("corelog log salvage"));
     assert_eq!(nodes[1].ends(), Some(1));
+
     writer.write();
     writer.end();
     has(&alone, 300);
@@ -155,8 +162,10 @@ fn a_majority_that_was_given_up_by_mistake_serves_on() {
     let (mut nodes, join, written) = three_with_records();
     nodes[0].kill();
     is_refused(&nodes[0], &["--lost", "2,3"], "a process responds at");
+
     nodes[1..].iter_mut().for_each(Node::kill);
     recover(&nodes[0], &["--lost", "2,3"]).unwrap();
+
     for node in &mut nodes[1..] {
         node.join(&join);
     }
@@ -166,20 +175,24 @@ fn a_majority_that_was_given_up_by_mistake_serves_on() {
     for node in &nodes[1..] {
         node.says("a member was recovered with `corelog log recover`");
     }
+
     let one = nodes[0].kafka();
     let others = nodes[1].kafka();
     assert_eq!(run(&one, &["produce", "orders"], "here\n").0, 0);
     assert_eq!(run(&others, &["produce", "orders"], "there\nthere\n").0, 0);
+
     // Also when all start again, and with them a node that has joined since.
     let mut new = Node::new();
     new.join(&nodes[0].name());
     new.is_ready();
     nodes.push(new);
+
     for node in &mut nodes {
         node.kill();
         node.join(&join);
     }
     nodes.iter().for_each(Node::is_ready);
+
     assert_eq!(nodes[3].identity().0, nodes[0].identity().0);
     has(&one, written + 1);
     has(&others, written + 2);
@@ -187,6 +200,7 @@ fn a_majority_that_was_given_up_by_mistake_serves_on() {
     let mut new = Node::new();
     new.join(&nodes[1].name());
     new.says("stop the nodes of the cluster that you have given up");
+
     for given_up in [0, 3] {
         nodes[given_up].kill();
     }
@@ -201,10 +215,12 @@ fn a_copy_of_the_directory_is_recovered_while_the_node_runs() {
     let (mut nodes, join, brokers) = cluster(3);
     let create = ["topic", "create", "orders", "-p", "6", "-r", "2"];
     assert_eq!(run(&brokers, &create, "").0, 0);
+
     let mut writer = Writer::start(&brokers);
     writer.write();
     let written = writer.end();
     until_healthy(&brokers);
+
     nodes[2].kill();
     let mut read = 0;
     for node in &mut nodes[..2] {
@@ -212,15 +228,18 @@ fn a_copy_of_the_directory_is_recovered_while_the_node_runs() {
         let copy = copy(node.data());
         node.join(&join);
         node.is_ready();
+
         let mut beside = Node::new();
         beside.put_data(copy);
         recover(&beside, &["--lost", "3"]).unwrap();
         beside.start(&[]);
         beside.is_ready();
+
         let (code, found, why) = run(&beside.kafka(), &["consume", "orders", "-e"], "");
         assert_eq!(code, 0, "{why}");
         read += found.lines().count();
     }
+
     // Some may be on both.
     assert!(read >= written, "{read}");
     assert_eq!(nodes[0].identity().0, nodes[1].identity().0);
@@ -235,15 +254,18 @@ fn a_recovery_that_is_killed_is_repeated() {
     let before = copy(nodes[0].data());
     let file = |name: &str| fs::read_to_string(nodes[0].data().join(name)).unwrap();
     let identity = file("node.json");
+
     let mut kills = 0;
     let is_begun = || file("member.json").contains("recovers");
     let is_named = || file("node.json") != identity;
     let ends: [&dyn Fn() -> bool; 2] = [&is_begun, &is_named];
+
     for is_due in ends {
         let mut process = recovers(&nodes[0], &["--lost", "2,3"]).spawn().unwrap();
         while !is_due() && process.try_wait().unwrap().is_none() {}
         process.kill().unwrap();
         process.wait().unwrap();
+
         if is_begun() {
             kills += 1;
             let output = Command::new(BINARY)
@@ -256,6 +278,7 @@ fn a_recovery_that_is_killed_is_repeated() {
         }
     }
     assert!(kills > 0);
+
     if is_begun() {
         recover(&nodes[0], &["--lost", "2,3"]).unwrap();
     }
@@ -277,16 +300,20 @@ fn a_recovery_that_is_killed_is_repeated() {
 fn a_damaged_copy_is_read_only_afterwards() {
     let (mut nodes, join, _) = three_with_records();
     nodes.iter_mut().for_each(Node::kill);
+
     let journals = bytes(&nodes[0].data().join("journal"));
     let (path, mut journal) = journals.into_iter().next().unwrap();
     let record = journal.windows(3).position(|bytes| bytes == b"v17");
     journal[record.unwrap()] ^= 1;
     fs::write(path, journal).unwrap();
+
     let said = recover(&nodes[0], &["--lost", "2,3"]).unwrap();
     assert_eq!(said.matches("SOME ARE CORRUPT").count(), 1, "{said}");
+
     nodes[0].join(&join);
     nodes[0].says("partition is read only");
     nodes[0].is_ready();
+
     let alone = nodes[0].kafka();
     let is_damaged = |line: &&str| line.contains("SOME ARE CORRUPT");
     let damaged = said.lines().find(is_damaged).unwrap();

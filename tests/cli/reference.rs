@@ -19,10 +19,12 @@ const REWRITE: &str = "CORELOG_REWRITE=1 cargo test --test cli reference::";
 fn check(name: &str, text: &str) {
     let page = format!("<!-- Generated. To update this page, run: {REWRITE} -->\n{text}");
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference");
+
     if std::env::var_os("CORELOG_REWRITE").is_some() {
         fs::create_dir_all(&folder).unwrap();
         fs::write(folder.join(name), &page).unwrap();
     }
+
     let found = fs::read_to_string(folder.join(name)).unwrap_or_default();
     let differs = found
         .lines()
@@ -110,6 +112,7 @@ fn settings_table(definitions: &[ConfigDefinition]) -> String {
             d.documentation.to_owned(),
         ]
     });
+
     table(
         &["setting", "default", "values", "broker setting", "meaning"],
         rows,
@@ -125,11 +128,13 @@ fn broker_row(definition: &ConfigDefinition) -> Vec<String> {
     } else {
         "node"
     };
+
     let when = if definition.access == ConfigAccess::Dynamic {
         "any time"
     } else {
         "start"
     };
+
     let mut meaning = definition.description().to_owned();
     let inherits = |other: &&ConfigDefinition| {
         other
@@ -145,6 +150,7 @@ fn broker_row(definition: &ConfigDefinition) -> Vec<String> {
             meaning += &format!(" It is the default of the {kind} setting `{}`.", other.name);
         }
     }
+
     let name = code(definition.name);
     let changes = format!("{scope}, {when}");
     vec![
@@ -166,6 +172,7 @@ fn settings() {
         ]
     });
     let node = table(&["setting", "default", "meaning"], node);
+
     let (told, set): (Vec<_>, Vec<_>) = broker_definitions()
         .iter()
         .partition(|d| d.access == ConfigAccess::Informational);
@@ -181,8 +188,10 @@ fn settings() {
         .into_iter()
         .map(|d| vec![code(d.name), d.documentation.to_owned()]);
     let told = table(&["setting", "meaning"], told);
+
     let topic = settings_table(topic_definitions());
     let group = settings_table(group_definitions());
+
     let page = format!(
         "# Settings
 
@@ -245,6 +254,7 @@ fn kafka_apis() {
             .unwrap()
     });
     let told: ApiVersionsResponse<'_> = reply.decode().unwrap();
+
     let range = |min, max| {
         if min == max {
             format!("{min}")
@@ -252,6 +262,7 @@ fn kafka_apis() {
             format!("{min} to {max}")
         }
     };
+
     let apis = told.api_keys.iter().map(|api| {
         let name = format!("{:?}", ApiKey::from_number(api.api_key).unwrap());
         vec![
@@ -260,6 +271,7 @@ fn kafka_apis() {
             range(api.min_version, api.max_version),
         ]
     });
+
     let features = told.supported_features.iter().map(|feature| {
         let finalized = told
             .finalized_features
@@ -272,6 +284,7 @@ fn kafka_apis() {
             level,
         ]
     });
+
     let page = format!(
         "# Kafka APIs
 
@@ -335,6 +348,7 @@ fn acls() {
         "or only, on the cluster",
         "note",
     ];
+
     let rows = KAFKA_APIS.rows().iter().map(|api| {
         let on = |kind| api.needs.action_for(kind, "").map(|want| want.operation);
         let operations = [
@@ -344,11 +358,13 @@ fn acls() {
             on(Cluster),
             api.needs.cluster_alternative,
         ];
+
         let mut row = vec![format!("{:?}", api.key)];
         row.extend(operations.map(|one| one.map(|one| format!("{one:?}")).unwrap_or_default()));
         row.push(acl_note(api.key).to_owned());
         row
     });
+
     let page = format!(
         "# ACLs of each request
 

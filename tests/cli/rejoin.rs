@@ -20,6 +20,7 @@ fn until<T: Debug>(ask: impl Fn() -> T, is_right: impl Fn(&T) -> bool) {
         if is_right(&answer) {
             return;
         }
+
         assert!(Instant::now() < end, "{answer:?}");
         corelog_faults::poll_pause();
     }
@@ -36,11 +37,13 @@ fn is_healthy(node: &Node) {
 fn a_blank_node_says_for_whom_it_waits() {
     let (mut nodes, _) = nodes(2);
     let name = nodes[0].name();
+
     nodes[1].join(&name);
     let waits = format!("waits for {name} (not started)");
     nodes[1].says(&waits);
     let (code, why) = nodes[1].ready();
     assert!(code == 503 && why.starts_with(&waits), "{code} {why}");
+
     nodes[0].start(&["--listen-peers", &name]);
     nodes[1].says("joined the cluster");
     nodes[1].is_ready();
@@ -57,10 +60,12 @@ fn a_member_without_its_data_gets_what_compaction_has_left() {
     };
     nodes.iter_mut().for_each(start);
     nodes.iter().for_each(Node::is_ready);
+
     let create = "topic create kv -p 3 -r 3 -c cleanup.policy=compact -c segment.bytes=1048576 \
                   -c min.cleanable.dirty.ratio=0.01";
     let create: Vec<&str> = create.split_whitespace().collect();
     assert_eq!(run(&nodes[0].kafka(), &create, "").0, 0);
+
     // The first keys are written once, so that compaction leaves them where they are.
     let key = |n| if n < 100 { n } else { 100 + n % 100 };
     let records: String = (0..12_000)
@@ -68,6 +73,7 @@ fn a_member_without_its_data_gets_what_compaction_has_left() {
         .collect();
     let produce = ["produce", "kv", "-f", "%k:%v\\n"];
     assert_eq!(run(&nodes[0].kafka(), &produce, &records).0, 0);
+
     // By key, the last value; and how many there are in all.
     let read = |node: &Node| {
         let consume = ["consume", "kv", "-e", "-f", "%k %v\\n"];
@@ -77,6 +83,7 @@ fn a_member_without_its_data_gets_what_compaction_has_left() {
         let pairs = pairs.map(|(key, value)| (key.to_owned(), value.to_owned()));
         (read.lines().count(), pairs.collect::<BTreeMap<_, _>>())
     };
+
     until(|| read(&nodes[0]).0, |count| *count < 6_000);
     let (_, expected) = read(&nodes[0]);
     assert_eq!(expected.len(), 200);
@@ -87,6 +94,7 @@ fn a_member_without_its_data_gets_what_compaction_has_left() {
     nodes[2].says("is a member again");
     nodes[2].is_ready();
     is_healthy(&nodes[0]);
+
     let leaders = || {
         let describe = ["topic", "describe", "kv", "--format", "json"];
         let (_, described, _) = run(&nodes[0].kafka(), &describe, "");
@@ -96,6 +104,7 @@ fn a_member_without_its_data_gets_what_compaction_has_left() {
         leaders.collect::<Vec<_>>()
     };
     until(leaders, |leaders| leaders.contains(&Some(3)));
+
     nodes[0].kill();
     assert_eq!(read(&nodes[2]).1, expected);
 }
@@ -106,10 +115,12 @@ fn grown() -> Vec<Node> {
     let first = nodes[0].name();
     nodes[0].start(&["--listen-peers", &first]);
     nodes[0].is_ready();
+
     for node in &mut nodes[1..] {
         node.join(&first);
         node.is_ready();
     }
+
     for node in &nodes {
         until(|| node.voters(), |voters| *voters == 3);
     }
@@ -126,6 +137,7 @@ fn refusal(kafka: &str) -> String {
         .spawn()
         .unwrap();
     producer.stdin.take().unwrap().write_all(b"b\n").unwrap();
+
     let complaint = BufReader::new(producer.stderr.take().unwrap())
         .lines()
         .next();
@@ -138,12 +150,15 @@ fn refusal(kafka: &str) -> String {
 fn a_new_cluster_under_the_name_of_a_member_takes_no_writes() {
     let mut nodes = grown();
     let name = nodes[0].name();
+
     nodes.iter_mut().for_each(Node::kill);
     nodes[0].lose_data();
     nodes[0].start(&["--listen-peers", &name]);
     nodes[0].is_ready();
+
     let kafka = nodes[0].kafka();
     assert_eq!(run(&kafka, &["produce", "orders"], "a\n").0, 0);
+
     nodes[1].join(&name);
     let takes_none = |node: &Node| {
         let is_told = |(code, why): &(u16, String)| *code == 503 && why.contains("takes no writes");
@@ -155,17 +170,20 @@ fn a_new_cluster_under_the_name_of_a_member_takes_no_writes() {
         assert_eq!(run(&kafka, &["consume", "orders", "-e"], "").1, "a\n");
     };
     takes_none(&nodes[0]);
+
     // It remembers that, also while nobody calls.
     nodes[1].kill();
     nodes[0].kill();
     nodes[0].start(&["--listen-peers", &name]);
     nodes[0].says("Try:");
     takes_none(&nodes[0]);
+
     nodes[0].kill();
     std::fs::remove_file(nodes[0].data().join("rival")).unwrap();
     nodes[0].start(&["--listen-peers", &name]);
     nodes[0].is_ready();
     assert_eq!(run(&kafka, &["produce", "orders"], "c\n").0, 0);
+
     // The command that it names needs no restart.
     nodes[1].join(&name);
     let line = nodes[0].says("takes no writes");

@@ -47,15 +47,18 @@ fn a_node_that_is_found_outdated_while_it_runs_starts_again() {
     nodes[1].stop();
     nodes[0].stop();
     let old = backup(&nodes[0]);
+
     // Only the third node hears of this start.
     nodes[0].join(&join);
     nodes[0].is_ready();
     nodes[0].stop();
     nodes[2].stop();
+
     nodes[0].put_data(old);
     nodes[1].join(&join);
     nodes[0].join(&join);
     nodes[0].is_ready();
+
     nodes[2].join(&join);
     nodes[0].says("the node restarts");
     nodes[0].says(OUTDATED);
@@ -70,11 +73,13 @@ fn a_directory_that_was_replaced_by_mistake_brings_its_only_replicas_back() {
         ok(&brokers, &format!("produce lone -p {partition}"), "a\nb\n");
     }
     let identity = nodes[2].identity();
+
     nodes[2].stop();
     let real = nodes[2].lose_data();
     nodes[2].join(&join);
     nodes[2].is_ready();
     produce(&brokers, 100);
+
     nodes[2].stop();
     let empty = nodes[2].put_data(real);
     nodes[2].join(&join);
@@ -82,10 +87,12 @@ fn a_directory_that_was_replaced_by_mistake_brings_its_only_replicas_back() {
     assert_eq!(nodes[2].ends(), Some(1));
     let reclaim = format!("log reclaim {}", nodes[2].data().display());
     assert!(why.contains(&reclaim) && !why.contains("empty"), "{why}");
+
     ok("", &reclaim, "");
     nodes[2].join(&join);
     nodes[2].is_ready();
     assert_eq!(nodes[2].identity(), identity);
+
     ok(
         &brokers,
         &format!("cluster recover --lost {}", identity.1),
@@ -94,12 +101,14 @@ fn a_directory_that_was_replaced_by_mistake_brings_its_only_replicas_back() {
     until_healthy(&brokers);
     assert_eq!(ok(&brokers, "consume lone -e", "").lines().count(), 6);
     assert_eq!(count(&brokers), 200);
+
     // The directory in between is out, and the real one has its state again.
     nodes[2].stop();
     let real = nodes[2].put_data(empty);
     nodes[2].join(&join);
     nodes[2].says("has used another data directory since");
     assert_eq!(nodes[2].ends(), Some(1));
+
     nodes[2].put_data(real);
     nodes[2].join(&join);
     nodes[2].is_ready();

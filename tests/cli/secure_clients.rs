@@ -12,6 +12,7 @@ fn found_credentials_go_only_where_the_authority_vouches() {
     let open = Broker::start();
     let elsewhere = format!("-b {}", foreign.address);
     let plain = format!("-b {}", open.address);
+
     node.assert_fails(
         &format!("topic list {elsewhere}"),
         1,
@@ -26,6 +27,7 @@ fn found_credentials_go_only_where_the_authority_vouches() {
         1,
         &["needs a login", "were not used"],
     );
+
     node.run_ok(&format!("topic list {plain}"));
     node.assert_fails(
         &format!("topic list -b SASL_SSL://{}", open.address),
@@ -49,6 +51,7 @@ fn found_credentials_go_only_where_the_authority_vouches() {
     fs::create_dir_all(own.parent().unwrap()).unwrap();
     fs::copy(node.path("ann.librdkafka"), &own).unwrap();
     node.assert_fails("user list", 1, &["CLUSTER_AUTHORIZATION_FAILED"]);
+
     let settings = fs::read_to_string(&own).unwrap();
     fs::write(&own, settings.replace("SASL_SSL", "SASL_PLAINTEXT")).unwrap();
     node.run_ok(&format!("topic list {plain}"));
@@ -57,6 +60,7 @@ fn found_credentials_go_only_where_the_authority_vouches() {
         1,
         &["has no SASL"],
     );
+
     node.assert_fails("topic list -F missing", 2, &["missing can't be read"]);
     assert!(foreign.process.stop());
     assert_eq!(foreign.files_containing("User:ann"), "");
@@ -69,6 +73,7 @@ fn the_benchmark_logs_in_again_with_each_driver() {
     let node = SecureNode::start(&["--set", "sasl.session_max_ms=8000"]);
     let password = node.create_user("ann");
     node.run_ok("acl allow ann --read * --write * --manage *");
+
     std::thread::scope(|scope| {
         for (driver, address) in [
             ("kafka", &node.address),
@@ -82,6 +87,7 @@ fn the_benchmark_logs_in_again_with_each_driver() {
                     "bench run --driver {driver} -b {address} --topic {driver} --out {driver} --rate 4 --size 40kB \
                      --warmup 0 --duration 10s -X sasl.username=ann -X sasl.password={password}"
                 ));
+
                 let text = fs::read_to_string(node.path(driver).join("result.json")).expect(&error);
                 assert!(!text.contains(password.as_str()));
                 let result: Value = serde_json::from_str(&text).unwrap();
@@ -100,18 +106,21 @@ async fn the_native_client_logs_in_and_names_what_does_not_fit() {
     node.create_user("ann");
     node.run_ok("topic create t");
     node.run_ok("acl allow ann --read t --write t");
+
     let connect = async |address: &str, key, value| {
         let mut properties = Properties::read(node.path("ann.java")).unwrap();
         let security = Security::from_properties(properties.set(key, value)).unwrap();
         let builder = Client::builder().bootstrap(address).security(security);
         builder.retry_for(Duration::from_secs(3600)).connect().await
     };
+
     let dir = scratch_dir();
     let open = free_address();
     let _open = ServeCommand::new(BINARY)
         .native(&open)
         .data(dir.path())
         .start();
+
     for (address, key, value, expected) in [
         (
             &node.native,
@@ -157,6 +166,7 @@ async fn write_and_read_until_deleted(node: &SecureNode, client: &Client) {
         .build()
         .await
         .unwrap();
+
     let began = Instant::now();
     let value = vec![7; 100_000];
     let mut pace = tokio::time::interval(Duration::from_millis(200));

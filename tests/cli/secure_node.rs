@@ -28,6 +28,7 @@ impl SecureNode {
         let address = free_address();
         let native = free_address();
         let secured = ClusterSecurity::init(BINARY, dir.path().join("security"));
+
         let log = File::create(dir.path().join("log")).unwrap();
         let serve = ServeCommand::new(BINARY).kafka(&address).native(&native);
         let serve = serve
@@ -44,6 +45,7 @@ impl SecureNode {
             secured,
             dir,
         };
+
         // The first administrator is created soon after the start.
         let admin = node.security_dir().join("client.properties");
         node.run_until(
@@ -71,6 +73,7 @@ impl SecureNode {
         command.env_clear().env("HOME", self.dir.path());
         command.env("CORELOG_SECURITY__DIR", self.security_dir());
         command.stdin(File::open(self.path("input")).map_or_else(|_| Stdio::null(), Stdio::from));
+
         let output = command.current_dir(self.dir.path()).output().unwrap();
         let text = |bytes| String::from_utf8(bytes).unwrap();
         (
@@ -93,6 +96,7 @@ impl SecureNode {
             if condition(&output) {
                 return output;
             }
+
             assert!(Instant::now() < deadline, "{line}: {output:?}");
             poll_pause();
         }
@@ -140,6 +144,7 @@ impl SecureNode {
     pub(super) fn files_containing(&self, text: &str) -> String {
         let mut grep = Command::new("grep");
         grep.args(["-rlaF", "-e", text, "log", "data"]);
+
         let deadline = Instant::now() + WAIT_MAX;
         // A running broker may rename a file that grep has listed. The search is then incomplete.
         loop {
@@ -147,6 +152,7 @@ impl SecureNode {
             if output.stderr.is_empty() {
                 return String::from_utf8(output.stdout).unwrap();
             }
+
             assert!(Instant::now() < deadline, "{output:?}");
             poll_pause();
         }

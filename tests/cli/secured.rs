@@ -70,21 +70,25 @@ fn three_nodes_form_a_secure_cluster_and_outlive_the_first_machine() {
     let keys = scratch_dir();
     let (mut nodes, join) = nodes(3);
     let secured = ClusterSecurity::init(BINARY, keys.path());
+
     // It waits for the node that has the authority, and is killed meanwhile.
     start_secured(&mut nodes[1], &join, secured.setting(1));
     nodes[1].says("waits for a node that accepts its token");
     nodes[1].kill();
+
     for (index, node) in nodes.iter_mut().enumerate() {
         start_secured(node, &join, secured.setting(index));
     }
     nodes.iter().for_each(Node::is_ready);
     assert_eq!(of_each(keys.path(), "stage"), ["require"; 3]);
+
     until_done(|| run_at(keys.path(), &nodes[1].kafka(), &CREATE));
     let stranger = run_at(Path::new("off"), &nodes[1].kafka(), &["topic", "list"]);
     assert!(
         stranger.0 != 0 && !stranger.1.contains("orders"),
         "{stranger:?}"
     );
+
     // It had no client without a login, so nothing is opened for one.
     let (code, out, _) = security(keys.path(), &["enable"]);
     assert!(code == 0 && !out.contains("ANONYMOUS"), "{out}");
@@ -96,6 +100,7 @@ fn three_nodes_form_a_secure_cluster_and_outlive_the_first_machine() {
     let data = nodes[2].data().to_str().unwrap();
     let (_, _, error) = run_at(&kept, "", &["log", "recover", data, "--lost", "1,2"]);
     assert!(error.contains("it is a member of this cluster"), "{error}");
+
     for name in ["authority.pem", "node.pem"] {
         fs::remove_file(kept.join(name)).unwrap();
     }
@@ -106,6 +111,7 @@ fn three_nodes_form_a_secure_cluster_and_outlive_the_first_machine() {
     // Commands on a machine that has joined log in by its node's key.
     let listed = until_done(|| run_at(&kept, &nodes[2].kafka(), &["topic", "list"]));
     assert!(listed.contains("orders"), "{listed}");
+
     let mut fourth = Node::new();
     let file = keys.path().join("token");
     fs::write(&file, security(&kept, &["token"]).1).unwrap();
@@ -115,6 +121,7 @@ fn three_nodes_form_a_secure_cluster_and_outlive_the_first_machine() {
         &["--token-file", file.to_str().unwrap()],
     );
     fourth.is_ready();
+
     let (code, out, error) = security(&kept, &["status"]);
     assert_eq!(code, 4, "{out}{error}");
     assert!(
@@ -129,11 +136,13 @@ fn three_nodes_form_a_secure_cluster_and_outlive_the_first_machine() {
         &["--set", "security.dir=off", "--insecure"],
     );
     is_refused(&mut nodes[0], "finds no security directory", 2);
+
     // It comes back with another data directory, which its next certificate names.
     nodes[0].lose_data();
     start_secured(&mut nodes[0], &join, secured.setting(0));
     nodes[0].is_ready();
     assert_eq!(nodes[0].identity().1, 1);
+
     let id = fourth.identity().1.to_string();
     until_done(|| run_at(keys.path(), &nodes[1].kafka(), &["cluster", "remove", &id]));
     is_refused(&mut fourth, "was removed from cluster", 0);
@@ -145,6 +154,7 @@ fn a_machine_without_a_good_token_is_told_why_and_gets_nothing() {
     let keys = scratch_dir();
     let other_keys = scratch_dir();
     let secured = ClusterSecurity::init(BINARY, keys.path());
+
     let before = fs::read(keys.path().join("authority.key")).unwrap();
     let (code, _, error) = security(keys.path(), &["init"]);
     assert!(
@@ -152,6 +162,7 @@ fn a_machine_without_a_good_token_is_told_why_and_gets_nothing() {
         "{error}"
     );
     assert!(fs::read(keys.path().join("authority.key")).unwrap() == before);
+
     let brief = security(keys.path(), &["token", "--valid-for", "1s"]).1;
     let mut first = Node::new();
     let mut second = Node::new();
@@ -159,6 +170,7 @@ fn a_machine_without_a_good_token_is_told_why_and_gets_nothing() {
     // It listens for 2.5 s before it forms a cluster, so the brief token has expired by then.
     start_secured(&mut first, &name, secured.setting(0));
     first.is_ready();
+
     let foreign = ClusterSecurity::init(BINARY, other_keys.path());
     let cut = &secured.token()[..60];
     for (token, words, code) in [
@@ -174,10 +186,13 @@ fn a_machine_without_a_good_token_is_told_why_and_gets_nothing() {
         is_refused(&mut second, words, code);
         assert!(!second.has("security/authority.key"));
     }
+
     start_secured(&mut second, &name, secured.setting(0));
     is_refused(&mut second, "is in use by another process", 1);
+
     start_secured(&mut second, &name, foreign.setting(0));
     is_refused(&mut second, "different authorities", 1);
+
     start(&mut second, &name, &["--set", "security.dir=off"]);
     is_refused(&mut second, "one node requires TLS", 1);
 
@@ -207,6 +222,7 @@ fn certificates_renew_themselves() {
         );
     }
     nodes.iter().for_each(Node::is_ready);
+
     let first = of_each(keys.path(), "certificate_expires_ms");
     // After three renewals, the certificates with which the nodes have connected have expired.
     for node in &nodes {
@@ -219,6 +235,7 @@ fn certificates_renew_themselves() {
             .zip(&later)
             .all(|(a, b)| a.as_i64() < b.as_i64())
     );
+
     // A cluster of two needs both, and the command needs the listener's renewed certificate.
     nodes[1].kill();
     start(&mut nodes[1], &join, &[]);
@@ -242,12 +259,14 @@ fn turn_on(nodes: &mut [Node], join: &str, keys: &Path) {
         }
     }
     assert_eq!(of_each(keys, "stage"), ["off"; 3]);
+
     let mut interrupted = Command::new(BINARY);
     interrupted.args(["security", "enable", "--dir"]).arg(keys);
     let mut interrupted = interrupted.stdout(Stdio::null()).spawn().unwrap();
     nodes[2].says("TLS between nodes is at a new stage");
     interrupted.kill().unwrap();
     interrupted.wait().unwrap();
+
     let (code, out, error) = security(keys, &["enable"]);
     assert!(
         code == 0 && out.contains("All nodes require TLS"),
@@ -263,6 +282,7 @@ fn add_listeners(nodes: &mut [Node], join: &str, keys: &Path) -> String {
     let mut secure = String::new();
     for (index, node) in nodes.iter_mut().enumerate() {
         stop_in_turn(node);
+
         secure = free_address();
         let listen = format!(
             "kafka.listen=PLAINTEXT://{},SASL_SSL://{secure}",
@@ -272,9 +292,11 @@ fn add_listeners(nodes: &mut [Node], join: &str, keys: &Path) -> String {
         if index == 0 {
             more.extend(["--security-dir", keys.to_str().unwrap()]);
         }
+
         start(node, join, &more);
         node.is_ready();
     }
+
     assert_eq!(of_each(keys, "stage"), ["require"; 3], "the stage is kept");
     secure
 }
@@ -290,6 +312,7 @@ fn a_running_cluster_turns_security_on_under_a_producer() {
     let keys = scratch_dir();
     let (mut nodes, join, brokers) = cluster(3);
     until_success(&brokers, &CREATE);
+
     let is_done = AtomicBool::new(false);
     let (written, secure) = std::thread::scope(|scope| {
         let writing = scope.spawn(|| {
@@ -299,6 +322,7 @@ fn a_running_cluster_turns_security_on_under_a_producer() {
             }
             writer.end()
         });
+
         let turned = scope
             .spawn(|| {
                 turn_on(&mut nodes, &join, keys.path());
@@ -308,6 +332,7 @@ fn a_running_cluster_turns_security_on_under_a_producer() {
         is_done.store(true, Ordering::Relaxed);
         (writing.join().unwrap(), turned.unwrap())
     });
+
     until_healthy(&brokers);
     let read = until_success(&brokers, &["consume", "orders", "-e", "-f", "%v\\n"]);
     let mut read: Vec<usize> = read
@@ -324,6 +349,7 @@ fn a_running_cluster_turns_security_on_under_a_producer() {
     // The ACLs can be seen, and without them the old listener is closed.
     let listed = until_done(|| run_at(keys.path(), &secure, &["acl", "list"]));
     assert!(listed.contains("ANONYMOUS"), "{listed}");
+
     until_done(|| {
         run_at(
             keys.path(),
@@ -334,6 +360,7 @@ fn a_running_cluster_turns_security_on_under_a_producer() {
     until_output(&brokers, &["topic", "describe", "orders"], |(code, ..)| {
         *code == 1
     });
+
     let (code, out, _) = security(keys.path(), &["enable"]);
     assert!(
         code == 0 && !out.contains("ANONYMOUS"),
@@ -349,6 +376,7 @@ fn a_list_with_commas_is_never_one_name_in_silence() {
     let name = node.name();
     start_secured(&mut node, &name, secured.setting(0));
     node.is_ready();
+
     let run = |line: &str| run_at(keys.path(), &node.kafka(), &Vec::from_iter(line.split(' ')));
     let names = |line: &str| {
         let out = until_done(|| run(&format!("{line} --format json")));
@@ -360,14 +388,17 @@ fn a_list_with_commas_is_never_one_name_in_silence() {
         names.sort();
         names
     };
+
     until_done(|| run(r"acl deny CN=u,O=x --read a,b --group c,d\,e --txn f,g*"));
     assert_eq!(names("acl list CN=u,O=x"), ["a", "b", "c", "d,e", "f", "g"]);
     assert_eq!(
         names("acl list CN=u,O=x --topic a,b --group c,z"),
         ["a", "b", "c"]
     );
+
     until_done(|| run("topic create a,b,c --if-not-exists"));
     assert_eq!(names("topic list a,c"), ["a", "c"]);
+
     for line in [
         "acl deny u,v --read a",
         "quota set u,v --produce 1MB",
@@ -376,6 +407,7 @@ fn a_list_with_commas_is_never_one_name_in_silence() {
         let (code, _, error) = run(line);
         assert!(code == 2 && error.contains("takes one name"), "{error}");
     }
+
     let (_, _, error) = run("acl deny app=u,v --read a");
     assert!(error.contains("'app=u,v' is read as one name"), "{error}");
     for line in ["group delete u,v", "txn describe u,v", "user delete u,v"] {

@@ -35,6 +35,7 @@ fn systemd_is_told_when_clients_are_served() {
     socket
         .set_read_timeout(Some(Duration::from_secs(30)))
         .unwrap();
+
     let process = ServeCommand::new(BINARY)
         .kafka(&address)
         .data(dir.path().join("data"))
@@ -45,9 +46,11 @@ fn systemd_is_told_when_clients_are_served() {
     let before = told_until(&socket, "READY=1");
     let served = run(&address, &["cluster", "info"], "");
     assert_eq!(served.0, 0, "{}", served.2);
+
     let status = format!("STATUS=node 1 serves clients at {address}");
     assert_eq!(before.last(), Some(&status));
     told_until(&socket, "WATCHDOG=1");
+
     // The socket holds only ten messages, so the test reads while the node stops.
     std::thread::scope(|scope| {
         let stopping = scope.spawn(|| told_until(&socket, "STOPPING=1"));
@@ -103,6 +106,7 @@ fn each_command_has_a_man_page() {
     let pages = dir.path().join("man1");
     let arguments = ["man-pages", pages.to_str().unwrap()];
     assert_eq!(run("", &arguments, ""), (0, String::new(), String::new()));
+
     for (page, words) in [
         ("corelog.1", "Exit codes"),
         ("corelog-serve.1", ".TP\n\\fBkafka.listen\\fR\naddress"),
@@ -113,6 +117,7 @@ fn each_command_has_a_man_page() {
         let text = fs::read_to_string(pages.join(page)).unwrap();
         assert!(text.contains(words), "{page}: {text}");
     }
+
     let file = pages.join("corelog.1");
     let (code, _, error) = run("", &["man-pages", file.to_str().unwrap()], "");
     assert!(code == 1 && error.contains("corelog.1"), "{error}");

@@ -47,6 +47,7 @@ fn corelog(arguments: &[&str], variables: &[(String, String)]) -> CommandOutput 
         .envs(variables.iter().cloned())
         .output()
         .unwrap();
+
     let text = |bytes| String::from_utf8(bytes).unwrap();
     let code = ended.status.code().unwrap();
     (code, text(ended.stdout), text(ended.stderr))
@@ -55,9 +56,11 @@ fn corelog(arguments: &[&str], variables: &[(String, String)]) -> CommandOutput 
 fn check(path: &Path, text: &str, arguments: &[&str], variables: &[(String, String)]) -> bool {
     let name = path.file_name().unwrap().to_string_lossy();
     let (expected, what) = text.lines().next().unwrap()[2..].split_once(": ").unwrap();
+
     let (code, out, error) = corelog(&[&["config", "check"], arguments].concat(), variables);
     let explained = corelog(&[&["config", "explain"], arguments].concat(), variables);
     assert_eq!(code, explained.0, "{name}");
+
     match expected {
         "starts" => {
             assert_eq!((code, error.as_str()), (0, ""), "{name}");
@@ -110,6 +113,7 @@ fn compose_files_start_or_say_why_not() {
         if check(&path, &text, &["--kafka-env"], &variables) {
             start(&["--kafka-env"], &variables);
         }
+
         let (_, out, _) = corelog(&["config", "check"], &variables);
         assert!(out.contains("start with --kafka-env"), "{out}");
     }
@@ -126,19 +130,23 @@ fn clients_are_told_the_address_of_their_listener() {
         outside.rsplit_once(':').unwrap().1
     );
     let mut process = serve(dir.path(), &listen, &["--advertise-kafka", &told]);
+
     let brokers = |address: &str| {
         let (code, out, error) = run(address, &["cluster", "info", "--format", "json"], "");
         assert_eq!(code, 0, "{error}");
         let info: Value = serde_json::from_str(&out).unwrap();
         info["brokers"][0]["host"].as_str().unwrap().to_owned()
     };
+
     assert_eq!(brokers(&inside), "127.0.0.1");
     assert_eq!(brokers(&outside), "localhost");
+
     for address in [&inside, &outside] {
         assert_eq!(run(address, &["produce", "greetings"], "hello\n").0, 0);
     }
     let read = run(&inside, &["consume", "greetings", "-e"], "");
     assert_eq!(read.1, "hello\nhello\n");
+
     process.kill().unwrap();
     process.wait().unwrap();
 }
@@ -154,10 +162,12 @@ fn data_in_a_folder_that_is_called_like_home_stays_in_use() {
         command.stdout(Stdio::piped());
         command
     };
+
     for data in ["./~/corelog", "~/corelog"] {
         drop(ServeCommand::from_command(corelog(&[])).data(data).start());
     }
     assert!(!dir.path().join("home").exists(), "no second cluster");
+
     let checked = corelog(&["config", "check", "--data", "~/corelog"]).output();
     let said = String::from_utf8(checked.unwrap().stdout).unwrap();
     assert!(said.contains("write ./~/corelog"), "{said}");
@@ -168,6 +178,7 @@ fn kafkas_own_data_is_left_alone() {
     let dir = scratch_dir();
     fs::write(dir.path().join("meta.properties"), "version=1\n").unwrap();
     let shown = dir.path().to_str().unwrap();
+
     let (code, _, error) = corelog(&["serve", "--data", shown], &[]);
     assert!(
         code == 1 && error.contains("corelog mirror run"),
@@ -187,6 +198,7 @@ fn a_producer_says_why_nothing_is_written() {
     let address = free_address();
     let nobody = free_address();
     let mut broker = serve(dir.path(), &address, &["--advertise-kafka", &nobody]);
+
     let mut producer = Command::new(BINARY)
         .args(["produce", "greetings", "-b", &address])
         .stdin(Stdio::piped())
@@ -199,13 +211,16 @@ fn a_producer_says_why_nothing_is_written() {
         .unwrap()
         .write_all(b"hello\n")
         .unwrap();
+
     let mut said = String::new();
     let mut errors = std::io::BufReader::new(producer.stderr.take().unwrap());
     std::io::BufRead::read_line(&mut errors, &mut said).unwrap();
+
     producer.kill().unwrap();
     producer.wait().unwrap();
     broker.kill().unwrap();
     broker.wait().unwrap();
+
     assert!(
         said.contains("records are not being written") && said.contains(&nobody),
         "{said}"

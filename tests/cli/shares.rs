@@ -40,6 +40,7 @@ async fn configure(client: &Client, node: NodeId, group: &str, (name, value): (&
         resources: vec![resource].into(),
         ..Default::default()
     };
+
     let reply = client.call_node(node, 1..=1, &request, Duration::from_secs(60));
     let reply = reply.await.unwrap();
     let response: IncrementalAlterConfigsResponse<'_> = reply.decode().unwrap();
@@ -88,15 +89,18 @@ async fn fetch_with(
         topics: vec![topic].into(),
         ..Default::default()
     };
+
     let reply = client.call_node(leader, 1..=2, &request, wait);
     let reply = reply.await.unwrap();
     let response: ShareFetchResponse<'_> = reply.decode().unwrap();
     assert_eq!(response.error_code, ErrorCode::NONE);
+
     let topic = response.responses.first();
     let Some(found) = topic.and_then(|topic| topic.partitions.first()) else {
         return (Vec::new(), ErrorCode::NONE);
     };
     assert_eq!(found.error_code, ErrorCode::NONE);
+
     let acquired = found.acquired_records.iter();
     let acquired = acquired.map(|records| (records.first_offset, records.last_offset));
     (acquired.collect(), found.acknowledge_error_code)
@@ -110,6 +114,7 @@ fn records_of_every_partition_are_shared_once() {
         node.start(&["--join", &join, "--listen-peers", &name]);
     }
     nodes.iter().for_each(Node::is_ready);
+
     let brokers: Vec<String> = nodes.iter().map(Node::kafka).collect();
     let count = PARTITIONS.to_string();
     let created = run(
@@ -119,10 +124,12 @@ fn records_of_every_partition_are_shared_once() {
     );
     assert_eq!(created.0, 0, "{created:?}");
     until_healthy(&brokers[0]);
+
     for partition in 0..PARTITIONS {
         let to = ["produce", "orders", "-p", &partition.to_string()];
         assert_eq!(run(&brokers[0], &to, "a\n").0, 0);
     }
+
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build();
@@ -132,22 +139,27 @@ fn records_of_every_partition_are_shared_once() {
             .unwrap();
         let metadata = client.metadata(TopicFilter::Named(&["orders"]));
         let topic = &metadata.await.unwrap().topics["orders"];
+
         for index in 0..PARTITIONS {
             let leader = topic.partitions[&PartitionIndex(index)].leader.unwrap();
             let place = (topic.id, index);
             if index == 0 {
                 begin_early(&client, leader, "g").await;
             }
+
             let soon = Duration::from_secs(30);
             let now = Duration::ZERO;
             let (given, _) = fetch(&client, leader, place, ("g", "m", 0), soon).await;
             assert_eq!(given, [(0, 0)], "partition {index}");
+
             let (given, accepted) = fetch(&client, leader, place, ("g", "m", 1), now).await;
             assert_eq!((given, accepted), (Vec::new(), ErrorCode::NONE));
+
             let (given, _) = fetch(&client, leader, place, ("g", "n", 0), now).await;
             assert_eq!(given, [], "partition {index}");
         }
     });
+
     nodes.iter_mut().for_each(Node::stop);
 }
 
@@ -162,6 +174,7 @@ fn a_group_starts_by_a_setting_that_the_leader_has_not_applied_yet() {
         let to = ["produce", "orders", "-p", partition];
         assert_eq!(run(&brokers, &to, "a\n").0, 0);
     }
+
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build();
@@ -172,6 +185,7 @@ fn a_group_starts_by_a_setting_that_the_leader_has_not_applied_yet() {
             .unwrap();
         let metadata = client.metadata(TopicFilter::Named(&["orders"]));
         let topic = &metadata.await.unwrap().topics["orders"];
+
         for round in 0..9 {
             let group = format!("g{round}");
             let index = round % 3;
@@ -179,12 +193,14 @@ fn a_group_starts_by_a_setting_that_the_leader_has_not_applied_yet() {
             let id = |node: &Node| NodeId(i32::try_from(node.identity().1).unwrap());
             let late = nodes.iter().find(|node| id(node) == leader).unwrap();
             let other = nodes.iter().map(id).find(|id| *id != leader).unwrap();
+
             // The first round of each node makes its connection.
             let is_late = round >= 3;
             if is_late {
                 late.signal("-STOP");
             }
             begin_early(&client, other, &group).await;
+
             let soon = Duration::from_secs(30);
             let fetched = fetch(&client, leader, (topic.id, index), (&group, "m", 0), soon);
             let goes_on = async {
@@ -211,10 +227,12 @@ async fn reject_first(client: &Client, index: i32, gone: Option<NodeId>) {
             }
         }
     };
+
     let soon = Duration::from_secs(30);
     let now = Duration::ZERO;
     let (given, _) = fetch(client, leader, place, ("g", "m", 0), soon).await;
     assert_eq!(given, [(0, 0)], "partition {index}");
+
     let rejected = fetch_with(client, leader, place, ("g", "m", 1), (REJECT, now));
     assert_eq!(rejected.await.1, ErrorCode::NONE);
 }
@@ -233,10 +251,12 @@ fn dead_letters_cross_nodes_and_wait_for_a_topic_that_is_offline() {
         let created = run(&brokers, &[&["topic", "create"], topic].concat(), "");
         assert_eq!(created.0, 0, "{created:?}");
     }
+
     for partition in 0..PARTITIONS {
         let to = ["produce", "orders", "-p", &partition.to_string()];
         assert_eq!(run(&brokers, &to, &format!("{partition}\n")).0, 0);
     }
+
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build();
@@ -248,6 +268,7 @@ fn dead_letters_cross_nodes_and_wait_for_a_topic_that_is_offline() {
         let names = TopicFilter::Named(&["orders", "dlq.orders"]);
         let topics = client.metadata(names).await.unwrap().topics;
         let keeper = topics["dlq.orders"].partitions[&PartitionIndex(0)].replicas[0];
+
         begin_early(&client, keeper, "g").await;
         for setting in [
             ("errors.deadletterqueue.topic.name", "dlq.orders"),
@@ -255,6 +276,7 @@ fn dead_letters_cross_nodes_and_wait_for_a_topic_that_is_offline() {
         ] {
             configure(&client, keeper, "g", setting).await;
         }
+
         let is_keeper = |node: &Node| node.identity().1 == i64::from(keeper.0);
         let away = nodes.iter().position(is_keeper).unwrap();
         for index in 0..PARTITIONS {
@@ -264,8 +286,10 @@ fn dead_letters_cross_nodes_and_wait_for_a_topic_that_is_offline() {
             let gone = (index >= PARTITIONS / 2).then_some(keeper);
             reject_first(&client, index, gone).await;
         }
+
         away
     });
+
     nodes[away].join(&join);
     let expected: BTreeSet<String> = (0..PARTITIONS).map(|index| index.to_string()).collect();
     let has_all = |(_, out, _): &CommandOutput| {

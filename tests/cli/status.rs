@@ -20,6 +20,7 @@ pub(super) fn get(kafka: &str, path: &str, headers: &[&str]) -> (u16, String, St
     let headers = headers.join("\r\n");
     let request = format!("GET {path} HTTP/1.1\r\n{headers}\r\nConnection: close\r\n\r\n");
     http.write_all(request.as_bytes()).unwrap();
+
     let mut answer = String::new();
     http.read_to_string(&mut answer).unwrap();
     let (head, body) = answer.split_once("\r\n\r\n").unwrap();
@@ -54,14 +55,17 @@ fn each_node_tells_of_all_and_goes_on_without_a_quorum() {
         let written = run(&brokers, &["produce", "t", "-p", partition], "a\nb\n");
         assert_eq!(written.0, 0, "{written:?}");
     }
+
     until_json(&brokers, &["top"], |status| {
         measured_nodes(status) == 3 && status["topics"][0]["size_bytes"].as_u64() > Some(0)
     });
+
     // At least two of these are led elsewhere.
     for partition in 0..3 {
         let path = format!("/api/records?topic=t&partition={partition}&offset=1");
         assert_eq!(api(&nodes[0], &path)["records"][0]["value"]["text"], "b");
     }
+
     let partitions = api(&nodes[0], "/api/partitions?topic=t");
     let ends = partitions["partitions"].as_array().unwrap().iter();
     assert!(
@@ -76,15 +80,18 @@ fn each_node_tells_of_all_and_goes_on_without_a_quorum() {
     };
     until_output(&first, &["cluster", "health"], says("hint: node 3 at "));
     until_json(&first, &["top"], |status| measured_nodes(status) == 2);
+
     nodes[1].kill();
     let lost = "hint: the quorum is lost: nodes 2 and 3 are down";
     until_output(&first, &["cluster", "health"], says(lost));
+
     let top = until_success(&first, &["top"]);
     assert!(
         top.starts_with("not healthy: 3 nodes, 2 down") && top.contains(lost),
         "{top}"
     );
     assert!(has_hint(&api(&nodes[0], "/api/status"), "quorum_lost"));
+
     let (code, _, why) = get(&first, "/api/records?topic=t", &[LOCAL]);
     assert!(code == 503 && why.contains("offline"), "{why}");
 }
@@ -94,15 +101,18 @@ fn nodes_exchange_figures_only_once_the_upgrade_is_finalized() {
     let (mut nodes, join) = stopped_at_level(2, 3);
     nodes.iter_mut().for_each(|node| node.join(&join));
     nodes.iter().for_each(Node::is_ready);
+
     let first = nodes[0].kafka();
     for node in &nodes {
         until_json(&first, &["top"], |_| {
             measured_nodes(&api(node, "/api/status")) > 0
         });
     }
+
     let status = json(&first, &["top"]);
     assert_eq!(measured_nodes(&status), 1, "{status}");
     assert!(until_success(&first, &["top"]).contains("until the upgrade is finalized"));
+
     until_success(&first, &["cluster", "upgrade", "finalize"]);
     until_json(&first, &["top"], |status| measured_nodes(status) == 2);
 }
@@ -114,6 +124,7 @@ fn the_page_refuses_what_it_must_not_show() {
     node.is_ready();
     let kafka = node.kafka();
     until_success(&kafka, &["topic", "create", "t"]);
+
     let check = |path: &str, headers: &[&str], expected: u16, words: &str| {
         let (code, head, body) = get(&kafka, path, headers);
         assert!(
@@ -122,6 +133,7 @@ fn the_page_refuses_what_it_must_not_show() {
         );
         assert!(head.contains("content-security-policy: default-src 'none'"));
     };
+
     check("/", &[LOCAL], 200, "<title>corelog");
     check("/api/records?topic=t", &[LOCAL], 200, "\"records\":[]");
     for path in [
@@ -131,11 +143,13 @@ fn the_page_refuses_what_it_must_not_show() {
     ] {
         check(path, &["Host: other.test"], 403, "as localhost");
     }
+
     let proxied = [LOCAL, "X-Forwarded-For: 192.0.2.7"];
     check("/api/status", &proxied, 200, "\"hints\"");
     check("/api/records?topic=t", &proxied, 403, "only after a login");
     let all = "/api/records?topic=t&partition=all";
     check(all, &proxied, 403, "only after a login");
+
     check(&format!("{all}&key=k"), &[LOCAL], 400, "leave out key");
     check(&format!("{all}&first=1"), &[LOCAL], 404, "0 to 0");
     check("/api/records?topic=u", &[LOCAL], 404, "no such topic");
@@ -164,12 +178,14 @@ fn the_page_refuses_what_it_must_not_show() {
 fn lists_end_with_size_rate_and_lag() {
     let broker = Broker::start();
     until_success(&broker.address, &["topic", "create", "t", "-p", "2"]);
+
     let list = ["topic", "list"];
     until_json(&broker.address, &list, |topics| {
         assert_eq!(broker.run(&["produce", "t"], &"x".repeat(999)).0, 0);
         let is_positive = |key: &str| topics[0][key].as_u64() > Some(0);
         is_positive("size_bytes") && is_positive("in_bytes_per_second")
     });
+
     let words = |line: &str| {
         line.split_whitespace()
             .map(String::from)
@@ -193,6 +209,7 @@ fn lists_end_with_size_rate_and_lag() {
         &["group", "seek", "g", "--to", "end", "-t", "t"],
     );
     assert_eq!(broker.run(&["produce", "t"], "a\nb\nc\n").0, 0);
+
     assert_eq!(broker.json(&["group", "list"])[0]["lag"], 3);
     let groups = until_success(&broker.address, &["group", "list"]);
     let last: Vec<_> = groups
@@ -200,6 +217,7 @@ fn lists_end_with_size_rate_and_lag() {
         .map(|line| words(line).pop().unwrap())
         .collect();
     assert_eq!(last, ["LAG", "3"]);
+
     until_success(&broker.address, &["topic", "trim", "t", "-o", "end"]);
     assert_eq!(broker.json(&["group", "list"])[0]["lag"], 0);
     assert_eq!(broker.json(&["group", "describe", "g"])[0]["total_lag"], 0);
@@ -214,6 +232,7 @@ fn a_group_is_watched_as_its_lag_changes() {
         &broker.address,
         &["group", "seek", "g", "--to", "end", "-t", "t"],
     );
+
     let mut watch = Command::new("timeout")
         .args(["120", BINARY, "group", "describe", "g", "--watch"])
         .args(["--format", "json", "-b", &broker.address])
@@ -227,8 +246,10 @@ fn a_group_is_watched_as_its_lag_changes() {
         .map(lag)
         .filter(Value::is_number);
     assert_eq!(lags.next(), Some(json!(0)));
+
     assert_eq!(broker.run(&["produce", "t"], "a\n").0, 0);
     assert!(lags.any(|lag| lag == 1));
+
     // The next change finds no reader, and that ends it.
     drop(lags);
     assert_eq!(broker.run(&["produce", "t"], "b\n").0, 0);
@@ -244,15 +265,18 @@ fn a_key_is_found_in_whichever_partition_it_is() {
         assert_eq!(broker.run(&produce, values).0, 0);
     }
     assert_eq!(broker.run(&["produce", "t"], "no key\n").0, 0);
+
     let read = |more: &[&str]| {
         let out = until_success(&broker.address, &[&["consume", "t", "-e"], more].concat());
         let mut values: Vec<&str> = out.lines().collect();
         values.sort_unstable();
         values.concat()
     };
+
     assert_eq!(read(&["--key", "k"]), "acd");
     assert_eq!(read(&["--key", "kk", "-n", "1"]), "b");
     assert_eq!(read(&["--key", ""]), "");
+
     // A group would commit what was not printed.
     assert_eq!(
         broker.run(&["consume", "t", "--key", "k", "-g", "g"], "").0,
@@ -269,6 +293,7 @@ fn the_start_names_the_page_and_top_leaves_the_terminal_as_it_was() {
     let (host, port) = kafka.split_once(':').unwrap();
     let url = format!("http://{host}:{}/", port.parse::<u16>().unwrap() + 1);
     assert!(line.contains(&url), "{line}");
+
     until_success(&kafka, &["top"]);
     let on_terminal = "import pty, sys; pty.spawn(sys.argv[1:])";
     let script = r#"trap : INT; was=$(stty -g); "$0" top -b "$1"; code=$?; [ "$(stty -g)" = "$was" ] && echo restored $code"#;
@@ -280,6 +305,7 @@ fn the_start_names_the_page_and_top_leaves_the_terminal_as_it_was() {
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();
+
         let mut lines = BufReader::new(top.stdout.take().unwrap()).lines();
         assert!(lines.any(|line| line.unwrap().contains("NODE")));
         top.stdin.as_mut().unwrap().write_all(key).unwrap();

@@ -31,11 +31,13 @@ impl Secured {
         let port = corelog_faults::free_ports();
         let file = dir.path().join("password");
         fs::write(&file, PASSWORD).unwrap();
+
         let admin = format!("sasl.admin_password_file={}", file.display());
         let settings = [&admin, "kafka.protocol=SASL_PLAINTEXT", "security.dir=off"];
         let serve = ServeCommand::new(BINARY).listen_at("127.0.0.1", port);
         let serve = serve.args(settings.iter().flat_map(|setting| ["-s", setting]));
         let serve = serve.with(|command| command.env_remove("CORELOG_REWRITE"));
+
         Self {
             _process: serve.data(dir.path().join("data")).start(),
             address: format!("127.0.0.1:{port}"),
@@ -56,6 +58,7 @@ impl Secured {
                 word
             }
         });
+
         let all: Vec<&str> = words.chain(login.iter().flat_map(|x| ["-X", x])).collect();
         until_output(&self.address, &all, holds).1
     }
@@ -94,6 +97,7 @@ fn check_topics_and_groups(node: &Secured) {
         );
         node.check_page("nobody", path, 403);
     }
+
     for (user, settings) in [("viewer", "\"settings\":null"), ("admin", "\"settings\":[")] {
         assert!(
             node.check_page(user, "/api/topic?topic=listed", 200)
@@ -102,8 +106,10 @@ fn check_topics_and_groups(node: &Secured) {
     }
     let topic = node.check_page("viewer", "/api/topic?topic=listed", 200);
     assert!(topic.contains("\"effective_settings\":null"), "{topic}");
+
     node.check_page("viewer", "/api/records?topic=open&partition=all", 200);
     node.check_page("viewer", "/api/records?topic=listed&partition=all", 403);
+
     node.check_page("viewer", "/api/group?group=none", 403);
     // No command has waited for the coordinator of this group.
     node.until("admin", "topic list", |_| {
@@ -120,6 +126,7 @@ fn check_metrics(node: &Secured) {
         hidden.iter().all(|name| text.contains(name)) && !text.contains("scrape_missing_acl{")
     };
     node.until("admin", "topic list", |_| is_complete(scrape("admin")));
+
     let text = scrape("viewer");
     assert!(!hidden.iter().any(|name| text.contains(name)), "{text}");
     for shown in [
@@ -130,11 +137,13 @@ fn check_metrics(node: &Secured) {
     ] {
         assert!(text.contains(shown), "{shown}: {text}");
     }
+
     let remedy = "acl allow viewer --monitor";
     let health = node.until("admin", "cluster health", |(_, out, _)| {
         out.contains(remedy)
     });
     assert!(health.contains("User:viewer lacks Describe on some groups and topics"));
+
     node.until("admin", remedy, |(code, ..)| *code == 0);
     assert!(is_complete(scrape("viewer")));
     node.until("admin", "cluster health", |(code, out, _)| {
@@ -155,12 +164,14 @@ fn the_lag_of_a_group_leaves_out_hidden_topics() {
     ] {
         node.until("admin", command, |(code, ..)| *code == 0);
     }
+
     let login = login("admin");
     for (topic, count) in [("open", 5), ("hidden", 2)] {
         let mut produce = vec!["produce", topic];
         produce.extend(login.iter().flat_map(|x| ["-X", x]));
         assert_eq!(run(&node.address, &produce, &"record\n".repeat(count)).0, 0);
     }
+
     for (path, before, after) in [
         ("/api/status", "\"lag_records\":", ","),
         ("/api/groups", "\"lag_records\":", ","),
@@ -188,6 +199,7 @@ fn may_stop_names_only_the_topics_that_a_viewer_may_describe() {
     ] {
         node.until("admin", command, |(code, ..)| *code == 0);
     }
+
     for (user, is_shown) in [("admin", true), ("viewer", false)] {
         let shown = node.until(user, "cluster may-stop 1", |(_, out, _)| {
             out.contains("only replica")
@@ -212,10 +224,12 @@ fn a_viewer_sees_what_its_acls_allow() {
     ] {
         node.until("admin", command, |(code, ..)| *code == 0);
     }
+
     let has_all = |(_, out, _): &CommandOutput| {
         out.contains("secret-readers") && out.contains("open-readers")
     };
     node.until("admin", "top", has_all);
+
     let top = node.until("viewer", "top --format json", |(code, ..)| *code == 0);
     for shown in [top, node.check_page("viewer", "/api/status", 200)] {
         assert!(
@@ -227,12 +241,14 @@ fn a_viewer_sees_what_its_acls_allow() {
             "{shown}"
         );
     }
+
     node.check_page("viewer", "/api/records?topic=open", 200);
     node.check_page("viewer", "/api/partitions?topic=listed", 200);
     assert!(
         node.check_page("viewer", "/api/records?topic=listed", 403)
             .contains("Read")
     );
+
     // The answer doesn't tell whether the topic exists.
     let refusal = node.check_page("viewer", "/api/partitions?topic=secret", 403);
     assert_eq!(
@@ -241,12 +257,14 @@ fn a_viewer_sees_what_its_acls_allow() {
     );
 
     check_topics_and_groups(&node);
+
     node.check_page("nobody", "/api/status", 403);
     node.check_page("nobody", "/metrics", 403);
     node.check_page("viewer", "/metrics", 200);
     let is_refused =
         |(code, _, why): &CommandOutput| *code == 1 && why.contains("Describe on the cluster");
     assert_eq!(node.until("nobody", "top", is_refused), "");
+
     for path in ["/api/status", "/api/records?topic=open"] {
         assert_eq!(get(&node.address, path, &["Host: localhost"]).0, 401);
     }
@@ -281,12 +299,14 @@ fn with_records() -> Secured {
     ] {
         node.until("admin", command, |(code, ..)| *code == 0);
     }
+
     let login = login("admin");
     let mut produce = vec!["produce", "open"];
     produce.extend(login.iter().flat_map(|x| ["-X", x]));
     let numbers: Vec<String> = (0..2000).map(|n| n.to_string()).collect();
     let written = run(&node.address, &produce, &(numbers.concat() + "\nNeedle\n"));
     assert_eq!(written.0, 0, "{written:?}");
+
     node
 }
 
@@ -308,6 +328,7 @@ fn a_change_of_users_holds_for_the_next_http_request() {
 #[test]
 fn each_read_of_records_is_checked_but_few_are_audited() {
     let node = with_records();
+
     let started = Instant::now();
     let queries = ["text=needle", "record=1", "offset=1"];
     for query in queries.repeat(4) {
@@ -317,10 +338,12 @@ fn each_read_of_records_is_checked_but_few_are_audited() {
         assert_eq!(answer["scanned_to"], "2");
     }
     let minutes_max = started.elapsed().as_secs() / 60 + 2;
+
     node.until("admin", "acl revoke viewer --all", |(code, ..)| *code == 0);
     for query in queries {
         node.check_page("viewer", &format!("/api/records?topic=open&{query}"), 403);
     }
+
     let count = |verdict: &str| {
         let log = fs::read_to_string(node.dir.path().join("data/audit.log")).unwrap();
         let is_counted = |line: &&str| line.contains("/api/records") && line.contains(verdict);
@@ -337,6 +360,7 @@ fn a_search_uses_the_fetch_quota_even_if_it_finds_nothing() {
     node.until("admin", "quota set viewer --fetch 1", |(code, ..)| {
         *code == 0
     });
+
     assert!(
         node.check_page("viewer", path, 200)
             .contains("\"records\":[]")
@@ -344,6 +368,7 @@ fn a_search_uses_the_fetch_quota_even_if_it_finds_nothing() {
     assert!(node.check_page("viewer", path, 429).contains("quota"));
     node.check_page("viewer", "/api/partitions?topic=open", 200);
     node.check_page("admin", path, 200);
+
     node.until("admin", "quota delete viewer", |(code, ..)| *code == 0);
     node.check_page("viewer", path, 200);
 }
@@ -355,11 +380,13 @@ fn reads_that_come_together_do_not_pass_the_fetch_quota() {
         *code == 0
     });
     node.check_page("viewer", "/api/partitions?topic=open", 200);
+
     let read = || node.page("viewer", "/api/records?topic=open").0;
     let codes = std::thread::scope(|scope| {
         let readers = [(); 8].map(|()| scope.spawn(read));
         readers.map(|reader| reader.join().unwrap())
     });
+
     // The node works on two at a time.
     let served = codes.iter().filter(|code| **code == 200).count();
     assert!((1..=2).contains(&served), "{codes:?}");
@@ -373,6 +400,7 @@ fn the_page_uses_the_request_quota() {
         "quota set viewer --request-time 0.001",
         |(code, ..)| *code == 0,
     );
+
     let has_waited = |line: &str| {
         let seconds = line
             .rsplit(' ')
@@ -380,6 +408,7 @@ fn the_page_uses_the_request_quota() {
             .and_then(|last| last.parse::<f64>().ok());
         line.contains("request_percentage") && seconds > Some(0.0)
     };
+
     node.until("admin", "topic list", |_| {
         node.check_page("viewer", "/api/topic?topic=open", 200);
         node.check_page("admin", "/metrics", 200)

@@ -14,14 +14,17 @@ fn health_warns_of_an_audit_log_that_cannot_be_written() {
     let address = free_address();
     let folder = dir.path().join("logs");
     fs::create_dir(&folder).unwrap();
+
     let setting = format!("audit.file={}/audit.log", folder.display());
     let serve = ServeCommand::new(BINARY)
         .kafka(&address)
         .args(["-s", &setting]);
     let serve = serve.with(|command| command.env_remove("CORELOG_REWRITE"));
     let _process = serve.data(dir.path().join("data")).start();
+
     fs::remove_dir_all(folder).unwrap();
     assert_eq!(run(&address, &["topic", "create", "orders"], "").0, 0);
+
     let began = Instant::now();
     while !run(&address, &["cluster", "health"], "")
         .1
@@ -39,6 +42,7 @@ fn each_refused_connection_is_counted_and_few_are_logged() {
     let http = free_address();
     let path = dir.path().join("stderr");
     let log = fs::File::create(&path).unwrap();
+
     let setting = "broker.max.connections.per.ip.overrides=localhost:0";
     let serve = ServeCommand::new(BINARY).kafka(&address).args([
         "-s",
@@ -48,14 +52,17 @@ fn each_refused_connection_is_counted_and_few_are_logged() {
     ]);
     let serve = serve.with(|command| command.env_remove("CORELOG_REWRITE").stderr(log));
     let mut process = serve.data(dir.path().join("data")).start();
+
     for _ in 0..30 {
         let mut socket = TcpStream::connect(&address).unwrap();
         socket.set_read_timeout(Some(WAIT_MAX)).unwrap();
         assert_eq!(socket.read(&mut [0]).unwrap(), 0);
     }
+
     scrape_until(&http, |text| {
         value(text, "connections_limited_total", "max.connections.per.ip") == Some(30.0)
     });
+
     assert!(process.stop());
     let log = fs::read_to_string(path).unwrap();
     let told = log.matches("raise max.connections.per.ip").count();

@@ -39,16 +39,20 @@ impl Four {
             source: 0,
             target: 0,
         };
+
         (0..4).for_each(|at| four.start_node(at));
         four.nodes.iter().for_each(Node::is_ready);
         until_healthy(&four.brokers);
+
         four.ok(&["topic", "create", "orders", "-p", "1", "-r", "3"]);
         until_healthy(&four.brokers);
+
         four.replicas = four.partition()["replicas"].clone();
         let replicas = four.replicas.as_array().unwrap();
         four.source = replicas[0].as_i64().unwrap();
         let mut ids = four.nodes.iter().map(|node| node.identity().1);
         four.target = ids.find(|id| !replicas.contains(&(*id).into())).unwrap();
+
         // Not the others: one that falls behind on a busy machine would never catch up.
         four.throttle(&format!("0:{}", four.target));
         let (code, _, error) = run(&four.brokers, &["produce", "orders", "-q"], &records());
@@ -103,12 +107,14 @@ impl Four {
     fn check_rests_on(&self, replicas: &Value) {
         let rests = |moves: &Value| moves.as_array().unwrap().is_empty();
         until_json(&self.brokers, &["cluster", "moves"], rests);
+
         let describe = ["topic", "describe", "orders"];
         until_json(&self.brokers, &describe, |topics| {
             let partition = &topics[0]["partitions"][0];
             ids(&partition["replicas"]) == ids(replicas)
                 && ids(&partition["in_sync"]) == ids(replicas)
         });
+
         let read = until_success(&self.brokers, &["consume", "orders", "-e"]);
         assert!(read == records(), "{} records", read.lines().count());
     }
@@ -141,11 +147,13 @@ impl Drain {
             .stderr(input)
             .spawn()
             .unwrap();
+
         let (heard, lines) = channel();
         std::thread::spawn(move || {
             let mut lines = BufReader::new(output).lines().map_while(Result::ok);
             lines.try_for_each(|line| heard.send(line))
         });
+
         Self { process, lines }
     }
 
@@ -160,6 +168,7 @@ impl Drain {
             }
             all.push(line);
         }
+
         panic!("the watch never says {words:?}:\n{}", all.join("\n"));
     }
 

@@ -18,6 +18,7 @@ fn threads_named(broker: &Broker, name: &str) -> Vec<(i32, String)> {
             .1
             .split(' ')
             .nth(16)?;
+
         let status = read("status")?;
         let cpus = status
             .lines()
@@ -96,6 +97,7 @@ fn a_restore_takes_no_wrong_endpoint_for_an_outage() {
     fs::write(&keys, KEY_FILE).unwrap();
     let source = format!("--credentials=file:{}", keys.display());
     let broker = Broker::start_with(&[]);
+
     let endpoint = format!("--endpoint=http://{}", free_address());
     let (code, _, error) = broker.run(
         &["tier", "restore", "s3://bucket/p", "t", &endpoint, &source],

@@ -24,6 +24,7 @@ fn wait_for_json(address: &str, command: &[&str], is_ready: impl Fn(&Value) -> b
         if is_ready(&json) {
             return json;
         }
+
         assert!(Instant::now() < deadline, "{output}");
         poll_pause();
     }
@@ -36,10 +37,12 @@ fn fill_bucket(address: &str) {
         "topic create orders -p 1 -c remote.storage.enable=true -c local.retention.ms=100",
         0,
     );
+
     let lines = format!("{}\n", "x".repeat(1000)).repeat(BATCH_RECORDS);
     for _ in 0..BATCH_COUNT {
         assert_eq!(run(address, &["produce", "orders", "-q"], &lines).0, 0);
     }
+
     wait_for_json(address, &["tier", "status"], |status| {
         status["topics"][0]["partitions"][0]["local_start_offset"]
             == BATCH_COUNT * BATCH_RECORDS - 1

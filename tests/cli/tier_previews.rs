@@ -7,6 +7,7 @@ fn start_broker(dir: &std::path::Path) -> Broker {
     let keys = dir.join("keys");
     fs::write(&keys, "access_key=id\nsecret_key=secret").unwrap();
     let credentials = format!("tier.credentials=file:{}", keys.display());
+
     Broker::start_with(&[
         "-s",
         &credentials,
@@ -22,6 +23,7 @@ fn each_preview_names_what_goes_from_the_bucket() {
     let bucket = corelog_faults::BucketServer::start(0).unwrap();
     let dir = scratch_dir();
     let broker = start_broker(dir.path());
+
     let stderr_of = |command: &str| {
         let (code, _, error) = broker.run(&Vec::from_iter(command.split(' ')), "");
         assert_eq!(code, 0, "{command}: {error}");
@@ -36,6 +38,7 @@ fn each_preview_names_what_goes_from_the_bucket() {
     stderr_of("topic create plain");
     stderr_of("topic create t -p 1 -c remote.storage.enable=true -c local.retention.ms=1");
     assert_eq!(broker.run(&["produce", "t"], &"a\n".repeat(10)).0, 0);
+
     let deadline = Instant::now() + Duration::from_secs(60);
     while partition()["local_start_offset"] != 9 {
         assert!(Instant::now() < deadline, "{}", partition());
@@ -58,6 +61,7 @@ fn each_preview_names_what_goes_from_the_bucket() {
         let note = stderr_of(&format!("topic {command} --dry"));
         assert!(note.contains(expected), "{command}: {note}");
     }
+
     for command in ["delete plain", "alter t -s local.retention.ms=5"] {
         assert_eq!(stderr_of(&format!("topic {command} --dry")), "");
     }
@@ -66,6 +70,7 @@ fn each_preview_names_what_goes_from_the_bucket() {
     // The objects of records that are still local stay when tiering is turned off.
     stderr_of("topic create off -p 1 -c remote.storage.enable=true -c retention.ms=-1");
     assert_eq!(broker.run(&["produce", "off"], "a\n").0, 0);
+
     let wait_for_note = |words: &str| {
         while !stderr_of("topic delete off --dry").contains(words) {
             assert!(Instant::now() < deadline, "no preview has '{words}'");

@@ -85,6 +85,7 @@ fn a_key_store_of_keytool_serves_all_three_listeners() {
         "ssl.key.password=key-secret".into(),
         format!("native.listen={native}"),
     ]);
+
     let trust_store = format!("ssl.truststore.location={}", fixture("trust.jks"));
     let secured = |command: &[&str], input: &str| {
         let all = [
@@ -96,6 +97,7 @@ fn a_key_store_of_keytool_serves_all_three_listeners() {
         assert_eq!(code, 0, "{error}");
         out
     };
+
     let large = "x".repeat(700_000) + "\n";
     secured(&["produce", "orders"], &large);
     assert!(
@@ -104,6 +106,7 @@ fn a_key_store_of_keytool_serves_all_three_listeners() {
             ""
         ) == large
     );
+
     let mut properties = corelog_native::Properties::new();
     properties
         .set("security.protocol", "SSL")
@@ -118,11 +121,13 @@ fn a_key_store_of_keytool_serves_all_three_listeners() {
         client.unwrap().topics().await.unwrap()
     });
     assert_eq!(topics.len(), 1);
+
     let trust = TrustStore::from_pem(&fs::read(fixture("root.pem")).unwrap()).unwrap();
     assert_eq!(get(connect(&http(&node), trust, None), "/metrics"), "200");
     let plain =
         ["/live", "/metrics", "/"].map(|path| get(TcpStream::connect(http(&node)).unwrap(), path));
     assert_eq!(plain, ["200", "403", "403"]);
+
     TcpStream::connect(node.kafka())
         .unwrap()
         .write_all(API_VERSIONS)
@@ -142,11 +147,13 @@ fn wrong_client_certificates_are_refused_and_probes_need_none() {
         format!("ssl.truststore.certificates={}", authority.pem()),
         "ssl.client.auth=required".into(),
     ]);
+
     let good = authority.issue("billing", &[]).identity();
     let expired = authority
         .issue_until("billing", &[], TimestampMs(1000))
         .identity();
     let foreign = TestAuthority::new("root").issue("billing", &[]).identity();
+
     for (identity, why) in [
         (Some(expired), "has expired"),
         (Some(foreign), "refuses"),
@@ -157,6 +164,7 @@ fn wrong_client_certificates_are_refused_and_probes_need_none() {
         assert!(said.contains(why), "{said}");
     }
     node.says("the other side's certificate expired on 1970-01-01");
+
     assert!(
         greet(&mut connect(
             &node.kafka(),
@@ -188,6 +196,7 @@ fn a_renewed_certificate_is_served_and_open_connections_stay() {
     )
     .unwrap();
     let node = start(&[format!("ssl.keystore.location={}", path.display())]);
+
     let trusted = format!("ssl.ca.pem={}", authority.pem());
     let warns_of = |expected: &[&str]| {
         let health = [
@@ -206,14 +215,17 @@ fn a_renewed_certificate_is_served_and_open_connections_stay() {
         })
     };
     let dial = || connect(&node.kafka(), authority.trust(), None);
+
     let mut open = dial();
     assert_eq!(greet(&mut open).unwrap(), "CN=old");
     warns_of(&["certificate_expires"]);
+
     let new = authority.issue("new", &["127.0.0.1"]).pem();
     fs::write(&path, &new[..new.len() / 2]).unwrap();
     node.says("the old certificate stays in use");
     warns_of(&["certificate_expires", "certificate_not_reloaded"]);
     assert_eq!(greet(&mut dial()).unwrap(), "CN=old");
+
     fs::write(&path, new).unwrap();
     warns_of(&[]);
     assert_eq!(greet(&mut dial()).unwrap(), "CN=new");
@@ -230,17 +242,20 @@ fn a_node_s_own_certificate_needs_no_setting_and_follows_its_renewal() {
         "",
     );
     assert_eq!(init.0, 0, "{init:?}");
+
     let node = start(&[
         format!("security.dir={}", dir.display()),
         "security.certificate_seconds=10".into(),
     ]);
     let trust = TrustStore::from_pem(&fs::read(dir.join("authority.pem")).unwrap()).unwrap();
+
     // None if the certificate has expired, because a busy machine has held up its renewal.
     let served = || {
         let mut stream = connect(&node.kafka(), trust.clone(), None);
         stream.conn.complete_io(&mut stream.sock).ok()?;
         Some(stream.conn.peer_certificates()?[0].clone())
     };
+
     let deadline = Instant::now() + super::until::WAIT_MAX;
     let mut seen = Vec::new();
     while seen.len() < 2 {
@@ -276,6 +291,7 @@ fn a_store_that_cannot_be_read_stops_the_start_and_the_check() {
         "-s",
         "ssl.keystore.password=swordfish",
     ];
+
     for command in [&["serve"][..], &["config", "check"], &["config", "explain"]] {
         let (code, out, error) = run("", &[command, &settings].concat(), "");
         assert!(
@@ -298,6 +314,7 @@ fn a_plain_node_tells_of_tls_clients_and_of_a_directory_that_others_can_read() {
         node.data().metadata().unwrap().permissions().mode() & 0o777,
         0o700
     );
+
     assert!(
         greet(&mut connect(
             &node.kafka(),
@@ -307,6 +324,7 @@ fn a_plain_node_tells_of_tls_clients_and_of_a_directory_that_others_can_read() {
         .is_err()
     );
     node.says("a client connected with TLS to a listener without it");
+
     node.stop();
     open_up(&node);
     node.start(&[]);

@@ -20,6 +20,7 @@ fn tune(tree: &Tree, arguments: &[&str]) -> CommandOutput {
         .args(["tune", "--root"])
         .arg(tree.root());
     let ended = command.args(arguments).output().unwrap();
+
     let text = |bytes| String::from_utf8(bytes).unwrap();
     (
         ended.status.code().unwrap(),
@@ -49,6 +50,7 @@ fn a_server_is_checked_tuned_and_set_back() {
     let tree = Tree::server(parent());
     tree.put(CONFIG, "data = \"/srv/corelog\"");
     let before = tree.values();
+
     let (code, out, error) = tune(&tree, &[]);
     assert_eq!(code, 1, "{error}");
     has_row(&out, &["SETTING", "NOW", "PROPOSED", "WHY"]);
@@ -69,6 +71,7 @@ fn a_server_is_checked_tuned_and_set_back() {
         error.contains("20 settings deviate") && error.contains("changes 15"),
         "{error}"
     );
+
     let (code, out, _) = tune(&tree, &["explain", "governor"]);
     assert!(
         code == 0 && out.contains("more power") && out.contains("doesn't survive"),
@@ -91,12 +94,14 @@ fn a_server_is_checked_tuned_and_set_back() {
         out.contains("IRQBALANCE_BANNED_CPULIST=18-31,50-63"),
         "{out}"
     );
+
     assert_eq!(tune(&tree, &["check", "governor"]).0, 0);
     let idle = &json(&tree, &["check", "idle_states"])["settings"][0];
     assert_eq!(
         (&idle["status"], &idle["survives_reboot"]),
         (&"change".into(), &false.into())
     );
+
     let why = "waking a core takes 50 µs or more";
     let tuned = [
         "CPU governor",
@@ -125,6 +130,7 @@ fn the_data_directory_and_the_cores_are_the_nodes() {
         )
         .replace('"', "")
     };
+
     // A start would refuse this listener without --insecure, which may stand on its command line.
     tree.put(
         CONFIG,
@@ -135,6 +141,7 @@ fn the_data_directory_and_the_cores_are_the_nodes() {
         found(&["--data", "/srv/a", "--cores", "2"]),
         "/srv/a nvme0n1 0-1"
     );
+
     tree.put("/server.properties", "log.dirs=/srv/kafka");
     let file = tree.path("/server.properties");
     assert_eq!(
@@ -153,12 +160,14 @@ fn refusals_have_the_exit_codes_of_other_commands() {
     ] {
         assert_eq!(tune(&tree, wrong).0, 2, "{wrong:?}");
     }
+
     // The link leads out of /sys and /proc, so the write is refused.
     tree.put("/etc/swappiness", "60");
     fs::remove_file(tree.path("/proc/sys/vm/swappiness")).unwrap();
     tree.link("/proc/sys/vm/swappiness", "/etc/swappiness");
     assert_eq!(tune(&tree, &["apply"]).0, 4);
     assert_eq!(tune(&tree, &["apply"]).0, 1);
+
     tree.put("/proc/self/status", "Uid:\t1000\t1000\t1000\t1000");
     for command in ["check", "apply", "undo"] {
         let (code, _, error) = tune(&tree, &[command]);
@@ -173,8 +182,10 @@ fn refusals_have_the_exit_codes_of_other_commands() {
 fn latency_is_measured_before_and_after() {
     let tree = Tree::cloud(parent());
     tree.put("/srv/kept", "");
+
     let (code, out, error) = tune(&tree, &["apply", "--measure", "--data", "/srv/corelog"]);
     assert_eq!(code, 0, "{error}");
+
     let (_, table) = out.split_once("P50 US AFTER  P90 US AFTER\n").expect(&out);
     assert_eq!(table.lines().count(), 3, "{out}");
     for line in table.lines() {
@@ -182,5 +193,6 @@ fn latency_is_measured_before_and_after() {
         let is_time = |figure: &str| figure.parse::<f64>().is_ok_and(|us| us > 0.0);
         assert!(is_time(figures[1]) && is_time(figures[3]), "{line}");
     }
+
     assert_eq!(fs::read_dir(tree.path("/srv")).unwrap().count(), 1);
 }

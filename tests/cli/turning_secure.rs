@@ -25,14 +25,17 @@ fn check_new_clients(site: &Site) {
         refused.mismatch(),
         Some(corelog_native::Mismatch::NeedsLogin)
     );
+
     let trust = TrustStore::from_pem(site.text("security/authority.pem").as_bytes()).unwrap();
     let login = format!("admin:{}", site.text("security/admin.password").trim());
     let login = STANDARD.encode(login);
+
     until_done(|| {
         let address = format!("127.0.0.1:{}", site.port + 1);
         let mut stream = super::tls::connect(&address, trust.clone(), None);
         let headers = format!("Host: a\r\nAuthorization: Basic {login}\r\nConnection: close");
         write!(stream, "GET /metrics HTTP/1.1\r\n{headers}\r\n\r\n").unwrap();
+
         let mut answer = String::new();
         stream.read_to_string(&mut answer).unwrap();
         (
@@ -50,6 +53,7 @@ fn old_and_new_clients_are_served_until_anonymous_loses_its_acls() {
     site.secure();
     site.put("old", "");
     site.put("only-tls", "ssl.ca.location=security/authority.pem");
+
     let settings = format!(
         "kafka.listen=PLAINTEXT://127.0.0.1:{},SASL_SSL://{secure}\nhttp.listen=0.0.0.0:{}",
         site.port,
@@ -58,15 +62,18 @@ fn old_and_new_clients_are_served_until_anonymous_loses_its_acls() {
     let administer = |line: &str| {
         until_done(|| site.run(&format!("{line} -b {secure} -F security/client.properties")))
     };
+
     let mut node = site.serve(&format!("{settings}\ninsecure=true"));
     administer("topic create orders");
     administer("acl allow ANONYMOUS --admin");
+
     check_new_clients(&site);
     assert_eq!(site.native_topics("old").unwrap(), 1);
     let statuses = || {
         ["/metrics", "/", "/api/records?topic=orders"].map(|path| status_without_login(&site, path))
     };
     assert_eq!(statuses(), [200, 200, 401]);
+
     administer("acl deny ANONYMOUS --operation Describe --cluster");
     assert_eq!(status_without_login(&site, "/metrics"), 401);
 

@@ -57,6 +57,7 @@ fn all_commands_read_times_and_partitions_alike() {
     broker.check_read("-o @2020-12-24T12:00:30 -p 0-1", "bc");
     broker.check_read("-o @2020-12-24T13:00:01+01:00:@2020-12-24T12:01:00", "b");
     broker.check_read("-o :@-1w", "abc");
+
     for command in [
         "consume t -e -o",
         "topic trim t --dry -o",
@@ -76,14 +77,17 @@ fn all_commands_read_times_and_partitions_alike() {
         );
     }
     broker.check("group offset-delete g -t t -p 0,7", 2, "no partition 7");
+
     broker.check("consume t -e -p 0 -o 99", 0, "offset 99 is outside");
     broker.check("group seek g -t t -p 0 --to 99", 0, "offset 99 is outside");
     let committed =
         || broker.json(&["group", "describe", "g"])[0]["partitions"][0]["committed"].clone();
     assert_eq!(committed(), 3);
+
     broker.check("topic trim t -p 0 -o 1", 0, "");
     broker.check("group seek g -t t -p 0 --to 0", 0, "using 1");
     assert_eq!(committed(), 1);
+
     commit(&broker, 99);
     broker.check(
         "group describe g",
@@ -98,6 +102,7 @@ fn the_spellings_of_kafkas_tools_are_taken() {
     let to = format!("--bootstrap-server PLAINTEXT://{}", broker.address);
     let create = "topic create --topic u --replication-factor 1 --config retention.ms=1.5h";
     broker.check(&format!("{create} {to}"), 0, "is read as 5400000");
+
     broker.check_read("-o earliest", "abc");
     broker.check_read("-o latest", "");
     broker.check(
@@ -105,6 +110,7 @@ fn the_spellings_of_kafkas_tools_are_taken() {
         0,
         "a\n",
     );
+
     let (code, _, error) = broker.run(&["produce", "--topic", "u", "--acks", "-1"], "x\n");
     assert_eq!(code, 0, "{error}");
     broker.check(
@@ -113,6 +119,7 @@ fn the_spellings_of_kafkas_tools_are_taken() {
         &format!("corelog {}\n", env!("CARGO_PKG_VERSION")),
     );
     broker.check("cluster decommission 9", 1, "remove node 9");
+
     let out = scratch_dir();
     let bench =
         "bench run --topic b --rate 50 --duration 0.2s --warmup 0 --acks -1 --replication-factor 1";
@@ -127,6 +134,7 @@ fn the_spellings_of_kafkas_tools_are_taken() {
 fn a_dry_run_changes_nothing() {
     let broker = broker();
     broker.check("group seek g -t t -p 0 --to 1", 0, "");
+
     let state = || {
         [
             broker.json(&["topic", "describe", "t"]),
@@ -134,6 +142,7 @@ fn a_dry_run_changes_nothing() {
         ]
     };
     let before = state();
+
     broker.check("topic trim t -o 2 -p 0 --dry", 0, "would be deleted: 2");
     broker.check(
         "topic trim t -o 2 --dry",
@@ -146,6 +155,7 @@ fn a_dry_run_changes_nothing() {
         4,
         "Would delete topic t\n",
     );
+
     broker.check(
         "group offset-delete g -t t --dry",
         0,
@@ -153,6 +163,7 @@ fn a_dry_run_changes_nothing() {
     );
     broker.check("group delete g --dry", 0, "Would delete g\n");
     broker.check("group delete nobody --dry", 1, "no such group");
+
     broker.check("topic delete t __consumer_offsets", 1, "--force");
     broker.check(
         "topic alter __consumer_offsets -s cleanup.policy=delete",
@@ -160,6 +171,7 @@ fn a_dry_run_changes_nothing() {
         "--force",
     );
     assert_eq!(state(), before);
+
     broker.check("topic delete __consumer_offsets --force", 0, "Deleted");
 }
 
@@ -174,6 +186,7 @@ fn an_outcome_is_true_and_said_once() {
         "did you mean retention.ms?",
     );
     broker.check("topic alter t -d segment.ms", 0, "Altered");
+
     for (command, context) in [
         ("topic create t", "create topic"),
         ("topic delete nowhere", "delete topic"),
@@ -185,6 +198,7 @@ fn an_outcome_is_true_and_said_once() {
         let said = broker.check(command, 1, context);
         assert_eq!(said.matches(context).count(), 1, "{said}");
     }
+
     let (code, out, _) = broker.run(
         &["cluster", "moves", "--cancel", "t-0", "--format", "json"],
         "",
@@ -198,17 +212,20 @@ fn an_outcome_is_true_and_said_once() {
 fn a_deleted_topic_leaves_no_folder() {
     let mut broker = Broker::start();
     broker.check("topic create t -c segment.bytes=1MiB", 0, "Created");
+
     // A few records would stay in the journal. These are in segments after the stop.
     let lines = format!("{}\n", "x".repeat(120)).repeat(20_000);
     assert_eq!(broker.run(&["produce", "t", "-q"], &lines).0, 0);
     assert!(broker.stop());
     broker.process = serve(broker.dir.path(), &broker.address, &[]);
+
     let folders = || {
         fs::read_dir(broker.dir.path().join("topics"))
             .unwrap()
             .count()
     };
     assert_eq!(folders(), 1);
+
     broker.check("topic delete t", 0, "Deleted");
     let deadline = Instant::now() + super::until::WAIT_MAX;
     while folders() > 0 {
@@ -223,9 +240,11 @@ fn ids_stay_text_on_a_terminal() {
     let broker = broker();
     let id = "a\x1b[31m\u{9b}\nbilling";
     let shown = "a\\u001b[31m\\u009b\\nbilling";
+
     broker.check(&format!("group seek {id} -t t --to start"), 0, "");
     assert_eq!(broker.check("group list", 0, shown).lines().count(), 2);
     assert_eq!(broker.json(&["group", "list"])[0]["group"], id);
+
     for (command, code) in [
         ("group describe", 0),
         ("group delete", 0),

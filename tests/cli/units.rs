@@ -18,6 +18,7 @@ fn a_command_refuses_two_readings_and_says_what_it_has_understood() {
     let created = broker.run(&["topic", "create", "t", "-c", "retention.ms=180d"], "");
     let understood = "retention.ms=180d is read as 180 days\n";
     assert_eq!(created, (0, "Created topic t\n".into(), understood.into()));
+
     let months = "6M can mean 6 minutes or 6 months: write 6min or 180d";
     for (arguments, says) in [
         (["create", "u", "-c", "retention.ms=6M"], months),
@@ -29,6 +30,7 @@ fn a_command_refuses_two_readings_and_says_what_it_has_understood() {
         let (code, _, error) = broker.run(&[&["topic"], &arguments[..]].concat(), "");
         assert!(code == 2 && error.contains(says), "{arguments:?}: {error}");
     }
+
     // Kafka's own tools send the text as it was typed.
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let refused = runtime.block_on(async {
@@ -41,6 +43,7 @@ fn a_command_refuses_two_readings_and_says_what_it_has_understood() {
     let refused = refused.unwrap_err().to_string();
     assert!(refused.contains("6 minutes or 6 months"), "{refused}");
     check_retention(&broker, "15552000000");
+
     let (_, _, error) = broker.run(&["topic", "alter", "t", "-s", "retention.ms=6m"], "");
     assert_eq!(error, "retention.ms=6m is read as 6 minutes\n");
     check_retention(&broker, "360000");
@@ -52,9 +55,11 @@ fn a_file_keeps_its_meaning_with_a_warning() {
     let path = dir.path().join("server.properties");
     fs::write(&path, "log.retention.ms=6M\n").unwrap();
     let path = path.to_str().unwrap();
+
     let (code, out, _) = run("", &["config", "check", path], "");
     let warning = "line 1: broker.log.retention.ms=6M is read as 6 minutes";
     assert!(code == 0 && out.contains(warning), "{out}");
+
     let broker = Broker::start_with(&["--config", path]);
     assert_eq!(broker.run(&["topic", "create", "t"], "").0, 0);
     check_retention(&broker, "360000");

@@ -11,6 +11,7 @@ const INFO: [&str; 2] = ["cluster", "info"];
 fn nodes_and_lag_are_shown_as_they_are() {
     let (mut nodes, _, brokers) = cluster(3);
     until_healthy(&brokers);
+
     // Whichever node is asked, the star is at the same one.
     let deadline = Instant::now() + super::until::WAIT_MAX;
     loop {
@@ -21,9 +22,11 @@ fn nodes_and_lag_are_shown_as_they_are() {
         if told[0].is_some() && told.iter().all(|one| *one == told[0]) {
             break;
         }
+
         assert!(Instant::now() < deadline, "{told:?}");
         poll_pause();
     }
+
     until_success(&brokers, &["cluster", "drain", "1"]);
     until_json(&brokers, &INFO, |info| {
         info["brokers"][0]["state"] == "drained"
@@ -38,8 +41,10 @@ fn nodes_and_lag_are_shown_as_they_are() {
         &["group", "seek", "g", "-t", "t", "--to", "start"],
     );
     until_healthy(&brokers);
+
     let describe = ["group", "describe", "g", "--format", "json"];
     assert_eq!(json(&brokers, &describe[..3])[0]["total_lag"], 2);
+
     let leader = json(&brokers, &["topic", "describe", "t"])[0]["partitions"][0]["leader"].clone();
     let at = nodes.iter().position(|node| leader == node.identity().1);
     nodes.remove(at.unwrap()).kill();
@@ -47,6 +52,7 @@ fn nodes_and_lag_are_shown_as_they_are() {
     until_json(&left, &["topic", "describe", "t"], |found| {
         found[0]["partitions"][0]["leader"].is_null()
     });
+
     let (code, out, error) =
         until_output(&left, &describe, |(_, out, _)| out.contains("total_lag"));
     assert!(
@@ -54,6 +60,7 @@ fn nodes_and_lag_are_shown_as_they_are() {
         "{error}"
     );
     assert!(out.contains("\"total_lag\": null"), "{out}");
+
     let (code, _, error) = run(&left, &["txn", "list", "--hanging"], "");
     assert!(
         code == 4 && error.contains("transactions may be missing"),

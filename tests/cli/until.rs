@@ -24,6 +24,7 @@ pub(super) fn until_output(
         if condition(&output) {
             return output;
         }
+
         let (code, out, error) = output;
         assert!(
             Instant::now() < deadline,
@@ -63,5 +64,6 @@ pub(super) fn without_retries<T>(command: impl Fn() -> T) -> T {
             return output;
         }
     }
+
     panic!("the command retries instead of failing at once");
 }

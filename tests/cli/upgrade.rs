@@ -32,16 +32,19 @@ fn the_level_rises_once_it_is_finalized_with_all_nodes_there() {
     nodes.iter_mut().for_each(|node| node.join(&join));
     nodes.iter().for_each(Node::is_ready);
     let first = nodes[0].kafka();
+
     until_success(&first, &["topic", "alter", "orders", "--replicas", "3"]);
     until_success(&first, &["cluster", "may-stop", "3"]);
     until_json(&first, &SHOW, |told| {
         told["forbids"].is_null() && nodes.iter().all(|node| node.voters() == 3)
     });
     check_level(&nodes, &LEVEL_BEFORE.into());
+
     let next = json(&first, &SHOW)["next"].clone();
     assert!(next.as_i64() > Some(LEVEL_BEFORE), "{next}");
     let told = until_success(&first, &SHOW);
     assert!(told.contains("Each node can still go back"), "{told}");
+
     // A warning leaves the exit code 0.
     let told = until_success(&first, &["cluster", "health"]);
     assert!(
@@ -53,6 +56,7 @@ fn the_level_rises_once_it_is_finalized_with_all_nodes_there() {
     nodes[2].kill();
     let away = format!("node {} can't be reached", nodes[2].identity().1);
     until_output(&first, &SHOW, |(_, told, _)| told.contains(&away));
+
     let listed = json(&first, &SHOW)["nodes"].clone();
     let all = listed.as_array().unwrap();
     let silent = all.iter().filter(|node| node["version"].is_null());
@@ -62,10 +66,12 @@ fn the_level_rises_once_it_is_finalized_with_all_nodes_there() {
         (3, vec![nodes[2].identity().1]),
         "{listed}"
     );
+
     let (code, _, error) = until_output(&first, &FINALIZE, |(code, _, error)| {
         *code == 0 || error.contains(&away)
     });
     assert_eq!(code, 1, "{error}");
+
     nodes[2].join(&join);
     nodes[2].is_ready();
     check_level(&nodes, &LEVEL_BEFORE.into());
@@ -73,10 +79,12 @@ fn the_level_rises_once_it_is_finalized_with_all_nodes_there() {
     let said = until_success(&first, &FINALIZE);
     assert_eq!(said, format!("the cluster has feature level {next}\n"));
     check_level(&nodes, &next);
+
     nodes.iter_mut().for_each(Node::kill);
     nodes.iter_mut().for_each(|node| node.join(&join));
     nodes.iter().for_each(Node::is_ready);
     check_level(&nodes, &next);
+
     let told = until_success(&first, &SHOW);
     assert!(
         told.contains("the highest that its nodes support"),
@@ -85,6 +93,7 @@ fn the_level_rises_once_it_is_finalized_with_all_nodes_there() {
     until_healthy(&first);
     let told = until_success(&first, &["cluster", "health"]);
     assert!(!told.contains("not finalized"), "{told}");
+
     let read = until_success(&nodes[2].kafka(), &["consume", "orders", "-e"]);
     assert_eq!(read, "a\nb\nc\n");
     nodes.iter_mut().for_each(Node::stop);
@@ -101,6 +110,7 @@ fn a_node_without_a_port_for_peers_stores_its_level() {
         "sasl.mechanisms=SCRAM-SHA-256",
     ]);
     node.is_ready();
+
     let deadline = Instant::now() + super::until::WAIT_MAX;
     while level_on_disk(&node).as_i64() <= Some(LEVEL_BEFORE) {
         assert!(Instant::now() < deadline, "{}", level_on_disk(&node));

@@ -32,14 +32,17 @@ fn it_starts_says_why_and_loses_nothing_to_kills() {
     let start = |error| broker(dir.path(), error).kafka(&address).cores(2).start();
     let mut process = start("EPERM");
     assert_eq!(run(&address, &["topic", "create", "t"], "").0, 0);
+
     let mut expected = String::new();
     for (round, error) in ["ENOSYS", "EPERM"].into_iter().enumerate() {
         let lines: String = (0..200).map(|line| format!("{round} {line}\n")).collect();
         let produced = run(&address, &["produce", "t"], &lines);
         assert_eq!(produced.0, 0, "{produced:?}");
         expected += &lines;
+
         drop(process);
         process = start(error);
+
         let said = log(dir.path());
         let mut lines = said.lines().filter(|line| line.contains(FALLBACK));
         let line = lines.next().unwrap_or_else(|| panic!("{said}"));
@@ -51,14 +54,17 @@ fn it_starts_says_why_and_loses_nothing_to_kills() {
         );
         assert_eq!(lines.next(), None);
     }
+
     let consume = ["consume", "t", "-e"];
     assert_eq!(run(&address, &consume, "").1, expected);
     assert!(process.stop());
+
     // The tools for a stopped node need no io_uring either.
     let mut verify = confined("EPERM");
     verify.args(["log", "verify"]).arg(dir.path().join("data"));
     let verified = verify.output().unwrap();
     assert!(verified.status.success(), "{verified:?}");
+
     // The data is the same for every runtime.
     let _ring = serve(&dir.path().join("data"), &address, &["--runtime", "ring"]);
     assert_eq!(run(&address, &consume, "").1, expected);
@@ -69,6 +75,7 @@ fn a_runtime_that_is_named_is_never_replaced() {
     let dir = scratch_dir();
     let file = dir.path().join("corelog.toml");
     fs::write(&file, "runtime = \"ring\"\n").unwrap();
+
     let ways: [&dyn Fn(ServeCommand) -> ServeCommand; 3] = [
         &|serve| serve.args(["--runtime", "glommio"]),
         &|serve| serve.args(["--config"]).args([&file]),
@@ -84,6 +91,7 @@ fn a_runtime_that_is_named_is_never_replaced() {
             "{said}"
         );
     }
+
     let named = broker(dir.path(), "EPERM").args(["--runtime", "epoll"]);
     assert!(named.start().stop());
     assert!(!log(dir.path()).contains(FALLBACK));

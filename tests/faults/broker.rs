@@ -72,18 +72,21 @@ impl BrokerSetup {
             }
             None => Command::new(&self.binary),
         };
+
         let mut serve = ServeCommand::from_command(command).listen_at(&self.host, self.port);
         serve = serve.cores(self.cores).data(&self.data_dir);
         if self.namespace.is_some() {
             // The address is not loopback, but the network is private to this test.
             serve = serve.args(["--insecure"]);
         }
+
         if let Some(join) = &self.join {
             serve = serve.args(["--join", join, "--listen-peers", &self.peer_address()]);
         }
         for (key, value) in &self.settings {
             serve = serve.args(["--set", &format!("{key}={value}")]);
         }
+
         serve.with(|command| command.envs(self.environment.iter().cloned()))
     }
 
@@ -101,9 +104,11 @@ impl BrokerSetup {
             .command()
             .with(|c| c.stdin(Stdio::null()).stderr(stderr));
         let mut child = serve.spawn()?;
+
         let stdout = child.stdout.take().expect("standard output is piped");
         let (ready_sender, ready) = oneshot::channel();
         std::thread::spawn(move || copy_output_to_log(BufReader::new(stdout), log, ready_sender));
+
         Ok(BrokerProcess {
             child,
             started_at: Instant::now(),
@@ -149,6 +154,7 @@ impl BrokerProcess {
         let Some(ready) = self.ready.take() else {
             return Ok(Duration::ZERO);
         };
+
         let failed = |reason: &str| {
             format!(
                 "{reason}; see {}: {}",
@@ -208,6 +214,7 @@ impl BrokerProcess {
     /// If the wait times out.
     pub fn kill_and_wait_for_threads(&self) -> Result<(), String> {
         self.signal("KILL");
+
         let started = Instant::now();
         while !self.have_threads_stopped() {
             if started.elapsed() > PROCESS_TIMEOUT {
@@ -215,6 +222,7 @@ impl BrokerProcess {
             }
             std::thread::sleep(std::time::Duration::from_millis(1));
         }
+
         Ok(())
     }
 
@@ -234,6 +242,7 @@ impl BrokerProcess {
     /// If the wait times out, or the exit code is not 0.
     pub async fn drain(mut self) -> Result<(), String> {
         self.signal("TERM");
+
         let (exit_sender, exit_code) = oneshot::channel();
         let (broker_sender, broker_receiver) = oneshot::channel();
         let pid = self.child.id();
@@ -242,6 +251,7 @@ impl BrokerProcess {
             let _ = exit_sender.send(status.map(|status| status.code()));
             let _ = broker_sender.send(self);
         });
+
         match timeout(PROCESS_TIMEOUT, exit_code).await {
             Ok(Ok(Ok(Some(0)))) => Ok(()),
             Ok(other) => Err(format!("the drain ended with {other:?}")),
@@ -276,6 +286,7 @@ fn has_left_user_mode(stat: &str) -> bool {
     // The kernel's task flags `PF_EXITING` and `PF_IO_WORKER`.
     const EXITING: u32 = 0x4;
     const IO_WORKER: u32 = 0x10;
+
     // The thread's name, in parentheses, may contain any character, so split from the right.
     let mut fields = stat
         .rsplit_once(") ")
@@ -283,6 +294,7 @@ fn has_left_user_mode(stat: &str) -> bool {
         .flat_map(|(_, rest)| rest.split(' '));
     let state = fields.next();
     let flags = fields.nth(5).and_then(|flags| flags.parse::<u32>().ok());
+
     matches!(state, Some("D" | "Z" | "X"))
         || flags.is_some_and(|flags| flags & (EXITING | IO_WORKER) != 0)
 }

@@ -37,9 +37,11 @@ pub(crate) async fn add_bulk_stream(
     if run.outcome.rounds % STREAM_INTERVAL_ROUNDS != 1 {
         return Ok(());
     }
+
     let client = topic.connect(Duration::from_secs(30)).await;
     let client = client.map_err(|e| format!("start the stream: {e}"))?;
     let mut writer = RecordingProducer::new(topic.clone(), &client, ProducerMode::Idempotent, 0);
+
     let bulk_bytes_before = bulk_bytes(brokers).await;
     let partitions = topic.partition_count;
     for number in 0..WARMUP_RECORDS {
@@ -48,6 +50,7 @@ pub(crate) async fn add_bulk_stream(
             writer.wait_for_all().await;
         }
     }
+
     let started = Instant::now();
     while started.elapsed() < BULK_TIMEOUT {
         if bulk_bytes(brokers).await > bulk_bytes_before {
@@ -56,6 +59,7 @@ pub(crate) async fn add_bulk_stream(
         }
         pause(Duration::from_millis(50)).await;
     }
+
     load.spawn(|stopped| async move {
         for number in (0..LOAD_RECORDS).take_while(|_| !*stopped.borrow()) {
             writer.send_bulk(number % partitions).await;
@@ -64,6 +68,7 @@ pub(crate) async fn add_bulk_stream(
         writer.finish().await;
         drop(client);
     });
+
     Ok(())
 }
 

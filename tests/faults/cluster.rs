@@ -65,8 +65,10 @@ impl TestCluster {
                 ClusterNode::new(setup)
             })
             .collect();
+
         std::fs::create_dir_all(&template.data_dir)
             .map_err(|e| format!("create {:?}: {e}", template.data_dir))?;
+
         let mut cluster = Self { nodes };
         let names = cluster.join_list();
         for node in &mut cluster.nodes {
@@ -152,6 +154,7 @@ impl TestCluster {
                 if health.as_ref().is_ok_and(ClusterHealth::is_healthy) {
                     break;
                 }
+
                 let is_running = node.is_running();
                 let log = node.setup.log_path.display();
                 if !is_running {
@@ -163,6 +166,7 @@ impl TestCluster {
                 pause(POLL_INTERVAL).await;
             }
         }
+
         Ok(started.elapsed())
     }
 }

@@ -156,9 +156,11 @@ async fn run(arguments: Arguments) -> Result<RunOutcome, String> {
     if matches!(arguments.name, ScenarioName::NodesCut) {
         enter_private_network();
     }
+
     let name = arguments.name.cli_name();
     let dir = arguments.dir.join(&name);
     remove_dir_if_exists(&dir)?;
+
     let plan = RunPlan {
         older_binary: arguments.older.unwrap_or_else(|| arguments.binary.clone()),
         binary: arguments.binary,
@@ -176,6 +178,7 @@ async fn run(arguments: Arguments) -> Result<RunOutcome, String> {
         .name
         .run(&mut run, duration, &arguments.only)
         .await?;
+
     if run.outcome.is_clean() {
         remove_dir_if_exists(&dir)?;
     }
@@ -187,6 +190,7 @@ async fn main() -> ExitCode {
     let arguments = Arguments::parse();
     // Print the seed first, so that it is available however the run ends.
     eprintln!("corelog-faults: --seed {}", arguments.seed);
+
     match run(arguments).await {
         Ok(outcome) => {
             println!("{outcome}");

@@ -51,6 +51,7 @@ pub(crate) async fn check_corruption(
             return CorruptionVerdict::Wrong;
         }
     };
+
     let served = match image.start_and_read(&findings).await {
         Ok(served) => served,
         // A broker may refuse to start, but only with an error message of its own.
@@ -61,8 +62,10 @@ pub(crate) async fn check_corruption(
         Err(_) if findings.finding_count > 0 => return CorruptionVerdict::NotStarted,
         Err(_) => return CorruptionVerdict::NotStartedUnnamed,
     };
+
     let anomalies_before = anomalies.total();
     let missing = compare_records(image, &findings, &served, change, anomalies);
+
     if anomalies.total() > anomalies_before {
         CorruptionVerdict::Wrong
     } else if missing > 0 {
@@ -94,12 +97,14 @@ fn compare_records(
             }),
         }
     }
+
     let mut missing = 0;
     for (partition, offset) in image.records.keys() {
         if served.records.contains_key(&(*partition, *offset)) {
             continue;
         }
         missing += 1;
+
         let lost_range = findings.lost_range_containing(*partition, *offset);
         if lost_range.is_none() && !findings.has_lost_metadata {
             let refused = served
@@ -115,6 +120,7 @@ fn compare_records(
                 )
             });
         }
+
         // A reported loss must also be refused. Otherwise a consumer sees the end of the partition
         // instead of an error.
         if let Some(range) = lost_range {
@@ -129,5 +135,6 @@ fn compare_records(
             }
         }
     }
+
     missing
 }

@@ -82,6 +82,7 @@ impl EventChecker {
     pub(crate) fn apply(&mut self, event: &HistoryEvent) {
         self.now.0 += 1;
         self.anomalies = None;
+
         let process = event.process;
         let view = READ_ISOLATION;
         let (operation_key, action, outcome_if_ok) = match (&event.op, event.kind) {
@@ -100,6 +101,7 @@ impl EventChecker {
                     EventKind::Invoke => self.full_reads.insert((process, partition), Vec::new()),
                     _ => self.full_reads.remove(&(process, partition)),
                 };
+
                 let key = partition_key(partition);
                 let records = records.unwrap_or_default();
                 let operation_key = Some(OperationKey::FullRead { process, partition });
@@ -128,6 +130,7 @@ impl EventChecker {
             }
             _ => return,
         };
+
         let outcome = match event.kind {
             EventKind::Invoke => None,
             EventKind::Ok => Some(outcome_if_ok),
@@ -152,6 +155,7 @@ impl EventChecker {
             self.invoked_at
                 .extend(operation_key.map(|key| (key, invoked)));
         }
+
         self.checker.add(&Operation {
             process,
             invoked,
@@ -172,6 +176,7 @@ impl EventChecker {
             EventKind::Fail => self.counts.failed += 1,
             EventKind::Info => self.counts.unknown += 1,
         }
+
         // Each producer sends ascending values, and keeps their order even without idempotence.
         self.checker.mark_ordered(Process(event.process));
         let send = Action::Send {
@@ -182,6 +187,7 @@ impl EventChecker {
         let outcome_if_ok = record
             .offset
             .map_or(Outcome::Written, |base| Outcome::Sent { base });
+
         (
             Some(OperationKey::Send {
                 value: record.value,
@@ -202,12 +208,14 @@ impl EventChecker {
         self.values_read
             .extend(polled.iter().filter_map(|polled| polled.value));
         self.counts.read = self.values_read.len() as u64;
+
         // Altered bytes get a value so high that no producer has sent it.
         let record = |polled: &PolledRecord| {
             let altered = u64::MAX - polled.offset.unsigned_abs();
             (polled.offset, Value(polled.value.unwrap_or(altered)))
         };
         let records: Vec<(i64, Value)> = polled.iter().map(record).collect();
+
         if let Some(full_read) = self.full_reads.get_mut(&(process, partition)) {
             full_read.extend(&records);
         }

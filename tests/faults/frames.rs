@@ -66,11 +66,13 @@ pub(crate) fn read_journal_frames(data_dir: &Path) -> Result<Vec<JournalFrame>, 
         {
             continue;
         }
+
         let bytes =
             fs::read(data_dir.join(&path)).map_err(|e| format!("{}: {e}", path.display()))?;
         let positions = (0..bytes.len()).step_by(BLOCK_BYTES);
         parsed.extend(positions.filter_map(|start| parse_frame(&path, start, &bytes[start..])));
     }
+
     parsed.sort_by_key(|frame| frame.sequence);
     Ok(parsed)
 }
@@ -82,7 +84,9 @@ fn parse_frame(path: &Path, position: usize, bytes: &[u8]) -> Option<JournalFram
         usize::try_from(u32::from_le_bytes(*bytes)).ok()
     };
     let u64_at = |start: usize| Some(u64::from_le_bytes(*bytes.get(start..)?.first_chunk()?));
+
     bytes.starts_with(FRAME_MAGIC).then_some(())?;
+
     let mut entry_start = FRAME_HEADER_BYTES;
     let mut records = 0;
     for _ in 0..u32_at(frame_field::ENTRY_COUNT)? {
@@ -94,6 +98,7 @@ fn parse_frame(path: &Path, position: usize, bytes: &[u8]) -> Option<JournalFram
         let data_bytes = u32_at(entry_start + entry_field::DATA_BYTES)?;
         entry_start += ENTRY_HEADER_BYTES + data_bytes.next_multiple_of(ENTRY_ALIGNMENT);
     }
+
     let directory_position = u32_at(frame_field::DIRECTORY_POSITION)?;
     let row_count = u32_at(frame_field::ROW_COUNT)?;
     Some(JournalFrame {

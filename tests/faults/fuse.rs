@@ -116,6 +116,7 @@ impl FrozenDisk<'_> {
             .write(true)
             .open(destination)
             .map_err(failed)?;
+
         let unflushed = self.state.as_ref().map_or(&[][..], |s| &s.unflushed);
         // Undo all unflushed writes, newest first. Then redo those that survive.
         for write in unflushed.iter().rev() {
@@ -125,6 +126,7 @@ impl FrozenDisk<'_> {
         for (position, bytes) in choose_surviving_writes(unflushed, survivors, random) {
             file.write_all_at(bytes, position).map_err(failed)?;
         }
+
         Ok(unflushed.len())
     }
 }
@@ -141,10 +143,12 @@ fn choose_surviving_writes<'a>(
     let writes = unflushed
         .iter()
         .map(|write| (write.position, write.new_bytes.as_slice()));
+
     if survivors == SurvivingWrites::Prefix {
         let count = random.below(bound(unflushed.len()) + 1);
         return writes.take(usize::try_from(count).unwrap_or(0)).collect();
     }
+
     let mut parts: Vec<(u64, &[u8])> = match survivors {
         SurvivingWrites::Sectors => writes
             .flat_map(|(position, bytes)| {
@@ -155,13 +159,16 @@ fn choose_surviving_writes<'a>(
             .collect(),
         _ => writes.collect(),
     };
+
     let per_mille = random.below(1001);
     parts.retain(|_| random.chance(per_mille));
+
     // A Fisher-Yates shuffle.
     for last in (1..parts.len()).rev() {
         let other = usize::try_from(random.below(bound(last) + 1)).unwrap_or(0);
         parts.swap(last, other);
     }
+
     parts
 }
 
@@ -201,6 +208,7 @@ impl FaultyDisk {
         let device = device.map_err(|e| failed("/dev/fuse", e))?;
         let file = OpenOptions::new().read(true).write(true).open(image);
         let file = file.map_err(|e| failed("open the image", e))?;
+
         let handle = device.try_clone().map_err(|e| failed("/dev/fuse", e))?;
         let mut mount = Command::new("mount");
         mount.args(["-i", "-t", "fuse", "corelog-faults"]);
@@ -212,6 +220,7 @@ impl FaultyDisk {
             let error = String::from_utf8_lossy(&output.stderr);
             return Err(format!("mount a FUSE file system: {}", error.trim()));
         }
+
         let faults: Arc<SharedFaults> = Arc::default();
         let server = FuseServer {
             device,
@@ -219,6 +228,7 @@ impl FaultyDisk {
             shared: Arc::clone(&faults),
         };
         std::thread::spawn(move || server.run());
+
         Ok(Self {
             mount_point: dir.to_owned(),
             image: image.to_owned(),
@@ -243,6 +253,7 @@ impl FaultyDisk {
     pub(crate) fn freeze(&self, unflushed_count: usize, timeout: Duration) -> FrozenDisk<'_> {
         let mut state = self.shared.lock();
         state.freeze_threshold = Some(unflushed_count);
+
         let waited = self
             .shared
             .freeze_changed
@@ -326,6 +337,7 @@ impl FuseServer {
             else {
                 return;
             };
+
             let header_fields = FuseRequest {
                 opcode: 0,
                 inode: 0,
@@ -338,9 +350,11 @@ impl FuseServer {
                 inode: header_fields.u64_at(16),
                 body,
             };
+
             let Some(result) = self.handle_request(&request) else {
                 continue;
             };
+
             let (error, body) = match result {
                 Ok(body) => (0, body),
                 Err(error) => (-error, Vec::new()),
@@ -351,6 +365,7 @@ impl FuseServer {
             reply.extend(error.to_le_bytes());
             reply.extend(request_id.to_le_bytes());
             reply.extend(body);
+
             // The kernel refuses the reply to an interrupted request.
             let _ = self.device.write_all(&reply);
         }
@@ -395,6 +410,7 @@ impl FuseServer {
         } else {
             0o100_600
         };
+
         // Inode, size, blocks, and the seconds of three timestamps.
         let mut out = [inode, bytes, bytes / 512, 0, 0, 0]
             .map(u64::to_le_bytes)
@@ -422,11 +438,13 @@ impl FuseServer {
             .body
             .get(WRITE_HEADER_BYTES..WRITE_HEADER_BYTES + size as usize)
             .ok_or(EIO)?;
+
         self.inject_faults(match data.get(..8) {
             Some(b"CLGFRAME") => DiskRequestKind::JournalWrite,
             Some(b"CLGSGMAP") => DiskRequestKind::MapWrite,
             _ => DiskRequestKind::OtherWrite,
         })?;
+
         let position = request.u64_at(8);
         let mut faults = self.shared.lock();
         let mut before = vec![0; data.len()];
@@ -439,6 +457,7 @@ impl FuseServer {
             old_bytes: before,
             new_bytes: data.to_vec(),
         });
+
         if faults
             .freeze_threshold
             .is_some_and(|threshold| faults.unflushed.len() >= threshold)
@@ -451,6 +470,7 @@ impl FuseServer {
                 .wait_while(faults, |state| state.is_frozen);
             drop(held.unwrap_or_else(PoisonError::into_inner));
         }
+
         Ok([size, 0].map(u32::to_le_bytes).concat())
     }
 
@@ -476,6 +496,7 @@ impl FuseServer {
             std::thread::sleep(delay);
             faults = self.shared.lock();
         }
+
         match faults.pending_failure {
             Some((armed, 0)) if armed == kind => {
                 faults.pending_failure = None;
@@ -499,6 +520,7 @@ fn init_reply(request: &FuseRequest<'_>) -> Vec<u8> {
     let mut out = [7, 31, readahead_bytes_max, flags & request.u32_at(12)]
         .map(u32::to_le_bytes)
         .concat();
+
     // The limit on background requests, and the congestion threshold.
     out.extend([16u16, 12].map(u16::to_le_bytes).concat());
     out.extend([IO_BYTES_MAX, 1].map(u32::to_le_bytes).concat());

@@ -42,9 +42,11 @@ impl History {
             kind,
             op,
         };
+
         let written = serde_json::to_writer(&mut self.file, &event).map_err(io::Error::from);
         let written = written.and_then(|()| self.file.write_all(b"\n"));
         written.unwrap_or_else(|e| panic!("write {}: {e}", self.path.display()));
+
         self.checker.apply(&event);
     }
 

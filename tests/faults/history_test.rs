@@ -94,12 +94,14 @@ fn a_clean_history_passes() {
     let mut events = three_sends();
     events.push(assigned(7, 0));
     events.push(polled(7, &[(0, 10), (1, 11)]));
+
     // The result of 13 is unknown, so it may appear. 14 failed, and does not appear.
     events.push((2, EventKind::Invoke, send_op(13, None, None)));
     events.push((2, EventKind::Info, send_op(13, None, None)));
     events.push((2, EventKind::Invoke, send_op(14, None, None)));
     events.push((2, EventKind::Fail, send_op(14, None, None)));
     events.push(polled(7, &[(2, 12)]));
+
     // A transaction that was committed, one that was aborted and not read.
     events.push((1, EventKind::Invoke, send_op(15, None, Some(1))));
     events.push((1, EventKind::Ok, send_op(15, Some(4), Some(1))));
@@ -107,10 +109,12 @@ fn a_clean_history_passes() {
     events.push((1, EventKind::Invoke, send_op(16, None, Some(2))));
     events.push(end_transaction(EventKind::Invoke, 2, false));
     events.push(end_transaction(EventKind::Ok, 2, false));
+
     // A poll after a seek to an earlier offset is not nonmonotonic.
     events.push(assigned(7, 1));
     events.push(polled(7, &[(1, 11), (2, 12)]));
     events.extend(full_read(9, &[(0, 10), (1, 11), (2, 12), (3, 13), (4, 15)]));
+
     // A record that is acknowledged during a full read need not be in that read.
     events.push((
         8,
@@ -130,6 +134,7 @@ fn a_clean_history_passes() {
             end: 5,
         },
     ));
+
     let (kinds, counts) = check(&events);
     assert_eq!(kinds, []);
     let expected = RecordCounts {
@@ -147,6 +152,7 @@ fn a_lost_write_is_found() {
     let events = [three_sends(), full_read(9, &[(0, 10), (2, 12)])].concat();
     let (kinds, _) = check(&events);
     assert!(kinds.contains(&AnomalyKind::LostWrite), "{kinds:?}");
+
     // A record that was read and then disappears is lost too, even if it was never acknowledged.
     let mut events = three_sends();
     events.push((2, EventKind::Invoke, send_op(13, None, None)));
@@ -161,6 +167,7 @@ fn a_lost_write_is_found() {
 fn an_unseen_write_is_found() {
     let events = [three_sends(), full_read(9, &[(0, 10), (1, 11)])].concat();
     assert_eq!(check(&events).0, [AnomalyKind::Unseen]);
+
     // An acknowledgement without an offset.
     let mut events = three_sends();
     events.push((1, EventKind::Invoke, send_op(13, None, None)));
@@ -193,6 +200,7 @@ fn a_failed_write_that_is_read_is_found() {
     let after = [invoke.clone(), fail.clone(), read.clone()];
     assert_eq!(check(&after).0, [AnomalyKind::G1a]);
     assert_eq!(check(&[invoke, read, fail]).0, [AnomalyKind::G1a]);
+
     let aborted = [
         (1, EventKind::Invoke, send_op(13, None, Some(1))),
         end_transaction(EventKind::Invoke, 1, false),
@@ -216,6 +224,7 @@ fn a_nonmonotonic_poll_is_found() {
     events.push(polled(7, &[(1, 11)]));
     events.push(polled(7, &[(1, 11)]));
     assert_eq!(check(&events).0, [AnomalyKind::NonmonotonicPoll]);
+
     let mut events = three_sends();
     events.push(assigned(7, 2));
     events.push(polled(7, &[(1, 11)]));
@@ -227,10 +236,12 @@ fn a_poll_skip_is_found() {
     let mut events = three_sends();
     events.push(polled(7, &[(0, 10), (2, 12)]));
     assert_eq!(check(&events).0, [AnomalyKind::PollSkip]);
+
     let mut events = three_sends();
     events.push(assigned(7, 0));
     events.push(polled(7, &[(1, 11)]));
     assert_eq!(check(&events).0, [AnomalyKind::PollSkip]);
+
     // Passing an offset without a known record, such as that of a control batch, is not a skip.
     let gap = [acknowledged_send(1, 10, 0), acknowledged_send(1, 11, 2)].concat();
     let events = [gap, vec![polled(7, &[(0, 10), (2, 11)])]].concat();
@@ -258,14 +269,17 @@ fn a_torn_transaction_is_found() {
         end_transaction(EventKind::Invoke, 1, true),
     ];
     let read = |records| [write.to_vec(), full_read(9, records)].concat();
+
     // The result of the commit is unknown, so either all records or none must be visible.
     assert_eq!(check(&read(&[])).0, []);
     assert_eq!(check(&read(&[(0, 13), (1, 14)])).0, []);
+
     let half = [read(&[(1, 14)]), full_read(8, &[(1, 14)])].concat();
     assert_eq!(
         check(&half).0,
         [AnomalyKind::PollSkip, AnomalyKind::TornTransaction]
     );
+
     let committed = [
         write.to_vec(),
         vec![end_transaction(EventKind::Ok, 1, true)],
@@ -285,6 +299,7 @@ fn altered_bytes_are_found() {
         partition: 0,
         records,
     };
+
     assert_eq!(
         check(&[(7, EventKind::Ok, poll(vec![record]))]).0,
         [AnomalyKind::Altered]
@@ -300,9 +315,11 @@ fn a_history_that_was_written_is_checked_from_its_file() {
     for (process, kind, op) in [three_sends(), full_read(9, &[(0, 10), (2, 12)])].concat() {
         history.add(process, kind, op);
     }
+
     let (live, counts) = history.findings();
     let live = live.clone();
     let live_counts = counts;
+
     let (from_file, counts) = History::check_file(&path).unwrap();
     assert_eq!((from_file.kinds(), counts), (live.kinds(), live_counts));
     assert_eq!(from_file.count(AnomalyKind::LostWrite), 1);

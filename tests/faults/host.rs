@@ -22,6 +22,7 @@ pub fn broker_binary() -> PathBuf {
         let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
         return workspace.join(path);
     }
+
     let test = std::env::current_exe().expect("the test executable has a path");
     let target = test.parent().and_then(Path::parent);
     let path = target
@@ -49,11 +50,13 @@ pub fn free_ports() -> u16 {
         let number = std::process::id() * 64 + NEXT.fetch_add(1, Ordering::Relaxed);
         let port = FIRST_PORT + number % PORT_BLOCK_COUNT * u32::from(PORTS_PER_BLOCK);
         let port = u16::try_from(port).expect("the port is below 30,500");
+
         let is_free = |port| TcpListener::bind(("127.0.0.1", port)).is_ok();
         if (0..PORTS_PER_BLOCK).all(|next| is_free(port + next)) {
             return port;
         }
     }
+
     panic!("found no six consecutive free ports");
 }
 

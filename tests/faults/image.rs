@@ -51,12 +51,14 @@ impl VerifyReport {
         command.args(["log", "verify", "--format", "json"]);
         let output = command.arg(&setup.data_dir).output();
         let output = output.map_err(|e| format!("log verify: {e}"))?;
+
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
         let parsed: Result<Vec<Value>, _> = serde_json::from_str(&text);
         let Ok(values) = parsed else {
             let error = String::from_utf8_lossy(&output.stderr).into_owned();
             return Err(format!("log verify ended with {}: {error}", output.status));
         };
+
         let mut findings = Self {
             finding_count: values.len(),
             text,
@@ -127,20 +129,24 @@ impl DataDirImage {
         let failed = |e: Error| format!("create an image: {e}");
         let segment = [("segment.bytes", "1048576")];
         topic.create_topic(&segment).await.map_err(failed)?;
+
         if record_count >= RECORDS_MANY {
             // Write so much metadata that it is settled from the journal into a segment.
             create_and_delete_topics(&topic, 300)
                 .await
                 .map_err(failed)?;
         }
+
         for mode in &PRODUCER_MODES[1..4] {
             let written = topic.write(*mode, record_count / 3, run.random.next_u64());
             written.await.map_err(failed)?;
         }
         topic.read_all().await.map_err(failed)?;
+
         // Wait for longer than a journal waits before it writes a seal.
         pause(Duration::from_millis(200)).await;
         broker.kill();
+
         let pristine = run.plan.dir.join("pristine");
         Self::capture(setup, topic, pristine).await
     }
@@ -161,10 +167,12 @@ impl DataDirImage {
             pristine_dir: pristine,
             records: TopicRecords::new(),
         };
+
         let findings = image.verify()?;
         if findings.finding_count > 0 {
             return Err(format!("an unchanged image is corrupt: {}", findings.text));
         }
+
         let served = image.start_and_read(&findings).await?;
         if !served.refused.is_empty() || served.records.values().any(Option::is_none) {
             return Err(format!(
@@ -172,6 +180,7 @@ impl DataDirImage {
                 served.refused
             ));
         }
+
         image.records = served.records;
         Ok(image)
     }
@@ -211,6 +220,7 @@ impl DataDirImage {
         findings: &VerifyReport,
     ) -> Result<ServedRecords, String> {
         let (broker, _) = self.setup.start_and_wait().await?;
+
         let mut served = ServedRecords::default();
         for partition in 0..self.topic.partition_count {
             let read = self.read_partition(partition, findings, &mut served).await;
@@ -218,6 +228,7 @@ impl DataDirImage {
                 served.refused.insert((partition, -1), error.to_string());
             }
         }
+
         broker.kill();
         Ok(served)
     }
@@ -232,12 +243,14 @@ impl DataDirImage {
     ) -> Result<(), Error> {
         let client = self.topic.connect(Duration::from_millis(400)).await?;
         let topic_partition = self.topic.topic_partition(partition);
+
         let request = vec![(topic_partition.clone(), OffsetSpec::Latest)];
         let mut end = 0;
         for (_, result) in client.list_offsets(request, Isolation::Uncommitted).await {
             end = result?.offset.map_or(0, |offset| offset.0);
         }
         served.end_offsets.insert(partition, end);
+
         // A refused read is refused again at once, so retry only briefly.
         let client = self.topic.connect(Duration::from_millis(30)).await?;
         let mut next_offset = 0;
@@ -257,6 +270,7 @@ impl DataDirImage {
                     }
                     Err(error) => break Some(error),
                 }
+
                 next_offset = consumer
                     .position(&topic_partition)
                     .map_or(next_offset, |position| position.0);
@@ -264,6 +278,7 @@ impl DataDirImage {
                     break None;
                 }
             };
+
             if let Some(error) = error {
                 if matches!(error.kind, corelog_client::ErrorKind::Record(_)) {
                     // The client has detected a corrupt batch, which the broker should never have
@@ -273,6 +288,7 @@ impl DataDirImage {
                 served
                     .refused
                     .insert((partition, next_offset), error.to_string());
+
                 let lost_end = findings
                     .lost_range_containing(partition, next_offset)
                     .map(|range| range.end);
@@ -283,6 +299,7 @@ impl DataDirImage {
                 }
             }
         }
+
         Ok(())
     }
 }
@@ -294,6 +311,7 @@ impl VerifyReport {
         let Some((_, relative_path)) = path.split_once("/topics/") else {
             return;
         };
+
         let mut parts = relative_path.split('/');
         let topic = parts.next().unwrap_or_default();
         let partition = parts.next().and_then(|part| part.parse::<i32>().ok());
@@ -304,6 +322,7 @@ impl VerifyReport {
         let (Some(partition), (Some(start), Some(end))) = (partition, offsets) else {
             return;
         };
+
         if topic.ends_with(METADATA_TOPIC_SUFFIX) {
             self.has_lost_metadata = true;
         } else {
@@ -319,6 +338,7 @@ impl VerifyReport {
 pub(crate) fn list_files(dir: &Path) -> Result<Vec<(PathBuf, u64)>, String> {
     let mut files = Vec::new();
     collect_files(dir, &mut files)?;
+
     for (path, _) in &mut files {
         *path = path
             .strip_prefix(dir)
@@ -347,6 +367,7 @@ fn collect_files(dir: &Path, files: &mut Vec<(PathBuf, u64)>) -> Result<(), Stri
 /// Creates and deletes `count` topics with long names, to grow the metadata log.
 async fn create_and_delete_topics(topic: &CheckedTopic, count: usize) -> Result<(), Error> {
     let client = topic.connect(Duration::from_secs(20)).await?;
+
     let names: Vec<String> = (0..count).map(|number| format!("{number:0>200}")).collect();
     let topics = names.iter().map(|name| NewTopic {
         name: name.clone(),
@@ -358,6 +379,7 @@ async fn create_and_delete_topics(topic: &CheckedTopic, count: usize) -> Result<
     for (_, created) in client.create_topics(&topics, false).await? {
         created?;
     }
+
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     for (_, deleted) in client.delete_topics(&names).await? {
         deleted?;
@@ -371,6 +393,7 @@ async fn create_and_delete_topics(topic: &CheckedTopic, count: usize) -> Result<
 /// If anything cannot be copied.
 pub(crate) fn copy_dir(from: &Path, to: &Path) -> Result<(), String> {
     remove_dir_if_exists(to)?;
+
     let mut files = Vec::new();
     collect_files(from, &mut files)?;
     for (path, _) in files {

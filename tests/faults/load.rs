@@ -129,6 +129,7 @@ impl CheckedTopic {
             backoff_max: Duration::from_millis(100),
             ..ClientOptions::default()
         };
+
         // At the end of its recovery, a broker closes the listener that it used meanwhile. That
         // drops the connections that were not accepted yet, so retry.
         let started = Instant::now();
@@ -156,9 +157,11 @@ impl CheckedTopic {
             replicas: i16::try_from(self.addresses.len()).ok(),
             configs: configs.collect(),
         };
+
         for (_, created) in client.create_topics(&[topic], false).await? {
             created?;
         }
+
         let names = [self.name.as_str()];
         client.topics(TopicFilter::Named(&names)).await.map(drop)
     }
@@ -181,6 +184,7 @@ impl CheckedTopic {
         let (stop, stopped) = watch::channel(false);
         let mut tasks = JoinSet::new();
         let mut random = Random::new(seed);
+
         for mode in modes {
             let client = self.connect(Duration::from_secs(30)).await?;
             let task = produce(
@@ -192,10 +196,12 @@ impl CheckedTopic {
             );
             tasks.spawn(task);
         }
+
         for _ in 0..consumer_count {
             let client = self.connect(Duration::from_secs(30)).await?;
             tasks.spawn(consume(self.clone(), client, stopped.clone()));
         }
+
         Ok(ClientLoad { stop, tasks })
     }
 
@@ -221,10 +227,12 @@ impl CheckedTopic {
         let client = self.connect(Duration::from_secs(30)).await;
         let client = client.map_err(|e| format!("connect: {e}"))?;
         let mut writer = RecordingProducer::new(self.clone(), &client, ProducerMode::Idempotent, 0);
+
         for partition in 0..self.partition_count {
             writer.send_to(partition).await;
         }
         let acknowledged = writer.finish().await;
+
         let expected = self.partition_count.unsigned_abs();
         if acknowledged == expected {
             Ok(())
@@ -245,12 +253,14 @@ impl CheckedTopic {
         for partition in 0..self.partition_count {
             let full_read = |end| HistoryOp::FullRead { partition, end };
             self.history().add(process, EventKind::Invoke, full_read(0));
+
             let topic_partition = self.topic_partition(partition);
             let request = vec![(topic_partition.clone(), OffsetSpec::Latest)];
             let mut end = Offset(0);
             for (_, result) in client.list_offsets(request, Isolation::Uncommitted).await {
                 end = result?.offset.unwrap_or_default();
             }
+
             let mut consumer = self
                 .assign_consumer(&client, process, &[(partition, 0)])
                 .await?;
@@ -261,6 +271,7 @@ impl CheckedTopic {
                 let records = consumer.poll().await?;
                 self.record_poll(process, &records);
             }
+
             self.history().add(process, EventKind::Ok, full_read(end.0));
         }
         Ok(())
@@ -288,6 +299,7 @@ impl CheckedTopic {
         positions: &[(i32, i64)],
     ) -> Result<Consumer, Error> {
         let consumer = self.unrecorded_consumer(client, positions).await?;
+
         for (partition, offset) in positions {
             let partition = *partition;
             let offset = *offset;
@@ -323,6 +335,7 @@ impl CheckedTopic {
         let Some(first) = records.first() else {
             return;
         };
+
         let polled = records.iter().map(|record| PolledRecord {
             offset: record.offset.0,
             value: record.value.as_deref().and_then(decode_value),
@@ -366,12 +379,14 @@ async fn produce(
 ) {
     let mut random = Random::new(seed);
     let mut writer = RecordingProducer::new(topic, &client, mode, random.next_u64());
+
     while !*stopped.borrow() {
         for _ in 0..random.below(BURST_RECORDS_MAX) {
             writer.send().await;
         }
         pause(Duration::from_micros(random.below(BURST_PAUSE_US_MAX))).await;
     }
+
     writer.finish().await;
 }
 
@@ -388,6 +403,7 @@ async fn consume(topic: CheckedTopic, client: Client, mut stopped: watch::Receiv
             Err(error) = read => error,
             _ = stopped.changed() => return,
         };
+
         topic.record_fault(format!("consumer {process}: {error}"));
         pause(Duration::from_millis(20)).await;
     }

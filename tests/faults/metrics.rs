@@ -22,6 +22,7 @@ pub(crate) async fn metric_values(setup: &BrokerSetup, name: &str) -> Result<Vec
     .await;
     let text = text.map_err(|_| "no response from the HTTP port")?;
     let text = text.map_err(|e| format!("request metrics: {e}"))?;
+
     let values = text.lines().filter_map(|line| {
         let (series, value) = line.split_once(' ')?;
         let is_match = series.split('{').next() == Some(name);

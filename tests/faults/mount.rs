@@ -55,6 +55,7 @@ impl LoopMount {
         remove_dir_if_exists(dir)?;
         let created = std::fs::create_dir_all(dir);
         created.map_err(|e| format!("{}: {e}", dir.display()))?;
+
         let mut command = Command::new("mount");
         run_checked(command.args(["-o", "loop"]).arg(file).arg(dir))?;
         Ok(Self {
@@ -73,6 +74,7 @@ impl LoopMount {
         command.args(["if=/dev/zero", "bs=64K", "status=none"]);
         command.args(["oflag=append", "conv=notrunc"]);
         command.arg(format!("of={}", filler.display()));
+
         // Ignore the exit status: `dd` fails once the file system is full.
         command.output().map_err(|e| format!("dd: {e}"))?;
         Ok(filler)
@@ -87,6 +89,7 @@ impl LoopMount {
         let filler = self.dir.join("filler");
         let created = std::fs::create_dir(&filler);
         created.map_err(|e| format!("{}: {e}", filler.display()))?;
+
         let mut number = 0;
         while std::fs::File::create(filler.join(number.to_string())).is_ok() {
             number += 1;
@@ -132,6 +135,7 @@ pub(crate) fn create_ext4_image(
     // This truncates any earlier image at the same path.
     let file = std::fs::File::create(image).and_then(|file| file.set_len(bytes));
     file.map_err(|e| format!("{}: {e}", image.display()))?;
+
     let mut mkfs = Command::new("mkfs.ext4");
     mkfs.args(["-q", "-F", "-m", "0"]);
     if inodes == InodeCount::Few {

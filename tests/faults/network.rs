@@ -23,6 +23,7 @@ pub fn enter_private_network() {
     {
         return;
     }
+
     let mut arguments = std::env::args_os();
     let program = arguments.next().unwrap_or_default();
     let mut command = Command::new("unshare");
@@ -52,13 +53,16 @@ impl NodeNetwork {
         if std::env::var_os(IN_NAMESPACE_VARIABLE).is_none() {
             return Err("the scenario needs root and a private network namespace".to_owned());
         }
+
         run_command("mkdir -p /run/netns")?;
         // Named namespaces are files in this directory. The tmpfs hides them from other programs.
         run_command("mount -t tmpfs none /run/netns")?;
+
         run_command("ip link set lo up")?;
         run_command("ip link add bridge type bridge")?;
         run_command("ip address add 10.77.0.254/24 dev bridge")?;
         run_command("ip link set bridge up")?;
+
         for node in 1..=node_count {
             let name = Self::namespace(node);
             run_command(&format!("ip netns add {name}"))?;
@@ -66,10 +70,12 @@ impl NodeNetwork {
                 "ip link add {name} type veth peer name eth0 netns {name}"
             ))?;
             run_command(&format!("ip link set {name} master bridge up"))?;
+
             let host = Self::host(node);
             run_command(&format!("ip -n {name} address add {host}/24 dev eth0"))?;
             run_command(&format!("ip -n {name} link set eth0 up"))?;
             run_command(&format!("ip -n {name} link set lo up"))?;
+
             let nft = format!("ip netns exec {name} nft");
             run_command(&format!("{nft} add table ip cut"))?;
             run_command(&format!("{nft} add set ip cut from {{ type ipv4_addr ; }}"))?;
@@ -80,6 +86,7 @@ impl NodeNetwork {
                 "{nft} add rule ip cut input ip saddr @from counter drop"
             ))?;
         }
+
         Ok(Self { node_count })
     }
 
@@ -117,6 +124,7 @@ impl NodeNetwork {
             let name = Self::namespace(node);
             let listing =
                 run_command(&format!("ip netns exec {name} nft list chain ip cut input"))?;
+
             let mut words = listing.split_whitespace();
             let count = words.by_ref().skip_while(|word| *word != "packets").nth(1);
             let count = count.and_then(|count| count.parse::<u64>().ok());

@@ -73,6 +73,7 @@ impl ScenarioRun {
     pub fn new(name: &str, plan: RunPlan) -> Result<Self, String> {
         let failed = |e: std::io::Error| format!("{}: {e}", plan.dir.display());
         fs::create_dir_all(&plan.dir).map_err(failed)?;
+
         let outcome = RunOutcome {
             name: name.to_owned(),
             seed: plan.seed,
@@ -95,6 +96,7 @@ impl ScenarioRun {
     pub fn fresh_setup(&self) -> Result<BrokerSetup, String> {
         let data = self.plan.dir.join("data");
         remove_dir_if_exists(&data)?;
+
         Ok(BrokerSetup {
             binary: self.plan.binary.clone(),
             data_dir: data,
@@ -252,10 +254,12 @@ impl fmt::Display for RunOutcome {
         if self.is_skipped() {
             return write!(f, "{}: not run", self.name);
         }
+
         write!(f, "{}", self.anomalies)?;
         for path in &self.kept_histories {
             writeln!(f, "  history: {}", path.display())?;
         }
+
         let lost = self.anomalies.count(AnomalyKind::LostWrite)
             + self.anomalies.count(AnomalyKind::Unseen);
         let duplicated = self.anomalies.count(AnomalyKind::Duplicate);
@@ -270,6 +274,7 @@ impl fmt::Display for RunOutcome {
             " sent {} acknowledged {} unknown {} failed {} read {} lost {lost} duplicated {duplicated}",
             counts.sent, counts.acknowledged, counts.unknown, counts.failed, counts.read
         )?;
+
         for (name, value) in &self.notes {
             write!(f, " {name} {value}")?;
         }
@@ -278,6 +283,7 @@ impl fmt::Display for RunOutcome {
             let p99 = self.recovery_percentile_ms(99);
             write!(f, " recovery p50 {p50} ms p99 {p99} ms")?;
         }
+
         let verdict = if self.is_clean() { "PASSED" } else { "FAILED" };
         write!(f, " binary {} {verdict}", self.binary_hash)
     }

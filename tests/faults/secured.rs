@@ -28,6 +28,7 @@ impl ClusterSecurity {
             assert!(output.status.success(), "{output:?}");
             String::from_utf8_lossy(&output.stdout).trim().to_owned()
         };
+
         run("init");
         let token = run("token");
         Self { dir, token }

@@ -44,6 +44,7 @@ impl RepeatedTraffic {
         };
         let client = Client::connect(brokers, options).await;
         let client = client.map_err(|e| e.to_string())?;
+
         let batch = self.build_batch()?;
         for partition in partitions {
             for _ in 0..self.in_flight_per_partition {
@@ -57,6 +58,7 @@ impl RepeatedTraffic {
     fn build_batch(self) -> Result<Bytes, String> {
         let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
         let now = TimestampMs(i64::try_from(now.as_millis()).unwrap_or(0));
+
         let mut builder = BatchBuilder::new(self.codec);
         let value = vec![b'.'; self.value_bytes];
         for _ in 0..self.records_per_batch {
@@ -74,6 +76,7 @@ impl RepeatedTraffic {
             let topic = metadata.topics.get(self.topic);
             let leader =
                 topic.and_then(|topic| topic.partitions.get(&PartitionIndex(index))?.leader);
+
             let partition = PartitionProduceData {
                 index,
                 records: batch.clone().into(),
@@ -89,6 +92,7 @@ impl RepeatedTraffic {
                 timeout_ms: 5_000,
                 topic_data: vec![topic].into(),
             };
+
             let has_response = match leader {
                 Some(node) => client
                     .call_node(node, 3..=12, &request, Duration::ZERO)
@@ -96,6 +100,7 @@ impl RepeatedTraffic {
                     .is_ok(),
                 None => false,
             };
+
             if !has_response {
                 pause(RETRY_BACKOFF).await;
                 drop(client.metadata(TopicFilter::Named(&[self.topic])).await);

@@ -104,6 +104,7 @@ impl TransactionClient {
         let metadata = self.kafka.metadata(TopicFilter::None).await;
         let metadata = metadata.map_err(|error| error.code())?;
         let any_broker = metadata.brokers.keys().next().ok_or(None)?;
+
         let key = self.transactional_id.as_str();
         let request = FindCoordinatorRequest {
             key,
@@ -112,6 +113,7 @@ impl TransactionClient {
         };
         // Version 4 is the first that returns a list of coordinators.
         let reply = self.call(*any_broker, 4, &request).await?;
+
         let response: FindCoordinatorResponse<'_> = reply.decode().map_err(|_| None)?;
         let coordinator = response.coordinators.first().ok_or(None)?;
         check_error_code(coordinator.error_code)?;
@@ -139,6 +141,7 @@ impl RepeatableRequest for InitProducer {
         let reply = client
             .call(client.find_coordinator().await?, 0, &request)
             .await?;
+
         let response: InitProducerIdResponse = reply.decode().map_err(|_| None)?;
         check_error_code(response.error_code)?;
         Ok(ProducerIdentity {
@@ -161,6 +164,7 @@ impl RepeatableRequest for ProduceBatch {
         let leader = partition
             .and_then(|partition| partition.leader)
             .ok_or(None)?;
+
         let data = PartitionProduceData {
             index: self.partition,
             records: self.batch.clone().into(),
@@ -178,9 +182,11 @@ impl RepeatableRequest for ProduceBatch {
         };
         // From version 12 on, a produce request adds its partition to the transaction.
         let reply = client.call(leader, 12, &request).await?;
+
         let response: ProduceResponse<'_> = reply.decode().map_err(|_| None)?;
         let topic = response.responses.first().ok_or(None)?;
         let partition = topic.partition_responses.first().ok_or(None)?;
+
         if partition.error_code == ErrorCode::DUPLICATE_SEQUENCE_NUMBER {
             return Ok(None);
         }
@@ -204,6 +210,7 @@ impl RepeatableRequest for EndTransaction {
         let reply = client
             .call(client.find_coordinator().await?, 5, &request)
             .await?;
+
         let response: EndTxnResponse = reply.decode().map_err(|_| None)?;
         check_error_code(response.error_code)?;
         Ok(ProducerIdentity {
@@ -235,6 +242,7 @@ impl TransactionalWriter {
             topic: topic.name.clone(),
             transactional_id: format!("{}-{process}", topic.name),
         };
+
         Self {
             topic,
             client,
@@ -265,6 +273,7 @@ impl TransactionalWriter {
     async fn run_transaction(&mut self, identity: ProducerIdentity) -> Option<ProducerIdentity> {
         self.transaction_count += 1;
         let transaction = u64::from(self.process) << 32 | self.transaction_count;
+
         let mut sequences = BTreeMap::new();
         let mut is_complete = true;
         for _ in 0..=self.random.below(BATCHES_PER_TRANSACTION_MAX) {
@@ -278,6 +287,7 @@ impl TransactionalWriter {
                 break;
             }
         }
+
         let commit = is_complete && self.random.chance(COMMIT_PER_MILLE);
         let op = HistoryOp::End {
             transaction,
@@ -287,6 +297,7 @@ impl TransactionalWriter {
         self.topic
             .history()
             .add(process, EventKind::Invoke, op.clone());
+
         let result = self
             .send_with_retries(EndTransaction { identity, commit })
             .await;
@@ -314,6 +325,7 @@ impl TransactionalWriter {
             epoch: ProducerEpoch(identity.epoch),
             base_sequence: *sequence,
         });
+
         let mut records = Vec::new();
         for _ in 0..=self.random.below(RECORDS_PER_BATCH_MAX) {
             self.record_count += 1;
@@ -330,16 +342,19 @@ impl TransactionalWriter {
             });
         }
         *sequence += builder.record_count();
+
         for record in &records {
             let invoke = HistoryOp::Send(record.clone());
             self.topic
                 .history()
                 .add(self.process, EventKind::Invoke, invoke);
         }
+
         let batch = builder.finish().freeze();
         let written = self
             .send_with_retries(ProduceBatch { partition, batch })
             .await;
+
         let mut history = self.topic.history();
         for (offset_delta, mut record) in (0..).zip(records) {
             let kind = match &written {
@@ -354,6 +369,7 @@ impl TransactionalWriter {
             };
             history.add(self.process, kind, HistoryOp::Send(record));
         }
+
         written.is_ok()
     }
 
@@ -368,10 +384,12 @@ impl TransactionalWriter {
             if self.random.chance(DUPLICATE_PER_MILLE) {
                 self.repeat_later(request.clone());
             }
+
             let error = match request.send(&self.client).await {
                 Ok(response) => return Ok(response),
                 Err(error) => error,
             };
+
             let is_retriable = error.is_none_or(ErrorCode::is_retriable);
             if !is_retriable || started.elapsed() > RETRY_TIMEOUT {
                 return Err(error);

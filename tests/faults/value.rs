@@ -24,6 +24,7 @@ pub fn encode_value(value: u64) -> Bytes {
         _ => LARGE_BYTES - NUMBER_BYTES as u64,
     };
     let filler_bytes = usize::try_from(filler_bytes).unwrap_or(0);
+
     let mut bytes = vec![0; NUMBER_BYTES + filler_bytes];
     let (number, filler) = bytes.split_at_mut(NUMBER_BYTES);
     number.copy_from_slice(&value.to_le_bytes());
@@ -41,6 +42,7 @@ pub fn decode_value(bytes: &[u8]) -> Option<u64> {
 fn every_changed_byte_is_noticed() {
     let bytes = encode_value((3 << 32) + 7);
     assert_eq!(decode_value(&bytes), Some((3 << 32) + 7));
+
     for position in 0..bytes.len() {
         let mut changed = bytes.to_vec();
         changed[position] ^= 1;

@@ -48,9 +48,11 @@ impl RecordingProducer {
             ..ProducerOptions::default()
         };
         let producer = Producer::new(client, options).expect("the options are consistent");
+
         let process = topic.next_process();
         let (deliveries, receiver) = mpsc::unbounded_channel();
         let results_task = tokio::spawn(record_results(topic.clone(), process, mode, receiver));
+
         Self {
             topic,
             producer,
@@ -101,6 +103,7 @@ impl RecordingProducer {
     async fn send_sized(&mut self, partition: i32, size_flag: u64) {
         let permit = Arc::clone(&self.in_flight_permits).acquire_owned().await;
         let permit = permit.expect("the semaphore is never closed");
+
         self.sent_count += 1;
         let value = size_flag | u64::from(self.process) << 32 | self.sent_count;
         let sent_record = SentRecord {
@@ -118,6 +121,7 @@ impl RecordingProducer {
         self.topic
             .history()
             .add(self.process, EventKind::Invoke, invoke);
+
         let record = NewRecord {
             topic: self.topic.name.clone(),
             partition: Some(PartitionIndex(sent_record.partition)),
@@ -190,16 +194,19 @@ async fn record_results(
                 )
             }
         };
+
         let failed = kind != EventKind::Ok;
         acknowledged += u32::from(!failed);
         topic
             .history()
             .add(process, kind, HistoryOp::Send(sent_record));
+
         if failed {
             // Back off: sends to a broker that is down would fail thousands of times per second.
             pause(Duration::from_millis(2)).await;
         }
     }
+
     acknowledged
 }
 

@@ -21,16 +21,19 @@ fn measure(broker: &Broker, mode: &str, rate: &str, more: &[&str]) -> (Value, St
         .arg(dir.path())
         .output()
         .unwrap();
+
     let text = [ended.stdout, ended.stderr].concat();
     let text = String::from_utf8(text).unwrap();
     let result = std::fs::read_to_string(dir.path().join("result.json"));
     let result: Value = serde_json::from_str(&result.expect(&text)).unwrap();
+
     // What a machine under test is late for is no matter here.
     for reason in result["reasons"].as_array().unwrap() {
         let reason = reason.as_str().unwrap();
         let timing = reason.contains("late") || reason.contains("of the rate was reached");
         assert!(timing, "{reason}: {text}");
     }
+
     (result, text)
 }
 
@@ -46,13 +49,16 @@ fn every_mode_counts_what_was_written() {
     assert_eq!(both["settings"]["target"]["driver"], "native");
     assert_eq!(both["durability"]["topic durability"], "disk", "{text}");
     assert_eq!(both["durability"]["replicas"], "1", "{text}");
+
     let packed = ["--compression", "zstd", "--key-bytes", "8", "--acks", "1"];
     let (caught, text) = measure(&broker, "catch-up", "400", &packed);
     assert_eq!(caught["counted"]["records_read"], 2000, "{text}");
     assert_eq!(caught["publish_latency_us"]["samples"], 400, "{text}");
+
     let (read, text) = measure(&broker, "consume", "max", &[]);
     assert_eq!(read["counted"]["records_read"], 2400, "{text}");
     assert_eq!(read["publish_latency_us"], Value::Null);
+
     // Either process may be the first to start, so the producer runs for as long as the tail does.
     let mut runs = 0u64;
     let tail = std::thread::scope(|scope| {

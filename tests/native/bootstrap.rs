@@ -16,6 +16,7 @@ async fn a_kafka_port_is_named_or_passed_over() {
     let secure = start_broker_with(5000, |serve| serve.secured(&secured, 0));
     let plain = start_broker();
     let tls = Security::from_file(keys.path().join("client.properties")).unwrap();
+
     // An error that was retried would outlast the test.
     let builder = || Client::builder().retry_for(Duration::MAX);
     for (broker, security) in [
@@ -31,6 +32,7 @@ async fn a_kafka_port_is_named_or_passed_over() {
         assert_eq!(error.kind, Kind::Invalid, "{error}");
         assert!(error.context.contains("is a Kafka listener"), "{error}");
     }
+
     let list = format!("{}, {},{}", free_address(), plain.kafka, plain.native);
     let client = with_timeout("a client", builder().bootstrap(list).connect()).await;
     assert_eq!(client.unwrap().addresses().len(), 2);

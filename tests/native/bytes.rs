@@ -35,8 +35,10 @@ async fn over_kafka(client: &corelog_client::Client) -> Vec<u8> {
         topics: vec![topic].into(),
         ..Default::default()
     };
+
     let reply = client.call_node(node, 4..=12, &request, Duration::ZERO);
     let reply = reply.await.unwrap();
+
     let response: FetchResponse<'_> = reply.decode().unwrap();
     let topic = response.responses.first().unwrap();
     let data = topic.partitions.first().unwrap();
@@ -45,6 +47,7 @@ async fn over_kafka(client: &corelog_client::Client) -> Vec<u8> {
 
 fn exchange(stream: &mut TcpStream, parts: Vec<bytes::Bytes>) -> (FrameMeta, Vec<u8>) {
     stream.write_all(&parts.concat()).unwrap();
+
     let limits = NativeFrameLimits {
         meta_bytes_max: META_BYTES_MAX,
         payload_bytes_max: 1 << 26,
@@ -53,6 +56,7 @@ fn exchange(stream: &mut TcpStream, parts: Vec<bytes::Bytes>) -> (FrameMeta, Vec
     stream.read_exact(&mut frame).unwrap();
     let header = NativeHeader::parse(&frame, limits).unwrap();
     assert_eq!(header.flags, FLAG_RESPONSE);
+
     frame.resize(header.frame_bytes(), 0);
     stream.read_exact(&mut frame[HEADER_BYTES..]).unwrap();
     let payload = frame[header.payload_position()..].to_vec();
@@ -76,6 +80,7 @@ fn over_native(address: &str, topic: [u8; 16]) -> Vec<u8> {
         ranges: ranges.collect(),
     };
     exchange(&mut stream, encode(1, 0, &hello, vec![]).unwrap());
+
     let part = v1::FetchPart {
         topic,
         partition: 0,
@@ -89,6 +94,7 @@ fn over_native(address: &str, topic: [u8; 16]) -> Vec<u8> {
         bytes_max: BYTES_MAX.unsigned_abs(),
         parts: vec![part],
     };
+
     let (meta, payload) = exchange(&mut stream, encode(2, 0, &fetch, vec![]).unwrap());
     let response = meta.read::<v1::FetchResponse>().unwrap();
     assert_eq!(response.parts[0].error, 0);
@@ -103,6 +109,7 @@ async fn both_doors_have_the_same_batches() {
     let kafka = corelog_client::Client::connect(&bootstrap, ClientOptions::default());
     let kafka = kafka.await.unwrap();
     kafka.metadata(TopicFilter::Named(&[TOPIC])).await.unwrap();
+
     for codec in Codec::ALL {
         let producer = native.producer(TOPIC).compression(codec);
         let producer = producer.build().await.unwrap();
@@ -111,6 +118,7 @@ async fn both_doors_have_the_same_batches() {
             drop(producer.send(record).await.unwrap());
         }
         producer.close().await;
+
         let options = ProducerOptions {
             codec,
             ..Default::default()
@@ -126,12 +134,14 @@ async fn both_doors_have_the_same_batches() {
         }
         producer.flush().await.unwrap();
     }
+
     let topic = native.topic(TOPIC).await.unwrap();
     let address = broker.native.clone();
     let over_native = tokio::task::spawn_blocking(move || over_native(&address, topic.id.0));
     let over_native = over_native.await.unwrap();
     let over_kafka = over_kafka(&kafka).await;
     assert!(over_native == over_kafka);
+
     let mut records = 0;
     for batch in corelog_record::iter_batches(&over_native) {
         let (header, batch) = batch.unwrap();

@@ -32,6 +32,7 @@ async fn each_record_comes_once_and_in_order_while_leaders_die() {
     let client = connect(&nodes, 0).await;
     create_test_topic(&client, 6, 3).await;
     let traffic = CheckedTraffic::start(&client, 6).await;
+
     let mut victim = 0;
     for round in 0..4 {
         traffic.until_progress("records on three nodes").await;
@@ -41,6 +42,7 @@ async fn each_record_comes_once_and_in_order_while_leaders_die() {
             _ => nodes.kill(victim),
         }
         traffic.until_progress("records on two nodes").await;
+
         // What needs the controller goes on, too.
         let other = format!("other-{round}");
         let topic = NewTopic::new().partitions(1).replicas(2);
@@ -48,9 +50,11 @@ async fn each_record_comes_once_and_in_order_while_leaders_die() {
         assert!(created.is_ok() || created.unwrap_err().code() == Some(36));
         drop(client.producer(TOPIC).build().await.unwrap());
         client.delete_topic(&other).await.unwrap();
+
         nodes.restart(victim);
         victim = first_leader(&client).await;
     }
+
     traffic.check(&client).await;
 }
 
@@ -60,17 +64,21 @@ async fn each_record_comes_once_and_in_order_while_leaders_die() {
 async fn a_node_that_hangs_is_left_behind_by_pushes_alone() {
     let mut nodes = NativeCluster::start();
     create_test_topic(&connect(&nodes, 0).await, 6, 3).await;
+
     let hour = Duration::from_secs(3600);
     let builder = Client::builder().bootstrap(nodes.native_address(0));
     let builder = builder.keep_alive(hour).connect_timeout(hour);
     let client = builder.request_timeout(hour).connect().await.unwrap();
+
     let traffic = CheckedTraffic::start(&client, 6).await;
     traffic.until_progress("records on three nodes").await;
+
     nodes.until_may_stop(0);
     nodes.process(0).signal("STOP");
     let asked = with_timeout("an answer of another node", client.topic(TOPIC)).await;
     assert_eq!(asked.unwrap().partitions.len(), 6);
     traffic.until_progress("records on two nodes").await;
+
     let second = Client::builder().connect_timeout(hour);
     let second = second
         .bootstrap(nodes.native_address(0))
@@ -78,6 +86,7 @@ async fn a_node_that_hangs_is_left_behind_by_pushes_alone() {
     with_timeout("the second address", second.connect())
         .await
         .unwrap();
+
     // It wakes with requests in its sockets that other nodes have answered since.
     nodes.process(0).signal("CONT");
     nodes.until_may_stop(1);
@@ -125,19 +134,23 @@ async fn partitions_are_followed_when_they_move_and_when_the_topic_is_made_again
 async fn a_failover_works_with_tls_and_logins() {
     let keys = tempfile::tempdir().unwrap();
     let mut nodes = NativeCluster::start_with(Some(ClusterSecurity::init(BINARY, keys.path())));
+
     let security = Security::from_file(keys.path().join("client.properties")).unwrap();
     let builder = |at| {
         let builder = Client::builder().bootstrap(nodes.native_address(at));
         builder.security(security.clone())
     };
+
     for at in 0..3 {
         let is_known = async || builder(at).connect().await.is_ok();
         until("the administrator on each node", is_known).await;
     }
+
     let client = builder(0).connect().await.unwrap();
     create_test_topic(&client, 3, 3).await;
     let traffic = CheckedTraffic::start(&client, 3).await;
     traffic.until_progress("records on three nodes").await;
+
     nodes.until_may_stop(0);
     nodes.kill(0);
     traffic.until_progress("records on two nodes").await;
@@ -155,9 +168,11 @@ async fn version_1_of_metadata_is_enough_if_every_node_is_a_bootstrap_address() 
     let builder = Client::builder().ranges(Api::ALL.map(first).into());
     let builder = (0..3).fold(builder, |all, at| all.bootstrap(nodes.native_address(at)));
     let client = builder.connect().await.unwrap();
+
     create_test_topic(&client, 3, 3).await;
     let traffic = CheckedTraffic::start(&client, 3).await;
     traffic.until_progress("records on three nodes").await;
+
     nodes.until_may_stop(0);
     nodes.kill(0);
     traffic.until_progress("records on two nodes").await;
@@ -171,9 +186,11 @@ async fn a_leader_that_cannot_be_reached_is_named_with_the_setting_to_change() {
     create_test_topic(&client, 3, 1).await;
     let at = leaders(&client).await.iter().position(|n| *n == node_id(2));
     let partition = PartitionIndex(i32::try_from(at.unwrap()).unwrap());
+
     let producer = client.producer(TOPIC);
     let producer = producer.delivery_timeout(Duration::from_millis(300));
     let producer = producer.build().await.unwrap();
+
     let says = async |words: &str| {
         until(words, async || {
             let record = Record::new("v").partition(partition);
@@ -183,12 +200,14 @@ async fn a_leader_that_cannot_be_reached_is_named_with_the_setting_to_change() {
         })
         .await;
     };
+
     // As on several machines that all have the default: the address of node 3 leads to another
     // broker.
     nodes.kill(2);
     let dir = tempfile::tempdir().unwrap();
     let stranger = crate::serve(&dir, &crate::free_address(), &nodes.native_address(2), "1");
     says("Check native.listen and native.advertise on node 3").await;
+
     drop(stranger);
     nodes.restart_with(2, |serve| serve.native("off"));
     says("node 3 has no native listener").await;

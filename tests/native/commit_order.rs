@@ -21,6 +21,7 @@ use crate::groups_setup::{
 fn call(stream: &mut TcpStream, request: &impl Outbound) -> FrameMeta {
     let parts = request.frame(1, 0, Vec::new()).unwrap();
     stream.write_all(&parts.concat()).unwrap();
+
     let mut frame = vec![0; HEADER_BYTES];
     stream.read_exact(&mut frame).unwrap();
     let limits = NativeFrameLimits {
@@ -28,6 +29,7 @@ fn call(stream: &mut TcpStream, request: &impl Outbound) -> FrameMeta {
         payload_bytes_max: 0,
     };
     let header = NativeHeader::parse(&frame, limits).unwrap();
+
     frame.resize(header.frame_bytes(), 0);
     stream.read_exact(&mut frame[HEADER_BYTES..]).unwrap();
     FrameMeta::from_frame(header, &frame).unwrap()
@@ -58,12 +60,14 @@ async fn a_late_commit_on_an_abandoned_connection_replaces_no_newer_one() {
         owned: Vec::new(),
         hold: false,
     };
+
     let joined = call(&mut abandoned, &heartbeat);
     member.epoch = joined
         .read::<GroupHeartbeatResponse>()
         .unwrap()
         .epoch
         .to_native();
+
     let commit = |stream: &mut TcpStream, offset| {
         let parts = vec![CommitPart {
             topic,
@@ -80,11 +84,14 @@ async fn a_late_commit_on_an_abandoned_connection_replaces_no_newer_one() {
                 .to_native(),
         )
     };
+
     let mut current = TcpStream::connect(&broker.native).unwrap();
     assert_eq!(commit(&mut current, 20), ErrorCode::NONE);
+
     let late = commit(&mut abandoned, 10);
     assert_eq!(describe_group(&broker)["total_lag"], 0);
     assert_eq!(late, ErrorCode::NOT_COORDINATOR);
+
     assert_eq!(commit(&mut current, 15), ErrorCode::NONE);
     assert_eq!(describe_group(&broker)["total_lag"], 5);
 }

@@ -66,12 +66,15 @@ async fn three_instances_copy_each_record_once_under_kills() {
             .await
             .unwrap();
     }
+
     let nodes = NativeCluster::start_with_settings(None, SETTINGS);
     let client = Client::builder().bootstrap(nodes.native_address(0));
     let client = client.connect().await.unwrap();
+
     create_test_topic(&client, PARTITIONS, 3).await;
     let target = NewTopic::new().partitions(PARTITIONS).replicas(3);
     client.create_topic(TARGET, target).await.unwrap();
+
     let (sending, sent) = watch::channel(0);
     let writer = tokio::spawn(write(
         client.producer(TOPIC).build().await.unwrap(),
@@ -89,6 +92,7 @@ async fn three_instances_copy_each_record_once_under_kills() {
     let number = |name: &str| std::env::var(name).map_or(1, |text| text.parse::<u64>().unwrap());
     let mut random = Random::new(number("COPY_SEED"));
     let mut below = |bound: usize| random.below(bound as u64) as usize;
+
     run.until_all_commit().await;
     for round in 0..number("COPY_ROUNDS") {
         // Every node dies, and so every coordinator does.
@@ -97,6 +101,7 @@ async fn three_instances_copy_each_record_once_under_kills() {
             Fault::KillInstance(below(3)),
             Fault::FreezeInstance(below(3)),
         ]);
+
         while !faults.is_empty() {
             let fault = faults.swap_remove(below(faults.len()));
             pause(Duration::from_millis(below(150) as u64)).await;
@@ -129,6 +134,7 @@ async fn write(producer: Producer, sending: watch::Sender<u64>) -> u64 {
         }
         pause(Duration::from_millis(30)).await;
     }
+
     producer.close().await;
     number
 }
@@ -212,6 +218,7 @@ impl Instance {
         let addresses = [0, 1, 2].map(|node| nodes.native_address(node)).join(",");
         let output = NamedTempFile::new_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
         let appending = || File::options().append(true).open(output.path()).unwrap();
+
         let process = Command::new(std::env::current_exe().unwrap())
             .args([TEST, "--exact", "--include-ignored", "--nocapture"])
             .env(

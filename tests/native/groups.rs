@@ -38,6 +38,7 @@ async fn the_next_member_resumes_at_the_commit() {
     let broker = start_broker();
     let client = broker.client(1).await;
     write_numbers(&client, TOPIC, 0..30).await;
+
     let mut consumer = join(member_builder(&client).commit(NEVER)).await;
     expect_numbers(&mut consumer, 0..10).await;
     sent(consumer.close()).await.unwrap();
@@ -51,20 +52,24 @@ async fn the_next_member_resumes_at_the_commit() {
     assert_eq!(described["total_lag"], 15);
     assert_eq!(described["members"].as_array().unwrap().len(), 1);
     assert_eq!(described["members"][0]["client"], "corelog-native");
+
     expect_numbers(&mut consumer, 15..20).await;
     sent(consumer.commit_offsets([(zero.clone(), Offset(17))]))
         .await
         .unwrap();
     assert_eq!(sent(consumer.committed()).await.unwrap()[&zero], Offset(17));
     assert_eq!(consumer.position(&zero), Some(Offset(20)));
+
     let other = consumer
         .commit_offsets([(topic_partition(TOPIC, 1), Offset(0))])
         .await;
     assert_eq!(other.unwrap_err().kind, Kind::Invalid);
+
     sent(consumer.seek(&zero, Position::Earliest))
         .await
         .unwrap();
     expect_numbers(&mut consumer, 0..1).await;
+
     sent(consumer.rewind()).await.unwrap();
     expect_numbers(&mut consumer, 17..25).await;
     consumer.close().await.unwrap();
@@ -77,6 +82,7 @@ async fn the_next_member_resumes_at_the_commit() {
         )
         .await;
     }
+
     assert_eq!(client.counters().offset_commits, 3);
 }
 
@@ -85,13 +91,16 @@ async fn automatic_commits_leave_out_the_record_in_hand() {
     let broker = start_broker();
     let client = broker.client(1).await;
     write_numbers(&client, TOPIC, 0..3).await;
+
     let mut consumer = join(member_builder(&client).commit(OFTEN)).await;
     expect_numbers(&mut consumer, 0..2).await;
+
     // The commit's timer is earlier than this one, so the next poll commits.
     corelog_faults::pause(Duration::from_millis(20)).await;
     tokio::task::yield_now().await;
     expect_numbers(&mut consumer, 2..3).await;
     until_lag(&broker, 1).await;
+
     corelog_faults::pause(Duration::from_millis(20)).await;
     assert_eq!(
         consumer.committed().await.unwrap()[&topic_partition(TOPIC, 0)],
@@ -105,6 +114,7 @@ async fn a_revocation_is_pushed_in_time_to_commit_and_nothing_is_read_twice() {
     let broker = start_broker();
     let other = broker.client(2).await;
     write_numbers(&other, TOPIC, 0..2000).await;
+
     for (group, commit) in [("manual", Commit::Manual), ("automatic", NEVER)] {
         let client = broker.builder().connect().await.unwrap();
         let member = |client: &Client| {
@@ -114,9 +124,11 @@ async fn a_revocation_is_pushed_in_time_to_commit_and_nothing_is_read_twice() {
                 .start(Position::Earliest);
             builder.commit(commit).assignor("range").buffer_bytes(4000)
         };
+
         let mut first = join(member(&client)).await;
         let both = [topic_partition(TOPIC, 0), topic_partition(TOPIC, 1)];
         assert_eq!(next_event(&mut first).await, Event::Assigned(both.to_vec()));
+
         let mut found = Vec::new();
         for paused in both.chunks(1) {
             first.pause(paused).unwrap();
@@ -136,6 +148,7 @@ async fn a_revocation_is_pushed_in_time_to_commit_and_nothing_is_read_twice() {
         if commit == Commit::Manual {
             idle_during(&mut second, first.commit()).await.unwrap();
         }
+
         // Most of these calls are cancelled.
         let rest = async {
             while found.len() < 2000 {
@@ -149,6 +162,7 @@ async fn a_revocation_is_pushed_in_time_to_commit_and_nothing_is_read_twice() {
         timeout(PUSH_WAIT_MAX, rest).await.unwrap();
         found.sort_unstable();
         assert_eq!(found, Vec::from_iter(0..2000));
+
         second.commit().await.unwrap();
         second.close().await.unwrap();
         assert_eq!(next_event(&mut first).await, Event::Assigned(revoked));
@@ -160,14 +174,17 @@ async fn a_start_at_the_end_skips_nothing_later() {
     let broker = start_broker();
     let client = broker.client(2).await;
     write_numbers(&client, TOPIC, 0..4).await;
+
     let builder = member_builder(&client)
         .start(Position::Latest)
         .commit(Commit::Manual);
     let mut consumer = join(builder.clone()).await;
     write_numbers(&client, TOPIC, 4..8).await;
     expect_numbers(&mut consumer, 4..8).await;
+
     consumer.rewind().await.unwrap();
     expect_numbers(&mut consumer, 4..8).await;
+
     consumer.close().await.unwrap();
     expect_numbers(&mut join(builder).await, 4..8).await;
 }
@@ -178,8 +195,10 @@ async fn a_rewind_returns_to_where_an_offset_out_of_range_was_reset() {
     let client = broker.client(1).await;
     let builder = member_builder(&client).commit(Commit::Manual);
     let mut consumer = join(builder.out_of_range(OutOfRange::Latest)).await;
+
     write_numbers(&client, TOPIC, 0..1).await;
     expect_numbers(&mut consumer, 0..1).await;
+
     let zero = topic_partition(TOPIC, 0);
     consumer
         .commit_offsets([(zero.clone(), Offset(5))])
@@ -193,12 +212,14 @@ async fn a_rewind_returns_to_where_an_offset_out_of_range_was_reset() {
         consumer.position(&zero) == Some(Offset(1))
     })
     .await;
+
     for end in [3, 5] {
         write_numbers(&client, TOPIC, end - 2..end).await;
         expect_numbers(&mut consumer, end - 2..end).await;
         consumer.rewind().await.unwrap();
         expect_numbers(&mut consumer, 1..end).await;
     }
+
     consumer.commit().await.unwrap();
     consumer.rewind().await.unwrap();
     assert_eq!(consumer.position(&zero), Some(Offset(5)));
@@ -221,6 +242,7 @@ async fn open_transactions_are_waited_for_and_markers_are_no_lag() {
         .unwrap()
         .await
         .unwrap();
+
     let builder = member_builder(&client)
         .start(Position::Latest)
         .isolation(Isolation::Committed);
@@ -233,6 +255,7 @@ async fn open_transactions_are_waited_for_and_markers_are_no_lag() {
     transaction.send(Record::new("1")).await.unwrap().detach();
     transaction.send_offsets(&first.offsets()).await.unwrap();
     first.close().await.unwrap();
+
     let mut second = join(builder.commit(OFTEN)).await;
     transaction.commit().await.unwrap();
     expect_numbers(&mut second, 1..2).await;
@@ -298,10 +321,12 @@ async fn topics_come_and_go_by_name_and_by_pattern() {
     let client = broker.builder().connect().await.unwrap();
     create_with_numbers(&client, "old-orders-1", 100..101).await;
     let mut consumer = join(member_builder(&client).pattern("orders-.*").commit(NEVER)).await;
+
     create_with_numbers(&client, "orders-1", 0..3).await;
     expect_numbers(&mut consumer, 0..3).await;
     create_with_numbers(&client, TOPIC, 3..6).await;
     expect_numbers(&mut consumer, 3..6).await;
+
     client.delete_topic(TOPIC).await.unwrap();
     create_with_numbers(&client, TOPIC, 6..12).await;
     expect_numbers(&mut consumer, 6..12).await;
@@ -309,6 +334,7 @@ async fn topics_come_and_go_by_name_and_by_pattern() {
         consumer.assignment(),
         [topic_partition(TOPIC, 0), topic_partition("orders-1", 0)]
     );
+
     client.delete_topic("orders-1").await.unwrap();
     consumer.close().await.unwrap();
     assert_eq!(client.counters().offset_commits_failed, 0);
@@ -319,12 +345,15 @@ async fn a_static_member_gets_its_partitions_back_without_a_rebalance() {
     let broker = start_broker();
     let client = broker.client(2).await;
     let mut first = join(member_builder(&client)).await;
+
     let other = broker.builder().connect().await.unwrap();
     let builder = other.group(GROUP).topics([TOPIC]).instance("b");
     let mut second = join(builder.clone()).await;
     let assigned = idle_during(&mut first, next_event(&mut second)).await;
+
     let error = builder.clone().build().await.err().unwrap();
     assert_eq!(error.kind, Kind::Broker(ErrorCode::UNRELEASED_INSTANCE_ID));
+
     second.close().await.unwrap();
     assert_eq!(
         describe_group(&broker)["members"].as_array().unwrap().len(),

@@ -34,11 +34,13 @@ async fn start(mut call: Pin<&mut impl Future>) {
 #[tokio::test]
 async fn build_says_what_is_wrong() {
     let broker = start_broker();
+
     // A refusal that was tried again would outlast the test.
     let builder = broker.builder().retry_for(Duration::from_secs(3600));
     let client = builder.clone().connect().await.unwrap();
     let released = Api::ALL.into_iter().map(Api::range).collect();
     let old = builder.ranges(released).connect().await.unwrap();
+
     for (builder, kind) in [
         (client.group(GROUP), Kind::Invalid),
         (client.group("").topics([TOPIC]), Kind::Invalid),
@@ -65,16 +67,20 @@ async fn a_member_needs_the_acls_of_its_group_and_topics() {
     let keys = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let secured = ClusterSecurity::init(BINARY, keys.path());
     let broker = start_broker_with(5000, |serve| serve.secured(&secured, 0));
+
     let path = |name: &str| keys.path().join(name).display().to_string();
     let settings = path("client.properties");
     let password = path("password");
+
     let connect = async |security: Security| {
         let builder = broker.builder().security(security);
         until("a login", async || builder.clone().connect().await.is_ok()).await;
         builder.connect().await.unwrap()
     };
+
     let administrator = connect(Security::from_file(&settings).unwrap()).await;
     create_with_numbers(&administrator, TOPIC, 0..3).await;
+
     std::fs::write(&password, "a-password-for-a-test").unwrap();
     run_command(
         &broker,
@@ -93,6 +99,7 @@ async fn a_member_needs_the_acls_of_its_group_and_topics() {
         .set("sasl.username", "app")
         .set("sasl.password", "a-password-for-a-test");
     let client = connect(Security::from_properties(&properties).unwrap()).await;
+
     for (code, flag, name) in [
         (ErrorCode::GROUP_AUTHORIZATION_FAILED, "--group", GROUP),
         (ErrorCode::TOPIC_AUTHORIZATION_FAILED, "--read", TOPIC),
@@ -108,6 +115,7 @@ async fn a_member_needs_the_acls_of_its_group_and_topics() {
         })
         .await;
     }
+
     let mut consumer = join(member_builder(&client)).await;
     expect_numbers(&mut consumer, 0..3).await;
     consumer.close().await.unwrap();
@@ -169,13 +177,16 @@ async fn a_commit_replaces_one_that_was_cancelled() {
     let broker = start_broker();
     let client = broker.client(1).await;
     write_numbers(&client, TOPIC, 0..3).await;
+
     let mut consumer = join(member_builder(&client).commit(Commit::Manual)).await;
     expect_numbers(&mut consumer, 0..1).await;
     consumer.commit().await.unwrap();
+
     let zero = topic_partition(TOPIC, 0);
     start(pin!(consumer.commit_offsets([(zero.clone(), Offset(3))]))).await;
     let has_arrived = async || consumer.committed().await.unwrap()[&zero] == Offset(3);
     until("the cancelled commit", has_arrived).await;
+
     consumer.commit().await.unwrap();
     assert_eq!(consumer.committed().await.unwrap()[&zero], Offset(1));
 }
@@ -190,9 +201,11 @@ async fn partitions_are_lost_when_the_coordinator_is_silent_for_a_session() {
         next_event(&mut consumer).await,
         Event::Assigned(all.clone())
     );
+
     broker.process.signal("STOP");
     assert_eq!(next_event(&mut consumer).await, Event::Lost(all.clone()));
     assert!(consumer.assignment().is_empty());
+
     broker.process.signal("CONT");
     assert_eq!(next_event(&mut consumer).await, Event::Assigned(all));
 }
@@ -207,8 +220,10 @@ async fn a_member_outlives_the_node_of_its_coordinator() {
         .unwrap();
     create_test_topic(&client, 3, 3).await;
     write_numbers(&client, TOPIC, 0..30).await;
+
     let mut consumer = join(member_builder(&client).commit(Commit::Manual)).await;
     expect_numbers(&mut consumer, 0..30).await;
+
     let described: Value =
         serde_json::from_slice(&nodes.run_until_success(&DESCRIBE_GROUP)).unwrap();
     let victim = (0..3)
@@ -216,10 +231,12 @@ async fn a_member_outlives_the_node_of_its_coordinator() {
         .unwrap();
     nodes.until_may_stop(victim);
     nodes.kill(victim);
+
     write_numbers(&client, TOPIC, 30..60).await;
     expect_numbers(&mut consumer, 30..60).await;
     consumer.commit().await.unwrap();
     consumer.close().await.unwrap();
+
     write_numbers(&client, TOPIC, 60..63).await;
     expect_numbers(&mut join(member_builder(&client)).await, 60..63).await;
     assert_eq!(client.counters().partitions_lost, 0);

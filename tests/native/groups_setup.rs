@@ -31,6 +31,7 @@ pub(crate) fn start_broker_with(
     let kafka = free_address();
     let native = free_address();
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+
     let mut serve = ServeCommand::new(BINARY)
         .kafka(&kafka)
         .native(&native)
@@ -43,6 +44,7 @@ pub(crate) fn start_broker_with(
     ] {
         serve = serve.args(["--set", &format!("broker.{name}={value}")]);
     }
+
     let process = change(serve.data(dir.path())).start();
     Broker {
         process,
@@ -99,6 +101,7 @@ pub(crate) async fn write_numbers(client: &Client, topic: &str, numbers: Range<i
         .build()
         .await
         .unwrap();
+
     let mut acks = Vec::new();
     for n in numbers {
         let partition = PartitionIndex(n % i32::try_from(partition_count).unwrap());
@@ -109,6 +112,7 @@ pub(crate) async fn write_numbers(client: &Client, topic: &str, numbers: Range<i
                 .unwrap(),
         );
     }
+
     for ack in acks {
         ack.await.unwrap();
     }
@@ -151,6 +155,7 @@ pub(crate) async fn expect_numbers(consumer: &mut GroupConsumer, numbers: Range<
             &with_timeout("a record", consumer.next()).await.unwrap(),
         ));
     }
+
     received.sort_unstable();
     assert_eq!(received, Vec::from_iter(numbers));
 }

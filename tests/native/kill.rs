@@ -21,6 +21,7 @@ async fn write(producer: Producer, killed: tokio::sync::oneshot::Sender<()>) -> 
             killed.send(()).unwrap();
         }
     }
+
     let mut offsets = Vec::new();
     for ack in acks {
         offsets.push(ack.await.unwrap().offset);
@@ -32,6 +33,7 @@ async fn write(producer: Producer, killed: tokio::sync::oneshot::Sender<()>) -> 
 async fn check(client: &Client) {
     let consumer = client.consumer(TOPIC).start(Position::Earliest);
     let mut consumer = consumer.build().await.unwrap();
+
     let mut next = [0; PARTITIONS as usize];
     for _ in 0..RECORDS {
         let record = consumer.next().await.unwrap();
@@ -42,6 +44,7 @@ async fn check(client: &Client) {
         assert_eq!(record.offset.0, next[at]);
         next[at] += 1;
     }
+
     assert_eq!(next.iter().sum::<i64>(), RECORDS);
 }
 
@@ -51,6 +54,7 @@ async fn check(client: &Client) {
 async fn what_is_under_way_survives_a_kill() {
     let mut broker = Broker::start();
     let client = broker.client(PARTITIONS).await;
+
     let producer = client
         .producer(TOPIC)
         .batch_bytes(2000)
@@ -59,9 +63,11 @@ async fn what_is_under_way_survives_a_kill() {
         .unwrap();
     let (kill, killed) = tokio::sync::oneshot::channel();
     let writing = tokio::spawn(write(producer, kill));
+
     killed.await.unwrap();
     broker.kill();
     broker.restart("1");
+
     let offsets = writing.await.unwrap();
     for (n, offset) in (0..).zip(offsets) {
         assert_eq!(offset.0, n / i64::from(PARTITIONS));
@@ -73,6 +79,7 @@ async fn what_is_under_way_survives_a_kill() {
 async fn without_a_broker_calls_end_in_time() {
     let mut broker = Broker::start();
     broker.kill();
+
     let time = std::time::Duration::from_millis(300);
     let error = broker.builder().retry_for(time).connect().await.err();
     let error = error.unwrap();

@@ -83,9 +83,11 @@ impl CheckedTraffic {
     pub(crate) async fn start(client: &Client, partitions: i32) -> Self {
         let acknowledged = RecordLedger::new(partitions);
         let consumed = RecordLedger::new(partitions);
+
         // Each record is its own batch, so several are in flight when a node dies.
         let producer = client.producer(TOPIC).batch_bytes(1);
         let producer = with_timeout("a producer", producer.build()).await.unwrap();
+
         let should_stop = Arc::new(AtomicBool::new(false));
         let writers = (0..partitions).map(PartitionIndex).map(|partition| {
             let producer = producer.clone();
@@ -97,6 +99,7 @@ impl CheckedTraffic {
                 should_stop,
             ))
         });
+
         Self {
             writers: writers.collect(),
             reader: tokio::spawn(read(consumer(client).await, consumed.clone())),
@@ -119,6 +122,7 @@ impl CheckedTraffic {
                 !has_failed,
                 "{description}: the producer or the consumer has failed"
             );
+
             let mut counts = self.consumed.counts().into_iter().zip(&before);
             counts.all(|(now, before)| now > before + 3 * BURST_BATCHES.unsigned_abs() as usize)
         })
@@ -134,8 +138,10 @@ impl CheckedTraffic {
                 .await
                 .unwrap();
         }
+
         let counts = self.acknowledged.counts();
         self.acknowledged.check("acknowledged", &counts);
+
         let partitions = i32::try_from(counts.len()).unwrap();
         let stored = RecordLedger::new(partitions);
         let second_reader = tokio::spawn(read(consumer(client).await, stored.clone()));
@@ -153,6 +159,7 @@ impl CheckedTraffic {
         [second_reader, self.reader]
             .iter()
             .for_each(JoinHandle::abort);
+
         let latest = (0..partitions).map(|index| (PartitionIndex(index), Position::Latest));
         let ends = client.offsets(TOPIC, &latest.collect()).await.unwrap();
         let ends = ends.values().map(|end| usize::try_from(end.0).unwrap());
@@ -184,10 +191,12 @@ async fn write(
             let record = Record::new(value.to_string()).partition(partition);
             acks.push((value, producer.send(record).await.unwrap()));
         }
+
         for (value, ack) in acks {
             let written = ack.await.unwrap();
             ledger.record(written.partition, written.offset, value);
         }
+
         if should_stop.load(Ordering::Relaxed) {
             return;
         }

@@ -122,6 +122,7 @@ fn each_example_of_the_manual_is_in_this_file() {
         .unwrap()
         .map(|entry| entry.unwrap().path());
     let pages = pages.filter(|path| path.extension() == Some("md".as_ref()));
+
     let mut example_count = 0;
     for page in pages.chain([root.join("README.md")]) {
         let text = std::fs::read_to_string(&page).unwrap();
@@ -137,6 +138,7 @@ fn each_example_of_the_manual_is_in_this_file() {
             example_count += 1;
         }
     }
+
     assert_eq!(example_count, 3);
 }
 
@@ -158,17 +160,20 @@ async fn the_loop_of_transactions_copies_existing_records_and_ends_at_a_refused_
             .config("max.message.bytes", bytes_max);
         client.create_topic(name, topic).await.unwrap();
     }
+
     let producer = client.producer("in").build().await.unwrap();
     let small = Record::new("book").key("ann").header("h", "1");
     for record in [small.clone(), Record::new(vec![0_u8; 5000])] {
         producer.send(record).await.unwrap().await.unwrap();
     }
+
     let ended = with_timeout("the end", transactions::forward(client.clone())).await;
     assert_eq!(
         ended.unwrap_err().kind,
         Kind::Broker(ErrorCode::MESSAGE_TOO_LARGE)
     );
     assert_eq!(client.counters().records_failed, 1);
+
     let reader = client.consumer("out").start(Position::Earliest);
     let mut reader = reader
         .isolation(Isolation::Committed)
@@ -188,10 +193,12 @@ async fn a_program_logs_in_with_a_file() {
     let secured = ClusterSecurity::init(BINARY, keys.path());
     let broker = start_broker_with(5000, |serve| serve.secured(&secured, 0));
     let file = keys.path().join("client.properties");
+
     until("a login", async || {
         log_in(&broker.native, &file).await.is_ok()
     })
     .await;
+
     let missing = log_in(&broker.native, &keys.path().join("absent")).await;
     assert_eq!(missing.err().unwrap().kind, Kind::Invalid);
 }

@@ -23,6 +23,7 @@ async fn hundreds_of_topics_share_one_connection_per_core() {
     const TOPICS: i32 = 200;
     let broker = start_broker();
     let writer = broker.client(1).await;
+
     let producer = writer.producer(crate::TOPIC).build().await.unwrap();
     for n in 0..TOPICS {
         let topic = format!("t{n}");
@@ -38,12 +39,14 @@ async fn hundreds_of_topics_share_one_connection_per_core() {
         );
     }
     producer.close().await;
+
     let client = broker.builder().connect().await.unwrap();
     let builder = client
         .multi_consumer()
         .pattern(r"t\d+")
         .start(Position::Earliest);
     let mut consumer = tokio::spawn(builder.build()).await.unwrap().unwrap();
+
     for _ in 0..TOPICS {
         let batch = with_timeout("a batch", consumer.next_batch())
             .await
@@ -52,8 +55,10 @@ async fn hundreds_of_topics_share_one_connection_per_core() {
     }
     let positions = Vec::from_iter(consumer.positions().into_values());
     assert_eq!(positions, [Offset(1); TOPICS as usize]);
+
     // Two for metadata at most, and for each of two cores one for lookups and one for records.
     assert!(client.counters().connections_opened <= 6);
+
     let builder = client
         .group(GROUP)
         .pattern(r"t\d+")
@@ -108,6 +113,7 @@ async fn matching_topics_come_and_go_and_positions_are_given_back() {
 async fn bad_selections_are_refused_and_bad_positions_are_reset() {
     let broker = start_broker();
     let client = broker.builder().connect().await.unwrap();
+
     let unknown = Kind::Broker(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
     for (builder, kind) in [
         (client.multi_consumer(), Kind::Invalid),
@@ -116,6 +122,7 @@ async fn bad_selections_are_refused_and_bad_positions_are_reset() {
     ] {
         assert_eq!(builder.build().await.err().unwrap().kind, kind);
     }
+
     create_with_numbers(&client, "a", 0..1).await;
     let builder = client
         .multi_consumer()

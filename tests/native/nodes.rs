@@ -57,6 +57,7 @@ impl NativeCluster {
             secured,
             settings,
         };
+
         (0..3).for_each(|index| cluster.spawn(index, |serve| serve));
         (0..3).for_each(|index| assert!(cluster.process(index).wait_until_ready()));
         cluster
@@ -67,6 +68,7 @@ impl NativeCluster {
     fn spawn(&mut self, index: usize, change: impl FnOnce(ServeCommand) -> ServeCommand) {
         let peers = |node: &Node| format!("127.0.0.1:{}", node.port + 2);
         let join: Vec<String> = self.nodes.iter().map(peers).collect();
+
         let node = &self.nodes[index];
         let mut serve = ServeCommand::new(BINARY)
             .listen_at("127.0.0.1", node.port)
@@ -80,6 +82,7 @@ impl NativeCluster {
         if let Some(secured) = &self.secured {
             serve = serve.secured(secured, index);
         }
+
         self.nodes[index].process = Some(change(serve).spawn().unwrap());
     }
 
@@ -123,6 +126,7 @@ impl NativeCluster {
         if let Some(secured) = &self.secured {
             command.env("CORELOG_SECURITY__DIR", secured.dir());
         }
+
         let deadline = Instant::now() + WAIT_MAX;
         loop {
             let output = command.output().unwrap();

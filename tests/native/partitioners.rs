@@ -41,11 +41,13 @@ async fn keys_go_where_the_chosen_client_puts_them() {
         .producer(TOPIC)
         .partitioner(Partitioner::librdkafka());
     let rdkafka = rdkafka.build().await.unwrap();
+
     for (key, expected) in LIBRDKAFKA {
         let record = Record::new("v").key(key);
         assert_eq!(partition(&rdkafka, record.clone()).await.0, expected);
         assert_eq!(partition(&java, record).await, key_partition(key, 13));
     }
+
     // Each is large enough to end the stay with one partition.
     let keyless = Record::new(vec![0_u8; 17 << 10]);
     let empty = keyless.clone().key("");
@@ -68,20 +70,25 @@ async fn a_missing_or_deleted_topic_fails_only_its_own_records() {
     let client = broker.client(1).await;
     let create = || client.create_topic("audit", NewTopic::new().partitions(1));
     let producer = client.producer(TOPIC).build().await.unwrap();
+
     let offset = async |topic: &str| {
         let written = write(&producer, topic, Record::new("v")).await;
         written.map(|it| it.offset.0).map_err(|error| error.kind)
     };
+
     let missing = Kind::Broker(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
     let both = tokio::join!(offset("audit"), offset(TOPIC));
     assert_eq!(both, (Err(missing), Ok(0)));
+
     create().await.unwrap();
     // Both calls look for the topic, and must share one sequence.
     let (first, second) = tokio::join!(offset("audit"), offset("audit"));
     assert_eq!(first.unwrap() + second.unwrap(), 1);
+
     client.delete_topic("audit").await.unwrap();
     until("a refusal", async || offset("audit").await.is_err()).await;
     assert_eq!(offset(TOPIC).await, Ok(1));
+
     until("the name", async || create().await.is_ok()).await;
     until("the new topic", async || offset("audit").await.is_ok()).await;
     assert_eq!(offset("audit").await, Ok(1));

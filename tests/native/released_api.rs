@@ -81,6 +81,7 @@ const _: fn(Mismatch) -> &'static str = Mismatch::remedy;
 fn the_list_of_apis_is_frozen() {
     const PRODUCE: (u16, ApiRange) = (Api::Produce.number(), Api::Produce.range());
     assert_eq!((PRODUCE.0, PRODUCE.1.max), (6, 2));
+
     let all: [Api; 12] = Api::ALL;
     for ((api, known), max) in (1_u16..).zip(all).zip([2, 2, 1, 1, 1, 2, 2, 2, 1, 1, 2, 1]) {
         assert_eq!((known as u16, Api::from_number(api)), (api, Some(known)));
@@ -112,15 +113,18 @@ async fn program(address: String) -> Result<(), Error> {
         .metadata_age_max(WAIT_MAX)
         .ranges(Api::ALL.map(Api::range).into());
     let client: Client = builder.connect().await?;
+
     let topic = NewTopic::new()
         .partitions(1_i32)
         .replicas(1_i16)
         .config("retention.ms", "-1");
     client.create_topic(TOPIC, topic.clone().dry()).await?;
     client.create_topic(TOPIC, topic).await?;
+
     produce(&client).await?;
     consume(&client).await?;
     describe(&client).await?;
+
     client.delete_topic(TOPIC).await?;
     let error: Error = client.topic("absent").await.unwrap_err();
     assert_eq!(
@@ -156,8 +160,10 @@ async fn produce(client: &Client) -> Result<(), Error> {
         .delivery_timeout(WAIT_MAX)
         .create_topic();
     let producer: Producer = builder.build().await?;
+
     let built = Record::new("v").key("k").header("h", "1");
     assert_eq!(built.partition(FIRST).timestamp(TimestampMs(7)), record());
+
     let ack: Ack = producer.send(record()).await?;
     let expected = Acknowledged {
         partition: FIRST,
@@ -165,6 +171,7 @@ async fn produce(client: &Client) -> Result<(), Error> {
         append_time: None::<TimestampMs>,
     };
     assert_eq!(ack.await?, expected);
+
     let ack: Option<Ack> = producer.try_send(&Record::tombstone("k"))?;
     let () = producer.flush().await;
     let () = producer.close().await;
@@ -183,6 +190,7 @@ async fn consume(client: &Client) -> Result<(), Error> {
         .buffer_bytes(1_u64 << 20)
         .decompressed_bytes_max(1_usize << 20);
     let mut consumer: Consumer = builder.build().await?;
+
     let expected = Consumed {
         partition: FIRST,
         offset: Offset(0),
@@ -193,9 +201,11 @@ async fn consume(client: &Client) -> Result<(), Error> {
     };
     assert_eq!(consumer.next().await?, expected);
     assert_eq!(consumer.position(FIRST), Some(Offset(1)));
+
     consumer.seek(FIRST, Position::Earliest).await?;
     let batch: Vec<Consumed> = consumer.next_batch().await?;
     assert_eq!(batch[0], expected);
+
     let ends = BTreeMap::from([(FIRST, Position::Latest)]);
     let offsets: BTreeMap<PartitionIndex, Offset> = client.offsets(TOPIC, &ends).await?;
     consumer.seek_all(ends).await?;
@@ -212,6 +222,7 @@ async fn describe(client: &Client) -> Result<(), Error> {
         ..
     } = client.topic(TOPIC).await?;
     assert!(all.iter().any(|t| t.name == name && t.id.0 == id));
+
     let Partition {
         index,
         leader,
@@ -224,6 +235,7 @@ async fn describe(client: &Client) -> Result<(), Error> {
         client.leader_address(&partitions[0])?,
         addresses[usize::from(core)]
     );
+
     let description = client.describe_topic(TOPIC).await?;
     assert_eq!(description.config("retention.ms"), Some("-1"));
     let TopicDescription { replicas, configs } = description;

@@ -51,8 +51,10 @@ async fn committed(client: &Client, topic: &str) -> Vec<Bytes> {
     let producer = client.producer(topic).build().await.unwrap();
     let end = producer.send(Record::tombstone("end")).await.unwrap();
     let end = end.await.unwrap().offset;
+
     let consumer = client.consumer(topic).isolation(Isolation::Committed);
     let mut consumer = consumer.start(Position::Earliest).build().await.unwrap();
+
     let mut values = Vec::new();
     loop {
         let record = with_timeout("a committed record", consumer.next())
@@ -165,11 +167,13 @@ async fn a_producer_goes_on_after_its_transaction_has_timed_out() {
     let broker = Broker::start();
     let client = connect(&broker).await;
     let mut producer = transactional(&client, Duration::from_secs(1)).await;
+
     for writes_on in [false, true] {
         let mut transaction = producer.begin().await.unwrap();
         // On a busy machine, the time may be up before the record is written.
         drop(transaction.send(Record::new("slow")).await.unwrap().await);
         assert!(committed(&client, OUT).await.is_empty());
+
         if writes_on {
             drop(transaction.send(Record::new("late")).await);
         }
@@ -177,6 +181,7 @@ async fn a_producer_goes_on_after_its_transaction_has_timed_out() {
         assert_eq!(error.kind, Kind::Broker(ErrorCode::TRANSACTION_ABORTABLE));
         assert!(!error.is_fatal() && !error.is_outcome_unknown());
     }
+
     until("a commit", async || {
         commit(&mut producer, "quick").await.is_ok()
     })
@@ -234,11 +239,14 @@ async fn a_member_that_has_lost_its_partition_commits_nothing() {
     let client = connect(&broker).await;
     fill(&client, &["a"]).await;
     let mut producer = transactional(&client, LONG).await;
+
     let mut zombie = member(&client, Duration::from_secs(1)).await;
     next(&mut zombie).await;
     let before = zombie.offsets();
+
     let mut heir = member(&client, LONG).await;
     copy(&mut heir, &mut producer).await.commit().await.unwrap();
+
     for offsets in [before, zombie.offsets()] {
         let mut transaction = begin(&mut producer, "zombie").await.unwrap();
         assert!(transaction.send_offsets(&offsets).await.is_err());

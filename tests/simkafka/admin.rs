@@ -80,6 +80,7 @@ impl SimAdminClient {
             retry_for: Duration::ZERO,
             ..ClientOptions::default()
         };
+
         let future = pin!(async {
             let client = match self.client.take() {
                 Some(client) => client,

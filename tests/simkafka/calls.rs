@@ -78,6 +78,7 @@ impl Connection {
             allow_auto_topic_creation: false,
             ..Default::default()
         };
+
         self.call(METADATA_VERSION, &request, move |body| {
             let response =
                 wire::MetadataResponse::decode(METADATA_VERSION, body).expect(WELL_FORMED);
@@ -88,10 +89,12 @@ impl Connection {
                     parse_address(broker.host, broker.port),
                 )
             });
+
             let entry = response.topics.first().and_then(|topic| {
                 let mut partitions = topic.partitions.iter();
                 partitions.find(|entry| entry.partition_index == partition.index)
             });
+
             LeaderMetadata {
                 code: response.error_code,
                 brokers: brokers.collect(),
@@ -110,6 +113,7 @@ impl Connection {
             Some(config) if !config.has_epoch_per_transaction => PRODUCE_CLASSIC_VERSION,
             _ => PRODUCE_VERSION,
         };
+
         let topic = |(partition, batch): &(Partition, Bytes)| {
             let data = wire::PartitionProduceData {
                 index: partition.index,
@@ -133,10 +137,12 @@ impl Connection {
             timeout_ms: milliseconds(produce.timeout),
             topic_data: produce.batches.iter().map(topic).collect(),
         };
+
         let count = produce.batches.len();
         self.call(version, &request, move |body| {
             let response = wire::ProduceResponse::decode(version, body).expect(WELL_FORMED);
             assert_eq!(response.responses.len(), count, "{HAS_ALL_ITEMS}");
+
             let outcomes = response.responses.iter().map(|topic| {
                 let result = topic.partition_responses.first().expect(HAS_ALL_ITEMS);
                 let outcome = ok_or_code(result.error_code, Offset(result.base_offset));
@@ -173,6 +179,7 @@ impl Connection {
             rack_id: rack,
             ..fetch_request(fetch)
         };
+
         self.call(FETCH_VERSION, &request, |body| {
             let response = wire::FetchResponse::decode(FETCH_VERSION, body).expect(WELL_FORMED);
             let topic = response.responses.first();
@@ -220,6 +227,7 @@ impl Connection {
             topics: vec![topic].into(),
             ..Default::default()
         };
+
         self.call(LIST_OFFSETS_VERSION, &request, |body| {
             let response = wire::ListOffsetsResponse::decode(LIST_OFFSETS_VERSION, body);
             let topic = response.expect(WELL_FORMED).topics.first();
@@ -249,6 +257,7 @@ impl Connection {
             topics: vec![topic].into(),
             timeout_ms: milliseconds(timeout),
         };
+
         self.call(DELETE_RECORDS_VERSION, &request, |body| {
             let response = wire::DeleteRecordsResponse::decode(DELETE_RECORDS_VERSION, body);
             let topic = response.expect(WELL_FORMED).topics.first();
@@ -293,6 +302,7 @@ impl Connection {
             coordinator_keys: vec![key].into(),
             ..Default::default()
         };
+
         self.call(FIND_COORDINATOR_VERSION, &request, |body| {
             let response = wire::FindCoordinatorResponse::decode(FIND_COORDINATOR_VERSION, body);
             let coordinator = response.expect(WELL_FORMED).coordinators.first();
@@ -324,6 +334,7 @@ impl Connection {
             topics: vec![topic].into(),
             ..Default::default()
         };
+
         self.call(OFFSET_COMMIT_VERSION, &request, |body| {
             let response = wire::OffsetCommitResponse::decode(OFFSET_COMMIT_VERSION, body);
             let topic = response.expect(WELL_FORMED).topics.first();
@@ -355,6 +366,7 @@ impl Connection {
             require_stable: true,
             ..Default::default()
         };
+
         self.call(OFFSET_FETCH_VERSION, &request, |body| {
             let response = wire::OffsetFetchResponse::decode(OFFSET_FETCH_VERSION, body);
             let group = response
@@ -363,6 +375,7 @@ impl Connection {
                 .first()
                 .expect(HAS_ALL_ITEMS);
             ok_or_code(group.error_code, ())?;
+
             let topic = group.topics.first();
             let result = topic
                 .and_then(|t| t.partitions.first())
@@ -388,8 +401,10 @@ fn extract_partition(
         partitions.find(|data| data.partition_index == partition.index)
     });
     let data = data.expect(HAS_ALL_ITEMS);
+
     let to_error = |code| partition_error(code, &data.current_leader, &response.node_endpoints);
     ok_or_code(data.error_code, ()).map_err(to_error)?;
+
     let aborted = data
         .aborted_transactions
         .iter()
@@ -462,6 +477,7 @@ fn fetch_request<'a>(fetch: &FetchParams) -> wire::FetchRequest<'a> {
             partitions: vec![partition].into(),
         }
     };
+
     wire::FetchRequest {
         max_wait_ms: milliseconds(fetch.wait_max),
         min_bytes: fetch.bytes_min as i32,

@@ -48,6 +48,7 @@ impl ClientProcess {
             .start_paused(true)
             .build()
             .expect("a runtime without I/O needs no system resources");
+
         let (sockets, dialer) = SocketBridge::new(rt);
         (
             Self {
@@ -68,6 +69,7 @@ impl ClientProcess {
     ) -> Task<Result<T, String>> {
         let (process, dialer) = Self::new(rt);
         let mut main = Box::pin(main(dialer));
+
         Box::pin(async move {
             // Rebind the process as a local, so that it is dropped before `main`. Its sockets then
             // close in a deterministic order.
@@ -84,6 +86,7 @@ impl ClientProcess {
         loop {
             let elapsed = self.rt.now().since(self.advanced_to);
             self.advanced_to = self.rt.now();
+
             let turn = async {
                 tokio::time::advance(elapsed).await;
                 let idle = async {
@@ -92,6 +95,7 @@ impl ClientProcess {
                 };
                 or(idle, async { Some(main.as_mut().await) }).await
             };
+
             if let Some(output) = self.tokio.block_on(turn) {
                 return output;
             }

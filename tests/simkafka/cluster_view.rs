@@ -54,10 +54,12 @@ impl ClusterView {
                 view.offsets.insert((group, partition), commit);
             }
         }
+
         for (name, metadata) in client.metadata(TopicFilter::All).await?.topics {
             if metadata.internal {
                 continue;
             }
+
             let mut topic = TopicView::default();
             for entry in client
                 .describe_configs(&ConfigResource::Topic(name.clone()))
@@ -67,6 +69,7 @@ impl ClusterView {
                     .settings
                     .insert(entry.name, entry.value.unwrap_or_default());
             }
+
             for index in metadata.partitions.into_keys() {
                 let partition = TopicPartition::new(&name, index);
                 topic
@@ -75,6 +78,7 @@ impl ClusterView {
             }
             view.topics.insert(name, topic);
         }
+
         Ok(view)
     }
 }
@@ -91,6 +95,7 @@ impl PartitionView {
                 .1
                 .map(|listed| listed.offset.unwrap_or_default())
         };
+
         let end = list_offset(OffsetSpec::Latest).await?;
         let start = list_offset(OffsetSpec::Earliest).await?;
         let mut view = Self {
@@ -99,12 +104,14 @@ impl PartitionView {
             end,
             records: Vec::new(),
         };
+
         let mut position = start;
         loop {
             let fetched = client
                 .fetch_raw(partition, position, Isolation::Committed, FETCH_BYTES_MAX)
                 .await?;
             view.last_stable = fetched.last_stable;
+
             let mut aborted = AbortedFilter::new(fetched.aborted);
             for batch in iter_batches(&fetched.batches) {
                 let (header, bytes) = batch?;
@@ -114,6 +121,7 @@ impl PartitionView {
                 )?;
                 let records: Vec<_> =
                     owned_records(&header, &section, position).collect::<Result<_, _>>()?;
+
                 let is_control = header.attributes.is_control();
                 let marker = records.first().filter(|_| is_control);
                 if !aborted.should_skip(&header, marker.and_then(|marker| marker.key.as_deref()))
@@ -123,6 +131,7 @@ impl PartitionView {
                 }
                 position = header.next_offset();
             }
+
             if position >= view.last_stable || fetched.batches.is_empty() {
                 return Ok(view);
             }

@@ -30,6 +30,7 @@ pub async fn run_with_client<T, F: Future<Output = Result<T, String>> + 'static>
     let mut builder = tokio::runtime::Builder::new_current_thread();
     let tokio = builder.enable_time().start_paused(true).build();
     let tokio = tokio.expect("a runtime without I/O needs no system resources");
+
     let (sockets, dialer) = SocketBridge::new(&rt);
     let options = ClientOptions {
         request_timeout: REQUEST_TIMEOUT,
@@ -40,6 +41,7 @@ pub async fn run_with_client<T, F: Future<Output = Result<T, String>> + 'static>
         let client = dialer.connect_client(&[bootstrap], options).await;
         command(client.map_err(|error| error.to_string())?).await
     });
+
     // Rebind the sockets last, so that they are dropped before tokio and its tasks.
     let mut sockets = sockets;
     loop {
@@ -49,6 +51,7 @@ pub async fn run_with_client<T, F: Future<Output = Result<T, String>> + 'static>
             }
             None
         });
+
         if let Some(result) = tokio.block_on(turn) {
             return result;
         }

@@ -61,12 +61,14 @@ impl Connection {
                 queues: Shared::new(ConnectionQueues::default()),
                 queued: Notify::new(),
             };
+
             let stream = connection.stream.clone();
             let queues = connection.queues.clone();
             let queued = connection.queued.clone();
             rt.clone().spawn(async move {
                 let sending = send_requests(&stream, &queues, &queued);
                 or(receive_responses(&rt, &stream, &queues), sending).await;
+
                 // Dropping the old queues resolves all outstanding requests to `None`.
                 let closed = ConnectionQueues {
                     is_closed: true,
@@ -74,6 +76,7 @@ impl Connection {
                 };
                 drop(queues.with(|queues| std::mem::replace(queues, closed)));
             });
+
             Ok(connection)
         })
     }
@@ -104,6 +107,7 @@ impl Connection {
     ) -> ResponseFuture<T> {
         let api = M::API;
         let (sender, receiver) = oneshot();
+
         let correlation_id = self.queues.with(|queues| {
             queues.correlation_id += 1;
             if !queues.is_closed {
@@ -118,6 +122,7 @@ impl Connection {
             queues.correlation_id
         });
         self.queued.notify();
+
         Box::pin(async move {
             let TimedResponse {
                 received_at,
@@ -129,6 +134,7 @@ impl Connection {
                 header.correlation_id, correlation_id,
                 "responses keep their order"
             );
+
             let decoded = decode(&frame.slice_ref(body));
             Some(TimedResponse {
                 received_at,
@@ -173,6 +179,7 @@ async fn receive_responses(
             received_at: rt.now(),
             body: frame,
         };
+
         let sender = queues.with(|queues| queues.response_senders.pop_front());
         // The caller may have dropped its future.
         let _ = sender.expect("a response has its request").send(response);

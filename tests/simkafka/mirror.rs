@@ -98,6 +98,7 @@ impl MirrorCommands {
                 });
                 plan
             };
+
             let patterns = &commands.patterns;
             let lines = match switch {
                 SwitchSubcommand::Promote | SwitchSubcommand::PromoteReverse => {
@@ -127,6 +128,7 @@ impl MirrorCommands {
                     command.run(print(command.plan(patterns).await?)).await?
                 }
             };
+
             output.with(|output| output.lines.extend(lines.iter().map(ToString::to_string)));
             Ok(())
         })

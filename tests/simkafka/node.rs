@@ -147,6 +147,7 @@ impl SimNode {
         if let Some((_, options)) = self.state.with(|state| state.tier.clone()) {
             settings.tier.options = options;
         }
+
         let http_state = Rc::new(HttpState::new());
         let sigterm = Notify::new();
         let process = SimProcess {
@@ -160,6 +161,7 @@ impl SimNode {
             http_state: Rc::clone(&http_state),
             sigterm,
         };
+
         self.state.with(|state| {
             assert!(
                 state.running.replace(running).is_none(),
@@ -168,6 +170,7 @@ impl SimNode {
             state.stage = ProcessStage::Starting;
             state.generation += 1;
         });
+
         let rt = self.host.runtime(HOUSEKEEPING);
         rt.clone().spawn(async move {
             let serving = async {
@@ -178,6 +181,7 @@ impl SimNode {
                     .run(process.settings.clone())
                     .await
             };
+
             let result = serving.await;
             tracing::info!("the process exits: {result:?}");
             process
@@ -219,6 +223,7 @@ impl SimNode {
             state.end_times.entry(state.generation).or_insert(now);
             (state.running.take(), state.exit_watcher.clone())
         });
+
         crash(&self.host);
         if let Some(watcher) = running.and(watcher) {
             watcher(&stage, &brokers);
@@ -369,9 +374,11 @@ impl SimNode {
             !self.is_running(),
             "an offline command requires a stopped node"
         );
+
         let host = self.host.clone();
         let rt = self.host.runtime(CoreId(0));
         let running = run_on_core(&rt.clone(), async move { command(&rt).await });
+
         Box::pin(async move {
             let result = running.await.ok_or("the command was killed")?;
             // End the command's process, with any tasks and file locks that it has left.
@@ -434,6 +441,7 @@ impl Machine for SimProcess {
                     }
                 });
             };
+
             let host = self.node.host.clone();
             let core = rt.core();
             let tier = self.node.state.with(|state| state.tier.clone());
@@ -442,6 +450,7 @@ impl Machine for SimProcess {
                 |(connector, _)| connector,
             );
             let running = main(rt, Box::new(register), connector);
+
             async move {
                 running.await;
                 host.stop_core(core);

@@ -88,6 +88,7 @@ impl Network for Dialer {
             self.dial_requests
                 .send((address, sender))
                 .map_err(io::Error::other)?;
+
             let (read, write) = tokio::io::split(opened.await.map_err(io::Error::other)??);
             Ok(Socket {
                 read: Box::new(read),
@@ -109,10 +110,12 @@ async fn connect_and_forward(rt: Runtime, request: DialRequest, progress: Notify
         Ok(stream) => (Some(stream), Ok(client_end)),
         Err(error) => (None, Err(error)),
     };
+
     // If the command has ended, this drops the client's end of the stream, which ends the
     // forwarding below.
     let _ = opened.send(outcome);
     progress.notify();
+
     if let Some(stream) = stream {
         forward(&stream, bridge_end, &progress).await;
     }
@@ -123,6 +126,7 @@ async fn resolve_and_connect(rt: &Runtime, address: &str) -> io::Result<TcpStrea
     if let Ok(address) = address.parse() {
         return rt.connect(address).await;
     }
+
     let (host, port) = address
         .rsplit_once(':')
         .ok_or(io::ErrorKind::InvalidInput)?;
@@ -139,6 +143,7 @@ async fn resolve_and_connect(rt: &Runtime, address: &str) -> io::Result<TcpStrea
 /// have ended.
 async fn forward(stream: &TcpStream, client: DuplexStream, progress: &Notify) {
     let (mut requests, mut responses) = tokio::io::split(client);
+
     let outbound = async {
         let mut bytes = BytesMut::with_capacity(BUFFER_BYTES);
         while requests
@@ -152,6 +157,7 @@ async fn forward(stream: &TcpStream, client: DuplexStream, progress: &Notify) {
         }
         stream.close();
     };
+
     let inbound = async {
         while let (Ok(1..), bytes) = stream.recv(BytesMut::with_capacity(BUFFER_BYTES)).await
             && responses.write_all(&bytes).await.is_ok()
@@ -162,5 +168,6 @@ async fn forward(stream: &TcpStream, client: DuplexStream, progress: &Notify) {
         let _ = responses.shutdown().await;
         progress.notify();
     };
+
     zip(outbound, inbound).await;
 }

@@ -82,6 +82,7 @@ impl Terminal {
             reverse: false,
             note: bytes::Bytes::new(),
         };
+
         self.execute(async move |client| {
             client.create_mirrors(&[(topic, target)]).await?.remove(0)?;
             Ok(client.mirrored_topics().await?.remove(0).id)
@@ -94,6 +95,7 @@ impl Terminal {
         self.execute(async move |client| {
             let mut topics = client.metadata(TopicFilter::All).await?.topics;
             let moves = client.list_moves().await?;
+
             topics.retain(|name, topic| {
                 topic.partitions.iter().any(|(index, metadata)| {
                     let partition = TopicPartition::new(name, *index);
@@ -104,6 +106,7 @@ impl Terminal {
                     metadata.replicas.len() + added > replicas
                 })
             });
+
             Ok(topics.into_keys().collect())
         })
     }
@@ -172,6 +175,7 @@ async fn apply_command(client: &Client, command: OperatorCommand) -> Result<Opti
         let metadata = client.metadata(TopicFilter::All).await?;
         Ok::<_, Error>(metadata.controller.unwrap_or(NodeId(-1)))
     };
+
     match command {
         OperatorCommand::DeleteTopic(topic) => client.delete_topics(&[topic]).await?.remove(0).1?,
         OperatorCommand::AlterTopic(topic, values) => {
@@ -208,10 +212,12 @@ async fn apply_command(client: &Client, command: OperatorCommand) -> Result<Opti
                 topics: vec![topic].into(),
                 ..Default::default()
             };
+
             let reply = client
                 .call_node(controller().await?, 0..=1, &request, Duration::ZERO)
                 .await?;
             let response: wire::AlterPartitionReassignmentsResponse<'_> = reply.decode()?;
+
             let partition = response
                 .responses
                 .first()
@@ -228,6 +234,7 @@ async fn apply_command(client: &Client, command: OperatorCommand) -> Result<Opti
                 .await?;
         }
     }
+
     Ok(None)
 }
 

@@ -31,6 +31,7 @@ fn until_shown(nodes: &[Node], expected: &str) {
             eventually(|| {
                 let (_, _, body) = get(&node.kafka(), &path, &["Host: localhost"]);
                 let page: Value = serde_json::from_str(&body).unwrap();
+
                 let records = page["records"].as_array().into_iter().flatten();
                 let mut shown: Vec<String> = records
                     .map(|record| format!("{}:{}", record["value"]["text"], record["transaction"]))
@@ -50,9 +51,11 @@ fn each_record_has_the_outcome_of_its_transaction() {
         .map(|node| node.join_with_native(&join))
         .collect();
     nodes.iter().for_each(Node::is_ready);
+
     let kafka = nodes[0].kafka();
     until_success(&kafka, &["topic", "create", "t", "-p", "1", "-r", "1"]);
     assert_eq!(run(&kafka, &["produce", "t"], "a\n").0, 0);
+
     tokio::runtime::Runtime::new().unwrap().block_on(async {
         let client = Client::builder()
             .bootstrap(&native[0])
@@ -69,6 +72,7 @@ fn each_record_has_the_outcome_of_its_transaction() {
         };
         let mut quick = producer("quick").await;
         let mut slow = producer("slow").await;
+
         begin_with(&mut quick, "b").await.abort().await.unwrap();
         begin_with(&mut quick, "c").await.commit().await.unwrap();
         let open = begin_with(&mut slow, "d").await;
@@ -76,8 +80,10 @@ fn each_record_has_the_outcome_of_its_transaction() {
         begin_with(&mut quick, "e").await.abort().await.unwrap();
         begin_with(&mut quick, "f").await.commit().await.unwrap();
         let _last = begin_with(&mut quick, "g").await;
+
         let expected = "a:null b:aborted c:committed d:open e:aborted f:committed g:open";
         until_shown(&nodes, expected);
+
         open.abort().await.unwrap();
         until_shown(&nodes, &expected.replace("d:open", "d:aborted"));
     });

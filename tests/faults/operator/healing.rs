@@ -40,8 +40,10 @@ pub(crate) async fn heal(
     let mut third_advised_at = None::<Instant>;
     let mut command_count = 0;
     let mut recover_output = String::new();
+
     loop {
         restart_exited_nodes(cluster)?;
+
         let Err(problem) = check_health(cluster).await else {
             cluster
                 .members
@@ -54,6 +56,7 @@ pub(crate) async fn heal(
                 "the cluster did not heal: {problem} {recover_output}"
             ));
         }
+
         let needs_third = recovery == ManualRecovery::ForAll && advises_third_replica(&problem);
         third_advised_at = needs_third.then(|| third_advised_at.unwrap_or_else(Instant::now));
         if cluster.replication_factor == 2
@@ -66,6 +69,7 @@ pub(crate) async fn heal(
             }
             alter_replicas(cluster, 3).await?;
         }
+
         recover_advised_at =
             advises_recover(&problem).then(|| recover_advised_at.unwrap_or_else(Instant::now));
         if recover_advised_at
@@ -87,6 +91,7 @@ pub(crate) async fn heal(
                     .record_fault(format!("corelog {line}: {recover_output}"));
             }
         }
+
         pause(POLL_INTERVAL).await;
     }
 }
@@ -102,6 +107,7 @@ pub(super) async fn until_ready(cluster: &mut OperatedCluster, index: usize) -> 
         }
         pause(POLL_INTERVAL / 6).await;
     }
+
     Ok(())
 }
 
@@ -115,6 +121,7 @@ fn restart_exited_nodes(cluster: &mut OperatedCluster) -> Result<(), String> {
         if member.node.is_running() {
             continue;
         }
+
         let log = member.setup().log_path.clone();
         let log_text = std::fs::read_to_string(&log).unwrap_or_default();
         if !member.may_refuse_start || log_text.contains("panicked") {
@@ -124,9 +131,11 @@ fn restart_exited_nodes(cluster: &mut OperatedCluster) -> Result<(), String> {
                 log.display()
             ));
         }
+
         cluster.wipe_node(index)?;
         cluster.start_all()?;
     }
+
     Ok(())
 }
 
@@ -143,11 +152,13 @@ async fn check_health(cluster: &OperatedCluster) -> Result<(), Value> {
             unready = Some(format!("{} is not ready", setup.host));
             continue;
         }
+
         let address = setup.kafka_address();
         let output =
             cluster.run_corelog(["cluster", "health", "--format", "json", "-b", &address])?;
         let health: Value = serde_json::from_slice(&output.stdout)
             .map_err(|_| String::from_utf8_lossy(&output.stderr).into_owned())?;
+
         if health["healthy"] != true {
             return Err(health);
         }
@@ -155,9 +166,11 @@ async fn check_health(cluster: &OperatedCluster) -> Result<(), Value> {
             return Err(format!("{} reports other members: {health}", setup.host).into());
         }
     }
+
     if let Some(unready) = unready {
         return Err(unready.into());
     }
+
     let moves = cluster.try_command("cluster moves --format json")?;
     match moves.trim() {
         "[]" => Ok(()),
@@ -193,6 +206,7 @@ fn advised_lost_nodes(listing: &str, recovery: ManualRecovery) -> Option<&str> {
 fn only_a_step_that_destroys_a_quorum_permits_a_command_for_a_checked_topic() {
     let unchecked = "unchecked:2  no copy is left; lost: 2\n\nIf it is lost for good: --lost 2,3\n";
     let both = format!("faults-1:0  node 1 has offsets 0 to 9; lost: 2, 3\n{unchecked}");
+
     assert_eq!(
         advised_lost_nodes(unchecked, ManualRecovery::ForUnchecked),
         Some("2,3")

@@ -20,12 +20,14 @@ pub(super) async fn back_up(
     let history = cluster.operator_history();
     let index = run.random_index(cluster.node_count());
     let member = &mut cluster.members[index];
+
     // A snapshot of a running machine looks like the directory of a killed process.
     if run.random.chance(500) {
         member.node.kill(&history)
     } else {
         member.stop(&history).await?
     }
+
     history.record_fault(format!("back up {}", member.setup().host));
     copy_dir(&member.setup().data_dir, &member.backup_dir())?;
     member.node.start()
@@ -37,16 +39,19 @@ pub(super) async fn restore(
     cluster: &mut OperatedCluster,
 ) -> Result<ManualRecovery, String> {
     let recovery = ensure_replicas(run, cluster, 2).await?;
+
     let backed_up =
         (0..cluster.node_count()).filter(|index| cluster.members[*index].backup_dir().exists());
     let backed_up: Vec<usize> = backed_up.collect();
     let history = cluster.operator_history();
     let index = backed_up[run.random_index(backed_up.len())];
     let member = &mut cluster.members[index];
+
     member.node.kill(&history);
     history.record_fault(format!("restore the backup of {}", member.setup().host));
     copy_dir(&member.backup_dir(), &member.setup().data_dir)?;
     remove_dir_if_exists(&member.backup_dir())?;
+
     member.may_refuse_start = true;
     member.node.start()?;
     interrupt_nodes(run, cluster).await?;
@@ -60,16 +65,19 @@ pub(super) async fn lose_file(
     cluster: &mut OperatedCluster,
 ) -> Result<ManualRecovery, String> {
     let recovery = ensure_replicas(run, cluster, 2).await?;
+
     let history = cluster.operator_history();
     let index = run.random_index(cluster.node_count());
     let unchecked = cluster.unchecked_topic_id()?;
     let member = &mut cluster.members[index];
     member.stop(&history).await?;
+
     let topics = sorted_entries(&member.setup().data_dir.join("topics"));
     // Spare the unchecked topic: nothing could repair its only replica.
     let topics = topics.iter().filter(|topic| !topic.ends_with(&unchecked));
     let partitions = topics.flat_map(|topic| sorted_entries(topic));
     let files: Vec<PathBuf> = partitions.flat_map(|dir| sorted_entries(&dir)).collect();
+
     if !files.is_empty() {
         let file = &files[run.random_index(files.len())];
         let lost = match file.parent().filter(|_| run.random.chance(200)) {
@@ -82,6 +90,7 @@ pub(super) async fn lose_file(
         history.record_fault(format!("lose {}", lost?.display()));
         member.may_refuse_start = true;
     }
+
     member.node.start()?;
     interrupt_nodes(run, cluster).await?;
     Ok(recovery)
@@ -100,15 +109,18 @@ pub(super) async fn lose_disk(
             recovery = ManualRecovery::ForAll;
         }
     }
+
     let index = run.random_index(cluster.node_count());
     let setup = cluster.members[index].setup().clone();
     replace_disk(run, cluster, index)?;
+
     // The first node of a cluster that has grown may still name only itself in `--join`.
     if setup.join == Some(setup.peer_address()) {
         cluster.members[index].node.setup.join = setup.join;
         cluster.start_all()?;
         until_ready(cluster, index).await?;
     }
+
     cluster.start_all()?;
     interrupt_nodes(run, cluster).await?;
     Ok(recovery)
@@ -120,6 +132,7 @@ pub(super) async fn replace_disks(
     cluster: &mut OperatedCluster,
 ) -> Result<ManualRecovery, String> {
     let recovery = ensure_replicas(run, cluster, 3).await?;
+
     let first = run.random_index(cluster.node_count());
     for n in 0..cluster.node_count() {
         let index = (first + n) % cluster.node_count();
@@ -138,10 +151,12 @@ pub(super) async fn lose_two_disks(
 ) -> Result<ManualRecovery, String> {
     ensure_replicas(run, cluster, 3).await?;
     read_each_replica(run, cluster).await?;
+
     let first = run.random_index(cluster.node_count());
     let second = (first + 1 + run.random_index(cluster.node_count() - 1)) % cluster.node_count();
     replace_disk(run, cluster, first)?;
     replace_disk(run, cluster, second)?;
+
     cluster.start_all()?;
     Ok(match cluster.replication_factor {
         5 => ManualRecovery::ForUnchecked,
@@ -156,6 +171,7 @@ pub(super) async fn lose_majority(
 ) -> Result<(), String> {
     ensure_replicas(run, cluster, cluster.node_count()).await?;
     read_each_replica(run, cluster).await?;
+
     let history = cluster.operator_history();
     let survivor = run.random_index(cluster.node_count());
     cluster
@@ -163,10 +179,12 @@ pub(super) async fn lose_majority(
         .iter_mut()
         .for_each(|m| m.node.kill(&history));
     cluster.members.swap(0, survivor);
+
     let lost = cluster.members.split_off(1);
     let lost: Result<Vec<String>, String> =
         lost.iter().map(|member| member.read_node_id()).collect();
     let lost = lost?.join(",");
+
     let data = cluster.members[0].setup().data_dir.clone();
     history.record_fault(format!("corelog log recover {data:?} --lost {lost}"));
     let output =
@@ -175,6 +193,7 @@ pub(super) async fn lose_majority(
         let error = String::from_utf8_lossy(&output.stderr);
         return Err(format!("log recover: {error}"));
     }
+
     cluster.replication_factor = 1;
     // The backup belongs to the cluster that was given up.
     remove_dir_if_exists(&cluster.members[0].backup_dir())?;
@@ -193,6 +212,7 @@ async fn ensure_replicas(
         alter_replicas(cluster, replicas).await?;
         heal(run, cluster, ManualRecovery::ForUnchecked).await?;
     }
+
     Ok(match cluster.replication_factor {
         2 => ManualRecovery::ForAll,
         _ => ManualRecovery::ForUnchecked,

@@ -120,6 +120,7 @@ impl OperatedCluster {
             ("log.journal_file_bytes", "1MiB".to_owned()),
             ("log.disk_reserve_bytes", "16MiB".to_owned()),
         ];
+
         let mut cluster = Self {
             members: Vec::new(),
             topics: Vec::new(),
@@ -129,10 +130,12 @@ impl OperatedCluster {
         for _ in 0..node_count {
             cluster.add_machine(run, ConfigFile::KeepsForever)?;
         }
+
         let names: Vec<String> = cluster.setups().map(BrokerSetup::peer_address).collect();
         for member in &mut cluster.members {
             member.node.setup.join = Some(names.join(","));
         }
+
         cluster.start_all()?;
         Ok(cluster)
     }
@@ -161,6 +164,7 @@ impl OperatedCluster {
         let name = topic.name.clone();
         let replicas = self.replication_factor;
         self.topics.push(topic);
+
         let create = format!(
             "topic create {name} --partitions {PARTITIONS_PER_TOPIC} --replicas {replicas}"
         );
@@ -187,6 +191,7 @@ impl OperatedCluster {
             .await;
         let producer = Producer::new(&client.map_err(failed)?, ProducerOptions::default());
         let producer = producer.map_err(failed)?;
+
         for partition in 0..PARTITIONS_PER_TOPIC {
             let record = NewRecord {
                 topic: UNCHECKED_TOPIC.to_owned(),
@@ -208,14 +213,17 @@ impl OperatedCluster {
     ) -> Result<(), String> {
         let is_free = |n: &u8| self.setups().all(|s| s.host != TestCluster::host(run, *n));
         let number = (1..=NODES_MAX).find(is_free).ok_or("no address is free")?;
+
         let mut setup = self.template.clone();
         setup.host = TestCluster::host(run, number);
         setup.data_dir = self.template.data_dir.join(number.to_string());
         setup.log_path = run.plan.dir.join(format!("broker-{number}.log"));
         setup.cores = 1 + u16::from(run.random.chance(250));
+
         let config = setup.data_dir.with_extension("toml").display().to_string();
         let config = ("CORELOG_CONFIG".to_owned(), config);
         setup.environment.push(config);
+
         let mut member = OperatedNode {
             node: ClusterNode::new(setup),
             config: file,
@@ -224,6 +232,7 @@ impl OperatedCluster {
         remove_dir_if_exists(&member.setup().data_dir)?;
         remove_dir_if_exists(&member.backup_dir())?;
         member.write_config(file)?;
+
         self.members.push(member);
         Ok(())
     }
@@ -234,8 +243,10 @@ impl OperatedCluster {
         let history = self.operator_history();
         let names: Vec<String> = self.setups().map(BrokerSetup::peer_address).collect();
         let member = &mut self.members[index];
+
         member.node.kill(&history);
         history.record_fault(format!("empty the directory of {}", member.setup().host));
+
         member.node.setup.join = Some(names.join(","));
         member.may_refuse_start = false;
         remove_dir_if_exists(&member.backup_dir())?;
@@ -277,6 +288,7 @@ impl OperatedCluster {
         let addresses: Vec<String> = self.setups().map(BrokerSetup::kafka_address).collect();
         let addresses = addresses.join(",");
         let output = self.run_corelog(line.split_whitespace().chain(["-b", &addresses]))?;
+
         let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
         if output.status.success() {
             return Ok(stdout);

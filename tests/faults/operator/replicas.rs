@@ -44,6 +44,7 @@ pub(crate) async fn read_each_replica(
     for attempt in 0..READ_ATTEMPTS_MAX {
         pause(Duration::from_secs(2) * attempt).await;
         replicas = list_replicas(cluster).await?;
+
         let history = cluster.operator_history();
         for member in &mut cluster.members {
             member.node.drain(&history).await?;
@@ -51,8 +52,10 @@ pub(crate) async fn read_each_replica(
         for index in 0..cluster.node_count() {
             salvage_node(cluster, index, &mut replicas)?;
         }
+
         cluster.start_all()?;
         heal(run, cluster, ManualRecovery::ForUnchecked).await?;
+
         let end_of = |replica: &SalvagedReplica| {
             replica.records.last().map_or(0, |record| record.offset + 1)
         };
@@ -63,6 +66,7 @@ pub(crate) async fn read_each_replica(
             break;
         }
     }
+
     let count = u64::try_from(replicas.len()).unwrap_or(u64::MAX);
     replicas.into_iter().for_each(add_to_history);
     Ok(count)
@@ -77,16 +81,19 @@ async fn list_replicas(cluster: &OperatedCluster) -> Result<Vec<SalvagedReplica>
         .await;
     let client = client.map_err(failed)?;
     let topics = client.topics(TopicFilter::All).await.map_err(failed)?;
+
     let mut replicas = Vec::new();
     for checked in &cluster.topics {
         let topic = topics.get(&checked.name);
         let topic = topic.ok_or_else(|| format!("topic {} is gone", checked.name))?;
+
         for (partition, metadata) in &topic.partitions {
             let request = vec![(checked.topic_partition(partition.0), OffsetSpec::Latest)];
             let mut end = 0;
             for (_, result) in client.list_offsets(request, Isolation::Uncommitted).await {
                 end = result.map_err(failed)?.offset.unwrap_or_default().0;
             }
+
             replicas.extend(metadata.replicas.iter().map(|node| SalvagedReplica {
                 topic: checked.clone(),
                 partition: partition.0,
@@ -97,6 +104,7 @@ async fn list_replicas(cluster: &OperatedCluster) -> Result<Vec<SalvagedReplica>
             }));
         }
     }
+
     Ok(replicas)
 }
 
@@ -110,6 +118,7 @@ fn salvage_node(
     let id = cluster.members[index].read_node_id()?;
     let salvage_dir = data_dir.with_extension("salvaged");
     remove_dir_if_exists(&salvage_dir)?;
+
     let output = cluster.run_corelog([
         Path::new("log"),
         Path::new("salvage"),
@@ -121,11 +130,13 @@ fn salvage_node(
         let message = String::from_utf8_lossy(&message);
         return Err(format!("log salvage {}: {message}", data_dir.display()));
     }
+
     for replica in replicas.iter_mut().filter(|replica| replica.node_id == id) {
         let dir = salvage_dir.join(&replica.dir_name);
         let read = read_segments(&dir);
         replica.records = read.map_err(|e| format!("read {}: {e}", dir.display()))?;
     }
+
     remove_dir_if_exists(&salvage_dir)
 }
 
@@ -135,6 +146,7 @@ fn read_segments(dir: &Path) -> Result<Vec<PolledRecord>, Box<dyn std::error::Er
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
     let mut segments: Vec<_> = entries.map(|entry| entry.path()).collect();
     segments.sort();
+
     let mut salvaged = Vec::new();
     for segment in segments {
         for batch in iter_batches(&fs::read(segment)?) {
@@ -147,6 +159,7 @@ fn read_segments(dir: &Path) -> Result<Vec<PolledRecord>, Box<dyn std::error::Er
             }
         }
     }
+
     Ok(salvaged)
 }
 
@@ -160,8 +173,10 @@ fn add_to_history(replica: SalvagedReplica) {
         records,
         ..
     } = replica;
+
     let process = topic.next_process();
     topic.record_fault(format!("process {process} reads the files of node {node}"));
+
     let mut history = topic.history();
     history.add(
         process,

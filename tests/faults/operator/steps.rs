@@ -63,6 +63,7 @@ impl OperatorStep {
             .members
             .iter()
             .any(|member| member.backup_dir().exists());
+
         // Each step with its weight, and whether it is possible now.
         let weights = [
             (
@@ -90,6 +91,7 @@ impl OperatorStep {
             (Self::LoseTwoDisks, 5, nodes == nodes_max),
             (Self::LoseMajority, 1, nodes > 1),
         ];
+
         let possible = weights.into_iter().filter(|(.., is_possible)| *is_possible);
         let candidates = possible.flat_map(|(step, weight, _)| std::iter::repeat_n(step, weight));
         let candidates: Vec<Self> = candidates.collect();
@@ -134,6 +136,7 @@ impl OperatorStep {
             Self::LoseTwoDisks => return losses::lose_two_disks(run, cluster).await,
             Self::LoseMajority => losses::lose_majority(run, cluster).await?,
         }
+
         Ok(ManualRecovery::ForUnchecked)
     }
 }
@@ -160,10 +163,12 @@ async fn interrupt_node(
     let downtime = run.random_duration(Duration::ZERO, PAUSE_MAX);
     let index = run.random_index(cluster.node_count());
     let member = &mut cluster.members[index];
+
     // Leave a node that has exited by itself to `heal`, which decides whether that is an error.
     if !member.node.is_running() {
         return Ok(());
     }
+
     match run.random_index(4) {
         0 => {
             member.node.signal("STOP", &history);
@@ -174,6 +179,7 @@ async fn interrupt_node(
         1 => member.stop(&history).await?,
         _ => member.node.kill(&history),
     }
+
     pause(downtime).await;
     member.node.start()
 }
@@ -216,10 +222,12 @@ pub(super) fn add_node(run: &mut ScenarioRun, cluster: &mut OperatedCluster) -> 
         .peer_address();
     let file = random_config(run);
     cluster.add_machine(run, file)?;
+
     let host = cluster.members[index].setup().host.clone();
     cluster
         .operator_history()
         .record_fault(format!("{host} joins {seed_node}, {file:?}"));
+
     // All addresses are local. A node that did not list itself would take the seed's name for its
     // own.
     let setup = &mut cluster.members[index].node.setup;
@@ -231,6 +239,7 @@ pub(super) fn add_node(run: &mut ScenarioRun, cluster: &mut OperatedCluster) -> 
 async fn shrink(run: &mut ScenarioRun, cluster: &mut OperatedCluster) -> Result<(), String> {
     let index = run.random_index(cluster.node_count());
     let id = cluster.members[index].read_node_id()?;
+
     cluster
         .run_until_success(&format!("cluster drain {id}"))
         .await?;
@@ -238,12 +247,14 @@ async fn shrink(run: &mut ScenarioRun, cluster: &mut OperatedCluster) -> Result<
         alter_replicas(cluster, cluster.node_count() - 1).await?;
     }
     interrupt_nodes(run, cluster).await?;
+
     cluster
         .run_until_success(&format!("cluster remove {id}"))
         .await?;
     // The removed node will exit by itself, so take it out of the reach of other steps.
     let mut leaving = cluster.members.remove(index);
     interrupt_nodes(run, cluster).await?;
+
     let started = Instant::now();
     while leaving.node.is_running() {
         if started.elapsed() > LEAVE_TIMEOUT {
@@ -266,6 +277,7 @@ async fn drain_and_undrain(
         .await?;
     interrupt_nodes(run, cluster).await?;
     pause(run.random_duration(Duration::ZERO, 2 * PAUSE_MAX)).await;
+
     let undrain = format!("cluster undrain {id}");
     cluster.run_until_success(&undrain).await.map(drop)
 }
@@ -275,6 +287,7 @@ async fn drain_and_undrain(
 async fn restart_all(run: &mut ScenarioRun, cluster: &mut OperatedCluster) -> Result<(), String> {
     let history = cluster.operator_history();
     let nodes = cluster.node_count();
+
     let is_killed = run.random.chance(500);
     for member in &mut cluster.members {
         if is_killed {
@@ -283,6 +296,7 @@ async fn restart_all(run: &mut ScenarioRun, cluster: &mut OperatedCluster) -> Re
             member.stop(&history).await?
         }
     }
+
     let first = run.random_index(nodes);
     for n in 0..nodes {
         cluster.members[(first + n) % nodes].node.start()?;
@@ -295,6 +309,7 @@ async fn restart_all(run: &mut ScenarioRun, cluster: &mut OperatedCluster) -> Re
 /// retention, the node first runs with a mistaken retention of one second.
 async fn edit_config(run: &mut ScenarioRun, cluster: &mut OperatedCluster) -> Result<(), String> {
     let index = run.random_index(cluster.node_count());
+
     let has_long_retention =
         |file| matches!(file, ConfigFile::KeepsForever | ConfigFile::KeepsForAMonth);
     let mut others = cluster
@@ -306,6 +321,7 @@ async fn edit_config(run: &mut ScenarioRun, cluster: &mut OperatedCluster) -> Re
         restart_with(cluster, index, ConfigFile::KeepsForASecond).await?;
         pause(RETENTION_WAIT).await;
     }
+
     let files = [
         ConfigFile::KeepsForever,
         ConfigFile::KeepsForAMonth,
@@ -338,6 +354,7 @@ async fn alter_retention(
     let short = ["1000", "-1"][run.random_index(2)];
     let alter = format!("topic alter {UNCHECKED_TOPIC} -s segment.ms=1000 -s retention.ms={short}");
     cluster.run_until_success(&alter).await?;
+
     let long = [
         "-s retention.ms=-1",
         "-s retention.ms=86400000",
@@ -346,6 +363,7 @@ async fn alter_retention(
     let topic = &cluster.topics[run.random_index(cluster.topics.len())].name;
     let alter = format!("topic alter {topic} {}", long[run.random_index(long.len())]);
     cluster.run_until_success(&alter).await?;
+
     interrupt_nodes(run, cluster).await
 }
 
@@ -360,19 +378,23 @@ async fn lift_retention(
         .create_checked_topic(run, "-c retention.ms=1000")
         .await?;
     heal(run, cluster, ManualRecovery::ForUnchecked).await?;
+
     let history = cluster.operator_history();
     let topic = cluster.topics[cluster.topics.len() - 1].clone();
     let frozen = (cluster.node_count() > 2).then(|| run.random_index(cluster.node_count()));
     // Take the frozen node out of the list, so that commands are not sent to it.
     let frozen = frozen.map(|index| cluster.members.remove(index));
     frozen.iter().for_each(|m| m.node.signal("STOP", &history));
+
     let lift = format!("topic alter {} -s retention.ms=-1", topic.name);
     let lifted = cluster.run_until_success(&lift).await;
     frozen.iter().for_each(|m| m.node.signal("CONT", &history));
     cluster.members.extend(frozen);
     lifted?;
+
     let written = topic.write(ProducerMode::Idempotent, 60, run.random.next_u64());
     written.await.map_err(|e| format!("write: {e}"))?;
+
     restart_all(run, cluster).await?;
     pause(RETENTION_WAIT).await;
     Ok(())

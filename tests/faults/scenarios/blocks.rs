@@ -33,16 +33,19 @@ pub async fn bit_flip(run: &mut ScenarioRun) -> Result<(), String> {
     let sites = sites(&image, run.plan.rounds)?;
     let mut tally = Tally::default();
     run.plan.rounds = count(&sites);
+
     for site in sites {
         let bit = match site.byte {
             Some(byte) => byte * 8 + run.random.below(8),
             None => run.random.below(SECTOR * 8),
         };
+
         let data = image.restore()?;
         let bit = flip(&data.join(&site.path), site.block, bit)?;
         let what = format!("{} block {} bit {bit}", site.path.display(), site.block);
         tally.judge(run, &image, site.kind, &what).await;
     }
+
     tally.finish(run, &image);
     Ok(())
 }
@@ -54,11 +57,13 @@ pub async fn sectors(run: &mut ScenarioRun) -> Result<(), String> {
     let sites = sites(&image, run.plan.rounds)?;
     let mut tally = Tally::default();
     run.plan.rounds = count(&sites);
+
     for (number, site) in sites.iter().enumerate() {
         let bytes = if run.random.chance(500) { SECTOR } else { 4096 };
         let data = image.restore()?;
         let path = data.join(&site.path);
         let at = site.block * SECTOR / bytes * bytes;
+
         let (how, content) = match number % 3 {
             0 => ("zero", Some(vec![0; usize::try_from(bytes).unwrap_or(0)])),
             1 => ("stale", block(&earlier.join(&site.path), at, bytes)),
@@ -68,6 +73,7 @@ pub async fn sectors(run: &mut ScenarioRun) -> Result<(), String> {
                 ("misdirected", block(&data.join(&other.path), from, bytes))
             }
         };
+
         let Some(mut content) = content else {
             continue;
         };
@@ -78,11 +84,13 @@ pub async fn sectors(run: &mut ScenarioRun) -> Result<(), String> {
         if content == now {
             continue;
         }
+
         write(&path, at, &content)?;
         let place = site.path.display();
         let what = format!("{place} bytes {at}..{} {how}", at + bytes);
         tally.judge(run, &image, site.kind, &what).await;
     }
+
     tally.finish(run, &image);
     Ok(())
 }
@@ -92,6 +100,7 @@ async fn two_images(run: &mut ScenarioRun) -> Result<(DataDirImage, PathBuf), St
     let image = DataDirImage::create(run, RECORDS_MANY).await?;
     let earlier = run.plan.dir.join("earlier");
     copy_dir(&image.pristine_dir, &earlier)?;
+
     image.restore()?;
     let (broker, _) = image.setup.start_and_wait().await?;
     let seed = run.random.next_u64();
@@ -102,6 +111,7 @@ async fn two_images(run: &mut ScenarioRun) -> Result<(DataDirImage, PathBuf), St
     written.map_err(|e| format!("write more: {e}"))?;
     crate::pause(std::time::Duration::from_millis(200)).await;
     broker.kill();
+
     let image = DataDirImage::capture(image.setup, image.topic, image.pristine_dir).await?;
     Ok((image, earlier))
 }
@@ -141,6 +151,7 @@ fn count(sites: &[Site]) -> u64 {
 fn kind(path: &Path) -> &'static str {
     let name = path.file_name().unwrap_or_default();
     let metadata = path.to_string_lossy().contains("-000000000001/");
+
     match path.extension().and_then(|e| e.to_str()) {
         Some("journal") => "journal",
         Some("log") if metadata => "metadata-segment",
@@ -167,6 +178,7 @@ fn sites(image: &DataDirImage, most: u64) -> Result<Vec<Site>, String> {
             block,
             byte,
         };
+
         // A text of a few bytes has no checksum: each byte is tried.
         if bytes < SECTOR {
             found.extend((0..bytes).map(|byte| site(0, Some(byte))))
@@ -174,10 +186,12 @@ fn sites(image: &DataDirImage, most: u64) -> Result<Vec<Site>, String> {
             found.extend((0..bytes.div_ceil(SECTOR)).map(|block| site(block, None)))
         }
     }
+
     let mut left = usize::try_from(most).unwrap_or(usize::MAX);
     let mut groups: Vec<Vec<Site>> = kinds.into_values().collect();
     // Small kinds first: what they do not use is for the large ones.
     groups.sort_by_key(Vec::len);
+
     let mut chosen = Vec::new();
     let all = groups.len();
     for (done, group) in groups.into_iter().enumerate() {
@@ -185,6 +199,7 @@ fn sites(image: &DataDirImage, most: u64) -> Result<Vec<Site>, String> {
         left -= take;
         chosen.extend((0..take).map(|at| group[at * group.len() / take].clone()));
     }
+
     Ok(chosen)
 }
 

@@ -31,6 +31,7 @@ pub async fn disk_full(run: &mut ScenarioRun) -> Result<(), String> {
         } else {
             InodeCount::Few
         };
+
         let mount = match LoopMount::create(&run.plan.dir, run.outcome.rounds, DISK_BYTES, inodes) {
             Ok(mount) => mount,
             Err(why) => {
@@ -40,6 +41,7 @@ pub async fn disk_full(run: &mut ScenarioRun) -> Result<(), String> {
         };
         epoch(run, &mount, inodes, &mut tally).await?;
     }
+
     tally.resumed.sort_unstable();
     let longest = tally.resumed.last().map_or(0, Duration::as_millis);
     run.note("writes again after, at most", format!("{longest} ms"));
@@ -72,14 +74,17 @@ async fn epoch(
         ("log.disk_reserve_bytes", "16MiB".to_owned()),
         ("log.unsettled_bytes", "8MiB".to_owned()),
     ];
+
     let bench = run.new_topic(&setup, 3)?;
     let (mut broker, _) = setup.start_and_wait().await?;
     let created = bench.create_topic(&[("segment.bytes", "1048576")]).await;
     created.map_err(|e| format!("create a topic: {e}"))?;
+
     for _ in 0..ROUNDS_OF_AN_EPOCH {
         if run.outcome.rounds == run.plan.rounds {
             break;
         }
+
         match round(run, mount, inodes, &setup, &bench, broker, tally).await {
             Ok(next) => broker = next,
             Err(what) => {
@@ -91,6 +96,7 @@ async fn epoch(
         }
         run.finish_round(|| format!("{inodes:?} inodes, refused {:?}", tally.refusals));
     }
+
     broker.drain().await?;
     run.close_history(&bench);
     Ok(())
@@ -111,16 +117,19 @@ async fn round(
         .await;
     let load = load.map_err(failed)?;
     pause(run.random_duration(Duration::ZERO, Duration::from_millis(300))).await;
+
     let before = bench.send_errors();
     bench.record_fault("full");
     let filler = match inodes {
         InodeCount::Plenty => mount.fill()?,
         InodeCount::Few => mount.fill_inodes()?,
     };
+
     let refused = until(bench, Outcome::Refused).await?.is_some();
     if !refused && inodes == InodeCount::Plenty {
         return Err("writes go on although there is no space".to_owned());
     }
+
     let errors = only(&before, bench.send_errors());
     // Without inodes there is room for writes until a segment is begun.
     for (error, count) in &errors {
@@ -134,6 +143,7 @@ async fn round(
         return Err(format!("writes were refused with {errors:?}"));
     }
     bench.read_all().await.map_err(failed)?;
+
     let killed = run.random.chance(400);
     if killed {
         bench.record_fault("kill");
@@ -142,11 +152,13 @@ async fn round(
         bench.read_all().await.map_err(failed)?;
     }
     pause(run.random_duration(Duration::ZERO, Duration::from_millis(500))).await;
+
     bench.record_fault("healed");
     give_back(&filler)?;
     let resumed = until(bench, Outcome::Written).await?;
     let resumed = resumed.ok_or("writes do not go on when there is room")?;
     tally.resumed.push(resumed);
+
     load.stop().await;
     if !broker.is_running() {
         return Err("the broker ended".to_owned());
@@ -168,11 +180,13 @@ async fn start(
         log.matches("the start waits for space").count()
     };
     let before = waits();
+
     let mut serving = std::pin::pin!(setup.start_and_wait());
     tally.starts += 1;
     if inodes != InodeCount::Few {
         return Ok(serving.await?.0);
     }
+
     loop {
         if let Ok(served) = tokio::time::timeout(Duration::from_millis(100), &mut serving).await {
             return Ok(served?.0);
@@ -183,6 +197,7 @@ async fn start(
             break;
         }
     }
+
     Ok(serving.await?.0)
 }
 
@@ -209,11 +224,13 @@ async fn until(bench: &CheckedTopic, wanted: Outcome) -> Result<Option<Duration>
             0 => Outcome::Refused,
             _ => Outcome::Written,
         };
+
         if outcome == wanted {
             return Ok(Some(since.elapsed()));
         }
         pause(Duration::from_millis(20)).await;
     }
+
     Ok(None)
 }
 

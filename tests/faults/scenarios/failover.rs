@@ -43,38 +43,46 @@ pub async fn failover(run: &mut ScenarioRun) -> Result<(), String> {
         let bench = run.new_replicated_topic(cluster.kafka_addresses(), 0)?;
         let client = connect(&cluster).await?;
         create_topic(&client, partitions).await?;
+
         for (harm, names) in HARMS {
             let mut pauses = Vec::new();
             for round in 0..run.plan.rounds {
                 is_whole(&client, partitions).await?;
                 let node = usize::try_from(round).unwrap_or(0) % cluster.nodes.len();
                 let node = &mut cluster.nodes[node];
+
                 let load = Load::start(&client, partitions)?;
                 pause(BEFORE).await;
                 let before = load.longest_yet().as_millis();
+
                 match harm {
                     "TERM" => node.drain(&bench).await?,
                     "KILL" => node.kill(&bench),
                     _ => node.signal(harm, &bench),
                 }
                 pause(AFTER).await;
+
                 match load.longest().await {
                     Ok(longest) => pauses.push(longest.as_millis()),
                     Err(error) => run.fail(format!("{harm}: a record was not written: {error}")),
                 }
+
                 if harm == "STOP" {
                     node.signal("CONT", &bench);
                 }
                 node.start()?;
                 node.wait_ready().await?;
+
                 let name = names[size];
                 run.finish_round(|| format!("{name}: {pauses:?} ms; undisturbed {before} ms"));
             }
+
             pauses.sort_unstable();
             if let (Some(half), Some(most)) = (pauses.get(pauses.len() / 2), pauses.last()) {
                 run.note(names[size], format!("p50 {half} ms max {most} ms"));
             }
         }
+
         run.close_history(&bench);
     }
     Ok(())
@@ -117,6 +125,7 @@ async fn is_whole(client: &Client, partitions: u32) -> Result<(), String> {
         }
         pause(Duration::from_millis(200)).await;
     }
+
     Err("the cluster does not get whole again".to_owned())
 }
 
@@ -133,10 +142,12 @@ impl Load {
     fn start(client: &Client, partitions: u32) -> Result<Self, String> {
         let producer = Producer::new(client, ProducerOptions::default());
         let producer = producer.map_err(|e| e.to_string())?;
+
         let stop = Arc::new(AtomicBool::new(false));
         let longest = Arc::new(Mutex::new(Ok(Duration::ZERO)));
         let stopped = Arc::clone(&stop);
         let found = Arc::clone(&longest);
+
         let writing = tokio::spawn(async move {
             let mut tasks = JoinSet::new();
             let mut ticks = tokio::time::interval(RECORD_EVERY);
@@ -145,11 +156,13 @@ impl Load {
                 if stopped.load(Ordering::Relaxed) {
                     break;
                 }
+
                 let producer = producer.clone();
                 let found = Arc::clone(&found);
                 tasks.spawn(async move {
                     let since = Instant::now();
                     let written = write(&producer, partition).await;
+
                     let mut longest = found.lock().unwrap_or_else(PoisonError::into_inner);
                     match written {
                         Ok(()) => {
@@ -160,10 +173,12 @@ impl Load {
                         Err(error) => *longest = Err(error),
                     }
                 });
+
                 while tasks.try_join_next().is_some() {}
             }
             tasks
         });
+
         Ok(Self {
             writing,
             stop,

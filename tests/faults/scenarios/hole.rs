@@ -21,12 +21,15 @@ const HEADER_BYTES: usize = 128;
 /// What keeps the scenario from being run.
 pub async fn hole(run: &mut ScenarioRun) -> Result<(), String> {
     let image = DataDirImage::create(run, RECORDS_FEW).await?;
+
     let mut sites: Vec<JournalFrame> = read_journal_frames(&image.pristine_dir)?;
     sites.retain(|frame| frame.record_count > 0);
     // Nothing after the last one says that it was flushed.
     sites.pop();
+
     let mut metadata = read_journal_frames(&image.pristine_dir)?;
     metadata.retain(|frame| frame.has_metadata);
+
     let mut verdicts: BTreeMap<(&'static str, CorruptionVerdict), u64> = BTreeMap::new();
     while run.outcome.rounds < run.plan.rounds {
         let round = run.outcome.rounds;
@@ -40,6 +43,7 @@ pub async fn hole(run: &mut ScenarioRun) -> Result<(), String> {
             3 => ("everything", 0..frame.bytes),
             _ => ("metadata", 0..0),
         };
+
         let data = image.restore()?.to_owned();
         if part == "metadata" {
             for frame in &metadata {
@@ -48,15 +52,18 @@ pub async fn hole(run: &mut ScenarioRun) -> Result<(), String> {
         } else {
             spoil(run, &data, frame, range)?;
         }
+
         let what = format!("{part} of frame {} of {}", frame.sequence, sites.len() + 1);
         let verdict = check_corruption(&image, &what, &mut run.outcome.anomalies).await;
         if part == "metadata" && verdict != CorruptionVerdict::NotStarted {
             let what = format!("served without its metadata: {verdict}");
             run.outcome.anomalies.add(AnomalyKind::LostWrite, || what);
         }
+
         *verdicts.entry((part, verdict)).or_default() += 1;
         run.finish_round(|| format!("{what}: {verdict}"));
     }
+
     if !verdicts
         .keys()
         .any(|(_, verdict)| *verdict == CorruptionVerdict::Refused)
@@ -66,6 +73,7 @@ pub async fn hole(run: &mut ScenarioRun) -> Result<(), String> {
             .anomalies
             .add(AnomalyKind::Unavailable, || what.to_owned());
     }
+
     for ((part, verdict), count) in verdicts {
         run.note(part, format!("{verdict} {count}"));
     }

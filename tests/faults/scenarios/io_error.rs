@@ -26,12 +26,14 @@ pub async fn io_error(run: &mut ScenarioRun) -> Result<(), String> {
         let number = run.outcome.rounds;
         let target =
             DISK_REQUEST_KINDS[usize::try_from(number).unwrap_or(0) % DISK_REQUEST_KINDS.len()];
+
         let image = run.plan.dir.join(format!("image-{number}"));
         let served = run.plan.dir.join(format!("served-{number}"));
         if let Err(why) = mount::create_ext4_image(&image, DISK_BYTES, InodeCount::Plenty) {
             run.skip(&why);
             return Ok(());
         }
+
         std::fs::create_dir_all(&served).map_err(|e| e.to_string())?;
         let disk = match FaultyDisk::serve(&image, &served) {
             Ok(disk) => disk,
@@ -40,6 +42,7 @@ pub async fn io_error(run: &mut ScenarioRun) -> Result<(), String> {
                 return Ok(());
             }
         };
+
         let round = Round {
             disk,
             file: served.join(DISK_FILE_NAME),
@@ -53,11 +56,13 @@ pub async fn io_error(run: &mut ScenarioRun) -> Result<(), String> {
                 "WRONG"
             }
         };
+
         // A new one each time: a process that has just been killed may hold the last one.
         let _ = std::fs::remove_file(&image);
         *hits.entry(format!("{target:?} {what}")).or_default() += 1;
         run.finish_round(|| format!("{target:?}: {what}"));
     }
+
     run.note("ends", format!("{hits:?}"));
     Ok(())
 }
@@ -72,6 +77,7 @@ impl Round {
     async fn run(self, run: &mut ScenarioRun, number: u64) -> Result<&'static str, String> {
         let folder = run.plan.dir.join(format!("disk-{number}"));
         let mounted = LoopMount::from_image(&self.file, &folder)?;
+
         let mut setup = run.fresh_setup()?;
         setup.data_dir = folder.join("data");
         setup.settings = vec![
@@ -82,8 +88,10 @@ impl Round {
             ("log.tail_cache_bytes", "0".to_owned()),
             ("log.block_cache_bytes", "1MiB".to_owned()),
         ];
+
         let bench = run.new_topic(&setup, 3)?;
         let outcome = self.fail_once(run, &setup, &bench).await;
+
         // Whatever was found, the disk is sound again, and everything must be there.
         self.disk.heal();
         drop(mounted);
@@ -94,17 +102,21 @@ impl Round {
                 return Err(why);
             }
         };
+
         check_file_system(&self.file)?;
         let again = run.plan.dir.join(format!("again-{number}"));
         let mounted = LoopMount::from_image(&self.file, &again)?;
         setup.data_dir = again.join("data");
+
         let (broker, took) = setup.start_and_wait().await?;
         run.outcome.recovery_times.push(took);
         let read = bench.read_all().await;
         let written = bench.write(ProducerMode::Once(Acks::All), 1, 1).await;
+
         broker.kill();
         drop(mounted);
         run.close_history(&bench);
+
         read.map_err(|e| format!("read everything after a restart: {e}"))?;
         match written {
             Ok(1) => Ok(what),
@@ -127,11 +139,13 @@ impl Round {
             .write(ProducerMode::Idempotent, 3000, 1)
             .await
             .map_err(failed)?;
+
         let load = bench
             .start_load(&PRODUCER_MODES[2..], 1, run.random.next_u64())
             .await;
         let load = load.map_err(failed)?;
         pause(run.random_duration(Duration::ZERO, Duration::from_millis(200))).await;
+
         bench.record_fault(format!("{:?} fails", self.target));
         self.disk.fail_after(self.target, run.random.below(20));
         let since = Instant::now();
@@ -143,17 +157,20 @@ impl Round {
             pause(Duration::from_millis(10)).await;
         }
         let hit = self.disk.failure_count() > 0;
+
         pause(Duration::from_millis(200)).await;
         let written = bench.write(ProducerMode::Once(Acks::All), 1, 1).await;
         let running = broker.is_running();
         // The end of the load is written down with the broker up or down.
         load.stop().await;
+
         let what = match (hit, running, written) {
             (false, ..) => "not reached",
             (true, false, _) => "process ended",
             (true, true, Ok(1)) => "went on",
             (true, true, _) => "fenced",
         };
+
         if what == "went on" && matches!(self.target, DiskRequestKind::JournalWrite) {
             return Err("a failed write of the journal was passed over".to_owned());
         }
@@ -161,6 +178,7 @@ impl Round {
             let read = bench.read_all().await;
             read.map_err(|e| format!("read from a fenced broker: {e}"))?;
         }
+
         broker.kill();
         Ok(what)
     }

@@ -43,6 +43,7 @@ async fn kills(run: &mut ScenarioRun, cores: Cores) -> Result<(), String> {
     while run.outcome.rounds < run.plan.rounds {
         kills.epoch(run).await?;
     }
+
     run.note("kills", kills.under_load + kills.in_recovery);
     run.note("in-recovery", kills.in_recovery);
     Ok(())
@@ -67,15 +68,18 @@ impl Kills {
             ("log.disk_reserve_bytes", "16MiB".to_owned()),
         ];
         setup.cores = 1 + u16::try_from(run.random_index(2)).unwrap_or(0);
+
         let bench = run.new_topic(&setup, PARTITIONS)?;
         let (mut broker, _) = setup.start_and_wait().await?;
         let segment = [("segment.bytes", "1048576")];
         let created = bench.create_topic(&segment).await;
         created.map_err(|e| format!("create a topic: {e}"))?;
+
         for _ in 0..ROUNDS_OF_AN_EPOCH {
             if run.outcome.rounds == run.plan.rounds {
                 break;
             }
+
             match self.round(run, &mut setup, &bench, broker).await {
                 Ok(next) => broker = next,
                 Err(what) => {
@@ -85,6 +89,7 @@ impl Kills {
                     return Ok(());
                 }
             }
+
             let found = bench.history().findings().0.is_empty();
             let kills = self.under_load + self.in_recovery;
             let recovery = self.recovery;
@@ -95,10 +100,12 @@ impl Kills {
                 let ms = recovery.as_millis();
                 format!("{kills} kills, {read} records read, {clean}, recovery {ms} ms")
             });
+
             if !found {
                 break;
             }
         }
+
         broker.kill();
         run.close_history(&bench);
         if run.outcome.is_clean() {
@@ -118,10 +125,12 @@ impl Kills {
         let load = bench.start_load(&PRODUCER_MODES, 2, seed).await;
         let load = load.map_err(|e| format!("start the load: {e}"))?;
         pause(run.random_duration(Duration::ZERO, UNDER_LOAD_MAX)).await;
+
         bench.record_fault("kill");
         broker.kill();
         self.under_load += 1;
         self.change_cores(run, setup);
+
         while run.random.chance(AGAIN_PER_MILLE) {
             let started = setup.spawn().map_err(|e| format!("start: {e}"))?;
             pause(run.random_duration(Duration::ZERO, self.recovery * 3 / 2)).await;
@@ -130,10 +139,12 @@ impl Kills {
             self.in_recovery += 1;
             self.change_cores(run, setup);
         }
+
         let (broker, recovery) = setup.start_and_wait().await?;
         bench.record_fault("ready");
         self.recovery = recovery;
         run.outcome.recovery_times.push(recovery);
+
         pause(run.random_duration(Duration::ZERO, UNDER_LOAD_MAX / 4)).await;
         load.stop().await;
         let read = bench.read_all().await;

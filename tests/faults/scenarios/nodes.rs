@@ -48,6 +48,7 @@ pub(super) async fn rounds(
     while run.outcome.rounds < run.plan.rounds && run.outcome.is_clean() {
         epoch(run, work, &mut harm, &mut healed).await?;
     }
+
     healed.sort_unstable();
     let longest = healed.last().map_or(0, Duration::as_millis);
     run.note("nodes", run.plan.node_count);
@@ -73,6 +74,7 @@ async fn epoch(
         settings.push(("log.scrub_bytes_per_second", "256MiB".to_owned()));
         settings.push(bulk_at_any_rate());
     }
+
     let mut cluster = TestCluster::form(run, 2, &settings).await?;
     let mut bench = run.new_replicated_topic(cluster.kafka_addresses(), PARTITIONS)?;
     if work == Work::Transactions {
@@ -81,14 +83,17 @@ async fn epoch(
     let created = bench.create_topic(&[("segment.bytes", "1048576")]).await;
     created.map_err(|e| format!("create a topic: {e}"))?;
     cluster.wait_healthy().await?;
+
     for _ in 0..ROUNDS_OF_AN_EPOCH {
         if run.outcome.rounds == run.plan.rounds {
             break;
         }
+
         match round(run, work, &mut cluster, &bench, harm).await {
             Ok(took) => healed.push(took),
             Err(what) => run.fail(what),
         }
+
         let (found, read) = {
             let mut history = bench.history();
             let (found, counts) = history.findings();
@@ -99,6 +104,7 @@ async fn epoch(
             break;
         }
     }
+
     drop(cluster);
     run.close_history(&bench);
     if run.outcome.is_clean() {
@@ -122,6 +128,7 @@ async fn round(
     };
     let load = bench.start_load(styles, 2, run.random.next_u64()).await;
     let mut load = load.map_err(failed)?;
+
     for _ in 0..TRANSACTORS {
         if work == Work::Transactions {
             let client = bench.connect(Duration::from_secs(30)).await;
@@ -130,15 +137,19 @@ async fn round(
             load.spawn(|stopped| transactor.run(stopped));
         }
     }
+
     let setups: Vec<_> = cluster.nodes.iter().map(|node| &node.setup).collect();
     add_bulk_stream(run, bench, &mut load, &setups).await?;
+
     pause(run.random_duration(Duration::ZERO, UNDER_LOAD_MAX)).await;
     harm(run, cluster, bench).await?;
+
     let since = Instant::now();
     cluster.wait_ready().await?;
     cluster.wait_healthy().await?;
     let took = since.elapsed();
     bench.record_fault("healthy");
+
     load.stop().await;
     let read = timeout(READ_WITHIN, bench.read_all()).await;
     let read = read.map_err(|_| "a transaction does not end, or nothing is served")?;
@@ -154,6 +165,7 @@ pub(super) async fn recovered(run: &mut ScenarioRun, bench: &CheckedTopic) -> Re
     let since = Instant::now();
     bench.write_to_each_partition().await?;
     let took = since.elapsed();
+
     bench.record_fault(format!(
         "every partition takes records after {} ms",
         took.as_millis()

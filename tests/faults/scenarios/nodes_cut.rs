@@ -48,6 +48,7 @@ pub async fn nodes_cut(run: &mut ScenarioRun) -> Result<(), String> {
         }
     };
     run.has_networks = true;
+
     let mut count = 0_usize;
     rounds(run, Work::Records, async |run, _, bench| {
         let shape = SHAPES[count % SHAPES.len()];
@@ -55,6 +56,7 @@ pub async fn nodes_cut(run: &mut ScenarioRun) -> Result<(), String> {
         let first = u8::try_from(run.random_index(run.plan.node_count.into())).unwrap_or(0);
         let cuts = cuts(shape, run.plan.node_count, first);
         bench.record_fault(format!("{shape:?} {cuts:?}"));
+
         let time = run.random_duration(CUT_MIN, CUT_MAX);
         if matches!(shape, Shape::Flapping) {
             for _ in 0..FLAPS {
@@ -65,16 +67,19 @@ pub async fn nodes_cut(run: &mut ScenarioRun) -> Result<(), String> {
             }
             return Ok(());
         }
+
         network.cut(&cuts)?;
         let until = tokio::time::Instant::now() + time;
         if time > CUT_MAX / 4 {
             recovered(run, bench).await?;
         }
         tokio::time::sleep_until(until).await;
+
         bench.record_fault("heal");
         network.heal()
     })
     .await?;
+
     let dropped = network.dropped_packets()?;
     if dropped == 0 {
         return Err("the cuts have dropped nothing".to_owned());
@@ -88,6 +93,7 @@ fn cuts(shape: Shape, nodes: u8, first: u8) -> Vec<LinkCut> {
     let spare = (nodes - 1) / 2;
     // 0 and up on the smaller side; the last one is the bridge.
     let place = |node: u8| (node + nodes - 1 - first) % nodes;
+
     let pairs = (1..=nodes).flat_map(|from| (1..=nodes).map(move |to| LinkCut { from, to }));
     let is_cut = |cut: &LinkCut| {
         let from = place(cut.from);

@@ -80,6 +80,7 @@ pub async fn nodes_degraded(run: &mut ScenarioRun, duration: Duration) -> Result
             return Ok(());
         }
     };
+
     (run.plan.node_count, run.plan.rounds) = (3, 3);
     let settings = [
         ("log.journal_file_bytes", "4MiB".to_owned()),
@@ -91,10 +92,12 @@ pub async fn nodes_degraded(run: &mut ScenarioRun, duration: Duration) -> Result
     for (node, mount) in cluster.nodes.iter_mut().zip(&disks.mounts) {
         node.setup.data_dir = mount.dir.join("data");
     }
+
     cluster.start_all()?;
     cluster.wait_ready().await?;
     let benches = topics(run, &cluster).await?;
     cluster.wait_healthy().await?;
+
     let mut watch = Watch::start(&benches).await?;
     for fault in [Fault::Dead, Fault::Slow, Fault::Full] {
         let endured = endure(
@@ -113,10 +116,12 @@ pub async fn nodes_degraded(run: &mut ScenarioRun, duration: Duration) -> Result
             }
         }
     }
+
     disks.slow.set_delay(Duration::ZERO);
     watch.finish(run).await;
     drop(cluster);
     benches.iter().for_each(|bench| run.close_history(bench));
+
     let counts = run.outcome.counts;
     if run.outcome.is_clean() && (counts.acknowledged, counts.read) != (counts.sent, counts.sent) {
         run.fail(format!(
@@ -139,6 +144,7 @@ async fn topics(run: &mut ScenarioRun, cluster: &TestCluster) -> Result<Vec<Chec
         // Compaction waits so long for a replica that is away.
         ("delete.retention.ms", "5000"),
     ];
+
     let mut benches = Vec::new();
     for (partitions, configs) in [(3, &retained[..]), (1, &compacted)] {
         let bench = run.new_replicated_topic(cluster.kafka_addresses(), partitions)?;
@@ -160,12 +166,14 @@ async fn endure(
 ) -> Result<Duration, String> {
     let victim = fault as usize;
     bench.record_fault(format!("node {} is {fault:?}", victim + 1));
+
     let mut filler = None;
     match fault {
         Fault::Dead => cluster.nodes[victim].kill(bench),
         Fault::Slow => disks.slow.set_delay(SLOW_BY),
         Fault::Full => {}
     }
+
     let since = Instant::now();
     let before = watch.counts();
     let mut said = Instant::now();
@@ -175,9 +183,11 @@ async fn endure(
             filler = Some(disks.mounts[victim].fill()?);
         }
         pause(LOOK_EVERY).await;
+
         let sound = disks.mounts.iter().enumerate();
         let sound = sound.filter(|(at, _)| filler.is_none() || *at != victim);
         watch.look(cluster, sound.map(|(_, mount)| mount))?;
+
         let written = watch.counts().into_iter().zip(&before);
         let least = written.map(|(now, then)| now - then).min().unwrap_or(0);
         if said.elapsed() >= SAY_EVERY {
@@ -188,14 +198,17 @@ async fn endure(
                 since.elapsed()
             );
         }
+
         if since.elapsed() >= duration && least >= RECORDS_PER_FAULT_MIN {
             break;
         }
     }
+
     disks.slow.set_delay(Duration::ZERO);
     if let Some(filler) = filler {
         std::fs::remove_file(filler).map_err(|e| format!("free the disk: {e}"))?;
     }
+
     cluster.start_all()?;
     cluster.wait_ready().await?;
     cluster.wait_healthy().await
@@ -208,6 +221,7 @@ impl Disks {
         mount::create_ext4_image(&image, DISK_BYTES, InodeCount::Plenty)?;
         std::fs::create_dir_all(&served).map_err(|e| e.to_string())?;
         let slow = FaultyDisk::serve(&image, &served)?;
+
         let mounts = vec![
             LoopMount::create(dir, 1, DISK_BYTES, InodeCount::Plenty)?,
             LoopMount::from_image(&served.join(DISK_FILE_NAME), &dir.join("disk-2"))?,
@@ -226,6 +240,7 @@ impl Watch {
             free_bytes: u64::MAX,
             memory_bytes: 0,
         };
+
         for bench in benches {
             for partition in 0..bench.partition_count {
                 let client = bench.connect(PAUSE_MAX).await;
@@ -242,6 +257,7 @@ impl Watch {
                 ));
             }
         }
+
         Ok(watch)
     }
 
@@ -258,11 +274,13 @@ impl Watch {
         if let Some(ended) = self.clients.try_join_next() {
             ended.expect("clients do not panic")?;
         }
+
         let free = sound.map(|mount| mount::free_bytes(&mount.dir));
         self.free_bytes = free.fold(self.free_bytes, u64::min);
         for node in &mut cluster.nodes {
             self.memory_bytes = self.memory_bytes.max(node.resident_bytes()?);
         }
+
         if self.memory_bytes > MEMORY_BYTES_MAX {
             Err(format!(
                 "a node has {} MiB of memory",
@@ -280,6 +298,7 @@ impl Watch {
                 run.fail(what);
             }
         }
+
         let written: u64 = self.counts().iter().sum();
         let longest_ms = self.shared.longest_ms.load(Ordering::Relaxed);
         run.note("written", format!("{} MiB", (written * LARGE_BYTES) >> 20));
@@ -307,6 +326,7 @@ async fn write_and_read(
         .assign_consumer(&client, reader, &[(partition, 0)])
         .await;
     let mut consumer: Consumer = consumer.map_err(failed)?;
+
     while !shared.is_over.load(Ordering::Relaxed) {
         let since = Instant::now();
         let round = async {
@@ -320,6 +340,7 @@ async fn write_and_read(
                 }
             }
         };
+
         let done = timeout(PAUSE_MAX, round).await;
         let late = |_| {
             format!(
@@ -329,12 +350,14 @@ async fn write_and_read(
             )
         };
         done.map_err(late)?.map_err(failed)?;
+
         let took = since.elapsed();
         let took_ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
         shared.longest_ms.fetch_max(took_ms, Ordering::Relaxed);
         count.fetch_add(1, Ordering::Relaxed);
         pause(RECORD_EVERY.saturating_sub(took)).await;
     }
+
     writer.finish().await;
     Ok(())
 }

@@ -25,11 +25,13 @@ pub async fn nodes_down(run: &mut ScenarioRun) -> Result<(), String> {
         } else {
             moving += change_cores(run, cluster, bench).await?;
         }
+
         cluster.start_all()?;
         cluster.wait_ready().await?;
         recovered(run, bench).await
     })
     .await?;
+
     run.note("all-killed", together);
     run.note("killed-between-cores", moving);
     Ok(())
@@ -60,6 +62,7 @@ async fn change_cores(
 ) -> Result<u64, String> {
     let node = run.random_index(cluster.nodes.len());
     let node = &mut cluster.nodes[node];
+
     for cores in [2, 1] {
         node.kill(bench);
         node.setup.cores = cores;

@@ -118,16 +118,20 @@ pub async fn nodes_explain(run: &mut ScenarioRun, only: &[Situation]) -> Result<
         only => only.to_vec(),
     };
     (run.plan.node_count, run.plan.rounds) = (3, left.len() as u64);
+
     let kept = run.plan.dir.with_file_name("nodes-explain-said");
     let mut answers = String::new();
     remove_dir_if_exists(&kept)?;
+
     for number in 1..=left.len() {
         let situation = left.remove(run.random_index(left.len()));
         let folder = kept.join(number.to_string());
         fs::create_dir_all(&folder).map_err(|e| format!("{}: {e}", folder.display()))?;
+
         let mut stage = Stage::new(run, situation, number as u64).await?;
         pause(CALM_FOR).await;
         stage.provoke(run, situation).await?;
+
         match stage.explained(situation, &folder).await {
             Ok(took) => {
                 answers += &format!("{number}: {situation:?}, explained after {took:.0?}\n");
@@ -140,6 +144,7 @@ pub async fn nodes_explain(run: &mut ScenarioRun, only: &[Situation]) -> Result<
             .iter()
             .for_each(|disk| disk.set_delay(Duration::ZERO));
     }
+
     write(&kept.join("answers.txt"), &answers)?;
     run.note("said", kept.display());
     Ok(())
@@ -158,6 +163,7 @@ impl Stage {
         for (index, node) in cluster.nodes.iter_mut().enumerate() {
             node.setup.log_path = dir.join(format!("broker-{number}-{}.log", index + 1));
         }
+
         let mut mount = None;
         let mut slow = None;
         if situation == Situation::SlowFollower {
@@ -175,6 +181,7 @@ impl Stage {
             let made = mount.insert(LoopMount::create(dir, number, 1 << 30, InodeCount::Plenty)?);
             cluster.nodes[1].setup.data_dir = made.dir.join("data");
         }
+
         let mut stage = Self {
             producers: JoinSet::new(),
             consumers: Vec::new(),
@@ -196,6 +203,7 @@ impl Stage {
             block_in_place(|| run_checked(&mut create))?;
         }
         self.cluster.wait_healthy().await?;
+
         let brokers = self.cluster.kafka_addresses();
         let client = Client::connect(&brokers, ClientOptions::default()).await;
         let metadata = client
@@ -203,6 +211,7 @@ impl Stage {
             .metadata(TopicFilter::All)
             .await;
         let topics = metadata.map_err(|e| e.to_string())?.topics;
+
         for ((topic, _), client) in TOPICS
             .into_iter()
             .zip(["checkout", "web-tracker", "auditor"])
@@ -223,12 +232,14 @@ impl Stage {
                 .start(&brokers, &written, &mut self.producers)
                 .await?;
         }
+
         for (group, topic) in [("billing", "audit"), ("search-index", "orders")] {
             let mut consume = self.corelog(&["consume", topic, "-g", group]);
             let started = consume.stdout(Stdio::null()).stderr(Stdio::null()).spawn();
             self.consumers
                 .push(Consumer(started.map_err(|e| e.to_string())?));
         }
+
         Ok(())
     }
 
@@ -238,6 +249,7 @@ impl Stage {
         let mut partitions = &[0, 1, 2][..];
         (traffic.client_id, traffic.topic, traffic.pause) =
             ("web-tracker", "clicks", Duration::ZERO);
+
         match situation {
             Situation::NodeDown | Situation::QuorumLost => {
                 let bench = run.new_replicated_topic(brokers, 1)?;
@@ -283,6 +295,7 @@ impl Stage {
                 (traffic.pause, partitions) = (Duration::from_millis(20), &[1]);
             }
         }
+
         traffic
             .start(&brokers, partitions, &mut self.producers)
             .await
@@ -298,14 +311,17 @@ impl Stage {
             health = self.output(&["cluster", "health"])?;
         }
         let took = since.elapsed();
+
         let top = self.output(&["top"])?;
         write(&folder.join("health.txt"), &health)?;
         write(&folder.join("top.txt"), &top)?;
+
         let mut browser = Command::new("python3");
         let url = format!("http://{}/", self.cluster.nodes[0].setup.http_address());
         block_in_place(|| {
             run_checked(browser.args(["-B", BROWSER, &url]).arg(folder.join("page")))
         })?;
+
         let read = |path: &Path| fs::read_to_string(path).unwrap_or_default();
         let page = read(&folder.join("page.txt"));
         let logs: String = self
@@ -314,6 +330,7 @@ impl Stage {
             .iter()
             .map(|n| read(&n.setup.log_path))
             .collect();
+
         let verdicts = [
             (
                 "health",

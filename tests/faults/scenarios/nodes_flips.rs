@@ -61,9 +61,11 @@ async fn flips(
     let mut hit = 0;
     let mut refused = 0;
     let mut led = 0;
+
     rounds(run, Work::Records, async |run, cluster, bench| {
         let written = bench.write(ProducerMode::Idempotent, RECORDS, run.random.next_u64());
         written.await.map_err(|e| format!("write: {e}"))?;
+
         let (node, count) = choose(run, cluster.nodes.len());
         cluster.nodes[node].kill(bench);
         let found = VerifyReport::from_data_dir(&cluster.nodes[node].setup)?;
@@ -73,6 +75,7 @@ async fn flips(
                 found.text
             ));
         }
+
         flip_some(run, cluster, node, count, bench)?;
         flips += count;
         let node = &mut cluster.nodes[node];
@@ -80,6 +83,7 @@ async fn flips(
             VerifyReport::from_data_dir(&node.setup)
                 .is_ok_and(|found| !found.lost_ranges.is_empty()),
         );
+
         node.start()?;
         if let Err(why) = node.wait_ready().await {
             bench.record_fault(format!("not started: {why}"));
@@ -89,6 +93,7 @@ async fn flips(
             node.wait_ready().await?;
             refused += 1;
         }
+
         searched(&node.setup).await?;
         mended(node, bench).await?;
         // What it leads is read from its disk.
@@ -96,6 +101,7 @@ async fn flips(
         Ok(())
     })
     .await?;
+
     run.note("flips", flips);
     run.note("rounds that damaged records", hit);
     run.note("starts refused", refused);
@@ -111,6 +117,7 @@ async fn searched(setup: &BrokerSetup) -> Result<(), String> {
         if !passes.is_empty() && passes.iter().all(|passes| *passes > 0) {
             return Ok(());
         }
+
         if since.elapsed() > SEARCHED_WITHIN {
             return Err(format!("{} has not looked at all of its disk", setup.host));
         }
@@ -123,11 +130,13 @@ async fn searched(setup: &BrokerSetup) -> Result<(), String> {
 async fn mended(node: &ClusterNode, bench: &CheckedTopic) -> Result<(), String> {
     let mut copied = node.setup.clone();
     copied.data_dir.set_extension("copy");
+
     let since = Instant::now();
     loop {
         node.signal("STOP", bench);
         let made = copy_dir(&node.setup.data_dir, &copied.data_dir);
         node.signal("CONT", bench);
+
         // The kernel ends the node's last writes and removals while the copy is made, so a look may
         // fail.
         let left = match made.and_then(|()| VerifyReport::from_data_dir(&copied)) {
@@ -137,6 +146,7 @@ async fn mended(node: &ClusterNode, bench: &CheckedTopic) -> Result<(), String> 
             Ok(found) => found.text,
             Err(why) => why,
         };
+
         if since.elapsed() > MENDED_WITHIN {
             return Err(format!("{} stays damaged: {left}", node.setup.host));
         }
@@ -160,6 +170,7 @@ fn flip_some(
     let files: Vec<_> = files
         .filter(|(path, bytes)| has_records(path) && *bytes >= SECTOR)
         .collect();
+
     for _ in 0..count {
         let (path, bytes) = &files[run.random_index(files.len())];
         let block = run.random.below(bytes / SECTOR);
@@ -179,6 +190,7 @@ async fn leads(address: String, bench: &CheckedTopic) -> Result<bool, String> {
             Ok(found) => found,
             Err(error) => return Err(format!("ask for leaders: {error}")),
         };
+
         let mut nodes = info.nodes.iter().map(|node| &node.broker);
         let node = nodes.find(|broker| broker.address() == address);
         let node = node.map(|broker| broker.node);
@@ -186,6 +198,7 @@ async fn leads(address: String, bench: &CheckedTopic) -> Result<bool, String> {
         if leaders.any(|found| Some(found.node) == node) {
             return Ok(true);
         }
+
         if since.elapsed() > LEADS_WITHIN {
             return Ok(false);
         }

@@ -23,6 +23,7 @@ pub async fn nodes_kill(run: &mut ScenarioRun) -> Result<(), String> {
     let mut starting = 0;
     rounds(run, Work::Records, async |run, cluster, bench| {
         kills += kill_some(run, cluster, bench).await?;
+
         while run.random.chance(AGAIN_PER_MILLE) {
             let node = run.random_index(cluster.nodes.len());
             cluster.nodes[node].start()?;
@@ -30,9 +31,11 @@ pub async fn nodes_kill(run: &mut ScenarioRun) -> Result<(), String> {
             cluster.nodes[node].kill(bench);
             starting += 1;
         }
+
         cluster.start_all()
     })
     .await?;
+
     run.note("kills", kills + starting);
     run.note("in-recovery", starting);
     Ok(())
@@ -50,11 +53,13 @@ pub(super) async fn kill_some(
     } else {
         1 + run.random_index(cluster.tolerated_failures())
     };
+
     let first = run.random_index(cluster.nodes.len());
     for n in 0..count {
         let node = (first + n) % cluster.nodes.len();
         cluster.nodes[node].kill(bench);
     }
+
     if !is_majority {
         recovered(run, bench).await?;
     }

@@ -27,35 +27,42 @@ pub async fn nodes_members(run: &mut ScenarioRun) -> Result<(), String> {
     let mut wiped = 0;
     let mut changed = 0;
     let mut kills = 0;
+
     rounds(run, Work::Records, async |run, cluster, bench| {
         if run.random.chance(WIPE_PER_MILLE) {
             let node = run.random_index(cluster.nodes.len());
             let members = cluster.join_list();
             let node = &mut cluster.nodes[node];
             node.kill(bench);
+
             // Those that it was started with may have left since.
             node.setup.join = Some(members);
             bench.record_fault(format!("wipe {}", node.setup.host));
             remove_dir_if_exists(&node.setup.data_dir)?;
             node.start()?;
+
             kills += kill_meanwhile(run, cluster, bench).await?;
             wiped += 1;
             return Ok(());
         }
+
         join(run, cluster, bench)?;
         kills += kill_meanwhile(run, cluster, bench).await?;
         cluster.wait_ready().await?;
         cluster.wait_healthy().await?;
+
         let leaving = run.random_index(cluster.nodes.len() - 1);
         let id = ask_to_leave(&cluster.nodes[leaving], bench).await?;
         kills += kill_meanwhile(run, cluster, bench).await?;
         has_left(id, bench).await?;
+
         let mut node = cluster.nodes.remove(leaving);
         node.kill(bench);
         changed += 1;
         Ok(())
     })
     .await?;
+
     run.note("wiped", wiped);
     run.note("joined-and-left", changed);
     run.note("kills", kills);
@@ -89,17 +96,20 @@ fn join(
 ) -> Result<(), String> {
     let known = run.random_index(cluster.nodes.len());
     let known = cluster.nodes[known].setup.peer_address();
+
     let is_free = |number: &u8| {
         let host = TestCluster::host(run, *number);
         cluster.nodes.iter().all(|node| node.setup.host != host)
     };
     let number = (1..=u8::MAX).find(is_free).unwrap_or(u8::MAX);
+
     let mut setup = cluster.nodes[0].setup.clone();
     setup.host = TestCluster::host(run, number);
     setup.data_dir = setup.data_dir.with_file_name(number.to_string());
     setup.log_path = run.plan.dir.join(format!("broker-{number}.log"));
     setup.join = Some(format!("{known},{}", setup.peer_address()));
     remove_dir_if_exists(&setup.data_dir)?;
+
     bench.record_fault(format!("{} joins {known}", setup.host));
     cluster.nodes.push(ClusterNode::new(setup));
     cluster.start_all()
@@ -110,11 +120,13 @@ async fn ask_to_leave(node: &ClusterNode, bench: &CheckedTopic) -> Result<NodeId
     let failed = |e| format!("remove {}: {e}", node.setup.host);
     let client = bench.connect(Duration::from_secs(30)).await;
     let client = client.map_err(failed)?;
+
     let address = node.setup.kafka_address();
     let info = client.describe_cluster().await.map_err(failed)?;
     let mut brokers = info.nodes.iter().map(|node| &node.broker);
     let found = brokers.find(|broker| broker.address() == address);
     let id = found.ok_or("the cluster does not know a member")?.node;
+
     let asked = client.set_node_state(id, DesiredNodeState::Removed).await;
     asked.map_err(failed)?;
     bench.record_fault(format!("remove {}, node {id}", node.setup.host));
@@ -127,12 +139,14 @@ async fn has_left(id: NodeId, bench: &CheckedTopic) -> Result<(), String> {
         let client = bench.connect(Duration::from_secs(10)).await;
         let client = client.map_err(|e| format!("connect: {e}"))?;
         let info = client.describe_cluster().await;
+
         let is_there = |info: &corelog_client::ClusterInfo| {
             info.nodes.iter().any(|node| node.broker.node == id)
         };
         if info.as_ref().is_ok_and(|info| !is_there(info)) {
             return Ok(());
         }
+
         if since.elapsed() > LEAVES_WITHIN {
             let moves = client.list_moves().await;
             return Err(format!("node {id} does not leave: {info:?}, {moves:?}"));

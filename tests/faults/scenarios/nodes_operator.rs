@@ -45,6 +45,7 @@ pub async fn nodes_operator(run: &mut ScenarioRun) -> Result<(), String> {
         if let Err(what) = epoch(run, &mut site, &mut tally).await {
             run.fail(what);
         }
+
         let topics = site.topics.clone();
         drop(site);
         for topic in &topics {
@@ -56,10 +57,12 @@ pub async fn nodes_operator(run: &mut ScenarioRun) -> Result<(), String> {
                 run.keep_history(topic)
             }
         }
+
         if run.outcome.is_clean() {
             remove_dir_if_exists(&run.plan.dir.join("data"))?;
         }
     }
+
     run.note("steps", format!("{:?}", tally.steps));
     run.note("commands that health named", tally.commands);
     run.note("replicas read by themselves", tally.replicas);
@@ -77,19 +80,23 @@ async fn epoch(
 ) -> Result<(), String> {
     site.create_topics(run).await?;
     heal(run, site, ManualRecovery::ForUnchecked).await?;
+
     for _ in 0..ROUNDS_OF_AN_EPOCH.min(run.plan.rounds - run.outcome.rounds) {
         let step = OperatorStep::choose(run, site);
         let nodes = site.node_count();
         let what = format!("{step:?} on {nodes} nodes");
         site.operator_history().record_fault(format!("step {what}"));
+
         let ended = round(run, site, step).await;
         tally.commands += ended.map_err(|why| format!("{what}: {why}"))?;
         *tally.steps.entry(step).or_default() += 1;
         run.finish_round(|| what);
+
         if !site.topics.iter().all(is_sound) {
             return Ok(());
         }
     }
+
     tally.replicas += read_each_replica(run, site).await?;
     Ok(())
 }
@@ -106,18 +113,22 @@ async fn round(
         loads.push(load.map_err(|e| format!("start the load: {e}"))?);
     }
     pause(run.random_duration(Duration::ZERO, Duration::from_secs(1))).await;
+
     let commands = step.perform(run, site).await?;
     let commands = heal(run, site, commands).await?;
     site.operator_history().record_fault("healthy");
+
     for load in loads {
         load.stop().await;
     }
+
     for topic in &site.topics {
         topic.write_to_each_partition().await?;
         let read = timeout(READ_WITHIN, topic.read_all()).await;
         let read = read.map_err(|_| format!("{} is not served", topic.name))?;
         read.map_err(|e| format!("read all of {}: {e}", topic.name))?;
     }
+
     site.write_unchecked().await?;
     Ok(commands)
 }
@@ -126,6 +137,7 @@ async fn round(
 async fn start_load(topic: &CheckedTopic, seed: u64) -> Result<ClientLoad, corelog_client::Error> {
     let mut random = Random::new(seed);
     let mut load = topic.start_load(&[], 1, seed).await?;
+
     for style in [ProducerMode::Idempotent, ProducerMode::Once(Acks::All)] {
         let client = topic.connect(Duration::from_secs(30)).await?;
         let writer = RecordingProducer::new(topic.clone(), &client, style, random.next_u64());

@@ -22,6 +22,7 @@ const MAJORITY_PER_MILLE: u64 = 250;
 pub async fn nodes_stop(run: &mut ScenarioRun) -> Result<(), String> {
     let mut stops = 0;
     let mut longest = Duration::ZERO;
+
     rounds(run, Work::Records, async |run, cluster, bench| {
         let is_majority = run.random.chance(MAJORITY_PER_MILLE);
         let count = if is_majority {
@@ -29,10 +30,12 @@ pub async fn nodes_stop(run: &mut ScenarioRun) -> Result<(), String> {
         } else {
             1 + run.random_index(cluster.tolerated_failures())
         };
+
         let time = time_of(run);
         let first = run.random_index(cluster.nodes.len());
         let stopped = (0..count).map(|n| (first + n) % cluster.nodes.len());
         let stopped: Vec<usize> = stopped.collect();
+
         for node in &stopped {
             cluster.nodes[*node].signal("STOP", bench);
         }
@@ -41,15 +44,18 @@ pub async fn nodes_stop(run: &mut ScenarioRun) -> Result<(), String> {
             recovered(run, bench).await?;
         }
         tokio::time::sleep_until(until).await;
+
         for node in &stopped {
             cluster.nodes[*node].signal("CONT", bench);
             pause(run.random_duration(Duration::ZERO, STOPPED_MIN)).await;
         }
+
         stops += stopped.len();
         longest = longest.max(time);
         Ok(())
     })
     .await?;
+
     run.note("stops", stops);
     run.note("longest stop", format!("{:.1} s", longest.as_secs_f64()));
     Ok(())

@@ -24,6 +24,7 @@ pub async fn nodes_transactions(run: &mut ScenarioRun) -> Result<(), String> {
         cluster.start_all()
     })
     .await?;
+
     run.note("kills", kills);
     Ok(())
 }

@@ -28,6 +28,7 @@ pub async fn nodes_versions(run: &mut ScenarioRun) -> Result<(), String> {
     let mut changes = 0;
     let mut back = 0;
     let mut kills = 0;
+
     rounds(run, Work::Transactions, async |run, cluster, bench| {
         let first = run.random_index(cluster.nodes.len());
         for n in 0..1 + run.random_index(cluster.nodes.len()) {
@@ -37,18 +38,22 @@ pub async fn nodes_versions(run: &mut ScenarioRun) -> Result<(), String> {
             back += u32::from(cluster.nodes[node].setup.binary != newer);
             pause(run.random_duration(Duration::ZERO, MIXED_MAX)).await;
         }
+
         if is_last(run) {
             finalize(run, cluster, &newer, bench).await?;
         }
+
         if run.random.chance(KILL_PER_MILLE) {
             let node = run.random_index(cluster.nodes.len());
             cluster.nodes[node].kill(bench);
             recovered(run, bench).await?;
             kills += 1;
         }
+
         cluster.start_all()
     })
     .await?;
+
     run.note("changes of version", changes);
     run.note("of them back", back);
     run.note("kills", kills);
@@ -64,6 +69,7 @@ async fn change_version(
     bench: &CheckedTopic,
 ) -> Result<(), String> {
     cluster.wait_healthy().await?;
+
     let is_stopped = run.random.chance(STOP_PER_MILLE);
     let node = &mut cluster.nodes[node];
     if is_stopped {
@@ -71,6 +77,7 @@ async fn change_version(
     } else {
         node.kill(bench)
     }
+
     let next = if node.setup.binary == newer {
         &run.plan.older_binary
     } else {
@@ -78,6 +85,7 @@ async fn change_version(
     };
     bench.record_fault(format!("{} runs {}", node.setup.host, next.display()));
     node.setup.binary = next.to_owned();
+
     cluster.start_all()?;
     cluster.wait_ready().await
 }
@@ -94,11 +102,14 @@ async fn finalize(
             change_version(run, cluster, node, newer, bench).await?;
         }
     }
+
     let (before, next) = levels(newer, bench)?;
     bench.record_fault("finalize");
+
     let mut finalize = Command::new(newer);
     finalize.args(["cluster", "upgrade", "finalize", "-b"]);
     finalize.arg(bench.addresses.join(","));
+
     let until = Instant::now() + HEARD_WITHIN;
     loop {
         let ended = finalize.output().map_err(|e| format!("finalize: {e}"))?;
@@ -106,6 +117,7 @@ async fn finalize(
             run.note("level", format!("{before} to {next}"));
             return Ok(());
         }
+
         // Whoever decides has to hear the nodes that have just started.
         if Instant::now() > until {
             let said = String::from_utf8_lossy(&ended.stderr);

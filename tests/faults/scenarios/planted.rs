@@ -43,15 +43,18 @@ pub async fn planted(run: &mut ScenarioRun) -> Result<(), String> {
         plan.rounds = case.rounds;
         plan.prints_progress = false;
         plan.environment = vec![("PLANTED_BUG".to_owned(), case.bug.to_owned())];
+
         let mut inner = ScenarioRun::new(case.scenario, plan)?;
         match case.scenario {
             "power" => super::power(&mut inner).await?,
             _ => super::bit_flip(&mut inner).await?,
         }
+
         if inner.outcome.is_skipped() {
             run.finish_round(String::new);
             continue;
         }
+
         let found = &inner.outcome.anomalies;
         let count: u64 = case.seen.iter().map(|name| found.count(*name)).sum();
         if count == 0 {
@@ -59,11 +62,13 @@ pub async fn planted(run: &mut ScenarioRun) -> Result<(), String> {
             let scenario = case.scenario;
             run.fail(format!("{scenario} does not see {bug}: {}", inner.outcome));
         }
+
         run.note(
             case.scenario,
             format!("found after {} rounds", inner.outcome.rounds),
         );
         run.finish_round(|| format!("{}: {count} findings", case.bug));
     }
+
     Ok(())
 }

@@ -37,6 +37,7 @@ pub async fn power(run: &mut ScenarioRun) -> Result<(), String> {
             run.skip(&why);
             return Ok(());
         }
+
         let mut epoch = match Epoch::begin(run, image, &mut stages).await {
             Ok(epoch) => epoch,
             Err(Begin::Impossible(why)) => {
@@ -45,10 +46,12 @@ pub async fn power(run: &mut ScenarioRun) -> Result<(), String> {
             }
             Err(Begin::Failed(why)) => return Err(why),
         };
+
         for _ in 0..ROUNDS_OF_AN_EPOCH {
             if run.outcome.rounds == run.plan.rounds {
                 break;
             }
+
             match epoch.round(run, &mut tally, &mut stages).await {
                 Ok(next) => epoch = next,
                 Err((what, bench)) => {
@@ -58,6 +61,7 @@ pub async fn power(run: &mut ScenarioRun) -> Result<(), String> {
                     return Ok(());
                 }
             }
+
             run.finish_round(|| {
                 format!(
                     "{} power losses, {} writes unflushed",
@@ -67,6 +71,7 @@ pub async fn power(run: &mut ScenarioRun) -> Result<(), String> {
         }
         epoch.end(run)?;
     }
+
     run.note("power losses", tally.cuts);
     run.note("of these in a start", tally.in_starts);
     run.note("unflushed writes", tally.unflushed);
@@ -107,6 +112,7 @@ impl Stage {
             &served.join(DISK_FILE_NAME),
             &dir.join(format!("disk-{number}")),
         )?;
+
         Ok(Self {
             mounted,
             disk,
@@ -127,6 +133,7 @@ struct Epoch {
 impl Epoch {
     async fn begin(run: &mut ScenarioRun, image: PathBuf, stages: &mut u64) -> Result<Self, Begin> {
         let stage = Stage::of(&run.plan.dir, image, stages).map_err(Begin::Impossible)?;
+
         let mut setup = run.fresh_setup().map_err(Begin::Failed)?;
         setup.data_dir = stage.mounted.dir.join("data");
         setup.settings = vec![
@@ -135,10 +142,12 @@ impl Epoch {
             ("log.unsettled_bytes", "8MiB".to_owned()),
             bulk_at_any_rate(),
         ];
+
         let bench = run.new_topic(&setup, 3).map_err(Begin::Failed)?;
         let (broker, _) = setup.start_and_wait().await.map_err(Begin::Failed)?;
         let created = bench.create_topic(&[("segment.bytes", "1048576")]).await;
         created.map_err(|e| Begin::Failed(e.to_string()))?;
+
         Ok(Self {
             stage,
             setup,
@@ -160,9 +169,11 @@ impl Epoch {
             .await;
         let failed = |what: String| (what, bench.clone());
         let mut load = load.map_err(|e| failed(format!("start the load: {e}")))?;
+
         let added = add_bulk_stream(run, &bench, &mut load, &[&self.setup]).await;
         added.map_err(failed)?;
         pause(run.random_duration(Duration::ZERO, UNDER_LOAD_MAX)).await;
+
         self.stage = self.cut(run, tally, stages).map_err(failed)?;
         while run.random.chance(AGAIN_PER_MILLE) {
             let started = self.setup.spawn();
@@ -171,9 +182,11 @@ impl Epoch {
             self.stage = self.cut(run, tally, stages).map_err(failed)?;
             tally.in_starts += 1;
         }
+
         let (broker, took) = self.setup.start_and_wait().await.map_err(failed)?;
         run.outcome.recovery_times.push(took);
         self.broker = broker;
+
         load.stop().await;
         let read = bench.read_all().await;
         read.map_err(|e| failed(format!("read everything: {e}")))?;
@@ -189,12 +202,14 @@ impl Epoch {
     ) -> Result<Stage, String> {
         let dir = run.plan.dir.clone();
         let left = dir.join(format!("left-{}", self.stage.number));
+
         let survivors = SURVIVORS[usize::try_from(run.random.below(3)).unwrap_or(0)];
         self.bench.record_fault(match survivors {
             SurvivingWrites::Prefix => "power: the first writes are left",
             SurvivingWrites::Any => "power: some writes are left",
             SurvivingWrites::Sectors => "power: some sectors are left",
         });
+
         let count = usize::try_from(1 + run.random.below(UNFLUSHED_MAX)).unwrap_or(1);
         let frozen = self.stage.disk.freeze(count, UNFLUSHED_WAIT);
         let unflushed = frozen.lose_power(&left, survivors, &mut run.random);
@@ -202,8 +217,10 @@ impl Epoch {
         drop(frozen);
         ceased?;
         self.broker.wait();
+
         tally.unflushed += unflushed?;
         tally.cuts += 1;
+
         let next = Stage::of(&dir, left, stages)?;
         self.setup.data_dir = next.mounted.dir.join("data");
         // It is held by nobody any more.
@@ -214,6 +231,7 @@ impl Epoch {
     fn end(self, run: &mut ScenarioRun) -> Result<(), String> {
         self.broker.kill();
         run.close_history(&self.bench);
+
         let Stage {
             mounted,
             disk,
@@ -222,6 +240,7 @@ impl Epoch {
         } = self.stage;
         drop(mounted);
         drop(disk);
+
         check_file_system(&image)?;
         std::fs::remove_file(&image).map_err(|e| format!("{}: {e}", image.display()))
     }

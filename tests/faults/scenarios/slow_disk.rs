@@ -23,6 +23,7 @@ const SLOW_FOR_MIN: Duration = Duration::from_secs(2);
 pub async fn slow_disk(run: &mut ScenarioRun) -> Result<(), String> {
     let mut reads = Vec::new();
     let mut growth = 0;
+
     while run.outcome.rounds < run.plan.rounds {
         let number = run.outcome.rounds;
         let image = run.plan.dir.join(format!("image-{number}"));
@@ -31,6 +32,7 @@ pub async fn slow_disk(run: &mut ScenarioRun) -> Result<(), String> {
             run.skip(&why);
             return Ok(());
         }
+
         std::fs::create_dir_all(&served).map_err(|e| e.to_string())?;
         let disk = match FaultyDisk::serve(&image, &served) {
             Ok(disk) => disk,
@@ -39,6 +41,7 @@ pub async fn slow_disk(run: &mut ScenarioRun) -> Result<(), String> {
                 return Ok(());
             }
         };
+
         let mounted = LoopMount::from_image(
             &served.join(DISK_FILE_NAME),
             &run.plan.dir.join(format!("disk-{number}")),
@@ -51,13 +54,16 @@ pub async fn slow_disk(run: &mut ScenarioRun) -> Result<(), String> {
             ("log.disk_reserve_bytes", "16MiB".to_owned()),
         ];
         let bench = run.new_topic(&setup, 4)?;
+
         let at = usize::try_from(number).unwrap_or(0) % DELAYS_MS.len();
         let delay = Duration::from_millis(DELAYS_MS[at]);
         let outcome = round(run, &setup, &bench, &disk, delay).await;
+
         disk.set_delay(Duration::ZERO);
         drop(mounted);
         run.close_history(&bench);
         let _ = std::fs::remove_file(&image);
+
         match outcome {
             Ok(round) => {
                 growth = growth.max(round.growth);
@@ -67,6 +73,7 @@ pub async fn slow_disk(run: &mut ScenarioRun) -> Result<(), String> {
         }
         run.finish_round(|| format!("{delay:?} a write and a flush"));
     }
+
     reads.sort_unstable();
     let p99_9 = reads.get(reads.len() * 999 / 1000).copied();
     run.note("reads from memory", reads.len());
@@ -94,14 +101,17 @@ async fn round(
         .write(PRODUCER_MODES[0], 1000, run.random.next_u64())
         .await;
     written.map_err(failed)?;
+
     let before = broker.resident_bytes()?;
     let load = bench
         .start_load(&PRODUCER_MODES, 1, run.random.next_u64())
         .await;
     let load = load.map_err(failed)?;
+
     bench.record_fault(format!("{delay:?} a write"));
     disk.set_delay(delay);
     let slow_for = SLOW_FOR_MIN.max(delay * 2);
+
     let mut reads = Vec::new();
     let mut growth = 0;
     let since = Instant::now();
@@ -112,15 +122,18 @@ async fn round(
         if took > READ_MAX {
             return Err(format!("a read of what is in memory took {took:?}"));
         }
+
         reads.push(took);
         growth = growth.max(broker.resident_bytes()?.saturating_sub(before));
         pause(Duration::from_millis(5)).await;
     }
+
     disk.set_delay(Duration::ZERO);
     bench.record_fault("healed");
     if growth > GROWTH_BYTES_MAX {
         return Err(format!("memory grew by {} MiB", growth >> 20));
     }
+
     load.stop().await;
     bench.read_all().await.map_err(failed)?;
     broker.drain().await?;

@@ -42,6 +42,7 @@ enum Way {
 pub async fn small_disk(run: &mut ScenarioRun) -> Result<(), String> {
     let mut longest = Duration::ZERO;
     let mut least = u64::MAX;
+
     while run.outcome.rounds < run.plan.rounds {
         let round = run.outcome.rounds;
         let (cores, bytes) = DISKS[usize::try_from(round).unwrap_or(0) % DISKS.len()];
@@ -52,15 +53,18 @@ pub async fn small_disk(run: &mut ScenarioRun) -> Result<(), String> {
                 return Ok(());
             }
         };
+
         let mut setup = run.fresh_setup()?;
         setup.data_dir = mount.dir.join("data");
         setup.cores = cores;
+
         match fill_and_free(run, &setup).await {
             Ok((resumed, free)) => (longest, least) = (longest.max(resumed), least.min(free)),
             Err(what) => run.fail(format!("{cores} cores, {} MiB: {what}", bytes >> 20)),
         }
         run.finish_round(|| format!("{cores} cores, {} MiB", bytes >> 20));
     }
+
     run.note("writes again after, at most", format!("{longest:?}"));
     run.note("free, at least", format!("{} MiB", least >> 20));
     Ok(())
@@ -72,6 +76,7 @@ async fn fill_and_free(
     setup: &BrokerSetup,
 ) -> Result<(Duration, u64), String> {
     let (broker, _) = setup.start_and_wait().await?;
+
     let mut longest = Duration::ZERO;
     let mut least = u64::MAX;
     for way in [Way::Topic, Way::Records, Way::Retention] {
@@ -83,17 +88,20 @@ async fn fill_and_free(
         };
         let created = bench.create_topic(&[("segment.bytes", segment)]).await;
         created.map_err(failed)?;
+
         let written = fill(&bench, &setup.data_dir, &mut least)
             .await
             .map_err(failed)?;
         if written < 4 * WAVE {
             return Err(format!("{way:?}: only {written} records fit"));
         }
+
         free(&bench, way).await.map_err(failed)?;
         // What is written next needs a topic that is there.
         if matches!(way, Way::Topic) {
             bench.create_topic(&[]).await.map_err(failed)?;
         }
+
         let since = Instant::now();
         while wave(&bench, 1).await.map_err(failed)? == 0 {
             if since.elapsed() > PATIENCE {
@@ -102,9 +110,11 @@ async fn fill_and_free(
             pause(Duration::from_millis(20)).await;
         }
         longest = longest.max(since.elapsed());
+
         run.close_history(&bench);
         free(&bench, Way::Topic).await.map_err(failed)?;
     }
+
     broker.drain().await?;
     if least + SLACK_BYTES < RESERVE_BYTES {
         Err(format!("only {} MiB are left of the reserve", least >> 20))
@@ -136,6 +146,7 @@ async fn wave(bench: &CheckedTopic, count: usize) -> Result<usize, Error> {
         ..ProducerOptions::default()
     };
     let producer = Producer::new(&client, options)?;
+
     let mut sent: Vec<DeliveryFuture> = Vec::new();
     for at in 0..count {
         let partition = i32::try_from(at).unwrap_or(0) % bench.partition_count;
@@ -147,6 +158,7 @@ async fn wave(bench: &CheckedTopic, count: usize) -> Result<usize, Error> {
         };
         sent.push(producer.send(record).await?);
     }
+
     let mut taken = 0;
     for delivery in sent {
         taken += usize::from(delivery.await.is_ok());
@@ -174,5 +186,6 @@ async fn free(bench: &CheckedTopic, way: Way) -> Result<(), Error> {
             client.alter_configs(&topic, &[change], false).await?;
         }
     }
+
     Ok(())
 }

@@ -25,6 +25,7 @@ pub async fn stop(run: &mut ScenarioRun) -> Result<(), String> {
     let (mut broker, _) = setup.start_and_wait().await?;
     let created = bench.create_topic(&[]).await;
     created.map_err(|e| format!("create a topic: {e}"))?;
+
     let mut resumed: Vec<Duration> = Vec::new();
     let mut longest_stop = Duration::ZERO;
     for round in 0..run.plan.rounds {
@@ -33,18 +34,21 @@ pub async fn stop(run: &mut ScenarioRun) -> Result<(), String> {
             .await;
         let load = load.map_err(|e| format!("start the load: {e}"))?;
         pause(run.random_duration(Duration::ZERO, Duration::from_millis(300))).await;
+
         let stopped = time_of(run, round);
         longest_stop = longest_stop.max(stopped);
         broker.signal("STOP");
         bench.record_fault(format!("stopped for {} ms", stopped.as_millis()));
         pause(stopped).await;
         broker.signal("CONT");
+
         let since = Instant::now();
         let written = bench.write(ProducerMode::Idempotent, 1, 1).await;
         resumed.push(since.elapsed());
         if !matches!(written, Ok(1)) {
             run.fail(format!("no write after a stop: {written:?}"));
         }
+
         pause(Duration::from_millis(50)).await;
         load.stop().await;
         if !broker.is_running() {
@@ -54,8 +58,10 @@ pub async fn stop(run: &mut ScenarioRun) -> Result<(), String> {
         if let Err(error) = bench.read_all().await {
             run.fail(format!("read everything: {error}"));
         }
+
         run.finish_round(|| format!("stopped for {} ms", stopped.as_millis()));
     }
+
     resumed.sort_unstable();
     let longest = resumed.last().map_or(0, Duration::as_millis);
     let seconds = format!("{:.1} s", longest_stop.as_secs_f64());
@@ -73,6 +79,7 @@ fn time_of(run: &mut ScenarioRun, round: u64) -> Duration {
     if round % LONG_EVERY == LONG_EVERY - 1 {
         return run.random_duration(STOPPED_MAX, STOPPED_LONG_MAX);
     }
+
     let most = STOPPED_MAX / u32::try_from(1 + round % 8).unwrap_or(1);
     run.random_duration(STOPPED_MIN, most.max(STOPPED_MIN * 2))
 }

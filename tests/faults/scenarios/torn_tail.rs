@@ -24,12 +24,14 @@ pub async fn torn_tail(run: &mut ScenarioRun) -> Result<(), String> {
     let step = (cuts * 3 / rounds.max(1)).max(1);
     let sites: Vec<usize> = (0..cuts).step_by(step).collect();
     run.plan.rounds = 3 * u64::try_from(sites.len()).unwrap_or(0);
+
     let mut kept = 0_u64;
     let mut dropped = 0_u64;
     for cut in sites {
         for how in ["ends", "zeros", "garbage"] {
             let data = image.restore()?.to_owned();
             tear(run, &data, &frame, cut, how)?;
+
             let what = format!("cut at {cut} of {}, {how}", frame.content_bytes);
             let whole = check(run, &image, &flushed, &what).await?;
             kept += u64::from(whole);
@@ -37,6 +39,7 @@ pub async fn torn_tail(run: &mut ScenarioRun) -> Result<(), String> {
             run.finish_round(|| what.clone());
         }
     }
+
     run.note("frame bytes", cuts);
     run.note("tail dropped", dropped);
     run.note("tail kept", kept);
@@ -53,14 +56,17 @@ async fn image(
     let (mut broker, _) = setup.start_and_wait().await?;
     let failed = |e: corelog_client::Error| format!("make an image: {e}");
     bench.create_topic(&[]).await.map_err(failed)?;
+
     for _ in 0..TRIES_MAX {
         let written = bench.write(ProducerMode::Idempotent, 200, run.random.next_u64());
         written.await.map_err(failed)?;
         // Longer than a journal waits with its seal.
         pause(Duration::from_millis(100)).await;
+
         let written = bench.write(ProducerMode::Idempotent, 20, run.random.next_u64());
         written.await.map_err(failed)?;
         broker.kill();
+
         let last = read_journal_frames(&setup.data_dir)?.pop();
         if let Some(frame) = last.filter(|frame| frame.record_count > 0) {
             let pristine = run.plan.dir.join("pristine");
@@ -68,8 +74,10 @@ async fn image(
             let flushed = without(&image, &frame).await?;
             return Ok((image, flushed, frame));
         }
+
         (broker, _) = setup.start_and_wait().await?;
     }
+
     Err("no kill came between a frame and its seal".to_owned())
 }
 
@@ -81,8 +89,10 @@ async fn without(image: &DataDirImage, frame: &JournalFrame) -> Result<TopicReco
         frame.position,
         &vec![0; frame.bytes],
     )?;
+
     let findings = image.verify()?;
     let flushed = image.start_and_read(&findings).await?.records;
+
     let is_part = flushed
         .iter()
         .all(|(place, value)| image.records.get(place) == Some(value));
@@ -115,6 +125,7 @@ fn tear(
         "garbage" => run.random.fill(&mut rest),
         _ => {}
     }
+
     write(&path, frame.position + cut, &rest)
 }
 
@@ -131,6 +142,7 @@ async fn check(
             format!("{what}: a torn tail is called damage: {}", findings.text)
         });
     }
+
     let first = match image.start_and_read(&findings).await {
         Ok(served) => served.records,
         Err(error) => {
@@ -139,6 +151,7 @@ async fn check(
         }
     };
     let again = image.start_and_read(&findings).await?.records;
+
     let anomalies = &mut run.outcome.anomalies;
     if again != first {
         let first = first.len();
@@ -146,6 +159,7 @@ async fn check(
         let what = || format!("{what}: {first} records, and {again} after another start");
         anomalies.add(AnomalyKind::InconsistentOffsets, what);
     }
+
     let whole = first == image.records;
     if !whole && first != *flushed {
         let found = first.len();

@@ -13,6 +13,7 @@ use corelog_faults::{
 fn run(name: &str, rounds: u64) -> ScenarioRun {
     let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("faults-{name}"));
     remove_dir_if_exists(&dir).unwrap();
+
     let plan = RunPlan {
         binary: broker_binary(),
         older_binary: broker_binary(),
@@ -181,10 +182,12 @@ fn nodes_that_do_not_hear_each_other_lose_nothing() {
     let mut faults = Command::new(env!("CARGO_BIN_EXE_corelog-faults"));
     faults.args(["nodes-cut", "--rounds", "3", "--binary"]);
     faults.arg(run.plan.binary).arg("--dir").arg(&run.plan.dir);
+
     // It says there if it is skipped.
     let ended = faults.stderr(Stdio::inherit()).output().unwrap();
     let said = String::from_utf8_lossy(&ended.stdout);
     assert!(ended.status.success(), "{said}");
+
     remove_dir_if_exists(&run.plan.dir).unwrap();
 }
 
@@ -222,14 +225,17 @@ async fn what_a_disk_forgets_is_missed() {
     let bench = run.new_topic(&setup, 1).unwrap();
     let (broker, _) = setup.start_and_wait().await.unwrap();
     bench.create_topic(&[]).await.unwrap();
+
     let load = bench.start_load(&PRODUCER_MODES, 1, 1).await.unwrap();
     pause(Duration::from_millis(500)).await;
     broker.kill();
+
     forget_half(&setup.data_dir.join("journal"));
     let (broker, _) = setup.start_and_wait().await.unwrap();
     load.stop().await;
     bench.read_all().await.unwrap();
     broker.kill();
+
     let found = bench.history().findings().0.clone();
     let seen = [
         AnomalyKind::LostWrite,
@@ -237,6 +243,7 @@ async fn what_a_disk_forgets_is_missed() {
         AnomalyKind::InconsistentOffsets,
     ];
     assert!(seen.iter().any(|name| found.count(*name) > 0), "{found}");
+
     remove_dir_if_exists(&run.plan.dir).unwrap();
 }
 
@@ -248,6 +255,7 @@ fn forget_half(folder: &Path) {
             forget_half(&path);
             continue;
         }
+
         let mut bytes = std::fs::read(&path).unwrap();
         let used = bytes.iter().rposition(|b| *b != 0).map_or(0, |at| at + 1);
         bytes[used.div_ceil(2)..used].fill(0);

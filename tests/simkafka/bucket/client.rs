@@ -37,11 +37,13 @@ impl SimBucketClient {
     ) -> BucketFuture<T> {
         let client = self.clone();
         let key = self.full_key(key);
+
         Box::pin(async move {
             if client.location.bucket != SimBucket::location().bucket {
                 let message = format!("the bucket {} does not exist", client.location.bucket);
                 return Err(Error::new(ErrorKind::Misconfigured, message));
             }
+
             client
                 .bucket
                 .serve(client.host, operation, key, effect)
@@ -79,10 +81,12 @@ impl Bucket for SimBucketClient {
             }
             ByteRange::Suffix(_) => BucketOperation::GetSuffix,
         };
+
         self.send(operation, key, move |bucket, request| {
             let missing = || Error::new(ErrorKind::Missing, format!("{} is missing", request.key));
             let object = bucket.object(&request.key).ok_or_else(missing)?;
             let object_bytes = object.len() as u64;
+
             let positions = match &range {
                 ByteRange::Positions(positions) => positions.clone(),
                 ByteRange::Suffix(bytes) => object_bytes.saturating_sub(*bytes)..object_bytes,
@@ -104,6 +108,7 @@ impl Bucket for SimBucketClient {
             directory.is_empty() || directory.ends_with('/'),
             "{directory} is listed, but is no directory"
         );
+
         let prefix = self.full_key("");
         self.send(BucketOperation::List, &directory, move |bucket, _| {
             Ok(bucket.list(&prefix, &request))

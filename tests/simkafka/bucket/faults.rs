@@ -45,6 +45,7 @@ impl BucketFaults {
         if self.is_away {
             return RequestFate::Refused;
         }
+
         let shares = [
             (self.refused_per_mille, RequestFate::Refused),
             (self.hung_per_mille, RequestFate::Hangs),

@@ -16,6 +16,7 @@ pub(super) fn list_page<'a>(
         let Some(rest) = key.strip_prefix(&request.directory) else {
             continue;
         };
+
         let slash = rest
             .find('/')
             .filter(|_| request.depth == ListDepth::Children);
@@ -23,15 +24,18 @@ pub(super) fn list_page<'a>(
         if entry <= last {
             continue;
         }
+
         if page.objects.len() + page.directories.len() == entries_max {
             page.continuation = Some(last.into());
             break;
         }
+
         match slash {
             Some(_) => page.directories.push(entry.into()),
             None => page.objects.push(describe(entry)),
         }
         last = entry;
     }
+
     page
 }

@@ -258,6 +258,7 @@ impl SimBucket {
             } else {
                 PAGE_ENTRIES_MAX
             };
+
             let keys = state
                 .objects
                 .keys()
@@ -290,10 +291,12 @@ impl SimBucket {
         };
         self.state
             .with(|state| state.requests.push(request.clone()));
+
         let (sender, response) = oneshot();
         let running = self.clone().run_request(request, effect);
         self.rt
             .spawn(async move { drop(sender.send(running.await)) });
+
         let response = timeout(&self.rt, REQUEST_DEADLINE, response).await;
         response.ok().flatten().flatten().unwrap_or_else(|| {
             Err(Error::new(
@@ -312,11 +315,13 @@ impl SimBucket {
         let faults = self.faults(|faults| *faults);
         let mut random = Random::new(self.state.with(|state| state.random.next_u64()));
         let fate = faults.draw_fate(&mut random);
+
         self.wait_while_held(&request).await;
         self.rt.sleep(faults.draw_transit_time(&mut random)).await;
         if request.is_for_partition() {
             tracing::info!("bucket: {fate:?}: {request:?}");
         }
+
         let response = match fate {
             RequestFate::Succeeds => Some(effect(&self, &request)),
             RequestFate::Refused | RequestFate::Late => None,
@@ -329,6 +334,7 @@ impl SimBucket {
                 None
             }
         };
+
         if matches!(fate, RequestFate::Late | RequestFate::Repeated) {
             let delay_ms = random.below(LATE_EFFECT_MS_MAX) >> random.below(6);
             let bucket = self.clone();
@@ -337,6 +343,7 @@ impl SimBucket {
                 drop(effect(&bucket, &request));
             });
         }
+
         self.rt.sleep(faults.draw_transit_time(&mut random)).await;
         response
     }
@@ -350,6 +357,7 @@ impl SimBucket {
         };
         let mut holds = self.state.with(|state| state.holds.clone());
         holds.retain(|hold| hold.upgrade().is_some_and(|hold| hold.with(catches)));
+
         while holds.iter().any(|hold| hold.upgrade().is_some()) {
             self.rt.sleep(HOLD_POLL_INTERVAL).await;
         }

@@ -38,6 +38,7 @@ impl Connection {
             resources: vec![resource].into(),
             validate_only: false,
         };
+
         self.call(ALTER_CONFIGS_VERSION, &request, |body| {
             let response =
                 wire::IncrementalAlterConfigsResponse::decode(ALTER_CONFIGS_VERSION, body);
@@ -88,10 +89,12 @@ impl Connection {
             topics: vec![topic].into(),
             ..Default::default()
         };
+
         self.call(SHARE_FETCH_VERSION, &request, |body| {
             let response =
                 wire::ShareFetchResponse::decode(SHARE_FETCH_VERSION, body).expect(WELL_FORMED);
             ok_or_code(response.error_code, ())?;
+
             let topic = response.responses.first();
             let result = topic.and_then(|t| t.partitions.first()).unwrap_or_default();
             let acquired = result.acquired_records.iter();
@@ -130,10 +133,12 @@ impl Connection {
             is_renew_ack: false,
             topics: vec![topic].into(),
         };
+
         self.call(SHARE_ACKNOWLEDGE_VERSION, &request, |body| {
             let response = wire::ShareAcknowledgeResponse::decode(SHARE_ACKNOWLEDGE_VERSION, body);
             let response = response.expect(WELL_FORMED);
             ok_or_code(response.error_code, ())?;
+
             let topic = response.responses.first();
             let result = topic
                 .and_then(|t| t.partitions.first())
@@ -160,6 +165,7 @@ impl Connection {
         let request = wire::DescribeShareGroupOffsetsRequest {
             groups: vec![group].into(),
         };
+
         self.call(DESCRIBE_OFFSETS_VERSION, &request, |body| {
             let response =
                 wire::DescribeShareGroupOffsetsResponse::decode(DESCRIBE_OFFSETS_VERSION, body);
@@ -169,6 +175,7 @@ impl Connection {
                 .first()
                 .expect(HAS_ALL_ITEMS);
             ok_or_code(group.error_code, ())?;
+
             let topic = group.topics.first();
             let result = topic
                 .and_then(|t| t.partitions.first())

@@ -25,6 +25,7 @@ impl Connection {
             ..Default::default()
         };
         let config = config.clone();
+
         self.call(INIT_PRODUCER_ID_VERSION, &request, |body| {
             let response = wire::InitProducerIdResponse::decode(INIT_PRODUCER_ID_VERSION, body);
             let response = response.expect(WELL_FORMED);
@@ -52,6 +53,7 @@ impl Connection {
             v3_and_below_topics: vec![topic].into(),
             ..Default::default()
         };
+
         self.call(ADD_PARTITIONS_VERSION, &request, |body| {
             let response = wire::AddPartitionsToTxnResponse::decode(ADD_PARTITIONS_VERSION, body);
             let topics = response.expect(WELL_FORMED).results_by_topic_v3_and_below;
@@ -107,6 +109,7 @@ impl Connection {
             ..Default::default()
         };
         let version = transaction_api_version(producer);
+
         self.call(version, &request, move |body| {
             let response = wire::TxnOffsetCommitResponse::decode(version, body);
             let topic = response.expect(WELL_FORMED).topics.first();
@@ -131,6 +134,7 @@ impl Connection {
         };
         let version = transaction_api_version(producer);
         let mut next = producer.clone();
+
         self.call(version, &request, move |body| {
             let response = wire::EndTxnResponse::decode(version, body).expect(WELL_FORMED);
             if next.config.has_epoch_per_transaction {

@@ -36,6 +36,7 @@ async fn produce(topic: TopicId, mut client: kafka::Client, rounds: usize) {
     let mut encoder = Encoder::request(ApiKey::Produce, 9, 1, Some("test"));
     kafka::produce_request("t", topic, 0, &batch(&["a"])).encode(9, &mut encoder);
     let requests = pipelined(&encoder.finish().unwrap());
+
     for _ in 0..rounds {
         client.send_raw(vec![requests.clone()]).await;
         for _ in 0..IN_FLIGHT {
@@ -86,6 +87,7 @@ fn a_consumer_at_the_end_allocates_little() {
         let mut producer = node.client(0).await;
         let mut consumer = node.client(0).await;
         let records = batch(&["a"]);
+
         for fetch_offset in 0..(rounds * IN_FLIGHT) as i64 {
             let partitions = [FetchPartition {
                 fetch_offset,
@@ -104,6 +106,7 @@ fn a_consumer_at_the_end_allocates_little() {
                 topics: topics[..].into(),
                 ..Default::default()
             };
+
             consumer.send(11, &request).await;
             assert_eq!(producer.produce("t", 0, &records).await.1, fetch_offset);
             // Behind the base offset and the leader epoch, which the broker sets.
@@ -116,6 +119,7 @@ fn a_consumer_at_the_end_allocates_little() {
             );
         }
     }
+
     check_per_request(|rounds| check(move |node| follow(node, rounds)), 141.0);
 }
 
@@ -127,6 +131,7 @@ fn a_native_request_allocates_little() {
         let request = native::produce(topic.0, 0, records.len());
         let requests = pipelined(&request.frame(1, 0, vec![records]).unwrap());
         let mut client = native::Client::connect(&node, 0).await;
+
         for _ in 0..rounds {
             client.send_raw(vec![requests.clone()]).await;
             for _ in 0..IN_FLIGHT {
@@ -138,5 +143,6 @@ fn a_native_request_allocates_little() {
             }
         }
     }
+
     check_per_request(|rounds| check(move |node| produce(node, rounds)), 15.0);
 }

@@ -51,6 +51,7 @@ fn commit(group: &str, offset: i64) -> OffsetCommitParams {
         leader_epoch: LeaderEpoch::UNKNOWN,
         metadata: String::new(),
     };
+
     OffsetCommitParams {
         group: group.into(),
         membership: MemberIdentity {
@@ -94,6 +95,7 @@ async fn committed(node: &TestNode, group: &str) -> Option<i64> {
         }
         node.runtime().sleep(Duration::from_millis(100)).await;
     }
+
     panic!("the coordinator of {group} stays away");
 }
 
@@ -112,6 +114,7 @@ async fn end(node: &TestNode, group: &str, producer: ProducerIdAndEpoch) -> Resu
         },
         epoch_rule: MarkerEpochRule::AtLeast,
     };
+
     broker.write_markers(vec![part]).await.remove(0)
 }
 
@@ -133,8 +136,10 @@ fn a_transaction_that_ends_while_its_offsets_are_rescued_counts() {
         commit_in_transaction(&node, PRODUCER, "group")
             .await
             .unwrap();
+
         // The first record of the group, which is not of the transaction.
         node.restart_corrupted("group").await;
+
         let ended = async || loop {
             match end(&node, "group", PRODUCER).await {
                 Err(Error::NotLeader { .. } | Error::OffsetNotAvailable) => {
@@ -159,8 +164,10 @@ fn offsets_behind_their_marker_cost_no_other_group() {
             ..PRODUCER
         };
         end(&node, "group", newer).await.unwrap();
+
         let late = commit_in_transaction(&node, PRODUCER, "group").await;
         assert_eq!(late, Err(CoordinatorError::ProducerFenced));
+
         let broker = node.broker(0);
         let key = broker
             .coordinator_partition(CoordinatorKind::Groups, "group")
@@ -180,6 +187,7 @@ fn offsets_behind_a_marker_of_their_own_epoch_open_no_transaction() {
             .await;
         let key = key.unwrap();
         let producer = PRODUCER;
+
         // The transaction was verified before this marker came.
         end(&node, "group", producer).await.unwrap();
         let commit = commit("group", 7);
@@ -191,6 +199,7 @@ fn offsets_behind_a_marker_of_their_own_epoch_open_no_transaction() {
             PATIENCE,
         );
         assert_eq!(late.await, Err(CoordinatorError::NotInTransaction));
+
         // The producer's next transaction decides nothing about them.
         end(&node, "group", producer).await.unwrap();
         assert_eq!(committed(&node, "group").await, None);
@@ -210,9 +219,11 @@ async fn produce(
             base_sequence,
         });
     }
+
     let now = TimestampMs(1_700_000_000_000);
     builder.push(now, None, Some(b"value"), &[]).unwrap();
     let batch = builder.finish();
+
     let part = ProducePart {
         key: first(topic),
         verified: TransactionVerification::Unverified,
@@ -241,6 +252,7 @@ fn deleted_records_stay_deleted_after_a_crash() {
         for _ in 0..3 {
             produce(&node, topic, None).await.unwrap();
         }
+
         let trim = TrimPart {
             key: first(topic),
             before: Some(Offset(2)),
@@ -249,6 +261,7 @@ fn deleted_records_stay_deleted_after_a_crash() {
             node.broker(0).delete_records(vec![trim]).await,
             [Ok(Offset(2))]
         );
+
         node.restart_corrupted("this is nowhere").await;
         let earliest = ListOffsetPart {
             key: first(topic),
@@ -275,6 +288,7 @@ fn log_starts_may_follow_each_other_closely() {
                 .remove(0)
                 .unwrap()
         };
+
         for pause in (0..1000).step_by(20) {
             let end = Offset(produce(&node, topic, None).await.unwrap().base_offset.0 + 1);
             let later = async {
@@ -295,6 +309,7 @@ fn an_emptied_partition_writes_nothing() {
     check(|node| async move {
         let topic = node.create_topic("t", &[]).await;
         produce(&node, topic, None).await.unwrap();
+
         let key = first(topic);
         let trim = TrimPart { key, before: None };
         node.broker(0)
@@ -302,6 +317,7 @@ fn an_emptied_partition_writes_nothing() {
             .await
             .remove(0)
             .unwrap();
+
         let frames = || {
             let written = |core| node.broker(core).stats().log.frames_written;
             written(0) + written(1)
@@ -325,11 +341,14 @@ fn a_producer_goes_on_when_its_topic_is_made_again_after_a_restart() {
         let topic = node.create_topic("t", &[]).await;
         let (id, _) = node.broker(0).allocate_producer_id().await.unwrap();
         produce(&node, topic, Some((id, 0))).await.unwrap();
+
         let gone = AdminRequest::DeleteTopics(vec![topic]);
         node.broker(0).admin(gone, PATIENCE).await.unwrap();
         node.restart_corrupted("this is nowhere").await;
+
         let topic = node.create_topic("t", &[]).await;
         produce(&node, topic, Some((id, 1))).await.unwrap();
+
         // Another topic was never there.
         let other = node.create_topic("other", &[]).await;
         let refused = produce(&node, other, Some((id, 1))).await;
@@ -341,9 +360,11 @@ fn a_producer_goes_on_when_its_topic_is_made_again_after_a_restart() {
 #[test]
 fn a_small_batch_costs_few_lookups() {
     const BATCHES: u64 = 100;
+
     check(|node| async move {
         let topic = node.create_topic("t", &[]).await;
         produce(&node, topic, None).await.unwrap();
+
         let before = corelog_base::id_map_lookups();
         for _ in 0..BATCHES {
             produce(&node, topic, None).await.unwrap();

@@ -67,6 +67,7 @@ fn link_only(world: &World, nodes: &[Node], pairs: &[[&Node; 2]]) {
         .map(|pair| pair.map(|node| node.host.index()))
         .collect();
     let hosts: Vec<_> = nodes.iter().map(|node| node.host.index()).collect();
+
     world.sim.links(|links| {
         links.heal();
         for &from in &hosts {
@@ -122,6 +123,7 @@ fn begin<'a>(nodes: &'a [Node; 3], durability: &str) -> (Partition, &'a Node) {
         topic: nodes[0].run(create).id,
         index: 0,
     };
+
     let leader = nodes[0].until(|| nodes.iter().find(|node| leads(node, partition)));
     (partition, leader)
 }
@@ -153,9 +155,11 @@ fn idempotent_batch(node: &Node) -> Bytes {
 /// however far it is ahead of the settled entries.
 fn stall_trim(world: &World, leader: &Node, partition: Partition, nodes: &[&Node]) {
     append(&[leader], partition, &batch(1, None));
+
     let mut left: Vec<_> = nodes.iter().map(|node| (node, seals(node))).collect();
     let connection = leader.connect().unwrap();
     let _trim = connection.delete_records(partition, Offset(1), ELECTION);
+
     step_until(world, || {
         for (node, _) in left.extract_if(.., |(node, before)| seals(node) > *before) {
             let segments = folder(node, &partition.topic.to_string());
@@ -178,11 +182,13 @@ fn checkpoint_and_lose_power(world: &World, partition: Partition, nodes: &[&Node
         node.host.disk(|disk| disk.peek(&map)).is_some()
     };
     assert!(!nodes.iter().any(has_checkpoint));
+
     for node in nodes {
         node.host.disk(|disk| disk.stalled_dirs.remove(0));
     }
     world.sim.run_for(MOMENT);
     assert!(nodes.iter().all(has_checkpoint));
+
     for node in nodes {
         node.host.disk(Disk::lose_unflushed);
         node.lose_power();

@@ -38,6 +38,7 @@ fn create(node: &Node, partitions: i32, (name, value): (&str, &str)) -> Partitio
         configs: vec![(name.into(), value.into())],
     };
     node.run(async |client| client.create_topics(&[topic], false).await?.remove(0).1);
+
     node.until(|| {
         let metadata = node.run(async |client| client.metadata(TopicFilter::All).await);
         let topic = metadata.topics.get("orders")?;
@@ -68,6 +69,7 @@ fn a_single_node_believes_a_start_in_the_future_only_after_a_wait() {
     restart(&node, "", 0);
     let partition = create(&node, 1, ("retention.ms", "604800000"));
     node.produce("orders", 0, 10);
+
     for expected in [0, 0, 10] {
         restart(&node, "", EIGHT_DAYS_MS);
         world.sim.run_for(Duration::from_secs(22 * 60));
@@ -82,8 +84,10 @@ fn a_single_node_that_starts_in_the_past_stamps_by_its_stored_time() {
     let node = world.node();
     restart(&node, "", 0);
     let partition = create(&node, 1, ("message.timestamp.type", "LogAppendTime"));
+
     restart(&node, "", -EIGHT_DAYS_MS);
     node.produce("orders", 0, 10);
+
     restart(&node, "", 0);
     world.sim.run_for(ROUNDS);
     assert_eq!(log_start(&node, partition), Offset(0));
@@ -98,8 +102,10 @@ fn a_member_that_has_never_had_the_right_time_stamps_by_the_others() {
     }
     nodes.iter().for_each(Node::is_ready);
     let partition = create(&nodes[0], 3, ("message.timestamp.type", "LogAppendTime"));
+
     restart(&nodes[0], &join, -EIGHT_DAYS_MS);
     nodes[0].produce("orders", partition.index, 10);
+
     restart(&nodes[0], &join, 0);
     world.sim.run_for(ROUNDS);
     assert_eq!(log_start(&nodes[0], partition), Offset(0));
@@ -114,10 +120,12 @@ fn after_a_long_stop_of_all_a_member_with_the_old_time_stamps_by_the_others() {
     }
     nodes.iter().for_each(Node::is_ready);
     let partition = create(&nodes[0], 3, ("message.timestamp.type", "LogAppendTime"));
+
     nodes.iter().for_each(|node| node.kill());
     start(&nodes[1], &join, 0);
     restart(&nodes[0], &join, -EIGHT_DAYS_MS);
     nodes[0].produce("orders", partition.index, 10);
+
     // Without their stored times, all believe their clocks at once.
     for node in &nodes {
         node.kill();
@@ -151,6 +159,7 @@ fn most_of_the_clocks_that_answer_are_not_enough() {
     nodes.iter().for_each(Node::is_ready);
     let partition = create(&nodes[0], 5, ("retention.ms", "604800000"));
     nodes[0].produce("orders", partition.index, 10);
+
     nodes[3..].iter().for_each(|node| node.kill());
     world.sim.run_for(ROUNDS);
     assert_eq!(log_start(&nodes[0], partition), Offset(0));
@@ -165,6 +174,7 @@ fn a_single_node_serves_at_once_and_deletes_only_when_peers_could_have_dialled()
     let partition = create(&node, 1, ("retention.ms", "1"));
     node.produce("orders", 0, 10);
     assert!(world.sim.now().since(started) < Duration::from_secs(1));
+
     node.until(|| (log_start(&node, partition) == Offset(10)).then_some(()));
     assert!(world.sim.now().since(started) > Duration::from_millis(2500));
 }
@@ -174,6 +184,7 @@ fn after_a_long_stop_of_all_health_blames_only_a_clock_that_differs() {
     const STOP_MS: i64 = 15 * 60_000;
     let world = World::new();
     let (nodes, join) = world.cluster::<3>();
+
     let clock_warnings = || {
         world.sim.run_for(Duration::from_secs(70));
         let warnings = nodes[0].run(async |client| client.health().await).warnings;
@@ -183,12 +194,14 @@ fn after_a_long_stop_of_all_health_blames_only_a_clock_that_differs() {
         Vec::from_iter(about_clocks.map(|warning| warning.node))
     };
     assert_eq!(clock_warnings(), []);
+
     nodes.iter().for_each(|node| node.kill());
     for node in &nodes {
         start(node, &join, STOP_MS);
     }
     nodes.iter().for_each(Node::is_ready);
     assert_eq!(clock_warnings(), [None]);
+
     restart(&nodes[1], &join, EIGHT_DAYS_MS);
     let wrong = Some(NodeId(nodes[1].id()));
     assert_eq!(clock_warnings(), [None, wrong, wrong]);

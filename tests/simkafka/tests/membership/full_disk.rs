@@ -71,6 +71,7 @@ fn three(world: &World, small: usize) -> ([Node; 3], String) {
     let (nodes, names) = world.nodes();
     nodes.iter().for_each(|node| join(node, &names));
     nodes.iter().for_each(Node::is_ready);
+
     nodes[0].create("orders", 1, 3);
     nodes[0].run(async |client| {
         let change = ConfigChange::Set("segment.bytes".into(), MIB.to_string());
@@ -80,6 +81,7 @@ fn three(world: &World, small: usize) -> ([Node; 3], String) {
     });
     nodes[0].is_healthy();
     assert_eq!(write(world, &nodes[0], 100), 4000);
+
     for node in &nodes[3 - small..] {
         node.host.disk(|disk| disk.shrink(RESERVE_BYTES));
     }
@@ -95,6 +97,7 @@ fn a_follower_stops_at_its_reserve_and_still_learns_of_trims() {
     let ([large, _, small], _) = three(&world, 1);
     assert!(free_bytes(&small) > RESERVE_BYTES - MIB);
     assert!(large.consume("orders", 0) > 11_000);
+
     // This start lies within the follower's log, so no snapshot tells of it.
     trim(&large, Some(3000));
     let has_first_segment = || {
@@ -108,6 +111,7 @@ fn a_follower_stops_at_its_reserve_and_still_learns_of_trims() {
     };
     assert!(has_first_segment());
     small.until(|| (!has_first_segment()).then_some(()));
+
     trim(&large, None);
     large.is_healthy();
 }
@@ -121,9 +125,11 @@ fn a_catch_up_stops_within_the_reserve_however_fast_it_is() {
     let [large, _, small] = &nodes;
     large.create("orders", 1, 3);
     large.is_healthy();
+
     small.stop();
     (0..40).for_each(|_| large.produce("orders", 0, 400));
     small.host.disk(|disk| disk.shrink(RESERVE_BYTES + 2 * MIB));
+
     join(small, &names);
     small.says("appends are refused");
     world.sim.run_for(Duration::from_secs(5));
@@ -145,6 +151,7 @@ fn a_quorum_of_full_followers_takes_no_records_and_commits_a_trim() {
                 .all(|node| free_bytes(node) > RESERVE_BYTES - MIB)
         );
         assert!(!nodes[0].send("orders", 0, 1));
+
         trim(&nodes[0], None);
         nodes[0].is_healthy();
         nodes[0].produce("orders", 0, 1);
@@ -155,9 +162,11 @@ fn a_quorum_of_full_followers_takes_no_records_and_commits_a_trim() {
 fn a_full_follower_catches_up_with_a_deletion_after_a_restart() {
     let world = World::new();
     let ([large, _, small], names) = three(&world, 1);
+
     small.terminate();
     small.exits(0, "");
     delete(&large);
+
     join(&small, &names);
     until_records_take_less(&small, MIB);
     large.is_healthy();
@@ -169,10 +178,12 @@ fn under_a_quota(world: &World) -> Node {
     let node = world.node();
     start(&node, &node.flags_as(&node.name()));
     node.is_ready();
+
     node.create("orders", 1, 1);
     node.create("other", 1, 1);
     node.is_healthy();
     assert_eq!(write(world, &node, 100), 4000);
+
     node.host.disk(|disk| disk.faults.withheld_bytes = 1 << 40);
     for _ in 0..60 {
         node.host.disk(|disk| disk.shrink(0));
@@ -208,6 +219,7 @@ fn a_stop_without_a_free_byte_is_clean() {
     let node = under_a_quota(&world);
     node.terminate();
     node.exits(0, "");
+
     node.host.power_loss();
     node.host.disk(|disk| disk.faults.capacity_bytes = None);
     start(&node, &node.flags_as(&node.name()));
@@ -225,9 +237,11 @@ fn a_start_waits_for_space_whichever_file_needs_it() {
                 disk.shrink(pages << 12);
                 (disk.faults.foreign_bytes, disk.faults.withheld_bytes) = (1 << 30, withheld_bytes);
             });
+
             start(&node, &node.flags_as(&node.name()));
             node.says("the start waits for space");
             world.sim.run_for(Duration::from_secs(10));
+
             node.host.disk(|disk| disk.faults.capacity_bytes = None);
             node.is_ready();
             node.says("has started");

@@ -48,6 +48,7 @@ fn refused(node: &Node, count: usize) -> Vec<usize> {
         index: 0,
     };
     let connection = node.connect().unwrap();
+
     let is_refused = |batch: &usize| {
         let offset = Offset((batch * RECORDS) as i64);
         let bytes_max = 1;
@@ -66,6 +67,7 @@ fn refused(node: &Node, count: usize) -> Vec<usize> {
         told.map(|fetched| corelog_record::verify_batch(&fetched.batches).unwrap())
             .is_err()
     };
+
     (0..count).filter(is_refused).collect()
 }
 
@@ -80,11 +82,14 @@ fn an_only_replica_refuses_the_corrupt_batches_and_goes_on() {
             start(&node, &flags);
             node.is_ready();
             fill(&world, &node, 1);
+
             end(&node);
             node.until(|| (!node.is_running()).then_some(()));
             drop(flip(&node, batch, within));
+
             start(&node, &flags);
             node.says("takes writes again");
+
             for more in 1..=2 {
                 node.is_ready();
                 node.produce("t", 0, RECORDS);
@@ -106,13 +111,16 @@ fn power_may_fail_while_they_are_given_up() {
         start(&node, &flags);
         node.is_ready();
         fill(&world, &node, 1);
+
         node.kill();
         drop(flip(&node, 4, 900));
         start(&node, &flags);
         node.says("is read only");
+
         world.sim.run_for(Duration::from_micros(step * step * 200));
         node.lose_power();
         start(&node, &flags);
+
         node.produce("t", 0, RECORDS);
         assert_eq!(refused(&node, BATCHES + 1), [4]);
     }
@@ -132,6 +140,7 @@ fn replicas_repair_each_other_with_and_without_a_leader() {
         nodes.iter().for_each(start);
         nodes.iter().for_each(Node::is_ready);
         fill(&world, &nodes[0], 3);
+
         let hit = &nodes[..corrupt];
         hit.iter().for_each(|node| node.kill());
         let flips: Vec<_> = hit
@@ -140,10 +149,12 @@ fn replicas_repair_each_other_with_and_without_a_leader() {
             .map(|(node, batch)| flip(node, batch, 900))
             .collect();
         hit.iter().for_each(start);
+
         for (node, is_repaired) in hit.iter().zip(flips) {
             node.says("are repaired");
             node.until(|| is_repaired().then_some(()));
         }
+
         nodes[0].produce("t", 0, 1);
         assert_eq!(nodes[0].consume("t", 0), (BATCHES * RECORDS + 1) as i64);
         nodes[0].is_healthy();

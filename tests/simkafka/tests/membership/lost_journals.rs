@@ -56,6 +56,7 @@ fn a_loss_outlasts_an_interrupted_start_on_more_cores() {
 fn a_backup_from_before_the_cluster_grew_is_rebuilt_without_its_journals() {
     let world = World::new();
     let ([restored, b, c], _) = world.nodes();
+
     // Settling at once leaves a part of the metadata in segments.
     let mut log = corelog_log::LogOptions::default();
     (log.journal.file_bytes, log.journal.prewrite_bytes) = (4 << 20, 256 << 10);
@@ -67,6 +68,7 @@ fn a_backup_from_before_the_cluster_grew_is_rebuilt_without_its_journals() {
     restored.create("early", 1, 1);
     world.sim.run_for(Duration::from_secs(5));
     let old = restored.backup();
+
     for node in [&b, &c] {
         node.join(&restored.name());
         node.is_ready();
@@ -74,15 +76,18 @@ fn a_backup_from_before_the_cluster_grew_is_rebuilt_without_its_journals() {
     b.create("orders", 1, 3);
     b.produce("orders", 0, 7);
     world.sim.run_for(Duration::from_secs(10));
+
     restored.put_data(&old);
     lose_journals(&restored);
     // The peers' pause between two attempts to connect grows to its maximum.
     world.sim.run_for(Duration::from_secs(10));
+
     restored.start_alone();
     restored.says("the node restarts");
     restored.kill();
     restored.start_alone();
     world.sim.run_for(Duration::from_secs(20));
+
     c.kill();
     restored.produce("orders", 0, 1);
     assert_eq!(restored.consume("orders", 0), 8);
@@ -97,15 +102,18 @@ fn lose_only_replica(world: &World, topic: &str) -> [Node; 3] {
     );
     nodes.iter().for_each(|node| node.join(&join));
     nodes.iter().for_each(Node::is_ready);
+
     nodes[0].create(topic, 1, 1);
     let holder = nodes[0].until(|| nodes[0].leader(topic, 0));
     nodes.sort_by_key(|node| node.id() != holder);
+
     for _ in 0..3 {
         nodes[0].kill();
         nodes[0].join(&join);
         nodes[0].is_ready();
         nodes[0].is_healthy();
     }
+
     lose_journals(&nodes[0]);
     world.sim.run_for(Duration::from_secs(3));
     nodes[0].join(&join);
@@ -119,6 +127,7 @@ fn all_nodes_name_a_coordinator_that_has_lost_its_journal() {
     let nodes = lose_only_replica(&world, "__consumer_offsets");
     let holder = &nodes[0];
     holder.create("orders", 1, 3);
+
     let orders = Partition {
         name: "orders",
         topic: TopicId::ZERO,
@@ -130,6 +139,7 @@ fn all_nodes_name_a_coordinator_that_has_lost_its_journal() {
         holder.wait_for(call)??.body.ok()
     });
     holder.is_healthy();
+
     for node in &nodes {
         let connection = node.connect().unwrap();
         let found = node.wait_for(connection.find_coordinator("g")).flatten();

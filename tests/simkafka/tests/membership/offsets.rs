@@ -41,6 +41,7 @@ fn cluster(world: &World) -> (Node, Node, String) {
     nodes[0].create("orders", 1, 3);
     nodes[0].create("__consumer_offsets", 3, 3);
     nodes[0].is_healthy();
+
     let broker = nodes[0].brokers().remove(0);
     let quorum = corelog_simkafka::run_on_core(&broker.runtime().clone(), async move {
         broker.describe_quorum().await
@@ -48,6 +49,7 @@ fn cluster(world: &World) -> (Node, Node, String) {
     let leader = nodes[0].wait_for(quorum).flatten().unwrap().unwrap().leader;
     nodes.sort_by_key(|node| node.id() != leader.0);
     let [controller, node, _] = nodes;
+
     let mut groups = (0..).map(|number| format!("g{number}"));
     let group = node.until(|| {
         let group = groups.next()?;
@@ -62,11 +64,13 @@ fn cluster(world: &World) -> (Node, Node, String) {
 fn a_coordinator_that_lags_commits_for_the_topic_that_has_the_name_now() {
     let world = World::new();
     let (controller, node, group) = cluster(&world);
+
     let from = controller.host.index();
     let to = node.host.index();
     world
         .sim
         .links(|links| links.set_extra_latency(from, to, Duration::from_millis(600)));
+
     let broker = controller.brokers().remove(0);
     let renewed = corelog_simkafka::run_on_core(&broker.runtime().clone(), async move {
         let old = broker.image(|image| image.topic_named("orders").unwrap().id);
@@ -86,6 +90,7 @@ fn a_coordinator_that_lags_commits_for_the_topic_that_has_the_name_now() {
         }
     });
     controller.wait_for(renewed).flatten().unwrap();
+
     commit(&node, &group, 7);
     world.sim.links(|links| links.heal());
     world.sim.run_for(Duration::from_secs(3));
@@ -96,6 +101,7 @@ fn a_coordinator_that_lags_commits_for_the_topic_that_has_the_name_now() {
 fn commits_need_no_controller_during_a_lease_and_go_on_after_its_election() {
     let world = World::new();
     let (controller, node, group) = cluster(&world);
+
     controller.kill();
     for (offset, ms_max) in [(2, 100), (3, 3000)] {
         let asked = world.sim.now();
@@ -112,6 +118,7 @@ fn an_internal_topic_is_the_same_whoever_causes_its_creation() {
     let node = world.node();
     node.start("-s broker.auto.create.topics.enable=true");
     node.is_ready();
+
     node.run(async |client| {
         client
             .metadata(TopicFilter::NamedOrCreate(&["__consumer_offsets"]))
@@ -124,6 +131,7 @@ fn an_internal_topic_is_the_same_whoever_causes_its_creation() {
         configs: vec![("cleanup.policy".into(), "delete".into())],
     };
     node.run(async |client| client.create_topics(&[topic], false).await?.remove(0).1);
+
     node.brokers()[0].image(|image| {
         for name in ["__consumer_offsets", "__transaction_state"] {
             let topic = image.topic_named(name).unwrap();
@@ -143,6 +151,7 @@ fn corrupt_voter_with_learners(world: &World) -> [Node; 3] {
     voter.command(|| OperatorCommand::Reassign(OFFSETS, 0, Some(vec![NodeId(voter.id())])));
     world.sim.run_for(Duration::from_secs(3));
     commit(&voter, "billing", 7);
+
     let broker = voter.brokers().remove(0);
     let folder = broker.image(|image| image.topic_named(OFFSETS).unwrap().id.to_string());
     let maps = || {
@@ -151,12 +160,14 @@ fn corrupt_voter_with_learners(world: &World) -> [Node; 3] {
         Vec::from_iter(names.filter(|name| name.contains(&folder) && name.ends_with(".map")))
     };
     voter.until(|| maps().pop());
+
     let empty = world.node();
     empty.join(&voter.name());
     while !broker.image(|image| image.moves().any(|(topic, ..)| topic.name == OFFSETS)) {
         world.sim.step();
     }
     empty.kill();
+
     // The first learner waits 5 s for the second one before it gets its vote.
     world.sim.run_for(Duration::from_secs(2));
     learner.kill();
@@ -164,6 +175,7 @@ fn corrupt_voter_with_learners(world: &World) -> [Node; 3] {
     for map in maps() {
         voter.host.disk(|disk| disk.delete(map.as_ref())).unwrap();
     }
+
     voter.start_alone();
     empty.join(&voter.name());
     [voter, learner, empty]

@@ -71,6 +71,7 @@ impl Scene {
         let connection = first.connect().unwrap();
         first.wait_for(connection.find_coordinator("g"));
         first.wait_for(connection.find_transaction_coordinator("payer"));
+
         for topic in [TOPIC, STATES, OFFSETS] {
             let hosts = if exposed.contains(&topic) {
                 [4, 3, 2]
@@ -80,6 +81,7 @@ impl Scene {
             let ids = hosts.map(|index| NodeId(nodes[index].id()));
             first.command(|| OperatorCommand::Reassign(topic, 0, Some(ids.to_vec())));
         }
+
         first.until(|| {
             first
                 .run(async |client| client.list_moves().await)

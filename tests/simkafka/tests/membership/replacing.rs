@@ -12,15 +12,18 @@ use crate::world::{Node, World};
 fn a_member_without_its_data_takes_its_place_and_the_old_data_is_out() {
     let world = World::new();
     let ([a, b, c], all) = world.cluster();
+
     for join in [&all, &a.name()] {
         let identity = c.identity();
         let old = c.lose_data();
         c.join(join);
         c.says("is a member again");
         assert_eq!(c.identity(), identity);
+
         let new = c.put_data(&old);
         c.join(join);
         c.exits(1, "has used another data directory since");
+
         // The others have not forgotten it when they start again.
         for other in [&a, &b] {
             other.kill();
@@ -28,6 +31,7 @@ fn a_member_without_its_data_takes_its_place_and_the_old_data_is_out() {
         }
         c.join(join);
         c.exits(1, "has used another data directory since");
+
         c.put_data(&new);
         c.join(join);
     }
@@ -38,11 +42,13 @@ fn a_member_that_is_heard_keeps_its_place() {
     let world = World::new();
     let ([_, _, c], join) = world.cluster();
     let other = world.node();
+
     other.start(&format!("--join {join} {}", other.flags_as(&c.name())));
     let heard = format!("is still connected to the previous node at {}", c.name());
     other.says(&heard);
     other.is_unready(&heard);
     assert_eq!(other.identity(), None);
+
     c.kill();
     c.join(&join);
     c.is_ready();
@@ -53,13 +59,16 @@ fn a_cluster_without_a_majority_waits_for_an_old_directory() {
     let world = World::new();
     let ([_, b, c], join) = world.cluster();
     let (old, _) = (b.lose_data(), c.lose_data());
+
     b.join(&join);
     b.says("all members must confirm that this node rejoins without its data");
+
     c.join(&join);
     for node in [&b, &c] {
         node.says("and with them the controller quorum");
         assert_eq!(node.identity(), None);
     }
+
     b.put_data(&old);
     b.join(&join);
     b.is_ready();
@@ -72,10 +81,12 @@ fn a_member_without_its_data_gets_its_replicas_back() {
     let ([a, _, c], join) = world.cluster();
     a.create("orders", 6, 3);
     (0..6).for_each(|index| a.produce("orders", index, 80));
+
     c.lose_data();
     c.join(&join);
     c.is_ready();
     a.is_healthy();
+
     // From here on its replicas are needed.
     a.kill();
     for index in 0..6 {
@@ -93,9 +104,11 @@ fn a_member_that_had_lost_its_data_decides_about_partitions_that_came_later() {
     c.join(&join);
     c.is_ready();
     a.is_healthy();
+
     c.kill();
     a.create("orders", 3, 3);
     b.kill();
+
     c.join(&join);
     c.is_ready();
     (0..3).for_each(|index| a.produce("orders", index, 1));
@@ -108,15 +121,18 @@ fn a_member_without_its_data_joins_as_a_new_one_while_another_is_away() {
     let ([a, _, _, away, lost], join) = world.cluster();
     a.create("orders", 5, 3);
     a.is_healthy();
+
     let id = lost.id();
     away.kill();
     lost.lose_data();
     lost.join(&join);
     lost.says(&format!("`corelog cluster remove {id}` frees the name"));
+
     a.remove(id);
     lost.says("joined the cluster");
     lost.is_ready();
     assert_ne!(lost.id(), id);
+
     // Partitions that had both nodes have no majority before this.
     away.join(&join);
     a.is_healthy();
@@ -152,12 +168,14 @@ fn a_member_without_its_data_is_ready_once_it_has_its_records_again() {
     a.create("lone", 3, 1);
     (0..12).for_each(|batch| a.produce("orders", batch % 3, 500));
     a.is_healthy();
+
     c.lose_data();
     c.join(&format!(
         "{join} -s broker.follower.replication.throttled.rate=1000"
     ));
     c.says("has started");
     c.until_health_is(false);
+
     // No partition has a leader while the others restart.
     a.kill();
     b.kill();
@@ -165,6 +183,7 @@ fn a_member_without_its_data_is_ready_once_it_has_its_records_again() {
         assert!(c.unready_reason().unwrap().starts_with("repairing"));
         world.sim.run_for(Duration::from_millis(100));
     }
+
     c.kill();
     for node in [&a, &b, &c] {
         node.join(&join);
@@ -187,11 +206,13 @@ fn a_member_without_its_data_is_not_ready_while_another_replica_has_failed() {
     };
     nodes.iter().for_each(start);
     nodes.iter().for_each(Node::is_ready);
+
     nodes[0].create("orders", 6, 3);
     nodes[0].is_healthy();
     let on_core_1 = nodes[0].partition_on_core_1("orders");
     nodes[0].produce("orders", on_core_1, 100);
     world.sim.run_for(Duration::from_secs(2));
+
     let leader = nodes[0].leader("orders", on_core_1);
     nodes.sort_by_key(|node| Some(node.id()) != leader);
     let [sound, failed, blank] = nodes;
@@ -204,11 +225,13 @@ fn a_member_without_its_data_is_not_ready_while_another_replica_has_failed() {
     start(&sound);
     start(&blank);
     blank.says("has started");
+
     for _ in 0..100 {
         world.sim.run_for(Duration::from_millis(100));
         let why = blank.unready_reason().expect("it lacks the records");
         assert!(why.starts_with("repairing"), "{why}");
     }
+
     failed.kill();
     start(&failed);
     blank.is_ready();
@@ -223,9 +246,11 @@ fn a_directory_that_was_replaced_by_mistake_reclaims_its_place() {
     let real = c.lose_data();
     c.join(&join);
     c.is_ready();
+
     c.put_data(&real);
     c.join(&join);
     c.exits(1, "corelog log reclaim /data");
+
     assert_eq!(c.wait_for(c.reclaim()), Some(Ok(())));
     c.join(&join);
     c.is_ready();
@@ -238,12 +263,14 @@ fn a_recovery_that_cannot_ask_gives_up_no_node() {
     let world = World::new();
     let ([a, _, _], _) = world.cluster();
     a.stop();
+
     a.host.exhaust_descriptors(true);
     let why = a
         .wait_for(a.recover(Some(vec![2, 3]), OffsetNumbering::Jump))
         .unwrap()
         .unwrap_err();
     assert!(why.contains("Too many open files"), "{why}");
+
     world
         .sim
         .name_server(|names| names.outage = Some(Duration::ZERO));

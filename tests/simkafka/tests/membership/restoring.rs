@@ -27,9 +27,11 @@ fn a_restored_node_makes_no_quorum_with_one_that_lags() {
     restored.join(&join);
     restored.is_ready();
     whole.is_healthy();
+
     lagging.stop();
     whole.produce("orders", 0, 100);
     whole.stop();
+
     restored.put_data(&old);
     lagging.join(&join);
     // A restart doesn't make it forget that.
@@ -40,10 +42,12 @@ fn a_restored_node_makes_no_quorum_with_one_that_lags() {
     }
     restored.says(&format!("waits for {}", whole.name()));
     assert!(restored.unready_reason().is_some() && lagging.unready_reason().is_some());
+
     whole.join(&join);
     restored.is_ready();
     whole.is_healthy();
     assert_eq!(whole.consume("orders", 0), 200);
+
     // It is repaired, and counts again.
     whole.kill();
     restored.stop();
@@ -60,14 +64,17 @@ fn a_node_that_is_found_outdated_while_it_runs_starts_again() {
     b.stop();
     a.stop();
     let old = a.backup();
+
     a.join(&join);
     a.is_ready();
     a.stop();
     witness.stop();
+
     a.put_data(&old);
     b.join(&join);
     a.join(&join);
     a.is_ready();
+
     witness.join(&join);
     a.says("the node restarts");
     a.says(OUTDATED);
@@ -82,6 +89,7 @@ fn a_replica_keeps_what_an_unnoticed_backup_has_voted_away() {
             .into_iter()
             .for_each(|node| node.kill());
         let old = restored.backup();
+
         // Both histories go on from the same term, with batches of the same size.
         for other in [&whole, &lagging] {
             restored.put_data(&old);
@@ -91,6 +99,7 @@ fn a_replica_keeps_what_an_unnoticed_backup_has_voted_away() {
             world.sim.run_for(Duration::from_secs(3));
             whole.kill();
         }
+
         // Without this file, the last witness of the backup is gone.
         whole
             .host
@@ -109,9 +118,11 @@ fn a_cluster_that_is_restored_as_a_whole_goes_on() {
     let (nodes, join) = three(&world);
     nodes.iter().for_each(Node::stop);
     let backups = nodes.each_ref().map(Node::backup);
+
     nodes.iter().for_each(|node| node.join(&join));
     nodes.iter().for_each(Node::is_ready);
     nodes[0].produce("orders", 0, 100);
+
     for (node, old) in nodes.iter().zip(&backups) {
         node.put_data(old);
         node.join(&join);
@@ -130,22 +141,26 @@ fn forked(world: &World) -> [Node; 3] {
     first.produce("orders", 0, 20);
     first.stop();
     let old = first.backup();
+
     first.start_alone();
     first.produce("orders", 0, 200);
     for node in [&b, &c] {
         node.join(&first.name());
         node.is_ready();
     }
+
     b.command(|| OperatorCommand::SetReplicas(vec!["orders".into()], 3));
     b.create("later", 1, 3);
     b.produce("later", 0, 7);
     world.sim.run_for(Duration::from_secs(10));
     b.is_healthy();
+
     first.put_data(&old);
     for node in [&b, &c] {
         node.host.pause(Duration::from_secs(5));
     }
     first.start_alone();
+
     // At the same index and in the same term as the 200 records, and under the same ids as `later`.
     first.produce("orders", 0, 5);
     first.create("audit", 12, 1);
@@ -158,15 +173,18 @@ fn a_single_node_that_is_restored_after_it_has_grown_is_rebuilt_and_keeps_its_lo
     let world = World::new();
     let [first, b, c] = forked(&world);
     first.says(OUTDATED);
+
     first.kill();
     first.start_alone();
     first.is_ready();
     b.is_healthy();
     world.sim.run_for(Duration::from_secs(40));
+
     c.stop();
     assert_eq!(first.consume("orders", 0), 220);
     first.produce("later", 0, 1);
     assert_eq!(first.consume("later", 0), 8);
+
     let is_kept = |path: &str| {
         path.contains(".kept/") && path.ends_with(".log") && !path.contains("-000000000001/")
     };
@@ -176,6 +194,7 @@ fn a_single_node_that_is_restored_after_it_has_grown_is_rebuilt_and_keeps_its_lo
         .map(|(_, bytes)| bytes)
         .sum();
     assert!(kept >= 30_000, "{kept} bytes of 30 records are kept");
+
     let health = b.run(async |client| client.health().await);
     assert!(
         health.warnings.iter().any(|found| found.kind == "kept_log"),
@@ -189,9 +208,11 @@ fn a_removed_node_says_to_keep_a_directory_with_unconfirmed_records() {
     let [first, b, _c] = forked(&world);
     first.says(OUTDATED);
     b.is_healthy();
+
     b.command(|| OperatorCommand::SetReplicas(vec!["orders".into(), "later".into()], 2));
     b.remove(first.id());
     first.exits(0, "Keep /data");
+
     first.start_alone();
     first.exits(2, "Keep /data");
 }
@@ -203,12 +224,14 @@ fn a_restored_single_node_waits_for_log_recover_if_the_others_are_gone() {
     first.says("the node restarts");
     b.kill();
     c.kill();
+
     for _ in 0..2 {
         first.kill();
         first.start_alone();
         world.sim.run_for(Duration::from_secs(20));
         assert!(first.unready_reason().is_some());
     }
+
     first.kill();
     first
         .wait_for(first.recover(Some(vec![2, 3]), OffsetNumbering::Jump))
@@ -226,10 +249,12 @@ fn a_backup_from_before_a_recovery_takes_no_writes() {
     first.start_alone();
     first.create("orders", 1, 1);
     let old = first.backup();
+
     lost.join(&first.name());
     lost.is_ready();
     lost.kill();
     first.kill();
+
     first
         .wait_for(first.recover(Some(vec![2]), OffsetNumbering::Jump))
         .unwrap()
@@ -237,6 +262,7 @@ fn a_backup_from_before_a_recovery_takes_no_writes() {
     first.start_alone();
     new.join(&first.name());
     new.is_ready();
+
     first.put_data(&old);
     first.start_alone();
     first.is_unready("a backup from before `corelog log recover`");
@@ -252,11 +278,13 @@ fn a_restored_node_of_five_is_repaired_while_another_one_is_dead() {
     let old = restored.backup();
     a.produce("orders", 0, 100);
     world.sim.run_for(Duration::from_secs(12));
+
     dead.kill();
     restored.put_data(&old);
     restored.join(&join);
     restored.says(OUTDATED);
     restored.is_ready();
+
     b.kill();
     restored.produce("orders", 0, 1);
     assert_eq!(restored.consume("orders", 0), 101);
@@ -266,6 +294,7 @@ fn a_restored_node_of_five_is_repaired_while_another_one_is_dead() {
 fn a_start_takes_the_members_from_the_log_if_their_list_could_not_be_written() {
     let world = World::new();
     let ([first, b, c], _) = world.nodes();
+
     let voters = || {
         first.read_json("member.json").unwrap()["voters"]
             .as_array()
@@ -281,10 +310,12 @@ fn a_start_takes_the_members_from_the_log_if_their_list_could_not_be_written() {
         first.is_ready();
         first.until(|| (voters() == members).then_some(()));
     };
+
     let fill = || {
         world.sim.run_for(Duration::from_secs(3));
         first.host.disk(|disk| disk.faults.capacity_bytes = Some(1));
     };
+
     first.start_alone();
     first.is_ready();
     fill();
@@ -293,6 +324,7 @@ fn a_start_takes_the_members_from_the_log_if_their_list_could_not_be_written() {
         node.is_ready();
     }
     restart_with_room(1, 3);
+
     fill();
     for node in [&c, &b] {
         first.remove(node.id());
@@ -308,11 +340,13 @@ fn a_member_that_a_restored_single_node_has_replaced_stops_and_keeps_its_records
     let world = World::new();
     let [restored] = world.grown();
     let old = restored.backup();
+
     let ([member, newcomer], _) = world.nodes();
     member.join(&format!("{} --node-id 7", restored.name()));
     member.is_ready();
     restored.create("orders", 1, 2);
     restored.produce("orders", 0, 100);
+
     let side = [member.host.index()];
     let hosts = newcomer.host.index() + 1;
     world.sim.links(|links| links.split(hosts, &side));
@@ -320,10 +354,12 @@ fn a_member_that_a_restored_single_node_has_replaced_stops_and_keeps_its_records
     restored.start_alone();
     newcomer.join(&restored.name());
     newcomer.is_ready();
+
     // Its directory's counter passes the value that the member has heard.
     world.sim.run_for(Duration::from_secs(30));
     world.sim.links(|links| links.heal());
     member.exits(0, "node 7 was removed");
+
     let has_a_record = |bytes: Vec<u8>| bytes.windows(1000).any(|value| value == [7; 1000]);
     member.host.disk(|disk| {
         let files = disk.files().into_iter();

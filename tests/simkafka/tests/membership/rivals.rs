@@ -17,6 +17,7 @@ fn five(world: &World) -> ([Node; 2], String, [Node; 3]) {
         node.join(&join);
         node.is_ready();
     }
+
     for node in &later {
         node.until(|| node.read_json("member.json")?["voters"].get(4).cloned());
     }
@@ -63,10 +64,12 @@ fn a_second_cluster_takes_no_writes_until_the_first_is_dismissed() {
     let (founders, join, later) = five(&world);
     later.iter().for_each(|node| node.kill());
     start_blank(&founders, &join);
+
     let a = &founders[0];
     a.create("t", 2, 2);
     a.produce("t", 0, 1);
     assert!(gives_usual_id(a));
+
     let partition = Partition {
         name: "t",
         topic: a
@@ -84,10 +87,12 @@ fn a_second_cluster_takes_no_writes_until_the_first_is_dismissed() {
             .is_ok()
     };
     a.until(|| founders.iter().any(commits).then_some(()));
+
     later[0].join(&join);
     founders
         .iter()
         .for_each(|node| node.is_unready("takes no writes"));
+
     let restart = || {
         for node in &founders {
             node.kill();
@@ -105,6 +110,7 @@ fn a_second_cluster_takes_no_writes_until_the_first_is_dismissed() {
             .any(|node| gives_usual_id(node) || commits(node))
     );
     assert_eq!(a.consume("t", 0), 1);
+
     let command = finding(a, "takes_no_writes").command.unwrap();
     let rival = command
         .strip_prefix("corelog log dismiss /data --cluster ")
@@ -114,6 +120,7 @@ fn a_second_cluster_takes_no_writes_until_the_first_is_dismissed() {
         .iter()
         .for_each(|node| dismiss(node, rival).unwrap());
     a.produce("t", 0, 1);
+
     later[0].join(&join);
     restart();
     world.sim.run_for(Duration::from_secs(5));
@@ -154,9 +161,11 @@ fn a_cluster_that_shares_only_some_names_warns() {
     let d = world.node();
     a.kill();
     b.kill();
+
     let join = format!("{},{}", c.name(), d.name());
     let new = [c, d];
     start_blank(&new, &join);
+
     a.join(&old);
     let command = finding(&new[1], "name_in_other_cluster").command.unwrap();
     assert!(command.starts_with("corelog log dismiss"), "{command}");
@@ -170,14 +179,17 @@ fn a_recovered_cluster_goes_on_after_the_recovered_node_has_left() {
     for node in [&a, &b, &c] {
         node.kill();
     }
+
     a.wait_for(a.recover(Some(vec![2, 3]), OffsetNumbering::Jump))
         .unwrap()
         .unwrap();
     a.join(&join);
     a.is_ready();
+
     start_blank(std::slice::from_ref(&b), &a.name());
     a.remove(1);
     a.exits(0, "was removed");
+
     c.join(&join);
     finding(&b, "name_in_other_cluster");
     b.create("t", 1, 1);

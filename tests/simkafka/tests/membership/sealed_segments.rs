@@ -14,6 +14,7 @@ fn start(node: &Node, names: &str) {
     let mut log = corelog_log::LogOptions::default();
     (log.journal.file_bytes, log.journal.prewrite_bytes) = (4 * MIB, MIB);
     (log.settle_bytes, log.tail_cache_bytes_max) = (64 << 10, 0);
+
     let rate = format!("-s broker.leader.replication.throttled.rate={MIB}");
     node.serve(
         &format!(
@@ -33,6 +34,7 @@ fn filled(world: &World) -> ([Node; 3], String) {
     let (nodes, names) = world.nodes();
     nodes.iter().for_each(|node| start(node, &names));
     nodes.iter().for_each(Node::is_ready);
+
     nodes[0].create("t", 1, 1);
     nodes[0].command(|| OperatorCommand::AlterTopic("t", vec![("segment.bytes", MIB.to_string())]));
     move_to(&nodes[0]);
@@ -56,8 +58,10 @@ fn segments(node: &Node, folder: &str) -> Vec<std::path::PathBuf> {
 fn a_copy_outlasts_a_restart_of_its_leader() {
     let world = World::new();
     let ([from, to, _other], names) = filled(&world);
+
     move_to(&to);
     to.until(|| (segments(&to, "0.next").len() >= 8).then_some(()));
+
     from.stop();
     start(&from, &names);
     to.until(|| {
@@ -71,10 +75,12 @@ fn a_copy_outlasts_a_restart_of_its_leader() {
 fn a_trim_behind_corrupt_bytes_lets_a_move_end() {
     let world = World::new();
     let ([from, to, _other], _) = filled(&world);
+
     let first = segments(&from, "0").into_iter().min().unwrap();
     from.host.disk(|disk| disk.flip_bits(&first, 100_000, 1));
     move_to(&to);
     from.until_health_is(false);
+
     from.command(|| OperatorCommand::Trim("t", Offset(400)));
     to.until(|| segments(&from, "0").is_empty().then_some(()));
     assert!(segments(&to, "0").len() >= 9);

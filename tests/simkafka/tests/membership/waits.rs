@@ -29,16 +29,19 @@ fn restored_voters_are_no_quorum_although_they_are_reached() {
         (node, old)
     });
     world.sim.run_for(Duration::from_secs(12));
+
     for (node, old) in &backups {
         node.put_data(old);
         node.join(&join);
     }
     world.sim.run_for(Duration::from_secs(5));
+
     let why = finding(&c, "controller_quorum_lost").message;
     assert!(
         why.contains("lost its state on 1, 2") && why.contains("corelog log recover"),
         "{why}"
     );
+
     // Now no node serves.
     c.kill();
     c.join(&join);
@@ -52,12 +55,14 @@ fn restored_voters_are_no_quorum_although_they_are_reached() {
 fn health_names_the_command_for_a_blank_node_that_waits_for_a_dead_one() {
     let world = World::new();
     let ([a, _, _, dead, blank], join) = world.cluster();
+
     dead.kill();
     blank.lose_data();
     blank.join(&join);
     blank.is_unready("`corelog cluster remove 5`");
     let command = finding(&a, "replacement_waits").command;
     assert_eq!(command.as_deref(), Some("corelog cluster remove 5"));
+
     a.remove(5);
     blank.is_ready();
     dead.join(&join);
@@ -73,6 +78,7 @@ fn a_blank_node_that_waits_for_a_dead_one_is_removed_during_a_move_to_all_nodes(
         let nodes = Vec::from_iter(nodes.iter().copied().map(NodeId));
         a.command(|| OperatorCommand::Reassign("orders", 0, Some(nodes.clone())));
     };
+
     a.create("orders", 1, 3);
     a.produce("orders", 0, 100);
     move_to(&[1, 2, 5]);
@@ -81,6 +87,7 @@ fn a_blank_node_that_waits_for_a_dead_one_is_removed_during_a_move_to_all_nodes(
             .is_empty()
             .then_some(())
     });
+
     dead.kill();
     blank.lose_data();
     blank.join(&join);
@@ -96,6 +103,7 @@ fn a_blank_node_that_waits_for_a_dead_one_is_removed_during_a_move_to_all_nodes(
     let why = a.wait_for(removing).unwrap().unwrap_err();
     let advice = "`corelog cluster drain 5`, then `corelog topic alter --replicas 4 orders`";
     assert!(why.contains(advice), "{why}");
+
     a.command(|| OperatorCommand::SetNode(NodeId(5), DesiredNodeState::Drained));
     let topics = a
         .wait_for(terminal.topics_with_more_replicas(4))
@@ -103,10 +111,12 @@ fn a_blank_node_that_waits_for_a_dead_one_is_removed_during_a_move_to_all_nodes(
         .unwrap();
     assert_eq!(topics, ["orders"]);
     a.command(|| OperatorCommand::SetReplicas(topics.clone(), 4));
+
     a.remove(5);
     blank.is_ready();
     a.produce("orders", 0, 1);
     assert_eq!(a.consume("orders", 0), 101);
+
     dead.join(&join);
     a.is_healthy();
 }
@@ -116,6 +126,7 @@ fn a_node_joins_although_the_first_member_is_cut_off() {
     let world = World::new();
     let ([a, b, c], _) = world.cluster();
     let new = world.node();
+
     for other in [&b, &c] {
         let one = a.host.index();
         let other = other.host.index();
@@ -124,6 +135,7 @@ fn a_node_joins_although_the_first_member_is_cut_off() {
             links.cut(other, one);
         });
     }
+
     new.join(&a.name());
     new.is_ready();
 }
@@ -141,12 +153,15 @@ fn an_upgraded_node_admits_nobody_until_it_is_finalized() {
     a.stop();
     planted::cap_feature_level(FEATURE_LEVEL_MAX);
     a.start_alone();
+
     b.join(&a.name());
     b.is_unready("`corelog cluster upgrade finalize`");
     assert_eq!(b.identity(), None);
+
     a.says("is not finalized");
     let command = finding(&a, "level_not_finalized").command;
     assert_eq!(command.as_deref(), Some("corelog cluster upgrade finalize"));
+
     let terminal = Terminal::new(&world.sim.add_host().runtime(CoreId(0)), a.address());
     let finalizing = async move {
         terminal
@@ -165,6 +180,7 @@ fn check_late_name(bring_data: impl Fn(&Node, &Node)) {
     let new = world.node();
     let identity = old.identity();
     let host = old.name().replace(":9292", "");
+
     old.stop();
     bring_data(&old, &new);
     // No address is given on which it could listen meanwhile.
@@ -176,9 +192,11 @@ fn check_late_name(bring_data: impl Fn(&Node, &Node)) {
         line.split_whitespace(),
     ));
     new.says("its own name");
+
     world.sim.name_server(|names| names.addresses.remove(&host));
     world.sim.run_for(Duration::from_secs(5));
     new.is_unready("its own name");
+
     let addresses = vec![new.host.address()];
     world
         .sim

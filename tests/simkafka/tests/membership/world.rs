@@ -160,6 +160,7 @@ impl Node {
             if let Some(found) = found() {
                 return found;
             }
+
             assert!(
                 self.rt.now() < end,
                 "{} is {:?}: {:?}",
@@ -204,6 +205,7 @@ impl Node {
             ProcessStage::Exited(ended) => Some(ended),
             _ => None,
         });
+
         let (got, said) = ended
             .as_ref()
             .err()
@@ -364,6 +366,7 @@ impl Node {
         let leader = metadata
             .brokers
             .get(&topic.partitions[&PartitionIndex(index)].leader?)?;
+
         let connection = self
             .wait_for(Connection::open(
                 &self.rt,
@@ -388,6 +391,7 @@ impl Node {
         let mut batch = BatchBuilder::new(Codec::None);
         let time = self.rt.wall();
         (0..records).for_each(|_| batch.push(time, None, Some(&[7; 1000]), &[]).unwrap());
+
         let told = self.ask_leader(topic, index, |connection, partition| {
             connection.produce(&ProduceParams {
                 acks: Acks::All,
@@ -410,6 +414,7 @@ impl Node {
         let mut offset = Offset(0);
         let mut record_count = 0;
         let bytes_max = 1 << 20;
+
         self.until(|| {
             let told = self.ask_leader(topic, index, |connection, partition| {
                 connection.fetch(&FetchParams {
@@ -425,6 +430,7 @@ impl Node {
                 })
             });
             let fetched = told?.remove(0).ok()?;
+
             for (header, _) in iter_batches(&fetched.batches).map(Result::unwrap) {
                 // A fetch returns only the last filler of a recovery's jump.
                 if !header.is_filler() {
@@ -433,6 +439,7 @@ impl Node {
                 record_count += i64::from(header.record_count);
                 offset = header.next_offset();
             }
+
             (offset == fetched.high_watermark).then_some(record_count)
         })
     }

@@ -54,6 +54,7 @@ async fn abort(node: &TestNode, topic: TopicId, ids: std::ops::Range<i64>) {
     };
     let written = node.broker(0).produce(request).await;
     assert!(written.iter().all(Result::is_ok), "{:?}", written.first());
+
     let markers = ids.map(|id| MarkerPart {
         key: key(topic),
         producer: ProducerId(id),
@@ -86,6 +87,7 @@ async fn try_fetch(
             bytes_max: 100_000,
         }],
     };
+
     let mut found = node.broker(0).fetch(request).await;
     found.pop().unwrap()
 }
@@ -101,6 +103,7 @@ async fn with_a_file(node: &TestNode, transactions: i64) -> TopicId {
     for first in (0..transactions).step_by(AT_ONCE as usize) {
         abort(node, topic, first..first + AT_ONCE).await;
     }
+
     while node.count_files("aside") == 0 {
         node.runtime().sleep(Duration::from_secs(1)).await;
     }
@@ -114,6 +117,7 @@ fn count_named(found: &FetchedPartition) -> usize {
     let bytes = found.batches.concat();
     let headers = corelog_record::iter_batches(&bytes).map(|batch| batch.unwrap().0);
     let data = headers.filter(|h| h.record_count > 0 && !h.attributes.is_control());
+
     let check = |header: &BatchHeader| {
         let wanted = (header.producer_id, header.base_offset);
         let mut named = found.aborted.iter().map(|a| (a.producer, a.first_offset));
@@ -127,9 +131,11 @@ fn readers_are_refused_where_a_list_is_corrupt() {
     check(|node| async move {
         let topic = with_a_file(&node, 24_000).await;
         node.corrupt_largest_file("aside", 100);
+
         let refused = try_fetch(&node, topic, 0).await;
         assert!(matches!(&refused, Err(Error::Storage(why)) if why.contains(".aside")));
         assert!(count_named(&fetch(&node, topic, 46_000).await) > 100);
+
         let findings = (0..2).flat_map(|core| node.broker(core).findings());
         let kinds: Vec<String> = findings.map(|found| found.kind).collect();
         assert_eq!(kinds, ["corrupt_only_replica"]);
@@ -142,6 +148,7 @@ fn readers_are_refused_where_a_list_is_corrupt() {
 fn a_reader_that_compaction_overtakes_gets_no_aborted_record() {
     check(|node| async move {
         let topic = with_a_file(&node, 24_000).await;
+
         let change = ConfigChange {
             name: "cleanup.policy".into(),
             operation: ConfigOperation::Set,
@@ -154,10 +161,12 @@ fn a_reader_that_compaction_overtakes_gets_no_aborted_record() {
         };
         let broker = node.broker(0);
         broker.admin(request, Duration::from_secs(5)).await.unwrap();
+
         let read = |core| node.broker(core).stats().log.compaction.read_bytes;
         while read(0) + read(1) == 0 {
             node.runtime().sleep(Duration::from_millis(1)).await;
         }
+
         // One fetch follows the other, and each spends its time waiting for the file.
         let mut before = 0;
         while count_named(&fetch(&node, topic, 0).await) > 0 {
@@ -171,10 +180,12 @@ fn a_reader_that_compaction_overtakes_gets_no_aborted_record() {
 fn readers_hear_of_aborted_transactions_however_many_there_are() {
     check(|node| async move {
         let topic = with_a_file(&node, TRANSACTIONS).await;
+
         // Each run of data is followed by one of markers.
         for offset in [0, 500, 2_000, 20_700, 2 * (TRANSACTIONS - AT_ONCE)] {
             let found = fetch(&node, topic, offset).await;
             assert!(!found.batches.is_empty());
+
             let bytes = found.batches.concat();
             let mut data = 0;
             for batch in corelog_record::iter_batches(&bytes) {

@@ -32,6 +32,7 @@ async fn create(
         timeout_ms: 5000,
         validate_only,
     };
+
     let body = client.call(version, &request).await;
     let response = CreateTopicsResponse::decode(version, &body).unwrap();
     let topics = response.topics.iter();
@@ -62,6 +63,7 @@ fn creations_are_checked_each_on_its_own() {
     check(|node| async move {
         let mut client = node.client(0).await;
         create(&mut client, 7, vec![topic("old", 1, 1)], false).await;
+
         let mut configured = topic("configured", 1, 1);
         let config = |name, value| CreatableTopicConfig {
             name,
@@ -78,6 +80,7 @@ fn creations_are_checked_each_on_its_own() {
             topic("three", 1, 3),
             configured,
         ];
+
         let created = create(&mut client, 7, topics, false).await;
         let codes: Vec<ErrorCode> = created.iter().map(|(_, code, _)| *code).collect();
         let expected = [
@@ -92,6 +95,7 @@ fn creations_are_checked_each_on_its_own() {
         ];
         assert_eq!(codes, expected);
         assert_eq!(created[0].2, 1);
+
         // What is only validated is not there afterwards.
         for _ in 0..2 {
             let created = create(&mut client, 7, vec![topic("dry", 5, 1)], true).await;
@@ -112,6 +116,7 @@ fn a_created_topic_tells_its_configuration() {
             value: Some("5000"),
         };
         asked.configs = vec![config].into();
+
         // Also of a topic that is only validated.
         for validate_only in [true, false] {
             let request = CreateTopicsRequest {
@@ -123,6 +128,7 @@ fn a_created_topic_tells_its_configuration() {
             let response = CreateTopicsResponse::decode(7, &body).unwrap();
             let created = response.topics.first().unwrap();
             assert_eq!(created.topic_id == TopicId::ZERO, validate_only);
+
             let configs = created.configs.unwrap();
             let find = |name| configs.iter().find(|config| config.name == name).unwrap();
             let set = find("retention.ms");
@@ -144,6 +150,7 @@ async fn delete(
         topic_names: names.into(),
         timeout_ms: 5000,
     };
+
     let body = client.call(version, &request).await;
     let response = DeleteTopicsResponse::decode(version, &body).unwrap();
     let responses = response.responses.iter();
@@ -160,6 +167,7 @@ fn topics_are_deleted_by_name_and_by_id() {
             name: Some(name),
             topic_id: TopicId::ZERO,
         };
+
         for version in 1..=5 {
             node.create_topic("t", &[]).await;
             let deleted = delete(&mut client, version, vec![by_name("t"), by_name("none")]).await;
@@ -171,9 +179,11 @@ fn topics_are_deleted_by_name_and_by_id() {
                 ),
             ];
             assert_eq!(deleted, expected, "version {version}");
+
             let written = client.produce("t", 0, &batch(&["one"])).await;
             assert_eq!(written.0, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
         }
+
         let by_id = |topic_id| DeleteTopicState {
             name: None,
             topic_id,
@@ -185,12 +195,14 @@ fn topics_are_deleted_by_name_and_by_id() {
             topic_id: b,
         };
         let asked = vec![by_id(a), by_id(a), by_id(TopicId([1; 16])), both];
+
         let deleted = delete(&mut client, 6, asked).await;
         let codes: Vec<ErrorCode> = deleted.iter().map(|(_, code)| *code).collect();
         let invalid = ErrorCode::INVALID_REQUEST;
         let unknown = ErrorCode::UNKNOWN_TOPIC_ID;
         // Whoever names a topic twice is not sure of what is to go: it stays.
         assert_eq!(codes, [invalid, invalid, unknown, invalid]);
+
         let deleted = delete(&mut client, 6, vec![by_id(a)]).await;
         assert_eq!(deleted, [(Some("a".to_owned()), NONE)]);
     });
@@ -202,6 +214,7 @@ fn deletion_can_be_switched_off() {
     check_with(configure, |node| async move {
         node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
+
         let asked = DeleteTopicState {
             name: Some("t"),
             topic_id: TopicId::ZERO,
@@ -216,6 +229,7 @@ fn partitions_are_added() {
     check(|node| async move {
         node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
+
         for (version, total) in (0..=3).zip(5..) {
             let wanted = |name, count| CreatePartitionsTopic {
                 name,
@@ -227,6 +241,7 @@ fn partitions_are_added() {
                 timeout_ms: 5000,
                 validate_only: false,
             };
+
             let body = client.call(version, &request).await;
             let response = CreatePartitionsResponse::decode(version, &body).unwrap();
             let results = response.results.iter().map(|r| (r.name, r.error_code));
@@ -235,8 +250,10 @@ fn partitions_are_added() {
                 results.collect::<Vec<_>>(),
                 [("t", NONE), ("none", unknown)]
             );
+
             let written = client.produce("t", total - 1, &batch(&["one"])).await;
             assert_eq!(written, (NONE, 0));
+
             // No increase.
             let body = client.call(version, &request).await;
             let response = CreatePartitionsResponse::decode(version, &body).unwrap();
@@ -253,6 +270,7 @@ fn records_are_deleted() {
         let mut client = node.client(1).await;
         client.produce("t", 0, &batch(&["a", "b", "c"])).await;
         client.produce("t", 0, &batch(&["d"])).await;
+
         assert_eq!(client.trim("t", 0, 2).await, (NONE, 2));
         // Backwards it does not go.
         assert_eq!(client.trim("t", 0, 1).await, (NONE, 2));
@@ -263,6 +281,7 @@ fn records_are_deleted() {
             );
         }
         assert_eq!(client.trim("t", 0, -1).await, (NONE, 4));
+
         let unknown = (ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, -1);
         assert_eq!(client.trim("t", 9, 0).await, unknown);
         assert_eq!(client.trim("none", 0, 0).await, unknown);
@@ -282,6 +301,7 @@ fn records_that_nobody_may_delete() {
             let mut client = node.client(0).await;
             assert_eq!(client.trim(name, 0, -1).await.0, expected, "{name}");
         }
+
         let more = CreatePartitionsTopic {
             name: own,
             count: 9,
@@ -321,6 +341,7 @@ async fn increment(
         resources: vec![resource].into(),
         validate_only: false,
     };
+
     let body = client.call(1, &request).await;
     let response = IncrementalAlterConfigsResponse::decode(1, &body).unwrap();
     response.responses.first().unwrap().error_code
@@ -332,24 +353,29 @@ fn configurations_change_step_by_step() {
         node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
         let large = batch(&["x".repeat(300).as_str()]);
+
         let set = [("max.message.bytes", 0, Some("200"))];
         assert_eq!(increment(&mut client, TOPIC, "t", &set).await, NONE);
         let refused = client.produce("t", 0, &large).await.0;
         assert_eq!(refused, ErrorCode::MESSAGE_TOO_LARGE);
+
         let appended = [("cleanup.policy", 2, Some("compact"))];
         assert_eq!(increment(&mut client, TOPIC, "t", &appended).await, NONE);
         let refused = client.produce("t", 0, &batch(&["no key"])).await.0;
         assert_eq!(refused, ErrorCode::INVALID_RECORD);
+
         let back = [
             ("cleanup.policy", 3, Some("compact")),
             ("max.message.bytes", 1, None),
         ];
         assert_eq!(increment(&mut client, TOPIC, "t", &back).await, NONE);
         assert_eq!(client.produce("t", 0, &large).await, (NONE, 0));
+
         let dynamic = [("message.max.bytes", 0, Some("200"))];
         assert_eq!(increment(&mut client, BROKER, "", &dynamic).await, NONE);
         let refused = client.produce("t", 0, &large).await.0;
         assert_eq!(refused, ErrorCode::MESSAGE_TOO_LARGE);
+
         for (kind, name, change, expected) in [
             (TOPIC, "none", set[0], ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
             (
@@ -403,6 +429,7 @@ fn configurations_are_replaced() {
         node.create_topic("t", &[("max.message.bytes", "100")])
             .await;
         let mut client = node.client(0).await;
+
         for version in 0..=2 {
             let config = AlterableConfig {
                 name: "retention.ms",
@@ -428,6 +455,7 @@ fn configurations_are_replaced() {
                 assert_eq!(codes.collect::<Vec<_>>(), expected);
             }
         }
+
         // The bound is back at its default.
         let large = batch(&["x".repeat(300).as_str()]);
         assert_eq!(client.produce("t", 0, &large).await, (NONE, 0));

@@ -57,10 +57,12 @@ fn every_node_takes_changes_and_none_lists_old_targets() {
             )
             .await;
             check_told(&trio, (node + 1) % 3, list(), name).await;
+
             let numbers = format!("revision: {0}, generation: {0}", node + 1);
             check_told(&trio, node, change(id, node.unsigned_abs(), role), &numbers).await;
             check_told(&trio, node, change(id, 7, role), "INVALID_UPDATE_VERSION").await;
         }
+
         trio.cut_off(2);
         check_told(&trio, 2, list(), "NOT_CONTROLLER").await;
     });
@@ -91,18 +93,22 @@ fn the_client_splits_long_requests_and_follows_the_pages() {
         configs: Vec::new(),
     };
     let topics = Vec::from_iter(names.iter().map(|name| (new(name), wanted.clone())));
+
     trio::check(async move |trio| {
         trio.create_topic("ordinary", &[0, 1, 2]).await;
         let body = move |client: corelog_client::Client| async move {
             let created = client.create_mirrors(&topics).await.unwrap();
             assert_eq!(created.iter().flatten().count(), names.len(), "{created:?}");
+
             let listed = client.mirrored_topics().await.unwrap();
             assert!(listed.iter().map(|topic| &topic.name).eq(&names));
             assert!(listed.iter().all(|topic| topic.target.note == wanted.note));
             Ok(names)
         };
+
         let created = run_with_client(trio.rt.clone(), trio.node(0).address(), body).await;
         let names: Vec<String> = created.unwrap();
+
         // This client tries only once, so the partitions get their leaders first.
         trio.rt.sleep(3 * SECOND).await;
         let body = move |client: corelog_client::Client| async move {
@@ -116,6 +122,7 @@ fn the_client_splits_long_requests_and_follows_the_pages() {
             assert_eq!(mirrors.count(), names.len(), "{standings:?}");
             Ok(())
         };
+
         run_with_client(trio.rt.clone(), trio.node(0).address(), body)
             .await
             .unwrap();
@@ -132,6 +139,7 @@ fn changes_need_their_acls_and_leave_a_line_in_the_audit_log() {
             topic(Create, "new"),
         ];
         let mut client = node.client(0).await;
+
         for (case, needs, sentence) in [
             (creation("new"), creates, "replicas=1: role=mirror"),
             (
@@ -145,12 +153,14 @@ fn changes_need_their_acls_and_leave_a_line_in_the_audit_log() {
                 let told = show(&mut client, &case, 0).await;
                 assert!(told.contains("AUTHORIZATION_FAILED"), "{right:?}: {told}");
             }
+
             node.allow_only(&needs).await;
             let told = show(&mut client, &case, 0).await;
             let mut lines = node.take_audit_lines();
             lines.retain(|line| line["change"].to_string().contains(sentence));
             assert_eq!(lines.len(), 1, "{told}");
         }
+
         node.allow_only(&[cluster(Describe), topic(Describe, "old")])
             .await;
         let told = show(&mut client, &list(), 0).await;

@@ -14,6 +14,7 @@ pub(super) async fn set_configs(client: &mut Client, topic: &str, configs: &[(&s
     let request = of! { AlterConfigsRequest
         resources: one! { AlterConfigsResource resource_type: 2, resource_name: topic, configs: configs.collect() }
     };
+
     let body = client.call(2, &request).await;
     let response = AlterConfigsResponse::decode(2, &body).unwrap();
     assert_eq!(
@@ -26,6 +27,7 @@ pub(super) async fn set_configs(client: &mut Client, topic: &str, configs: &[(&s
 fn a_flood_of_refusals_is_summed() {
     check_tenants("", |node| async move {
         look_up(&mut node.login("noisy").await, "forbidden", 1000).await;
+
         let mut lines = node.audit.take_lines();
         lines.retain(|line| line["verdict"] == "refused" && line["principal"] == "User:noisy");
         let sum = lines.pop().unwrap();
@@ -38,6 +40,7 @@ fn a_flood_of_refusals_is_summed() {
 fn an_action_whose_line_was_dropped_is_told_the_next_time() {
     check_tenants("", |node| async move {
         look_up(&mut node.login("noisy").await, "noisy", 10_000).await;
+
         let mut client = node.login("noisy").await;
         for expected in [0, 1, 0] {
             client.fetch_bytes("noisy", 0, 0).await;
@@ -63,6 +66,7 @@ fn padding_hides_no_config() {
             &[("cleanup.policy", &policy), ("retention.ms", &time)],
         )
         .await;
+
         let lines = node.audit.take_lines();
         let changes: Vec<_> = lines
             .iter()

@@ -32,6 +32,7 @@ fn leaders_need_no_election() {
             topic,
             partitions: partitions.into(),
         };
+
         for (version, election_type) in [(0, 0), (1, 0), (2, 0), (1, 1), (2, 1)] {
             let topics = vec![topic("t", vec![0, 9]), topic("none", vec![0])];
             let request = ElectLeadersRequest {
@@ -42,6 +43,7 @@ fn leaders_need_no_election() {
             };
             let body = client.call(version, &request).await;
             let response = ElectLeadersResponse::decode(version, &body).unwrap();
+
             let results = response.replica_election_results.iter();
             let codes: Vec<ErrorCode> = results
                 .flat_map(|topic| topic.partition_result.iter().collect::<Vec<_>>())
@@ -50,10 +52,12 @@ fn leaders_need_no_election() {
             assert_eq!(codes, [ErrorCode::ELECTION_NOT_NEEDED, UNKNOWN, UNKNOWN]);
             assert_eq!(response.error_code, NONE);
         }
+
         // Of all, those are told that need one.
         let body = client.call(2, &ElectLeadersRequest::default()).await;
         let response = ElectLeadersResponse::decode(2, &body).unwrap();
         assert!(response.replica_election_results.is_empty());
+
         let request = ElectLeadersRequest {
             election_type: 7,
             ..Default::default()
@@ -73,6 +77,7 @@ fn only_the_present_assignment_is_accepted() {
             partition_index,
             replicas: replicas.map(Into::into),
         };
+
         for version in 0..=1 {
             let partitions = vec![
                 partition(0, Some(vec![0])),
@@ -91,6 +96,7 @@ fn only_the_present_assignment_is_accepted() {
                 topics: vec![topic("t", partitions), none].into(),
                 ..Default::default()
             };
+
             let body = client.call(version, &request).await;
             let response = AlterPartitionReassignmentsResponse::decode(version, &body).unwrap();
             let codes: Vec<ErrorCode> = response
@@ -109,6 +115,7 @@ fn only_the_present_assignment_is_accepted() {
             ];
             assert_eq!(codes, expected);
         }
+
         let request = ListPartitionReassignmentsRequest::default();
         let body = client.call(0, &request).await;
         let response = ListPartitionReassignmentsResponse::decode(0, &body).unwrap();
@@ -123,6 +130,7 @@ fn the_quorum_of_the_metadata() {
     check_with(named, |node| async move {
         let mut client = node.client(1).await;
         let mut before = 0;
+
         for version in 0..=2 {
             node.create_topic(["a", "b", "c"][version as usize], &[])
                 .await;
@@ -133,15 +141,18 @@ fn the_quorum_of_the_metadata() {
             let request = DescribeQuorumRequest {
                 topics: vec![topic("__cluster_metadata"), topic("a")].into(),
             };
+
             let body = client.call(version, &request).await;
             let response = DescribeQuorumResponse::decode(version, &body).unwrap();
             let topics = response.topics.iter();
             let found: Vec<_> = topics.map(|t| t.partitions.first().unwrap()).collect();
             assert_eq!((found[0].error_code, found[1].error_code), (NONE, UNKNOWN));
+
             let quorum = &found[0];
             assert_eq!(quorum.leader_id, 0);
             assert!(quorum.leader_epoch > 0 && quorum.high_watermark > before);
             before = quorum.high_watermark;
+
             let voter = quorum.current_voters.first().unwrap();
             assert_eq!((quorum.current_voters.len(), voter.replica_id), (1, 0));
             assert!(voter.log_end_offset >= quorum.high_watermark);
@@ -159,6 +170,7 @@ fn what_can_be_configured() {
     check(|node| async move {
         node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
+
         for (version, kinds, expected) in [
             (0, vec![], Some(vec![])),
             (
@@ -179,6 +191,7 @@ fn what_can_be_configured() {
             };
             let body = client.call(version, &request).await;
             let response = ListConfigResourcesResponse::decode(version, &body).unwrap();
+
             let found = response.config_resources.iter();
             let found: Vec<_> = found.map(|r| (r.resource_name, r.resource_type)).collect();
             match expected {
@@ -200,6 +213,7 @@ fn neither_quotas_nor_users() {
             assert_eq!(response.error_code, NONE);
             assert!(response.entries.is_some_and(|entries| entries.is_empty()));
         }
+
         for (users, expected) in [(None, 0), (Some(vec![ScramUser { name: "u" }]), 1)] {
             let request = DescribeUserScramCredentialsRequest {
                 users: users.map(Into::into),
@@ -227,10 +241,12 @@ fn a_single_node_has_the_highest_level_and_never_a_lower_one() {
         };
         let body = client.call(4, &request).await;
         let response = ApiVersionsResponse::decode(4, &body).unwrap();
+
         let mut finalized = response.finalized_features.iter();
         let level = finalized.find(|feature| feature.name == LEVEL_FEATURE);
         let highest = i16::try_from(FEATURE_LEVEL_MAX).unwrap();
         assert_eq!(level.unwrap().max_version_level, highest);
+
         let wrong = ErrorCode::INVALID_UPDATE_VERSION;
         let cases = [
             (LEVEL_FEATURE, highest, NONE),
@@ -252,6 +268,7 @@ fn a_single_node_has_the_highest_level_and_never_a_lower_one() {
                     feature_updates: vec![update].into(),
                     ..Default::default()
                 };
+
                 let body = client.call(version, &request).await;
                 let response = UpdateFeaturesResponse::decode(version, &body).unwrap();
                 let code = response.error_code;
@@ -273,12 +290,14 @@ fn unregistering_a_broker_removes_it() {
                 .unwrap()
                 .error_code
         };
+
         assert_eq!(
             unregister(other.0).await,
             ErrorCode::BROKER_ID_NOT_REGISTERED
         );
         // No other node could take its partitions.
         assert_eq!(unregister(me).await, ErrorCode::INVALID_REQUEST);
+
         node.register_absent_node(other).await;
         assert_eq!(unregister(other.0).await, NONE);
         let state = node
@@ -310,6 +329,7 @@ fn the_data_directory_is_cordoned_by_its_name_or_a_star() {
     check(|node| async move {
         let mut client = node.client(0).await;
         let invalid = ErrorCode::INVALID_REQUEST;
+
         for (broker, value, code, is_cordoned) in [
             ("", "*", invalid, false),
             ("0", "/nowhere", invalid, false),

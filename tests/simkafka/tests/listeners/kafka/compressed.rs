@@ -45,6 +45,7 @@ fn the_largest_timestamp_is_that_of_the_records() {
         node.create_topic("recompressed", &[("compression.type", "lz4")])
             .await;
         let mut client = node.client(0).await;
+
         for topic in ["t", "recompressed"] {
             for (codec, offset) in Codec::ALL.into_iter().zip((0..).step_by(2)) {
                 for (said, partition) in [-1, 0, NOW, i64::MAX].into_iter().zip(0..) {
@@ -53,6 +54,7 @@ fn the_largest_timestamp_is_that_of_the_records() {
                     });
                     let written = client.produce(topic, partition, &batch).await;
                     assert_eq!(written, (NONE, offset), "{codec} {said}");
+
                     let bytes = client.fetch_bytes(topic, partition, offset).await;
                     let (header, batch) = iter_batches(&bytes).next().unwrap().unwrap();
                     assert_eq!(header.max_timestamp.0, NOW + 7, "{codec} {said}");
@@ -68,6 +70,7 @@ fn what_nobody_could_read_is_refused_for_good() {
     check(|node| async move {
         node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
+
         for codec in COMPRESSED {
             for batch in [miscounted(codec), unreadable(codec)] {
                 let refused = client.produce("t", 0, &batch).await.0;

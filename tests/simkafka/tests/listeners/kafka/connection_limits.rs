@@ -20,6 +20,7 @@ async fn connect(node: &TestNode, count: usize) -> Vec<Client> {
             Client::connect(node.runtime().clone(), node.kafka_listener(0).local_addr()).await,
         );
     }
+
     for mut client in std::mem::take(&mut served) {
         if is_served(&mut client).await {
             served.push(client);
@@ -33,10 +34,12 @@ fn an_address_has_a_limit_or_an_override() {
     check_with("-s broker.max.connections.per.ip=5", |node| async move {
         let mut open = connect(&node, 20).await;
         assert_eq!(open.len(), 5);
+
         open.pop().unwrap().close();
         node.runtime().sleep(SECOND).await;
         open.extend(connect(&node, 3).await);
         assert_eq!(open.len(), 5);
+
         for (value, code) in [("10.0.0.2", 40), ("[::1]:1, 10.0.0.2:8", 0)] {
             let request = of! { AlterConfigsRequest resources: one! { AlterConfigsResource resource_type: 4,
                 configs: one! { AlterableConfig name: "max.connections.per.ip.overrides", value: Some(value) } }
@@ -45,6 +48,7 @@ fn an_address_has_a_limit_or_an_override() {
             let response = AlterConfigsResponse::decode(2, &body).unwrap();
             assert_eq!(response.responses.first().unwrap().error_code.0, code);
         }
+
         assert_eq!(connect(&node, 20).await.len(), 3);
     });
 }
@@ -61,6 +65,7 @@ fn a_principal_has_a_limit_unless_it_is_a_super_user() {
                 open.push(client);
             }
         }
+
         open[0].close();
         node.runtime().sleep(SECOND).await;
         assert!(is_served(&mut node.login("noisy").await).await);
@@ -72,6 +77,7 @@ fn new_connections_beyond_the_quota_wait_for_a_second_or_are_closed() {
     check(|node| async move {
         let rt = node.runtime();
         let mut admin = node.client(0).await;
+
         for (name, rate, code) in [
             ("a.test", 2.0, 42),
             ("10.0.0.2", 1.5, 42),
@@ -85,10 +91,12 @@ fn new_connections_beyond_the_quota_wait_for_a_second_or_are_closed() {
             let response = AlterClientQuotasResponse::decode(1, &body).unwrap();
             assert_eq!(response.entries.first().unwrap().error_code.0, code);
         }
+
         let start = rt.now();
         // The burst is 20. Two more are paid for within a second.
         assert_eq!(connect(&node, 40).await.len(), 22);
         assert!(rt.now().since(start) >= SECOND);
+
         rt.sleep(2 * SECOND).await;
         assert_eq!(connect(&node, 40).await.len(), 6);
         assert!(is_served(&mut admin).await);

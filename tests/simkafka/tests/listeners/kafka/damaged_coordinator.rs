@@ -38,6 +38,7 @@ async fn commit(node: &TestNode, client: &mut Client, group: &str, offset: i64) 
         topics: vec![topic].into(),
         ..Default::default()
     };
+
     for _ in 0..100 {
         let body = client.call(8, &request).await;
         let response = OffsetCommitResponse::decode(8, &body).unwrap();
@@ -49,6 +50,7 @@ async fn commit(node: &TestNode, client: &mut Client, group: &str, offset: i64) 
         }
         node.runtime().sleep(POLL).await;
     }
+
     panic!("{group} hangs");
 }
 
@@ -62,6 +64,7 @@ async fn committed(node: &TestNode, client: &mut Client, group: &str) -> i64 {
         topics: Some(vec![topic].into()),
         ..Default::default()
     };
+
     for _ in 0..100 {
         let body = client.call(7, &request).await;
         let response = OffsetFetchResponse::decode(7, &body).unwrap();
@@ -72,6 +75,7 @@ async fn committed(node: &TestNode, client: &mut Client, group: &str) -> i64 {
         }
         node.runtime().sleep(POLL).await;
     }
+
     panic!("{group} hangs");
 }
 
@@ -84,9 +88,11 @@ fn one_damaged_record_costs_one_offset() {
             let group = format!("group-{number:03}");
             commit(&node, &mut client, &group, number).await;
         }
+
         node.restart_corrupted("group-077").await;
         let mut expected: Vec<i64> = (0..GROUPS).collect();
         expected[77] = -1;
+
         // Another start finds nothing to repair.
         for _ in 0..2 {
             let mut client = node.client(0).await;
@@ -96,6 +102,7 @@ fn one_damaged_record_costs_one_offset() {
                 found.push(committed(&node, &mut client, &group).await);
             }
             assert_eq!(found, expected);
+
             commit(&node, &mut client, "group-077", 1000).await;
             expected[77] = 1000;
             node.restart_corrupted("this is nowhere").await;

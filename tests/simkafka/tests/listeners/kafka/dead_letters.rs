@@ -26,6 +26,7 @@ async fn group(node: &TestNode, dead_letters: &str) -> (Client, TopicId, i32) {
     let mut client = node.client(0).await;
     configure(&mut client, TOPIC_NAME, dead_letters).await;
     let epoch = begin(&mut client, topic).await;
+
     let mut builder = BatchBuilder::new(Codec::Gzip);
     let own = [RecordHeader {
         key: b"own",
@@ -46,6 +47,7 @@ async fn group(node: &TestNode, dead_letters: &str) -> (Client, TopicId, i32) {
         client.produce("t", 0, &builder.finish()).await.0,
         ErrorCode::NONE
     );
+
     (client, topic, epoch)
 }
 
@@ -69,6 +71,7 @@ async fn until_start(node: &TestNode, client: &mut Client, start: i64) {
 /// Each record of partition 0 as a line: key, value and headers.
 async fn letters(client: &mut Client, topic: &str) -> Vec<String> {
     let text = |bytes: Option<&[u8]>| String::from_utf8(bytes.unwrap_or(b"null").to_vec()).unwrap();
+
     let mut lines = Vec::new();
     for found in iter_batches(&client.fetch_bytes(topic, 0, 0).await) {
         for record in read_records(found.unwrap().1, 1 << 20).unwrap().iter() {
@@ -84,6 +87,7 @@ async fn letters(client: &mut Client, topic: &str) -> Vec<String> {
             ));
         }
     }
+
     lines
 }
 
@@ -121,6 +125,7 @@ fn a_copy_that_is_too_large_for_the_topic_goes_without_key_and_value() {
             .await;
         let (mut client, topic, epoch) = group(&node, "dlq.t").await;
         configure(&mut client, COPIES, "true").await;
+
         reject_all(&mut client, topic, epoch).await;
         until_start(&node, &mut client, 3).await;
         let expected = rejected(["a:1", "null:null", "c:3"]);
@@ -138,6 +143,7 @@ fn a_record_that_kills_its_consumers_is_a_dead_letter_after_five_deliveries() {
             ErrorCode::NONE
         );
         configure(&mut client, COPIES, "true").await;
+
         for given in [(0, 2, 1), (0, 2, 2), (0, 2, 3), (0, 0, 4), (0, 0, 5)] {
             let mut victim = node.client(1).await;
             let fetched = fetch(&mut victim, "victim", topic, 0).await;
@@ -145,6 +151,7 @@ fn a_record_that_kills_its_consumers_is_a_dead_letter_after_five_deliveries() {
             victim.close();
             node.runtime().sleep(Duration::from_secs(1)).await;
         }
+
         until_start(&node, &mut client, 1).await;
         let message = "Offset delivery count exceeded the threshold.";
         assert_eq!(
@@ -171,6 +178,7 @@ fn a_topic_that_takes_no_dead_letters_holds_the_group_up_no_more_than_none() {
             assert_eq!(letters(&mut client, name).await, [""; 0]);
         });
     }
+
     check(|node| async move {
         let (mut client, topic, epoch) = group(&node, "dlq.missing").await;
         reject_all(&mut client, topic, epoch).await;
@@ -179,6 +187,7 @@ fn a_topic_that_takes_no_dead_letters_holds_the_group_up_no_more_than_none() {
             node.broker(0)
                 .image(|image| image.topic_named("dlq.missing").is_none())
         );
+
         let internal = set(&mut client, (GROUP, "g"), TOPIC_NAME, "__x").await;
         assert_eq!(internal, ErrorCode::INVALID_CONFIG);
     });
@@ -189,10 +198,12 @@ fn dead_letters_wait_for_a_fence_to_be_lifted() {
     check(|node| async move {
         let fenced = node.create_topic("dlq.t", &[TAKES]).await;
         let (mut client, topic, epoch) = group(&node, "dlq.t").await;
+
         show(&mut client, &change(fenced, 0, MirrorRole::Fenced), 0).await;
         reject_all(&mut client, topic, epoch).await;
         node.runtime().sleep(Duration::from_secs(2)).await;
         assert_eq!(letters(&mut client, "dlq.t").await, [""; 0]);
+
         show(&mut client, &change(fenced, 1, MirrorRole::Writable), 0).await;
         until_start(&node, &mut client, 3).await;
         let written = letters(&mut client, "dlq.t").await;
@@ -206,12 +217,15 @@ fn dead_letters_are_written_after_a_crash() {
     check(|node| async move {
         node.create_topic("dlq.t", &[TAKES]).await;
         let (mut client, topic, epoch) = group(&node, "dlq.t").await;
+
         node.slow_disk(100);
         reject_all(&mut client, topic, epoch).await;
         assert_eq!(letters(&mut client, "dlq.t").await, [""; 0]);
+
         node.slow_disk(1);
         node.restart_corrupted("this is nowhere").await;
         node.runtime().sleep(Duration::from_secs(5)).await;
+
         let mut client = node.client(0).await;
         until_start(&node, &mut client, 3).await;
         let mut written = letters(&mut client, "dlq.t").await;

@@ -28,6 +28,7 @@ fn every_configuration_is_told_with_default_and_source() {
     check(|node| async move {
         node.create_topic("t", &[("retention.ms", "5000")]).await;
         let mut client = node.client(0).await;
+
         for version in 1..=4 {
             let request = DescribeConfigsRequest {
                 resources: vec![resource(TOPIC, "t"), resource(BROKER, "0")].into(),
@@ -38,6 +39,7 @@ fn every_configuration_is_told_with_default_and_source() {
             let response = DescribeConfigsResponse::decode(version, &body).unwrap();
             let results: Vec<_> = response.results.iter().collect();
             assert!(results.iter().all(|result| result.error_code == NONE));
+
             let topic = &results[0].configs;
             assert_eq!(topic.len(), corelog_cluster::topic_definitions().len());
             let find = |name| topic.iter().find(|config| config.name == name).unwrap();
@@ -48,6 +50,7 @@ fn every_configuration_is_told_with_default_and_source() {
                 (default.value, default.config_source),
                 (Some("1073741824"), 5)
             );
+
             let synonyms: Vec<_> = set.synonyms.iter().map(|s| (s.name, s.source)).collect();
             assert!(
                 synonyms.len() >= 2 && synonyms[0] == ("retention.ms", 1),
@@ -57,6 +60,7 @@ fn every_configuration_is_told_with_default_and_source() {
                 assert_eq!(set.config_type, 5);
                 assert!(set.documentation.is_some_and(|text| !text.is_empty()));
             }
+
             let broker = &results[1].configs;
             assert_eq!(broker.len(), corelog_cluster::broker_definitions().len());
         }
@@ -71,6 +75,7 @@ fn a_logger_has_the_source_that_tools_look_for() {
             resources: vec![resource(BROKER_LOGGER, "0")].into(),
             ..Default::default()
         };
+
         let body = client.call(4, &request).await;
         let response = DescribeConfigsResponse::decode(4, &body).unwrap();
         let configs = &response.results.first().unwrap().configs;
@@ -85,6 +90,7 @@ fn configurations_that_are_not_there() {
         node.create_topic("t", &[]).await;
         node.create_topic("u", &[]).await;
         let mut client = node.client(0).await;
+
         let some = DescribeConfigsResource {
             configuration_keys: Some(vec!["retention.ms", "none"].into()),
             ..resource(TOPIC, "t")
@@ -109,10 +115,12 @@ fn configurations_that_are_not_there() {
             .into(),
             ..Default::default()
         };
+
         let body = client.call(4, &request).await;
         let response = DescribeConfigsResponse::decode(4, &body).unwrap();
         let results = response.results.iter();
         let results: Vec<_> = results.map(|r| (r.error_code, r.configs.len())).collect();
+
         let expected = [
             (NONE, 1),
             (NONE, 0),
@@ -133,6 +141,7 @@ fn configurations_that_are_not_there() {
 fn the_cluster() {
     check(|node| async move {
         let mut client = node.client(0).await;
+
         for version in 0..=2 {
             for (endpoint_type, expected) in [
                 (1, NONE),
@@ -145,6 +154,7 @@ fn the_cluster() {
                 };
                 let body = client.call(version, &request).await;
                 let response = DescribeClusterResponse::decode(version, &body).unwrap();
+
                 if version == 0 || expected == NONE {
                     assert_eq!(response.error_code, NONE);
                     assert_eq!((response.controller_id, response.cluster_id.len()), (0, 22));
@@ -177,8 +187,10 @@ async fn page(
             partition_index: *index,
         }),
     };
+
     let body = client.call(0, &request).await;
     let response = DescribeTopicPartitionsResponse::decode(0, &body).unwrap();
+
     let topics = response.topics.iter().map(|topic| {
         let indexes = topic.partitions.iter().map(|p| p.partition_index);
         (
@@ -187,6 +199,7 @@ async fn page(
             indexes.collect(),
         )
     });
+
     let cursor = response.next_cursor.as_ref();
     let cursor = cursor.map(|c| (c.topic_name.to_owned(), c.partition_index));
     (topics.collect(), cursor)
@@ -199,6 +212,7 @@ fn topics_come_page_by_page() {
             node.create_topic(name, &[]).await;
         }
         let mut client = node.client(0).await;
+
         let mut cursor = None;
         let mut pages = Vec::new();
         loop {
@@ -209,16 +223,19 @@ fn topics_come_page_by_page() {
                 break;
             }
         }
+
         let own = |name: &str, indexes: &[i32]| (name.to_owned(), NONE, indexes.to_vec());
         let expected = [
             vec![own("a", &[0, 1, 2, 3]), own("b", &[0, 1])],
             vec![own("b", &[2, 3]), own("c", &[0, 1, 2, 3])],
         ];
         assert_eq!(pages, expected);
+
         // Named topics come in order too, and a page ends where a topic does.
         let (topics, next) = page(&mut client, &["c", "none", "a"], 4, None).await;
         assert_eq!(topics, [own("a", &[0, 1, 2, 3])]);
         assert_eq!(next, Some(("c".to_owned(), 0)));
+
         let (topics, next) = page(&mut client, &["c", "none", "a"], 9, next).await;
         let unknown = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
         let none = ("none".to_owned(), unknown, vec![]);
@@ -234,6 +251,7 @@ fn the_data_directory_and_what_partitions_take() {
         node.create_topic("u", &[]).await;
         let mut client = node.client(0).await;
         client.produce("t", 1, &batch(&["one"])).await;
+
         for version in 1..=4 {
             let body = client
                 .call(version, &DescribeLogDirsRequest::default())
@@ -250,6 +268,7 @@ fn the_data_directory_and_what_partitions_take() {
             if version == 4 {
                 assert!(result.total_bytes >= result.usable_bytes && result.usable_bytes > 0);
             }
+
             let request = DescribeLogDirsRequest {
                 topics: Some(
                     vec![DescribableLogDirTopic {
@@ -261,6 +280,7 @@ fn the_data_directory_and_what_partitions_take() {
             };
             let body = client.call(version, &request).await;
             let response = DescribeLogDirsResponse::decode(version, &body).unwrap();
+
             let topics = response.results.first().unwrap().topics;
             let topic = topics.first().unwrap();
             assert_eq!(
@@ -282,6 +302,7 @@ fn producers_that_partitions_remember() {
         let id = InitProducerIdResponse::decode(4, &body)
             .unwrap()
             .producer_id;
+
         let mut builder = BatchBuilder::new(Codec::None);
         builder.producer(BatchProducer {
             id: ProducerId(id),
@@ -293,6 +314,7 @@ fn producers_that_partitions_remember() {
             builder.push(now, None, Some(value), &[]).unwrap();
         }
         assert_eq!(client.produce("t", 2, &builder.finish()).await.0, NONE);
+
         let topic = DescribeProducersTopic {
             name: "t",
             partition_indexes: vec![2, 0, 9].into(),
@@ -302,6 +324,7 @@ fn producers_that_partitions_remember() {
         };
         let body = client.call(0, &request).await;
         let response = DescribeProducersResponse::decode(0, &body).unwrap();
+
         let partitions = response.topics.first().unwrap().partitions;
         let found: Vec<_> = partitions
             .iter()
@@ -309,6 +332,7 @@ fn producers_that_partitions_remember() {
             .collect();
         let unknown = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
         assert_eq!(found, [(NONE, 1), (NONE, 0), (unknown, 0)]);
+
         let producer = partitions
             .first()
             .unwrap()

@@ -86,8 +86,10 @@ fn a_mix_is_a_warning_until_the_upgrade_is_finalized() {
         for (node, flags) in [(0, ADMIN), (1, CLOSED), (2, CLOSED), (2, OPEN)] {
             trio.restart(node, flags).await;
         }
+
         assert!(is_open(&trio, 2).await);
         assert!(warning(&trio).await.contains("of the others: 2."));
+
         trio.restart(2, CLOSED).await;
         assert_eq!(
             set(&trio, 0, LEVEL_FEATURE, FEATURE_LEVEL_MAX).await,

@@ -61,6 +61,7 @@ async fn produce(client: &mut Client) -> (ErrorCode, Option<i32>) {
     let request = produce_request("t", TopicId::ZERO, 0, &batch(&["v"]));
     let body = client.call(10, &request).await;
     let response = ProduceResponse::decode(10, &body).unwrap();
+
     let topic = response.responses.first().unwrap();
     let partition = topic.partition_responses.first().unwrap();
     let mut nodes = response.node_endpoints.iter().map(|node| node.node_id);
@@ -76,6 +77,7 @@ fn metadata_names_neither_the_dead_leader_nor_none() {
             let mut client = trio.client(2).await;
             let (before, took) = leader(&trio, &mut client).await;
             assert!(before == 0 && took < 5 * MS, "{before} {took:?}");
+
             trio.kill(0, unnoticed);
             let (after, took) = leader(&trio, &mut client).await;
             assert!(after == 1 && took < unnoticed + 30 * MS, "{after} {took:?}");
@@ -93,8 +95,10 @@ fn a_lost_node_leaves_the_brokers_later_than_its_partitions() {
             let response = MetadataResponse::decode(12, &body).unwrap();
             Vec::from_iter(response.brokers.iter().map(|broker| broker.node_id))
         };
+
         trio.kill(0, Duration::ZERO);
         assert_eq!(brokers(metadata()).await, [0, 1, 2]);
+
         for topics in [None, Some(Vec::new().into())] {
             let request = MetadataRequest {
                 topics,
@@ -102,6 +106,7 @@ fn a_lost_node_leaves_the_brokers_later_than_its_partitions() {
             };
             assert_eq!(brokers(request).await, [1, 2]);
         }
+
         trio.rt.sleep(1000 * MS).await;
         assert_eq!(brokers(metadata()).await, [1, 2]);
     });
@@ -118,11 +123,13 @@ fn the_new_coordinator_is_named() {
             let body = client.call(3, &request).await;
             FindCoordinatorResponse::decode(3, &body).unwrap().node_id
         };
+
         trio.create_topic("t", ALL).await;
         let mut client = trio.client(0).await;
         find(&mut client).await;
         trio.rt.sleep(10_000 * MS).await;
         let before = find(&mut client).await;
+
         let mut client = trio.client((before + 1) % 3).await;
         trio.kill(before, 20 * MS);
         let after = find(&mut client).await;
@@ -135,14 +142,17 @@ fn an_election_without_an_end_holds_answers_once() {
     check(async |trio| {
         trio.create_topic("t", ALL).await;
         let mut client = trio.client(2).await;
+
         trio.cut_between_1_and_2();
         trio.kill(0, Duration::ZERO);
+
         let (first, took) = leader(&trio, &mut client).await;
         assert_eq!(first, -1);
         assert!(
             (LEADER_WAIT_MAX..LEADER_WAIT_MAX + 60 * MS).contains(&took),
             "{took:?}"
         );
+
         let began = trio.rt.now();
         assert_eq!(leader(&trio, &mut client).await.0, -1);
         assert_eq!(produce(&mut client).await, (NOT_LEADER, None));
@@ -181,8 +191,10 @@ async fn just_elected(trio: &ThreeNodeCluster) -> ([TopicId; 2], Client) {
     assert_eq!(produce(&mut trio.client(0).await).await.0, NONE);
     assert_eq!(client.produce("u", 0, &batch(&["v"])).await.0, NONE);
     trio.rt.sleep(100 * MS).await;
+
     trio.slow_disks(SLOWNESS);
     trio.kill(0, Duration::ZERO);
+
     let broker = trio.broker(1);
     let partition = PartitionIndex(0);
     let key = PartitionKey { topic, partition };
@@ -251,8 +263,10 @@ fn a_fetch_during_a_transfer_is_told_the_new_leader() {
             ];
             let mut client = trio.client(0).await;
             assert_eq!(client.produce("u", 0, &batch(&["v"])).await.0, NONE);
+
             trio.slow_disks(SLOWNESS);
             trio.stop(0);
+
             let began = trio.rt.now();
             let request = fetch(&ids[..count]);
             loop {
@@ -276,17 +290,20 @@ fn a_stopping_node_tells_late_producers_the_new_leader_and_then_closes() {
     check(async |trio| {
         let topic = trio.create_topic("t", ALL).await;
         let mut client = trio.client(0).await;
+
         let began = trio.rt.now();
         trio.stop(0);
         let partition = PartitionIndex(0);
         let leader = || trio.broker(0).leadership(PartitionKey { topic, partition });
         trio.wait_until(|| leader().leader.is_some_and(|node| node.0 != 0))
             .await;
+
         for _ in 0..5 {
             trio.rt.sleep(30 * MS).await;
             let named = leader().leader.map(|node| node.0);
             assert_eq!(produce(&mut client).await, (NOT_LEADER, named));
         }
+
         assert!(client.read_frame().await.is_none());
         assert!(trio.rt.now().since(began) < 350 * MS);
     });
@@ -297,12 +314,14 @@ fn a_client_that_never_goes_does_not_keep_a_stopping_node() {
     check(async |trio| {
         trio.create_topic("t", ALL).await;
         let mut client = trio.client(0).await;
+
         let began = trio.rt.now();
         trio.stop(0);
         while trio.rt.now().since(began) < 480 * MS {
             assert!(leader(&trio, &mut client).await.0 >= 0);
             trio.rt.sleep(10 * MS).await;
         }
+
         trio.rt.sleep(10 * MS).await;
         leader(&trio, &mut client).await;
         assert!(client.read_frame().await.is_none());
@@ -315,6 +334,7 @@ fn a_client_that_never_goes_does_not_keep_a_stopping_node() {
 async fn holding(trio: &ThreeNodeCluster) -> (TopicId, Client) {
     let mut client = trio.client(0).await;
     shares::configure(&mut client, "share.auto.offset.reset", "earliest").await;
+
     for name in ["t", "u", "v", "w", "x", "y"] {
         let topic = trio.create_topic(name, ALL).await;
         let key = SharePartitionKey {
@@ -328,9 +348,11 @@ async fn holding(trio: &ThreeNodeCluster) -> (TopicId, Client) {
             coordinator_keys: vec![key.as_str()].into(),
             ..Default::default()
         };
+
         // The internal topic is made, and its leaders settle.
         client.call(6, &find).await;
         trio.rt.sleep(10_000 * MS).await;
+
         let body = client.call(6, &find).await;
         let found = FindCoordinatorResponse::decode(6, &body).unwrap();
         if found.coordinators.first().unwrap().node_id > 0 {
@@ -340,6 +362,7 @@ async fn holding(trio: &ThreeNodeCluster) -> (TopicId, Client) {
             return (topic, client);
         }
     }
+
     panic!("node 0 coordinates all of them");
 }
 
@@ -369,14 +392,17 @@ fn a_verdict_after_a_transfer_counts_unless_another_member_has_the_record() {
     for (is_taken, code) in [(false, NONE), (true, NOT_LEADER)] {
         check(async move |trio| {
             let (topic, mut client) = holding(&trio).await;
+
             let broker = trio.broker(0);
             let rt = broker.runtime().clone();
             rt.spawn(async move { broker.transfer_leaderships().await });
             let mut other = next_leader(&trio, topic).await;
+
             if is_taken {
                 let given = shares::fetch(&mut other, "other", topic, 0).await;
                 assert_eq!(given, Ok((NONE, vec![(0, 0, 2)])));
             }
+
             let accepted = shares::acknowledge(&mut client, topic, 1, (0, 0), vec![1]);
             assert_eq!(accepted.await, code);
         });
@@ -390,6 +416,7 @@ fn a_waiting_fetch_makes_way_for_a_question_about_leaders() {
         let mut client = node.client(0).await;
         let rt = node.runtime();
         let poll = request("t", id, vec![partition(3, 0)]);
+
         // The question comes with the fetch, and while the fetch waits.
         for delay in [Duration::ZERO, 100 * MS] {
             let began = rt.now();
@@ -400,6 +427,7 @@ fn a_waiting_fetch_makes_way_for_a_question_about_leaders() {
             client.read_response::<MetadataRequest<'_>>(12).await;
             assert!(rt.now().since(began) < delay + 10 * MS);
         }
+
         let began = rt.now();
         client.call(13, &poll).await;
         assert!(rt.now().since(began) >= 500 * MS, "the next one waits");

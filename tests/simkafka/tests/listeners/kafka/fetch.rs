@@ -73,6 +73,7 @@ const NONE: ErrorCode = ErrorCode::NONE;
 fn every_version_reads_what_was_written() {
     check(|node| async move {
         let id = filled(&node, "t").await;
+
         for core in 0..2 {
             let mut client = node.client(core).await;
             for version in 4..=18 {
@@ -83,6 +84,7 @@ fn every_version_reads_what_was_written() {
                 assert_eq!(response.error_code, NONE);
                 let expected = [(0, NONE, 6, vec![0, 1, 2, 3, 4, 5])];
                 assert_eq!(told(&response), expected, "version {version}");
+
                 let topic = response.responses.first().unwrap();
                 let data = topic.partitions.first().unwrap();
                 assert_eq!(data.last_stable_offset, 6);
@@ -100,6 +102,7 @@ fn an_offset_inside_a_batch_returns_the_whole_batch() {
     check(|node| async move {
         filled(&node, "t").await;
         let mut client = node.client(0).await;
+
         for (offset, expected) in [
             (1, vec![0, 1, 2, 3, 4, 5]),
             (3, vec![3, 4, 5]),
@@ -120,12 +123,14 @@ fn the_first_partition_with_records_gives_a_batch_above_every_limit() {
         filled(&node, "t").await;
         let mut client = node.client(0).await;
         client.produce("t", 2, &batch(&["other"])).await;
+
         let mut partitions = vec![partition(1, 0), partition(0, 0), partition(2, 0)];
         for partition in &mut partitions {
             partition.partition_max_bytes = 1;
         }
         let mut request = request("t", TopicId::ZERO, partitions);
         request.max_bytes = 1;
+
         let body = client.call(11, &request).await;
         let response = FetchResponse::decode(11, &body).unwrap();
         let told = told(&response);
@@ -140,6 +145,7 @@ fn positions_out_of_range_and_unknown_partitions() {
     check(|node| async move {
         let id = filled(&node, "t").await;
         let mut client = node.client(0).await;
+
         for (offset, expected) in [
             (-1, (0, ErrorCode::OFFSET_OUT_OF_RANGE, -1, vec![])),
             (7, (0, ErrorCode::OFFSET_OUT_OF_RANGE, -1, vec![])),
@@ -151,6 +157,7 @@ fn positions_out_of_range_and_unknown_partitions() {
             let response = FetchResponse::decode(11, &body).unwrap();
             assert_eq!(told(&response), [expected]);
         }
+
         for (name, id, index, version, expected) in [
             ("t", id, 9, 12, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
             ("t", id, 9, 13, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
@@ -160,6 +167,7 @@ fn positions_out_of_range_and_unknown_partitions() {
             let started = node.runtime().now();
             let mut request = request(name, id, vec![partition(index, 0)]);
             request.max_wait_ms = 30_000;
+
             let body = client.call(version, &request).await;
             let response = FetchResponse::decode(version, &body).unwrap();
             assert_eq!(told(&response), [(index, expected, -1, vec![])]);
@@ -181,6 +189,7 @@ fn leader_epochs_are_compared() {
             .unwrap();
         let epoch = header.leader_epoch.0;
         assert!(epoch >= 1);
+
         for (known, expected) in [
             (-1, NONE),
             (epoch, NONE),
@@ -201,10 +210,12 @@ fn zstd_needs_version_10() {
     check(|node| async move {
         node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
+
         let mut builder = BatchBuilder::new(Codec::Zstd);
         let now = corelog_base::TimestampMs(1_700_000_000_000);
         builder.push(now, None, Some(b"one"), &[]).unwrap();
         client.produce("t", 0, &builder.finish()).await;
+
         for (version, expected) in [(9, ErrorCode::UNSUPPORTED_COMPRESSION_TYPE), (10, NONE)] {
             let body = client
                 .call(version, &request("t", TopicId::ZERO, vec![partition(0, 0)]))
@@ -220,6 +231,7 @@ fn a_session_tells_what_changed() {
     check(|node| async move {
         let id = filled(&node, "t").await;
         let mut client = node.client(0).await;
+
         let mut open = request(
             "t",
             id,
@@ -231,6 +243,7 @@ fn a_session_tells_what_changed() {
         let session = response.session_id;
         assert!(session > 0);
         assert_eq!(told(&response).len(), 3);
+
         let mut next = request("t", id, vec![partition(0, 6)]);
         next.session_id = session;
         for (epoch, expected) in [(1, vec![]), (2, vec![(1, NONE, 1, vec![0])])] {
@@ -242,6 +255,7 @@ fn a_session_tells_what_changed() {
             client.produce("t", 1, &batch(&["new"])).await;
             next.topics = Vec::new().into();
         }
+
         // A wrong epoch, then a session that is not there.
         next.session_epoch = 9;
         for (id, expected) in [
@@ -254,6 +268,7 @@ fn a_session_tells_what_changed() {
             assert_eq!((response.error_code, response.session_id), (expected, 0));
             assert!(response.responses.is_empty());
         }
+
         next.session_id = session;
         next.session_epoch = 3;
         let forgotten = ForgottenTopic {
@@ -263,6 +278,7 @@ fn a_session_tells_what_changed() {
         };
         next.forgotten_topics_data = vec![forgotten].into();
         client.produce("t", 2, &batch(&["new"])).await;
+
         let body = client.call(13, &next).await;
         let response = FetchResponse::decode(13, &body).unwrap();
         assert_eq!(told(&response), [(2, NONE, 1, vec![0])]);
@@ -276,6 +292,7 @@ fn nothing_is_read_below_the_start() {
         let mut client = node.client(0).await;
         let start = client.trim("t", 0, 4).await;
         assert_eq!(start, (NONE, 4));
+
         for (offset, expected) in [(3, ErrorCode::OFFSET_OUT_OF_RANGE), (4, NONE)] {
             let body = client
                 .call(11, &request("t", TopicId::ZERO, vec![partition(0, offset)]))
@@ -283,6 +300,7 @@ fn nothing_is_read_below_the_start() {
             let response = FetchResponse::decode(11, &body).unwrap();
             assert_eq!(told(&response)[0].1, expected);
         }
+
         let body = client
             .call(11, &request("t", TopicId::ZERO, vec![partition(0, 4)]))
             .await;
@@ -304,10 +322,12 @@ fn what_is_not_committed_is_not_given() {
         let id = node.create_topic("t", &[]).await;
         let mut writer = node.client(0).await;
         let mut reader = node.client(1).await;
+
         node.slow_disk(1000);
         let writing = produce_request("t", TopicId::ZERO, 0, &batch(&["one", "two"]));
         writer.send(9, &writing).await;
         node.runtime().sleep(Duration::from_millis(5)).await;
+
         // Between the high watermark and the end: no records, and no error.
         for (offset, expected) in [
             (0, (0, NONE, 0, vec![])),
@@ -321,10 +341,12 @@ fn what_is_not_committed_is_not_given() {
             let response = FetchResponse::decode(13, &body).unwrap();
             assert_eq!(told(&response), [expected]);
         }
+
         // One that waits is given both as soon as they are.
         let mut poll = request("t", id, vec![partition(0, 0)]);
         poll.max_wait_ms = 60_000;
         reader.send(13, &poll).await;
+
         let answer = writer.read_response::<ProduceRequest>(9).await;
         assert_eq!(decode_produce_result(&answer), (NONE, 0));
         let body = reader.read_response::<FetchRequest>(13).await;
@@ -338,12 +360,14 @@ fn read_committed_is_told_that_nothing_was_aborted() {
     check(|node| async move {
         let id = filled(&node, "t").await;
         let mut client = node.client(0).await;
+
         for version in 4..=18 {
             let mut request = request("t", id, vec![partition(0, 0)]);
             request.isolation_level = 1;
             let body = client.call(version, &request).await;
             let response = FetchResponse::decode(version, &body).unwrap();
             assert_eq!(told(&response), [(0, NONE, 6, vec![0, 1, 2, 3, 4, 5])]);
+
             let topic = response.responses.first().unwrap();
             let data = topic.partitions.first().unwrap();
             assert_eq!(data.last_stable_offset, 6);
@@ -359,10 +383,12 @@ fn an_error_that_comes_up_ends_the_wait() {
             let id = node.create_topic(name, &[]).await;
             let mut reader = node.client(0).await;
             let mut admin = node.client(1).await;
+
             let mut poll = request(name, id, vec![partition(0, 0), partition(1, 0)]);
             poll.max_wait_ms = 60_000;
             reader.send(version, &poll).await;
             node.runtime().sleep(SECOND).await;
+
             let topic = DeleteTopicState {
                 name: Some(name),
                 topic_id: TopicId::ZERO,
@@ -374,6 +400,7 @@ fn an_error_that_comes_up_ends_the_wait() {
             };
             let started = node.runtime().now();
             admin.call(6, &request).await;
+
             let body = reader.read_response::<FetchRequest>(version).await;
             assert!(node.runtime().now().since(started) < SECOND);
             let response = FetchResponse::decode(version, &body).unwrap();
@@ -389,6 +416,7 @@ fn an_error_that_comes_up_ends_the_wait() {
 #[test]
 fn fetches_share_the_memory_that_there_is() {
     const BATCH_BYTES: usize = 50_000;
+
     check_with_memory(8 << 20, |node| async move {
         node.create_topic("t", &[]).await;
         let mut writer = node.client(0).await;
@@ -396,10 +424,12 @@ fn fetches_share_the_memory_that_there_is() {
             let value = "x".repeat(BATCH_BYTES);
             assert_eq!(writer.produce("t", 0, &batch(&[&value])).await.0, NONE);
         }
+
         let mut whole = partition(0, 0);
         whole.partition_max_bytes = i32::MAX;
         let mut poll = request("t", TopicId::ZERO, vec![whole]);
         poll.max_bytes = i32::MAX;
+
         // Nobody reads its answer: their memory is held.
         let mut readers = Vec::new();
         for _ in 0..12 {
@@ -408,17 +438,20 @@ fn fetches_share_the_memory_that_there_is() {
             node.runtime().sleep(Duration::from_millis(10)).await;
             readers.push(reader);
         }
+
         let mut sizes = Vec::new();
         for reader in &mut readers {
             let body = reader.read_response::<FetchRequest>(11).await;
             sizes.push(body.len());
         }
+
         // A quarter of the memory for all, and beyond it one batch each.
         assert!(sizes[0] > 900_000, "{sizes:?}");
         let least = BATCH_BYTES..2 * BATCH_BYTES;
         assert!(sizes.iter().all(|size| *size >= least.start), "{sizes:?}");
         let shared: usize = sizes.iter().filter(|size| **size >= least.end).sum();
         assert!(shared <= 2 << 20, "{sizes:?}");
+
         // All of it has come back.
         let body = readers[3].call(11, &poll).await;
         assert!(body.len() > 900_000);
@@ -430,6 +463,7 @@ fn damage_that_a_read_finds_is_refused_and_the_rest_goes_on() {
     check(|node| async move {
         let id = node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
+
         // More than what is kept in memory, in batches of many chunks of the segment.
         let value = "x".repeat(1_000_000);
         for offset in 0..80 {
@@ -439,6 +473,7 @@ fn damage_that_a_read_finds_is_refused_and_the_rest_goes_on() {
             );
         }
         node.runtime().sleep(10 * SECOND).await;
+
         node.corrupt_segment(500_000);
         let full = ErrorCode::KAFKA_STORAGE_ERROR;
         for _ in 0..2 {
@@ -451,8 +486,10 @@ fn damage_that_a_read_finds_is_refused_and_the_rest_goes_on() {
                 assert_eq!((found.1, found.3), expected, "offset {offset}");
             }
         }
+
         let written = client.produce("t", 0, &batch(&["after"])).await;
         assert_eq!(written, (NONE, 80));
+
         // Where the log starts behind it, it is gone.
         assert_eq!(client.trim("t", 0, 1).await, (NONE, 1));
         let written = client.produce("t", 0, &batch(&["later"])).await;

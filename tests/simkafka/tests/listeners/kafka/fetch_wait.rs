@@ -16,6 +16,7 @@ fn waits_for_enough_bytes_or_for_the_time() {
         let id = filled(&node, "t").await;
         let mut reader = node.client(0).await;
         let mut writer = node.client(1).await;
+
         let mut poll = request(
             "t",
             id,
@@ -27,12 +28,14 @@ fn waits_for_enough_bytes_or_for_the_time() {
         assert!(waited >= SECOND / 2 && waited < SECOND, "{waited:?}");
         let response = FetchResponse::decode(13, &body).unwrap();
         assert!(told(&response).iter().all(|told| told.3.is_empty()));
+
         // One byte is enough, from whichever core.
         for index in [1, 2] {
             poll.max_wait_ms = 60_000;
             reader.send(13, &poll).await;
             node.runtime().sleep(SECOND).await;
             writer.produce("t", index, &batch(&["new"])).await;
+
             let started = node.runtime().now();
             let frame = reader.read_frame().await.unwrap();
             assert!(node.runtime().now().since(started) < SECOND);
@@ -43,6 +46,7 @@ fn waits_for_enough_bytes_or_for_the_time() {
                 vec![partition(0, 6), partition(1, 1), partition(2, 0)],
             );
         }
+
         // Two batches are needed to pass the minimum.
         let mut poll = request("t", id, vec![partition(3, 0)]);
         poll.max_wait_ms = 60_000;
@@ -50,6 +54,7 @@ fn waits_for_enough_bytes_or_for_the_time() {
         reader.send(13, &poll).await;
         writer.produce("t", 3, &batch(&["one"])).await;
         node.runtime().sleep(SECOND).await;
+
         let started = node.runtime().now();
         writer.produce("t", 3, &batch(&["two"])).await;
         let frame = reader.read_frame().await.unwrap();
@@ -65,10 +70,12 @@ async fn poll(node: &TestNode, id: TopicId, parts: usize, bytes_min: i32) -> (Du
     let mut reader = node.client(0).await;
     let mut poll = request("t", id, vec![partition(3, 0); parts]);
     (poll.max_wait_ms, poll.min_bytes) = (60_000, bytes_min);
+
     let started = node.runtime().now();
     reader.send(13, &poll).await;
     node.runtime().sleep(SECOND / 20).await;
     let during = pools.clone().map(|pool| pool.free());
+
     reader.read_frame().await.unwrap();
     let waited = node.runtime().now().since(started);
     assert_eq!(pools.map(|pool| pool.free()), free);
@@ -85,9 +92,11 @@ fn who_waits_long_holds_no_memory_that_others_need() {
         let (waited, taken) = poll(&node, id, 1, 1).await;
         assert!(waited >= 60 * SECOND, "{waited:?}");
         assert_eq!(taken, [0; 3]);
+
         let (waited, taken) = poll(&node, id, 1000, 1).await;
         assert!(waited < SECOND, "{waited:?}");
         assert!(taken[1] > 64 << 10 && taken[2] == 0, "{taken:?}");
+
         let (waited, taken) = poll(&node, id, 1, 1 << 20).await;
         assert!(waited >= 60 * SECOND, "{waited:?}");
         assert_eq!(taken, [0; 3]);
@@ -101,14 +110,17 @@ fn who_wakes_reads_as_much_as_is_there() {
         let id = filled(&node, "t").await;
         let mut reader = node.client(0).await;
         let mut writer = node.client(0).await;
+
         let mut poll = request("t", id, vec![partition(3, 0)]);
         poll.max_wait_ms = 60_000;
         reader.send(13, &poll).await;
         node.runtime().sleep(SECOND).await;
+
         let value = "x".repeat(300_000);
         writer.produce("t", 3, &batch(&[&value, "last"])).await;
         let frame = reader.read_frame().await.unwrap();
         assert!(frame.windows(4).any(|w| w == b"last"));
+
         assert_eq!(
             node.kafka_listener(0).pools().map(|pool| pool.free()),
             node.kafka_listener(0).pools().map(|pool| pool.total())
@@ -143,6 +155,7 @@ fn bytes_are_summed_over_all_cores() {
         let mut reader = node.client(0).await;
         let mut writer = node.client(1).await;
         let one = batch(&["one"]);
+
         reader.send(13, &minute(id, 4, 8 * one.len())).await;
         for _ in 0..2 {
             for partition in 0..4 {
@@ -150,6 +163,7 @@ fn bytes_are_summed_over_all_cores() {
                 writer.produce("t", partition, &one).await;
             }
         }
+
         let started = node.runtime().now();
         let body = reader.read_response::<FetchRequest>(13).await;
         assert!(node.runtime().now().since(started) < SECOND);
@@ -164,6 +178,7 @@ fn what_came_during_the_wait_is_returned_at_its_end() {
         let id = node.create_topic("t", &[]).await;
         let mut reader = node.client(0).await;
         let mut writer = node.client(1).await;
+
         for (bytes_min, offset) in [(50_000, 0), (1 << 20, 1)] {
             let started = node.runtime().now();
             reader.send(13, &minute(id, 4, bytes_min)).await;
@@ -171,6 +186,7 @@ fn what_came_during_the_wait_is_returned_at_its_end() {
             for partition in 0..4 {
                 writer.produce("t", partition, &batch(&["one"])).await;
             }
+
             let body = reader.read_response::<FetchRequest>(13).await;
             let waited = node.runtime().now().since(started);
             assert!((60 * SECOND..62 * SECOND).contains(&waited), "{waited:?}");
@@ -186,12 +202,14 @@ fn what_is_left_out_for_its_size_counts_as_found() {
     check(|node| async move {
         let id = filled(&node, "t").await;
         let mut reader = node.client(0).await;
+
         let first = FetchPartition {
             partition_max_bytes: 100,
             ..partition(0, 0)
         };
         let mut poll = request("t", id, vec![first]);
         (poll.max_wait_ms, poll.min_bytes) = (60_000, 1000);
+
         let started = node.runtime().now();
         let body = reader.call(13, &poll).await;
         assert!(node.runtime().now().since(started) < SECOND);
@@ -208,8 +226,10 @@ fn who_reads_from_disk_is_woken_too() {
         let one = batch(&["one"]);
         writer.produce("t", 0, &one).await;
         node.runtime().sleep(SECOND).await;
+
         reader.send(13, &minute(id, 1, 2 * one.len())).await;
         node.runtime().sleep(SECOND).await;
+
         let started = node.runtime().now();
         writer.produce("t", 0, &one).await;
         let body = reader.read_response::<FetchRequest>(13).await;
@@ -225,17 +245,20 @@ fn a_read_that_a_deletion_overtakes_is_told_where_the_log_starts() {
         let id = node.create_topic("t", &[]).await;
         let mut reader = node.client(0).await;
         let mut writer = node.client(1).await;
+
         // What fills no block of the disk is still in memory.
         let value = "x".repeat(100_000);
         for _ in 0..3 {
             writer.produce("t", 0, &batch(&[&value, &value])).await;
         }
         node.runtime().sleep(SECOND).await;
+
         node.slow_disk(10_000);
         reader.send(13, &minute(id, 1, 1)).await;
         node.runtime().sleep(SECOND / 100).await;
         node.slow_disk(1);
         assert_eq!(writer.trim("t", 0, 4).await, (ErrorCode::NONE, 4));
+
         let body = reader.read_response::<FetchRequest>(13).await;
         let response = FetchResponse::decode(13, &body).unwrap();
         let code = told(&response).remove(0).1;

@@ -19,10 +19,12 @@ async fn taken(node: &TestNode) -> Vec<Client> {
     let bytes = batch(&[&"x".repeat(VALUE_BYTES)]);
     let mut request = produce_request("t", TopicId::ZERO, 0, &bytes);
     request.timeout_ms = 60_000;
+
     let mut clients = Vec::new();
     for _ in 0..CLIENTS {
         clients.push(node.client(0).await);
     }
+
     node.slow_disk(100);
     for client in &mut clients {
         client.send(9, &request).await;
@@ -37,9 +39,11 @@ fn what_a_disk_has_no_room_for_is_unknown_at_once_and_written_later() {
         node.create_topic("t", &[]).await;
         // The first file is written ahead.
         node.runtime().sleep(Duration::from_secs(5)).await;
+
         let mut clients = taken(&node).await;
         node.set_disk_capacity(Some(0));
         node.slow_disk(1);
+
         let started = node.runtime().now();
         let mut codes = Vec::new();
         for client in &mut clients {
@@ -51,6 +55,7 @@ fn what_a_disk_has_no_room_for_is_unknown_at_once_and_written_later() {
             took < Duration::from_secs(5),
             "the time-out was a minute: {took:?}"
         );
+
         // A storage error would say that nothing was appended.
         let none = ErrorCode::NONE;
         let unknown = ErrorCode::REQUEST_TIMED_OUT;
@@ -62,6 +67,7 @@ fn what_a_disk_has_no_room_for_is_unknown_at_once_and_written_later() {
             codes.contains(&none) && codes.contains(&unknown),
             "{codes:?}"
         );
+
         let mut client = node.client(0).await;
         let two = batch(&["two"]);
         let request = produce_request("t", TopicId::ZERO, 0, &two);
@@ -72,6 +78,7 @@ fn what_a_disk_has_no_room_for_is_unknown_at_once_and_written_later() {
         assert_eq!(refused.error_code, ErrorCode::KAFKA_STORAGE_ERROR);
         let reason = refused.error_message.unwrap();
         assert!(reason.contains("the disk is full"), "{reason}");
+
         node.set_disk_capacity(None);
         node.runtime().sleep(Duration::from_secs(3)).await;
         let written = client.produce("t", 0, &batch(&["three"])).await;

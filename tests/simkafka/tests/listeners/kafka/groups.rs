@@ -40,6 +40,7 @@ async fn find(client: &mut Client, key_type: i8, keys: &[&str]) -> Vec<(String, 
         coordinator_keys: keys.into(),
         ..Default::default()
     };
+
     let body = client.call(6, &request).await;
     let response = FindCoordinatorResponse::decode(6, &body).unwrap();
     let found = response.coordinators.iter();
@@ -54,13 +55,16 @@ fn coordinators_are_found_by_every_version() {
         let mut client = node.client(0).await;
         let me = node.broker(0).node().0;
         let none = ErrorCode::NONE;
+
         for key_type in 0..=2 {
             let found = find(&mut client, key_type, &["a", "b"]).await;
             let expected = [("a".to_owned(), me, none), ("b".to_owned(), me, none)];
             assert_eq!(found, expected);
         }
+
         let found = find(&mut client, 3, &["a"]).await;
         assert_eq!(found[0].2, ErrorCode::INVALID_REQUEST);
+
         for version in 0..=3 {
             let request = FindCoordinatorRequest {
                 key: "a",
@@ -94,6 +98,7 @@ async fn join_alone(client: &mut Client, group: &str) -> String {
     let body = client.call(9, &request).await;
     let given = JoinGroupResponse::decode(9, &body).unwrap();
     assert_eq!(given.error_code, ErrorCode::MEMBER_ID_REQUIRED);
+
     let member = given.member_id.to_owned();
     let request = JoinGroupRequest {
         member_id: &member,
@@ -104,6 +109,7 @@ async fn join_alone(client: &mut Client, group: &str) -> String {
     assert_eq!(joined.error_code, ErrorCode::NONE);
     assert_eq!((joined.leader, joined.generation_id), (&member[..], 1));
     assert_eq!(joined.members.first().unwrap().metadata, b"what I read");
+
     let assignment = SyncGroupRequestAssignment {
         member_id: &member,
         assignment: b"everything",
@@ -120,6 +126,7 @@ async fn join_alone(client: &mut Client, group: &str) -> String {
     let body = client.call(5, &request).await;
     let synced = SyncGroupResponse::decode(5, &body).unwrap();
     assert_eq!(synced.assignment, b"everything");
+
     member
 }
 
@@ -149,6 +156,7 @@ async fn commit(
         topics: vec![topic].into(),
         ..Default::default()
     };
+
     let body = client.call(9, &request).await;
     let response = OffsetCommitResponse::decode(9, &body).unwrap();
     let partitions = response.topics.first().unwrap().partitions;
@@ -170,10 +178,12 @@ async fn committed(client: &mut Client, group: &str) -> Vec<(i32, i64, String)> 
         groups: vec![asked].into(),
         ..Default::default()
     };
+
     let body = client.call(9, &request).await;
     let response = OffsetFetchResponse::decode(9, &body).unwrap();
     let group = response.groups.first().unwrap();
     assert_eq!(group.error_code, ErrorCode::NONE);
+
     let partitions = group.topics.first().unwrap().partitions;
     let told = partitions.iter();
     told.map(|p| {
@@ -191,12 +201,15 @@ fn a_member_lives_and_commits() {
         find(&mut client, 0, &["g"]).await;
         ready(&mut client, "g").await;
         let member = join_alone(&mut client, "g").await;
+
         let none = ErrorCode::NONE;
         let unknown = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
         let codes = commit(&mut client, "g", 1, &member, &[(0, 7), (99, 1)]).await;
         assert_eq!(codes, [none, unknown]);
+
         let codes = commit(&mut client, "g", 2, &member, &[(0, 8), (99, 1)]).await;
         assert_eq!(codes, [ErrorCode::ILLEGAL_GENERATION, unknown]);
+
         let expected = [(0, 7, "note".to_owned()), (1, -1, String::new())];
         assert_eq!(committed(&mut client, "g").await, expected);
 
@@ -207,6 +220,7 @@ fn a_member_lives_and_commits() {
             (group.group_id, group.group_state, group.group_type),
             ("g", "Stable", "classic")
         );
+
         let leaver = MemberIdentity {
             member_id: &member,
             ..Default::default()
@@ -219,6 +233,7 @@ fn a_member_lives_and_commits() {
         let body = client.call(5, &request).await;
         let left = LeaveGroupResponse::decode(5, &body).unwrap();
         assert_eq!(left.members.first().unwrap().error_code, none);
+
         let request = DescribeGroupsRequest {
             groups: vec!["g", "nobody"].into(),
             include_authorized_operations: true,
@@ -245,6 +260,7 @@ fn offsets_and_groups_are_deleted() {
             commit(&mut client, "g", -1, "", &[(0, 7), (1, 9)]).await,
             [none, none]
         );
+
         let topic = OffsetDeleteRequestTopic {
             name: "t",
             partitions: vec![OffsetDeleteRequestPartition { partition_index: 0 }].into(),
@@ -256,8 +272,10 @@ fn offsets_and_groups_are_deleted() {
         let body = client.call(0, &request).await;
         let response = OffsetDeleteResponse::decode(0, &body).unwrap();
         assert_eq!(response.error_code, none);
+
         let expected = [(0, -1, String::new()), (1, 9, "note".to_owned())];
         assert_eq!(committed(&mut client, "g").await, expected);
+
         let request = DeleteGroupsRequest {
             groups_names: vec!["g"].into(),
         };
@@ -294,6 +312,7 @@ async fn commit_in_transaction(
         topics: vec![topic].into(),
         ..Default::default()
     };
+
     let body = client.call(5, &request).await;
     let response = TxnOffsetCommitResponse::decode(5, &body).unwrap();
     let topic = response.topics.first().unwrap();
@@ -307,6 +326,7 @@ fn an_older_producer_can_go_on_after_a_rebalance_of_the_new_protocol() {
         let mut client = node.client(0).await;
         find(&mut client, 0, &["g"]).await;
         ready(&mut client, "g").await;
+
         let request = ConsumerGroupHeartbeatRequest {
             group_id: "g",
             member_id: "m",
@@ -321,6 +341,7 @@ fn an_older_producer_can_go_on_after_a_rebalance_of_the_new_protocol() {
             (joined.error_code, joined.member_epoch),
             (ErrorCode::NONE, 1)
         );
+
         let request = InitProducerIdRequest {
             transactional_id: Some("tx"),
             transaction_timeout_ms: 60_000,
@@ -336,6 +357,7 @@ fn an_older_producer_can_go_on_after_a_rebalance_of_the_new_protocol() {
                 other => panic!("{other}"),
             }
         };
+
         let stale = commit_in_transaction(&mut client, who, 2).await;
         assert_eq!(stale, ErrorCode::ILLEGAL_GENERATION);
         let current = commit_in_transaction(&mut client, who, 1).await;
@@ -349,6 +371,7 @@ fn a_heartbeat_is_no_error_while_its_coordinator_loads() {
         node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
         ready(&mut client, "g").await;
+
         // The load takes several reads from the disk.
         let metadata = "m".repeat(4_000);
         let partition = OffsetCommitRequestPartition {
@@ -368,12 +391,14 @@ fn a_heartbeat_is_no_error_while_its_coordinator_loads() {
         for _ in 0..12 {
             client.call(8, &commit).await;
         }
+
         // With random times, one slow flush could make the start outlast the load.
         node.set_disk_profile(DiskProfile {
             bytes_per_second: 20_000_000,
             ..DiskProfile::HARD_DISK
         });
         node.restart_corrupted("this is nowhere").await;
+
         let mut client = node.client(0).await;
         let beat = HeartbeatRequest {
             group_id: "g",
@@ -384,6 +409,7 @@ fn a_heartbeat_is_no_error_while_its_coordinator_loads() {
             let response = HeartbeatResponse::decode(version, &body).unwrap();
             assert_eq!(response.error_code, ErrorCode::NONE);
         }
+
         // It was loading all the while.
         let body = client.call(5, &ListGroupsRequest::default()).await;
         let listed = ListGroupsResponse::decode(5, &body).unwrap();

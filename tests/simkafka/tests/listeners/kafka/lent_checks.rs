@@ -91,6 +91,7 @@ fn mixed_requests(client: &mut Client, count: i64, acks: i16) -> Bytes {
         };
         requests.extend(client.encode(9, &request));
     }
+
     requests.into()
 }
 
@@ -142,12 +143,14 @@ fn a_client_with_a_request_quota_lends_no_check() {
 fn the_batches_of_one_request_are_checked_at_once_and_get_their_own_results() {
     check(|node, _| async move {
         let mut client = busy_client(&node).await;
+
         let wrong_timestamp = altered_batch(|batch| batch[35..43].fill(0));
         // The lender checks those beyond four per other core itself.
         let batches = (0..70).map(|index| match index % 10 {
             3 => unreadable_batch(),
             _ => wrong_timestamp.clone(),
         });
+
         let partitions = batches.map(|batch| PartitionProduceData {
             index: 0,
             records: batch.freeze().into(),

@@ -43,6 +43,7 @@ pub(super) async fn login(
     if code != ErrorCode::NONE {
         return Err((code, String::new()));
     }
+
     let (mut login, mut token) = ClientLogin::start(credentials);
     loop {
         let auth_bytes = token.expose_secret();
@@ -94,6 +95,7 @@ fn every_mechanism_logs_in_with_both_handshakes() {
             bearer(&node, "dave", 60),
         ] {
             assert!(is_served(&mut logged_in(&node, &credentials).await).await);
+
             let mut client = node.client(0).await;
             client.call(3, &ApiVersionsRequest::default()).await;
             assert_eq!(
@@ -102,6 +104,7 @@ fn every_mechanism_logs_in_with_both_handshakes() {
                     .0,
                 ErrorCode::NONE
             );
+
             let (mut login, token) = ClientLogin::start(&credentials);
             let mut step = ClientStep::Send(token);
             while let ClientStep::Send(token) = step {
@@ -143,8 +146,10 @@ fn a_refusal_comes_after_the_delay_and_closes() {
             assert!(node.runtime().now().since(began) >= 3 * SECOND);
             assert!(closes_within(&node, &mut client, 1).await);
         }
+
         let (_, told) = handshake(&mut node.client(0).await, 0, "plain").await;
         assert_eq!(told, ["SCRAM-SHA-256", "PLAIN", "OAUTHBEARER"]);
+
         let mut client = node.client(0).await;
         handshake(&mut client, 0, "PLAIN").await;
         client.send_raw(framed(b"\0a\0b")).await;
@@ -174,12 +179,14 @@ fn before_the_login_every_api_in_every_version_closes() {
                     .unwrap()
                     .concat();
                 let request = framed(&[&head[4..], &seed.bytes[1..]].concat());
+
                 for has_shaken in [false, true] {
                     let mut client = node.client(0).await;
                     if has_shaken {
                         handshake(&mut client, 1, "SCRAM-SHA-256").await;
                     }
                     client.send_raw(request.clone()).await;
+
                     let is_answered = match api.key {
                         ApiKey::SaslHandshake => true,
                         ApiKey::SaslAuthenticate => has_shaken,
@@ -197,6 +204,7 @@ fn before_the_login_every_api_in_every_version_closes() {
                 }
             }
         }
+
         assert!(asked > 400, "{asked}");
     });
 }
@@ -219,6 +227,7 @@ fn requests_behind_a_failed_login_are_not_started() {
                 )
                 .await;
             client.send(1, &ask_for("made")).await;
+
             node.runtime().sleep(5 * SECOND).await;
             assert_eq!(
                 node.broker(0)
@@ -261,6 +270,7 @@ fn before_the_login_frames_are_small_and_take_no_shared_memory() {
             );
             assert_eq!(node.kafka_listener(0).free_frame_bytes(), free);
         }
+
         let mut client = logged_in(&node, &plain("alice", "secret")).await;
         client.call(1, &ask_for("large")).await;
         let batch = crate::fixtures::node::batch(&[&"x".repeat(200_000)]);
@@ -277,6 +287,7 @@ fn a_login_has_a_deadline_and_an_address_a_limit() {
     check_with("-s kafka.connections_max=100", |node| async move {
         let mut early = node.client(0).await;
         login(&mut early, &plain("alice", "secret")).await.unwrap();
+
         let mut waiting = Vec::new();
         for _ in 0..16 {
             let mut client = node.client(0).await;
@@ -284,12 +295,14 @@ fn a_login_has_a_deadline_and_an_address_a_limit() {
             waiting.push(client);
         }
         assert!(closes_within(&node, &mut node.client(0).await, 1).await);
+
         // Requests don't prolong the deadline.
         node.runtime().sleep(25 * SECOND).await;
         waiting[0].call(3, &ApiVersionsRequest::default()).await;
         for client in &mut waiting {
             assert!(closes_within(&node, client, 8).await);
         }
+
         assert!(is_served(&mut early).await);
         assert_eq!(
             login(&mut node.client(0).await, &plain("alice", "secret")).await,
@@ -310,12 +323,15 @@ fn a_session_is_renewed_only_by_the_same_user_and_mechanism() {
             Err((ILLEGAL, String::new()))
         );
         assert!(is_served(&mut client).await);
+
         // Java's client logs in again only when it has something to send.
         rt.sleep(20 * SECOND).await;
         assert_eq!(login(&mut client, &alice).await, Ok(10_000));
         assert!(is_served(&mut client).await);
+
         rt.sleep(10 * SECOND).await;
         assert!(!is_served(&mut client).await);
+
         for (other, code) in [
             (plain("bob", "secret"), FAILED),
             (plain("alice", "wrong"), FAILED),
@@ -328,9 +344,11 @@ fn a_session_is_renewed_only_by_the_same_user_and_mechanism() {
             assert_eq!(login(&mut client, &other).await.unwrap_err().0, code);
             assert!(closes_within(&node, &mut client, 1).await);
         }
+
         let mut client = logged_in(&node, &alice).await;
         handshake(&mut client, 1, "PLAIN").await;
         assert!(!is_served(&mut client).await);
+
         let mut client = node.client(0).await;
         let lifetime = login(&mut client, &bearer(&node, "dave", 5)).await.unwrap();
         assert!((3000..=5000).contains(&lifetime), "{lifetime}");
@@ -364,6 +382,7 @@ fn where_no_login_is_due_the_connection_goes_on() {
         );
         assert!(is_served(&mut client).await);
     }
+
     crate::fixtures::node::check(|node| async move { needless(node.client(0).await).await });
     check(|node| async move { needless(logged_in(&node, &plain("alice", "secret")).await).await });
 }
@@ -374,10 +393,12 @@ fn a_deleted_user_or_a_new_password_ends_the_connections() {
         let mut alice = logged_in(&node, &scram(ScramHash::Sha512, "alice", "secret")).await;
         let mut bob = logged_in(&node, &plain("bob", "secret")).await;
         bob.call(1, &ask_for("empty")).await;
+
         set_password(&node, "alice", Some("new")).await;
         assert!(closes_within(&node, &mut alice, 3).await);
         assert!(is_served(&mut bob).await);
         assert!(is_served(&mut logged_in(&node, &plain("alice", "new")).await).await);
+
         let partitions = vec![FetchPartition {
             partition_max_bytes: 1000,
             ..Default::default()
@@ -399,6 +420,7 @@ fn a_deleted_user_or_a_new_password_ends_the_connections() {
             },
         )
         .await;
+
         set_password(&node, "bob", None).await;
         assert!(closes_within(&node, &mut bob, 3).await);
     });
@@ -415,6 +437,7 @@ fn a_user_who_is_deleted_within_the_exchange_does_not_log_in() {
         else {
             panic!("SCRAM has two steps");
         };
+
         set_password(&node, "alice", None).await;
         client.send_raw(framed(last.expose_secret())).await;
         assert_eq!(client.read_frame().await, None);
@@ -454,6 +477,7 @@ fn no_setting_that_comes_over_the_network_names_a_file_an_address_or_a_class() {
                     configs,
                 }]
                 .into();
+
                 let body = client
                     .call(
                         2,

@@ -66,11 +66,13 @@ fn null_and_empty_mean_what_the_version_says() {
             topics: None,
             ..Default::default()
         };
+
         assert_eq!(ask(&mut client, 0, &empty).await, all);
         for version in 1..=13 {
             assert_eq!(ask(&mut client, version, &empty).await, []);
             assert_eq!(ask(&mut client, version, &null).await, all);
         }
+
         // Named twice, told once.
         let twice = named(&["b", "b", "none"]);
         let expected = [found("b", NONE, 4), found("none", UNKNOWN, 0)];
@@ -100,6 +102,7 @@ fn brokers_cluster_and_leaders() {
         let mut client = node.client(0).await;
         let body = client.call(12, &named(&["t"])).await;
         let response = MetadataResponse::decode(12, &body).unwrap();
+
         let broker = response.brokers.first().unwrap();
         assert_eq!(
             (broker.node_id, broker.host, broker.port),
@@ -108,6 +111,7 @@ fn brokers_cluster_and_leaders() {
         assert_eq!(response.brokers.len(), 1);
         assert_eq!(response.cluster_id.unwrap().len(), 22);
         assert_eq!(response.controller_id, 0);
+
         let topic = response.topics.first().unwrap();
         assert_eq!((topic.topic_id, topic.is_internal), (id, false));
         assert_eq!(topic.topic_authorized_operations, i32::MIN);
@@ -119,6 +123,7 @@ fn brokers_cluster_and_leaders() {
             assert_eq!(partition.isr_nodes.iter().collect::<Vec<_>>(), [0]);
             assert!(partition.offline_replicas.is_empty());
         }
+
         let request = MetadataRequest {
             include_topic_authorized_operations: true,
             ..named(&["t"])
@@ -134,6 +139,7 @@ fn cluster_id_from_version_2_on_and_topic_ids_from_10() {
     check(|node| async move {
         let id = node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
+
         for version in 0..=13 {
             let body = client.call(version, &named(&["t"])).await;
             let response = MetadataResponse::decode(version, &body).unwrap();
@@ -150,6 +156,7 @@ fn a_partition_without_a_known_leader() {
     check(|node| async move {
         let mut client = node.client(0).await;
         node.register_absent_node(NodeId(1)).await;
+
         let assignment = CreatableReplicaAssignment {
             partition_index: 0,
             broker_ids: vec![1].into(),
@@ -169,9 +176,11 @@ fn a_partition_without_a_known_leader() {
         let body = client.call(7, &request).await;
         let created = CreateTopicsResponse::decode(7, &body).unwrap();
         assert_eq!(created.topics.first().unwrap().error_code, NONE);
+
         let body = client.call(12, &named(&["elsewhere"])).await;
         let response = MetadataResponse::decode(12, &body).unwrap();
         assert_eq!(response.brokers.len(), 2);
+
         let topic = response.topics.first().unwrap();
         assert_eq!(topic.error_code, NONE);
         let partition = topic.partitions.first().unwrap();
@@ -186,6 +195,7 @@ fn topics_by_id_from_version_12_on() {
     check(|node| async move {
         let id = node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
+
         for version in [12, 13] {
             let expected = [found("t", NONE, 4)];
             assert_eq!(ask(&mut client, version, &by_id(id)).await, expected);
@@ -193,6 +203,7 @@ fn topics_by_id_from_version_12_on() {
             let expected = [(None, ErrorCode::UNKNOWN_TOPIC_ID, 0)];
             assert_eq!(ask(&mut client, version, &unknown).await, expected);
         }
+
         let found = ask(&mut client, 10, &by_id(id)).await;
         assert_eq!(found.first().unwrap().1, ErrorCode::INVALID_REQUEST);
     });
@@ -209,6 +220,7 @@ fn topics_are_created_where_request_and_broker_permit_it() {
         let mut client = node.client(1).await;
         let expected = [found("new", UNKNOWN, 0)];
         assert_eq!(ask(&mut client, 9, &named(&["new"])).await, expected);
+
         let expected = [
             found("new", NONE, 3),
             found("no good", ErrorCode::INVALID_TOPIC_EXCEPTION, 0),
@@ -217,6 +229,7 @@ fn topics_are_created_where_request_and_broker_permit_it() {
             ask(&mut client, 9, &automatic(&["new", "no good"])).await,
             expected
         );
+
         // Versions below 4 have no flag, and always create.
         assert_eq!(
             ask(&mut client, 1, &named(&["old"])).await,
@@ -224,6 +237,7 @@ fn topics_are_created_where_request_and_broker_permit_it() {
         );
         assert_eq!(client.produce("new", 2, &batch(&["one"])).await, (NONE, 0));
     });
+
     let configure = "-s broker.auto.create.topics.enable=false";
     check_with(configure, move |node| async move {
         let mut client = node.client(0).await;
@@ -243,6 +257,7 @@ fn two_connections_create_one_topic() {
         for client in &mut clients {
             client.send(12, &request).await;
         }
+
         let mut ids = Vec::new();
         for client in &mut clients {
             let frame = client.read_frame().await.unwrap();
@@ -254,6 +269,7 @@ fn two_connections_create_one_topic() {
                 "{code}"
             );
         }
+
         for client in &mut clients {
             let body = client.call(12, &request).await;
             let response = MetadataResponse::decode(12, &body).unwrap();
@@ -272,6 +288,7 @@ fn brokers_that_are_lost_are_not_told() {
         for other in [1, 2] {
             node.register_absent_node(NodeId(other)).await;
         }
+
         let lose = |other| node.broker(0).set_peer_reachable(NodeId(other), false);
         for (lost, told) in [(None, vec![0, 1, 2]), (Some(2), vec![0, 1])] {
             if let Some(lost) = lost {
@@ -282,6 +299,7 @@ fn brokers_that_are_lost_are_not_told() {
             let brokers: Vec<i32> = response.brokers.iter().map(|b| b.node_id).collect();
             assert_eq!(brokers, told);
         }
+
         let request = DescribeClusterRequest {
             include_fenced_brokers: true,
             ..Default::default()
@@ -290,6 +308,7 @@ fn brokers_that_are_lost_are_not_told() {
         let response = DescribeClusterResponse::decode(2, &body).unwrap();
         let fenced: Vec<bool> = response.brokers.iter().map(|b| b.is_fenced).collect();
         assert_eq!(fenced, [false, false, true]);
+
         // Without all others, this broker is perhaps the one that is cut off.
         lose(1);
         let body = client.call(12, &named(&[])).await;

@@ -315,6 +315,7 @@ fn a_moved_connection_counts_once_for_its_address_and_its_principal() {
     ] {
         check_on_cores(4, &with_sasl(&["-s", limit]), |node, _| async move {
             set_password(&node, "bob", Some("secret")).await;
+
             let is_admitted = async || {
                 let address = node.kafka_listener(0).local_addr();
                 let mut client = Client::connect(node.runtime().clone(), address).await;
@@ -325,6 +326,7 @@ fn a_moved_connection_counts_once_for_its_address_and_its_principal() {
                     client.encode(12, &MetadataRequest::default()),
                 ];
                 client.send_raw(vec![requests.concat().into()]).await;
+
                 let mut responses = 0;
                 while responses < 3 && client.read_frame().await.is_some() {
                     responses += 1;
@@ -408,6 +410,7 @@ fn a_connection_stays_if_it_cannot_move() {
             let mut others = vec![occupy_core_0(&node).await];
             let mut client = node.client(0).await;
             node.runtime().sleep(SECOND).await;
+
             let mut first = Vec::new();
             match obstacle {
                 "full" => {
@@ -438,6 +441,7 @@ fn a_connection_stays_if_it_cannot_move() {
             for offset in 0..2 {
                 assert_eq!(client.read_produce_result().await, Some((NONE, offset)));
             }
+
             assert_eq!(adopted(&node), [0, 0], "{obstacle}");
             let open = node.kafka_listener(1).counters().connections_open;
             assert_eq!(open, others.len() as u64 - 1, "{obstacle}");

@@ -33,6 +33,7 @@ pub(super) async fn ask(
         topics: vec![topic].into(),
         ..Default::default()
     };
+
     let body = client.call(version, &request).await;
     let response = ListOffsetsResponse::decode(version, &body).unwrap();
     let found = response.topics.first().unwrap().partitions.first().unwrap();
@@ -63,6 +64,7 @@ fn positions_and_times() {
         let mut client = node.client(1).await;
         fill(&mut client, "t", &[&[10, 20], &[15, 90, 30], &[40]]).await;
         assert_eq!(client.trim("t", 0, 1).await, (NONE, 1));
+
         for (timestamp, offset, time) in [
             (-1, 6, -1),
             (-2, 1, -1),
@@ -85,6 +87,7 @@ fn positions_and_times() {
                 "an epoch where there is an offset"
             );
         }
+
         // An empty partition.
         for (timestamp, offset) in [(-1, 0), (-2, 0), (-3, -1), (BASE, -1)] {
             let found = ask(&mut client, 9, "t", partition(1, timestamp)).await;
@@ -103,10 +106,12 @@ fn every_version_and_every_refusal() {
         node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
         fill(&mut client, "t", &[&[10]]).await;
+
         for version in 1..=11 {
             let found = ask(&mut client, version, "t", partition(0, -1)).await;
             assert_eq!((found.0, found.1), (NONE, 1), "version {version}");
         }
+
         for (version, topic, index, timestamp, expected) in [
             (6, "t", 0, -3, ErrorCode::UNSUPPORTED_VERSION),
             (9, "t", 9, -1, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
@@ -115,6 +120,7 @@ fn every_version_and_every_refusal() {
             let found = ask(&mut client, version, topic, partition(index, timestamp)).await;
             assert_eq!(found, (expected, -1, -1, -1));
         }
+
         let epoch = ask(&mut client, 9, "t", partition(0, -1)).await.3;
         for (known, expected) in [
             (epoch, NONE),
@@ -127,6 +133,7 @@ fn every_version_and_every_refusal() {
             };
             assert_eq!(ask(&mut client, 9, "t", asked).await.0, expected);
         }
+
         let topic = ListOffsetsTopic {
             name: "t",
             partitions: vec![partition(0, -1), partition(0, -2)].into(),
@@ -163,6 +170,7 @@ pub(super) async fn end_of(
         topics: vec![topic].into(),
         ..Default::default()
     };
+
     let body = client.call(version, &request).await;
     let response = OffsetForLeaderEpochResponse::decode(version, &body).unwrap();
     response.topics.first().unwrap().partitions.first().unwrap()
@@ -175,6 +183,7 @@ fn where_epochs_end() {
         let mut client = node.client(0).await;
         client.produce("t", 0, &batch(&["one", "two"])).await;
         let epoch = ask(&mut client, 9, "t", partition(0, -1)).await.3;
+
         for version in 2..=4 {
             let found = end_of(&mut client, version, 0, -1, epoch).await;
             let expected = EpochEndOffset {
@@ -184,12 +193,14 @@ fn where_epochs_end() {
                 end_offset: 2,
             };
             assert_eq!(found, expected);
+
             // Above the current one, and below the first, of which nothing is left.
             for (asked, expected) in [(epoch + 1, (-1, -1)), (epoch - 1, (epoch - 1, 0))] {
                 let found = end_of(&mut client, version, 0, -1, asked).await;
                 assert_eq!((found.leader_epoch, found.end_offset), expected, "{asked}");
             }
         }
+
         for (partition, current, expected) in [
             (0, epoch - 1, ErrorCode::FENCED_LEADER_EPOCH),
             (0, epoch + 1, ErrorCode::UNKNOWN_LEADER_EPOCH),

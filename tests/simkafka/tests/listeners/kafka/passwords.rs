@@ -81,10 +81,12 @@ fn a_twin_ends_only_when_the_other_one_is_replaced() {
         ] {
             set_twins(&node, "leaked").await;
             assert_eq!(opens(&node, "leaked").await, "256 512 PLAIN");
+
             set(&mut admin, hash, "fresh").await;
             assert_eq!(opens(&node, "leaked").await, "");
             assert_eq!(opens(&node, "fresh").await, left);
         }
+
         for (hash, left) in [
             (ScramHash::Sha512, "256 PLAIN"),
             (ScramHash::Sha256, "512 PLAIN"),
@@ -104,9 +106,11 @@ fn other_credentials_stay_and_cleartext_goes_by_the_newest() {
         let mut admin = connect(&node, "bob", "secret").await;
         set(&mut admin, ScramHash::Sha256, "old").await;
         let mut earlier = connect(&node, "alice", "old").await;
+
         set(&mut admin, ScramHash::Sha512, "new").await;
         assert_eq!(opens(&node, "old").await, "256");
         assert_eq!(opens(&node, "new").await, "512 PLAIN");
+
         node.runtime().sleep(SECOND).await;
         assert!(!is_served(&mut earlier).await);
     });
@@ -117,10 +121,12 @@ fn a_user_changes_its_own_password_by_one_request_per_mechanism() {
     check(|node| async move {
         set_twins(&node, "old").await;
         let mut own = connect(&node, "alice", "old").await;
+
         for hash in ScramHash::ALL {
             set(&mut own, hash, "new").await;
             node.runtime().sleep(SECOND * 99 / 100).await;
         }
+
         assert_eq!(opens(&node, "new").await, "256 512 PLAIN");
         assert_eq!(own.read_frame().await, None);
     });
@@ -160,6 +166,7 @@ fn no_password_is_called_wrong_before_the_users_are_known() {
         delay(&trio, 0, 28).await;
         trio.wait_until(|| trio.node(1).stage() == ProcessStage::Serving)
             .await;
+
         for credentials in [
             plain("admin", "secret"),
             scram(ScramHash::Sha512, "admin", "secret"),
@@ -173,6 +180,7 @@ fn no_password_is_called_wrong_before_the_users_are_known() {
                 .await;
             assert_eq!(client.read_frame().await, None);
         }
+
         trio.wait_until(|| trio.node(0).stage() == ProcessStage::Serving)
             .await;
         for (password, passes) in [("wrong", false), ("secret", true)] {

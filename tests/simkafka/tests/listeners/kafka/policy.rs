@@ -19,6 +19,7 @@ async fn set_user(client: &mut Client, name: &str, salted_password: &[u8]) -> i1
         upsertions: vec![upsertion].into(),
         ..Default::default()
     };
+
     let body = client.call(0, &request).await;
     let response = AlterUserScramCredentialsResponse::decode(0, &body).unwrap();
     response.results.first().unwrap().error_code.0
@@ -35,6 +36,7 @@ async fn create_acls(client: &mut Client, names: &[&str]) -> Vec<i16> {
         permission_type: 3,
     });
     let creations = creations.collect();
+
     let body = client.call(3, &CreateAclsRequest { creations }).await;
     let response = CreateAclsResponse::decode(3, &body).unwrap();
     response.results.iter().map(|r| r.error_code.0).collect()
@@ -57,6 +59,7 @@ async fn set_default_consumer_quota(client: &mut Client, bytes_per_second: f64) 
     };
     let entries = vec![entry].into();
     let validate_only = false;
+
     client
         .call(
             1,
@@ -84,6 +87,7 @@ fn all_is_stored_and_survives_a_kill() {
 
         node.restart_corrupted("no file has this text").await;
         let client = &mut node.client(1).await;
+
         let stored = node.broker(1).image(|image| {
             let credential = image.users().credential("ann", ScramMechanism::Sha256);
             credential.unwrap().stored_key().expose_secret().to_vec()
@@ -95,12 +99,14 @@ fn all_is_stored_and_survives_a_kill() {
             4096,
         );
         assert_eq!(stored, keys.stored_key);
+
         let body = client
             .call(1, &DescribeClientQuotasRequest::default())
             .await;
         let quotas = DescribeClientQuotasResponse::decode(1, &body).unwrap();
         let quota = quotas.entries.unwrap().first().unwrap();
         assert_eq!(quota.values.first().unwrap().value, 1e9);
+
         let matching = DeleteAclsFilter {
             resource_type_filter: 2,
             resource_name_filter: Some("orders"),

@@ -16,10 +16,12 @@ fn every_version_writes() {
     check(|node| async move {
         let id = node.create_topic("t", &[]).await;
         let mut client = node.client(1).await;
+
         for (version, offset) in (3..=13).zip((0..).step_by(2)) {
             let request = produce_request("t", id, 3, &batch(&["one", "two"]));
             let body = client.call(version, &request).await;
             let response = ProduceResponse::decode(version, &body).unwrap();
+
             let topic = response.responses.first().unwrap();
             let partition = topic.partition_responses.first().unwrap();
             assert_eq!(partition.error_code, ErrorCode::NONE, "version {version}");
@@ -30,6 +32,7 @@ fn every_version_writes() {
                 _ => assert_eq!(topic.name, "t"),
             }
         }
+
         let found = client.fetch_all("t", 3).await;
         assert_eq!(found.len(), 22);
         assert_eq!(found.last().unwrap(), &(21, "two".to_owned()));
@@ -42,6 +45,7 @@ fn several_partitions_of_several_topics_in_one_request() {
         node.create_topic("a", &[]).await;
         node.create_topic("b", &[]).await;
         let mut client = node.client(0).await;
+
         let mut request = ProduceRequest {
             acks: 1,
             timeout_ms: 1,
@@ -62,6 +66,7 @@ fn several_partitions_of_several_topics_in_one_request() {
             });
         }
         request.topic_data = topics.into();
+
         let body = client.call(8, &request).await;
         let response = ProduceResponse::decode(8, &body).unwrap();
         let mut codes = Vec::new();
@@ -70,6 +75,7 @@ fn several_partitions_of_several_topics_in_one_request() {
                 codes.push((topic.name, partition.index, partition.error_code));
             }
         }
+
         let none = ErrorCode::NONE;
         let unknown = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
         let expected = [
@@ -98,6 +104,7 @@ fn refusals_have_their_codes() {
             .await;
         let id = TopicId([3; 16]);
         let mut client = node.client(0).await;
+
         let good = batch(&["one"]);
         let mut damaged = good.clone();
         damaged[70] ^= 1;
@@ -112,6 +119,7 @@ fn refusals_have_their_codes() {
         for (topic, bytes, expected) in cases {
             assert_eq!(client.produce(topic, 0, bytes).await, (expected, -1));
         }
+
         let body = client.call(13, &produce_request("", id, 0, &good)).await;
         let response = ProduceResponse::decode(13, &body).unwrap();
         let partition = response
@@ -121,6 +129,7 @@ fn refusals_have_their_codes() {
             .partition_responses
             .first();
         assert_eq!(partition.unwrap().error_code, ErrorCode::UNKNOWN_TOPIC_ID);
+
         let mut request = produce_request("t", TopicId::ZERO, 0, &good);
         for acks in [2, -2] {
             request.acks = acks;
@@ -135,6 +144,7 @@ fn refusals_have_their_codes() {
             let code = partition.unwrap().error_code;
             assert_eq!(code, ErrorCode::INVALID_REQUIRED_ACKS);
         }
+
         assert_eq!(client.fetch_all("t", 0).await, []);
     });
 }
@@ -156,6 +166,7 @@ fn acks_0_answers_nothing_and_closes_on_an_error() {
     check(|node| async move {
         node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
+
         let mut request = produce_request("t", TopicId::ZERO, 0, &batch(&["one"]));
         request.acks = 0;
         client.send(9, &request).await;
@@ -164,10 +175,12 @@ fn acks_0_answers_nothing_and_closes_on_an_error() {
             client.produce("t", 0, &batch(&["two"])).await,
             (ErrorCode::NONE, 1)
         );
+
         let mut request = produce_request("t", TopicId::ZERO, 9, &batch(&["one"]));
         request.acks = 0;
         client.send(9, &request).await;
         assert!(client.read_frame().await.is_none());
+
         // A client that closes right behind its last batch has written it.
         let mut client = node.client(0).await;
         let mut request = produce_request("t", TopicId::ZERO, 0, &batch(&["three"]));
@@ -196,6 +209,7 @@ fn the_brokers_time_is_told() {
         node.create_topic("t", &[("message.timestamp.type", "LogAppendTime")])
             .await;
         let mut client = node.client(0).await;
+
         let request = produce_request("t", TopicId::ZERO, 0, &batch(&["one"]));
         let body = client.call(9, &request).await;
         let response = ProduceResponse::decode(9, &body).unwrap();
@@ -207,6 +221,7 @@ fn the_brokers_time_is_told() {
             .first()
             .unwrap();
         assert!(partition.log_append_time_ms >= NOW.0);
+
         let bytes = client.fetch_bytes("t", 0, 0).await;
         let (header, batch) = corelog_record::iter_batches(&bytes)
             .next()
@@ -225,6 +240,7 @@ fn a_topic_with_its_own_codec_stores_it() {
             .await;
         let mut client = node.client(0).await;
         client.produce("t", 0, &batch(&["one", "two"])).await;
+
         let bytes = client.fetch_bytes("t", 0, 0).await;
         let (header, _) = corelog_record::iter_batches(&bytes)
             .next()
@@ -248,10 +264,12 @@ fn a_timeout_is_told_and_the_data_may_survive() {
         node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
         node.slow_disk(1000);
+
         let mut request = produce_request("t", TopicId::ZERO, 0, &batch(&["one"]));
         request.timeout_ms = 1;
         let written = decode_produce_result(&client.call(9, &request).await);
         assert_eq!(written, (ErrorCode::REQUEST_TIMED_OUT, -1));
+
         // With acks=1 the append alone counts in Kafka: a short timeout is no error.
         let mut request = produce_request("t", TopicId::ZERO, 0, &batch(&["two"]));
         (request.acks, request.timeout_ms) = (1, 1);
@@ -267,16 +285,19 @@ fn the_record_without_a_key_is_named_from_version_8_on() {
         node.create_topic("t", &[("cleanup.policy", "compact")])
             .await;
         let mut client = node.client(0).await;
+
         let mut builder = BatchBuilder::new(Codec::None);
         builder.push(NOW, Some(b"key"), Some(b"one"), &[]).unwrap();
         builder.push(NOW, None, Some(b"two"), &[]).unwrap();
         let bytes = builder.finish();
+
         for version in [7, 8, 12] {
             let request = produce_request("t", TopicId::ZERO, 0, &bytes);
             let body = client.call(version, &request).await;
             let response = ProduceResponse::decode(version, &body).unwrap();
             let topic = response.responses.first().unwrap();
             let partition = topic.partition_responses.first().unwrap();
+
             assert_eq!(partition.error_code, ErrorCode::INVALID_RECORD);
             let named: Vec<i32> = partition
                 .record_errors
@@ -297,20 +318,24 @@ fn a_request_has_a_bound_for_its_reasons() {
         node.create_topic("t", &[("cleanup.policy", "compact")])
             .await;
         let mut client = node.client(0).await;
+
         let mut builder = BatchBuilder::new(Codec::None);
         for _ in 0..200 {
             builder.push(NOW, None, Some(b""), &[]).unwrap();
         }
         let bytes = builder.finish();
+
         let mut request = produce_request("t", TopicId::ZERO, 0, &bytes);
         let mut topic = request.topic_data.first().unwrap();
         let partition = topic.partition_data.first().unwrap();
         topic.partition_data = std::iter::repeat_n(partition, 20).collect();
         request.topic_data = [topic].into_iter().collect();
+
         let body = client.call(9, &request).await;
         let response = ProduceResponse::decode(9, &body).unwrap();
         let topic = response.responses.first().unwrap();
         let partitions: Vec<_> = topic.partition_responses.iter().collect();
+
         let mut codes = partitions.iter().map(|p| p.error_code);
         assert_eq!(codes.len(), 20);
         assert!(codes.all(|code| code == ErrorCode::INVALID_RECORD));
@@ -325,10 +350,12 @@ fn older_formats_early_zstd_and_far_timestamps_are_refused() {
     check(|node| async move {
         node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
+
         let mut old = batch(&["one"]);
         old[16] = 1;
         let hour = 3_600_000;
         let now = node.runtime().wall().0;
+
         for (version, bytes, expected) in [
             (9, old, ErrorCode::INVALID_RECORD),
             (
@@ -364,6 +391,7 @@ fn a_stored_batch_is_what_was_sent_but_for_offset_and_epoch() {
         node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
         client.produce("t", 0, &batch(&["before"])).await;
+
         let codecs = [
             Codec::None,
             Codec::Gzip,
@@ -377,6 +405,7 @@ fn a_stored_batch_is_what_was_sent_but_for_offset_and_epoch() {
                 client.produce("t", 0, &sent).await,
                 (ErrorCode::NONE, offset)
             );
+
             let stored = client.fetch_bytes("t", 0, offset).await;
             let header = corelog_record::verify_batch(&stored).unwrap();
             assert_eq!(header.base_offset.0, offset);
@@ -397,8 +426,10 @@ fn batches_that_grow_are_bounded_by_the_doors_memory() {
         node.create_topic("t", &[("compression.type", "uncompressed")])
             .await;
         let mut client = node.client(0).await;
+
         let bytes = one(Codec::Zstd, NOW, &vec![7; 400_000]);
         assert!(bytes.len() < 1000);
+
         let mut data = Vec::new();
         for partition in 0..4 {
             let one = produce_request("t", TopicId::ZERO, partition, &bytes);
@@ -415,6 +446,7 @@ fn batches_that_grow_are_bounded_by_the_doors_memory() {
             topic_data: vec![topic].into(),
             ..Default::default()
         };
+
         // Three quarters of a quarter of 5 MiB hold two of them, each time.
         for _ in 0..3 {
             let body = client.call(9, &request).await;
@@ -435,6 +467,7 @@ fn a_failed_disk_is_told_and_what_was_committed_can_be_read() {
         let mut client = node.client(0).await;
         let written = client.produce("t", 0, &batch(&["one"])).await;
         assert_eq!(written, (ErrorCode::NONE, 0));
+
         node.break_disk();
         for value in ["two", "three"] {
             let written = client.produce("t", 0, &batch(&[value])).await;
@@ -452,12 +485,14 @@ async fn burst(node: &TestNode) -> Vec<(ErrorCode, i64)> {
     for _ in 0..CLIENTS {
         clients.push(node.client(0).await);
     }
+
     let bytes = batch(&[&"x".repeat(50_000)]);
     let mut request = produce_request("t", TopicId::ZERO, 0, &bytes);
     request.timeout_ms = 60_000;
     for n in 0..CLIENTS * EACH {
         clients[n % CLIENTS].send(9, &request).await;
     }
+
     let mut written = Vec::new();
     for client in &mut clients {
         for _ in 0..EACH {
@@ -475,12 +510,14 @@ fn a_full_disk_is_told_at_once_and_writes_go_on_when_there_is_room() {
         let mut client = node.client(0).await;
         let written = client.produce("t", 0, &batch(&["one"])).await;
         assert_eq!(written, (ErrorCode::NONE, 0));
+
         node.set_disk_capacity(Some(0));
         let started = node.runtime().now();
         let codes: Vec<ErrorCode> = burst(&node).await.into_iter().map(|w| w.0).collect();
         // The time-outs are a minute.
         let took = node.runtime().now().since(started);
         assert!(took < Duration::from_secs(20), "{took:?}");
+
         let none = ErrorCode::NONE;
         let full = ErrorCode::KAFKA_STORAGE_ERROR;
         let unknown = ErrorCode::REQUEST_TIMED_OUT;
@@ -493,6 +530,7 @@ fn a_full_disk_is_told_at_once_and_writes_go_on_when_there_is_room() {
         assert!(codes.contains(&full), "{codes:?}");
         let again = client.produce("t", 0, &batch(&["two"])).await;
         assert_eq!(again.0, full);
+
         node.set_disk_capacity(None);
         node.runtime().sleep(Duration::from_secs(3)).await;
         let written = client.produce("t", 0, &batch(&["three"])).await;

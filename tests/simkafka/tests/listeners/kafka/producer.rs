@@ -47,6 +47,7 @@ fn idempotence() {
         let id = producer_id(&mut client).await;
         let other = producer_id(&mut client).await;
         assert_ne!(id, other);
+
         let none = ErrorCode::NONE;
         // A producer begins at 0; then each batch follows the last.
         for (bytes, expected) in [
@@ -75,6 +76,7 @@ fn idempotence() {
         ] {
             assert_eq!(client.produce("t", 0, &bytes).await, expected);
         }
+
         // More than five batches later, the first is forgotten.
         for (sequence, offset) in (1..=6).zip(7..) {
             let written = client.produce("t", 0, &sequenced(id, 1, sequence, 1)).await;
@@ -82,11 +84,13 @@ fn idempotence() {
         }
         let written = client.produce("t", 0, &sequenced(id, 1, 0, 1)).await;
         assert_eq!(written.0, ErrorCode::DUPLICATE_SEQUENCE_NUMBER);
+
         // The fifth last is not: its offset is known.
         for (sequence, offset) in (2..=6).zip(8..) {
             let written = client.produce("t", 0, &sequenced(id, 1, sequence, 1)).await;
             assert_eq!(written, (none, offset));
         }
+
         // One that is older than the data directory goes on where it was. Sequences wrap, within a
         // batch too.
         let older = ProducerId(1 << 40);
@@ -94,6 +98,7 @@ fn idempotence() {
             let bytes = sequenced(older, 0, base_sequence, 3);
             assert_eq!(client.produce("t", 2, &bytes).await, (none, offset));
         }
+
         let last = sequenced(older, 0, i32::MAX, 1);
         assert_eq!(client.produce("t", 1, &last).await, (none, 0));
         let written = client.produce("t", 1, &sequenced(older, 0, 0, 1)).await;
@@ -108,6 +113,7 @@ fn a_first_batch_that_was_refused_comes_before_the_next() {
             .await;
         let mut client = node.client(0).await;
         let id = producer_id(&mut client).await;
+
         let gap = (ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER, -1);
         // The second was sent before the client knew, and the first comes again in parts.
         for (base_sequence, count, expected) in [
@@ -181,12 +187,14 @@ fn pipelined_batches_behind_a_corrupt_one_get_its_error() {
         node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
         let id = producer_id(&mut client).await;
+
         let mut corrupt = sequenced(id, 0, 0, 1);
         *corrupt.last_mut().unwrap() ^= 1;
         for batch in [corrupt, sequenced(id, 0, 1, 1), sequenced(id, 0, 2, 1)] {
             let request = produce_request("t", TopicId::ZERO, 0, &batch);
             client.send(9, &request).await;
         }
+
         for _ in 0..3 {
             let frame = client.read_frame().await.unwrap();
             assert_eq!(
@@ -194,6 +202,7 @@ fn pipelined_batches_behind_a_corrupt_one_get_its_error() {
                 (ErrorCode::CORRUPT_MESSAGE, -1)
             );
         }
+
         let elsewhere = client.produce("t", 1, &sequenced(id, 0, 1, 1)).await;
         assert_eq!(elsewhere.0, ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER);
     });
@@ -208,16 +217,20 @@ fn a_duplicate_is_answered_once_the_original_has_committed() {
         let id = producer_id(&mut first).await;
         let bytes = sequenced(id, 0, 0, 2);
         let request = produce_request("t", TopicId::ZERO, 0, &bytes);
+
         node.slow_disk(200);
         first.send(9, &request).await;
         first.send(9, &request).await;
         second.send(9, &request).await;
+
         // As long as nothing is readable, nobody is answered.
         let mut reader = node.client(0).await;
         assert_eq!(reader.fetch_all("t", 0).await, []);
+
         let frame = second.read_response::<ProduceRequest>(9).await;
         assert_eq!(decode_produce_result(&frame), (ErrorCode::NONE, 0));
         assert_eq!(reader.fetch_all("t", 0).await.len(), 2);
+
         for correlation_id in [2, 3] {
             let frame = first.read_frame().await.unwrap();
             assert_eq!(

@@ -38,6 +38,7 @@ fn api_versions_at_every_version() {
             };
             let body = client.call(version, &request).await;
             let response = ApiVersionsResponse::decode(version, &body).unwrap();
+
             assert_eq!(response.error_code, ErrorCode::NONE);
             let expected = KAFKA_APIS.advertised_versions();
             assert_eq!(response.api_keys.iter().collect::<Vec<_>>(), expected);
@@ -58,6 +59,7 @@ fn a_client_that_means_another_node_is_told_to_bootstrap_again() {
             .to_string();
         let cluster = Some(cluster.as_str());
         let me = broker.node().0;
+
         for (cluster_id, node_id, expected) in [
             (cluster, me, ErrorCode::NONE),
             (cluster, me + 1, ErrorCode::REBOOTSTRAP_REQUIRED),
@@ -104,6 +106,7 @@ fn framed(bytes: &[u8]) -> Vec<Bytes> {
 fn a_flexible_header_has_a_plain_client_id_and_unknown_tags_are_skipped() {
     check(|node| async move {
         let mut client = node.client(0).await;
+
         // Key, version, correlation id; client id with an i16 length; tag 9 of three bytes; two
         // compact strings; tags 5 and 70 of none and two bytes.
         let header = b"\x00\x12\x00\x04\x00\x00\x00\x2a\x00\x03abc\x01\x09\x03xyz";
@@ -116,6 +119,7 @@ fn a_flexible_header_has_a_plain_client_id_and_unknown_tags_are_skipped() {
             usize::from(frame[6]),
             KAFKA_APIS.advertised_versions().len() + 1
         );
+
         // A null client id; Metadata of no topic, with tags in header and body.
         let header = b"\x00\x03\x00\x0d\x00\x00\x00\x2b\xff\xff\x01\x7f\x01z";
         let body = b"\x01\x00\x00\x01\x11\x01z";
@@ -130,6 +134,7 @@ fn a_nullable_struct_has_one_byte_before_it() {
     check(|node| async move {
         node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
+
         // DescribeTopicPartitions of "t", two partitions a page; the cursor follows.
         let request = b"\x00\x4b\x00\x00\x00\x00\x00\x01\xff\xff\x00\x02\x02t\x00\x00\x00\x00\x02";
         for (cursor, next) in [
@@ -158,6 +163,7 @@ fn a_frame_of_100_mib_may_begin_and_a_longer_one_closes() {
                 .await
                 .is_err()
         );
+
         let mut client = node.client(0).await;
         let length = Bytes::copy_from_slice(&(max + 1).to_be_bytes());
         client.send_raw(vec![length]).await;
@@ -176,12 +182,14 @@ fn api_versions_at_an_unknown_version_is_answered_at_version_0() {
             let frame = client.read_frame().await.unwrap();
             let (header, body) = ResponseHeader::decode(ApiKey::ApiVersions, 0, &frame).unwrap();
             assert_eq!(header.correlation_id, 77);
+
             let response = ApiVersionsResponse::decode(0, body).unwrap();
             assert_eq!(response.error_code, ErrorCode::UNSUPPORTED_VERSION);
             let own = response.api_keys.first().unwrap();
             assert_eq!((own.api_key, own.min_version, own.max_version), (18, 0, 5));
             assert_eq!(response.api_keys.len(), 1);
         }
+
         // The connection goes on.
         client.call(0, &ApiVersionsRequest::default()).await;
     });
@@ -213,6 +221,7 @@ fn whatever_is_not_served_closes() {
             (3, -1),
             (60, 3),
         ];
+
         for (key, version) in unknown
             .chain(known)
             .chain(versions)
@@ -234,6 +243,7 @@ fn random_bodies_are_answered_or_closed() {
         let mut random = Random::new(3);
         let mut answered = 0;
         let mut closed = 0;
+
         for api in KAFKA_APIS.advertised_versions() {
             for version in api.min_version..=api.max_version {
                 for _ in 0..20 {
@@ -245,6 +255,7 @@ fn random_bodies_are_answered_or_closed() {
                             *byte %= 4;
                         }
                     }
+
                     let mut client = node.client(0).await;
                     client.send_raw(raw(api.api_key, version, 7, &body)).await;
                     match correlation_or_close(&mut client).await {
@@ -254,7 +265,9 @@ fn random_bodies_are_answered_or_closed() {
                 }
             }
         }
+
         assert!(answered > 100 && closed > 100, "{answered} {closed}");
+
         // Nobody has hurt the broker.
         node.create_topic("t", &[]).await;
         let written = node.client(0).await.produce("t", 0, &batch(&["one"])).await;
@@ -312,6 +325,7 @@ fn responses_come_in_request_order_and_long_polls_hold_up_nobody_else() {
         node.create_topic("t", &[]).await;
         let mut waiting = node.client(0).await;
         let mut other = node.client(0).await;
+
         waiting.send(4, &long_poll("t")).await;
         // Metadata would end the poll.
         waiting.send(0, &ApiVersionsRequest::default()).await;
@@ -320,10 +334,12 @@ fn responses_come_in_request_order_and_long_polls_hold_up_nobody_else() {
             early.is_err(),
             "the poll waits, and so does what follows it"
         );
+
         let started = node.runtime().now();
         let written = other.produce("t", 0, &batch(&["one"])).await;
         assert_eq!(written, (ErrorCode::NONE, 0));
         assert!(node.runtime().now().since(started) < Duration::from_secs(1));
+
         assert_eq!(correlation(&mut waiting).await, 1);
         assert_eq!(correlation(&mut waiting).await, 2);
         assert!(node.runtime().now().since(started) < Duration::from_secs(1));
@@ -335,14 +351,17 @@ fn pipelined_produces_keep_their_order_in_the_log() {
     check(|node| async move {
         node.create_topic("t", &[]).await;
         let mut client = node.client(1).await;
+
         let values: Vec<String> = (0..50).map(|n| format!("value {n}")).collect();
         for value in &values {
             let request = produce_request("t", TopicId::ZERO, 2, &batch(&[value]));
             client.send(9, &request).await;
         }
+
         for correlation_id in 1..=50 {
             assert_eq!(correlation(&mut client).await, correlation_id);
         }
+
         let found = client.fetch_all("t", 2).await;
         let expected: Vec<(i64, String)> = (0..).zip(values).collect();
         assert_eq!(found, expected);
@@ -377,11 +396,13 @@ fn a_drain_answers_what_was_sent_and_closes() {
         node.create_topic("t", &[]).await;
         let mut waiting = node.client(0).await;
         let mut writing = node.client(0).await;
+
         waiting.send(4, &long_poll("t")).await;
         node.runtime().sleep(Duration::from_millis(10)).await;
         let request = produce_request("t", TopicId::ZERO, 1, &batch(&["one"]));
         writing.send(9, &request).await;
         node.runtime().sleep(Duration::from_millis(1)).await;
+
         node.kafka_listener(0).drain().await;
         assert_eq!(node.kafka_listener(0).counters().connections_open, 0);
         assert!(waiting.read_frame().await.is_none());

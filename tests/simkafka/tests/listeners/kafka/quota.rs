@@ -42,6 +42,7 @@ async fn create(
         timeout_ms: 5000,
         validate_only,
     };
+
     let body = node.client(1).await.call(version, &request).await;
     let response = CreateTopicsResponse::decode(version, &body).unwrap();
     let codes = response.topics.iter().map(|topic| topic.error_code.0);
@@ -53,6 +54,7 @@ fn producers_on_two_cores_share_one_quota() {
     check(|node| async move {
         node.create_topic("t", &[]).await;
         set_quota(&node, None, QuotaKind::Produce, Some(RATE)).await;
+
         let run = async |core| {
             let mut client = node.client(core).await;
             let batch = large_batch();
@@ -66,6 +68,7 @@ fn producers_on_two_cores_share_one_quota() {
             assert!((350..=420).contains(&told), "{told} ms");
             sum
         };
+
         let (first, second) = zip(run(0), run(1)).await;
         check_rate(first + second, RATE);
         assert!(first.abs_diff(second) < first / 5, "{first} {second}");
@@ -83,11 +86,13 @@ fn a_producer_without_acknowledgements_is_slowed_and_loses_nothing() {
             acks: 0,
             ..produce_request("t", TopicId::ZERO, 0, &batch)
         };
+
         let start = node.runtime().now();
         for _ in 0..99 {
             client.send(9, &request).await;
         }
         assert_eq!(client.produce("t", 0, &batch).await, (ErrorCode::NONE, 99));
+
         // Half of the 100 batches are the burst.
         let took = node.runtime().now().since(start).as_secs_f64();
         assert!((9.8..10.3).contains(&took), "{took} s");
@@ -100,6 +105,7 @@ fn a_consumer_reaches_its_rate_in_small_responses() {
         node.create_topic("t", &[]).await;
         fill_partition(&node).await;
         set_quota(&node, None, QuotaKind::Fetch, Some(RATE)).await;
+
         let mut client = node.client(1).await;
         let mut offset = 0;
         let step = async || {
@@ -109,6 +115,7 @@ fn a_consumer_reaches_its_rate_in_small_responses() {
             bytes.len()
         };
         check_rate(measure(&node, step).await, RATE);
+
         // Its reads don't slow the same user's writes.
         assert_eq!(produce(&mut node.client(0).await, &large_batch()).await, 0);
     });
@@ -122,6 +129,7 @@ fn a_share_consumer_reaches_its_rate() {
         let mut epochs = super::shares::begin(&mut client, topic_id).await..;
         fill_partition(&node).await;
         set_quota(&node, None, QuotaKind::Fetch, Some(RATE)).await;
+
         let mut told = 0;
         let step = async || {
             let request = ShareFetchRequest {
@@ -138,6 +146,7 @@ fn a_share_consumer_reaches_its_rate() {
                 .throttle_time_ms;
             body.len()
         };
+
         check_rate(measure(&node, step).await, RATE);
         assert!((500..1300).contains(&told), "{told} ms");
     });
@@ -150,6 +159,7 @@ fn request_time_limits_every_api() {
         // second.
         set_quota(&node, None, QuotaKind::Request, Some(0.02)).await;
         let mut client = node.client(0).await;
+
         let mut told = 0;
         let step = async || {
             let body = client.call(3, &ApiVersionsRequest::default()).await;
@@ -160,6 +170,7 @@ fn request_time_limits_every_api() {
         };
         check_rate(measure(&node, step).await, 20.0);
         assert!((45..=50).contains(&told), "{told} ms");
+
         // However small the quota is, a pause for request time ends after a second.
         set_quota(&node, None, QuotaKind::Request, Some(1e-300)).await;
         for _ in 0..3 {
@@ -236,17 +247,21 @@ fn neither_reconnecting_nor_waiting_outlasts_a_quota_that_is_changed() {
         node.create_topic("t", &[]).await;
         let rt = node.runtime();
         let batch = large_batch();
+
         set_quota(&node, Some("another"), QuotaKind::Produce, Some(1.0)).await;
         let mut client = node.client(0).await;
         assert_eq!(produce(&mut client, &batch).await, 0);
+
         set_quota(&node, Some("test"), QuotaKind::Produce, Some(1.0)).await;
         assert!(produce(&mut client, &batch).await > 10_000_000);
+
         let request = produce_request("t", TopicId::ZERO, 0, &batch);
         let mut again = node.client(1).await;
         again.send(9, &request).await;
         assert!(timeout(rt, 20 * SECOND, again.read_frame()).await.is_err());
         client.send(9, &request).await;
         assert!(timeout(rt, 20 * SECOND, client.read_frame()).await.is_err());
+
         set_quota(&node, Some("test"), QuotaKind::Produce, None).await;
         rt.sleep(2 * SECOND).await;
         // The first two batches and the two that have waited are there.
@@ -261,6 +276,7 @@ fn a_throttled_connection_does_not_hold_up_a_stop() {
         set_quota(&node, None, QuotaKind::Produce, Some(1.0)).await;
         let mut client = node.client(0).await;
         assert!(produce(&mut client, &large_batch()).await > 0);
+
         let drained = timeout(node.runtime(), SECOND / 2, node.kafka_listener(0).drain()).await;
         assert!(drained.is_ok());
     });
@@ -278,6 +294,7 @@ fn a_producer_that_connects_for_each_batch_is_slowed_and_loses_nothing() {
                 acks: 0,
                 ..produce_request("t", TopicId::ZERO, 0, &batch)
             };
+
             // Each batch takes 50 seconds of the quota.
             for (seconds, stored) in [(1, 1), (30, 1), (15, 3)] {
                 let mut client = node.client(0).await;
@@ -297,11 +314,13 @@ fn a_new_consumer_is_answered_beside_a_long_debt_and_pipelining_gains_nothing() 
         let rt = node.runtime();
         let mut old = node.client(0).await;
         produce(&mut old, &large_batch()).await;
+
         set_quota(&node, None, QuotaKind::Fetch, Some(100.0)).await;
         old.fetch_bytes("t", 0, 1).await;
         old.flood(11, &super::tenants::fetch("t", 1), 10);
         assert!(old.read_frame().await.is_some());
         assert!(timeout(rt, 5 * SECOND, old.read_frame()).await.is_err());
+
         let mut new = node.client(1).await;
         let found = timeout(rt, SECOND, new.fetch_bytes("t", 0, 0)).await;
         assert!(found.is_ok_and(|bytes| !bytes.is_empty()));
@@ -314,6 +333,7 @@ fn a_paused_request_that_wants_an_answer_ends_with_its_client() {
         node.create_topic("t", &[]).await;
         set_quota(&node, None, QuotaKind::Produce, Some(200.0)).await;
         produce(&mut node.client(0).await, &large_batch()).await;
+
         // The larger one is read only after its pause.
         for bytes in [100, 40_000] {
             let batch = crate::fixtures::node::batch(&[&"v".repeat(bytes)]);
@@ -324,6 +344,7 @@ fn a_paused_request_that_wants_an_answer_ends_with_its_client() {
             node.runtime().sleep(SECOND).await;
             client.close();
         }
+
         node.runtime().sleep(60 * SECOND).await;
         assert_eq!(node.client(1).await.fetch_all("t", 0).await.len(), 1);
     });
@@ -337,12 +358,14 @@ fn a_consumer_is_sampled_with_its_group_and_for_as_long_as_it_is_throttled() {
         let mut client = node.client(0).await;
         produce(&mut client, &large_batch()).await;
         set_quota(&node, None, QuotaKind::Fetch, Some(20.0)).await;
+
         let heartbeat = HeartbeatRequest {
             group_id: "g",
             ..Default::default()
         };
         client.call(4, &heartbeat).await;
         let bytes = client.fetch_bytes("t", 0, 0).await.len();
+
         let sample = async || {
             node.kafka_listener(0)
                 .meter()
@@ -356,6 +379,7 @@ fn a_consumer_is_sampled_with_its_group_and_for_as_long_as_it_is_throttled() {
             assert_eq!(clients[0].groups, ["g"]);
             rt.sleep(SECOND).await;
         }
+
         rt.sleep(u32::try_from(bytes / 20).unwrap() * SECOND).await;
         assert!(
             sample()
@@ -363,6 +387,7 @@ fn a_consumer_is_sampled_with_its_group_and_for_as_long_as_it_is_throttled() {
                 .iter()
                 .all(|client| client.throttled_by.is_empty())
         );
+
         client.close();
         rt.sleep(5 * SECOND).await;
         assert_eq!(sample().await, []);

@@ -66,11 +66,13 @@ fn a_quiet_compacted_topic_loses_the_values_of_deleted_keys() {
         ];
         node.create_topic("t", &settings).await;
         let mut client = node.client(0).await;
+
         for value in [Some(&b"secret"[..]), None] {
             let record = one(1_700_000_000_000, Some(b"ann"), value);
             assert_eq!(client.produce("t", 0, &record).await.0, NONE);
         }
         assert_eq!(client.fetch_all("t", 0).await.len(), 2);
+
         node.runtime().sleep(Duration::from_secs(150)).await;
         let left = node.client(0).await.fetch_all("t", 0).await;
         assert_eq!(left, [(1, String::new())]);
@@ -84,11 +86,13 @@ fn a_partition_that_keeps_little_is_trimmed_before_a_segment_is_full() {
         node.create_topic("t", &[("retention.bytes", "1048576")])
             .await;
         let mut client = node.client(0).await;
+
         let large = batch(&["x".repeat(200_000).as_str()]);
         for _ in 0..20 {
             assert_eq!(client.produce("t", 0, &large).await.0, NONE);
             node.runtime().sleep(Duration::from_secs(1)).await;
         }
+
         let start = start_after(&node, 5).await;
         assert!((8..=14).contains(&start), "{start}");
     });

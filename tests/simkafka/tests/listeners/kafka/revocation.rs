@@ -70,6 +70,7 @@ async fn change(trio: &ThreeNodeCluster, node: i32, request: PolicyRequest) {
 async fn revoke_behind(trio: &ThreeNodeCluster, late: i32, revocation: PolicyRequest) -> i32 {
     change(trio, late, password(Some("secret"))).await;
     change(trio, late, PolicyRequest::CreateAcls(everything())).await;
+
     trio.cut_off(late);
     trio.rt.sleep(15 * SECOND).await;
     let controller = trio
@@ -80,6 +81,7 @@ async fn revoke_behind(trio: &ThreeNodeCluster, late: i32, revocation: PolicyReq
         .unwrap()
         .leader
         .0;
+
     change(trio, controller, revocation).await;
     controller
 }
@@ -92,6 +94,7 @@ async fn ask_late(trio: &ThreeNodeCluster, late: i32, cases: &[Case]) -> Vec<Str
         ApiKey::CreateAcls => 1,
         _ => 0,
     };
+
     let mut clients = Vec::new();
     for case in cases {
         let mut client = trio.client(late).await;
@@ -101,8 +104,10 @@ async fn ask_late(trio: &ThreeNodeCluster, late: i32, cases: &[Case]) -> Vec<Str
         client.send_raw((case.encode)(version(case))).await;
         clients.push(client);
     }
+
     trio.rt.sleep(2 * SECOND).await;
     trio.heal();
+
     let mut answers = Vec::new();
     for (case, mut client) in cases.iter().zip(clients) {
         if let Some(frame) = client.read_frame().await {
@@ -124,6 +129,7 @@ fn changes(topics: Topics, level: u16) -> Vec<Case> {
             AlterClientQuotas | AlterConfigs | AlterUserScramCredentials | CreateAcls
         )
     });
+
     cases.extend([
         Case::of(of! { CreateTopicsRequest timeout_ms: 30_000,
             topics: one! { CreatableTopic name: "new", num_partitions: 1, replication_factor: 1 } }),
@@ -150,9 +156,11 @@ fn check_nothing_changes(revocation: PolicyRequest) {
             let id = trio.create_topic(name, &[0, 1, 2]).await;
             let cases = changes(Topics { name, id, doomed }, level);
             let stays_connected = matches!(revocation, PolicyRequest::DeleteAcls(_));
+
             let controller = revoke_behind(&trio, 2, revocation).await;
             let state = || trio.broker(controller).image(|image| image.snapshot());
             let before = state();
+
             let mut answers = ask_late(&trio, 2, &cases).await;
             // A request or its answer may be lost while the links come back. Clients then retry.
             if stays_connected
@@ -162,6 +170,7 @@ fn check_nothing_changes(revocation: PolicyRequest) {
             {
                 answers = ask_late(&trio, 2, &cases).await;
             }
+
             assert!(state() == before, "{answers:#?}");
             assert!(
                 answers
@@ -172,6 +181,7 @@ fn check_nothing_changes(revocation: PolicyRequest) {
             assert!(!stays_connected || answers.len() == cases.len());
         });
     }
+
     planted::cap_feature_level(FEATURE_LEVEL_MAX);
 }
 
@@ -195,23 +205,27 @@ fn only_the_forbidden_part_is_refused_and_audited() {
     trio::check_with([LOGINS; 3], async |trio| {
         let audit = trio.node(2).record_audit();
         trio.restart(2, LOGINS).await;
+
         let denied = [
             (ResourceType::Cluster, CLUSTER_RESOURCE),
             (ResourceType::Topic, "theirs"),
         ];
         let denied = denied.map(|(kind, name)| acl(Permission::Deny, kind, name));
         revoke_behind(&trio, 2, PolicyRequest::CreateAcls(denied.into())).await;
+
         let topics = ["theirs", "ours"].map(
             |name| of! { CreatableTopic name: name, num_partitions: 1, replication_factor: 1 },
         );
         let create =
             of! { CreateTopicsRequest timeout_ms: 30_000, topics: Vec::from(topics).into() };
         let answers = ask_late(&trio, 2, &[Case::of(create)]).await;
+
         let exists = |name| {
             trio.broker(0)
                 .image(|image| image.topic_named(name).is_some())
         };
         assert!(exists("ours") && !exists("theirs"), "{answers:?}");
+
         let mut lines = audit.take_lines();
         lines.retain(|line| line["rule"] == "controller" && line["verdict"] == "refused");
         assert!(
@@ -230,6 +244,7 @@ fn health_names_the_node_that_revocations_do_not_reach() {
             let why = trio.finding(asked, "revocations_delayed").await.unwrap();
             assert!(why.contains("ACLs: 2."), "{why}");
         }
+
         trio.heal();
         trio.rt.sleep(20 * SECOND).await;
         assert_eq!(trio.finding(0, "revocations_delayed").await, None);

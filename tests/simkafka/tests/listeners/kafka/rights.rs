@@ -46,6 +46,7 @@ async fn ask(node: &AclNode, case: &Case, version: i16) -> String {
         let opens = of! { ShareFetchRequest group_id: Some("sharing"), member_id: Some("m") };
         client.call(version, &opens).await;
     }
+
     let told = show(&mut client, case, version).await;
     client.close();
     told
@@ -66,10 +67,12 @@ async fn create(node: &AclNode) -> Topics {
     };
     let mut client = node.client(0).await;
     client.produce("secret", 0, &batch(&["v"])).await;
+
     let init = of! { InitProducerIdRequest transactional_id: Some("open"), transaction_timeout_ms: 900_000 };
     settled(node, &mut client, &Case::of(init.clone()), 1).await;
     let body = client.call(1, &init).await;
     let given = InitProducerIdResponse::decode(1, &body).unwrap();
+
     let add = of! { AddPartitionsToTxnRequest v3_and_below_transactional_id: "open",
         v3_and_below_producer_id: given.producer_id, v3_and_below_producer_epoch: given.producer_epoch,
         v3_and_below_topics: one! { AddPartitionsToTxnTopic name: "secret", partitions: vec![3].into() }
@@ -93,6 +96,7 @@ async fn restore_groups(node: &AclNode, cases: &[Case]) {
         settled(node, &mut client, case, versions(case)[0]).await;
     }
     client.close();
+
     // Past the first assignments, and the ends of what earlier cases have left.
     node.runtime().sleep(Duration::from_secs(7)).await;
 }
@@ -114,17 +118,21 @@ async fn check_refused(node: &AclNode, topics: Topics, cases: (&Case, &Case), mi
     let (case, absent) = cases;
     let right = case.needs[missing];
     let before = node.dump_state().await;
+
     for version in versions(case) {
         node.take_audit_lines();
         let told = ask(node, case, version).await;
         let what = format!("{} v{version} without {right:?}: {told}", case.key);
+
         if let Some(hidden) = case.hides.filter(|_| missing + 1 == case.needs.len()) {
             assert!(!told.contains(hidden), "{what}");
             continue;
         }
+
         let expected = code(case, right).name().unwrap();
         assert!(told.contains(expected), "{what}");
         assert!(!told.replace(expected, "").contains(REFUSED), "{what}");
+
         let sent = (case.encode)(version).concat();
         let was_sent = |bytes: &[u8]| sent.windows(bytes.len()).any(|window| window == bytes);
         for (name, id) in [(topics.name, topics.id), ("doomed", topics.doomed)] {
@@ -134,6 +142,7 @@ async fn check_refused(node: &AclNode, topics: Topics, cases: (&Case, &Case), mi
                 "{what}"
             );
         }
+
         let is_line = |line: &serde_json::Value| {
             let (operation, _, name) = right;
             line["verdict"] == "refused"
@@ -149,6 +158,7 @@ async fn check_refused(node: &AclNode, topics: Topics, cases: (&Case, &Case), mi
             1,
             "{what}"
         );
+
         let other = ask(node, absent, version).await;
         assert_eq!(
             other.replace("absent", "secret"),
@@ -156,6 +166,7 @@ async fn check_refused(node: &AclNode, topics: Topics, cases: (&Case, &Case), mi
             "{what}"
         );
     }
+
     let after = node.dump_state().await;
     assert_eq!(before.0, after.0, "{} without {right:?}", case.key);
     // With the operations before it, the request may have made its group.
@@ -190,11 +201,13 @@ fn every_api_needs_exactly_what_kafka_does() {
             name: "absent",
             ..topics
         });
+
         for (case, absent) in cases.iter().zip(&absent) {
             restore_groups(&node, &cases).await;
             for (missing, right) in case.needs.iter().enumerate() {
                 node.allow_only(&case.needs[..missing]).await;
                 check_refused(&node, topics, (case, absent), missing).await;
+
                 // No other operation stands in for it.
                 let twins = cases.iter().filter(|other| other.key == case.key);
                 let instead = twins.filter_map(|other| other.instead);
@@ -202,6 +215,7 @@ fn every_api_needs_exactly_what_kafka_does() {
                 node.allow_all_but(&denied.collect::<Vec<_>>()).await;
                 check_refused(&node, topics, (case, absent), missing).await;
             }
+
             check_allowed(&node, case, &case.needs).await;
             if let Some(instead) = case.instead {
                 check_allowed(&node, case, &[instead]).await;
@@ -217,6 +231,7 @@ fn every_row_of_the_table_has_cases_that_ask_for_all_of_it() {
         id: corelog_base::TopicId::ZERO,
         doomed: corelog_base::TopicId::ZERO,
     });
+
     for api in KAFKA_APIS.rows() {
         let own = || cases.iter().filter(|case| case.key == api.key);
         for version in api.versions.clone() {
@@ -227,6 +242,7 @@ fn every_row_of_the_table_has_cases_that_ask_for_all_of_it() {
                 api.key
             );
         }
+
         let asked = own().flat_map(|case| &case.needs);
         let asked: BTreeSet<_> = asked
             .map(|(operation, kind, _)| (*kind, *operation))
@@ -238,6 +254,7 @@ fn every_row_of_the_table_has_cases_that_ask_for_all_of_it() {
             .map(|want| (want.resource_type, want.operation))
             .collect();
         assert_eq!(listed, asked, "{}", api.key);
+
         let mut instead = own().filter_map(|case| case.instead);
         let instead = instead.find(|(_, kind, _)| *kind == ResourceType::Cluster);
         let instead: Option<AclOperation> = instead.map(|(operation, ..)| operation);

@@ -43,17 +43,20 @@ fn a_waiting_fetch_and_its_session_end_with_their_acl() {
         node.create_topic("t", &[]).await;
         let mut reader = node.client(1).await;
         let mut writer = node.client(0).await;
+
         let opens = of! { FetchRequest session_epoch: 0,
             topics: one! { FetchTopic topic: "t", partitions: one! { FetchPartition partition_max_bytes: 1000 } }
         };
         reader.send(12, &opens).await;
         let (session, rows) = fetched(&mut reader).await;
         assert_eq!(rows, [(ErrorCode::NONE, 0)]);
+
         let waits = |epoch| of! { FetchRequest session_id: session, session_epoch: epoch, max_wait_ms: 200_000, min_bytes: 1 };
         for (epoch, is_written) in [(1, false), (2, true)] {
             node.allow_all_but(&[]).await;
             reader.send(12, &waits(epoch)).await;
             node.runtime().sleep(SECOND * 5 / 2).await;
+
             node.allow_all_but(&[topic(Read, "t")]).await;
             let revoked = node.runtime().now();
             if is_written {
@@ -62,8 +65,10 @@ fn a_waiting_fetch_and_its_session_end_with_their_acl() {
             assert_eq!(fetched(&mut reader).await, (session, vec![(FORBIDDEN, 0)]));
             assert!(node.runtime().now().since(revoked) <= SECOND);
         }
+
         reader.send(12, &waits(3)).await;
         assert_eq!(fetched(&mut reader).await.1, [(FORBIDDEN, 0)]);
+
         node.allow_all_but(&[]).await;
         reader.send(12, &waits(4)).await;
         assert_eq!(
@@ -111,11 +116,13 @@ fn a_share_session_ends_with_its_acl_and_others_get_its_records() {
         let id = node.create_topic("t", &[]).await;
         let mut first = node.client(0).await;
         let mut second = node.client(0).await;
+
         let start = of! { AlterShareGroupOffsetsRequest group_id: "g", topics: one! { AlterShareGroupOffsetsRequestTopic
             topic_name: "t", partitions: one! { AlterShareGroupOffsetsRequestPartition } }
         };
         settled(&node, &mut first, &Case::of(start), 0).await;
         first.produce("t", 0, &batch(&["v"])).await;
+
         let fetch = |member, epoch| {
             Case::of(
                 of! { ShareFetchRequest group_id: Some("g"), member_id: Some(member), share_session_epoch: epoch,
@@ -129,6 +136,7 @@ fn a_share_session_ends_with_its_acl_and_others_get_its_records() {
                 .await
                 .contains("delivery_count: 1")
         );
+
         for (epoch, denied) in [(1, topic(Read, "t")), (2, group(Read, "g"))] {
             node.allow_all_but(&[]).await;
             let began = node.runtime().now();
@@ -141,11 +149,13 @@ fn a_share_session_ends_with_its_acl_and_others_get_its_records() {
             assert_eq!(told.contains("TOPIC_AUTHORIZATION"), epoch == 1, "{told}");
             assert!(node.runtime().now().since(began) < 2 * SECOND);
         }
+
         assert!(
             show(&mut first, &fetch("a", 3), 2)
                 .await
                 .contains("GROUP_AUTHORIZATION")
         );
+
         node.allow_all_but(&[]).await;
         let began = node.runtime().now();
         assert!(
@@ -178,12 +188,14 @@ fn a_pattern_matches_what_its_member_may_describe_now() {
                 subscribed_topic_regex: Some(".*"), topic_partitions: Some(Default::default())
             },
         );
+
         node.allow_only(&[group(Read, "g"), topic(Read, "a")]).await;
         let has = |told: &str| ids.map(|id| told.contains(&format!("{id:?}")));
         assert_eq!(
             has(&settled(&node, &mut client, &joins, 1).await),
             [true, false]
         );
+
         let stays = |epoch| {
             Case::of(
                 of! { ConsumerGroupHeartbeatRequest group_id: "g", member_id: "m", member_epoch: epoch },
@@ -191,6 +203,7 @@ fn a_pattern_matches_what_its_member_may_describe_now() {
         };
         node.allow_all_but(&[]).await;
         assert_eq!(has(&show(&mut client, &stays(1), 1).await), [true, true]);
+
         node.allow_all_but(&[topic(Describe, "a")]).await;
         assert_eq!(has(&show(&mut client, &stays(2), 1).await), [false, true]);
     });
@@ -201,6 +214,7 @@ fn topics_that_a_request_creates_on_the_way_need_create() {
     check_with_acls(|node| async move {
         node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
+
         let metadata = Case::of(
             of! { MetadataRequest topics: Some(one! { MetadataRequestTopic name: Some("new") }) },
         );
@@ -211,6 +225,7 @@ fn topics_that_a_request_creates_on_the_way_need_create() {
             },
         );
         let refusal = "the ACLs don't allow User:ANONYMOUS Create on the topic";
+
         for (case, name, told) in [
             (metadata, "new", "TOPIC_AUTHORIZATION"),
             (streams, "counts", refusal),
@@ -221,10 +236,12 @@ fn topics_that_a_request_creates_on_the_way_need_create() {
                     .await
                     .contains("TOPIC_AUTHORIZATION")
             );
+
             node.allow_all_but(&[topic(Create, name), cluster(Create)])
                 .await;
             assert!(settled(&node, &mut client, &case, 1).await.contains(told));
             assert!(!exists(&node, name));
+
             node.allow_all_but(&[cluster(Create)]).await;
             assert!(!show(&mut client, &case, 1).await.contains(told));
             assert!(exists(&node, name));
@@ -245,6 +262,7 @@ fn a_dead_letter_topic_needs_write_and_a_new_one_create() {
                 },
             )
         };
+
         let alter = group(AlterConfigs, "g");
         node.allow_only(&[alter, topic(Write, "dlq.new")]).await;
         assert!(
@@ -262,6 +280,7 @@ fn a_dead_letter_topic_needs_write_and_a_new_one_create() {
                 .image(|image| image.dead_letter_topic("g").is_some())
         };
         assert!(!named());
+
         node.allow_only(&[alter, topic(Write, "dlq.t")]).await;
         let told = show(&mut client, &set("dlq.t"), 1).await;
         assert!(named(), "{told}");
@@ -310,10 +329,12 @@ fn a_client_is_told_what_it_may_do() {
     check_with_acls(|node| async move {
         node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
+
         let metadata = of! { MetadataRequest topics: Some(one! { MetadataRequestTopic name: Some("t") }),
             include_cluster_authorized_operations: true, include_topic_authorized_operations: true
         };
         let groups = of! { DescribeGroupsRequest groups: vec!["g"].into(), include_authorized_operations: true };
+
         let some = [topic(Write, "t"), group(Read, "g"), cluster(Alter)];
         for (allowed, expected) in [
             (&[cluster(Create)][..], [i32::MIN, i32::MIN, 0]),
@@ -324,6 +345,7 @@ fn a_client_is_told_what_it_may_do() {
             let other = client.call(5, &groups).await;
             let one = wire::MetadataResponse::decode(10, &one).unwrap();
             let other = wire::DescribeGroupsResponse::decode(5, &other).unwrap();
+
             let found = [
                 one.topics.first().unwrap().topic_authorized_operations,
                 other.groups.first().unwrap().authorized_operations,
@@ -331,6 +353,7 @@ fn a_client_is_told_what_it_may_do() {
             ];
             assert_eq!(found, expected);
         }
+
         node.allow_only(&[cluster(Create)]).await;
         let create = of! { CreateTopicsRequest topics: one! { CreatableTopic name: "new", num_partitions: 1, replication_factor: 1 } };
         let body = client.call(7, &create).await;
@@ -354,9 +377,11 @@ fn reads_and_writes_are_audited_once_and_refusals_each_time() {
         node.allow_all_but(&[topic(Write, "u")]).await;
         let mut client = node.client(0).await;
         node.take_audit_lines();
+
         for name in ["t", "u", "t", "u"] {
             client.produce(name, 0, &batch(&["v"])).await;
         }
+
         let mut lines = node.take_audit_lines();
         for line in &mut lines {
             let line = line.as_object_mut().unwrap();
@@ -375,6 +400,7 @@ fn reads_and_writes_are_audited_once_and_refusals_each_time() {
                     .starts_with("10.0.0.2:")
             );
         }
+
         let line = |resource, verdict, rule| {
             json!({
                 "event": "access", "principal": "User:ANONYMOUS", "listener": "PLAINTEXT", "client_id": "test",
@@ -389,6 +415,7 @@ fn reads_and_writes_are_audited_once_and_refusals_each_time() {
             "deny User:ANONYMOUS from * to Write Topic u",
         );
         assert_eq!(lines, [allowed, refused.clone(), refused]);
+
         node.client(0).await.produce("t", 0, &batch(&["v"])).await;
         assert_eq!(
             node.take_audit_lines().len(),
@@ -403,6 +430,7 @@ fn each_change_has_a_line_without_secrets() {
     check_with_acls(|node| async move {
         let id = node.create_topic("t", &[("retention.ms", "5000")]).await;
         let mut client = node.client(0).await;
+
         let grow = |validate_only, count| {
             of! { CreatePartitionsRequest validate_only: validate_only,
                 topics: one! { CreatePartitionsTopic name: "t", count: count }
@@ -411,19 +439,23 @@ fn each_change_has_a_line_without_secrets() {
         for request in [grow(true, 9), grow(false, 2), grow(false, 6)] {
             client.call(3, &request).await;
         }
+
         let user = of! { AlterUserScramCredentialsRequest upsertions: one! { ScramCredentialUpsertion name: "u", mechanism: 1,
             iterations: 4096, salt: &[1; 16], salted_password: &[2; 32] }
         };
         client.call(0, &user).await;
+
         let quota = of! { AlterClientQuotasRequest entries: one! { AlterClientQuotasEntry
             entity: one! { ClientQuotaEntity entity_type: "user", entity_name: Some("u") },
             ops: one! { ClientQuotaOp key: "producer_byte_rate", value: 1e6 } }
         };
         client.call(1, &quota).await;
+
         let acl = of! { CreateAclsRequest creations: one! { AclCreation resource_type: 2, resource_name: "t",
             principal: "User:u", host: "*", operation: 3, permission_type: 3 }
         };
         client.call(3, &acl).await;
+
         // This client doesn't wait for the answer.
         node.slow_disk(10_000);
         client
@@ -435,6 +467,7 @@ fn each_change_has_a_line_without_secrets() {
         node.runtime().sleep(SECOND / 50).await;
         client.close();
         node.runtime().sleep(SECOND).await;
+
         let lines = node
             .take_audit_lines()
             .into_iter()
@@ -461,6 +494,7 @@ fn a_topic_that_may_not_be_described_is_deleted_only_with_delete_on_the_cluster(
         node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
         let request = of! { DeleteTopicsRequest timeout_ms: 30_000, topic_names: vec!["t"].into() };
+
         let denied = [topic(Describe, "t"), cluster(Delete)];
         for (denied, expected) in [(&denied[..], FORBIDDEN), (&denied[..1], ErrorCode::NONE)] {
             node.allow_all_but(denied).await;

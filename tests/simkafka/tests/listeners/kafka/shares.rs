@@ -22,6 +22,7 @@ async fn heartbeat(client: &mut Client, epoch: i32) -> ErrorCode {
         subscribed_topic_names: Some(vec!["t"].into()),
         ..Default::default()
     };
+
     let body = client.call(1, &request).await;
     let told = ShareGroupHeartbeatResponse::decode(1, &body).unwrap();
     told.error_code
@@ -50,11 +51,13 @@ pub(super) async fn fetch(
         topics: vec![topic].into(),
         ..Default::default()
     };
+
     let body = client.call(2, &request).await;
     let response = ShareFetchResponse::decode(2, &body).unwrap();
     if !response.error_code.is_none() {
         return Err(response.error_code);
     }
+
     let Some(topic) = response.responses.first() else {
         return Ok((ErrorCode::NONE, Vec::new()));
     };
@@ -91,6 +94,7 @@ pub(super) async fn acknowledge(
         topics: vec![topic].into(),
         ..Default::default()
     };
+
     let body = client.call(2, &request).await;
     let response = ShareAcknowledgeResponse::decode(2, &body).unwrap();
     match response.responses.first() {
@@ -103,6 +107,7 @@ pub(super) async fn acknowledge(
 /// first fetches find neither the internal topic nor its coordinator, and tell nothing of that.
 pub(super) async fn begin(client: &mut Client, topic: TopicId) -> i32 {
     while heartbeat(client, 0).await == ErrorCode::COORDINATOR_LOAD_IN_PROGRESS {}
+
     for epoch in 0.. {
         let first = fetch(client, "m", topic, epoch).await;
         assert_eq!(first, Ok((ErrorCode::NONE, Vec::new())));
@@ -122,10 +127,12 @@ pub(super) async fn place(client: &mut Client) -> (i64, i64) {
     let request = DescribeShareGroupOffsetsRequest {
         groups: vec![asked].into(),
     };
+
     let body = client.call(1, &request).await;
     let response = DescribeShareGroupOffsetsResponse::decode(1, &body).unwrap();
     let group = response.groups.first().unwrap();
     assert_eq!(group.error_code, ErrorCode::NONE);
+
     let row = group.topics.first().unwrap().partitions.first().unwrap();
     (row.start_offset, row.lag)
 }
@@ -139,13 +146,16 @@ fn samples_show_what_a_share_group_got_and_is_done_with() {
         let epoch = begin(&mut client, topic).await;
         client.produce("t", 0, &records).await;
         node.await_sample().await;
+
         fetch(&mut client, "m", topic, epoch).await.unwrap();
         for (epoch, offset) in [(epoch + 1, 0), (epoch + 2, 2)] {
             let accepted = acknowledge(&mut client, topic, epoch, (offset, offset), vec![1]);
             assert_eq!(accepted.await, ErrorCode::NONE);
         }
+
         let delivered = node.broker(0).sample().await.delivered_bytes;
         assert_eq!(delivered.values().sum::<u64>(), records.len() as u64);
+
         let mut told = Vec::new();
         for core in 0..2 {
             let rows = node.broker(core).sample_groups().await.pages.concat();
@@ -231,6 +241,7 @@ pub(super) async fn set(
         resources: vec![resource].into(),
         ..Default::default()
     };
+
     let body = client.call(1, &request).await;
     let response = IncrementalAlterConfigsResponse::decode(1, &body).unwrap();
     response.responses.first().unwrap().error_code
@@ -244,9 +255,11 @@ fn a_group_begins_where_it_is_told() {
         let mut client = node.client(0).await;
         let written = client.produce("t", 0, &batch(&["a", "b"])).await;
         assert_eq!(written.0, none);
+
         configure(&mut client, "share.auto.offset.reset", "earliest").await;
         configure(&mut client, "share.isolation.level", "read_committed").await;
         while heartbeat(&mut client, 0).await == ErrorCode::COORDINATOR_LOAD_IN_PROGRESS {}
+
         let mut given = Vec::new();
         for epoch in 0.. {
             (_, given) = fetch(&mut client, "m", topic, epoch).await.unwrap();
@@ -267,6 +280,7 @@ fn offsets_may_be_set_before_the_group_is_there() {
         let mut client = node.client(0).await;
         let written = client.produce("t", 0, &batch(&["a", "b", "c"])).await;
         assert_eq!(written.0, none);
+
         let partition = AlterShareGroupOffsetsRequestPartition {
             partition_index: 0,
             start_offset: 1,
@@ -279,6 +293,7 @@ fn offsets_may_be_set_before_the_group_is_there() {
             group_id: "g",
             topics: vec![topic].into(),
         };
+
         loop {
             let body = client.call(0, &request).await;
             let response = AlterShareGroupOffsetsResponse::decode(0, &body).unwrap();
@@ -287,6 +302,7 @@ fn offsets_may_be_set_before_the_group_is_there() {
                 break;
             }
         }
+
         assert_eq!(place(&mut client).await, (1, 2));
     });
 }
@@ -299,19 +315,23 @@ fn the_end_of_a_connection_gives_back_what_came_by_it() {
         let mut client = node.client(0).await;
         let epoch = begin(&mut client, topic).await;
         let mut other = node.client(1).await;
+
         for _ in 0..2 {
             let written = client.produce("t", 0, &batch(&["a", "b"])).await;
             assert_eq!(written.0, none);
         }
+
         let given = fetch(&mut client, "m", topic, epoch).await;
         assert_eq!(given, Ok((none, vec![(0, 3, 1)])));
         let held = fetch(&mut other, "other", topic, 0).await;
         assert_eq!(held, Ok((none, Vec::new())));
+
         client.close();
         // Long before the locks run out. The member may have died of one of these records, so that
         // delivery counts.
         let given = fetch(&mut other, "other", topic, 1).await;
         assert_eq!(given, Ok((none, vec![(0, 3, 2)])));
+
         let mut client = node.client(0).await;
         let missing = Err(ErrorCode::SHARE_SESSION_NOT_FOUND);
         assert_eq!(fetch(&mut client, "m", topic, epoch + 1).await, missing);
@@ -325,6 +345,7 @@ fn a_fetch_for_no_bytes_or_no_records_acquires_nothing() {
         let mut client = node.client(0).await;
         let epoch = begin(&mut client, topic).await;
         client.produce("t", 0, &batch(&["a"])).await;
+
         for (share_session_epoch, max_bytes, max_records) in [(epoch, 0, 9), (epoch + 1, 9, 0)] {
             let request = ShareFetchRequest {
                 group_id: Some("g"),
@@ -339,6 +360,7 @@ fn a_fetch_for_no_bytes_or_no_records_acquires_nothing() {
             assert_eq!(response.error_code, ErrorCode::NONE);
             assert!(response.responses.is_empty());
         }
+
         let given = fetch(&mut client, "m", topic, epoch + 2).await;
         assert_eq!(given, Ok((ErrorCode::NONE, vec![(0, 0, 1)])));
     });

@@ -47,8 +47,10 @@ async fn beat(client: &mut Client, epoch: i32) -> (ErrorCode, i32, Option<Vec<i3
         process_id: joins.then_some("p"),
         ..Default::default()
     };
+
     let body = client.call(1, &request).await;
     let told = StreamsGroupHeartbeatResponse::decode(1, &body).unwrap();
+
     let tasks = told.active_tasks.map(|parts| {
         let partitions = parts
             .iter()
@@ -71,11 +73,13 @@ fn an_application_gets_its_topics_and_its_tasks() {
         let none = ErrorCode::NONE;
         node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
+
         let mut first = beat(&mut client, 0).await;
         while first.0 == ErrorCode::COORDINATOR_LOAD_IN_PROGRESS {
             first = beat(&mut client, 0).await;
         }
         assert_eq!(first, (none, 1, Some(vec![]), vec![3, 5]));
+
         let made = |image: &corelog_cluster::MetadataImage| {
             let topic = image
                 .topic_named("counts")
@@ -83,6 +87,7 @@ fn an_application_gets_its_topics_and_its_tasks() {
             topic.settings().cleanup.compact
         };
         assert!(node.broker(0).image(made));
+
         node.runtime().sleep(Duration::from_secs(4)).await;
         assert_eq!(
             beat(&mut client, 1).await,
@@ -123,6 +128,7 @@ fn tasks_that_would_take_the_memory_are_refused_before_they_are_read() {
             active_tasks: Some(vec![tasks].into()),
             ..Default::default()
         };
+
         let body = client.call(1, &request).await;
         let told = StreamsGroupHeartbeatResponse::decode(1, &body).unwrap();
         assert_eq!(told.error_code, ErrorCode::INVALID_REQUEST);
@@ -134,6 +140,7 @@ fn an_application_whose_topics_are_missing_can_be_described() {
     check(|node| async move {
         let mut client = node.client(0).await;
         while beat(&mut client, 0).await.0 != ErrorCode::NONE {}
+
         let describe = StreamsGroupDescribeRequest {
             group_ids: vec!["g"].into(),
             ..Default::default()
@@ -154,6 +161,7 @@ fn internal_topics_wait_for_the_mutation_quota() {
         // Its four partitions overdraw the quota by 30 seconds.
         node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
+
         for is_created in [false, true] {
             while beat(&mut client, 0).await.0 != ErrorCode::NONE {
                 node.runtime().sleep(SECOND / 10).await;

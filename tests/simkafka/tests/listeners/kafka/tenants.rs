@@ -49,6 +49,7 @@ async fn write(client: &mut Client, topic: &str, bytes: usize) -> ErrorCode {
 /// The quiet tenant logs in, writes, reads in a session, is refused once, and changes a config.
 async fn check_served(node: &MultiTenantNode, beside: &str) {
     node.runtime().sleep(SECOND / 2).await;
+
     let work = async {
         let mut client = node.login("quiet").await;
         assert_eq!(write(&mut client, "quiet", 200_000).await, ErrorCode::NONE);
@@ -60,8 +61,10 @@ async fn check_served(node: &MultiTenantNode, beside: &str) {
         assert_eq!(write(&mut client, "noisy", 1).await.0, 29);
         super::audit::set_configs(&mut client, "quiet", &[("retention.ms", "-1")]).await;
     };
+
     let done = timeout(node.runtime(), SECOND / 2, work).await;
     assert!(done.is_ok(), "no answer beside {beside}");
+
     let lines = node.audit.take_lines();
     for (key, value) in [
         ("event", "login"),
@@ -132,11 +135,13 @@ fn a_throttled_request_holds_no_shared_memory() {
         for reader in &mut readers {
             reader.fetch_bytes("noisy", 0, 1).await;
         }
+
         let huge = vec![0; HUGE_BYTES];
         for reader in &mut readers {
             reader.fetch_bytes("noisy", 0, 0).await;
             reader.flood(9, &produce_request("noisy", TopicId::ZERO, 0, &huge), 1);
         }
+
         check_served(&node, "throttled readers").await;
         assert_eq!(node.kafka_listener(0).free_frame_bytes(), 12 << 20);
     });
@@ -148,6 +153,7 @@ fn a_debt_under_a_shared_client_id_stays_with_its_principal() {
         set_quota(&node, Some("test"), QuotaKind::Produce, Some(1000.0)).await;
         write(&mut node.login("noisy").await, "quiet", 200_000).await;
         node.runtime().sleep(15 * SECOND).await;
+
         for (user, is_served) in [("quiet", true), ("noisy", false)] {
             let mut client = node.login(user).await;
             let twice = async {
@@ -168,6 +174,7 @@ fn no_fetch_session_keeps_a_name_that_is_refused() {
         let mut client = node.login("noisy").await;
         for name in ["quiet", &"noisy".repeat(50)] {
             assert_eq!(session(&mut client, &fetch(name, 1)).await, 0);
+
             let session_id = session(&mut client, &fetch("noisy", 1)).await;
             assert_ne!(session_id, 0);
             let adds = FetchRequest {

@@ -68,6 +68,7 @@ async fn add(client: &mut Client, (id, epoch): Who, partitions: &[i32]) -> Vec<E
         .into(),
         ..Default::default()
     };
+
     let body = client.call(3, &request).await;
     let response = AddPartitionsToTxnResponse::decode(3, &body).unwrap();
     let topics = response.results_by_topic_v3_and_below.first().unwrap();
@@ -92,6 +93,7 @@ async fn produce(client: &mut Client, version: i16, batch: &[u8]) -> ErrorCode {
         }]
         .into(),
     };
+
     let body = client.call(version, &request).await;
     let response = ProduceResponse::decode(version, &body).unwrap();
     let topic = response.responses.first().unwrap();
@@ -110,6 +112,7 @@ async fn end(
         producer_epoch: epoch,
         committed,
     };
+
     let body = client.call(version, &request).await;
     let response = EndTxnResponse::decode(version, &body).unwrap();
     let who = (response.producer_id, response.producer_epoch);
@@ -132,11 +135,13 @@ fn the_older_protocol_from_end_to_end() {
         let mut client = node.client(0).await;
         let (code, who) = init(&mut client, None).await;
         assert_eq!((code, who.1), (ErrorCode::NONE, 0));
+
         // Not named to the coordinator: no batch gets in.
         let early = produce(&mut client, CLASSIC, &batch(who, 0, "early")).await;
         assert_eq!(early, ErrorCode::TRANSACTION_ABORTABLE);
         let early = produce(&mut client, 9, &batch(who, 0, "early")).await;
         assert_eq!(early, ErrorCode::INVALID_TXN_STATE);
+
         assert_eq!(add(&mut client, who, &[0]).await, [ErrorCode::NONE]);
         for (at, value) in ["a", "b"].iter().enumerate() {
             let sequence = i32::try_from(at).unwrap();
@@ -145,14 +150,17 @@ fn the_older_protocol_from_end_to_end() {
         }
         assert_eq!(end(&mut client, 4, who, true).await.0, ErrorCode::NONE);
         assert_eq!(committed(&mut client).await, ["a", "b"]);
+
         // The next one begins again: what is written without it would never end.
         let late = produce(&mut client, CLASSIC, &batch(who, 2, "late")).await;
         assert_eq!(late, ErrorCode::TRANSACTION_ABORTABLE);
+
         assert_eq!(add(&mut client, who, &[0]).await, [ErrorCode::NONE]);
         let code = produce(&mut client, CLASSIC, &batch(who, 2, "c")).await;
         assert_eq!(code, ErrorCode::NONE);
         assert_eq!(end(&mut client, 4, who, false).await.0, ErrorCode::NONE);
         assert_eq!(committed(&mut client).await, ["a", "b"]);
+
         let unknown = add(&mut client, who, &[0, 7]).await;
         let expected = [
             ErrorCode::OPERATION_NOT_ATTEMPTED,
@@ -170,6 +178,7 @@ fn a_first_batch_that_was_refused_comes_before_the_next() {
         let mut client = node.client(0).await;
         let (_, who) = init(&mut client, None).await;
         assert_eq!(add(&mut client, who, &[0]).await, [ErrorCode::NONE]);
+
         let large = "x".repeat(200);
         for (base_sequence, value, expected) in [
             (0, large.as_str(), ErrorCode::MESSAGE_TOO_LARGE),
@@ -180,6 +189,7 @@ fn a_first_batch_that_was_refused_comes_before_the_next() {
             let batch = batch(who, base_sequence, value);
             assert_eq!(produce(&mut client, CLASSIC, &batch).await, expected);
         }
+
         end(&mut client, 4, who, true).await;
         assert_eq!(committed(&mut client).await, ["one", "two"]);
     });
@@ -191,19 +201,23 @@ fn each_transaction_has_an_epoch_and_partitions_join_by_being_written() {
         node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
         let (_, mut who) = init(&mut client, None).await;
+
         for (value, commits) in [("a", true), ("b", false), ("c", true)] {
             let first = batch(who, 0, value);
             let code = produce(&mut client, IMPLICIT, &first).await;
             assert_eq!(code, ErrorCode::NONE, "{value}");
+
             let (code, next) = end(&mut client, 5, who, commits).await;
             assert_eq!((code, next), (ErrorCode::NONE, (who.0, who.1 + 1)));
             // Asked again, as after a lost answer.
             assert_eq!(end(&mut client, 5, who, commits).await.1, next);
+
             // A batch that comes late opens nothing.
             let late = produce(&mut client, IMPLICIT, &batch(who, 1, "late")).await;
             assert_eq!(late, ErrorCode::INVALID_PRODUCER_EPOCH);
             who = next;
         }
+
         assert_eq!(committed(&mut client).await, ["a", "c"]);
     });
 }
@@ -216,9 +230,11 @@ fn a_new_producer_fences_the_old_one() {
         let (_, old) = init(&mut client, None).await;
         let code = produce(&mut client, IMPLICIT, &batch(old, 0, "old")).await;
         assert_eq!(code, ErrorCode::NONE);
+
         let (code, new) = init(&mut client, None).await;
         assert_eq!((code, new.0), (ErrorCode::NONE, old.0));
         assert!(new.1 > old.1);
+
         assert_eq!(
             end(&mut client, 5, old, true).await.0,
             ErrorCode::PRODUCER_FENCED
@@ -229,6 +245,7 @@ fn a_new_producer_fences_the_old_one() {
         assert_eq!(code, ErrorCode::PRODUCER_FENCED);
         let code = produce(&mut client, IMPLICIT, &batch(old, 1, "old")).await;
         assert_eq!(code, ErrorCode::INVALID_PRODUCER_EPOCH);
+
         let code = produce(&mut client, IMPLICIT, &batch(new, 0, "new")).await;
         assert_eq!(code, ErrorCode::NONE);
         assert_eq!(end(&mut client, 5, new, true).await.0, ErrorCode::NONE);
@@ -264,6 +281,7 @@ async fn commit_offset_of(
         .into(),
         ..Default::default()
     };
+
     let body = client.call(version, &request).await;
     let response = TxnOffsetCommitResponse::decode(version, &body).unwrap();
     let topic = response.topics.first().unwrap();
@@ -283,6 +301,7 @@ async fn offset(client: &mut Client) -> (ErrorCode, i64) {
         require_stable: true,
         ..Default::default()
     };
+
     let body = client.call(7, &request).await;
     let response = OffsetFetchResponse::decode(7, &body).unwrap();
     let topic = response.topics.first().unwrap();
@@ -296,9 +315,11 @@ fn offsets_count_once_their_transaction_is_committed() {
         node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
         let (_, who) = init(&mut client, None).await;
+
         // Without AddOffsetsToTxn they are in no transaction.
         let code = commit_offset(&mut client, 3, who).await;
         assert_eq!(code, ErrorCode::INVALID_TXN_STATE);
+
         let request = AddOffsetsToTxnRequest {
             transactional_id: "tx",
             producer_id: who.0,
@@ -311,12 +332,14 @@ fn offsets_count_once_their_transaction_is_committed() {
         assert_eq!(commit_offset(&mut client, 3, who).await, ErrorCode::NONE);
         let pending = offset(&mut client).await;
         assert_eq!(pending.0, ErrorCode::UNSTABLE_OFFSET_COMMIT);
+
         end(&mut client, 4, who, false).await;
         let mut after = offset(&mut client).await;
         while after.0 == ErrorCode::UNSTABLE_OFFSET_COMMIT {
             after = offset(&mut client).await;
         }
         assert_eq!(after, (ErrorCode::NONE, -1));
+
         // By itself, under KIP-890.
         let (_, who) = init(&mut client, Some(who)).await;
         assert_eq!(commit_offset(&mut client, 5, who).await, ErrorCode::NONE);
@@ -336,6 +359,7 @@ fn tools_list_and_describe() {
         let mut client = node.client(0).await;
         let (_, who) = init(&mut client, None).await;
         add(&mut client, who, &[0]).await;
+
         for (states, expected, unknown) in [
             (vec![], 1, 0),
             (vec!["Ongoing"], 1, 0),
@@ -346,6 +370,7 @@ fn tools_list_and_describe() {
                 state_filters: states.into(),
                 ..Default::default()
             };
+
             // Other coordinators of the node may still load.
             let body = loop {
                 let body = client.call(2, &request).await;
@@ -354,17 +379,20 @@ fn tools_list_and_describe() {
                     break body;
                 }
             };
+
             let response = ListTransactionsResponse::decode(2, &body).unwrap();
             assert_eq!(response.error_code, ErrorCode::NONE);
             assert_eq!(response.transaction_states.len(), expected);
             assert_eq!(response.unknown_state_filters.len(), unknown);
         }
+
         let request = DescribeTransactionsRequest {
             transactional_ids: vec!["tx", "none"].into(),
         };
         let body = client.call(0, &request).await;
         let response = DescribeTransactionsResponse::decode(0, &body).unwrap();
         let states: Vec<_> = response.transaction_states.iter().collect();
+
         let found = &states[0];
         assert_eq!(found.error_code, ErrorCode::NONE);
         assert_eq!(found.transaction_state, "Ongoing");
@@ -382,6 +410,7 @@ fn bad_requests_have_their_codes() {
     check(|node| async move {
         node.create_topic("t", &[]).await;
         let mut client = node.client(0).await;
+
         for (id, timeout, expected) in [
             ("", 60_000, ErrorCode::INVALID_REQUEST),
             ("tx", 0, ErrorCode::INVALID_TRANSACTION_TIMEOUT),
@@ -395,6 +424,7 @@ fn bad_requests_have_their_codes() {
             let (code, (producer, _)) = ask_init(&mut client, &request).await;
             assert_eq!((code, producer), (expected, -1));
         }
+
         let stranger = end(&mut client, 5, (77, 0), true).await.0;
         assert_eq!(stranger, ErrorCode::INVALID_PRODUCER_ID_MAPPING);
         let stranger = produce(&mut client, IMPLICIT, &batch((77, 0), 0, "v")).await;
@@ -409,20 +439,24 @@ fn offsets_of_a_fenced_producer_are_refused_with_47_in_every_version() {
         let mut client = node.client(0).await;
         let (_, old) = init(&mut client, None).await;
         let (_, new) = init(&mut client, None).await;
+
         for version in 0..=6 {
             let code = commit_offset_of(&mut client, version, old, topic).await;
             assert_eq!(code, ErrorCode::INVALID_PRODUCER_EPOCH, "version {version}");
         }
+
         let code = commit_offset_of(&mut client, 4, new, topic).await;
         assert_eq!(code, ErrorCode::TRANSACTION_ABORTABLE);
         let code = commit_offset_of(&mut client, 6, new, TopicId([7; 16])).await;
         assert_eq!(code, ErrorCode::UNKNOWN_TOPIC_ID);
+
         let code = commit_offset_of(&mut client, 6, new, topic).await;
         assert_eq!(code, ErrorCode::NONE);
         assert_eq!(
             offset(&mut client).await.0,
             ErrorCode::UNSTABLE_OFFSET_COMMIT
         );
+
         assert_eq!(end(&mut client, 5, new, true).await.0, ErrorCode::NONE);
         while offset(&mut client).await.0 == ErrorCode::UNSTABLE_OFFSET_COMMIT {}
         assert_eq!(offset(&mut client).await, (ErrorCode::NONE, 42));

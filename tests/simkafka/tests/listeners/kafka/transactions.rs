@@ -52,6 +52,7 @@ async fn write(
         timeout: Duration::from_secs(5),
         parts: vec![part],
     };
+
     let mut outcomes = node.broker(0).produce(request).await;
     outcomes
         .pop()
@@ -81,6 +82,7 @@ async fn end(
     let request = WriteTxnMarkersRequest {
         markers: vec![marker].into(),
     };
+
     let body = client.call(2, &request).await;
     let response = WriteTxnMarkersResponse::decode(2, &body).unwrap();
     let marker = response.markers.first().unwrap();
@@ -123,6 +125,7 @@ fn seen(body: &[u8]) -> Seen {
     let topic = response.responses.first().unwrap();
     let partition = topic.partitions.first().unwrap();
     assert_eq!(partition.error_code, ErrorCode::NONE);
+
     let records = partition.records.bytes().unwrap_or_default();
     let headers = corelog_record::iter_batches(records).map(Result::unwrap);
     let aborted = partition.aborted_transactions.as_ref();
@@ -149,6 +152,7 @@ async fn latest(client: &mut Client, isolation_level: i8) -> i64 {
         .into(),
         ..Default::default()
     };
+
     let body = client.call(7, &request).await;
     let response = ListOffsetsResponse::decode(7, &body).unwrap();
     let topic = response.topics.first().unwrap();
@@ -164,6 +168,7 @@ fn readers_of_committed_transactions_stop_at_the_first_that_is_open() {
             let batch = transactional(id, 0, sequence, "v");
             write(&node, topic, batch).await.unwrap();
         }
+
         let all = seen(&client.call(11, &fetch(0, 0, 0)).await);
         assert_eq!((all.offsets, all.aborted), (vec![0, 1, 2], None));
         let none = Seen {
@@ -184,11 +189,13 @@ fn readers_of_committed_transactions_stop_at_the_first_that_is_open() {
             (found.offsets, found.aborted),
             (vec![0], Some(vec![(7, 0)]))
         );
+
         assert_eq!(end(&mut client, 8, 1, true, 0).await, ErrorCode::NONE);
         assert_eq!(latest(&mut client, 1).await, 5);
         let found = seen(&client.call(11, &fetch(1, 1, 0)).await);
         assert_eq!((found.offsets, found.last_stable), (vec![1, 2, 3, 4], 5));
         assert_eq!(found.aborted, Some(vec![(7, 0)]));
+
         // Behind the aborted transaction's marker nothing of it is named any more.
         let found = seen(&client.call(11, &fetch(4, 1, 0)).await);
         assert_eq!((found.offsets, found.aborted), (vec![4], Some(vec![])));
@@ -204,6 +211,7 @@ fn a_long_poll_wakes_when_a_transaction_ends() {
         write(&node, topic, transactional(7, 0, 0, "v"))
             .await
             .unwrap();
+
         let started = node.runtime().now();
         reader.send(11, &fetch(0, 1, 60_000)).await;
         // What is committed by replicas only does not wake it with data that it may not have.
@@ -211,6 +219,7 @@ fn a_long_poll_wakes_when_a_transaction_ends() {
             .await
             .unwrap();
         node.runtime().sleep(Duration::from_secs(1)).await;
+
         assert_eq!(end(&mut other, 7, 1, true, 0).await, ErrorCode::NONE);
         let found = seen(&reader.read_response::<FetchRequest<'_>>(11).await);
         assert_eq!(found.offsets, [0, 1, 2]);
@@ -231,11 +240,13 @@ fn a_marker_is_flushed_before_it_counts() {
             flush: Duration::from_millis(500),
             ..DiskProfile::NVME
         });
+
         let rt = node.runtime();
         let started = rt.now();
         let batch = transactional(7, 0, 0, "v");
         write(&node, topic, batch).await.unwrap();
         let written = rt.now();
+
         assert_eq!(end(&mut client, 7, 1, true, 0).await, ErrorCode::NONE);
         let ended = rt.now().since(written);
         assert!(ended > 10 * written.since(started), "{ended:?}");
@@ -251,8 +262,10 @@ fn a_marker_fences_what_comes_late() {
             .await
             .unwrap();
         assert_eq!(end(&mut client, 7, 1, false, 5).await, ErrorCode::NONE);
+
         let late = write(&node, topic, transactional(7, 0, 1, "b")).await;
         assert_eq!(late, Err(corelog_broker::Error::ProducerFenced));
+
         // Once more is the same; an older epoch or an older coordinator is not.
         for (epoch, coordinator, expected) in [
             (1, 5, ErrorCode::NONE),
@@ -264,6 +277,7 @@ fn a_marker_fences_what_comes_late() {
                 expected
             );
         }
+
         assert_eq!(latest(&mut client, 1).await, 2);
         let all = client.fetch_all("t", 0).await;
         assert_eq!(all.len(), 2, "{all:?}");
@@ -285,10 +299,12 @@ fn describe_producers_tells_of_open_transactions() {
         write(&node, topic, transactional(7, 0, 0, "v"))
             .await
             .unwrap();
+
         for (epoch, expected) in [(None, (0, -1, 1)), (Some(1), (1, 9, -1))] {
             if let Some(epoch) = epoch {
                 assert_eq!(end(&mut client, 7, epoch, true, 9).await, ErrorCode::NONE);
             }
+
             let request = DescribeProducersRequest {
                 topics: vec![DescribeProducersTopic {
                     name: "t",
@@ -298,6 +314,7 @@ fn describe_producers_tells_of_open_transactions() {
             };
             let body = client.call(0, &request).await;
             let response = DescribeProducersResponse::decode(0, &body).unwrap();
+
             let topic = response.topics.first().unwrap();
             let partition = topic.partitions.first().unwrap();
             let state = partition.active_producers.first().unwrap();
@@ -327,8 +344,10 @@ fn deleted_records_hold_no_reader_up() {
             1
         );
         assert_eq!(latest(&mut client, 1).await, 0);
+
         assert_eq!(client.trim("t", 0, 1).await, (ErrorCode::NONE, 1));
         assert_eq!(latest(&mut client, 1).await, 1);
+
         assert_eq!(end(&mut client, 7, 1, false, 0).await, ErrorCode::NONE);
         let body = client.call(11, &fetch(1, 1, 0)).await;
         let found = seen(&body);
@@ -336,6 +355,7 @@ fn deleted_records_hold_no_reader_up() {
             (found.offsets, found.aborted),
             (vec![1, 2], Some(vec![(7, 0)]))
         );
+
         let response = FetchResponse::decode(11, &body).unwrap();
         let topic = response.responses.first().unwrap();
         let records = topic.partitions.first().unwrap();
@@ -355,6 +375,7 @@ fn a_stop_answers_the_queued_batches_for_another_core_at_once() {
                 .await
                 .unwrap();
             let mut client = node.client(core).await;
+
             let requests = || node.kafka_listener(core).counters().requests;
             let expected_requests = requests() + BATCHES as u64;
             for sequence in 1..=BATCHES {
@@ -366,8 +387,10 @@ fn a_stop_answers_the_queued_batches_for_another_core_at_once() {
             while requests() < expected_requests {
                 node.runtime().sleep(Duration::from_micros(1)).await;
             }
+
             let elapsed = node.stop().await;
             assert!(elapsed < Duration::from_secs(1), "{elapsed:?}");
+
             for offset in 1..=i64::from(BATCHES) {
                 let frame = client.read_frame().await.expect("a response");
                 // The header has the correlation id, and no tagged fields.

@@ -47,6 +47,7 @@ impl Producer {
             producer_id: -1,
             producer_epoch: -1,
         };
+
         let body = self.client.call(5, &request).await;
         let response = InitProducerIdResponse::decode(5, &body).unwrap();
         self.who = (response.producer_id, response.producer_epoch);
@@ -102,6 +103,7 @@ async fn committed(node: &TestNode, partition: i32) -> Vec<String> {
 fn a_commit_that_is_acknowledged_after_a_full_disk_is_one() {
     check(|node| async move {
         node.create_topic("t", &[]).await;
+
         let mut told = Vec::new();
         // How the coordinators' timers and the look at the free space follow each other depends on
         // how long the start takes.
@@ -112,6 +114,7 @@ fn a_commit_that_is_acknowledged_after_a_full_disk_is_one() {
             told.extend(commits_after_a_full_disk(&node, slowness).await);
         }
         assert!(!told.is_empty(), "some are quicker than the coordinator");
+
         let mut found = Vec::new();
         for partition in 0..4 {
             found.extend(committed(&node, partition).await);
@@ -131,12 +134,15 @@ async fn commits_after_a_full_disk(node: &TestNode, round: u32) -> Vec<String> {
         producer.value = format!("{round} of {number}");
         producers.push(producer);
     }
+
     for producer in &mut producers {
         producer.write("t", -1).await;
     }
+
     node.set_disk_capacity(Some(0));
     node.runtime().sleep(10 * SECOND).await;
     node.set_disk_capacity(None);
+
     let mut told = Vec::new();
     while !producers.is_empty() {
         for mut producer in std::mem::take(&mut producers) {
@@ -159,12 +165,15 @@ fn a_partition_that_is_read_only_for_good_blocks_no_transactional_id() {
         let mut client = node.client(0).await;
         let written = client.produce("t", 0, &batch(&["a damaged one"])).await;
         assert_eq!(written, (NONE, 0));
+
         let mut producer = Producer::new(&node, 0).await;
         producer.write("t", -1).await;
+
         node.restart_corrupted("a damaged one").await;
         let mut client = node.client(0).await;
         let refused = client.produce("t", 0, &batch(&["more"])).await.0;
         assert_eq!(refused, ErrorCode::KAFKA_STORAGE_ERROR);
+
         producer.client = client;
         let mut codes = Vec::new();
         while codes.len() < 50 && codes.last() != Some(&NONE) {
@@ -183,6 +192,7 @@ fn a_topic_that_wants_more_replicas_than_it_has_blocks_no_transactional_id() {
         let mut producer = Producer::new(&node, 0).await;
         producer.write("t", 1).await;
         assert_eq!(producer.commit().await, NONE);
+
         let mut codes = Vec::new();
         while codes.len() < 20 && codes.last() != Some(&NONE) {
             codes.push(producer.init().await);

@@ -62,6 +62,7 @@ fn assignments_are_pushed_and_commits_pass_a_held_heartbeat() {
 fn a_connection_holds_sixteen_heartbeats() {
     check(|node| async move {
         let (mut app, _) = alone(&node).await;
+
         let mut beats = Vec::new();
         for index in 0..16 {
             (app.beat.member.id, app.beat.member.epoch) = (format!("m{index}"), 0);
@@ -70,6 +71,7 @@ fn a_connection_holds_sixteen_heartbeats() {
             assert_eq!(app.heartbeat().await, (0, 0));
             beats.push(app.beat.clone());
         }
+
         for beat in beats {
             // The first one brings the member to the group's epoch.
             app.beat = beat;
@@ -78,6 +80,7 @@ fn a_connection_holds_sixteen_heartbeats() {
             app.beat.hold = true;
             app.send_beat().await;
         }
+
         assert_eq!(app.heartbeat().await, (89, 0));
     });
 }
@@ -88,6 +91,7 @@ fn heartbeats_use_the_request_quota() {
         let (mut app, _) = alone(&node).await;
         // Ten requests per second at most, after a burst of a hundred.
         set_quota(&node, Some("app"), QuotaKind::Request, Some(0.01)).await;
+
         let began = node.runtime().now();
         app.beat.hold = false;
         for _ in 0..150 {
@@ -101,14 +105,17 @@ fn heartbeats_use_the_request_quota() {
 fn a_transaction_takes_records_in_order_and_offsets_and_fences_older_producers() {
     check(|node| async move {
         let (mut app, _) = alone(&node).await;
+
         assert_eq!(app.produce(0, &["aborted"]).await, [0]);
         assert_eq!((app.stage(1).await, app.end(false).await), (0, 0));
         assert_eq!(app.committed().await, (0, -1));
+
         assert_eq!(app.produce(0, &["a", "b", "c"]).await, [0; 3]);
         assert_eq!((app.stage(3).await, app.committed().await), (0, (88, -1)));
         assert_eq!((app.end(true).await, app.committed().await), (0, (0, 3)));
         let read = node.client(0).await.fetch_committed("t", 0).await;
         assert_eq!(read.unwrap(), ["a", "b", "c"]);
+
         let older = app.producer;
         assert_eq!((app.init().await, app.init().await), (0, 0));
         app.producer = older;
@@ -149,6 +156,7 @@ fn each_part_of_a_commit_has_its_own_code() {
         request.parts = vec![request.parts[0].clone(); 3];
         request.parts[0].partition = 4;
         request.parts[1].topic = [9; 16];
+
         let answer = app.client.call(&request).await;
         let view = answer.view();
         let parts = view.read::<OffsetCommitResponse>().unwrap().parts.iter();
@@ -166,9 +174,11 @@ fn a_small_commit_that_would_store_very_much_is_refused() {
         let (mut app, _) = alone(&node).await;
         // All partitions of the internal topics get their leaders.
         node.runtime().sleep(SECOND).await;
+
         let member = &mut app.beat.member;
         (member.group, member.id, member.epoch) = ("g".repeat(32_000), String::new(), -1);
         assert_eq!(app.commit(1).await, 0);
+
         let mut request = app.offsets(2);
         request.parts = vec![request.parts[0].clone(); 1_100];
         let answer = app.client.call(&request).await;
@@ -226,6 +236,7 @@ async fn call(app: &mut App, api: Api) -> i16 {
 fn names_that_no_record_can_hold_are_refused() {
     check(|node| async move {
         let (mut app, _) = alone(&node).await;
+
         let good = app.beat.clone();
         let long = "n".repeat(1 << 15);
         let mut beats = [good.clone(), good.clone(), good.clone(), good.clone()];
@@ -233,10 +244,12 @@ fn names_that_no_record_can_hold_are_refused() {
         beats[1].member.id.clear();
         beats[2].member.instance = Some(long.clone());
         beats[3].topics.push(long.clone());
+
         for beat in beats {
             app.beat = beat;
             assert_eq!(app.heartbeat().await.0, 42);
         }
+
         app.beat = good;
         (app.beat.member.group, app.transactional_id) = (long.clone(), long);
         for (api, _) in calls() {
@@ -252,6 +265,7 @@ fn each_single_denial_refuses_a_call_and_its_operations_are_enough() {
         let (mut app, _) = alone(&node).await;
         // All partitions of the internal topics get their leaders.
         node.runtime().sleep(SECOND).await;
+
         for (api, needed) in calls() {
             for right in &needed {
                 node.allow_all_but(&[*right]).await;
@@ -260,6 +274,7 @@ fn each_single_denial_refuses_a_call_and_its_operations_are_enough() {
                     ResourceType::Group => 30,
                     _ => 53,
                 };
+
                 let before = node.dump_state().await;
                 assert_eq!(call(&mut app, api).await, code, "{api:?} {right:?}");
                 // As in Kafka's protocol, the group joins the transaction whatever becomes of its
@@ -268,6 +283,7 @@ fn each_single_denial_refuses_a_call_and_its_operations_are_enough() {
                     assert_eq!(node.dump_state().await, before, "{api:?} {right:?}");
                 }
             }
+
             node.allow_only(&needed).await;
             assert_eq!(call(&mut app, api).await, 0, "{api:?}");
         }
@@ -282,6 +298,7 @@ fn a_change_of_the_acls_ends_a_held_heartbeat() {
         (app.beat.topics, app.beat.pattern) = (Vec::new(), "t.*".into());
         node.allow_all_but(&[topic(Describe, "t")]).await;
         assert_eq!(app.heartbeat().await, (0, 0));
+
         for (denied, expected) in [(vec![], (0, 4)), (vec![group(Read, "g")], (30, 0))] {
             let began = node.runtime().now();
             let held = app.send_beat().await;
@@ -290,6 +307,7 @@ fn a_change_of_the_acls_ends_a_held_heartbeat() {
             assert_eq!(app.hear(held).await, expected);
             assert!(node.runtime().now().since(began) < 2 * SECOND);
         }
+
         let line = node.take_audit_lines().pop().unwrap();
         let keys = ["client_id", "api", "resource_type", "verdict"];
         let expected = ["app", "GroupHeartbeat", "Group", "refused"];

@@ -23,10 +23,12 @@ async fn agreed(client: &mut Client, ours: ApiVersionRange) -> Option<u16> {
         min: r.min,
         max: r.max,
     };
+
     let answer = client.call(&hello(vec![ours.clone()])).await;
     let view = answer.view();
     let hello = view.read::<HelloResponse>().unwrap();
     assert_eq!(hello.error, 0);
+
     let theirs = hello.ranges.iter().find(|r| r.api == api)?;
     let theirs = ApiRange {
         api,
@@ -53,6 +55,7 @@ fn a_client_one_version_behind_works() {
             };
             assert_eq!(agreed(&mut client, ours).await, Some(1));
         }
+
         let one = batch(&["one"]).freeze();
         let request = ProduceRequest {
             acks: -1,
@@ -63,6 +66,7 @@ fn a_client_one_version_behind_works() {
         let view = answer.view();
         let response = view.read::<ProduceResponse>().unwrap();
         assert_eq!(response.parts[0].error, 0);
+
         let (error, found) = client.fetch(id, 0, 0).await;
         assert_eq!(error, 0);
         assert_eq!(values(&found), [(0, "one".to_owned())]);
@@ -128,12 +132,14 @@ fn what_is_not_spoken_is_answered_with_what_is() {
             let answer = client.read_frame().await.unwrap();
             let header = answer.header;
             assert_eq!((header.api, header.version, header.correlation), (1, 1, 9));
+
             let view = answer.view();
             let told = view.read::<HelloResponse>().unwrap();
             assert_eq!(told.error, 35);
             assert_eq!(told.message.as_str(), words);
             assert_eq!(told.ranges.len(), Api::ALL.len());
         }
+
         // The connection goes on.
         let answer = client.call(&InitProducerRequest { flags: 0 }).await;
         let view = answer.view();
@@ -154,24 +160,29 @@ fn frames_that_contradict_themselves_close_the_connection() {
         let one = batch(&["one"]).freeze();
         let request = produce(id, 0, one.len());
         let good = encode(1, 0, &request, Vec::new()).unwrap().concat();
+
         // Its place lies beyond the payload.
         closes(&node, good.clone().into()).await;
+
         // A flipped bit, a root elsewhere, a length inside the archive.
         let mut flipped = good.clone();
         flipped[HEADER_BYTES + 1] ^= 1;
         closes(&node, flipped.into()).await;
         closes(&node, resealed(&good, |f| f[20] = 0)).await;
         closes(&node, resealed(&good, |f| f[HEADER_BYTES + 40] = 0xff)).await;
+
         // A response, an unknown flag, another magic, another frame version.
         for (at, byte) in [(3, 1), (3, 4), (0, 0), (2, 2)] {
             closes(&node, resealed(&good, |f| f[at] = byte)).await;
         }
+
         // Lengths above the caps are refused by the header alone.
         for (at, length) in [(16, (1u32 << 20) + 1), (24, (100 << 20) + 1)] {
             let mut header = good[..HEADER_BYTES].to_vec();
             header[at..at + 4].copy_from_slice(&length.to_le_bytes());
             closes(&node, header.into()).await;
         }
+
         assert_eq!(node.native_listener(0).counters().connections_open, 0);
         assert_eq!(node.native_listener(0).pools()[0].free(), 192 << 20);
     });
@@ -183,6 +194,7 @@ fn version_2_tells_what_is_committed() {
     check(|node| async move {
         let (mut client, id) = client_and_topic(&node).await;
         client.produce(id, 0, &batch(&["one"])).await;
+
         for isolation in [v2::READ_UNCOMMITTED, v2::READ_COMMITTED] {
             let request = v2::FetchRequest {
                 isolation,
@@ -200,6 +212,7 @@ fn version_2_tells_what_is_committed() {
                 (1, 1)
             );
             assert!(told.aborted.is_empty() && told.bytes > 0);
+
             let latest = v2::ListOffsetsRequest {
                 isolation,
                 parts: vec![ListOffsetsPart {
@@ -213,6 +226,7 @@ fn version_2_tells_what_is_committed() {
             let view = answer.view();
             let response = view.read::<v2::ListOffsetsResponse>().unwrap();
             assert_eq!(response.parts[0].offset, 1);
+
             let request = v2::SubscribeRequest {
                 credit_bytes: 1,
                 bytes_max: 1,

@@ -29,6 +29,7 @@ async fn login(client: &mut Client, credentials: &ClientCredentials) -> Result<u
         let answer = client.call(&request).await;
         let view = answer.view();
         let response = view.read::<LoginResponse>().unwrap();
+
         if response.error != 0 {
             return Err(response.error.to_native());
         }
@@ -43,6 +44,7 @@ async fn login(client: &mut Client, credentials: &ClientCredentials) -> Result<u
 async fn subscriber(node: &TestNode, credentials: &ClientCredentials) -> Client {
     let mut client = Client::connect(node, 0).await;
     login(&mut client, credentials).await.unwrap();
+
     let create = CreateTopicRequest {
         name: "t".into(),
         partitions: 1,
@@ -53,6 +55,7 @@ async fn subscriber(node: &TestNode, credentials: &ClientCredentials) -> Client 
     client.call(&create).await;
     let answer = client.call(&hello()).await;
     let id = answer.view().read::<HelloResponse>().unwrap().topics[0].id;
+
     node.runtime().sleep(SECOND / 10).await;
     let request = SubscribeRequest {
         credit_bytes: 1 << 20,
@@ -73,6 +76,7 @@ async fn closes_within(client: &mut Client, seconds: u32) -> bool {
 fn before_the_login_every_api_gets_a_refusal_that_old_clients_can_read() {
     check(|node| async move {
         subscriber(&node, &plain("alice", "secret")).await.close();
+
         for api in Api::ALL {
             for version in
                 (1..=api.range().max).filter(|version| (api, *version) != (Api::Hello, 2))
@@ -80,6 +84,7 @@ fn before_the_login_every_api_gets_a_refusal_that_old_clients_can_read() {
                 let mut frame = hello().frame(7, 0, Vec::new()).unwrap().concat();
                 frame[4..6].copy_from_slice(&api.number().to_le_bytes());
                 frame[6..8].copy_from_slice(&version.to_le_bytes());
+
                 let mut client = Client::connect(&node, 1).await;
                 client.send_raw(vec![frame.into()]).await;
                 let answer = client.read_frame().await.unwrap();
@@ -91,6 +96,7 @@ fn before_the_login_every_api_gets_a_refusal_that_old_clients_can_read() {
                     ),
                     (1, 1, 7)
                 );
+
                 let view = answer.view();
                 let told = view.read::<HelloResponse>().unwrap();
                 assert!(told.error == 58 && told.message.contains("requires a login"));
@@ -98,6 +104,7 @@ fn before_the_login_every_api_gets_a_refusal_that_old_clients_can_read() {
                 assert!(closes_within(&mut client, 1).await, "{api:?} {version}");
             }
         }
+
         let large = LoginRequest {
             mechanism: "PLAIN".into(),
             token: vec![0; 64 << 10],
@@ -125,6 +132,7 @@ fn a_refusal_has_its_code_and_closes() {
             }
         },
     );
+
     crate::fixtures::node::check(|node| async move {
         let mut client = Client::connect(&node, 0).await;
         assert_eq!(login(&mut client, &plain("alice", "secret")).await, Err(34));
@@ -144,6 +152,7 @@ fn a_subscription_ends_with_its_token_unless_the_client_logs_in_again() {
                 .unwrap()
                 > 18_000
         );
+
         assert!(closes_within(&mut silent, 8).await);
         assert!(!closes_within(&mut renewing, 8).await);
         node.runtime().sleep(10 * SECOND).await;

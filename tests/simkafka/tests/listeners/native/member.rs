@@ -44,12 +44,14 @@ impl App {
             producer: TxnProducer { id: -1, epoch: -1 },
             topic,
         };
+
         let hello = v1::HelloRequest {
             client: "app".into(),
             software: String::new(),
             ranges: Vec::new(),
         };
         app.client.call(&hello).await;
+
         for _ in 0..100 {
             if app.init().await == 0 && app.committed().await.0 == 0 {
                 return app;
@@ -84,12 +86,14 @@ impl App {
             (header.correlation, header.flags),
             (correlation, FLAG_RESPONSE)
         );
+
         let told = view.read::<GroupHeartbeatResponse>().unwrap();
         if told.error != 0 {
             return (told.error.to_native(), 0);
         }
         assert!(told.interval_ms == 5_000 && told.session_timeout_ms == 45_000);
         assert!(told.assigned.iter().all(|topic| topic.name.as_str() == "t"));
+
         let owned = told.assigned.iter().map(|topic| PartitionsOfTopic {
             topic: topic.topic,
             partitions: topic.partitions.iter().map(|p| p.to_native()).collect(),
@@ -128,6 +132,7 @@ impl App {
             producer: self.producer,
             offsets: self.offsets(offset),
         };
+
         let answer = self.client.call(&request).await;
         let view = answer.view();
         first_error(&view.read::<TxnOffsetCommitResponse>().unwrap().offsets)
@@ -141,6 +146,7 @@ impl App {
                 partitions: vec![0],
             }],
         };
+
         let answer = self.client.call(&request).await;
         let view = answer.view();
         let told = view.read::<OffsetFetchResponse>().unwrap();
@@ -156,6 +162,7 @@ impl App {
             timeout_ms: 60_000,
             current: None,
         };
+
         let answer = self.client.call(&request).await;
         let view = answer.view();
         let told = view.read::<InitTransactionsResponse>().unwrap();
@@ -168,9 +175,11 @@ impl App {
             producer: self.producer,
             commit,
         };
+
         let answer = self.client.call(&request).await;
         // The markers follow the answer.
         self.client.runtime().sleep(Duration::from_secs(1)).await;
+
         let view = answer.view();
         let told = view.read::<EndTransactionResponse>().unwrap();
         self.go_on_as(told.error.to_native(), &told.producer)
@@ -199,6 +208,7 @@ impl App {
                 .push(now, None, Some(value.as_bytes()), &[])
                 .unwrap();
             let batch = builder.finish().freeze();
+
             let request = ProduceRequest {
                 transactional_id: self.transactional_id.clone(),
                 acks: -1,
@@ -207,6 +217,7 @@ impl App {
             };
             self.client.send(&request, vec![batch]).await;
         }
+
         let mut codes = Vec::new();
         for _ in values {
             let answer = self.client.read_frame().await.unwrap();

@@ -28,6 +28,7 @@ fn both_protocols_share_the_quota_of_a_client_id() {
         let mut native = connect(&node, 0).await;
         let mut kafka = node.client(1).await;
         set_quota(&node, Some("test"), QuotaKind::Produce, Some(RATE)).await;
+
         let batch = large_batch();
         let first = measure(&node, async || {
             assert_eq!(native.produce(id.0, 0, &batch).await.0, 0);
@@ -37,6 +38,7 @@ fn both_protocols_share_the_quota_of_a_client_id() {
             assert!(kafka.produce("t", 0, &batch).await.0.is_none());
             batch.len()
         });
+
         let (first, second) = zip(first, second).await;
         check_rate(first + second, RATE);
     });
@@ -48,6 +50,7 @@ fn fetches_reach_their_rate() {
         let id = node.create_topic("t", &[]).await;
         fill_partition(&node).await;
         set_quota(&node, None, QuotaKind::Fetch, Some(RATE)).await;
+
         let mut client = connect(&node, 1).await;
         let mut offset = 0;
         let step = async || {
@@ -66,6 +69,7 @@ fn a_subscription_reaches_its_rate_and_its_connection_goes_on() {
         let rt = node.runtime();
         fill_partition(&node).await;
         set_quota(&node, None, QuotaKind::Fetch, Some(RATE)).await;
+
         let mut client = connect(&node, 0).await;
         let subscribe = SubscribeRequest {
             credit_bytes: 1 << 40,
@@ -73,14 +77,17 @@ fn a_subscription_reaches_its_rate_and_its_connection_goes_on() {
             parts: vec![part(id.0, 0, 0)],
         };
         let subscription = client.send(&subscribe, Vec::new()).await;
+
         let step = async || client.read_frame().await.unwrap().payload().len();
         check_rate(measure(&node, step).await, RATE);
+
         let start = rt.now();
         client
             .send(&UnsubscribeRequest { subscription }, Vec::new())
             .await;
         assert!(client.read_frame().await.unwrap().payload().is_empty());
         assert!(rt.now().since(start) < SECOND / 10);
+
         // A new subscription waits as the old one would have.
         client.send(&subscribe, Vec::new()).await;
         assert!(!client.read_frame().await.unwrap().payload().is_empty());
@@ -106,6 +113,7 @@ fn topics_beyond_the_quota_are_refused() {
                 expected
             );
         }
+
         let delete = DeleteTopicRequest { name: "a".into() };
         let answer = connect(&node, 1).await.call(&delete).await;
         assert_eq!(

@@ -26,12 +26,14 @@ fn hello_tells_who_this_is_and_where_each_partition_is() {
             let answer = client.call(&request).await;
             let view = answer.view();
             let hello = view.read::<HelloResponse>().unwrap();
+
             assert_eq!(hello.error, NONE);
             assert_eq!(hello.core, core);
             assert_eq!(hello.host, "broker.test");
             let ports: Vec<u16> = hello.ports.iter().map(|p| p.to_native()).collect();
             assert_eq!(ports, [9192, 9193]);
             assert_eq!(hello.ranges.len(), Api::ALL.len());
+
             assert_eq!(hello.topics.len(), 1);
             let topic = &hello.topics[0];
             assert_eq!((topic.name.as_str(), topic.id), ("t", id.0));
@@ -63,6 +65,7 @@ fn metadata_creates_what_kafkas_clients_could_create() {
         let errors = metadata.topics.iter().map(|t| t.error.to_native());
         errors.collect::<Vec<i16>>()
     };
+
     check(move |node| async move {
         let mut client = Client::connect(&node, 1).await;
         assert_eq!(errors(&client.call(&ask(false)).await), [3, 3]);
@@ -73,6 +76,7 @@ fn metadata_creates_what_kafkas_clients_could_create() {
         };
         assert_eq!(errors(&client.call(&all).await), [NONE]);
     });
+
     let off = "-s broker.auto.create.topics.enable=false";
     check_with(off, move |node| async move {
         let mut client = Client::connect(&node, 1).await;
@@ -100,17 +104,20 @@ fn topics_are_made_and_deleted() {
             let created = view.read::<CreateTopicResponse>().unwrap();
             assert_eq!(created.error, expected, "{}", created.message.as_str());
         }
+
         let request = DescribeTopicRequest { name: "t".into() };
         let answer = client.call(&request).await;
         let view = answer.view();
         let described = view.read::<DescribeTopicResponse>().unwrap();
         assert!(described.error == NONE && described.replicas == 1);
+
         let config = |name| described.configs.iter().find(|c| c.name == name).unwrap();
         for (name, value, source) in [("retention.ms", "1000", 1), ("durability", "disk", 5)] {
             let found = config(name);
             let told = found.value.as_ref().map(|value| value.as_str());
             assert_eq!((told, found.source), (Some(value), source));
         }
+
         for expected in [NONE, UNKNOWN_TOPIC] {
             let request = DeleteTopicRequest { name: "t".into() };
             let answer = client.call(&request).await;
@@ -118,6 +125,7 @@ fn topics_are_made_and_deleted() {
             let deleted = view.read::<DeleteTopicResponse>().unwrap();
             assert_eq!(deleted.error, expected, "{}", deleted.message.as_str());
         }
+
         let answer = client.call(&request).await;
         let view = answer.view();
         let described = view.read::<DescribeTopicResponse>().unwrap();
@@ -132,6 +140,7 @@ fn either_protocol_reads_what_the_other_wrote() {
     check(|node| async move {
         let id = node.create_topic("t", &[]).await;
         let mut kafka = node.client(0).await;
+
         for partition in 0..4 {
             let mut native = Client::connect(&node, 1).await;
             let (error, offset) = native
@@ -140,6 +149,7 @@ fn either_protocol_reads_what_the_other_wrote() {
             assert_eq!((error, offset), (NONE, 0));
             let (code, offset) = kafka.produce("t", partition, &batch(&["three"])).await;
             assert!(code.is_none() && offset == 2);
+
             let (error, found) = native.fetch(id.0, partition, 0).await;
             assert_eq!(error, NONE);
             assert_eq!(found, kafka.fetch_bytes("t", partition, 0).await);
@@ -156,9 +166,11 @@ fn a_produce_answers_each_part_in_its_version() {
             .create_topic("t", &[("message.timestamp.type", "LogAppendTime")])
             .await;
         let mut client = Client::connect(&node, 0).await;
+
         let good = batch(&["one"]);
         let mut bad = good.clone();
         *bad.last_mut().unwrap() ^= 1;
+
         let bytes = good.len() as u32;
         let place = |topic, partition, position| ProducePart {
             topic,
@@ -180,6 +192,7 @@ fn a_produce_answers_each_part_in_its_version() {
             ]
         };
         let errors = [NONE, 2, 100, UNKNOWN_TOPIC];
+
         let request = ProduceRequest {
             acks: 1,
             timeout_ms: 0,
@@ -191,6 +204,7 @@ fn a_produce_answers_each_part_in_its_version() {
         let found: Vec<i16> = response.parts.iter().map(|p| p.error.to_native()).collect();
         assert_eq!(found, errors);
         assert_eq!(response.parts[0].base_offset, 0);
+
         let answer = client
             .call_with_payload(&v2::ProduceRequest::from(request), payload())
             .await;
@@ -213,6 +227,7 @@ fn acks_are_one_or_all() {
         let id = node.create_topic("t", &[]).await;
         let mut client = Client::connect(&node, 0).await;
         let one = batch(&["one"]).freeze();
+
         for (acks, expected) in [(-1, NONE), (1, NONE), (0, 21), (2, 21)] {
             let request = v2::ProduceRequest {
                 acks,
@@ -232,11 +247,13 @@ fn produces_overlap_and_are_answered_in_order() {
         let id = node.create_topic("t", &[]).await;
         let mut client = Client::connect(&node, 0).await;
         let batch = batch(&["one"]).freeze();
+
         let mut sent = Vec::new();
         for turn in 0..50 {
             let request = produce(id.0, turn % 4, batch.len());
             sent.push(client.send(&request, vec![batch.clone()]).await);
         }
+
         for (turn, correlation) in sent.into_iter().enumerate() {
             let answer = client.read_frame().await.unwrap();
             assert_eq!(answer.header.correlation, correlation);
@@ -254,6 +271,7 @@ fn a_fetch_waits_for_records_and_tells_errors() {
         let id = node.create_topic("t", &[]).await;
         let mut reader = Client::connect(&node, 0).await;
         let mut writer = Client::connect(&node, 1).await;
+
         let started = node.runtime().now();
         let request = FetchRequest {
             wait_max_ms: 60_000,
@@ -261,9 +279,11 @@ fn a_fetch_waits_for_records_and_tells_errors() {
         };
         reader.send(&request, Vec::new()).await;
         node.runtime().sleep(Duration::from_secs(1)).await;
+
         writer.produce(id.0, 2, &batch(&["late"])).await;
         let answer = reader.read_frame().await.unwrap();
         assert!(node.runtime().now().since(started) < Duration::from_secs(2));
+
         let view = answer.view();
         let response = view.read::<FetchResponse>().unwrap();
         let fetched = &response.parts[0];
@@ -278,6 +298,7 @@ fn a_fetch_waits_for_records_and_tells_errors() {
             values(answer.fetched_bytes(fetched)),
             [(0, "late".to_owned())]
         );
+
         let wrong = FetchRequest {
             parts: vec![
                 part(id.0, 0, 7),
@@ -305,6 +326,7 @@ fn offsets_are_found_by_place_and_time() {
         for _ in 0..3 {
             client.produce(id.0, 1, &batch(&["one", "two"])).await;
         }
+
         let ask = |time| ListOffsetsPart {
             topic: id.0,
             partition: 1,
@@ -316,6 +338,7 @@ fn offsets_are_found_by_place_and_time() {
                 .map(ask)
                 .to_vec(),
         };
+
         let answer = client.call(&request).await;
         let view = answer.view();
         let response = view.read::<ListOffsetsResponse>().unwrap();

@@ -34,6 +34,7 @@ fn needs(api: Api) -> Option<(ResourceAccess, i16)> {
         | Api::TxnOffsetCommit
         | Api::EndTransaction => return None,
     };
+
     Some((topic(operation, "secret"), FORBIDDEN))
 }
 
@@ -59,6 +60,7 @@ async fn ask(client: &mut Client, api: Api, version: u16, id: [u8; 16]) -> (i16,
             };
             let all = request(None);
             let named = request(Some(vec![name()]));
+
             let (count, _) = read!(client.call(&all).await, v1::MetadataResponse, |r| r
                 .topics
                 .len());
@@ -119,6 +121,7 @@ async fn send_hello(client: &mut Client) -> (i16, usize) {
         software,
         ranges,
     };
+
     let code = |is_hidden| if is_hidden { FORBIDDEN } else { 0 };
     read!(client.call(&hello).await, v1::HelloResponse, |r| code(
         r.topics.is_empty()
@@ -133,8 +136,10 @@ async fn ask_routes(client: &mut Client, id: [u8; 16]) -> (i16, usize) {
         watch,
     };
     let named = || Some(vec!["secret".to_owned()]);
+
     let all = client.call(&request(None, false)).await;
     let (count, _) = read!(all, v2::MetadataResponse, |r| r.topics.len());
+
     let asked = client.call(&request(named(), false)).await;
     client.send(&request(named(), true), Vec::new()).await;
     let [asked, pushed] = [asked, client.read_frame().await.unwrap()].map(|answer| {
@@ -149,6 +154,7 @@ async fn ask_routes(client: &mut Client, id: [u8; 16]) -> (i16, usize) {
         };
         read!(answer, v2::MetadataResponse, |r| each(&r.topics[0])).0
     });
+
     let (code, facts) = asked;
     assert_eq!((pushed, facts), (asked, [code == 0; 4]));
     assert_eq!(count == 1, code == 0);
@@ -167,6 +173,7 @@ async fn ask_partition(client: &mut Client, api: Api, version: u16, id: [u8; 16]
     let credit_bytes = 1 << 20;
     let bytes_max = 1 << 20;
     let isolation = 0;
+
     match (api, version) {
         (Api::Produce, 1) => {
             let request = v1::ProduceRequest {
@@ -281,6 +288,7 @@ fn every_call_needs_what_its_twin_in_kafkas_protocol_does() {
             .await
             .produce("secret", 0, &batch(&["v"]))
             .await;
+
         let mut all = Api::ALL;
         all.sort_by_key(|api| *api == Api::DeleteTopic);
         for (api, (right, code)) in all.into_iter().filter_map(|api| Some((api, needs(api)?))) {
@@ -291,6 +299,7 @@ fn every_call_needs_what_its_twin_in_kafkas_protocol_does() {
                 Api::Produce => 2,
                 _ => api.range().max,
             };
+
             for version in api.range().min..=last {
                 let others = [topic(Write, "*"), cluster(right.0)];
                 let instead = if api == Api::InitProducer {
@@ -306,12 +315,14 @@ fn every_call_needs_what_its_twin_in_kafkas_protocol_does() {
                     "{api:?} v{version}"
                 );
                 assert_eq!(node.dump_state().await, before, "{api:?} v{version}");
+
                 node.allow_only(&[]).await;
                 assert_eq!(
                     ask_once(&node, api, version, id).await,
                     (code, 0),
                     "{api:?} v{version}"
                 );
+
                 node.allow_only(&[right]).await;
                 assert_eq!(
                     ask_once(&node, api, version, id).await.0,
@@ -320,11 +331,13 @@ fn every_call_needs_what_its_twin_in_kafkas_protocol_does() {
                 );
             }
         }
+
         // The topic is gone now, and the answers don't say so.
         node.allow_only(&[]).await;
         for api in [Api::Metadata, Api::DescribeTopic, Api::DeleteTopic] {
             assert_eq!(ask_once(&node, api, 1, id).await, (FORBIDDEN, 0), "{api:?}");
         }
+
         node.allow_only(&[topic(Describe, "secret")]).await;
         let mut client = Client::connect(&node, 0).await;
         let topics = Some(vec!["secret".into()]);
@@ -350,6 +363,7 @@ fn a_batch_enters_no_transaction_and_the_audit_log_knows_the_client() {
         let mut client = Client::connect(&node, 0).await;
         ask(&mut client, Api::Hello, 1, id).await;
         assert_eq!(client.produce(id, 0, &transactional_batch()).await.0, 53);
+
         let line = node.take_audit_lines().pop().unwrap();
         let keys = ["listener", "client_id", "api", "resource_type", "verdict"];
         let expected = ["native", "tool", "Produce", "TransactionalId", "refused"];
@@ -385,6 +399,7 @@ fn a_subscription_loses_the_topics_that_are_taken_away() {
         let mut writer = Client::connect(&node, 0).await;
         let rt = node.runtime();
         let records = batch(&["v"]);
+
         // The credit is spent by one batch.
         let parts = vec![part(a, 0, 0), part(b, 0, 0)];
         reader
@@ -398,11 +413,14 @@ fn a_subscription_loses_the_topics_that_are_taken_away() {
             )
             .await;
         rt.sleep(Duration::from_millis(2500)).await;
+
         node.allow_all_but(&[topic(Read, "a")]).await;
         writer.produce(a, 0, &records).await;
         assert_eq!(news(&mut reader).await, (vec![(0, FORBIDDEN)], 0));
+
         writer.produce(b, 0, &records).await;
         assert_eq!(news(&mut reader).await, (vec![(1, 0)], records.len()));
+
         node.allow_only(&[]).await;
         let revoked = rt.now();
         assert_eq!(news(&mut reader).await, (vec![(1, FORBIDDEN)], 0));

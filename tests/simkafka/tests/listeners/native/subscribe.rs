@@ -29,6 +29,7 @@ fn told(answer: &ReceivedFrame) -> Vec<Told> {
     let view = answer.view();
     let response = view.read::<SubscribeResponse>().unwrap();
     assert_eq!(response.error, 0);
+
     let parts = response.parts.iter().map(|sent| {
         let records = values(answer.fetched_bytes(&sent.fetched));
         let error = sent.fetched.error.to_native();
@@ -51,6 +52,7 @@ async fn is_quiet(client: &mut Client) -> bool {
 fn what_is_committed_is_pushed_without_being_asked_for() {
     check(|node| async move {
         let id = node.create_topic("t", &[]).await;
+
         for core in 0..2 {
             let mut reader = Client::connect(&node, core).await;
             let mut writer = Client::connect(&node, 0).await;
@@ -58,6 +60,7 @@ fn what_is_committed_is_pushed_without_being_asked_for() {
             let parts = vec![part(id.0, 0, base), part(id.0, 1, base)];
             let sent = reader.send(&subscribe(1 << 20, parts), Vec::new()).await;
             assert!(is_quiet(&mut reader).await);
+
             for turn in 0..5 {
                 for place in 0..2 {
                     let offset = base + turn;
@@ -81,11 +84,13 @@ fn who_is_behind_catches_up_in_frames_of_its_size() {
         for turn in 0..40 {
             client.produce(id.0, turn % 4, &batch(&[&value])).await;
         }
+
         let request = SubscribeRequest {
             bytes_max: 10_000,
             ..subscribe(u64::MAX, (0..4).map(|p| part(id.0, p, 0)).collect())
         };
         client.send(&request, Vec::new()).await;
+
         let mut next = [0; 4];
         while next != [10; 4] {
             let frame = client.read_frame().await.unwrap();
@@ -97,10 +102,12 @@ fn who_is_behind_catches_up_in_frames_of_its_size() {
                     next[place as usize] += 1;
                 }
             }
+
             // They take turns, so none is far behind the others.
             let least = next.iter().min().unwrap();
             assert!(next.iter().max().unwrap() - least <= 4, "{next:?}");
         }
+
         assert!(is_quiet(&mut client).await);
     });
 }
@@ -114,8 +121,10 @@ fn credit_is_overdrawn_by_one_batch_at_most() {
         for _ in 0..6 {
             client.produce(id.0, 0, &batch(&["v"])).await;
         }
+
         let request = subscribe(bytes + 1, vec![part(id.0, 0, 0)]);
         let subscription = client.send(&request, Vec::new()).await;
+
         let mut offsets = Vec::new();
         let mut take = async |client: &mut Client, count: usize| {
             while offsets.len() < count {
@@ -126,6 +135,7 @@ fn credit_is_overdrawn_by_one_batch_at_most() {
             assert_eq!(offsets.len(), count);
             assert!(is_quiet(client).await);
         };
+
         // One byte is left after the first, so a second one is sent, and then none.
         take(&mut client, 2).await;
         for (credit, count) in [(bytes - 2, 2), (1, 2), (1, 3), (3 * bytes, 6)] {
@@ -146,6 +156,7 @@ fn an_end_is_told_and_later_credit_is_ignored() {
         let mut client = Client::connect(&node, 0).await;
         let request = subscribe(1 << 20, vec![part(id.0, 0, 0)]);
         let subscription = client.send(&request, Vec::new()).await;
+
         client
             .send(&UnsubscribeRequest { subscription }, Vec::new())
             .await;
@@ -155,6 +166,7 @@ fn an_end_is_told_and_later_credit_is_ignored() {
             (subscription, FLAG_RESPONSE)
         );
         assert!(told(&last).is_empty());
+
         let credit = CreditRequest {
             subscription,
             bytes: 1,
@@ -173,8 +185,10 @@ fn a_part_ends_by_its_error_and_the_others_go_on() {
     check(|node| async move {
         let id = node.create_topic("t", &[]).await;
         let mut client = Client::connect(&node, 0).await;
+
         let parts = vec![part(id.0, 0, 9), part(id.0, 1, 0), part([3; 16], 0, 0)];
         client.send(&subscribe(1 << 20, parts), Vec::new()).await;
+
         let mut failed = Vec::new();
         while failed.len() < 2 {
             let frame = client.read_frame().await.unwrap();
@@ -187,9 +201,11 @@ fn a_part_ends_by_its_error_and_the_others_go_on() {
         }
         failed.sort_unstable();
         assert_eq!(failed, [(0, 1), (2, 100)]);
+
         let mut other = Client::connect(&node, 1).await;
         other.produce(id.0, 1, &batch(&["v"])).await;
         assert_eq!(told(&client.read_frame().await.unwrap()), one(1, 0, "v"));
+
         // The topic goes, and with it the last part.
         other.call(&DeleteTopicRequest { name: "t".into() }).await;
         let frame = client.read_frame().await.unwrap();
@@ -207,6 +223,7 @@ fn a_subscription_and_requests_do_not_hold_each_other_up() {
     check(|node| async move {
         let id = node.create_topic("t", &[]).await;
         let mut client = Client::connect(&node, 0).await;
+
         let request = subscribe(1, vec![part(id.0, 0, 0)]);
         let subscription = client.send(&request, Vec::new()).await;
         let poll = FetchRequest {
@@ -214,6 +231,7 @@ fn a_subscription_and_requests_do_not_hold_each_other_up() {
             ..fetch(id.0, 1, 0)
         };
         let poll = client.send(&poll, Vec::new()).await;
+
         let mut writer = Client::connect(&node, 1).await;
         for offset in 0..3 {
             writer.produce(id.0, 0, &batch(&["v"])).await;
@@ -226,8 +244,10 @@ fn a_subscription_and_requests_do_not_hold_each_other_up() {
             };
             client.send(&credit, Vec::new()).await;
         }
+
         writer.produce(id.0, 1, &batch(&["v"])).await;
         assert_eq!(client.read_frame().await.unwrap().header.correlation, poll);
+
         // Its own produce is answered and pushed.
         let own = batch(&["own"]).freeze();
         let sent = client.send(&produce(id.0, 0, own.len()), vec![own]).await;
@@ -246,6 +266,7 @@ fn silence_is_broken_by_empty_frames() {
     let idle = "-s broker.connections.max.idle.ms=20000";
     check_with(idle, |node| async move {
         let id = node.create_topic("t", &[]).await;
+
         // One with credit, one without.
         for credit in [1 << 20, 0] {
             let mut client = Client::connect(&node, 0).await;
@@ -260,6 +281,7 @@ fn silence_is_broken_by_empty_frames() {
                 assert!(took > 9 * SECOND && took < 12 * SECOND, "{took:?}");
             }
         }
+
         let mut idle = Client::connect(&node, 0).await;
         assert!(idle.read_frame().await.is_none());
     });
@@ -283,6 +305,7 @@ fn what_a_connection_subscribes_to_is_bounded_and_freed() {
                 .send(&subscribe(1 << 20, vec![part(id.0, 0, 0)]), Vec::new())
                 .await;
         }
+
         let refused = client
             .send(&subscribe(1, vec![part(id.0, 0, 0)]), Vec::new())
             .await;
@@ -296,6 +319,7 @@ fn what_a_connection_subscribes_to_is_bounded_and_freed() {
             view.read::<SubscribeResponse>().unwrap().error.to_native()
         };
         assert_eq!(error(&frame), 44);
+
         let mut hoarder = Client::connect(&node, 0).await;
         let many = vec![part(id.0, 0, 0); 10_000];
         let mut frames = 0;
@@ -310,6 +334,7 @@ fn what_a_connection_subscribes_to_is_bounded_and_freed() {
         }
         assert!(frames > 1 && frames < 64, "{frames}");
         assert!(free(&node)[3] < before[3] / 2);
+
         client.close();
         hoarder.close();
         node.runtime().sleep(SECOND).await;
@@ -329,12 +354,14 @@ fn a_slow_reader_holds_little_and_is_closed() {
         reader
             .send(&subscribe(u64::MAX, vec![part(id.0, 0, 0)]), Vec::new())
             .await;
+
         let large = batch(&[&"x".repeat(500_000)]);
         for _ in 0..100 {
             writer.produce(id.0, 0, &large).await;
         }
         let held = before[2] - free(&node)[2];
         assert!(held <= 4 << 20, "{held}");
+
         node.runtime().sleep(40 * SECOND).await;
         assert_eq!(node.native_listener(0).counters().connections_expired, 1);
         assert_eq!(free(&node), before);
@@ -346,6 +373,7 @@ fn an_id_that_is_in_use_closes() {
     check(|node| async move {
         let id = node.create_topic("t", &[]).await;
         let mut client = Client::connect(&node, 0).await;
+
         let request = subscribe(1, vec![part(id.0, 0, 0)]);
         let frame = corelog_wire::native::encode(7, 0, &request, Vec::<Bytes>::new()).unwrap();
         client.send_raw(frame.clone()).await;

@@ -33,6 +33,7 @@ fn read(answer: &ReceivedFrame) -> MetadataResponse {
         cores: node.cores.into(),
         is_up: node.is_up,
     });
+
     let topics = told.topics.iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|partition| Partition {
             index: partition.index.into(),
@@ -49,6 +50,7 @@ fn read(answer: &ReceivedFrame) -> MetadataResponse {
             partitions: partitions.collect(),
         }
     });
+
     MetadataResponse {
         error: told.error.into(),
         message: told.message.to_string(),
@@ -104,6 +106,7 @@ fn a_watch_tells_what_a_question_would_through_a_topics_life() {
         let own = &first[0].nodes[0];
         let told = (own.host.as_str(), own.port, own.cores, own.is_up);
         assert_eq!(told, ("broker.test", NATIVE_PORT, 2, true));
+
         let mut generation = 0;
         for _ in 0..2 {
             node.create_topic("t", &[]).await;
@@ -113,14 +116,17 @@ fn a_watch_tells_what_a_question_would_through_a_topics_life() {
             assert_eq!(topic, asked(&node).await.topics[0]);
             assert!(topic.partitions.iter().all(|p| p.leader == 0));
             assert!(topic.generation > std::mem::replace(&mut generation, topic.generation));
+
             let delete = AdminRequest::DeleteTopics(vec![TopicId(topic.id)]);
             node.broker(0).admin(delete, 10 * SECOND).await.unwrap();
             assert_eq!(last(pushed(&mut client).await).error, 3);
         }
+
         node.create_topic("other", &[]).await;
         assert_eq!(pushed(&mut client).await, []);
         let alive = read(&client.read_frame().await.unwrap());
         assert!(alive.nodes.is_empty() && alive.topics.is_empty());
+
         let end = UnsubscribeRequest { subscription: id };
         client.send(&end, Vec::new()).await;
         assert!(!client.read_frame().await.unwrap().header.has_more());
@@ -133,6 +139,7 @@ fn a_new_node_is_pushed_also_if_it_has_no_native_listener() {
         let mut client = Client::connect(&node, 1).await;
         client.send(&watch(&[]), Vec::new()).await;
         assert_eq!(pushed(&mut client).await[0].nodes.len(), 1);
+
         node.register_absent_node(NodeId(4)).await;
         let nodes = pushed(&mut client).await.pop().unwrap().nodes;
         let told: Vec<_> = nodes.iter().map(|node| (node.id, node.port)).collect();
@@ -150,15 +157,18 @@ fn watches_that_cannot_be_are_refused_and_the_connection_goes_on() {
         for request in [all, creates, watch(&[&"t".repeat(250)])] {
             assert_eq!(read(&client.call(&request).await).error, 42);
         }
+
         let free = node.native_listener(0).free_stream_bytes();
         let many = watch(&vec!["t"; 50_000]);
         assert_eq!(read(&client.call(&many).await).error, 89);
+
         for _ in 0..64 {
             client.send(&watch(&["t", "u"]), Vec::new()).await;
         }
         assert_eq!(pushed(&mut client).await.len(), 64);
         assert_eq!(read(&client.call(&watch(&["t"])).await).error, 44);
         assert!(node.native_listener(0).free_stream_bytes() < free);
+
         client.close();
         node.runtime().sleep(SECOND).await;
         assert_eq!(node.native_listener(0).free_stream_bytes(), free);
@@ -171,10 +181,13 @@ fn a_watch_is_silent_about_a_topic_while_the_acls_hide_it() {
         let mut client = Client::connect(&node, 1).await;
         client.send(&watch(&["t"]), Vec::new()).await;
         assert_eq!(last(pushed(&mut client).await).error, 3);
+
         node.allow_all_but(&[topic(Describe, "t")]).await;
         assert_eq!(last(pushed(&mut client).await).error, 29);
+
         let id = node.create_topic("t", &[]).await;
         assert_eq!(pushed(&mut client).await, []);
+
         node.allow_only(&[topic(Describe, "t")]).await;
         let told = last(pushed(&mut client).await);
         assert_eq!((told.id, told.partitions.len()), (id.0, 4));
@@ -189,14 +202,17 @@ fn a_client_that_does_not_read_gets_the_last_state_and_not_each() {
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
         let mut client = Client::connect(&node, 0).await;
         client.send(&watch(&names), Vec::new()).await;
+
         for _ in 0..30 {
             for allowed in [&[topic(Describe, "*")][..], &[]] {
                 node.allow_only(allowed).await;
                 node.runtime().sleep(SECOND / 100).await;
             }
         }
+
         let work = &node.native_listener(0).pools()[1];
         assert!(work.total() - work.free() < 2 << 20);
+
         let frames = pushed(&mut client).await;
         assert!(frames.len() < 20, "{} frames", frames.len());
         let topics = &frames.last().unwrap().topics;
