@@ -24,6 +24,7 @@ fn fails(keys: &Path, name: &str, words: &str) {
 /// Lets a step fail at the write of this file, and kills the node there. Then it starts with the
 /// token that it had.
 fn interrupt(secured: &ClusterSecurity, name: &str, node: &mut Node, join: &str, file: &str) {
+    // A directory in the place of the temporary file makes the write fail.
     let obstacle = node.data().join(format!("security/{file}.new"));
     fs::create_dir(&obstacle).unwrap();
     fails(secured.dir(), name, "run this command again");

@@ -117,6 +117,7 @@ fn what_cannot_be_run_says_why() {
     assert!(error.contains("a rate"), "{error}");
 
     let (code, _) = run(&["--rate", "10"]);
+    // On a busy machine the run may be invalid, which is exit code 1.
     assert!(code <= 1);
 
     let (code, error) = run(&["--rate", "10", "--partitions", "5"]);
@@ -341,6 +342,7 @@ fn the_native_driver_writes_to_all_leaders_and_outlives_one() {
             .sum::<Option<i64>>()
     };
     let topics = until_json(&kafka, &describe, |topics| written(topics).is_some());
+    // The three runs wrote 240 records per second for 1, 2 and 5 seconds.
     assert_eq!(written(&topics), Some(8 * 240));
 
     nodes[1..].iter_mut().for_each(Node::stop);

@@ -293,6 +293,7 @@ fn a_producer_that_asks_for_three_copies_waits_for_the_third() {
     );
     assert_eq!((code, out.lines().count()), (0, ROUND + 1), "{error}");
 
+    // Resume the follower before the assertion, so that a failure leaves no stopped process.
     let is_answered = hearing.is_finished();
     followers[0].signal("-CONT");
     assert!(!is_answered, "two disks have the records");

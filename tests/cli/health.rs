@@ -123,6 +123,7 @@ fn every_node_names_the_full_disk_of_one() {
     let name = nodes[2].name();
     nodes[2].stop();
     let peers = ["--join", &join, "--listen-peers", &name];
+    // No disk has this much free space, so the node treats its disk as full.
     let reserve = ["--set", "log.disk_reserve_bytes=1000000000000000"];
     nodes[2].start(&[&peers[..], &reserve].concat());
 

@@ -143,6 +143,7 @@ fn assert_kept_nowhere(mut process: ChildGuard, dir: &Path, secrets: &[&str]) {
         .args(patterns)
         .args([dir.join("log"), dir.join("data")]);
     let found = found.output().unwrap();
+    // The exit code 1 means that grep found no match, whereas 2 is an error.
     assert_eq!(found.status.code(), Some(1), "{found:?}");
 }
 
@@ -186,6 +187,7 @@ fn the_first_administrator_is_made_once_and_no_file_keeps_a_password() {
     assert!(login(port, &admin(ScramHash::Sha256, "second-pass")).is_none());
     assert!(login(port, &admin(ScramHash::Sha256, "first-pass word")).is_some());
 
+    // The slices skip "Basic ", which leaves the encoded credentials.
     assert_kept_nowhere(
         node,
         dir.path(),

@@ -64,6 +64,7 @@ fn a_member_that_is_asked_to_end_commits_and_leaves() {
     let broker = broker_with("a\nb\n");
     for (signal, committed) in [("-TERM", 2), ("-HUP", 3), ("-INT", 4)] {
         let mut member = Member::start(&broker, &[]);
+        // The first member reads both initial records. Each later one reads only the new record.
         let lines = if committed == 2 { 2 } else { 1 };
         for _ in 0..lines {
             member.line();

@@ -156,6 +156,7 @@ fn a_full_primary_is_named_before_the_fence() {
     link.await_ready("promote t");
 
     assert!(a.stop());
+    // No disk has this much free space, so the node treats its disk as full.
     let reserve = ["--set", "log.disk_reserve_bytes=1000000000000000"];
     a.process = serve(a.dir.path(), &a.address, &reserve);
 

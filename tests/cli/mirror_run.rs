@@ -135,6 +135,7 @@ fn transactions_keep_their_offsets_and_outcomes() {
         }
     });
 
+    // Each of the three transactions takes one offset for its record and one for its marker.
     until_described(&pair, |topic| topic["partitions"][0]["high_watermark"] == 6);
     assert_eq!(
         committed_records(&pair.destination, "t"),

@@ -101,6 +101,7 @@ fn create_all(node: &Node, name: &str) {
 
 /// How many users, ACLs and quotas the node knows.
 fn counts(node: &Node) -> [usize; 3] {
+    // In each of these filters, 1 matches any value.
     let every_acl = DescribeAclsRequest {
         resource_type_filter: 1,
         pattern_type_filter: 1,

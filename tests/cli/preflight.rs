@@ -61,6 +61,7 @@ fn a_denied_data_directory_is_reported_with_its_path_user_and_remedy() {
     fs::set_permissions(&path, fs::Permissions::from_mode(0o555)).unwrap();
 
     let mut command = Command::new("setpriv");
+    // Root could write to the directory in spite of its mode, so drop that capability.
     if user == 0 {
         command.args(["--bounding-set=-dac_override", "--inh-caps=-dac_override"]);
     }

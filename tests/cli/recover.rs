@@ -262,6 +262,7 @@ fn a_recovery_that_is_killed_is_repeated() {
 
     for is_due in ends {
         let mut process = recovers(&nodes[0], &["--lost", "2,3"]).spawn().unwrap();
+        // Poll without a pause, so that the kill comes before the recovery has finished.
         while !is_due() && process.try_wait().unwrap().is_none() {}
         process.kill().unwrap();
         process.wait().unwrap();

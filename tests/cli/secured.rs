@@ -329,6 +329,8 @@ fn a_running_cluster_turns_security_on_under_a_producer() {
                 add_listeners(&mut nodes, &join, keys.path())
             })
             .join();
+        // Stop the writer before unwrapping the result. Otherwise a failure would leave the scope
+        // waiting for it forever.
         is_done.store(true, Ordering::Relaxed);
         (writing.join().unwrap(), turned.unwrap())
     });

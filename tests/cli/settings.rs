@@ -55,6 +55,7 @@ fn corelog(arguments: &[&str], variables: &[(String, String)]) -> CommandOutput 
 
 fn check(path: &Path, text: &str, arguments: &[&str], variables: &[(String, String)]) -> bool {
     let name = path.file_name().unwrap().to_string_lossy();
+    // A sample's first line is a comment with the expected outcome and the words to look for.
     let (expected, what) = text.lines().next().unwrap()[2..].split_once(": ").unwrap();
 
     let (code, out, error) = corelog(&[&["config", "check"], arguments].concat(), variables);

@@ -31,6 +31,7 @@ async fn configure(client: &Client, node: NodeId, group: &str, (name, value): (&
         value: Some(value),
         ..Default::default()
     };
+    // Resource type 32 is a group.
     let resource = IncrementalAlterConfigsResource {
         resource_type: 32,
         resource_name: group,

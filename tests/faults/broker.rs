@@ -293,6 +293,7 @@ fn has_left_user_mode(stat: &str) -> bool {
         .into_iter()
         .flat_map(|(_, rest)| rest.split(' '));
     let state = fields.next();
+    // The state is field 3 of proc_pid_stat(5), and the flags are field 9.
     let flags = fields.nth(5).and_then(|flags| flags.parse::<u32>().ok());
 
     matches!(state, Some("D" | "Z" | "X"))

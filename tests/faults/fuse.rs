@@ -517,6 +517,7 @@ fn init_reply(request: &FuseRequest<'_>) -> Vec<u8> {
     let readahead_bytes_max = request.u32_at(8);
     // Allow reads and writes of 1 MiB, which is 256 pages.
     let flags = INIT_ASYNC_READ | INIT_BIG_WRITES | INIT_MAX_PAGES;
+    // The reply begins with the version of the FUSE protocol, 7.31.
     let mut out = [7, 31, readahead_bytes_max, flags & request.u32_at(12)]
         .map(u32::to_le_bytes)
         .concat();

@@ -272,6 +272,7 @@ impl TransactionalWriter {
     /// transaction, or `None` if the outcome is unknown.
     async fn run_transaction(&mut self, identity: ProducerIdentity) -> Option<ProducerIdentity> {
         self.transaction_count += 1;
+        // The process number in the upper half keeps the ids of different writers apart.
         let transaction = u64::from(self.process) << 32 | self.transaction_count;
 
         let mut sequences = BTreeMap::new();

@@ -47,6 +47,7 @@ async fn each_record_comes_once_and_in_order_while_leaders_die() {
         let other = format!("other-{round}");
         let topic = NewTopic::new().partitions(1).replicas(2);
         let created = client.create_topic(&other, topic).await;
+        // Code 36 is `TOPIC_ALREADY_EXISTS`.
         assert!(created.is_ok() || created.unwrap_err().code() == Some(36));
         drop(client.producer(TOPIC).build().await.unwrap());
         client.delete_topic(&other).await.unwrap();

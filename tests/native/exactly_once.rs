@@ -61,6 +61,7 @@ struct Run {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn three_instances_copy_each_record_once_under_kills() {
+    // Each instance is this test, run again in a child process.
     if let Ok(arguments) = std::env::var(INSTANCE) {
         return copier::run(arguments.split(' ').map(String::from))
             .await

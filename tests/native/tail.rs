@@ -53,6 +53,7 @@ async fn seeks_find_their_records() {
     let from = [(ZERO, corelog_native::Offset(5000))].into();
     let far = client.consumer(TOPIC).positions(from);
     let error = far.clone().build().await.unwrap().next().await.unwrap_err();
+    // Code 1 is `OFFSET_OUT_OF_RANGE`.
     assert!(matches!(error.kind, Kind::Broker(_)) && error.code() == Some(1));
 
     let far = far.out_of_range(OutOfRange::Earliest);

@@ -390,6 +390,7 @@ async fn lift_retention(
     let lifted = cluster.run_until_success(&lift).await;
     frozen.iter().for_each(|m| m.node.signal("CONT", &history));
     cluster.members.extend(frozen);
+    // Report a failure only now, after the frozen node has been resumed.
     lifted?;
 
     let written = topic.write(ProducerMode::Idempotent, 60, run.random.next_u64());

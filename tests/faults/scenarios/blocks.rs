@@ -109,6 +109,7 @@ async fn two_images(run: &mut ScenarioRun) -> Result<(DataDirImage, PathBuf), St
         .write(ProducerMode::Idempotent, 1500, seed)
         .await;
     written.map_err(|e| format!("write more: {e}"))?;
+    // Wait for longer than a journal waits before it writes a seal.
     crate::pause(std::time::Duration::from_millis(200)).await;
     broker.kill();
 

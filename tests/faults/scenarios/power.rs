@@ -213,6 +213,8 @@ impl Epoch {
         let count = usize::try_from(1 + run.random.below(UNFLUSHED_MAX)).unwrap_or(1);
         let frozen = self.stage.disk.freeze(count, UNFLUSHED_WAIT);
         let unflushed = frozen.lose_power(&left, survivors, &mut run.random);
+        // Kill the broker while the disk is still frozen, so that it cannot acknowledge a write
+        // that the image lacks.
         let ceased = self.broker.kill_and_wait_for_threads();
         drop(frozen);
         ceased?;

@@ -336,6 +336,7 @@ impl SimBucket {
         };
 
         if matches!(fate, RequestFate::Late | RequestFate::Repeated) {
+            // The random shift makes short delays more frequent than long ones.
             let delay_ms = random.below(LATE_EFFECT_MS_MAX) >> random.below(6);
             let bucket = self.clone();
             self.rt.spawn(async move {

@@ -354,6 +354,7 @@ fn configurations_change_step_by_step() {
         let mut client = node.client(0).await;
         let large = batch(&["x".repeat(300).as_str()]);
 
+        // The operations are 0 to set, 1 to delete, 2 to append and 3 to subtract.
         let set = [("max.message.bytes", 0, Some("200"))];
         assert_eq!(increment(&mut client, TOPIC, "t", &set).await, NONE);
         let refused = client.produce("t", 0, &large).await.0;

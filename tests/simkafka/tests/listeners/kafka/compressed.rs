@@ -50,6 +50,7 @@ fn the_largest_timestamp_is_that_of_the_records() {
             for (codec, offset) in Codec::ALL.into_iter().zip((0..).step_by(2)) {
                 for (said, partition) in [-1, 0, NOW, i64::MAX].into_iter().zip(0..) {
                     let batch = changed(codec, |batch| {
+                        // These bytes of the batch header hold the largest timestamp.
                         batch[35..43].copy_from_slice(&i64::to_be_bytes(said));
                     });
                     let written = client.produce(topic, partition, &batch).await;

@@ -40,6 +40,7 @@ fn an_address_has_a_limit_or_an_override() {
         open.extend(connect(&node, 3).await);
         assert_eq!(open.len(), 5);
 
+        // The first override has no count, so it gets code 40, `INVALID_CONFIG`.
         for (value, code) in [("10.0.0.2", 40), ("[::1]:1, 10.0.0.2:8", 0)] {
             let request = of! { AlterConfigsRequest resources: one! { AlterConfigsResource resource_type: 4,
                 configs: one! { AlterableConfig name: "max.connections.per.ip.overrides", value: Some(value) } }
@@ -78,6 +79,7 @@ fn new_connections_beyond_the_quota_wait_for_a_second_or_are_closed() {
         let rt = node.runtime();
         let mut admin = node.client(0).await;
 
+        // A host name and a fractional rate get code 42, `INVALID_REQUEST`.
         for (name, rate, code) in [
             ("a.test", 2.0, 42),
             ("10.0.0.2", 1.5, 42),

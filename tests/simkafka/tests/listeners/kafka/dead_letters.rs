@@ -228,6 +228,7 @@ fn dead_letters_are_written_after_a_crash() {
 
         let mut client = node.client(0).await;
         until_start(&node, &mut client, 3).await;
+        // A dead letter may be written again after the crash, so ignore duplicates.
         let mut written = letters(&mut client, "dlq.t").await;
         written.sort();
         written.dedup();

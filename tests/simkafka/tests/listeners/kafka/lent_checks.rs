@@ -144,6 +144,7 @@ fn the_batches_of_one_request_are_checked_at_once_and_get_their_own_results() {
     check(|node, _| async move {
         let mut client = busy_client(&node).await;
 
+        // These bytes of the batch header hold the largest timestamp.
         let wrong_timestamp = altered_batch(|batch| batch[35..43].fill(0));
         // The lender checks those beyond four per other core itself.
         let batches = (0..70).map(|index| match index % 10 {

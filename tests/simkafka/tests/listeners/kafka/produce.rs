@@ -352,6 +352,7 @@ fn older_formats_early_zstd_and_far_timestamps_are_refused() {
         let mut client = node.client(0).await;
 
         let mut old = batch(&["one"]);
+        // This is the magic byte, which names the version of the batch format.
         old[16] = 1;
         let hour = 3_600_000;
         let now = node.runtime().wall().0;

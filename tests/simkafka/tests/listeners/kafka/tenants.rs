@@ -58,6 +58,7 @@ async fn check_served(node: &MultiTenantNode, beside: &str) {
             0,
             "{beside}"
         );
+        // Code 29 is `TOPIC_AUTHORIZATION_FAILED`.
         assert_eq!(write(&mut client, "noisy", 1).await.0, 29);
         super::audit::set_configs(&mut client, "quiet", &[("retention.ms", "-1")]).await;
     };

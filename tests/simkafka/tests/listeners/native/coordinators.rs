@@ -81,6 +81,7 @@ fn a_connection_holds_sixteen_heartbeats() {
             app.send_beat().await;
         }
 
+        // The seventeenth gets code 89, `THROTTLING_QUOTA_EXCEEDED`.
         assert_eq!(app.heartbeat().await, (89, 0));
     });
 }
@@ -111,6 +112,7 @@ fn a_transaction_takes_records_in_order_and_offsets_and_fences_older_producers()
         assert_eq!(app.committed().await, (0, -1));
 
         assert_eq!(app.produce(0, &["a", "b", "c"]).await, [0; 3]);
+        // Staged offsets get code 88, `UNSTABLE_OFFSET_COMMIT`, until the transaction ends.
         assert_eq!((app.stage(3).await, app.committed().await), (0, (88, -1)));
         assert_eq!((app.end(true).await, app.committed().await), (0, (0, 3)));
         let read = node.client(0).await.fetch_committed("t", 0).await;
@@ -119,6 +121,7 @@ fn a_transaction_takes_records_in_order_and_offsets_and_fences_older_producers()
         let older = app.producer;
         assert_eq!((app.init().await, app.init().await), (0, 0));
         app.producer = older;
+        // Code 47 is `INVALID_PRODUCER_EPOCH`, and 90 is `PRODUCER_FENCED`.
         assert_eq!(app.produce(1, &["late"]).await, [47]);
         assert_eq!((app.stage(4).await, app.end(true).await), (47, 90));
     });
@@ -184,6 +187,7 @@ fn a_small_commit_that_would_store_very_much_is_refused() {
         let answer = app.client.call(&request).await;
         let view = answer.view();
         let parts = view.read::<OffsetCommitResponse>().unwrap().parts.iter();
+        // Code 28 is `INVALID_COMMIT_OFFSET_SIZE`.
         assert_eq!(parts.filter(|code| code.to_native() == 28).count(), 1_100);
         assert_eq!(app.committed().await, (0, 1));
     });
@@ -269,6 +273,7 @@ fn each_single_denial_refuses_a_call_and_its_operations_are_enough() {
         for (api, needed) in calls() {
             for right in &needed {
                 node.allow_all_but(&[*right]).await;
+                // These are the authorization errors for a topic, a group and a transactional id.
                 let code = match right.1 {
                     ResourceType::Topic => 29,
                     ResourceType::Group => 30,

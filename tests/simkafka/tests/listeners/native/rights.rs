@@ -83,6 +83,7 @@ async fn ask(client: &mut Client, api: Api, version: u16, id: [u8; 16]) -> (i16,
             let (code, _) = read!(client.call(&request).await, v1::CreateTopicResponse, |r| r
                 .error
                 .to_native());
+            // Code 36, `TOPIC_ALREADY_EXISTS`, shows that the request was authorized.
             (if code == 36 { 0 } else { code }, 0)
         }
         (Api::DeleteTopic, 1) => {
@@ -289,6 +290,7 @@ fn every_call_needs_what_its_twin_in_kafkas_protocol_does() {
             .produce("secret", 0, &batch(&["v"]))
             .await;
 
+        // The deletion comes last, because the other calls need the topic.
         let mut all = Api::ALL;
         all.sort_by_key(|api| *api == Api::DeleteTopic);
         for (api, (right, code)) in all.into_iter().filter_map(|api| Some((api, needs(api)?))) {
@@ -362,6 +364,7 @@ fn a_batch_enters_no_transaction_and_the_audit_log_knows_the_client() {
         let id = node.create_topic("secret", &[]).await.0;
         let mut client = Client::connect(&node, 0).await;
         ask(&mut client, Api::Hello, 1, id).await;
+        // Code 53 is `TRANSACTIONAL_ID_AUTHORIZATION_FAILED`.
         assert_eq!(client.produce(id, 0, &transactional_batch()).await.0, 53);
 
         let line = node.take_audit_lines().pop().unwrap();
