@@ -64,6 +64,7 @@ mod transactions {
             .commit(Commit::Manual)
             .build()
             .await?;
+
         let mut failures = 0;
         loop {
             let round = async {
@@ -71,6 +72,7 @@ mod transactions {
                     consumer.rewind().await?;
                 }
                 let messages = consumer.next_batch().await?;
+
                 let mut transaction = producer.begin().await?;
                 for message in messages {
                     let read = message.into_record();
@@ -85,6 +87,7 @@ mod transactions {
                 transaction.send_offsets(&consumer.offsets()).await?;
                 transaction.commit().await
             };
+
             match round.await {
                 Ok(()) => failures = 0,
                 Err(error) if error.is_permanent() || failures == 20 => return Err(error),
