@@ -35,6 +35,7 @@ pub(crate) fn parse_message(message: &str) -> Result<(Option<String>, SecretStri
         .and_then(|rest| rest.strip_suffix("\x01\x01"));
     let mut pairs = pairs.ok_or_else(malformed)?.split('\x01');
     let value = pairs.find_map(|pair| pair.strip_prefix("auth="));
+
     match value.and_then(|value| value.split_once(' ')) {
         Some((scheme, token)) if scheme.eq_ignore_ascii_case("Bearer") => {
             Ok((header.authorization_id, token.trim_start().into()))

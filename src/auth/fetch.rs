@@ -69,16 +69,19 @@ impl FromStr for DocumentUrl {
                 .ok_or_else(invalid_url)?;
             return Ok(Self(UrlTarget::File(path.into())));
         }
+
         let uri: Uri = text.parse().map_err(|_| invalid_url())?;
         let (has_tls, default_port) = match uri.scheme_str() {
             Some("https") => (true, 443),
             Some("http") => (false, 80),
             _ => return Err(invalid_url()),
         };
+
         let authority = uri.authority().ok_or_else(invalid_url)?;
         if authority.as_str().contains('@') {
             return Err("must not have a user or a password before its host".into());
         }
+
         let port = match authority.as_str().strip_prefix(authority.host()) {
             Some("") => default_port,
             _ => authority.port_u16().ok_or_else(invalid_url)?,
@@ -87,6 +90,7 @@ impl FromStr for DocumentUrl {
         if host.is_empty() {
             return Err(invalid_url());
         }
+
         Ok(Self(UrlTarget::Http(HttpEndpoint {
             uri,
             has_tls,
@@ -178,11 +182,13 @@ impl HttpEndpoint {
             .header(USER_AGENT, USER_AGENT_VALUE)
             .body(Full::new(body));
         let request = request.map_err(error_message)?;
+
         let socket = TcpStream::connect((self.host.as_str(), self.port));
         let socket = socket.await.map_err(error_message)?;
         if !self.has_tls {
             return http_round_trip(Box::new(socket), request).await;
         }
+
         let config = match tls {
             Some(config) => config,
             None => Connector::new(&TlsClientOptions::default())
@@ -192,6 +198,7 @@ impl HttpEndpoint {
         let name = corelog_tls::server_name(&self.host).map_err(error_message)?;
         let stream = TlsConnector::from(config).connect(name, socket).await;
         let stream = stream.map_err(|error| corelog_tls::explain_error(&error))?;
+
         http_round_trip(Box::new(stream), request).await
     }
 }
@@ -209,6 +216,7 @@ async fn http_round_trip(
 ) -> Result<(StatusCode, Bytes), String> {
     let handshake = hyper::client::conn::http1::handshake(TokioIo::new(stream));
     let (mut sender, connection) = handshake.await.map_err(error_message)?;
+
     let mut round_trip = pin!(async move {
         let response = sender.send_request(request).await.map_err(error_message)?;
         let status = response.status();
@@ -218,6 +226,7 @@ async fn http_round_trip(
             body.collect().await.map_err(error_message)?.to_bytes(),
         ))
     });
+
     // The connection may end before the last bytes of the body are consumed. Its result can be
     // ignored, because its error also fails `round_trip`.
     tokio::select! {
@@ -237,6 +246,7 @@ async fn read_file(path: PathBuf) -> Result<Bytes, String> {
             .read_to_end(&mut bytes)?;
         std::io::Result::Ok(bytes)
     });
+
     let bytes = task.await.map_err(error_message)?.map_err(error_message)?;
     if bytes.len() <= DOCUMENT_BYTES_MAX {
         Ok(bytes.into())

@@ -23,6 +23,7 @@ async fn serve_request(
     while !request.ends_with(end) {
         request.push(stream.read_u8().await.unwrap().into());
     }
+
     let response = format!(
         "HTTP/1.1 {status}\r\ncontent-length: {}\r\n\r\n{body}",
         body.len()
@@ -68,6 +69,7 @@ fn a_url_is_secure_if_the_network_cannot_change_the_document() {
             "{text}"
         );
     };
+
     for secure in [
         "https://a.test/k",
         "http://localhost:1",
@@ -78,8 +80,10 @@ fn a_url_is_secure_if_the_network_cannot_change_the_document() {
     ] {
         check(secure, Some(true));
     }
+
     check("http://a.test/k", Some(false));
     check("http://localhost.a.test/k", Some(false));
+
     for invalid in [
         "",
         "k",
@@ -100,6 +104,7 @@ async fn a_document_is_bounded_and_no_redirect_is_followed() {
     let request = request.await.unwrap();
     assert!(request.starts_with("GET /path?q HTTP/1.1\r\n"), "{request}");
     assert!(request.contains("\r\nhost: 127.0.0.1:"), "{request}");
+
     let (url, _) = spawn_server("\r\n\r\n", "302 Found\r\nlocation: /other", "").await;
     assert!(
         url.fetch(None)
@@ -108,6 +113,7 @@ async fn a_document_is_bounded_and_no_redirect_is_followed() {
             .to_string()
             .contains("302")
     );
+
     let large = "x".repeat(DOCUMENT_BYTES_MAX + 1);
     let (url, _) = spawn_server("\r\n\r\n", "200 OK", &large).await;
     assert!(
@@ -117,6 +123,7 @@ async fn a_document_is_bounded_and_no_redirect_is_followed() {
             .to_string()
             .contains("limit")
     );
+
     let file = tempfile::NamedTempFile::new().unwrap();
     let url: DocumentUrl = format!("file:{}", file.path().display()).parse().unwrap();
     std::fs::write(&file, large).unwrap();
@@ -127,6 +134,7 @@ async fn a_document_is_bounded_and_no_redirect_is_followed() {
             .to_string()
             .contains("limit")
     );
+
     std::fs::write(&file, "a.b.c\n").unwrap();
     assert_eq!(
         token_endpoint(url)
@@ -148,6 +156,7 @@ async fn https_needs_a_certificate_of_a_trusted_authority() {
         .unwrap()
         .config()
         .unwrap();
+
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url: DocumentUrl = format!("https://{}", listener.local_addr().unwrap())
         .parse()
@@ -159,6 +168,7 @@ async fn https_needs_a_certificate_of_a_trusted_authority() {
             }
         }
     });
+
     let trusting = |authority: &TestAuthority| {
         let options = TlsClientOptions {
             trust: Some(authority.trust()),
@@ -166,6 +176,7 @@ async fn https_needs_a_certificate_of_a_trusted_authority() {
         };
         Some(Connector::new(&options).unwrap().config())
     };
+
     assert!(url.fetch(trusting(&untrusted)).await.is_err());
     assert_eq!(url.fetch(trusting(&trusted)).await.unwrap(), "keys");
 }
@@ -180,11 +191,13 @@ async fn a_token_is_fetched_with_the_clients_credentials() {
         (token.value.expose_secret(), token.lifetime),
         ("t", Some(Duration::from_secs(60)))
     );
+
     let request = request.await.unwrap();
     assert!(
         request.starts_with("POST ") && request.contains("Basic aWQ6aGlkZGVu\r\n"),
         "{request}"
     );
+
     let refusal = r#"{"error":"invalid_client","error_description":"hidden is wrong"}"#;
     for (status, kind) in [
         ("401 Unauthorized", ErrorKind::Refused),

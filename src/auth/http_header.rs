@@ -30,6 +30,7 @@ impl AuthorizationHeader {
         if scheme.eq_ignore_ascii_case("Bearer") {
             return Ok(Self::Bearer(value.trim().into()));
         }
+
         let credentials = STANDARD
             .decode(value.trim())
             .ok()
@@ -39,6 +40,7 @@ impl AuthorizationHeader {
             .ok_or_else(malformed)?;
         let (user, password) = credentials.split_once(':').ok_or_else(malformed)?;
         check_username(user)?;
+
         let user = user.into();
         let password = password.into();
         Ok(Self::Basic { user, password })
@@ -70,12 +72,14 @@ mod tests {
                 });
             assert_eq!(parsed.as_deref(), expected, "{header}");
         };
+
         check(
             "Basic QWxhZGRpbjpvcGVuIHNlc2FtZQ==",
             Some("Aladdin/open sesame"),
         );
         check("basic dGVzdDoxMjPCow==", Some("test/123£"));
         check("Bearer mF_9.B5f-4.1JqM", Some("mF_9.B5f-4.1JqM"));
+
         for invalid in [
             "",
             "Basic",

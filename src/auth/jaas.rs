@@ -51,6 +51,7 @@ impl JaasConfig {
         {
             return Err(SYNTAX_ERROR.into());
         }
+
         let mut options = Vec::new();
         let mut rest = rest;
         loop {
@@ -70,6 +71,7 @@ impl JaasConfig {
                 _ => return Err(SYNTAX_ERROR.into()),
             }
         }
+
         let module = module.expose_secret().to_owned();
         Ok(Self { module, options })
     }
@@ -132,6 +134,7 @@ fn tokenize(text: &str) -> Result<Vec<JaasToken>, String> {
             }
         }
     }
+
     Ok(tokens)
 }
 
@@ -186,6 +189,7 @@ mod tests {
                 .map(|(name, value)| (name, value.expose_secret()));
             assert_eq!(actual.collect::<Vec<_>>(), expected, "{options}");
         };
+
         check(";", &[]);
         check(
             " a=\"b c\"\n user_x-y = 'z;=' ; ",
@@ -194,6 +198,7 @@ mod tests {
         check(" a=b c=\"\";", &[("a", "b"), ("c", "")]);
         check(r#" a="q\"\\\t\101\477ä";"#, &[("a", "q\"\\\tA'7ä")]);
         check(" /* a=b **/ c=\"//\" // d=e\n;", &[("c", "//")]);
+
         let other = JaasConfig::parse("com.example.PlainLoginModule REQUIRED a=1 a=2;").unwrap();
         assert_eq!(
             (
@@ -221,6 +226,7 @@ mod tests {
                 "{text}: {message}"
             );
         }
+
         let jaas = JaasConfig::parse("M required a=hidden;").unwrap();
         assert!(!format!("{jaas:?}").contains("hidden"));
     }

@@ -70,6 +70,7 @@ impl TokenVerifier {
             .clone();
         let keys =
             keys.ok_or_else(|| Error::unavailable("the key set for tokens is not loaded"))?;
+
         let (message, signature) = token.rsplit_once('.').ok_or_else(malformed_jwt)?;
         let (header, claims) = message.split_once('.').ok_or_else(malformed_jwt)?;
         let header: JwtHeader = decode_part(header)?;
@@ -78,6 +79,7 @@ impl TokenVerifier {
                 "the token has a critical header that is not supported",
             ));
         }
+
         if header
             .kid
             .as_ref()
@@ -89,6 +91,7 @@ impl TokenVerifier {
         if !keys.is_signature_valid(&header, message, signature) {
             return Err(Error::refused("the token's signature is not valid"));
         }
+
         self.rules.check_claims(&decode_part(claims)?, now)
     }
 }
@@ -104,6 +107,7 @@ impl TokenRules {
         if claims.get("iss").and_then(Value::as_str) != Some(&self.issuer) {
             return Err(Error::refused("the token is from another issuer (iss)"));
         }
+
         // `aud` is either one string or an array of strings.
         let audiences = match claims.get("aud") {
             Some(Value::Array(values)) => values.as_slice(),
@@ -113,6 +117,7 @@ impl TokenRules {
         if !audiences.any(|audience| self.audiences.iter().any(|accepted| accepted == audience)) {
             return Err(Error::refused("the token is for another audience (aud)"));
         }
+
         let skew_ms = i64::try_from(self.clock_skew.as_millis()).unwrap_or(i64::MAX);
         let expiry_ms = time_claim_ms(claims, "exp")?;
         let expiry_ms = expiry_ms.ok_or_else(|| Error::refused("the token has no expiry (exp)"))?;
@@ -125,6 +130,7 @@ impl TokenRules {
         {
             return Err(Error::refused("the token is not valid yet (nbf)"));
         }
+
         let claim = &self.principal_claim;
         let name = claims.get(claim).and_then(Value::as_str);
         let name =

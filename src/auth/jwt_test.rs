@@ -78,6 +78,7 @@ fn issuer_audience_and_times_are_all_checked() {
             expected,
         );
     }
+
     let identity =
         verifier(&issuer.key_set_json()).verify(&issuer.token("a", TimestampMs(2_000_000)), NOW);
     assert_eq!(identity.unwrap().expires, Some(TimestampMs(2_030_000)));
@@ -88,6 +89,7 @@ fn the_key_decides_the_algorithm() {
     let rsa = |extra_fields: &str| {
         format!(r#"{{"keys":[{{"kty":"RSA","n":"{MODULUS}","e":"AQAB"{extra_fields}}}]}}"#)
     };
+
     check(&rsa(""), RS256_TOKEN, "User:billing");
     check(
         &rsa(r#","alg":"RS256","use":"sig""#),
@@ -95,6 +97,7 @@ fn the_key_decides_the_algorithm() {
         "User:billing",
     );
     check(&rsa(r#","alg":"PS256""#), RS256_TOKEN, "signature");
+
     let claims = URL_SAFE_NO_PAD.encode(valid_claims().to_string());
     let message = |alg: &str| {
         format!(
@@ -103,6 +106,7 @@ fn the_key_decides_the_algorithm() {
         )
     };
     check(&rsa(""), &format!("{}.", message("none")), "signature");
+
     let public = URL_SAFE_NO_PAD.decode(MODULUS).unwrap();
     let forged =
         URL_SAFE_NO_PAD.encode(ScramHash::Sha256.hmac(&public, message("HS256").as_bytes()));
@@ -131,6 +135,7 @@ async fn only_keys_of_the_set_count() {
     let untrusted = TestIssuer::new(2);
     let keys = trusted.key_set_json();
     let untrusted_keys: Value = serde_json::from_str(&untrusted.key_set_json()).unwrap();
+
     check(
         &keys,
         &untrusted.sign(&json!({"alg": "EdDSA", "kid": "key-1"}), &valid_claims()),
@@ -149,13 +154,16 @@ async fn only_keys_of_the_set_count() {
         &trusted.sign(&json!({"alg": "EdDSA", "crit": ["b64"]}), &valid_claims()),
         "critical",
     );
+
     for token in ["", "a.b", "a.b.c", "a.b.c.d.e"] {
         check(&keys, token, "not a signed JWT");
     }
+
     let verifier = verifier(&keys);
     let token = untrusted.token("a", TimestampMs(2_000_000));
     assert!(verifier.verify(&token, NOW).is_err());
     verifier.wait_for_unknown_key().await;
+
     verifier.set_keys(KeySet::parse(untrusted.key_set_json().as_bytes()).unwrap());
     assert!(verifier.verify(&token, NOW).is_ok());
     assert!(
@@ -179,6 +187,7 @@ fn a_key_set_needs_a_public_signing_key() {
     ]
     .join(",");
     let parse = |keys: &str| KeySet::parse(format!(r#"{{"keys":[{keys}]}}"#).as_bytes());
+
     assert!(
         parse(&unusable_keys)
             .unwrap_err()

@@ -44,6 +44,7 @@ impl KeySet {
                 "the document is not a JSON Web Key Set: it must be an object with an array \"keys\"",
             )
         })?;
+
         let keys: Vec<VerificationKey> = document
             .keys
             .into_iter()
@@ -74,6 +75,7 @@ impl KeySet {
             (header.kid.is_none() || key.id == header.kid)
                 && Some(key.algorithm) == claimed_algorithm
         };
+
         self.0.iter().filter(is_candidate).any(|key| {
             jsonwebtoken::crypto::verify(
                 signature,
@@ -102,8 +104,10 @@ impl VerificationKey {
     /// Parses a JSON Web Key. Returns `None` unless it is a supported public key for signatures.
     fn from_jwk(json: serde_json::Value) -> Option<Self> {
         use Algorithm::{ES256, ES384, EdDSA, PS256, PS384, PS512, RS256, RS384, RS512};
+
         let mut jwk: Jwk = serde_json::from_value(json).ok()?;
         normalize_numbers(&mut jwk.algorithm)?;
+
         let usage = &jwk.common.public_key_use;
         let operations = &jwk.common.key_operations;
         if usage
@@ -115,6 +119,7 @@ impl VerificationKey {
         {
             return None;
         }
+
         // The first algorithm is the default for a key without `alg`.
         let allowed_algorithms: &[Algorithm] = match &jwk.algorithm {
             AlgorithmParameters::RSA(_) => &[RS256, RS384, RS512, PS256, PS384, PS512],
@@ -125,12 +130,14 @@ impl VerificationKey {
             }
             _ => return None,
         };
+
         let algorithm = match jwk.common.key_algorithm {
             Some(declared) => Algorithm::try_from(declared)
                 .ok()
                 .filter(|declared| allowed_algorithms.contains(declared))?,
             None => *allowed_algorithms.first()?,
         };
+
         Some(Self {
             public_key: DecodingKey::from_jwk(&jwk).ok()?,
             id: jwk.common.key_id,
@@ -156,6 +163,7 @@ fn normalize_numbers(key: &mut AlgorithmParameters) -> Option<()> {
         AlgorithmParameters::OctetKeyPair(key) => (vec![&mut key.x], 32_usize),
         _ => return None,
     };
+
     for number in numbers {
         let text = number.replace(['=', '\r', '\n'], "");
         let text = text.replace('+', "-").replace('/', "_");
@@ -164,5 +172,6 @@ fn normalize_numbers(key: &mut AlgorithmParameters) -> Option<()> {
         let zeros = vec![0; bytes_min.saturating_sub(digits.len())];
         *number = URL_SAFE_NO_PAD.encode([zeros, digits].concat());
     }
+
     Some(())
 }

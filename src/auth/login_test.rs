@@ -89,12 +89,14 @@ fn login(
 ) -> Result<AuthenticatedUser, Error> {
     let mut server = ServerLogin::new(credentials.mechanism(), [1; NONCE_BYTES]);
     let (mut client, mut message) = ClientLogin::start(credentials);
+
     loop {
         let (identity, response) = match server.step(message.expose_secret(), users, verifiers)? {
             ServerStep::Challenge(challenge) => (None, challenge),
             ServerStep::Check(check) => (Some(check.run(NOW)?), Vec::new()),
             ServerStep::Done(identity, server_final) => (Some(identity), server_final),
         };
+
         match client.step(&response).unwrap() {
             ClientStep::Send(next) => message = next,
             ClientStep::Done => return Ok(identity.unwrap()),
@@ -108,6 +110,7 @@ fn run_example_server(hash: ScramHash, client_final: &str) -> Result<String, Err
     let users = TestUsers::default().with_user("user", hash, "pencil");
     let client_first = format!("n,,n=user,r={CLIENT_NONCE}");
     let client_first = ClientFirstMessage::parse(&client_first).unwrap();
+
     let (server, challenge) =
         client_first.challenge(UserAccount::find(&users, "user", hash), SERVER_NONCE);
     assert_eq!(
@@ -134,12 +137,14 @@ fn scram_is_that_of_rfc_7677() {
         "gMGXRcevScNtxZ6/8lQYpGtnsNAc3mGcmNomv+xnoOMw+3R2xNJdMNnzMlTN8PPC6wdp6dybEmDYXYTxwnYPJQ==",
         "ZQnYEgWQMFmmsM8aQMF0nDDCy/AgCzkwk8CmMZYcMg0vSVlKDanekLtifDSeVGT4+5ZxXnJq199RVG2rR7N7Zw==",
     );
+
     for (hash, proof, signature) in [(ScramHash::Sha256, PROOF, SIGNATURE), sha512_example] {
         let nonce = format!("{CLIENT_NONCE}{SERVER_NONCE}");
         let (client, client_final) = example_client(hash)
             .prove(&format!("r={nonce},s={SALT},i=4096"))
             .unwrap();
         assert_eq!(client_final, format!("c=biws,r={nonce},p={proof}"));
+
         let server_final = run_example_server(hash, &client_final).unwrap();
         assert_eq!(server_final, format!("v={signature}"));
         client.verify(&server_final).unwrap();
@@ -154,8 +159,10 @@ fn the_server_accepts_its_own_nonce_in_exactly_two_forms() {
         let actual = actual.map(drop).map_err(|error| error.to_string());
         assert_eq!(actual, expected.map_err(str::to_owned), "{nonce}");
     };
+
     let combined_nonce = format!("{CLIENT_NONCE}{SERVER_NONCE}");
     let wrong_nonce = Err("the SCRAM nonce is not the server's");
+
     check(combined_nonce.clone(), PROOF, Ok(()));
     check(
         format!("{CLIENT_NONCE}{combined_nonce}"),
@@ -178,6 +185,7 @@ fn the_server_accepts_its_own_nonce_in_exactly_two_forms() {
 fn a_proof_of_another_length_or_header_is_refused() {
     let valid = STANDARD.decode(PROOF).unwrap();
     let longer = [&valid[..], &[0]].concat();
+
     for (binding, proof) in [
         ("biws", &valid[..31]),
         ("biws", &longer[..]),
@@ -210,6 +218,7 @@ fn a_client_refuses_a_server_with_invalid_scram_messages() {
             "{challenge}"
         );
     }
+
     for server_final in [
         format!("v={PROOF}"),
         "v=".into(),
@@ -239,17 +248,20 @@ fn only_the_right_password_logs_in() {
         .with_user("b", ScramHash::Sha512, "word");
     let mut verifiers = CredentialVerifiers::default();
     verifiers.passwords.insert("c", &"listed".into());
+
     let check = |credentials: ClientCredentials, expected: Option<&str>| {
         let actual = login(&credentials, &users, &verifiers);
         let actual = actual.map(|identity| identity.principal.name().to_owned());
         let expected = expected.map(str::to_owned).ok_or(Error::wrong_password());
         assert_eq!(actual, expected, "{credentials:?}");
     };
+
     check(scram(ScramHash::Sha256, "a=,ä", "pä,ss"), Some("a=,ä"));
     check(scram(ScramHash::Sha512, "b", "word"), Some("b"));
     check(plain("a=,ä", "pä,ss"), Some("a=,ä"));
     check(plain("b", "word"), Some("b"));
     check(plain("c", "listed"), Some("c"));
+
     check(scram(ScramHash::Sha512, "b", "wor"), None);
     check(scram(ScramHash::Sha256, "b", "word"), None);
     check(scram(ScramHash::Sha256, "c", "listed"), None);
@@ -264,6 +276,7 @@ fn an_unknown_user_gets_a_challenge_like_a_known_one() {
     let salt = b"0f3kq9z7x1m2n8b4v6c5l0p1a";
     let real = StoredCredential::derive(ScramHash::Sha256, &"x".into(), salt, 8192);
     let users = TestUsers(vec![("known", ScramHash::Sha256, real)]);
+
     let challenge_for = |user: &str| {
         let mut server =
             ServerLogin::new(SaslMechanism::Scram(ScramHash::Sha256), [1; NONCE_BYTES]);
@@ -274,6 +287,7 @@ fn an_unknown_user_gets_a_challenge_like_a_known_one() {
         };
         String::from_utf8(challenge).unwrap()
     };
+
     let known_challenge = challenge_for("known");
     let unknown_challenge = challenge_for("unknown");
     assert!(
@@ -282,6 +296,7 @@ fn an_unknown_user_gets_a_challenge_like_a_known_one() {
     );
     assert_eq!(unknown_challenge, challenge_for("unknown"));
     assert_ne!(unknown_challenge, challenge_for("another"));
+
     let decoy = UserAccount::find_newest(&users, "unknown");
     assert_eq!(
         (decoy.hash, decoy.credential.iterations),
@@ -299,6 +314,7 @@ fn an_identity_is_revoked_with_its_credential() {
         &CredentialVerifiers::default(),
     )
     .unwrap();
+
     assert!(!identity.is_revoked(&users("old").with_user("b", ScramHash::Sha256, "other")));
     assert!(identity.is_revoked(&users("new")));
     assert!(identity.is_revoked(&TestUsers::default()));
@@ -318,6 +334,7 @@ fn plain_and_bearer_messages_are_those_of_their_rfcs() {
             "{invalid:?}"
         );
     }
+
     // RFC 7628, section 4.1.
     let example = "n,a=user@example.com,\x01host=server.example.com\x01port=143\x01\
                    auth=Bearer vF9dft4qmTc2Nvb3RlckBhbHRhdmlzdGEuY29tCg==\x01\x01";
@@ -327,12 +344,14 @@ fn plain_and_bearer_messages_are_those_of_their_rfcs() {
         token.expose_secret(),
         "vF9dft4qmTc2Nvb3RlckBhbHRhdmlzdGEuY29tCg=="
     );
+
     let extensions = vec![("a".into(), "b".into())];
     let (mut client, sent) = ClientLogin::start(&ClientCredentials::Bearer {
         token: "t".into(),
         extensions,
     });
     assert_eq!(sent.expose_secret(), b"n,,\x01auth=Bearer t\x01a=b\x01\x01");
+
     let refused = client.step(br#"{"status":"invalid_token"}"#).unwrap_err();
     assert_eq!(refused.kind, ErrorKind::Refused);
 }
@@ -346,6 +365,7 @@ fn nobody_acts_for_another_user() {
         ..CredentialVerifiers::default()
     };
     let token = issuer.token("kurt", TimestampMs(2_000_000));
+
     for (id, passes) in [("kurt", true), ("admin", false)] {
         for (mechanism, message) in [
             (SaslMechanism::Plain, format!("{id}\0kurt\0x")),
@@ -375,6 +395,7 @@ fn a_token_without_a_key_set_is_refused() {
         token,
         extensions: Vec::new(),
     };
+
     let check = |tokens: Option<TokenVerifier>| {
         let verifiers = CredentialVerifiers {
             tokens: tokens.map(Arc::new),
@@ -384,6 +405,7 @@ fn a_token_without_a_key_set_is_refused() {
             .err()
             .map(|error| error.kind)
     };
+
     assert_eq!(check(None), Some(ErrorKind::Refused));
     assert_eq!(
         check(Some(TokenVerifier::new(TestIssuer::rules()))),
@@ -399,6 +421,7 @@ fn mutated_messages_never_panic_and_never_log_in() {
         tokens: Some(Arc::new(TestIssuer::new(1).verifier())),
         ..CredentialVerifiers::default()
     };
+
     let client_first = format!("n,a=user,n=user,r={CLIENT_NONCE},x=y");
     let client_final = format!(
         "c=bixhPXVzZXIs,r={CLIENT_NONCE}{},p={PROOF}",
@@ -408,6 +431,7 @@ fn mutated_messages_never_panic_and_never_log_in() {
         "n,,\x01auth=Bearer {}\x01\x01",
         TestIssuer::new(2).token("a", NOW)
     );
+
     let mut random = Random::new(5);
     for round in 0..6000 {
         let (mechanism, previous_message, seed) = [
@@ -431,6 +455,7 @@ fn mutated_messages_never_panic_and_never_log_in() {
                     .is_ok()
             );
         }
+
         let mutant = corelog_fuzz::mutate(&mut random, seed.as_bytes(), "=,ä\x01".as_bytes());
         match server.step(&mutant, &users, &verifiers) {
             Ok(ServerStep::Check(check)) => assert!(check.run(NOW).is_err()),
@@ -449,6 +474,7 @@ fn secrets_never_print() {
         !output.contains("hidden") && !output.contains("key"),
         "{output}"
     );
+
     let first = random_password();
     let second = random_password();
     assert_eq!(first.expose_secret().len(), 32);

@@ -18,10 +18,12 @@ pub(crate) fn parse_message(message: &str) -> Result<(&str, SecretString), Error
     let [authorization_id, user, password] = parts[..] else {
         return Err(Error::malformed("a PLAIN message must have three parts"));
     };
+
     check_username(user)?;
     check_authorization_id(Some(authorization_id).filter(|id| !id.is_empty()), user)?;
     if password.is_empty() {
         return Err(Error::malformed("the password is empty"));
     }
+
     Ok((user, password.into()))
 }

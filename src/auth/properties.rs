@@ -37,9 +37,11 @@ pub fn parse_properties(text: &str) -> Vec<Property> {
                 break;
             }
         }
+
         if entry.is_empty() || is_comment {
             continue;
         }
+
         let (name, value) = split_name_value(&entry);
         let value = unescape(value);
         entries.push(Property {
@@ -48,6 +50,7 @@ pub fn parse_properties(text: &str) -> Vec<Property> {
             value: unquote(value.trim()).to_owned(),
         });
     }
+
     entries
 }
 
@@ -62,6 +65,7 @@ pub fn read_as_latin1(text: &str) -> String {
 fn continues_pem(entry: &str, line: &str) -> bool {
     const BEGIN: &str = "-----BEGIN ";
     const END: &str = "-----END ";
+
     let line = line
         .trim()
         .trim_end_matches(['\\', ' '])
@@ -72,6 +76,7 @@ fn continues_pem(entry: &str, line: &str) -> bool {
         let is_empty = value.trim_matches([' ', '"', '\'', '\\']).is_empty();
         return entry.contains(BEGIN) || name.contains("ssl.") && is_empty;
     }
+
     let body = line
         .split_once(END)
         .map_or(line, |(body, _)| body.trim_end());
@@ -80,6 +85,7 @@ fn continues_pem(entry: &str, line: &str) -> bool {
         .chars()
         .all(|c| c.is_ascii_alphanumeric() || "+/".contains(c));
     let is_header = line.starts_with("Proc-Type:") || line.starts_with("DEK-Info:");
+
     (is_base64 || is_header)
         && entry
             .rfind(BEGIN)
@@ -101,6 +107,7 @@ fn split_name_value(line: &str) -> (&str, &str) {
         escaped = !escaped && c == '\\';
         is_separator
     });
+
     let (name, rest) = line.split_at(end.unwrap_or(line.len()));
     let rest = rest.trim_start();
     let value = rest.strip_prefix(['=', ':']).unwrap_or(rest);
@@ -116,6 +123,7 @@ fn unescape(text: &str) -> String {
             unescaped.push(c);
             continue;
         }
+
         match chars.next() {
             Some('t') => unescaped.push('\t'),
             Some('n') => unescaped.push('\n'),
@@ -134,6 +142,7 @@ fn unescape(text: &str) -> String {
             None => {}
         }
     }
+
     unescaped
 }
 
@@ -167,6 +176,7 @@ mod tests {
                 .collect();
             assert_eq!(entries, expected, "{text:?}");
         };
+
         check("# a\n! b\n\n  c = d \n", &[(4, "c", "d")]);
         check(
             "a:b\nc d\ne\nf==g",
@@ -187,6 +197,7 @@ mod tests {
     fn no_line_of_a_key_becomes_a_name() {
         let pem = "-----BEGIN PRIVATE KEY-----\nAb+/\nCd==\n-----END PRIVATE KEY-----";
         let continued = |line_end| pem.replace('\n', line_end);
+
         for (text, expected) in [
             (format!("ssl.key={pem}"), "ssl.key"),
             (format!("ssl.key=\n{pem}\n{pem}"), "ssl.key"),

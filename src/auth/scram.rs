@@ -52,6 +52,7 @@ impl<'m> Gs2Header<'m> {
                 "the first message must start with n,, (there is no channel binding)",
             ));
         };
+
         let authorization_id = match id {
             "" => None,
             id => Some(unescape_username(attribute_value(Some(id), "a=")?)?),
@@ -84,6 +85,7 @@ impl<'m> ClientFirstMessage<'m> {
         let user = unescape_username(attribute_value(parts.next(), "n=")?)?;
         check_username(&user)?;
         check_authorization_id(header.authorization_id.as_deref(), &user)?;
+
         let nonce = attribute_value(parts.next(), "r=")?;
         let is_printable = nonce.bytes().all(|byte| byte.is_ascii_graphic());
         if !is_printable || !(1..=NONCE_CHARACTERS_MAX).contains(&nonce.len()) {
@@ -92,6 +94,7 @@ impl<'m> ClientFirstMessage<'m> {
         if parts.any(|extension| extension == "tokenauth=true") {
             return Err(Error::refused("delegation tokens are not supported"));
         }
+
         Ok(Self {
             user,
             gs2_header: header.text,
@@ -112,6 +115,7 @@ impl<'m> ClientFirstMessage<'m> {
             salt, iterations, ..
         } = &account.credential;
         let server_first = format!("r={nonce},s={},i={iterations}", STANDARD.encode(salt));
+
         let state = ServerAwaitingProof {
             account,
             channel_binding: STANDARD.encode(self.gs2_header),
@@ -143,12 +147,14 @@ impl ServerAwaitingProof {
         let (without_proof, proof) = message.rsplit_once(',').unzip();
         let proof = decode_base64(attribute_value(proof, "p=")?)?;
         let without_proof = without_proof.unwrap_or_default();
+
         let mut parts = without_proof.split(',');
         if attribute_value(parts.next(), "c=")? != self.channel_binding {
             return Err(Error::malformed(
                 "the SCRAM header differs from the first message's",
             ));
         }
+
         let nonce = attribute_value(parts.next(), "r=")?.as_bytes();
         // `|` here and `&` below don't short-circuit, so the timing doesn't depend on the first
         // result.
@@ -157,6 +163,7 @@ impl ServerAwaitingProof {
         {
             return Err(Error::refused("the SCRAM nonce is not the server's"));
         }
+
         let UserAccount {
             hash, credential, ..
         } = &self.account;
@@ -167,6 +174,7 @@ impl ServerAwaitingProof {
         let stored_key = hash.digest(&xor(&proof, client_signature.as_ref()));
         let is_proven = constant_time_eq(stored_key.as_ref(), &credential.stored_key)
             & (proof.len() == hash.digest_bytes());
+
         let server_signature = hash.hmac(&credential.server_key, transcript.as_bytes());
         let identity = self.account.authenticate(is_proven)?;
         Ok((identity, format!("v={}", STANDARD.encode(server_signature))))
@@ -214,6 +222,7 @@ impl ClientAwaitingChallenge {
                 "the server's SCRAM nonce does not extend the client's",
             ));
         }
+
         let salt = decode_base64(attribute_value(parts.next(), "s=")?)?;
         let iterations = attribute_value(parts.next(), "i=")?.parse().unwrap_or(0);
         if !(ITERATIONS_MIN..=CLIENT_ITERATIONS_MAX).contains(&iterations) {
@@ -221,14 +230,17 @@ impl ClientAwaitingChallenge {
                 "the server's SCRAM iterations are not within {ITERATIONS_MIN} to {CLIENT_ITERATIONS_MAX}"
             )));
         }
+
         let hash = self.hash;
         let salted = salted_password(hash, &self.password, &salt, iterations);
         let salted = salted.expose_secret();
         let credential = StoredCredential::from_salted_password(hash, salted, &salt, iterations);
+
         let without_proof = format!("c={},r={nonce}", STANDARD.encode(GS2_HEADER));
         let transcript = format!("{},{challenge},{without_proof}", self.client_first_bare);
         let client_signature = hash.hmac(&credential.stored_key, transcript.as_bytes());
         let proof = xor(hash.client_key(salted).as_ref(), client_signature.as_ref());
+
         let server_signature = hash.hmac(&credential.server_key, transcript.as_bytes());
         let client_final = format!("{without_proof},p={}", STANDARD.encode(proof));
         Ok((
@@ -248,6 +260,7 @@ impl ClientAwaitingSignature {
         if message.starts_with("e=") {
             return Err(Error::wrong_password());
         }
+
         let signature = decode_base64(attribute_value(message.split(',').next(), "v=")?)?;
         if constant_time_eq(&signature, &self.0) {
             Ok(())

@@ -111,6 +111,7 @@ impl ServerLogin {
         let state = std::mem::replace(&mut self.state, ServerLoginState::Finished);
         let message = str::from_utf8(message_bytes);
         let message = message.map_err(|_| Error::malformed("a SASL message is not UTF-8"))?;
+
         match state {
             ServerLoginState::AwaitingPlain => {
                 let (user, password) = plain::parse_message(message)?;
@@ -127,6 +128,7 @@ impl ServerLogin {
                 let client_first = ClientFirstMessage::parse(message)?;
                 self.claimed_principal = Some(Principal::user(&client_first.user));
                 check_users_known(users)?;
+
                 let account = UserAccount::find(users, &client_first.user, hash);
                 let (scram_state, challenge) = client_first.challenge(account, &nonce);
                 self.state = ServerLoginState::AwaitingProof(Box::new(scram_state));
@@ -159,10 +161,12 @@ impl CredentialCheck {
         if password.expose_secret().is_empty() {
             return Err(Error::malformed("the password is empty"));
         }
+
         let is_configured = verifiers.passwords.matches(user, &password);
         if !is_configured {
             check_users_known(users)?;
         }
+
         Ok(Self(CheckInput::Password {
             account: UserAccount::find_newest(users, user),
             is_configured,

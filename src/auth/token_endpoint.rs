@@ -52,6 +52,7 @@ impl TokenEndpoint {
             let bytes = url.fetch(None).await?;
             return self.parse_token(str::from_utf8(&bytes).ok(), None);
         };
+
         let credentials = [self.client_id.as_str(), self.client_secret.expose_secret()];
         let credentials = credentials
             .map(|text| self.encode_parameter(text))
@@ -64,6 +65,7 @@ impl TokenEndpoint {
             )
             .header(ACCEPT, "application/json")
             .header(CONTENT_TYPE, "application/x-www-form-urlencoded");
+
         let scope = self.scope.as_deref().map(|scope| {
             format!(
                 "&scope={}",
@@ -71,6 +73,7 @@ impl TokenEndpoint {
             )
         });
         let form = format!("grant_type=client_credentials{}", scope.unwrap_or_default());
+
         let (status, body) = url
             .with_timeout(endpoint.send_request(request, form.into(), self.tls.clone()))
             .await?;
@@ -85,6 +88,7 @@ impl TokenEndpoint {
                 seconds.map(Duration::from_secs),
             );
         }
+
         // Quote only the error code, because the error's description may contain the secret.
         let is_code = |code: &&str| {
             code.len() <= ERROR_CODE_BYTES_MAX
@@ -93,6 +97,7 @@ impl TokenEndpoint {
         let code = response["error"].as_str().filter(is_code);
         let code = code.map_or(String::new(), |code| format!(" ({code})"));
         let message = format!("{url} returned no token: it responded with {status}{code}");
+
         if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS {
             Err(Error::unavailable(message))
         } else {
@@ -129,6 +134,7 @@ impl TokenEndpoint {
                 self.url
             )));
         }
+
         let value = text.into();
         Ok(AccessToken { value, lifetime })
     }

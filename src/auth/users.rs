@@ -182,6 +182,7 @@ impl UserAccount {
 /// password.
 fn decoy_credential(users: &dyn UserStore, name: &str, hash: ScramHash) -> StoredCredential {
     const BASE_36: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
+
     let template = users.decoy_template(hash);
     // If real users have the same salt for both mechanisms, the decoy must have too.
     let [sha256_salt, sha512_salt] =
@@ -191,12 +192,14 @@ fn decoy_credential(users: &dyn UserStore, name: &str, hash: ScramHash) -> Store
     } else {
         hash
     };
+
     let seed = [&seed_hash.mechanism_code().to_be_bytes(), name.as_bytes()].concat();
     let mut salt = ScramHash::Sha512
         .hmac(&users.decoy_key(), &seed)
         .as_ref()
         .to_vec();
     salt.truncate(template.as_ref().map_or(SALT_BYTES, |real| real.salt.len()));
+
     // Kafka's tools generate salts of digits and lowercase letters.
     if template
         .as_ref()
@@ -206,6 +209,7 @@ fn decoy_credential(users: &dyn UserStore, name: &str, hash: ScramHash) -> Store
             *byte = BASE_36[usize::from(*byte) % BASE_36.len()];
         }
     }
+
     StoredCredential {
         iterations: template.map_or(ITERATIONS_MIN, |real| real.iterations),
         salt,

@@ -85,6 +85,7 @@ impl CheckArgs {
             None => "corelog config explain".into(),
         };
         let mut lines = check_settings(sources, &explain_command).await?;
+
         let verdict = if lines.iter().any(|line| line.starts_with("warning:")) {
             "a node starts with these settings, but see the warnings above"
         } else {
@@ -102,6 +103,7 @@ impl ExplainArgs {
             .flags
             .load_sources(self.file.as_deref(), &env_variables());
         let rows = explain(&mut sources);
+
         if self.format == OutputFormat::Json {
             let rows = rows.iter().map(|row| {
                 json!({
@@ -130,6 +132,7 @@ impl ExplainArgs {
                 &cells.collect::<Vec<_>>(),
             ))?;
         }
+
         // Report errors last, because the list shows where each invalid value comes from.
         check_settings(sources, "").await.map(drop)
     }

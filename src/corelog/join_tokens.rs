@@ -89,6 +89,7 @@ impl TokenArgs {
             .signer()
             .issue_token(expires, self.uses.and_then(NonZeroU16::new));
         print(&format!("{}\n", token.encode().expose_secret()))?;
+
         if let Some(operator) = self.node.client(dir, keys)?
             && let Err(error) = operator.record_token(&token).await
         {
@@ -110,6 +111,7 @@ async fn list_tokens(operator: &SecurityClient, format: OutputFormat) -> Result<
             .map_err(CommandError::refused)?,
     );
     tokens.sort_by_key(|(_, token)| token.expires_ms);
+
     if format == OutputFormat::Json {
         let rows = tokens.iter().map(|(id, token)| {
             let mut row = json!(token);
@@ -118,6 +120,7 @@ async fn list_tokens(operator: &SecurityClient, format: OutputFormat) -> Result<
         });
         return print_json(&json!(rows.collect::<Vec<_>>()));
     }
+
     let rows = tokens.into_iter().map(|(id, token)| {
         let uses_max = token.uses_max.map_or("-".to_owned(), |max| max.to_string());
         vec![

@@ -38,6 +38,7 @@ impl MigrateArgs {
         let io_failure = |path: &Path, error: io::Error| {
             CommandError::refused(format!("{}: {error}", path.display()))
         };
+
         let from = dir.path();
         let to = std::path::absolute(self.to).map_err(CommandError::usage)?;
         let (handle, metadata) =
@@ -45,6 +46,7 @@ impl MigrateArgs {
         if metadata.uid() == 0 {
             return Ok(());
         }
+
         let owner = FileOwner::for_directory(dir);
         let shown = from.display();
         if owner.run_as(|| read_feature_level(&from.join("corelog.toml")))? < LEVEL_OF_JOIN_TOKENS {
@@ -52,16 +54,19 @@ impl MigrateArgs {
                 "{shown} stays the service's until `corelog cluster upgrade finalize`.\n"
             ));
         }
+
         let permits = |bits: u32| metadata.mode() & bits == bits;
         if !permits(OTHERS_READ_EXECUTE) && (metadata.gid() == 0 || !permits(GROUP_READ_EXECUTE)) {
             return Err(CommandError::refused(format!(
                 "the service could not read {shown} if root owned it: chmod 755 {shown}"
             )));
         }
+
         // Only the owner keeps write permission.
         let mode = Permissions::from_mode(metadata.mode() & 0o755);
         create_dir_like(&to, &metadata, mode.clone()).map_err(|error| io_failure(&to, error))?;
         owner.run_as(|| dir.move_files(&to).map_err(CommandError::refused))?;
+
         let chowned = handle
             .set_permissions(mode.clone())
             .and_then(|()| fchown(&handle, Some(0), None));
@@ -69,6 +74,7 @@ impl MigrateArgs {
         chowned
             .and_then(|()| handle.set_permissions(mode))
             .map_err(|error| io_failure(from, error))?;
+
         print(&format!(
             "{shown} belongs to root now, and the node's files are in {}.\n",
             to.display()
@@ -99,6 +105,7 @@ fn open_dir_no_follow(path: &Path) -> io::Result<(File, Metadata)> {
             return Ok((handle, opened));
         }
     }
+
     Err(io::Error::other(
         "it is a link or a file, so nothing was changed",
     ))
@@ -111,10 +118,12 @@ fn create_dir_like(path: &Path, template: &Metadata, mode: Permissions) -> io::R
         Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(error),
         _ => {}
     }
+
     let (handle, metadata) = open_dir_no_follow(path)?;
     if metadata.uid() != template.uid() && path.read_dir()?.next().is_some() {
         return Err(io::Error::other("it holds another user's files"));
     }
+
     fchown(&handle, Some(template.uid()), Some(template.gid()))?;
     handle.set_permissions(mode)?;
     // Flush the parent, so that the new directory survives a power loss.

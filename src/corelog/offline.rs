@@ -131,6 +131,7 @@ fn check_stopped(dir: &Path) -> Result<(), CommandError> {
             dir.display()
         )));
     }
+
     if let Ok(lock) = File::open(dir.join("LOCK"))
         && lock.try_lock_shared().is_err()
     {
@@ -146,6 +147,7 @@ impl VerifyArgs {
     /// Prints each corrupt range, and fails if there is one.
     fn run(self) -> Result<(), CommandError> {
         check_stopped(&self.dir)?;
+
         let findings = log_tools::verify(&self.dir).map_err(CommandError::refused)?;
         match self.format {
             OutputFormat::Json => {
@@ -158,6 +160,7 @@ impl VerifyArgs {
                 print(&(lines.join("\n") + "\n"))?;
             }
         }
+
         if findings.is_empty() {
             return Ok(());
         }
@@ -175,6 +178,7 @@ impl SalvageArgs {
                 self.out.display()
             )));
         }
+
         let salvaged = log_tools::salvage(&self.dir, &self.out).map_err(CommandError::refused)?;
         match self.format {
             OutputFormat::Json => {
@@ -193,6 +197,7 @@ impl RecoverArgs {
     /// Prints the node's replicas. With `--lost`, also makes the node a cluster of its own.
     fn run(self) -> Result<(), CommandError> {
         check_stopped(&self.dir)?;
+
         let numbering = if self.keep_offsets {
             OffsetNumbering::Keep
         } else {
@@ -200,6 +205,7 @@ impl RecoverArgs {
         };
         let report = log_tools::recover(&self.dir, self.lost, numbering);
         let report = report.map_err(CommandError::refused)?;
+
         match self.format {
             OutputFormat::Json => print_json(&recovery_json(&report)),
             OutputFormat::Text => print(&recovery_text(&report)),
@@ -244,6 +250,7 @@ fn recovery_text(report: &RecoveryReport) -> String {
             others.join(", ")
         }
     );
+
     for partition in &report.partitions {
         let others: Vec<String> = partition
             .other_nodes
@@ -260,6 +267,7 @@ fn recovery_text(report: &RecoveryReport) -> String {
             (true, Some(_)) => ", SOME ARE CORRUPT",
             (true, None) => ", IT MAY BE LOST WITH A CORRUPT JOURNAL",
         };
+
         if !others.is_empty() {
             text += &format!("; other replicas: nodes {}", others.join(", "));
         }
@@ -268,12 +276,14 @@ fn recovery_text(report: &RecoveryReport) -> String {
         }
         text += "\n";
     }
+
     let tiered = report
         .partitions
         .iter()
         .filter(|partition| partition.is_tiered);
     let tiered_topics = tiered.map(|partition| partition.topic.as_str()).collect();
     text += &format_restore_advice(report.tier_location.as_ref(), &tiered_topics);
+
     text + &match &report.new_cluster {
         Some(cluster) => format!(
             "node {node} has these records alone now, as cluster {cluster}. Start it as always, and let new machines \
@@ -310,6 +320,7 @@ fn recovery_json(report: &RecoveryReport) -> serde_json::Value {
             "others": partition.other_nodes.iter().map(|node| node.0).collect::<Vec<_>>(),
         })
     });
+
     json!({
         "node": report.node.0,
         "cluster": report.cluster,

@@ -43,6 +43,7 @@ impl ReadyArgs {
                 .set("http.listen", address)
                 .map_err(CommandError::usage)?;
         }
+
         let started_at = Instant::now();
         while let Err(reason) = check_ready(settings.http_listen) {
             if started_at.elapsed().as_secs() >= self.wait {
@@ -50,6 +51,7 @@ impl ReadyArgs {
             }
             Runtime::housekeeping().sleep(RETRY_INTERVAL).await;
         }
+
         print("ready\n")
     }
 }
@@ -61,6 +63,7 @@ fn check_ready(address: SocketAddr) -> Result<(), String> {
             "no node responds at {address} ({reason}): start it, or give its http.listen with --http"
         )
     };
+
     let response = request_ready(address).map_err(|error| no_node(&error.to_string()))?;
     let (head, body) = response.split_once("\r\n\r\n").unwrap_or_default();
     match head.split(' ').nth(1) {
@@ -76,6 +79,7 @@ fn request_ready(address: SocketAddr) -> io::Result<String> {
     let mut stream = TcpStream::connect_timeout(&address, REQUEST_TIMEOUT)?;
     stream.set_read_timeout(Some(REQUEST_TIMEOUT))?;
     stream.write_all(b"GET /ready HTTP/1.0\r\nHost: localhost\r\n\r\n")?;
+
     let mut response = String::new();
     stream
         .take(RESPONSE_BYTES_MAX)

@@ -97,11 +97,13 @@ impl SecurityArgs {
             .map(SecurityDir::new)
             .or_else(|| SecurityDir::from_env_or_default().filter(|_| !is_init));
         let dir = dir.unwrap_or_else(|| SecurityDir::new(SecurityDir::DEFAULT));
+
         let owner = match self.command {
             // The migration needs root, and switches to the owner itself.
             SecurityCommand::Migrate(_) => FileOwner::default(),
             _ => FileOwner::for_directory(&dir),
         };
+
         owner
             .run_as(|| Ok(self.run_in(dir)))
             .unwrap_or_else(|failure| failure.report())
@@ -115,6 +117,7 @@ impl SecurityArgs {
                     "the security directory is off: name one with --dir DIR",
                 ));
             }
+
             let authority = || load_authority(&dir).map_err(CommandError::usage);
             match self.command {
                 SecurityCommand::Init => run_init(&dir),
@@ -186,6 +189,7 @@ async fn rotate_authority(
             "Only one authority is trusted. Give authority.pem to all clients that still trust an earlier one.",
         ),
     };
+
     let (rotated, prefix) = match node {
         Some(node) => (
             rotation
@@ -199,6 +203,7 @@ async fn rotate_authority(
         ),
     };
     rotated.map_err(CommandError::refused)?;
+
     print(&format!("{prefix}{message}\n"))
 }
 
@@ -215,6 +220,7 @@ fn rotation_text(authorities: AuthorityFingerprints) -> String {
 /// Runs `corelog security init`, and prints the created files and the next steps.
 fn run_init(dir: &SecurityDir) -> Result<(), CommandError> {
     init_security_dir(dir).map_err(CommandError::refused)?;
+
     let path = std::path::absolute(dir.path()).unwrap_or_else(|_| dir.path().to_owned());
     let shown = path.display();
     let export = if path.as_os_str() == SecurityDir::DEFAULT {
@@ -225,6 +231,7 @@ fn run_init(dir: &SecurityDir) -> Result<(), CommandError> {
             SecurityDir::ENV_VAR
         )
     };
+
     let files = SecurityDir::new(&path).files_dir();
     let shown = files.display();
     print(&format!(
@@ -261,6 +268,7 @@ async fn print_status(
     let reports = surveyed.as_deref().unwrap_or_default();
     let anchor = authority.signer().anchor();
     let local_expiry = dir.load_node_key().map(|key| key.certificate().not_after);
+
     if format == OutputFormat::Json {
         print_json(&json!({
             "dir": dir.path().to_string_lossy(),
@@ -282,11 +290,13 @@ async fn print_status(
             surveyed.as_deref().map(nodes_table).unwrap_or_default(),
         ))?;
     }
+
     let node_errors = reports.iter().filter_map(|report| {
         let error = report.status.as_ref().err()?;
         Some(format!("node {} at {}: {error}", report.node, report.name))
     });
     let node_errors: Vec<String> = node_errors.collect();
+
     match surveyed {
         Err(error) => Err(CommandError {
             code: EXIT_UNREACHABLE,
@@ -319,6 +329,7 @@ fn nodes_table(reports: &[NodeSecurityReport]) -> String {
     if reports.is_empty() {
         return "No node has listened for peers with this directory yet.\n".to_owned();
     }
+
     let row = |report: &NodeSecurityReport| {
         let (stage, expires) = match &report.status {
             Ok(status) => (
@@ -335,12 +346,14 @@ fn nodes_table(reports: &[NodeSecurityReport]) -> String {
         ]
     };
     let rows: Vec<_> = reports.iter().map(row).collect();
+
     let mut statuses = reports.iter().flat_map(|report| &report.status);
     let hint = if statuses.any(|status| status.stage < PeerTlsStage::Require) {
         "Nodes don't require TLS of each other yet: run `corelog security enable`.\n"
     } else {
         ""
     };
+
     format_table(&["NODE", "ADDRESS", "STAGE", "CERTIFICATE-EXPIRES"], &rows) + hint
 }
 
@@ -369,9 +382,11 @@ async fn enable_peer_tls(
                  the next steps.\n"
             }
         };
+
         // The rollout continues even if stdout is closed.
         drop(print(line));
     };
+
     client
         .enable_tls(on_progress)
         .await

@@ -45,6 +45,7 @@ impl ServeArgs {
                 ..CommandError::refused(&end)
             })
         });
+
         match served {
             Ok(()) => ExitCode::SUCCESS,
             Err(failure) => {
@@ -61,6 +62,7 @@ impl ServeArgs {
             None => "corelog config explain".into(),
         };
         let (settings, lines) = self.read_settings(&explain_command)?;
+
         // The broker starts even if stdout is closed.
         let mut out = io::stdout().lock();
         let _ = lines.iter().try_for_each(|line| writeln!(out, "{line}"));
@@ -76,6 +78,7 @@ impl ServeArgs {
         // A pipe would be empty the second time.
         let is_pipe = self.config.as_ref().is_some_and(|path| !path.is_file());
         let mut attempts = 0;
+
         loop {
             let mut sources = self
                 .flags
@@ -87,6 +90,7 @@ impl ServeArgs {
             if names.is_empty() {
                 return result;
             }
+
             attempts += 1;
             match wait_for_names(&names).map_err(CommandError::refused)? {
                 NamesResolved::Immediately

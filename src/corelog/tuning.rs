@@ -106,6 +106,7 @@ impl TuneArgs {
                     .map_err(to_failure)
             };
             let only = |ids: &SettingIds| selected(SettingFilter::only(&ids.ids));
+
             match &self.command {
                 None => self.check(&host, &selected(SettingFilter::only(&[]))?),
                 Some(TuneCommand::Check { only: ids, .. }) => self.check(&host, &only(ids)?),
@@ -126,6 +127,7 @@ impl TuneArgs {
             before: self.measure_latencies(host)?,
             after: Vec::new(),
         };
+
         let text = match self.command {
             Some(TuneCommand::Check { all: true, .. }) => {
                 report::all_settings_text(&surveyed.findings)
@@ -134,6 +136,7 @@ impl TuneArgs {
         };
         let text = text + &report::data_location_text(&broker, &surveyed);
         self.print(text, report::survey_json(&broker, &surveyed), &measured)?;
+
         report::check_no_deviations(&surveyed.findings, host.check_may_change().err())
     }
 
@@ -144,6 +147,7 @@ impl TuneArgs {
                 "--measure goes with check, apply or undo",
             ));
         }
+
         let broker = self.broker_settings(host)?;
         let surveyed = inspect_host(host, &broker, selection);
         let json = report::survey_json(&broker, &surveyed);
@@ -158,9 +162,11 @@ impl TuneArgs {
     fn apply(&self, host: &Host, selection: &SettingFilter) -> Result<(), CommandError> {
         host.check_may_change().map_err(to_failure)?;
         let broker = self.broker_settings(host)?;
+
         let before = self.measure_latencies(host)?;
         let applied = apply(host, &broker, selection).map_err(to_failure)?;
         let (measured, measure_result) = self.measure_after_change(host, before);
+
         let text = report::applied_text(&applied, host.is_unit_enabled(TUNE_UNIT));
         self.print(text, report::applied_json(&applied), &measured)?;
         report::check_no_failures(&applied.outcomes).and(measure_result)
@@ -200,11 +206,13 @@ impl TuneArgs {
         if !self.measure {
             return Ok(Vec::new());
         }
+
         let broker = self.broker_settings(host)?;
         let cpus = inspect_host(host, &broker, &SettingFilter::default()).cpus;
         let data = host.path(&broker.data_dir);
         // The data directory may not exist yet.
         let dir = data.ancestors().find(|dir| dir.is_dir());
+
         measure_host_latencies(dir.unwrap_or(&data), &cpus).map_err(|error| CommandError {
             hint: Some("--measure writes 64 MiB to the data directory, with direct I/O.".into()),
             ..CommandError::refused(error)
@@ -222,6 +230,7 @@ impl TuneArgs {
         if self.format == OutputFormat::Text {
             return print(&(text + &report::latencies_text(before, after)));
         }
+
         if self.measure {
             json["latency"] = json!({ "before": before, "after": after });
         }
@@ -247,6 +256,7 @@ impl TuneArgs {
             .config
             .as_ref()
             .or(uses_package_config.then_some(&package_config));
+
         let mut sources = SettingsLoader::default();
         if let Some(file) = file {
             sources.load_file(file);
@@ -258,11 +268,13 @@ impl TuneArgs {
                 sources.load_flag(&format!("--{name}"), name, value);
             }
         }
+
         let settings = sources.finish_unchecked().map_err(|errors| CommandError {
             hint: (file == Some(&package_config) && std::fs::File::open(&package_config).is_err())
                 .then(|| "Use sudo, or name the data directory with --data.".into()),
             ..invalid_settings(&errors)
         })?;
+
         let is_overridden = self.data.is_some() || std::env::var_os("CORELOG_DATA").is_some();
         // A relative path in the package's file starts at the service's working directory.
         let data = if file == Some(&package_config) && !is_overridden {
@@ -270,11 +282,13 @@ impl TuneArgs {
         } else {
             std::path::absolute(&settings.data_dir).map_err(CommandError::usage)?
         };
+
         let cores = match settings.cores {
             CoreChoice::All => CoresSetting::All,
             CoreChoice::Count(count) => CoresSetting::Count(count.into()),
             CoreChoice::Cpus(cpus) => CoresSetting::Cpus(cpus),
         };
+
         Ok(TuningTarget {
             data_dir: data,
             cores,

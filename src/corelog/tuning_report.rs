@@ -31,6 +31,7 @@ pub(crate) fn all_settings_text(findings: &[TuningFinding]) -> String {
         [finding_row(finding), more].concat()
     };
     let rows: Vec<_> = findings.iter().map(row).collect();
+
     format_table(&[&FINDING_COLUMNS[..], &["STATUS", "ID"]].concat(), &rows)
         + &manual_steps_text(findings)
 }
@@ -62,11 +63,13 @@ pub(crate) fn explanations_text(findings: &[TuningFinding]) -> String {
                 "this kernel, container or virtual machine doesn't show it".into()
             }
         };
+
         let reboot = if setting.survives_reboot {
             "survives".to_owned()
         } else {
             format!("doesn't survive, unless {TUNE_UNIT} is enabled")
         };
+
         let lines = [
             ("id", setting.id.as_str()),
             ("now", or_dash(finding.current.as_deref())),
@@ -79,6 +82,7 @@ pub(crate) fn explanations_text(findings: &[TuningFinding]) -> String {
         let lines = lines.map(|(name, value)| format!("  {name:9} {value}\n"));
         format!("{}\n{}", finding.name, lines.concat())
     };
+
     findings.iter().map(explain).collect::<Vec<_>>().join("\n")
 }
 
@@ -97,6 +101,7 @@ pub(crate) fn applied_text(applied: &ApplyReport, applies_at_boot: bool) -> Stri
     {
         return text;
     }
+
     let reboot_note = if applies_at_boot {
         format!("{TUNE_UNIT} applies the settings again at each boot.")
     } else {
@@ -134,6 +139,7 @@ pub(crate) fn latencies_text(before: &[HostLatency], after: &[HostLatency]) -> S
             .collect()
     };
     let rows: Vec<Vec<String>> = before.iter().enumerate().map(row).collect();
+
     let columns: &[&str] = match (before, after) {
         ([], _) => return String::new(),
         (_, []) => &["LATENCY", "P50 US", "P90 US"],
@@ -145,6 +151,7 @@ pub(crate) fn latencies_text(before: &[HostLatency], after: &[HostLatency]) -> S
             "P90 US AFTER",
         ],
     };
+
     format!("\n{}", format_table(columns, &rows))
 }
 
@@ -187,6 +194,7 @@ pub(crate) fn check_no_deviations(
         1 => "1 setting deviates".to_owned(),
         count => format!("{count} settings deviate"),
     };
+
     let apply = match (automatic.len(), forbidden) {
         (0, _) => String::new(),
         (count, None) => format!("'corelog tune apply' changes {count}. "),
@@ -194,6 +202,7 @@ pub(crate) fn check_no_deviations(
             format!("'corelog tune apply' would change {count}, but {reason}. ")
         }
     };
+
     Err(CommandError {
         hint: Some(apply + "'corelog tune explain' shows what each change risks."),
         ..CommandError::refused(message)
@@ -212,6 +221,7 @@ pub(crate) fn check_no_failures(outcomes: &[SettingOutcome]) -> Result<(), Comma
             pluralize(count, "setting")
         )),
     };
+
     if outcomes
         .iter()
         .any(|outcome| outcome.status == ChangeStatus::Changed)
@@ -270,6 +280,7 @@ fn outcomes_table(outcomes: &[SettingOutcome]) -> String {
             result,
         ]
     };
+
     let rows: Vec<_> = outcomes.iter().map(row).collect();
     format_table(&["SETTING", "BEFORE", "NOW", "RESULT"], &rows)
 }

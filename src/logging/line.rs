@@ -69,6 +69,7 @@ impl LogLine {
             StderrTarget::Journald => format!("<{}>", self.level.syslog_priority()),
             StderrTarget::Other => String::new(),
         };
+
         match (format, target) {
             (Format::Json, _) => push_escaped(&self.to_json(time), &mut out),
             (Format::Text, StderrTarget::Journald) => push_escaped(&self.to_text(), &mut out),
@@ -102,6 +103,7 @@ impl LogLine {
             let is_reserved = standard_fields.iter().any(|(reserved, _)| reserved == name);
             format!("\"{name}{}\":{value}", if is_reserved { "_" } else { "" })
         });
+
         let standard_pairs = standard_fields
             .iter()
             .map(|(name, value)| format!("\"{name}\":{value}"));
@@ -171,6 +173,7 @@ mod tests {
             assert_eq!(line.render(format, target, "T"), format!("{expected}\n"));
         };
         let json = r#"{"time":"T","level":"WARN","message":"lost","node":3}"#;
+
         check(Format::Text, StderrTarget::Other, "T  WARN lost node=3");
         check(Format::Text, StderrTarget::Journald, "<4>lost node=3");
         check(Format::Json, StderrTarget::Other, json);

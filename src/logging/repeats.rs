@@ -49,6 +49,7 @@ impl RepeatFilter {
             last.count += 1;
             return lines;
         }
+
         let run = CountedLine {
             line: line.clone(),
             window_start: now,
@@ -65,6 +66,7 @@ impl RepeatFilter {
                 return lines;
             }
         }
+
         // The previous line's count of repeats goes first, to keep the order of events.
         lines.extend(
             self.last
@@ -122,6 +124,7 @@ mod tests {
         let mut repeats = RepeatFilter::default();
         let now = Instant::now();
         let [lost, back] = ["lost", "back"].map(|text| LogLine::new(Level::Error, text));
+
         let lines = [&lost, &lost, &lost, &back, &lost, &lost].into_iter();
         let written = lines.flat_map(|line| repeats.admit(CALL_SITE, line.clone(), now));
         let counted = |count| lost.clone().with_count("repeats", count);
@@ -129,6 +132,7 @@ mod tests {
             written.collect::<Vec<_>>(),
             [lost.clone(), counted(2), back.clone(), lost.clone()]
         );
+
         assert_eq!(repeats.take_due_summaries(now + SUPPRESSION_WINDOW / 2), []);
         assert_eq!(
             repeats.take_due_summaries(now + SUPPRESSION_WINDOW),
@@ -146,9 +150,11 @@ mod tests {
             let admit = |port| repeats.admit(call_site, line(level, port), now);
             (0..200).flat_map(admit).collect::<Vec<_>>()
         };
+
         assert_eq!(written(CALL_SITE, Level::Warn, now).len(), 50);
         assert_eq!(written(("b.rs", 1), Level::Error, now).len(), 200);
         assert_eq!(written(("b.rs", 2), Level::Info, now).len(), 200);
+
         let next = written(CALL_SITE, Level::Warn, now + SUPPRESSION_WINDOW);
         let summary = line(Level::Warn, 199).with_count("similar_lines_left_out", 150);
         assert_eq!((next.len(), &next[0]), (51, &summary));

@@ -70,6 +70,7 @@ impl ArrivalTimes {
                 end_offset: high_watermark,
             });
         }
+
         // The high watermark moves back if a replica that trails the leader reports it now, or if
         // the log has lost its end.
         let index = self
@@ -88,6 +89,7 @@ impl ArrivalTimes {
             // The record existed at the first observation, so this is only a lower bound.
             return Some(now - span.until);
         };
+
         let start_offset = self.spans[previous].end_offset;
         let fraction = (offset - start_offset + 1) as f64 / (span.end_offset - start_offset) as f64;
         Some(now - span.from - fraction * (span.until - span.from))
@@ -107,6 +109,7 @@ impl ArrivalTimes {
             let until = self.spans[index + 1].until;
             (index, (until - from) / (now - until + 1.0))
         };
+
         let pairs = (1..self.spans.len() - 1).map(relative_length);
         if let Some((index, _)) = pairs.min_by(|a, b| a.1.total_cmp(&b.1)) {
             // The right side is evaluated first, so the assignment extends the later span of the
@@ -130,6 +133,7 @@ mod tests {
             ends.push(ends[second - 1] + rate(second));
             arrivals.observe(second as f64, ends[second]);
         }
+
         assert_eq!(arrivals.spans.len(), SPANS_MAX);
         for age in [1, 10, 300, 3_600, 13_000, 20_000, 57_000, 99_000] {
             let estimate = arrivals
@@ -140,6 +144,7 @@ mod tests {
                 "{estimate} for {age}"
             );
         }
+
         assert_eq!(arrivals.age_seconds(100_000.0, 0), Some(100_000.0));
         assert_eq!(
             arrivals.age_seconds(100_000.0, arrivals.high_watermark()),
@@ -153,6 +158,7 @@ mod tests {
         arrivals.observe(5_000.0, 10);
         arrivals.observe(5_001.0, 11);
         assert_eq!(arrivals.age_seconds(5_003.0, 10), Some(2.0));
+
         arrivals.observe(5_004.0, 7);
         assert_eq!(
             (arrivals.high_watermark(), arrivals.age_seconds(5_004.0, 6)),

@@ -35,6 +35,7 @@ pub fn format_bytes(number: u64) -> String {
             unit = larger;
         }
     }
+
     match unit {
         "B" => format!("{number} B"),
         unit => format!("{} {unit}", format_rounded(value)),
@@ -117,13 +118,17 @@ mod tests {
     fn numbers_change_their_unit_where_they_round_up() {
         let counts = [0, 999, 1_000, 4_112_930].map(format_count);
         assert_eq!(counts, ["0", "999", "1,000", "4,112,930"]);
+
         let sizes = [0, 999, 6_600, 9_960, 999_600, u64::MAX].map(format_bytes);
         let expected = ["0 B", "999 B", "6.6 kB", "10 kB", "1.0 MB", "18447 PB"];
         assert_eq!(sizes, expected);
+
         let times = [40, 400, 38_000, 999_700].map(format_micros);
         assert_eq!(times, ["0.04 ms", "0.4 ms", "38 ms", "1.0 s"]);
+
         let ages = [119, 2_280, 10_700, 1_036_800].map(format_seconds);
         assert_eq!(ages, ["119 s", "38 min", "3 hours", "12 days"]);
+
         let trends = [0, 54_000, -12].map(format_trend);
         assert_eq!(trends, ["steady", "grows by 900/s", "shrinks by 12/min"]);
     }

@@ -31,6 +31,7 @@ mod tests {
             committed.map(|offset| lag_records(offset, 40..100)),
             [60, 60, 30, 0]
         );
+
         let consumed_topics: [BTreeSet<&str>; 3] =
             [[].into(), ["new", "old"].into(), ["new"].into()];
         assert_eq!(

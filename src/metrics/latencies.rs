@@ -114,6 +114,7 @@ impl LatencyHistogram {
                 _ => self.buckets.insert(index, (micros, count)),
             }
         }
+
         self.sum_seconds += other.sum_seconds;
     }
 }
@@ -130,6 +131,7 @@ mod tests {
             let recorder = if micros % 2 == 0 { &mut even } else { &mut odd };
             recorder.record(Duration::from_micros(micros), 3);
         }
+
         let mut merged = even.to_histogram();
         merged.merge(&odd.to_histogram());
         assert_eq!(merged.count(), 300_000);
@@ -148,6 +150,7 @@ mod tests {
     fn nothing_has_no_quantile_and_no_duration_is_too_long() {
         let empty = LatencyRecorder::default().to_histogram();
         assert_eq!((empty.quantile_seconds(0.5), empty.count()), (None, 0));
+
         let long = LatencyHistogram::from_duration(Duration::MAX, 2);
         assert_eq!((long.count(), long.count_within(60.0)), (2, 0));
         assert_eq!(

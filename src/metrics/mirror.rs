@@ -74,6 +74,7 @@ impl MirrorMetrics {
             let sum = sums.entry(&part.topic).and_modify(|sum| sum.merge(part));
             sum.or_insert_with(|| part.clone());
         }
+
         let mut sums = Vec::from_iter(sums.into_values());
         sums.sort_by_key(|sum| Reverse((sum.state, sum.lag_seconds)));
         sums
@@ -85,6 +86,7 @@ impl MirrorMetrics {
         if (part.state, !part.message.is_empty()) > (self.state, !self.message.is_empty()) {
             (self.state, self.message) = (part.state, part.message.clone());
         }
+
         let records = self.lag_records.zip(part.lag_records);
         self.lag_records = records.map(|(sum, more)| sum.saturating_add(more));
         let seconds = self.lag_seconds.zip(part.lag_seconds);

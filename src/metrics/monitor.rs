@@ -36,6 +36,7 @@ impl NodeMonitor {
             .history
             .observe(second, metrics.end_ms, self.window.add(metrics));
         let report = self.history.report();
+
         let latest = self.window.latest_mut();
         let annotated = Arc::make_mut(latest);
         annotated.hints = self.history.active_hints().cloned().collect();
@@ -65,6 +66,7 @@ mod tests {
             };
             monitor.observe(second, metrics).2
         });
+
         let message = |(HintChange::Began(hint) | HintChange::Ended(hint))| hint.message;
         changes.map(message).collect()
     }
@@ -96,6 +98,7 @@ mod tests {
                 .iter()
                 .any(|hint| hint.kind == "slow_catch_up")
         };
+
         assert_eq!(
             Vec::from_iter((0..200).filter(has_hint)),
             Vec::from_iter(30..102)

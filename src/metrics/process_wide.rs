@@ -78,9 +78,11 @@ mod tests {
         for number in 0..300 {
             metric.add(&format!("label {}", number % 150), 1.0);
         }
+
         let values = metric.values();
         assert_eq!(values.len(), LABEL_VALUES_MAX + 1);
         assert_eq!((values["label 0"], values[OTHER_ROW_NAME]), (2.0, 100.0));
+
         metric.set("label 0", 7.0);
         assert_eq!(metric.values()["label 0"], 7.0);
     }

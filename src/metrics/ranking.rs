@@ -67,6 +67,7 @@ impl<K: Clone + Ord + Hash> Ranking<K> {
         rows.sort_unstable_by(|(a, a_weight), (b, b_weight)| {
             a.compare_weighted(*a_weight, b, *b_weight)
         });
+
         let tracked = rows
             .iter()
             .take(TRACKED_ROWS_FACTOR * self.named_max)
@@ -74,9 +75,11 @@ impl<K: Clone + Ord + Hash> Ranking<K> {
         let tracked = tracked
             .map(|(rank, (row, _))| (row.key.clone(), (row.activity, rank < self.named_max)));
         self.tracked = tracked.collect();
+
         let rest = rows.split_off(self.named_max.min(rows.len()));
         // The weights only decide which rows are selected, not their order.
         rows.sort_by(|(a, _), (b, _)| a.compare_weighted(1.0, b, 1.0));
+
         let into_rows = |rows: Vec<(RankingCandidate<K, T>, f64)>| {
             rows.into_iter().map(|(r, _)| r.row).collect()
         };
@@ -98,6 +101,7 @@ mod tests {
             activity: row.1.into(),
             row: key,
         });
+
         let (named, rest) = ranking.split(1.0, ranked);
         assert_eq!(named, expected);
         assert_eq!(named.len() + rest.len(), rows.len());
@@ -110,8 +114,10 @@ mod tests {
         check(ranking, &[(110, 0), (100, 0), (90, 0)], &[1, 2]);
         check(ranking, &[(130, 0), (100, 0), (90, 0)], &[0, 1]);
         check(ranking, &[(130, 0), (100, 0), (0, 500)], &[2, 0]);
+
         // A busy row stays selected through an idle second.
         check(ranking, &[(130, 0), (100, 0), (0, 0)], &[2, 0]);
+
         check(ranking, &[(0, 0); 10_000], &[2, 0]);
         assert_eq!(ranking.tracked.len(), 2 * TRACKED_ROWS_FACTOR);
     }

@@ -43,6 +43,7 @@ impl LimitedClient {
                 .or_default()
                 .push(part);
         }
+
         let clients = by_name.into_iter().map(|((principal, id), parts)| Self {
             id: id.to_owned(),
             principal: principal.to_owned(),
@@ -52,6 +53,7 @@ impl LimitedClient {
             ),
             groups: frequent_names(parts.iter().flat_map(|part| &part.groups), 1),
         });
+
         let (mut merged, others): (Vec<_>, Vec<_>) = clients.partition(Self::is_throttled);
         merged.extend(others);
         merged.truncate(CLIENTS_MAX);

@@ -112,6 +112,7 @@ impl TieredTopicMetrics {
             let sum = sums.entry(&part.topic).and_modify(|sum| sum.merge(part));
             sum.or_insert_with(|| part.clone());
         }
+
         let mut sums = Vec::from_iter(sums.into_values());
         sums.sort_by_key(|sum| Reverse((sum.state, sum.remote_bytes)));
         sums
@@ -155,9 +156,11 @@ mod tests {
                 message: "no such bucket".into(),
             });
         }
+
         let mut monitor = NodeMonitor::new(node);
         let intervals = (0..20).map(|second| monitor.observe(second, metrics.clone()));
         let (metrics, report, _) = Vec::from_iter(intervals).pop().unwrap();
+
         let mut exposition = Exposition::default();
         exposition.add(metrics);
         (report, exposition)
@@ -185,6 +188,7 @@ mod tests {
             nodes: nodes.into(),
             ..ClusterOverview::default()
         };
+
         let status = status
             .with_reports(&received)
             .for_viewer(StatusDetail::Metrics, &may_describe);

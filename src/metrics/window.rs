@@ -43,11 +43,13 @@ impl MetricsWindow {
                 .filter(|g| g.id != OTHER_ROW_NAME)
                 .cloned(),
         );
+
         let latest = &Arc::new(latest);
         if self.0.len() == INTERVALS_MAX {
             self.0.pop_front();
         }
         self.0.push_back(Arc::clone(latest));
+
         let flushes = merge_histograms(self.0.iter().map(|interval| &interval.flushes));
         let p99_us = |phase| self.produce_latency(phase).p99_us;
         RecentMetrics {
@@ -131,6 +133,7 @@ impl MetricsWindow {
             let Some(core) = interval.cores.iter().find(|core| core.core == index) else {
                 continue;
             };
+
             let weight = core.busy_fraction * interval.seconds;
             busy_seconds += weight;
             for topic in &core.topics {
@@ -139,6 +142,7 @@ impl MetricsWindow {
                 *sum.or_default() += topic.partition_share * weight;
             }
         }
+
         let busiest = topics.into_iter().max_by(|a, b| a.1.total_cmp(&b.1));
         let busiest = busiest
             .filter(|(_, topic_seconds)| *topic_seconds > 0.0)
@@ -148,6 +152,7 @@ impl MetricsWindow {
                 let dominant = candidates.find(|((name, _), seconds)| {
                     *name == topic && *seconds * 3.0 > topic_seconds * 2.0
                 });
+
                 BusiestTopic {
                     topic: topic.to_owned(),
                     partition: dominant.map(|((_, partition), _)| partition),
@@ -158,6 +163,7 @@ impl MetricsWindow {
                         .and_then(|((_, partition), _)| self.partition_skew(topic, partition)),
                 }
             });
+
         CoreUtilization {
             busy_percent: to_percent(busy_seconds / self.duration_seconds()),
             busiest,
@@ -170,9 +176,11 @@ impl MetricsWindow {
         let hot = self.0.iter().flat_map(|interval| &interval.hot_partitions);
         let hot = hot.filter(|row| row.topic == topic && row.partition == partition);
         let partition_bytes: u64 = hot.map(|row| row.traffic.in_bytes).sum();
+
         let rows = self.0.iter().flat_map(|interval| &interval.topics);
         let rows = rows.filter(|row| row.name == topic);
         let topic_bytes: u64 = rows.clone().map(|row| row.written_bytes).sum();
+
         let is_comparable = rows.map(|row| row.replicas).min()? >= COMPARED_REPLICAS_MIN;
         (is_comparable && partition_bytes > 0).then(|| PartitionSkew {
             in_bytes_per_second: self.per_second(partition_bytes),
@@ -190,6 +198,7 @@ impl MetricsWindow {
         for topic in rows.filter(|topic| topic.traffic != ClientTraffic::default()) {
             *sums.entry(&topic.name).or_default() += topic.traffic;
         }
+
         let loads = individual_topics(latest).map(|topic| {
             let sum = sums.get(topic.name.as_str()).copied().unwrap_or_default();
             TopicLoad {
@@ -211,6 +220,7 @@ impl MetricsWindow {
             let name = (row.client_id.as_str(), row.principal.as_str());
             rows_by_client.entry(name).or_default().push(row);
         }
+
         let clients = rows_by_client.into_iter().map(|((id, principal), rows)| {
             let busy_seconds: f64 = rows.iter().map(|row| row.busy_seconds).sum();
             ClientRates {
@@ -293,6 +303,7 @@ mod tests {
             ..TopicMetrics::default()
         };
         topic.traffic.in_bytes = in_bytes;
+
         IntervalMetrics {
             seconds: 1.0,
             cores: vec![CoreMetrics {
@@ -331,8 +342,10 @@ mod tests {
             let busiest = recent.cores[0].busiest.clone();
             busiest.map(|busiest| (busiest.partition, busiest.percent))
         };
+
         let hot = aggregate((0..10).map(|_| one_second(1.0, 4, 1)));
         assert_eq!(busiest_of(hot), Some((Some(4), 80)));
+
         let in_turn = aggregate((0..10).map(|n| one_second(1.0, n % 2, 1)));
         assert_eq!(busiest_of(in_turn), Some((None, 90)));
         assert_eq!(
@@ -355,12 +368,14 @@ mod tests {
                 traffic: interval.topics[0].traffic,
                 ..PartitionMetrics::default()
             }];
+
             let skew = aggregate([interval].into_iter()).cores[0]
                 .busiest
                 .as_ref()?
                 .skew?;
             Some((skew.in_bytes_per_second, skew.percent))
         };
+
         assert_eq!((skew(6), skew(2)), (Some((900, 90)), None));
     }
 

@@ -26,6 +26,7 @@ pub(crate) fn print_banner(
     let node = plan.node.id;
     let cluster = plan.cluster;
     let cores = plan.node.cores;
+
     writeln!(
         out,
         "corelog {} is ready after {} ms",
@@ -39,6 +40,7 @@ pub(crate) fn print_banner(
         settings.runtime()
     )?;
     writeln!(out, "  data        {}", settings.data_dir.display())?;
+
     print_listeners(&mut out, settings, plan)?;
     if let Some(PeerAddress { name, listen }) = peer_address {
         let ports = format_core_ports(*listen, cores);
@@ -47,6 +49,7 @@ pub(crate) fn print_banner(
     if let Some(security) = security_summary(settings) {
         writeln!(out, "  security    {security}")?;
     }
+
     writeln!(
         out,
         "  http        {} (/live /ready /metrics){}",
@@ -57,12 +60,15 @@ pub(crate) fn print_banner(
     if let Some(address) = settings.metrics_listen {
         writeln!(out, "  metrics     {address} (/metrics, no login)")?;
     }
+
     print_loopback_notes(&mut out, settings, plan)?;
     writeln!(out, "  durability  {}", durability_summary(settings))?;
+
     if let Some(first) = plan.kafka_listeners.first() {
         let advertised = HostPort::new(first.advertised_host.clone(), first.advertised_port);
         writeln!(out, "Try: {}", example_command(settings, &advertised))?;
     }
+
     out.flush()
 }
 
@@ -87,6 +93,7 @@ fn print_listeners(
             protocol_suffix(settings, ListenerKind::Kafka, &listener.name)
         )?;
     }
+
     if let Ok(Some(listen)) = settings.native_listen() {
         let ports = format_core_ports(listen, cores);
         let advertised = settings.native_advertised_host(listen);
@@ -96,6 +103,7 @@ fn print_listeners(
             protocol_suffix(settings, ListenerKind::Native, NATIVE_LISTENER_NAME)
         )?;
     }
+
     Ok(())
 }
 
@@ -119,6 +127,7 @@ fn print_loopback_notes(
     if kafka.all(|listener| listener.bind_address.ip().is_loopback()) {
         return Ok(());
     }
+
     let native = settings.native_listen().ok().flatten();
     for (address, listener, flag) in [
         (
@@ -135,6 +144,7 @@ fn print_loopback_notes(
             )?;
         }
     }
+
     Ok(())
 }
 
@@ -146,6 +156,7 @@ fn status_page_url(settings: &NodeSettings, plan: &NodePlan) -> String {
         .protocol_of(ListenerKind::Http, HTTP_LISTENER_NAME)
         .has_tls();
     let scheme = if has_tls { "https" } else { "http" };
+
     match plan
         .kafka_listeners
         .first()
@@ -167,11 +178,13 @@ fn example_command(settings: &NodeSettings, advertised: &HostPort) -> String {
         Some(dir) => format!("export {}='{}' && ", SecurityDir::ENV_VAR, dir.display()),
         None => String::new(),
     };
+
     let create = if auto_creates_topics(settings) {
         String::new()
     } else {
         format!("corelog topic create greetings --if-not-exists -b {advertised} && ")
     };
+
     format!("{export}{create}echo hello | corelog produce greetings -b {advertised}")
 }
 

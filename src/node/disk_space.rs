@@ -76,9 +76,11 @@ pub(crate) async fn wait_for_first_start(
                 space.total_bytes >> 20
             )));
         }
+
         http_state.set_unready_reason(Some(log_waiting(&error)));
         rt.sleep(WRITE_RETRY_DELAY).await;
     }
+
     Ok(())
 }
 

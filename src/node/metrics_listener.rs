@@ -18,11 +18,13 @@ pub(crate) async fn open_metrics_listener(
     let Some(address) = settings.metrics_listen else {
         return Ok(());
     };
+
     wait_for_metrics_port(rt, address).await?;
     let listener = http::listen(address).await;
     let listener = listener
         .with_context(|| format!("listen on {address}"))
         .hint("; see metrics.listen")?;
+
     tokio::spawn(http::serve_metrics(
         listener,
         Arc::clone(http_state),

@@ -40,6 +40,7 @@ pub(crate) async fn monitor_cores(
             .and_then(|monitor| monitor.check_cores(supervisor));
         let lost = process.and_then(|process| report_lost_address(process, supervisor));
         http_state.set_unready_reason(stuck.or(lost).or_else(|| supervisor.unready_reason()));
+
         let samples = supervisor.samples();
         let sampling = async {
             while let (Ok((core, sample)), Some(monitor)) =
@@ -53,6 +54,7 @@ pub(crate) async fn monitor_cores(
             }
             pending().await
         };
+
         if let Ok(Err(error)) =
             timeout(rt, CHECK_INTERVAL, or(supervisor.next_reply(), sampling)).await
         {
@@ -100,17 +102,20 @@ impl<'a> CoreMonitor<'a> {
     /// core is stuck.
     fn check_cores(&mut self, supervisor: &Supervisor<'_>) -> Option<String> {
         corelog_logging::log_due_repeats();
+
         let alive = self.watchdog.check(Instant::now());
         let stuck = alive.iter().position(|is_alive| !is_alive);
         self.process
             .systemd()
             .set_core_liveness(stuck.map_or(CoreLiveness::Running, |_| CoreLiveness::Stuck));
+
         let message = stuck.map(|core| format!("core {core} makes no progress"));
         let finding = message.clone().map(Finding::new);
         supervisor
             .plan()
             .findings
             .put(CORE_STUCK, FindingSubject::Node, finding);
+
         self.process
             .http_state()
             .set_core_metrics(render_core_metrics(supervisor.stats(), &alive));
@@ -122,6 +127,7 @@ impl<'a> CoreMonitor<'a> {
     /// Publishes an interval's metrics, if any, to the HTTP listener. Logs hints that begin or end.
     fn publish(&mut self, metrics: Option<IntervalMetrics>) {
         let Some(metrics) = metrics else { return };
+
         let second = self.started_at.elapsed().as_secs();
         let (metrics, report, changes) = self.monitor.observe(second, metrics);
         for change in changes {
@@ -132,6 +138,7 @@ impl<'a> CoreMonitor<'a> {
                 }
             }
         }
+
         let http_state = self.process.http_state();
         http_state
             .status_service()

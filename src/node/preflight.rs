@@ -40,6 +40,7 @@ async fn check_all(rt: &Runtime, settings: &NodeSettings) -> Result<(), Vec<Stri
     ];
     let security_dir = settings.security_dir();
     results.extend(security_dir.map(|dir| find_authority_source(settings, &dir).map(drop)));
+
     let allowed = corelog_rt::allowed_cpus();
     let cpus = assign_cpus(&settings.cores, &allowed, corelog_rt::effective_cpu_count());
     let cores = cpus.as_ref().map_or(1, Vec::len);
@@ -52,6 +53,7 @@ async fn check_all(rt: &Runtime, settings: &NodeSettings) -> Result<(), Vec<Stri
         )
         .await,
     );
+
     let errors: Vec<String> = results
         .into_iter()
         .filter_map(Result::err)
@@ -86,6 +88,7 @@ async fn check_addresses(
     let path = settings.data_dir.join(member::FILE_NAME);
     let member = LocalMember::load_blocking(&settings.data_dir)
         .map_err(|error| load_error(path.display(), error))?;
+
     let join = settings.join.clone();
     let mut peers_listen = settings.peers_listen;
     // A member has stored its own name, and doesn't search for it in `join`.
@@ -96,5 +99,6 @@ async fn check_addresses(
     {
         peers_listen = Some(peer_address.listen);
     }
+
     check_ports(&settings, peers_listen, cores)
 }

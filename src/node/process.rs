@@ -69,26 +69,32 @@ const RUNNING_PROGRAM_PATH: &str = "/proc/self/exe";
 /// If the node fails, or is removed from its cluster.
 pub fn serve(settings: &NodeSettings) -> Result<(), ExitReason> {
     settings.check().map_err(Error::new)?;
+
     corelog_logging::configure(settings.log_level, settings.log_format);
     install_panic_hook();
     corelog_rt::start_page_thread().context("start the thread for pages")?;
+
     check_not_kafka_dir(&settings.data_dir)?;
     warn_of_private_tmp(&settings.data_dir);
     let settings = &with_selected_runtime(settings)?;
+
     let runtime = Builder::new_current_thread()
         .enable_all()
         .build_local(LocalOptions::default());
     let runtime = runtime.context("start the housekeeping thread")?;
+
     let advise = |error| advise_on_access(error, &settings.data_dir);
     let descriptors = runtime.block_on(retry_while_disk_full(|| {
         check_host(settings).map_err(advise)
     }))?;
+
     // Only the exit of the process releases the lock, because a write may still hang on another
     // thread.
     let _lock = ManuallyDrop::new(runtime.block_on(retry_while_disk_full(|| {
         lock_data_dir(&settings.data_dir).map_err(advise)
     }))?);
     let _latency = CpuLatencyGuard::acquire(settings.latency)?;
+
     let served = runtime.block_on(async {
         let rt = Runtime::housekeeping();
         let process = HostProcess::new(settings, descriptors)?;
@@ -97,6 +103,7 @@ pub fn serve(settings: &NodeSettings) -> Result<(), ExitReason> {
     if let Err(ExitReason::Removed(_) | ExitReason::AlreadyRemoved(_)) = served {
         runtime.block_on(delete_keys_after_removal(settings));
     }
+
     // An interrupted start may leave file I/O running on other threads. Don't wait for it.
     runtime.shutdown_background();
     corelog_logging::flush_repeats();
@@ -200,6 +207,7 @@ impl HostProcess {
             cores,
         )
         .await?;
+
         if let (None, Some(default)) = (&peer_address, default_peer_address(settings, cores))
             && let Some((default, peer_ports)) =
                 try_reserve_default_peer_ports(rt, settings, default, cores, started_at.elapsed())
@@ -208,6 +216,7 @@ impl HostProcess {
             ports.extend(peer_ports);
             peer_address = Some(default);
         }
+
         self.reserved_ports.set(ports);
         self.address_watch
             .begin(rt, settings, peer_address.as_ref());
@@ -224,10 +233,12 @@ impl HostProcess {
         if self.is_http_open.replace(true) {
             return Ok(());
         }
+
         wait_for_http_port(rt, settings).await?;
         let listener = http::listen(settings.http_listen).await;
         let listener = listener.with_context(|| format!("listen on {}", settings.http_listen))?;
         open_metrics_listener(rt, settings, &self.http_state).await?;
+
         let tls = settings
             .tls_listeners()?
             .get(ListenerKind::Http, HTTP_LISTENER_NAME);
@@ -297,6 +308,7 @@ impl Machine for HostProcess {
             .map(|(core, &cpu)| CorePlan { core, cpu });
         let buckets = self.buckets.clone();
         let main = move |rt| main(rt, Box::new(|_, _| {}), Rc::new(buckets.clone()));
+
         let started = corelog_rt::start(
             self.runtime,
             plans.collect(),
@@ -328,6 +340,7 @@ impl Machine for HostProcess {
     fn restart(&self) -> BoxFuture<'_, io::Error> {
         let mut arguments = std::env::args_os();
         let arg0 = arguments.next().unwrap_or_default();
+
         Box::pin(async {
             // The file's path is preferred, because `ps` shows its last part as the process's name.
             let path = std::env::current_exe().ok().filter(|path| path.exists());

@@ -95,6 +95,7 @@ impl<'a> Server<'a> {
                 Ok(prepared) => self.serve(&settings, prepared).await,
                 Err(reason) => Err(reason),
             };
+
             if let Err(ExitReason::Removed(message) | ExitReason::AlreadyRemoved(message)) =
                 &mut result
             {
@@ -122,10 +123,12 @@ impl<'a> Server<'a> {
                 result => result,
             }
         };
+
         let moved = async {
             self.wait_until_moved().await;
             Err(self.restart_on_new_address().await)
         };
+
         or(phase, or(stopped, moved)).await
     }
 
@@ -153,6 +156,7 @@ impl<'a> Server<'a> {
         let stopped = self.stop_cores(supervisor).await;
         supervisor.plan().listener_options.access.audit().flush();
         stopped?;
+
         match poll_once(self.machine.stop_signal()).await {
             Some(()) => Ok(()),
             None => Err(self.restart_on_new_address().await),
@@ -174,6 +178,7 @@ impl<'a> Server<'a> {
         let resources = self.machine.resources();
         let cores = resources.cores;
         let limits = ProcessLimits::from_resources(resources);
+
         let mut dir_state = read_state_unless_removed(rt, settings).await?;
         let security = security::start(rt, settings, &mut dir_state).await?;
         let names = bootstrap::candidate_names(settings, &dir_state)?;
@@ -182,16 +187,19 @@ impl<'a> Server<'a> {
         let peer_address = self
             .resolve_peer_address(settings, &dir_state, &names)
             .await?;
+
         // Reject a host that is too small before a cluster is formed with it. The peers' core
         // counts are only a guess so far.
         let guessed_cores = vec![cores; bootstrap::peer_count(settings, &dir_state)];
         let mut trial = settings.clone();
         limits.fit_budgets(&mut trial, cores, &guessed_cores)?;
         limits.connections_max(&trial, cores, &guessed_cores)?;
+
         disk_space::wait_for_first_start(rt, self.http_state, settings, cores).await?;
         if let Some(process) = self.process {
             process.probe_disk(settings).await?;
         }
+
         let (mut plan, link, identity, member) = self
             .join_cluster(settings, dir_state, peer_address.as_ref(), security)
             .await?;
@@ -205,6 +213,7 @@ impl<'a> Server<'a> {
         plan.log_options.segment_files_max = resources.segment_files_max;
         plan.listener_options.connections_max =
             limits.connections_max(settings, cores, &peer_cores)?;
+
         Ok(PreparedNode {
             plan,
             metadata_link: link,
@@ -224,6 +233,7 @@ impl<'a> Server<'a> {
     ) -> Result<Option<PeerAddress>, Error> {
         let rt = self.rt;
         let cores = self.machine.resources().cores;
+
         // A node that may have to wait opens HTTP first, to report that at `/ready`. Any other node
         // first reports errors about its client ports.
         if let Some(process) = self
@@ -232,6 +242,7 @@ impl<'a> Server<'a> {
         {
             process.open_http(rt, settings).await?;
         }
+
         let mut waiting = WaitReporter::new(rt, self.http_state);
         let peer_address = loop {
             match discovery::discover_local_address(rt, settings, dir_state, names, |reason| {
@@ -242,11 +253,13 @@ impl<'a> Server<'a> {
                 Err(PeerAddressError::Transient(reason)) => waiting.report(reason),
                 result => break result?,
             }
+
             if let Some(process) = self.process {
                 process.open_http(rt, settings).await?;
             }
             rt.sleep(discovery::DISCOVERY_INTERVAL).await;
         };
+
         if let Some(peer_address) = &peer_address {
             default_ports::adjust_native_ports(settings, peer_address.listen, cores);
         }
@@ -256,6 +269,7 @@ impl<'a> Server<'a> {
                 .as_ref()
                 .map(|peer_address| peer_address.listen),
         )?;
+
         let Some(process) = self.process else {
             return Ok(peer_address.or_else(|| default_peer_address(settings, cores)));
         };
@@ -275,6 +289,7 @@ impl<'a> Server<'a> {
         let rt = self.rt;
         let http_state = self.http_state;
         let cores = self.machine.resources().cores;
+
         let entering =
             bootstrap::enter_cluster(rt, settings, dir_state, peer_address, cores, http_state);
         let (identity, mut member, security) = match security {
@@ -289,6 +304,7 @@ impl<'a> Server<'a> {
                 .await
                 .map(|(identity, member)| (identity, member, None))?,
         };
+
         let (core_end, link) = metadata_link::channel();
         let mut plan = plan_from_settings(settings, identity, cores, core_end)?;
         plan = self.attach_audit_and_status(plan);
@@ -296,12 +312,14 @@ impl<'a> Server<'a> {
         plan.learners = metadata_replicas(&member.learners);
         plan.is_replacement = member.is_replacement;
         plan.node.incarnation = member.incarnation;
+
         if ReclaimState::load(rt, &settings.data_dir, identity, &member).await?
             != ReclaimState::NotRequested
         {
             plan.staleness.mark_stale();
         }
         plan.split_brain = SplitBrainGuard::load(rt, &settings.data_dir, identity.cluster).await;
+
         if let Some(peer_address) = peer_address {
             plan.node.peers = Some(NodeEndpoint {
                 host: peer_address.name.host.clone(),
@@ -329,6 +347,7 @@ impl<'a> Server<'a> {
             });
             plan.transport_config = Some(transport_plan);
         }
+
         Ok((plan, link, identity, member))
     }
 
@@ -338,6 +357,7 @@ impl<'a> Server<'a> {
         if let Some(audit) = self.machine.audit_log() {
             plan.listener_options.access = plan.listener_options.access.with_audit(audit);
         }
+
         if self.process.is_some() {
             self.http_state.status_service().start();
             plan.status = Some(self.http_state.status_service());
@@ -360,6 +380,7 @@ impl<'a> Server<'a> {
         } = prepared;
         let mut supervisor = Supervisor::start(self.rt, self.machine, plan)?;
         let plan = supervisor.plan();
+
         let introductions = IntroductionQueue::new();
         let context = plan.monitor_context();
         let introduction_sender = introductions.sender.clone();
@@ -382,6 +403,7 @@ impl<'a> Server<'a> {
             plan.staleness.restart_when_detected(self.machine),
             monitoring
         ));
+
         self.run_startup_phase(self.boot(
             &mut supervisor,
             rendezvous,
@@ -389,6 +411,7 @@ impl<'a> Server<'a> {
             &mut monitoring,
         ))
         .await?;
+
         if let Some(process) = self.process {
             process.announce_ready(settings, &plan, peer_address.as_ref());
         }
@@ -396,6 +419,7 @@ impl<'a> Server<'a> {
         let node = plan.node.id;
         let version = env!("CARGO_PKG_VERSION");
         tracing::info!(cluster = %plan.cluster, "node {node} has started: corelog {version}");
+
         let result = tokio::select! {
             biased;
             reason = monitoring => Err(reason),
@@ -403,6 +427,7 @@ impl<'a> Server<'a> {
             () = self.wait_until_moved() => return self.drain_and_restart(&mut supervisor).await,
             error = monitor_cores(self.rt, &mut supervisor, self.http_state, self.process) => Err(ExitReason::Failed(error)),
         };
+
         let drained = self.drain(&mut supervisor).await;
         plan.listener_options.access.audit().flush();
         result.and(drained.map_err(ExitReason::Failed))
@@ -439,6 +464,7 @@ impl<'a> Server<'a> {
             // closes reaches them at its next attempt.
             never = report_startup_status(self.rt, &plan, self.http_state, waiting_for) => match never {},
         }
+
         self.http_state
             .set_unready_reason(supervisor.unready_reason());
         Ok(())
@@ -450,6 +476,7 @@ impl<'a> Server<'a> {
         let node = supervisor.plan().node.id;
         tracing::info!("node {node} is stopping");
         self.http_state.set_unready_reason(Some("stopping".into()));
+
         let interrupted = async {
             match self.process {
                 Some(process) => process.exit_on_next_signal().await,
@@ -457,6 +484,7 @@ impl<'a> Server<'a> {
             }
         };
         or(interrupted, self.stop_cores(supervisor)).await?;
+
         tracing::info!("node {node} has stopped");
         Ok(())
     }
@@ -494,6 +522,7 @@ async fn peer_core_counts(
     let Some(peer_count @ 1..) = member.members().count().checked_sub(1) else {
         return Ok(Vec::new());
     };
+
     let responses =
         duplicate::check_not_running(rt, identity, member, &settings.credentials()).await?;
     let reported = responses.iter().map(|response| response.cores);
@@ -531,6 +560,7 @@ fn plan_from_settings(
     let broker = resolved.broker_settings();
     let listeners = settings.listeners()?;
     let first = listeners.first().ok_or("no listener for clients")?;
+
     let listener_options = corelog_front::ListenerOptions {
         access: settings.build_access_control()?,
         request_bytes_max: broker.request_bytes_max,
@@ -542,6 +572,7 @@ fn plan_from_settings(
         ..corelog_front::ListenerOptions::default()
     };
     let native = native_addresses(settings, cores)?;
+
     Ok(NodePlan {
         status: None,
         enforcement: AclEnforcement::new(settings, &listener_options.access),

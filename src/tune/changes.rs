@@ -98,6 +98,7 @@ pub fn apply(
     host.check_may_change()?;
     let _lock = UndoState::lock(host)?;
     let mut undo_state = UndoState::load(host)?;
+
     let findings = inspect_host(host, broker, selection).findings;
     let mut planned: Vec<(&TuningFinding, &PlannedWrite)> = Vec::new();
     for finding in &findings {
@@ -108,6 +109,7 @@ pub fn apply(
     // Two disks of one controller have the same interrupts.
     let mut paths = BTreeSet::new();
     planned.retain(|(_, change)| paths.insert(change.path.clone()));
+
     for (finding, change) in &planned {
         undo_state.record_change(finding, change);
         if let Some(preference) = implied_energy_preference_change(host, change) {
@@ -123,6 +125,7 @@ pub fn apply(
     }
     // Save before the first write, so that `undo` works even if this process is killed.
     undo_state.save(host)?;
+
     let mut file_outcomes = Vec::new();
     for (finding, change) in planned {
         let (after, status) = write_and_verify(host, change);
@@ -140,6 +143,7 @@ pub fn apply(
                 },
             );
         }
+
         let outcome = SettingOutcome {
             id: finding.setting.id.clone(),
             name: finding.name.clone(),
@@ -149,10 +153,12 @@ pub fn apply(
         };
         file_outcomes.push((change.format, outcome));
     }
+
     // A file that has its original value needs no undo.
     let is_original = |s: &SavedValue| s.form.read(host, &s.path).as_ref() == Some(&s.former);
     undo_state.values.retain(|saved| !is_original(saved));
     undo_state.save(host)?;
+
     let mut manual_findings = inspect_host(host, broker, selection).findings;
     manual_findings.retain(|finding| finding.verdict.manual_instructions().is_some());
     let outcomes = merge_outcomes(file_outcomes);
@@ -172,6 +178,7 @@ pub fn undo(host: &Host, selection: &SettingFilter) -> Result<UndoReport, Error>
     host.check_may_change()?;
     let _lock = UndoState::lock(host)?;
     let mut undo_state = UndoState::load(host)?;
+
     let mut file_outcomes = Vec::new();
     undo_state.values.retain(|saved| {
         if !selection.includes(&saved.id) {
@@ -180,10 +187,12 @@ pub fn undo(host: &Host, selection: &SettingFilter) -> Result<UndoReport, Error>
         let Some(outcome) = restore(host, saved) else {
             return false;
         };
+
         let has_failed = matches!(outcome.status, ChangeStatus::Failed(_));
         file_outcomes.push((saved.form, outcome));
         has_failed
     });
+
     undo_state.save(host)?;
     Ok(UndoReport {
         outcomes: merge_outcomes(file_outcomes),
@@ -229,6 +238,7 @@ fn restore(host: &Host, saved: &SavedValue) -> Option<SettingOutcome> {
             write_and_verify(host, &change)
         }
     };
+
     Some(SettingOutcome {
         id: saved.id.clone(),
         name: saved.name.clone(),
@@ -259,6 +269,7 @@ fn write_and_verify(host: &Host, change: &PlannedWrite) -> (String, ChangeStatus
         }
         Err(error) => ChangeStatus::Failed(format!("write {}: {error}", change.path)),
     };
+
     (after, status)
 }
 
@@ -275,6 +286,7 @@ fn merge_outcomes(mut file_outcomes: Vec<(ValueFormat, SettingOutcome)>) -> Vec<
             .extract_if(.., is_alike)
             .map(|(_, o)| o)
             .collect();
+
         let summarize = |value: fn(&SettingOutcome) -> &str| {
             let values = alike.iter().chain([&first]).map(value);
             let mut non_empty = values.filter(|value| !value.is_empty()).peekable();
@@ -291,5 +303,6 @@ fn merge_outcomes(mut file_outcomes: Vec<(ValueFormat, SettingOutcome)>) -> Vec<
             ..first
         });
     }
+
     outcomes
 }

@@ -73,6 +73,7 @@ mod tests {
         assert_eq!(format_list(&cpus), "0-3,8,32");
         assert_eq!(format_mask(&cpus), "00000001,0000010f");
         assert_eq!(parse_mask("00,00000001,0000010f"), Some(cpus));
+
         assert_eq!(format_mask(&CpuSet::new()), "00000000");
         assert_eq!(parse_list(""), Some(CpuSet::new()));
         for malformed in ["(null)", "0-99999999999", "1-", "a"] {

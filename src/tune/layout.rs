@@ -54,6 +54,7 @@ impl CpuLayout {
             CoresSetting::Cpus(cpus) => cpus.iter().copied().collect(),
         };
         let recommended = recommend_broker_cpus(topology, device_nodes);
+
         let is_online = configured.is_subset(&topology.online);
         let leaves_spare_cpus = !usable.is_subset(&configured);
         let threads_taken = |core: &PhysicalCore| core.threads.intersection(&configured).count();
@@ -65,6 +66,7 @@ impl CpuLayout {
         let is_small = topology.cores.len() < CORES_FOR_SPARE_MIN;
         let is_good =
             is_online && (is_small || leaves_spare_cpus && !shares_a_core && !is_far_from_devices);
+
         let broker = if is_online && leaves_spare_cpus {
             configured.clone()
         } else {
@@ -76,6 +78,7 @@ impl CpuLayout {
         if spare.is_empty() {
             spare = &usable - &broker;
         }
+
         Self {
             proposed: (!is_good && recommended != configured).then_some(recommended),
             configured,
@@ -101,17 +104,20 @@ fn recommend_broker_cpus(topology: &CpuTopology, device_nodes: &BTreeSet<usize>)
     if topology.cores.len() < CORES_FOR_SPARE_MIN {
         return topology.cpus_where(|_| true);
     }
+
     let cores_of = |node: &usize| -> Vec<&PhysicalCore> {
         let cores = topology.cores.iter();
         cores.filter(|core| core.numa_node == *node).collect()
     };
     let has_enough_cores = |node| cores_of(node).len() >= CORES_FOR_SPARE_MIN;
+
     // If all devices are on one NUMA node with enough cores, use only that node.
     let nodes = if device_nodes.len() == 1 && device_nodes.iter().all(has_enough_cores) {
         device_nodes.clone()
     } else {
         topology.cores.iter().map(|core| core.numa_node).collect()
     };
+
     let broker_cores = nodes.iter().flat_map(|node| {
         let cores = cores_of(node);
         let spare = match cores.len() {
@@ -120,6 +126,7 @@ fn recommend_broker_cpus(topology: &CpuTopology, device_nodes: &BTreeSet<usize>)
         };
         cores.into_iter().skip(spare)
     });
+
     let first_threads = broker_cores.filter_map(|core| core.threads.first().copied());
     first_threads.take(BROKER_CORES_MAX).collect()
 }

@@ -117,6 +117,7 @@ impl HostSetting {
         let numbers = |text: &str| -> Option<Vec<u64>> {
             text.split(' ').map(|number| number.parse().ok()).collect()
         };
+
         match (self.rule, numbers(current), numbers(&self.want)) {
             (Comparison::AtLeast, Some(current), Some(want)) if current.len() == want.len() => {
                 let raised = current.iter().zip(&want).map(|(a, b)| a.max(b).to_string());
@@ -165,6 +166,7 @@ impl SettingFilter {
                 selected.extend(matches)
             }
         }
+
         Self::only(&selected)
     }
 
@@ -197,6 +199,7 @@ fn validate_ids(given: &[String]) -> Result<Vec<String>, Error> {
     else {
         return Ok(given.to_vec());
     };
+
     let suggestion = nearest_name(unknown, setting_ids())
         .or_else(|| setting_ids().find(|id| id.contains(unknown.as_str())));
     let hint = match suggestion {

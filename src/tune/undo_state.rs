@@ -66,6 +66,7 @@ impl UndoState {
             let file = create_file(&dir.join("lock"), 0o600)?;
             file.lock().map(|()| file)
         };
+
         lock().map_err(|error| {
             storage_error(format!("keep the former values in {STATE_DIR}: {error}"))
         })
@@ -77,6 +78,7 @@ impl UndoState {
         let boot_id = host.read_line(BOOT_ID_FILE).filter(|id| !id.is_empty());
         let boot_id =
             boot_id.ok_or_else(|| storage_error(format!("{BOOT_ID_FILE} can't be read")))?;
+
         let saved: Self = match fs::read(host.path(STATE_FILE)) {
             Ok(bytes) => serde_json::from_slice(&bytes).map_err(|error| {
                 storage_error(format!(
@@ -87,6 +89,7 @@ impl UndoState {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Self::default(),
             Err(error) => return Err(storage_error(format!("read {STATE_FILE}: {error}"))),
         };
+
         if saved.boot_id == boot_id {
             return Ok(saved);
         }
@@ -130,6 +133,7 @@ impl UndoState {
             fs::rename(&temp_path, &path)?;
             sync_dir(&host.path(STATE_DIR))
         };
+
         save().map_err(|error| {
             storage_error(format!("save the former values in {STATE_FILE}: {error}"))
         })

@@ -65,6 +65,7 @@ impl ValueFormat {
                 return cpus::describe(&union.collect());
             }
         };
+
         words.sort_unstable();
         words.dedup();
         words.join(", ")

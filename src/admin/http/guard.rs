@@ -45,8 +45,10 @@ impl GuardedListener {
         while self.open_connections.len() >= CONNECTIONS_MAX {
             self.open_connections.pop_front();
         }
+
         let (keep_open, evicted) = oneshot::channel();
         self.open_connections.push_back(keep_open);
+
         let expiry = ConnectionExpiry {
             idle_timeout: self.idle_timeout,
             idle_deadline: Box::pin(sleep(self.idle_timeout)),
@@ -102,6 +104,7 @@ impl GuardedStream<TcpStream> {
                 .err()
                 .map_or(Poll::Pending, |error| Poll::Ready(Err(error)))
         });
+
         let (stream, extra) = or(expired, handshake(stream)).await?;
         Ok((GuardedStream { stream, expiry }, extra))
     }
@@ -186,11 +189,13 @@ mod tests {
         if stream.write_all(request).await.is_err() {
             return false;
         }
+
         while !response.ends_with(b"live\n") {
             if !matches!(stream.read_buf(&mut response).await, Ok(1..)) {
                 return false;
             }
         }
+
         response.starts_with(b"HTTP/1.1 200")
     }
 
@@ -210,12 +215,14 @@ mod tests {
         let address = start_server(Duration::from_secs(3600)).await;
         let mut oldest = TcpStream::connect(address).await.unwrap();
         assert!(responds_to_probe(&mut oldest).await);
+
         let mut newer_streams = Vec::new();
         for _ in 0..CONNECTIONS_MAX {
             let mut stream = TcpStream::connect(address).await.unwrap();
             assert!(responds_to_probe(&mut stream).await);
             newer_streams.push(stream);
         }
+
         assert!(!responds_to_probe(&mut oldest).await);
         assert!(responds_to_probe(&mut newer_streams[0]).await);
     }

@@ -34,6 +34,7 @@ pub(super) async fn authenticate_request<B>(
     ) {
         return Ok(());
     }
+
     let principal = match (&peer.principal, authorization) {
         (Some(certificate_principal), None) => certificate_principal.clone(),
         _ => {
@@ -43,6 +44,7 @@ pub(super) async fn authenticate_request<B>(
         }
     };
     request.extensions_mut().insert(principal);
+
     Ok(())
 }
 
@@ -81,13 +83,16 @@ pub(super) fn auth_error_response(error: HttpAuthError) -> Response<Full<Bytes>>
             RETRY_AFTER_SECONDS,
         ),
     };
+
     let mut response = Response::new(Full::from(text));
     *response.status_mut() = status;
+
     let headers = response.headers_mut();
     headers.insert(
         CONTENT_TYPE,
         HeaderValue::from_static("text/plain; charset=utf-8"),
     );
     headers.insert(header_name, HeaderValue::from_static(header_value));
+
     response
 }

@@ -35,6 +35,7 @@ pub async fn serve_metrics(
                     &state, &request,
                 )))
             });
+
             let connection = http1::Builder::new().serve_connection(stream, service);
             if let Err(error) = connection.await {
                 tracing::debug!(%error, "a connection to the metrics port ended");
@@ -54,13 +55,16 @@ fn handle_metrics_request(state: &HttpState, request: &Request<Incoming>) -> Res
             "this port serves only /metrics\n".into(),
         ),
     };
+
     let mut response = Response::new(Full::from(text));
     *response.status_mut() = status;
+
     let content_type = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
     response.headers_mut().insert(CONTENT_TYPE, content_type);
     if status == StatusCode::METHOD_NOT_ALLOWED {
         let allowed = HeaderValue::from_static("GET, HEAD");
         response.headers_mut().insert(ALLOW, allowed);
     }
+
     response
 }

@@ -47,11 +47,13 @@ impl HttpOrigin {
         if !peer.to_canonical().is_loopback() {
             return Self::Network;
         }
+
         let host = headers.get(HOST).and_then(|host| host.to_str().ok());
         // Check the name before the proxy headers, because a script can set those headers too.
         if !host.is_some_and(is_ip_or_localhost) {
             return Self::UntrustedHostName;
         }
+
         // The sidecar of a service mesh connects from loopback to the machine's own address.
         let is_from_sidecar = !local.to_canonical().is_loopback();
         if is_from_sidecar || PROXY_HEADERS.iter().any(|name| headers.contains_key(*name)) {
@@ -85,12 +87,14 @@ mod tests {
         for (name, value) in headers {
             map.insert(*name, value.parse().unwrap());
         }
+
         let peer = peer.parse().unwrap();
         let local = [127, 0, 0, 1].into();
         assert_eq!(
             HttpOrigin::classify(ConnectionAddresses { peer, local }, &map),
             expected
         );
+
         let local = [192, 0, 2, 1].into();
         assert_ne!(
             HttpOrigin::classify(ConnectionAddresses { peer, local }, &map),
@@ -110,6 +114,7 @@ mod tests {
             check("::ffff:127.0.0.1", &[("host", host)], HttpOrigin::Loopback);
             check("192.0.2.7", &[("host", host)], HttpOrigin::Network);
         }
+
         for host in [
             "other.test",
             "localhost.other.test:9644",
@@ -121,6 +126,7 @@ mod tests {
             check("::1", &proxied, HttpOrigin::UntrustedHostName);
         }
         check("::1", &[], HttpOrigin::UntrustedHostName);
+
         let proxied = [("host", "localhost"), ("x-forwarded-for", "192.0.2.7")];
         check("::1", &proxied, HttpOrigin::Network);
     }

@@ -90,6 +90,7 @@ pub(super) async fn establish_connection(
     let address = stream.peer_addr()?;
     let local = stream.local_addr()?;
     let sniffed = sniff(TokioSocket::new(stream, address)).await?;
+
     let accepted = match (&tls, sniffed.is_tls()) {
         // A browser opens many connections, so their handshakes are not audited as logins. Their
         // requests are audited.
@@ -112,6 +113,7 @@ pub(super) async fn establish_connection(
         }),
     };
     let AcceptedStream { stream, principal } = accepted.ok_or(io::ErrorKind::ConnectionAborted)?;
+
     let probes_only_reason = match tls {
         Some(tls) if tls.accepts_plaintext() && !stream.is_tls() => None,
         Some(_) if !stream.is_tls() => Some("this port has TLS: use https://\n"),
@@ -120,6 +122,7 @@ pub(super) async fn establish_connection(
         }
         _ => None,
     };
+
     let peer = HttpPeer {
         address: stream.peer_addr(),
         local_address: local,

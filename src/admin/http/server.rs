@@ -52,6 +52,7 @@ pub async fn serve(port: impl Into<HttpPort>, state: Arc<HttpState>, idle_timeou
         let guarded = acceptor.accept().await;
         let state = Arc::clone(&state);
         let tls = tls.clone();
+
         tokio::spawn(async move {
             let Ok((stream, peer)) = guarded
                 .upgrade(|stream| establish_connection(stream, tls, idle_timeout))
@@ -59,12 +60,14 @@ pub async fn serve(port: impl Into<HttpPort>, state: Arc<HttpState>, idle_timeou
             else {
                 return;
             };
+
             let state = &state;
             let peer = &peer;
             let service = service_fn(|mut request: Request<Incoming>| async move {
                 if let Some(reason) = peer.forbidden_reason(request.uri().path()) {
                     return Ok(forbidden_response(reason));
                 }
+
                 if let Some(authenticator) = state.authenticator()
                     && let Err(error) =
                         authenticate_request(&authenticator, peer, &mut request).await
@@ -76,8 +79,10 @@ pub async fn serve(port: impl Into<HttpPort>, state: Arc<HttpState>, idle_timeou
                         Ok(auth_error_response(error))
                     };
                 }
+
                 route_request(state, request, peer).await
             });
+
             let served = http1::Builder::new()
                 .serve_connection(TokioIo::new(stream), service)
                 .await;
@@ -102,11 +107,13 @@ async fn route_anonymous(
         Ok(false) => return Ok(auth_error_response(HttpAuthError::Unauthorized)),
         Err(_) => return Ok(auth_error_response(HttpAuthError::Unavailable)),
     }
+
     // Only a scrape gets the principal. The status page must still apply its origin checks, which
     // it skips for requests that have one.
     if request.uri().path() == "/metrics" {
         request.extensions_mut().insert(Principal::anonymous());
     }
+
     let response = route_request(state, request, peer).await?;
     Ok(match response.status() {
         StatusCode::FORBIDDEN => auth_error_response(HttpAuthError::Unauthorized),
@@ -157,6 +164,7 @@ async fn route_request(
         peer: peer.address,
         principal: request.extensions().get().or(peer.principal.as_ref()),
     };
+
     let page_response = match *method {
         Method::GET | Method::HEAD => page::handle_request(state, &page_request).await,
         _ => None,
@@ -180,6 +188,7 @@ async fn handle_probe_or_metrics(
 ) -> Response<Full<Bytes>> {
     const PLAIN_TEXT: &str = "text/plain; charset=utf-8";
     const PROMETHEUS_TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
+
     let (status, content_type, text) = match path {
         _ if !matches!(*method, Method::GET | Method::HEAD) => (
             StatusCode::METHOD_NOT_ALLOWED,
@@ -207,13 +216,16 @@ async fn handle_probe_or_metrics(
             (StatusCode::NOT_FOUND, PLAIN_TEXT, message.into())
         }
     };
+
     let mut response = Response::new(Full::from(text));
     *response.status_mut() = status;
+
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
     if status == StatusCode::METHOD_NOT_ALLOWED {
         headers.insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
     }
+
     response
 }
 
@@ -242,21 +254,27 @@ mod tests {
         let address = listener.local_addr().unwrap();
         let state = Arc::new(HttpState::new());
         tokio::spawn(serve(listener, Arc::clone(&state), Duration::from_secs(60)));
+
         assert!(get(address, "/live").await.starts_with("HTTP/1.1 200"));
         let unready = get(address, "/ready").await;
         assert!(unready.starts_with("HTTP/1.1 503") && unready.ends_with("starting\n"));
+
         state.set_unready_reason(None);
         assert!(get(address, "/ready").await.starts_with("HTTP/1.1 200"));
+
         state.set_core_metrics("corelog_x 1\n".into());
         assert!(get(address, "/metrics").await.ends_with("corelog_x 1\n"));
+
         // HEAD reports the length of the body, and sends no body.
         let head = send(address, "HEAD", "/metrics").await;
         let length = format!("content-length: {}\r\n", state.render_metrics().len());
         assert!(head.starts_with("HTTP/1.1 200") && head.contains(&length));
         assert!(head.ends_with("\r\n\r\n"));
+
         assert!(get(address, "/else").await.starts_with("HTTP/1.1 404"));
         let posted = send(address, "POST", "/ready").await;
         assert!(posted.starts_with("HTTP/1.1 405") && posted.contains("allow: GET, HEAD\r\n"));
+
         // Some probes add a query string.
         assert!(get(address, "/live?x=1").await.starts_with("HTTP/1.1 200"));
     }

@@ -63,6 +63,7 @@ impl AsyncRead for StreamAdapter {
             this.unread = bytes;
             received?;
         }
+
         let count = this.unread.len().min(buffer.remaining());
         buffer.put_slice(&this.unread[..count]);
         this.unread.advance(count);
@@ -96,6 +97,7 @@ impl AsyncWrite for StreamAdapter {
     /// Flushes, and sends `close_notify` on a TLS stream. The socket itself closes on drop.
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(self.as_mut().poll_flush(cx))?;
+
         if !std::mem::replace(&mut self.is_closing, true)
             && let MaybeTls::Tls(stream) = self.stream.clone()
         {
@@ -104,6 +106,7 @@ impl AsyncWrite for StreamAdapter {
                 Ok(())
             }));
         }
+
         self.poll_flush(cx)
     }
 }

@@ -84,6 +84,7 @@ const ADVERTISED_VERSIONS: [(i16, i16, i16); 72] = [
 fn the_table_is_sorted_known_and_what_was_promised() {
     let table = KAFKA_APIS.rows();
     assert!(table.is_sorted_by(|a, b| a.key < b.key));
+
     for api in table {
         let metric_label = api_name(ApiId::kafka(api.key.number()));
         assert_eq!(metric_label, format!("{:?}", api.key));
@@ -93,6 +94,7 @@ fn the_table_is_sorted_known_and_what_was_promised() {
                 && codec_versions.contains(api.versions.end())
         );
     }
+
     let served: Vec<(i16, i16, i16)> = KAFKA_APIS
         .advertised_versions()
         .iter()

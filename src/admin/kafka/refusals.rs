@@ -84,6 +84,7 @@ pub(super) fn delete_acls(call: &KafkaCall, reason: &str) -> Result<Reply, Malfo
 /// for each user.
 pub(super) fn describe_users(call: &KafkaCall, reason: &str) -> Result<Reply, MalformedRequest> {
     let request = wire::DescribeUserScramCredentialsRequest::decode(call.version, call.body())?;
+
     let users = request.users.unwrap_or_default();
     let results = users.iter().zip(error_messages(reason));
     let results = results.map(
@@ -94,6 +95,7 @@ pub(super) fn describe_users(call: &KafkaCall, reason: &str) -> Result<Reply, Ma
             ..Default::default()
         },
     );
+
     Ok(call.reply(&wire::DescribeUserScramCredentialsResponse {
         error_code: DENIED_CODE,
         error_message: Some(reason),
@@ -105,9 +107,11 @@ pub(super) fn describe_users(call: &KafkaCall, reason: &str) -> Result<Reply, Ma
 /// Denies an AlterUserScramCredentials request, with an authorization error for each distinct user.
 pub(super) fn alter_users(call: &KafkaCall, reason: &str) -> Result<Reply, MalformedRequest> {
     let request = wire::AlterUserScramCredentialsRequest::decode(call.version, call.body())?;
+
     let deleted = request.deletions.iter().map(|deletion| deletion.name);
     let upserted = request.upsertions.iter().map(|upsertion| upsertion.name);
     let users: std::collections::BTreeSet<&str> = deleted.chain(upserted).collect();
+
     let results = users.into_iter().zip(error_messages(reason));
     let results = results.map(
         |(user, error_message)| wire::AlterUserScramCredentialsResult {
@@ -116,6 +120,7 @@ pub(super) fn alter_users(call: &KafkaCall, reason: &str) -> Result<Reply, Malfo
             error_message,
         },
     );
+
     Ok(call.reply(&wire::AlterUserScramCredentialsResponse {
         results: results.collect(),
         ..Default::default()
@@ -125,12 +130,14 @@ pub(super) fn alter_users(call: &KafkaCall, reason: &str) -> Result<Reply, Malfo
 /// Denies an AlterClientQuotas request, with an authorization error for each entity.
 pub(super) fn alter_quotas(call: &KafkaCall, reason: &str) -> Result<Reply, MalformedRequest> {
     let request = wire::AlterClientQuotasRequest::decode(call.version, call.body())?;
+
     let entries = request.entries.iter().zip(error_messages(reason));
     let entries = entries.map(|(entry, error_message)| wire::AlterClientQuotasResult {
         error_code: DENIED_CODE,
         error_message,
         entity: entry.entity,
     });
+
     Ok(call.reply(&wire::AlterClientQuotasResponse {
         entries: entries.collect(),
         ..Default::default()
@@ -144,6 +151,7 @@ pub(super) fn alter_reassignments(
     reason: &str,
 ) -> Result<Reply, MalformedRequest> {
     let request = wire::AlterPartitionReassignmentsRequest::decode(call.version, call.body())?;
+
     let mut reasons = error_messages(reason);
     let responses = request.topics.iter().map(|topic| {
         let partitions = topic.partitions.iter().zip(&mut reasons);
@@ -160,6 +168,7 @@ pub(super) fn alter_reassignments(
             partitions: partitions.collect(),
         }
     });
+
     Ok(call.reply(&wire::AlterPartitionReassignmentsResponse {
         error_code: DENIED_CODE,
         error_message: Some(reason),
@@ -173,6 +182,7 @@ pub(super) fn alter_reassignments(
 pub(super) fn elect_leaders(call: &KafkaCall, reason: &str) -> Result<Reply, MalformedRequest> {
     let request = wire::ElectLeadersRequest::decode(call.version, call.body())?;
     let topics = request.topic_partitions.unwrap_or_default();
+
     let mut reasons = error_messages(reason);
     let results = topics.iter().map(|topic| {
         let partitions = topic.partitions.iter().zip(&mut reasons);
@@ -190,6 +200,7 @@ pub(super) fn elect_leaders(call: &KafkaCall, reason: &str) -> Result<Reply, Mal
             partition_result: partitions.collect(),
         }
     });
+
     Ok(call.reply(&wire::ElectLeadersResponse {
         error_code: DENIED_CODE,
         replica_election_results: results.collect(),
@@ -200,6 +211,7 @@ pub(super) fn elect_leaders(call: &KafkaCall, reason: &str) -> Result<Reply, Mal
 /// Denies an AlterReplicaLogDirs request, with an authorization error for each partition.
 pub(super) fn alter_log_dirs(call: &KafkaCall, _: &str) -> Result<Reply, MalformedRequest> {
     let request = wire::AlterReplicaLogDirsRequest::decode(call.version, call.body())?;
+
     let partition = |partition_index| wire::AlterReplicaLogDirPartitionResult {
         partition_index,
         error_code: DENIED_CODE,
@@ -215,6 +227,7 @@ pub(super) fn alter_log_dirs(call: &KafkaCall, _: &str) -> Result<Reply, Malform
                 }),
         );
     }
+
     Ok(call.reply(&wire::AlterReplicaLogDirsResponse {
         results: results.into(),
         ..Default::default()
@@ -224,6 +237,7 @@ pub(super) fn alter_log_dirs(call: &KafkaCall, _: &str) -> Result<Reply, Malform
 /// Denies a WriteTxnMarkers request, with an authorization error for each partition.
 pub(super) fn write_markers(call: &KafkaCall, _: &str) -> Result<Reply, MalformedRequest> {
     let request = wire::WriteTxnMarkersRequest::decode(call.version, call.body())?;
+
     let partition = |partition_index| wire::WritableTxnMarkerPartitionResult {
         partition_index,
         error_code: DENIED_CODE,
@@ -241,6 +255,7 @@ pub(super) fn write_markers(call: &KafkaCall, _: &str) -> Result<Reply, Malforme
             topics: topics.collect(),
         }
     });
+
     Ok(call.reply(&wire::WriteTxnMarkersResponse {
         markers: markers.collect(),
     }))

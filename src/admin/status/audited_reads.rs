@@ -39,6 +39,7 @@ impl AuditedReads {
         if std::mem::replace(&mut minute.minutes_since_epoch, current_minute) != current_minute {
             minute.logged.clear();
         }
+
         let reader = (
             viewer.principal.clone(),
             viewer.address.ip(),
@@ -67,9 +68,12 @@ mod tests {
             };
             readers.is_first_in_minute(&viewer, topic, TimestampMs(ms))
         };
+
         assert!(is_first("a", "t", 0) && is_first("b", "t", 0));
+
         assert!((0..TRACKED_READERS_MAX).all(|n| is_first("a", &n.to_string(), 1)));
         assert!(is_first("c", "t", 2) && is_first("c", "t", 3));
+
         assert!(!is_first("a", "t", MINUTE_MS - 1));
         assert!(is_first("a", "t", MINUTE_MS));
     }

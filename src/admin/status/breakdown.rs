@@ -119,6 +119,7 @@ impl BreakdownHistory {
             .map(|interval| interval.seconds)
             .sum::<f64>()
             .max(WINDOW_SECONDS_MIN);
+
         let mut loads = BTreeMap::<i32, PartitionLoad>::new();
         for interval in &self.0 {
             for (key, traffic) in interval.traffic.iter().filter(|(key, _)| is_requested(key)) {
@@ -127,10 +128,12 @@ impl BreakdownHistory {
                 load.in_records += traffic.in_records as f64 / seconds;
                 load.out_bytes += traffic.out_bytes as f64 / seconds;
             }
+
             for (key, bytes) in interval.sizes.iter().filter(|(key, _)| is_requested(key)) {
                 loads.entry(key.partition.0).or_default().size_bytes = Some(*bytes);
             }
         }
+
         loads
     }
 }
@@ -149,6 +152,7 @@ mod tests {
             topic,
             partition: PartitionIndex(index),
         };
+
         for second in 0..20 {
             let traffic = ClientTraffic {
                 in_bytes: second * 10,
@@ -162,6 +166,7 @@ mod tests {
                 lags: Vec::new(),
             });
         }
+
         let expected = PartitionLoad {
             in_bytes: 145.0,
             in_records: 20.0,

@@ -62,6 +62,7 @@ impl StatusService {
         let image = self.fetch_image().await?;
         let permissions = self.permissions(&image, viewer)?;
         permissions.require_describe_topic(name, "/api/partitions")?;
+
         let permit = self.acquire_browse_permit().await?;
         let topic = find_topic(&image, name)?;
         let mut rows = JoinSet::new();
@@ -80,15 +81,18 @@ impl StatusService {
             };
             rows.spawn(async move { (key, service.partition_row(&image, key, &partition).await) });
         }
+
         let mut rows = rows.join_all().await;
         rows.sort_by_key(|(key, _)| *key);
         let rows: Result<Vec<Value>, StatusError> = rows.into_iter().map(|(_, row)| row).collect();
         let mut rows = rows?;
         drop(permit);
+
         if permissions.may_describe_cluster() {
             self.add_partition_loads(&image, topic, first, &mut rows)
                 .await;
         }
+
         Ok(json!({
             "first": first,
             "partition_count": topic.partition_count(),
@@ -106,12 +110,14 @@ impl StatusService {
     ) -> Result<Value, StatusError> {
         let image = self.fetch_image().await?;
         let _permit = self.admit_read(&image, viewer, &search.topic).await?;
+
         let topic = find_topic(&image, &search.topic)?;
         let key = select_partition(topic, &search)?;
         let replicas = self
             .call_core(|reply_to| StatusCoreRequest::Replicas(key, reply_to))
             .await?;
         self.check_leader_queryable(&image, replicas.leader)?;
+
         let start = self.query_offset(key, OffsetQuery::Earliest).await?;
         let end = self.query_offset(key, OffsetQuery::Latest).await?;
         let from = match search.from {
@@ -126,11 +132,13 @@ impl StatusService {
             }
         };
         let from = from.min(end).max(start);
+
         let scan = RecordScan::new(key.partition, from, search.filter);
         let scan = self.run_scan(viewer, key, scan, end).await?;
         let records = self
             .records_with_outcomes(&image, topic.id, scan.matches)
             .await;
+
         Ok(json!({
             "partition": key.partition.0,
             "partition_count": topic.partition_count(),
@@ -179,6 +187,7 @@ impl StatusService {
                 batches.push(batch);
             }
         }
+
         let mut outcomes = Vec::new();
         if !batches.is_empty() {
             let responses = self
@@ -187,6 +196,7 @@ impl StatusService {
             let responses = responses.unwrap_or_default().by_node.into_values();
             outcomes.extend(responses.flat_map(|response| response.outcomes));
         }
+
         let outcome_of = |batch| {
             let found = outcomes.iter().find(|(reported, _)| *reported == batch);
             found.map_or(json!("unknown"), |(_, outcome)| json!(outcome))
@@ -222,6 +232,7 @@ impl StatusService {
             let throttle_time = self
                 .charge_quota(viewer, QuotaKind::Fetch, batches.len() as f64)
                 .await?;
+
             // Decompression must not delay the probes, which this thread serves too.
             let task = spawn_blocking(move || {
                 let started = Instant::now();
@@ -230,6 +241,7 @@ impl StatusService {
             });
             let (advanced, seconds) = task.await.map_err(StatusError::unavailable)?;
             scan = advanced;
+
             let throttle_time = throttle_time.max(
                 self.charge_quota(viewer, QuotaKind::Request, seconds)
                     .await?,
@@ -242,6 +254,7 @@ impl StatusService {
                 break;
             }
         }
+
         Ok(scan)
     }
 
@@ -256,12 +269,14 @@ impl StatusService {
         let status = self
             .call_core(|reply_to| StatusCoreRequest::Replicas(key, reply_to))
             .await?;
+
         let mut offsets = [None, None];
         if self.check_leader_queryable(image, status.leader).is_ok() {
             let start = self.query_offset(key, OffsetQuery::Earliest);
             let (start, end) = tokio::join!(start, self.query_offset(key, OffsetQuery::Latest));
             offsets = [start, end].map(|offset| offset.ok().map(|offset| offset.to_string()));
         }
+
         let replicas: Vec<i32> = partition
             .replicas
             .iter()
@@ -370,6 +385,7 @@ fn select_partition(
         .as_ref()
         .map(|key| key_partition(key, count));
     let partition = search.partition.or(by_key).unwrap_or(PartitionIndex(0));
+
     match topic.partition(partition) {
         Some(_) => Ok(PartitionKey {
             topic: topic.id,

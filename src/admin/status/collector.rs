@@ -77,9 +77,11 @@ impl StatusCollector {
         {
             return cached.clone();
         }
+
         if let Some(report) = self.local_report.borrow().clone() {
             cache.reports.insert(local_node, (Instant::now(), report));
         }
+
         let snapshot = cache.build_status(local_node, core_requests).await;
         cache.last_snapshot = Some((Instant::now(), snapshot.clone()));
         snapshot
@@ -99,6 +101,7 @@ impl StatusCollector {
         let is_recent =
             |(collected_at, _): &(Instant, _)| collected_at.elapsed() < FINDINGS_AGE_MAX;
         let recent = findings.wait_for(|cached| cached.as_ref().is_some_and(is_recent));
+
         match timeout(FINDINGS_WAIT_MAX, recent).await {
             Ok(Ok(cached)) => cached.clone().map(|(_, list)| list),
             _ => None,
@@ -136,6 +139,7 @@ impl ReportCache {
                 self.reports.insert(node, (Instant::now(), report));
             }
         }
+
         let image = core_requests
             .call(CORE_REQUEST_TIMEOUT, StatusCoreRequest::Image)
             .await?;
@@ -153,6 +157,7 @@ impl ReportCache {
         let health = core_requests
             .call(CORE_REQUEST_TIMEOUT, StatusCoreRequest::Health)
             .await?;
+
         let reports = self
             .reports
             .iter()

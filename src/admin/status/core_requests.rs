@@ -156,12 +156,14 @@ impl CoreRequestQueue {
         if self.receiver().is_some() {
             return Err(CoreRequestError::NotServing);
         }
+
         let (reply_to, reply) = oneshot::channel();
         let request = make_request(reply_to);
         let round_trip = async {
             self.sender.send(request).await.ok()?;
             reply.await.ok()
         };
+
         match tokio::time::timeout(timeout, round_trip).await {
             Ok(Some(reply)) => Ok(reply),
             Ok(None) => Err(CoreRequestError::Stopping),

@@ -80,6 +80,7 @@ pub(super) async fn describe_local_group(
     if broker.leadership(partition).leader != Some(broker.node()) {
         return Ok(GroupLookupOutcome::Elsewhere);
     }
+
     // The group's type is unknown, so try each type until one finds the group.
     for make_request in [
         GroupRequest::Describe,
@@ -100,6 +101,7 @@ pub(super) async fn describe_local_group(
             Err(error) => return Err(error),
         }
     }
+
     Ok(GroupLookupOutcome::NoSuchGroup)
 }
 
@@ -131,6 +133,7 @@ impl GroupSnapshot {
         let mut add_member = |id, instance_id, client, assigned| {
             members.push(MemberSnapshot::new(id, instance_id, client, assigned));
         };
+
         let (kind, state, assignor) = match reply {
             GroupReply::Described(group) => {
                 let has_consumer_assignments =
@@ -181,6 +184,7 @@ impl GroupSnapshot {
             }
             _ => unreachable!("a describe request gets a description"),
         };
+
         Self {
             kind,
             state: state.to_owned(),
@@ -197,6 +201,7 @@ fn decode_assignment(assignment: &[u8]) -> Option<PartitionsByTopic> {
     if assignment.is_empty() {
         return Some(Vec::new());
     }
+
     let assignment = ConsumerProtocolAssignment::decode(assignment).ok()?;
     let topics = assignment.assigned_partitions.iter();
     Some(
@@ -255,6 +260,7 @@ mod tests {
             standby: [("0".into(), 3)].into(),
             warmup: [].into(),
         };
+
         let read = input_partitions(
             &Topology {
                 epoch: 0,

@@ -37,6 +37,7 @@ impl StatusService {
         let (status, image) = &*snapshot;
         let permissions = self.permissions(image, viewer)?;
         permissions.require_describe_cluster("/api/groups")?;
+
         let visible = status
             .groups
             .iter()
@@ -54,6 +55,7 @@ impl StatusService {
             ],
             |group| json!(group),
         )?;
+
         page["gaps"] = missing_stats_notes(status, image.feature_level()).into();
         Ok(page)
     }
@@ -72,6 +74,7 @@ impl StatusService {
         let image = self.fetch_image().await?;
         let permissions = self.permissions(&image, viewer)?;
         permissions.require_describe_group(id)?;
+
         let responses = self
             .look_up(&image, LookupRequest::Group(id.to_owned()))
             .await?;
@@ -85,18 +88,21 @@ impl StatusService {
             assigned
                 .try_for_each(|(topic, _)| permissions.require_describe_assigned_topic(topic))?;
         }
+
         let mut rows = partition_rows(&responses, coordinator, group);
         rows.retain(|row| {
             let topic = image.topic_named(row.topic);
             topic.is_some_and(|topic| topic.partition(PartitionIndex(row.partition)).is_some())
                 && permissions.may_describe(StatusResource::Topic(row.topic))
         });
+
         let lag = rows
             .iter()
             .map(|row| row.offsets.lag)
             .reduce(ConsumerLag::combine)
             .unwrap_or_default();
         let members = members_json(&group.members, &rows);
+
         if let Some(member_id) = member {
             rows.retain(|row| {
                 row.member_indexes
@@ -105,6 +111,7 @@ impl StatusService {
             });
         }
         let partitions = partitions_page(&query, rows, &group.members)?;
+
         // Nodes that didn't respond are mentioned only if the lag is unknown.
         let gaps = responses
             .failures
@@ -154,6 +161,7 @@ fn find_description(responses: &LookupResponses) -> Result<(NodeId, &GroupSnapsh
     let mut reasons = vec!["the group's coordinator is not available"];
     reasons.extend(responses.failures.iter().map(String::as_str));
     let mut error = StatusError::Unavailable(reasons.join("; "));
+
     for (node, response) in &responses.by_node {
         match &response.group {
             GroupLookupOutcome::Here(group) => return Ok((*node, group)),
@@ -163,6 +171,7 @@ fn find_description(responses: &LookupResponses) -> Result<(NodeId, &GroupSnapsh
             GroupLookupOutcome::Elsewhere => {}
         }
     }
+
     Err(error)
 }
 
@@ -187,6 +196,7 @@ fn partition_rows<'a>(
                 .offsets = *offsets;
         }
     }
+
     let members = group.members.iter().enumerate();
     let assigned =
         members.filter_map(|(index, member)| Some((Some(index), member.assigned.as_ref()?)));
@@ -200,6 +210,7 @@ fn partition_rows<'a>(
             }
         }
     }
+
     let rows = rows.into_iter();
     rows.map(|((topic, partition), row)| ConsumedPartitionRow {
         topic,
@@ -217,6 +228,7 @@ fn members_json(members: &[MemberSnapshot], rows: &[ConsumedPartitionRow<'_>]) -
         None => (member, None, ConsumerLag::default()),
     });
     let mut totals = Vec::from_iter(totals);
+
     for row in rows {
         for member_index in &row.member_indexes {
             let (_, count, lag) = &mut totals[*member_index];
@@ -224,6 +236,7 @@ fn members_json(members: &[MemberSnapshot], rows: &[ConsumedPartitionRow<'_>]) -
             *lag = lag.combine(row.offsets.lag);
         }
     }
+
     totals.sort_by_key(|(.., lag)| Reverse(lag.lag_records));
     let listed = totals
         .iter()
@@ -275,6 +288,7 @@ mod tests {
             json!({ "offsets": { "t": { "0": offsets } } }),
             json!({ "offsets": { "t": { "1": offsets } }, "group": { "Here": group } }),
         ];
+
         let mut responses = LookupResponses::default();
         for (node, body) in (1..).zip(bodies) {
             assert!(matches!(
@@ -285,6 +299,7 @@ mod tests {
                 .by_node
                 .insert(NodeId(node), serde_json::from_value(body).unwrap());
         }
+
         let (node, group) = find_description(&responses).unwrap();
         let listed = members_json(&group.members, &partition_rows(&responses, node, group));
         let lags = listed.iter().map(|row| [&row["id"], &row["lag_records"]]);

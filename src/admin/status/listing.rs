@@ -51,6 +51,7 @@ impl ListQuery {
                 keys.join(", ")
             )));
         }
+
         let (order, sign) = match (self.order.as_deref(), sort) {
             (Some("ascending"), _) | (None, NAME) => ("ascending", 1),
             (Some("descending") | None, _) => ("descending", -1),
@@ -60,12 +61,14 @@ impl ListQuery {
                 ));
             }
         };
+
         let total = rows.len();
         let search = self.search.to_lowercase();
         rows.retain(|row| {
             let name = name(row).to_lowercase();
             search.split_whitespace().all(|word| name.contains(word))
         });
+
         rows.sort_by(|a, b| name(a).cmp(name(b)));
         match columns.iter().find(|(key, _)| *key == sort) {
             Some((_, value_of)) => {
@@ -74,6 +77,7 @@ impl ListQuery {
             None if sign < 0 => rows.reverse(),
             None => {}
         }
+
         let page: Vec<Value> = rows
             .iter()
             .skip(self.first_row)
@@ -111,6 +115,7 @@ mod tests {
             order: order.map(str::to_owned),
             first_row: first,
         };
+
         query.select_page(
             rows,
             |row| &row.0,
@@ -140,6 +145,7 @@ mod tests {
             assert_eq!(page["rows"][0], top);
             assert!(page["rows"][PAGE_ROWS_MAX].is_null());
         }
+
         assert!(
             page("", "age", None, 0)
                 .unwrap_err()

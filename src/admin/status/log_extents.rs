@@ -40,6 +40,7 @@ pub(super) async fn local_extents(
         })
         .filter(|key| broker.available_leader(*key) == Some(broker.node()))
         .collect();
+
     let list = |keys: &[PartitionKey], query| {
         let parts = keys.iter().map(|&key| ListOffsetPart {
             key,
@@ -49,6 +50,7 @@ pub(super) async fn local_extents(
         });
         broker.list_offsets(parts.collect())
     };
+
     let mut extents = BTreeMap::new();
     let collect = async {
         // All ends are of one moment. Otherwise the last partition of a busy topic would always
@@ -56,6 +58,7 @@ pub(super) async fn local_extents(
         let ends = list(&led, OffsetQuery::Latest).await;
         let starts = list(&led, OffsetQuery::Earliest).await;
         let mut ranges = starts.into_iter().zip(ends);
+
         for keys in led.chunks(STEP_PARTITIONS) {
             let newest = list(keys, OffsetQuery::MaxTimestamp).await;
             for (key, newest) in keys.iter().zip(newest) {
@@ -70,6 +73,7 @@ pub(super) async fn local_extents(
             }
         }
     };
+
     // After a timeout, the extents found so far are the result.
     let _ = corelog_rt::timeout(broker.runtime(), LOOKUP_TIME_MAX, collect).await;
     extents

@@ -92,15 +92,18 @@ impl StatusService {
         let _permit = permit.map_err(|_| {
             StatusError::unavailable("too many viewers are querying this node: try again")
         })?;
+
         let request = encode_json(&lookup);
         let remote = self.call_core(|reply_to| StatusCoreRequest::Lookup(request, reply_to));
         let (local, remote) = tokio::join!(self.look_up_locally(lookup), remote);
+
         let mut results = BTreeMap::from([(self.broker_context()?.local_node, local)]);
         for (node, json) in remote? {
             // A response that can't be decoded counts as missing.
             results
                 .extend(serde_json::from_slice::<LookupResult>(&json).map(|result| (node, result)));
         }
+
         let no_response_reason = if image.feature_level() < LEVEL_OF_LOOKUPS {
             "can't be queried until the upgrade is finalized"
         } else {
@@ -116,6 +119,7 @@ impl StatusService {
                     .push(format!("node {node} {no_response_reason}")),
             }
         }
+
         Ok(responses)
     }
 
@@ -176,6 +180,7 @@ impl StatusService {
                     .await
                     .map_err(|error| error.to_string())?;
                 response.group = described.map_err(|error| error.to_string())?;
+
                 let image = core_requests
                     .call(CORE_REQUEST_TIMEOUT, StatusCoreRequest::Image)
                     .await
@@ -184,6 +189,7 @@ impl StatusService {
                     let Some(topic) = image.topic(row.key.topic) else {
                         continue;
                     };
+
                     let offsets = GroupPartitionOffsets {
                         committed: row.committed.map(|offset| offset.0),
                         end: row.end.map(|offset| offset.0),
@@ -194,6 +200,7 @@ impl StatusService {
                 }
             }
         }
+
         Ok(response)
     }
 }

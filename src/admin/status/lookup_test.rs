@@ -44,6 +44,7 @@ fn request_samples() -> Vec<FrameSample> {
             LookupRequest::Outcomes(..)
         ]
     );
+
     let samples = requests.map(|(name, request)| sample(&format!("question/{name}"), request));
     samples.into()
 }
@@ -65,6 +66,7 @@ fn full_response(group: GroupLookupOutcome) -> LookupResult {
         end: Some(6),
         lag: backlog(7),
     };
+
     Ok(LookupResponse {
         loads: BTreeMap::from([(9, load)]),
         readers: BTreeMap::from([("reader".into(), backlog(10))]),
@@ -107,10 +109,12 @@ fn response_samples() -> Vec<FrameSample> {
             GroupLookupOutcome::Here(_)
         ]
     );
+
     let responses =
         groups.map(|(name, group)| sample(&format!("answer/{name}"), full_response(group)));
     let mut samples = Vec::from(responses);
     samples.push(sample("answer/error", LookupResult::Err("why".into())));
+
     let extent = LogExtent {
         start: 5,
         end: 6,

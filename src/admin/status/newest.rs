@@ -68,11 +68,13 @@ impl StatusService {
     ) -> Result<Value, StatusError> {
         let image = self.fetch_image().await?;
         let _permit = self.admit_read(&image, viewer, name).await?;
+
         let topic = find_topic(&image, name)?;
         let count = i32::try_from(topic.partition_count()).unwrap_or(i32::MAX);
         if !(0..count).contains(&first) {
             return Err(StatusError::no_such_partition(count));
         }
+
         let end = count.min(first.saturating_add(LOOKUP_PARTITIONS_MAX));
         let responses = self
             .look_up(&image, LookupRequest::Extents(topic.id.0, first..end))
@@ -81,6 +83,7 @@ impl StatusService {
         for response in responses.by_node.into_values() {
             extents.extend(response.extents);
         }
+
         let mut unread: Vec<i32> = (first..end)
             .filter(|index| !extents.contains_key(index))
             .collect();
@@ -90,6 +93,7 @@ impl StatusService {
         } else {
             responses.failures
         };
+
         let mut extents = Vec::from_iter(extents);
         extents.cold_sort_by_key(|(_, extent)| Reverse(extent.timestamp_ms_max));
 
@@ -100,6 +104,7 @@ impl StatusService {
             if extent.start >= extent.end || !newest.has_place_for(extent.timestamp_ms_max) {
                 continue;
             }
+
             let key = PartitionKey {
                 topic: topic.id,
                 partition: PartitionIndex(index),
@@ -114,11 +119,14 @@ impl StatusService {
                 Ok(Err(error)) => error.message().to_owned(),
                 Err(_) => format!("reading has taken more than {} s", READ_TIME_MAX.as_secs()),
             };
+
             unread.push(index);
             first_error.get_or_insert(error);
         }
+
         unread.cold_sort();
         gaps.extend(first_error);
+
         let records = self
             .records_with_outcomes(&image, topic.id, newest.records)
             .await;
@@ -144,6 +152,7 @@ impl StatusService {
         let partition = key.partition.0;
         let mut end = Offset(extent.end);
         let mut timestamps = Vec::new();
+
         for _ in 0..PAGES_BACK_MAX {
             let start = Offset(extent.start.max(end.0 - PAGE_RECORDS_MAX as i64));
             let mut from = start;
@@ -153,6 +162,7 @@ impl StatusService {
                 let scan = RecordScan::within(key.partition, from..end);
                 let scan = self.run_scan(viewer, key, scan, end).await?;
                 from = scan.next_offset;
+
                 timestamps.extend(scan.matches.iter().map(|record| record.timestamp.0));
                 newest.merge(scan.matches);
                 let skipped = scan.skipped.iter();
@@ -161,6 +171,7 @@ impl StatusService {
                     .extend(skipped.map(|why| format!("in partition {partition}, {why}")));
                 newest.skipped.dedup();
             }
+
             if start.0 == extent.start
                 || timestamps.len() >= PAGE_RECORDS_MAX
                 || timestamps.iter().any(|ms| !newest.has_place_for(*ms))
@@ -169,6 +180,7 @@ impl StatusService {
             }
             end = start;
         }
+
         newest.skipped.push(format!(
             "in partition {partition}, offsets below {end} were not read"
         ));

@@ -121,6 +121,7 @@ impl ViewerPermissions<'_> {
         let principal = self.viewer.principal.as_str();
         let (operation, resource_type, name) = action;
         let action = corelog_front::AclAction::new(operation, resource_type, name);
+
         if self
             .access
             .authorize_http(self.image, self.viewer, action, route, wall_clock_now())

@@ -30,9 +30,11 @@ impl StatusService {
     ) -> Result<String, StatusError> {
         self.wait_for_quota(viewer, QuotaKind::Request).await?;
         let (account, now) = self.quota_account(viewer).await?;
+
         let mut request = pin!(request);
         let request_start = Instant::now();
         account.charge_without_throttling(now, QuotaKind::Request, REQUEST_OVERHEAD.as_secs_f64());
+
         // Charge after each poll, because the viewer may disconnect before the response.
         poll_fn(move |cx| {
             let poll_start = Instant::now();
@@ -80,6 +82,7 @@ impl StatusService {
                 throttle_time.as_secs()
             )));
         }
+
         Ok((account, throttle_time))
     }
 

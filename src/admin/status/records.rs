@@ -47,6 +47,7 @@ impl RecordSearchFilter {
                     || unescape_json(run.valid()).is_some_and(|run| contains(&run))
             })
         };
+
         self.offset.is_none_or(|offset| offset == record.offset)
             && (self.key.is_none() || self.key.as_deref() == record.key)
             && self.uppercase_text.as_deref().is_none_or(has_text)
@@ -140,6 +141,7 @@ impl RecordScan {
             if self.is_full() {
                 return;
             }
+
             if let Err(error) = self.scan_batch(&header, batch) {
                 let first = header.base_offset;
                 let last = header.last_offset();
@@ -148,6 +150,7 @@ impl RecordScan {
                 // The batch may have been decompressed up to the limit before it failed.
                 self.scanned_bytes += DECOMPRESSED_BYTES_MAX;
             }
+
             // A full page may end inside the batch, and the next request must resume there.
             if self.matches.len() < PAGE_RECORDS_MAX {
                 self.next_offset = self.next_offset.max(header.next_offset());
@@ -166,6 +169,7 @@ impl RecordScan {
         if header.attributes.is_control() {
             return Ok(());
         }
+
         let records = records_section(batch, DECOMPRESSED_BYTES_MAX)?;
         self.scanned_bytes += records.len();
         let transactional_batch =
@@ -177,11 +181,13 @@ impl RecordScan {
                     last_offset: header.last_offset().0,
                     producer: header.producer_id.0,
                 });
+
         for record in RecordIter::new(header, &records) {
             let record = record?;
             if !(self.next_offset..self.end).contains(&record.offset) {
                 continue;
             }
+
             self.scanned_records += 1;
             if self.filter.matches(&record) {
                 self.matches.push(FoundRecord {
@@ -197,6 +203,7 @@ impl RecordScan {
                 }
             }
         }
+
         Ok(())
     }
 }
@@ -208,6 +215,7 @@ fn record_json(record: &Record<'_>, field_bytes_max: usize) -> Value {
         let value = header.value;
         json!({ "key": field_json(key, HEADER_BYTES_MAX), "value": field_json(value, HEADER_BYTES_MAX) })
     });
+
     json!({
         // A string, because JavaScript's numbers lose the last digits of large offsets.
         "offset": record.offset.to_string(),
@@ -225,6 +233,7 @@ fn field_json(bytes: Option<&[u8]>, bytes_max: usize) -> Value {
     let Some(bytes) = bytes else {
         return Value::Null;
     };
+
     let is_truncated = bytes.len() > bytes_max;
     let prefix = &bytes[..bytes.len().min(bytes_max)];
     let text = match str::from_utf8(prefix) {
@@ -234,6 +243,7 @@ fn field_json(bytes: Option<&[u8]>, bytes_max: usize) -> Value {
         }
         text => text.ok(),
     };
+
     let is_plain = |c: char| !c.is_control() || matches!(c, '\n' | '\r' | '\t' | '\x1b');
     let is_text = |text: &&str| {
         // Check escapes in the full bytes, because the last code may extend beyond the prefix.
@@ -241,6 +251,7 @@ fn field_json(bytes: Option<&[u8]>, bytes_max: usize) -> Value {
         text.chars().all(is_plain)
             && escapes.all(|(position, _)| is_colour_code(&bytes[position..]))
     };
+
     match text.filter(is_text) {
         Some(text) => json!({ "text": text, "bytes": bytes.len(), "is_cut": is_truncated }),
         None => {
@@ -290,6 +301,7 @@ mod tests {
                 (count, Offset(next))
             );
         };
+
         check(5, None, "5", PAGE_RECORDS_MAX, 25);
         check(45, None, "45", 5, 50);
         check(5, Some("k0"), "6", 15, 50);
@@ -357,6 +369,7 @@ mod tests {
             assert!(scan.is_full());
             scan.matches
         };
+
         let records = scan_from(1);
         let text = records[0].json["value"]["text"].as_str().unwrap();
         assert_eq!(
@@ -374,6 +387,7 @@ mod tests {
         assert_eq!(field_json(Some(b"<b>\n"), 9)["text"], "<b>\n");
         assert_eq!(field_json(Some(b"\x1b["), 9)["hex"], "1b 5b");
         assert_eq!(field_json(Some(b"a\xc3"), 9)["hex"], "61 c3");
+
         let cut = json!({ "text": "a", "bytes": 3, "is_cut": true });
         assert_eq!(field_json(Some("aü".as_bytes()), 2), cut);
         assert_eq!(field_json(None, 9), Value::Null);

@@ -37,7 +37,9 @@ impl StatusService {
         let image = self.fetch_image().await?;
         let permissions = self.permissions(&image, scraper)?;
         permissions.require_describe_cluster("/metrics")?;
+
         let filtered = scrape.filter(&|resource| permissions.may_describe(resource));
+
         self.with_incomplete_scrapes(|scrapes| {
             scrapes.record(Instant::now(), &scraper.principal, filtered.missing_acls)
         });
@@ -83,6 +85,7 @@ impl IncompleteScrapes {
         self.0
             .retain(|_, (scraped_at, _)| now - *scraped_at < WARNING_DURATION);
         let name = self.0.keys().next()?.name();
+
         // An operator pastes the command into a shell, and a token or certificate chose the name.
         let is_plain = name.starts_with(char::is_alphanumeric)
             && name
@@ -93,6 +96,7 @@ impl IncompleteScrapes {
         } else {
             "USER"
         };
+
         let scrapers = self.0.iter().map(|(principal, (_, missing_acls))| {
             let types = Vec::from_iter(missing_acls.iter().map(|name| name.to_lowercase() + "s"));
             format!(
@@ -101,6 +105,7 @@ impl IncompleteScrapes {
                 types.join(" and ")
             )
         });
+
         Some(format!(
             "scrapes of /metrics are incomplete, so alerts may not fire: {}. If the user should monitor the whole cluster, \
              run 'corelog acl allow {user} --monitor', and revoke any ACL that denies it Describe",
@@ -117,6 +122,7 @@ mod tests {
     fn the_warning_has_a_safe_command_and_ends_after_the_last_scrape() {
         let now = Instant::now();
         let mut scrapes = IncompleteScrapes::default();
+
         for (name, expected) in [
             ("prometheus", "allow prometheus --"),
             ("CN=a b", "allow USER --"),

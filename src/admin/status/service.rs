@@ -120,6 +120,7 @@ impl StatusService {
             ledger: ledger.clone(),
         });
         self.0.core_requests.spawn_worker(broker);
+
         let service = self.clone();
         broker.set_status_lookup_handler(move |request| {
             let runtime = service.0.housekeeping_runtime.get();
@@ -139,6 +140,7 @@ impl StatusService {
         else {
             return;
         };
+
         self.0.housekeeping_runtime.get_or_init(Handle::current);
         let service = self.clone();
         tokio::spawn(async move {
@@ -154,6 +156,7 @@ impl StatusService {
                 }
             }
         });
+
         let shared = Arc::clone(&self.0);
         tokio::spawn(async move {
             shared
@@ -161,6 +164,7 @@ impl StatusService {
                 .run_findings_refresh(&shared.core_requests)
                 .await
         });
+
         let service = self.clone();
         tokio::spawn(async move {
             let shared = &service.0;
@@ -196,6 +200,7 @@ impl StatusService {
         let (status, image) = &*snapshot;
         let permissions = self.permissions(image, viewer)?;
         permissions.require_describe_cluster("/api/status")?;
+
         let mut status = status.clone();
         if detail == StatusDetail::Everything {
             status.findings = match self.0.collector.findings().await {
@@ -210,6 +215,7 @@ impl StatusService {
                 None => vec![StatusFinding::pending()],
             };
         }
+
         Ok(status
             .for_viewer(detail, &|resource| permissions.may_describe(resource))
             .to_json())
@@ -242,6 +248,7 @@ impl StatusService {
     /// `User:*` doesn't count, because it may be meant for authenticated users.
     pub(crate) async fn has_anonymous_acl(&self) -> Result<bool, StatusError> {
         self.broker_context()?;
+
         let anonymous = Principal::anonymous();
         let filter = AclFilter {
             principal: Some(anonymous.as_str()),
@@ -272,6 +279,7 @@ impl StatusService {
             reply_to,
         });
         sent.map_err(|_| StatusError::unavailable("too many status requests wait on this node"))?;
+
         match corelog_rt::timeout(rt, STATUS_TIMEOUT, reply).await {
             Ok(Ok(status)) => status,
             _ => Err(StatusError::Unavailable(format!(

@@ -45,6 +45,7 @@ impl StatusService {
         let (status, image) = &*snapshot;
         let permissions = self.permissions(image, viewer)?;
         permissions.require_describe_cluster("/api/topics")?;
+
         let visible = status
             .topics
             .iter()
@@ -57,6 +58,7 @@ impl StatusService {
                 Some(stats),
             ))
         });
+
         let mut page = query.select_page(
             rows.collect::<Vec<TopicRow<'_>>>(),
             |row| row.name,
@@ -76,6 +78,7 @@ impl StatusService {
             ],
             |row| json!(row),
         )?;
+
         page["gaps"] = missing_stats_notes(status, image.feature_level()).into();
         Ok(page)
     }
@@ -90,6 +93,7 @@ impl StatusService {
         let image = self.fetch_image().await?;
         let permissions = self.permissions(&image, viewer)?;
         permissions.require_describe_topic(name, "/api/topic")?;
+
         let topic = find_topic(&image, name)?;
         let responses = self
             .look_up(&image, LookupRequest::Readers(topic.id.0))
@@ -97,6 +101,7 @@ impl StatusService {
         let snapshot = self.status_snapshot().await?;
         let stats = snapshot.0.topics.iter().find(|stats| stats.name == name);
         let stats = stats.filter(|_| permissions.may_describe_cluster());
+
         let mut groups = BTreeMap::new();
         for (id, lag) in responses
             .by_node
@@ -108,11 +113,13 @@ impl StatusService {
                 *total_lag = total_lag.combine(*lag);
             }
         }
+
         let mut groups = Vec::from_iter(groups);
         groups.sort_by_key(|(_, lag)| Reverse(lag.lag_records));
         let listed = groups.iter().take(UNPAGED_ROWS_MAX).map(|(id, lag)| {
             json!({ "id": id, "lag_records": lag.lag_records, "lag_seconds": lag.lag_seconds })
         });
+
         Ok(json!({
             "topic": TopicRow::new(&snapshot.0, &image, topic, stats),
             "settings": permissions.may_describe_configs(name).then(|| non_default_settings(&image, topic)),
@@ -138,6 +145,7 @@ impl StatusService {
             .look_up(image, LookupRequest::Loads(topic.id.0, partitions.clone()))
             .await
             .unwrap_or_default();
+
         for (index, row) in partitions.zip(rows) {
             // Sum the rates over all nodes, because followers serve consumers too.
             let loads = responses
@@ -149,6 +157,7 @@ impl StatusService {
             let sum = |rate: fn(&PartitionLoad) -> f64| {
                 size.map(|_| loads.clone().map(rate).sum::<f64>().round() as u64)
             };
+
             row["in_records_per_second"] = sum(|load| load.in_records).into();
             row["in_bytes_per_second"] = sum(|load| load.in_bytes).into();
             row["out_bytes_per_second"] = sum(|load| load.out_bytes).into();
@@ -171,6 +180,7 @@ impl<'a> TopicRow<'a> {
                 .iter()
                 .all(|partition| is_measured(status, partition))
         });
+
         // The reports of earlier versions count no records.
         let has_record_counts =
             status.nodes.len() == 1 || image.feature_level() >= LEVEL_OF_LOOKUPS;
@@ -216,6 +226,7 @@ fn effective_settings(image: &MetadataImage, topic: &TopicImage) -> Vec<Value> {
             | ConfigSource::DynamicGroup
             | ConfigSource::DynamicBrokerLogger => ("default", None),
         };
+
         json!({
             "name": config.name,
             "value": config.value,
@@ -238,6 +249,7 @@ fn non_default_settings(image: &MetadataImage, topic: &TopicImage) -> Vec<Value>
         .into_iter()
         .zip(inherited_configs)
         .zip(built_in_configs);
+
     let differing = configs.filter_map(|((effective, inherited), built_in)| {
         let default = [inherited.value, built_in.value]
             .into_iter()

@@ -22,6 +22,7 @@ pub(super) fn topology_status(
         replicas: topic.replication_factor(),
         ..TopicOverview::default()
     });
+
     let moves = image
         .moves()
         .map(|(topic, partition, reassignment)| ReassignmentOverview {
@@ -45,6 +46,7 @@ pub(super) fn topology_status(
             }
             .to_owned(),
         });
+
     ClusterOverview {
         now_ms: now.0,
         answered_by: local_node.0,

@@ -53,6 +53,7 @@ pub(super) async fn local_outcomes(
             }
         }
     };
+
     // After a timeout, the outcomes found so far are the result.
     let _ = corelog_rt::timeout(broker.runtime(), LOOKUP_TIME_MAX, collect).await;
     outcomes
@@ -67,16 +68,19 @@ async fn find_outcome(
 ) -> Option<TransactionOutcome> {
     let offset = Offset(batch.last_offset);
     let producer = ProducerId(batch.producer);
+
     // A limit of one byte returns exactly one batch.
     let fetched = fetch_at(broker, key, offset, Isolation::Committed, 1).await?;
     if offset >= fetched.last_stable {
         return find_unstable_outcome(broker, key, offset, producer).await;
     }
+
     // Compaction may just have removed an aborted batch, together with its entry in the list.
     let header = BatchHeader::parse(fetched.batches.first()?).ok()?;
     if header.last_offset() != offset || header.record_count == 0 {
         return None;
     }
+
     let is_aborted = fetched.aborted.iter().any(|aborted| {
         aborted.producer == producer
             && (aborted.first_offset..aborted.marker_offset).contains(&offset)
@@ -102,6 +106,7 @@ async fn find_unstable_outcome(
     if open_from.is_some_and(|first| first <= offset) {
         return Some(TransactionOutcome::Open);
     }
+
     for _ in 0..MARKER_READS_MAX {
         let fetched = fetch_at(
             broker,
@@ -124,11 +129,13 @@ async fn find_unstable_outcome(
                 });
             }
         }
+
         if offset >= fetched.high_watermark {
             // The marker is not replicated yet.
             return Some(TransactionOutcome::Open);
         }
     }
+
     None
 }
 
@@ -153,10 +160,12 @@ async fn fetch_at(
             bytes_max,
         }],
     };
+
     let fetched = broker.fetch(request.clone()).await.pop()?.ok()?;
     if !fetched.is_downloading() {
         return Some(fetched);
     }
+
     request.wait_max = LOOKUP_TIME_MAX;
     request.bytes_min = 1;
     broker.fetch(request).await.pop()?.ok()

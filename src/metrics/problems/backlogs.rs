@@ -79,6 +79,7 @@ impl BacklogTracker {
             (grows && bytes - complete[0].lowest_bytes >= GROWTH_BYTES_MIN)
                 .then_some(GrowingBacklog { kind, bytes })
         });
+
         growing.max_by_key(|backlog| backlog.bytes)
     }
 }

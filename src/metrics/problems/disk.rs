@@ -106,6 +106,7 @@ impl DiskSpaceTracker {
         if metrics.disk.total_bytes == 0 {
             return;
         }
+
         if self.free_minima.len() == SAMPLES_MAX {
             self.free_minima.pop_front();
         }
@@ -115,6 +116,7 @@ impl DiskSpaceTracker {
             .take()
             .map_or(free_bytes, |minimum| minimum.min(free_bytes));
         self.free_minima.push_back((second, minimum));
+
         let sizes = metrics.topics.iter();
         let sizes = sizes.map(|topic| (topic.name.clone(), topic.size_bytes));
         self.topic_sizes.push_back((second, sizes.collect()));
@@ -130,11 +132,13 @@ impl DiskSpaceTracker {
         if metrics.disk.total_bytes == 0 {
             return DiskForecast::default();
         }
+
         let free_bytes = metrics.disk.usable_bytes();
         self.current_minimum = Some(
             self.current_minimum
                 .map_or(free_bytes, |minimum| minimum.min(free_bytes)),
         );
+
         let (topic_growth_rate, fastest) = self.topic_growth(second, metrics);
         let sudden_rate = self.fill_rate(second, SHORT_WINDOW_SECONDS, free_bytes);
         let history_seconds = self
@@ -146,6 +150,7 @@ impl DiskSpaceTracker {
         } else {
             0
         };
+
         let forecasts = [
             // Files are allocated in large steps, and other programs write in bursts. Neither is a
             // trend, so the rate is capped at twice the growth of the topics.
@@ -162,6 +167,7 @@ impl DiskSpaceTracker {
         let forecasts = forecasts
             .iter()
             .filter_map(|(rate, horizon)| Some((free_bytes.checked_div(*rate)?, *horizon)));
+
         DiskForecast {
             full_in_seconds: forecasts
                 .clone()
@@ -190,6 +196,7 @@ impl DiskSpaceTracker {
         if freed_bytes == 0 || rises.iter().filter(|rose| **rose).count() > 1 {
             return 0;
         }
+
         let recent = self
             .free_minima
             .iter()
@@ -209,6 +216,7 @@ impl DiskSpaceTracker {
             .filter(|(sampled_at, _)| second - sampled_at >= span_seconds);
         let lowest = old_samples.clone().map(|(_, minimum)| *minimum).min();
         let last = old_samples.map(|(sampled_at, _)| *sampled_at).max();
+
         let baseline = lowest.zip(last);
         baseline.map_or(0, |(minimum, sampled_at)| {
             minimum.saturating_sub(free_bytes) / (second - sampled_at)
@@ -225,11 +233,13 @@ impl DiskSpaceTracker {
         else {
             return (0, None);
         };
+
         let rates = metrics.topics.iter().map(|topic| {
             let old_size = old_sizes.get(&topic.name).copied().unwrap_or(0);
             let rate = topic.size_bytes.saturating_sub(old_size) / (second - sampled_at);
             (rate, &topic.name)
         });
+
         let fastest = rates.clone().max().filter(|(rate, _)| *rate > 0);
         let fastest = fastest.map(|(rate, name)| (name.clone(), rate));
         (rates.map(|(rate, _)| rate).sum(), fastest)

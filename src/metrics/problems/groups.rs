@@ -80,6 +80,7 @@ impl LagHistories {
         let Some(history) = self.0.get(&group.id) else {
             return false;
         };
+
         let is_abandoned = group.members == Some(0) && group.lag_seconds > ABANDONED_LAG_SECONDS;
         // A group without members may have left its backlog on purpose.
         let tolerated_records = match group.members {
@@ -88,11 +89,13 @@ impl LagHistories {
         };
         let has_stopped = history.is_commit_overdue(group)
             && group.lag_records >= tolerated_records + GROWING_LAG_RECORDS_MIN;
+
         let stays_behind = match group.trend_records_per_minute {
             Some(1..) => group.lag_records >= GROWING_LAG_RECORDS_MIN,
             Some(0) => group.lag_records >= CONSTANT_LAG_RECORDS_MIN && group.members != Some(0),
             _ => false,
         };
+
         group.lag_seconds >= history.allowed_lag_seconds(group)
             && (has_stopped || stays_behind)
             && !is_abandoned
@@ -127,6 +130,7 @@ impl LagHistory {
             self.longest_pause = unexpired_pause.max(pause);
             self.lag_after_commit = group.lag_records;
         }
+
         if has_committed || group.uncommitted_seconds == 0 || self.is_commit_overdue(group) {
             // If the lag has aged much faster than time has passed, the group has switched to older
             // records, as in a new topic. That jump is not a trend, so drop the samples before it.
@@ -135,6 +139,7 @@ impl LagHistory {
             });
             self.samples
                 .push_back((second, group.lag_records, group.lag_seconds));
+
             let is_old = |(earlier, ..): &(u64, u64, u64)| second - earlier >= TREND_SECONDS_MIN;
             while self.samples.get(1).is_some_and(is_old) {
                 self.samples.pop_front();
@@ -164,9 +169,11 @@ impl LagHistory {
         let (start, old_records, old_seconds) = *self.samples.front()?;
         let (end, records, seconds) = *self.samples.back()?;
         let span = Some(end - start).filter(|span| *span >= TREND_SECONDS_MIN)?;
+
         if old_seconds.max(seconds) < CAUGHT_UP_LAG_SECONDS {
             return Some(0);
         }
+
         let change = i128::from(records) - i128::from(old_records);
         i64::try_from(change * 60 / i128::from(span)).ok()
     }

@@ -155,6 +155,7 @@ impl HintTracker {
                     .iter()
                     .any(|hint| hint.is_same_problem(&tracked.hint))
         });
+
         for mut hint in detected {
             match self
                 .0
@@ -177,17 +178,20 @@ impl HintTracker {
                 }
             }
         }
+
         self.0.retain_mut(|tracked| {
             if !tracked.is_active && second - tracked.first_second >= BEGIN_DELAY_SECONDS {
                 tracked.is_active = true;
                 changes.push(HintChange::Began(tracked.hint.clone()));
             }
+
             let has_ended = second - tracked.last_second >= END_DELAY_SECONDS;
             if has_ended {
                 changes.push(HintChange::Ended(tracked.hint.clone()));
             }
             !has_ended
         });
+
         changes
     }
 

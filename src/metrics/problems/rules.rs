@@ -50,10 +50,12 @@ pub(super) fn detect_slow_disk(input: RuleInput<'_>) -> Option<Hint> {
     let metrics = input.metrics;
     let produce = input.metrics.produce;
     let flush_us = slow_flush_us(metrics)?;
+
     let usual = metrics.usual_flush_us;
     let usual = usual.map_or_else(String::new, |us| {
         format!(" (usually {})", format_micros(us))
     });
+
     // Producers count as delayed if the median produce takes at least three quarters of a flush.
     let producers_wait = produce.count > 0 && produce.p50_us >= flush_us / 4 * 3;
     let impact = match (producers_wait, input.node_count) {
@@ -61,6 +63,7 @@ pub(super) fn detect_slow_disk(input: RuleInput<'_>) -> Option<Hint> {
         (false, 3..) => "other replicas hide the delay from producers, so don't stop another node",
         _ => "this delays producers",
     };
+
     let latency = format_micros(flush_us);
     let message =
         format!("node {node}: the disk is slow, a flush takes {latency}{usual}; {impact}");
@@ -109,6 +112,7 @@ pub(super) fn detect_disk_filling(input: RuleInput<'_>) -> Option<Hint> {
     let forecast = input.forecast;
     let used_percent = metrics.disk.used_percent();
     let free_bytes = metrics.disk.usable_bytes();
+
     let seconds_left = forecast.full_in_seconds.filter(|_| forecast.is_full_soon);
     let state = match seconds_left {
         _ if used_percent >= 100 => "the disk is full".to_owned(),
@@ -125,6 +129,7 @@ pub(super) fn detect_disk_filling(input: RuleInput<'_>) -> Option<Hint> {
         None => return None,
     };
     let state = format!("node {node}: {state}");
+
     let topic_bytes: u64 = metrics.topics.iter().map(|topic| topic.size_bytes).sum();
     let largest = metrics.topics.iter().max_by_key(|topic| topic.size_bytes);
     let is_filling = forecast.is_full_soon;
@@ -135,6 +140,7 @@ pub(super) fn detect_disk_filling(input: RuleInput<'_>) -> Option<Hint> {
         .fastest_topic
         .as_ref()
         .filter(|_| is_filling || are_topics_large);
+
     let (topic, cause) = match (fastest, largest.filter(|_| are_topics_large && !is_filling)) {
         (Some((topic, rate)), _) => {
             let cause = format!("topic {topic} grows fastest, by {}/s", format_bytes(*rate));
@@ -153,6 +159,7 @@ pub(super) fn detect_disk_filling(input: RuleInput<'_>) -> Option<Hint> {
             (None, cause)
         }
     };
+
     Some(Hint {
         node: Some(node),
         topic: topic.cloned(),
@@ -209,6 +216,7 @@ fn detect_hot_core(node: i32, index: u16, core: &CoreUtilization) -> Option<Hint
     if core.busy_percent < HOT_CORE_PERCENT {
         return detect_hot_partition(node, index, core);
     }
+
     let state = format!(
         "node {node}: core {index} is at {} % load",
         core.busy_percent
@@ -223,6 +231,7 @@ fn detect_hot_core(node: i32, index: u16, core: &CoreUtilization) -> Option<Hint
         Some((percent, topic, None)) => format!(", {percent} % of it from topic {topic}"),
         None => "; no single topic is the cause".to_owned(),
     };
+
     Some(Hint {
         node: Some(node),
         core: Some(index),
@@ -242,6 +251,7 @@ fn detect_hot_partition(node: i32, index: u16, core: &CoreUtilization) -> Option
     let busiest = core.busiest.as_ref()?;
     let partition = busiest.partition?;
     let skew = busiest.skew?;
+
     let is_significant =
         core.busy_percent >= SKEWED_CORE_PERCENT_MIN && busiest.percent >= CAUSE_SHARE_PERCENT_MIN;
     if !is_significant
@@ -250,6 +260,7 @@ fn detect_hot_partition(node: i32, index: u16, core: &CoreUtilization) -> Option
     {
         return None;
     }
+
     let message = format!(
         "node {node}: partition {partition} of topic {} is hot: it receives {} % of the topic's writes ({}/s), and core \
          {index} is at {} % load; most records have the same key or are sent to this partition",
@@ -277,6 +288,7 @@ pub(crate) fn detect_tiny_batches(client: &ClientRates) -> Option<Hint> {
     if client.produces_per_second < TINY_REQUESTS_PER_SECOND_MIN.max(2 * rate_with_linger) {
         return None;
     }
+
     let message = format!(
         "client {} sends {} produce requests/s of only {size} bytes each; set linger.ms=5 to batch them into {} requests/s",
         format_name(&client.id),
@@ -309,6 +321,7 @@ fn lagging_group_hint(group: &ConsumerGroupMetrics, lags: &LagHistories) -> Hint
         Some(rate @ 1..) => format!("the lag {}", format_trend(rate)),
         _ => "it is not catching up".to_owned(),
     };
+
     let cause = match group.members {
         None => String::new(),
         Some(0) => "; it has no members".to_owned(),
@@ -318,12 +331,14 @@ fn lagging_group_hint(group: &ConsumerGroupMetrics, lags: &LagHistories) -> Hint
         }
         Some(members) => format!("; it has {}", format_quantity(members.into(), "member")),
     };
+
     let sentence = |topic_clause: &str| {
         let id = format_name(&group.id);
         let age = format_seconds(group.lag_seconds);
         let records = format_quantity(group.lag_records, "record");
         format!("group {id} lags by {age} and {records}{topic_clause}, and {trend_clause}{cause}")
     };
+
     let topic = group.topic.as_ref();
     let topic_clause = topic.map_or_else(String::new, |topic| format!(" in topic {topic}"));
     Hint {
@@ -340,6 +355,7 @@ pub(crate) fn add_quota_cause(hint: &mut Hint, clients: &[LimitedClient]) {
     let (Some(group), None) = (&hint.group, &hint.quota) else {
         return;
     };
+
     let mut consumers = clients
         .iter()
         .filter(|client| client.groups.contains(group));
@@ -353,6 +369,7 @@ pub(crate) fn add_quota_cause(hint: &mut Hint, clients: &[LimitedClient]) {
     let Some((client, quota)) = cause else {
         return;
     };
+
     let clause = format!(
         "; the quota {quota} throttles its client {} of {}: see 'corelog quota list'",
         format_name(&client.id),

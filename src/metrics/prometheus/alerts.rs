@@ -31,11 +31,13 @@ pub fn alert_rules_yaml(options: &AlertOptions) -> String {
             .replace("LAG", &lag.to_string());
         format!("|-\n{text}").replace('\n', &format!("\n{:indent$}", ""))
     };
+
     let mut file = format!(
         "# Made by `corelog generate alerts`. The label `job` tells clusters apart.\n\
          groups:\n  - name: corelog\n    interval: {}\n    rules:\n",
         scrapes(1)
     );
+
     for problem in PROBLEMS {
         let runbook_url = format!(
             "{}/{}",
@@ -55,6 +57,7 @@ pub fn alert_rules_yaml(options: &AlertOptions) -> String {
             serde_json::Value::from(runbook_url),
         );
     }
+
     file
 }
 

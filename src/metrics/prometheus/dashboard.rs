@@ -94,6 +94,7 @@ pub fn dashboard() -> Value {
             ));
         }
     }
+
     let mut top = (panels.len() * TILE_SIZE).div_ceil(GRID_COLUMNS) * TILE_SIZE;
     for (title, row) in GRAPH_ROWS {
         let position = json!({"x": 0, "y": top, "w": GRID_COLUMNS, "h": 1});
@@ -109,14 +110,17 @@ pub fn dashboard() -> Value {
         }
         top += 1 + row.len().div_ceil(GRAPHS_PER_LINE) * GRAPH_SIZE;
     }
+
     for (id, panel) in (1..).zip(&mut panels) {
         panel["id"] = json!(id);
     }
+
     let source = json!({"name": "source", "label": "Data source", "type": "datasource", "query": "prometheus"});
     let job = json!({
         "name": "job", "label": "Cluster", "type": "query", "datasource": data_source(), "refresh": 2,
         "query": "label_values(corelog_ready, job)",
     });
+
     json!({
         "uid": "corelog", "title": "corelog", "schemaVersion": 39, "refresh": "30s", "graphTooltip": 1,
         "time": {"from": "now-1h", "to": "now"}, "templating": {"list": [source, job]}, "panels": panels,
@@ -135,12 +139,14 @@ fn status_tile(index: usize, title: &str, query: &str) -> Value {
         height: TILE_SIZE,
     };
     let mut tile = panel("stat", (title, "short", "", &query), position);
+
     let steps = [("red", None), ("green", Some(0)), ("red", Some(1))];
     let steps = steps.map(|(color, value)| json!({"color": color, "value": value}));
     let no_data = json!({"match": "null", "result": {"text": "no answer", "color": "red"}});
     let defaults = &mut tile["fieldConfig"]["defaults"];
     defaults["thresholds"] = json!({"mode": "absolute", "steps": steps});
     defaults["mappings"] = json!([{"type": "special", "options": no_data}]);
+
     tile["options"] = json!({"reduceOptions": {"calcs": ["last"]}, "graphMode": "none"});
     tile["targets"][0]["instant"] = json!(true);
     tile

@@ -67,12 +67,14 @@ impl Exposition {
             if metric.kind == MetricKind::Gauge {
                 continue;
             }
+
             let totals = self.totals.entry(index).or_default();
             collect_from_interval(metric, &metrics, totals, self.interval_count);
             if matches!(metric.source, MetricSource::Current(_)) {
                 evict_hidden_series(totals, self.interval_count);
             }
         }
+
         self.latest = Some(metrics);
     }
 
@@ -83,11 +85,13 @@ impl Exposition {
         let text = &mut scrape.text;
         write_header(text, READY_METRIC, MetricKind::Gauge, READY_HELP);
         let _ = writeln!(text, "{READY_METRIC} {}", u8::from(is_ready));
+
         let Some(metrics) = &self.latest else {
             return scrape;
         };
         scrape.interval = Arc::clone(metrics);
         let node = format!("node=\"{}\"", metrics.node);
+
         for (index, metric) in METRICS.iter().enumerate() {
             let mut current = SeriesByLabels::new();
             let totals = match (self.totals.get(&index), metric.source) {
@@ -99,6 +103,7 @@ impl Exposition {
                     &current
                 }
             };
+
             let is_permanent = matches!(metric.source, MetricSource::Permanent(_));
             let name = format!("corelog_{}", metric.name);
             write_header(text, &name, metric.kind, metric.help);
@@ -113,12 +118,14 @@ impl Exposition {
                     }
                 }
             }
+
             if metric.is_per_scraper() {
                 scrape
                     .rewritten_gauges
                     .push((metric, metric_start..text.len()));
             }
         }
+
         scrape
     }
 }
@@ -131,6 +138,7 @@ pub(super) fn render_gauge(
 ) -> String {
     let mut current = SeriesByLabels::new();
     collect(&mut SeriesAccumulator::new(metric, &mut current, 0));
+
     let name = format!("corelog_{}", metric.name);
     let mut text = String::new();
     for (labels, series) in current {
@@ -177,6 +185,7 @@ fn evict_hidden_series(totals: &mut SeriesByLabels, interval: u64) {
         // The series of the current interval are always kept.
         oldest_kept = oldest_kept.max(*last_dropped + 1).min(interval);
     }
+
     totals.retain(|_, series| series.last_seen_interval >= oldest_kept);
 }
 
@@ -215,6 +224,7 @@ impl<'a> SeriesAccumulator<'a> {
             }
             self.label_buffer.push('"');
         }
+
         // Look up first, so that the key is cloned only for a new series.
         let series = match self.totals.get_mut(&self.label_buffer) {
             Some(series) => series,
@@ -261,6 +271,7 @@ impl Series {
             };
             return;
         };
+
         for (bound, count) in BUCKET_BOUNDS.iter().zip(&self.buckets) {
             let _ = writeln!(text, "{name}_bucket{{{labels},le=\"{bound}\"}} {count}");
         }

@@ -75,6 +75,7 @@ fn clients_that_come_and_go_take_bounded_memory() {
         exposition.add(interval_with_clients(ids));
         assert!(exposition.series_count_max() <= 4 * NAMED_ROWS_MAX);
     }
+
     let shown = lines_after_prefix(&exposition, REQUESTS);
     assert_eq!((shown.len(), &*shown[0]), (NAMED_ROWS_MAX, "\"0\"} 50"));
 }
@@ -103,11 +104,13 @@ fn a_histogram_sums_up_its_intervals_and_stays_while_nothing_happens() {
         }));
     }
     exposition.add(Arc::default());
+
     let lines_of = |part: &str| {
         let labels = "node=\"0\",api=\"Produce\",phase=\"flush\"";
         let prefix = format!("corelog_request_duration_seconds_{part}{{{labels}");
         lines_after_prefix(&exposition, &prefix)
     };
+
     let buckets = lines_of("bucket");
     assert_eq!(buckets[3..5], [",le=\"0.001\"} 0", ",le=\"0.0025\"} 3"]);
     assert_eq!(buckets[16..], [",le=\"30\"} 3", ",le=\"+Inf\"} 6"]);
@@ -115,6 +118,7 @@ fn a_histogram_sums_up_its_intervals_and_stays_while_nothing_happens() {
         [lines_of("sum"), lines_of("count")],
         [["} 120.006"], ["} 6"]]
     );
+
     let never = lines_after_prefix(&exposition, "corelog_disk_full_in_seconds");
     assert_eq!(never, ["{node=\"0\"} +Inf"]);
 }
@@ -124,6 +128,7 @@ fn process_wide_metrics_are_not_accumulated_again() {
     let mut exposition = Exposition::default();
     process_wide::LOGINS_FAILED.add("PLAIN", 2.0);
     process_wide::AUDIT_LINES_DROPPED.add("", 1.0);
+
     for _ in 0..2 {
         exposition.add(Arc::default());
         let failed = lines_after_prefix(&exposition, "corelog_logins_failed_total");
@@ -142,8 +147,10 @@ fn a_hint_is_a_series_for_just_as_long_as_it_is_reported() {
         let mut metrics = IntervalMetrics::default();
         metrics.cluster.has_quorum = true;
         metrics.flush_running_seconds = if second < 20 { 5.0 } else { 0.0 };
+
         let (metrics, report, changes) = monitor.observe(second, metrics);
         exposition.add(metrics);
+
         let series = lines_after_prefix(&exposition, "corelog_hint{");
         assert_eq!(series.len(), report.hints.len());
         assert!(
@@ -153,6 +160,7 @@ fn a_hint_is_a_series_for_just_as_long_as_it_is_reported() {
         );
         logged += changes.len();
     }
+
     assert_eq!(logged, 2);
 }
 
@@ -195,9 +203,11 @@ fn a_scraper_gets_no_series_that_its_acls_hide() {
             ..Hint::new(Hint::LAGGING_GROUP, String::new())
         });
     }
+
     let mut exposition = Exposition::default();
     exposition.add(Arc::new(metrics));
     let scrape = exposition.render(true);
+
     let complete = scrape.filter(&|_| true);
     assert!(complete.text == scrape.text() && complete.missing_acls.is_empty());
 
@@ -207,6 +217,7 @@ fn a_scraper_gets_no_series_that_its_acls_hide() {
             matches!(resource, Topic("open") | Group("open") | ClientsOf("open"))
         })
         .text;
+
     let (kept, added): (Vec<_>, Vec<_>) =
         text.lines().partition(|line| scrape.text().contains(line));
     assert!(
@@ -235,9 +246,11 @@ fn offline_partitions_of_hidden_topics_keep_the_series_of_their_alert() {
         topic.degraded.offline = 2;
         metrics.topics.push(topic);
     }
+
     let mut exposition = Exposition::default();
     exposition.add(Arc::new(metrics));
     let scrape = exposition.render(true);
+
     let text = scrape
         .filter(&|resource| resource == StatusResource::Topic("open"))
         .text;

@@ -72,6 +72,7 @@ impl Scrape {
         {
             missing_acls.insert("Topic");
         }
+
         let visible = self.visible_interval(may_describe);
         for (metric, lines) in &self.rewritten_gauges {
             let replacement = render_gauge(metric, self.interval.node, |sink| {
@@ -86,6 +87,7 @@ impl Scrape {
             edits.retain(|start, _| !lines.contains(start));
             edits.insert(lines.start, (lines.end, replacement));
         }
+
         let mut text = String::new();
         let mut position = 0;
         for (start, (end, replacement)) in edits {
@@ -93,6 +95,7 @@ impl Scrape {
             position = end;
         }
         text.push_str(&self.text[position..]);
+
         FilteredScrape { text, missing_acls }
     }
 
@@ -117,6 +120,7 @@ impl Scrape {
             degraded: topic.degraded,
             ..TopicMetrics::default()
         });
+
         IntervalMetrics {
             topics: topics.collect(),
             cluster: self.interval.cluster.clone(),
@@ -142,6 +146,7 @@ impl ProtectedLabel {
         if metric.name == HINT_METRIC {
             return Vec::new();
         }
+
         let labels = metric.labels.iter().zip(values);
         let protected = labels.filter_map(|(&name, &value)| match name {
             "topic" => Some(Self::Topic(value.to_owned())),
@@ -163,6 +168,7 @@ impl ProtectedLabel {
                 ("Group", StatusResource::ALL_GROUPS),
             ],
         };
+
         let missing = required
             .iter()
             .filter(|(_, resource)| !may_describe(*resource));

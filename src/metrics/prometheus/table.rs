@@ -101,6 +101,7 @@ pub fn describe_metric_table() -> Vec<MetricDescription> {
         labels: [&["node"], metric.labels].concat(),
         help: metric.help,
     });
+
     std::iter::once(ready).chain(table).collect()
 }
 
@@ -343,6 +344,7 @@ fn collect_degraded_partitions(metrics: &IntervalMetrics, sink: &mut dyn SeriesS
             ("under_replicated", under_replicated),
             ("under_min_isr", below_min_isr),
         ];
+
         for (state, count) in states.into_iter().filter(|(_, count)| *count > 0) {
             sink.add_value(&[&topic.name, state], count.to_f64());
         }
@@ -432,6 +434,7 @@ fn collect_hints(metrics: &IntervalMetrics, sink: &mut dyn SeriesSink) {
     for peer in metrics.peers.iter().filter(|peer| !peer.is_reachable) {
         sink.add_value(&[Hint::NODE_DOWN, &peer.node.to_string()], 1.0);
     }
+
     for hint in &metrics.hints {
         let core = hint.core.map(|core| core.to_string());
         let partition = hint.partition.map(|index| index.to_string());

@@ -227,6 +227,7 @@ impl ClusterOverview {
                 ..Self::default()
             };
         }
+
         let mut visible = self.clone();
         visible.hints = hints.collect();
         visible.topics.retain(|listed| may_see_topic(&listed.name));
@@ -245,11 +246,13 @@ impl ClusterOverview {
         visible
             .groups
             .sort_by_key(|group| Reverse(group.lag_records));
+
         let metrics = visible.nodes.iter_mut().flat_map(|node| &mut node.figures);
         for core in metrics.flat_map(|metrics| &mut metrics.cores) {
             core.busiest
                 .take_if(|busiest| !may_see_topic(&busiest.topic));
         }
+
         let may_see_clients = |principal: &str| may_describe(StatusResource::ClientsOf(principal));
         visible
             .clients
@@ -257,18 +260,21 @@ impl ClusterOverview {
         visible
             .throttled_clients
             .retain(|client| may_see_clients(&client.principal));
+
         // Count after filtering, so that the counts reveal nothing about hidden resources.
         visible.topic_count = visible.topics.len();
         visible.group_count = visible.groups.len();
         visible.move_count = visible.moves.len();
         visible.mirror_count = visible.mirrors.len();
         visible.tiered_topic_count = visible.tiered_topics.len();
+
         visible.tiered_topics.truncate(LIST_ITEMS_MAX);
         visible.mirrors.truncate(LIST_ITEMS_MAX);
         visible.topics.truncate(LIST_ITEMS_MAX);
         visible.groups.truncate(LIST_ITEMS_MAX);
         visible.clients.truncate(LIST_ITEMS_MAX);
         visible.moves.truncate(LIST_ITEMS_MAX);
+
         visible
     }
 
@@ -298,6 +304,7 @@ impl ClusterOverview {
             );
             redacted.without_topic = Some(redacted.message.clone());
         }
+
         redacted
     }
 
@@ -358,6 +365,7 @@ impl ConsumerGroupMetrics {
             visible.is_lag_partial = true;
             visible.trend_records_per_minute = None;
         }
+
         Some(visible)
     }
 
@@ -384,11 +392,13 @@ pub(crate) fn redact_hint(
         hint.message = without_topic?;
         hint.partition = None;
     }
+
     // The hints of earlier releases have no principal.
     let principal = hint.principal.as_deref().unwrap_or_default();
     if hint.client.is_some() && !may_describe(StatusResource::ClientsOf(principal)) {
         return None;
     }
+
     let group = hint.group.as_deref();
     let may_see = group.is_none_or(|group| may_describe(StatusResource::Group(group)));
     may_see.then_some(hint)

@@ -124,6 +124,7 @@ impl NodeHistory {
             let of_kind = self.active_hints().filter(move |hint| hint.kind == kind);
             of_kind.take(REPORTED_HINTS_PER_KIND_MAX)
         });
+
         MetricsReport {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             up_seconds: self.latest_second,
@@ -142,6 +143,7 @@ impl NodeHistory {
             Some(previous) => number - previous - 1,
             None => 0,
         };
+
         let gap = (0..missed)
             .take(HISTORY_POINTS_MAX)
             .map(|_| HistoryPoint::default());
@@ -149,6 +151,7 @@ impl NodeHistory {
             .extend(gap.chain([HistoryPoint::from_metrics(metrics)]));
         self.points
             .drain(..self.points.len().saturating_sub(HISTORY_POINTS_MAX));
+
         self.flushes.sample(metrics.flush);
         self.space.sample(second, metrics);
     }

@@ -62,6 +62,7 @@ fn run(
     for second in span.clone() {
         let mut metrics = healthy_metrics();
         change(second - span.start, &mut metrics);
+
         for hint_change in history.observe(second, 0, metrics) {
             lines.push(match hint_change {
                 HintChange::Began(hint) => hint.message,
@@ -69,6 +70,7 @@ fn run(
             });
         }
     }
+
     lines
 }
 
@@ -91,6 +93,7 @@ fn a_slow_disk_is_compared_with_what_is_usual() {
     let hidden =
         format!("{slow}; other replicas hide the delay from producers, so don't stop another node");
     assert_hint(|_, f| f.flush = timing(200, 38_000), &hidden);
+
     let delays_producers =
         |_, f: &mut RecentMetrics| (f.flush, f.produce) = (timing(200, 38_000), timing(9, 41_000));
     assert_hint(delays_producers, &format!("{slow}; this delays producers"));
@@ -98,6 +101,7 @@ fn a_slow_disk_is_compared_with_what_is_usual() {
         |_, f| f.flush_mean_us = 200_000,
         &hidden.replace("38", "200"),
     );
+
     let from_the_start = run(&mut NodeHistory::new(1), 0..30, |_, f| {
         f.flush = timing(1, 2_000_000)
     });
@@ -120,9 +124,11 @@ fn a_hint_is_logged_once_and_when_it_ends() {
     let flickering = |second, f: &mut RecentMetrics| {
         f.flush.p50_us *= if second % 30 < 20 { 100 } else { 1 };
     };
+
     assert_eq!(run(&mut history, 60..7_990, flickering).len(), 1);
     let hints = history.report().hints;
     assert!(hints[0].message.contains("(usually 0.4 ms)"), "{hints:?}");
+
     let ended = run(&mut history, 7_990..8_010, |_, _| {});
     assert_eq!(ended, ["ended: slow_disk"]);
     assert_eq!(history.report().hints, []);
@@ -136,11 +142,13 @@ fn a_disk_that_fills_names_the_topic_that_grows() {
         f.topics[0].size_bytes += second * 45 * MB;
         f.topics[1].size_bytes += second * 5 * MB;
     });
+
     assert_eq!(lines.len(), 1);
     assert_eq!(
         history.report().hints[0].message,
         "node 3: the disk will be full in 3 hours, 46 % is used; topic audit grows fastest, by 45 MB/s"
     );
+
     assert_hint(
         |_, f| f.disk.free_bytes = 70 * GB,
         "node 3: the disk is nearly full, 70 GB is left; topic clicks is the largest, with 300 GB",
@@ -173,13 +181,16 @@ fn a_disk_that_retention_keeps_from_filling_gives_no_hint() {
         f.disk.free_bytes += (300 - second % 300) * 50 * MB;
         f.topics[0].size_bytes += second % 300 * 50 * MB;
     };
+
     let mut history = healthy_node();
     assert_eq!(run(&mut history, 60..1_500, sawtooth), [""; 0]);
     assert_eq!(history.report().figures.disk.full_in_seconds, None);
+
     assert_no_hint(|second, f| {
         f.disk.free_bytes -= second * MB;
         f.topics[0].size_bytes += second * MB;
     });
+
     // Another program writes one file.
     assert_no_hint(|_, f| f.disk.free_bytes -= GB);
     assert_no_hint(|_, f| f.disk = DiskSpaceMetrics::default());
@@ -203,6 +214,7 @@ fn a_hot_core_names_its_partition_or_its_topic() {
         let expected = format!("node 3: core 3 is at 100 % load{cause}");
         assert_hint(|_, f| f.cores[3] = core(100, partition, percent), &expected);
     };
+
     check(None, 71, ", 71 % of it from topic clicks");
     check(
         Some(4),
@@ -324,12 +336,15 @@ fn the_hint_about_a_lagging_group_describes_its_members() {
         |s, f| f.groups = committing_group(3, s, s.saturating_sub(5)),
         &stopped,
     );
+
     let gone = format!("{lag}; it has no members");
     assert_hint(|s, f| f.groups = committing_group(0, s, s), &gone);
+
     assert_hint(
         |s, f| f.groups = backlogged_group(s, 5, |_| 5_000, 580 + s),
         "group search lags by 10 min and 5,000 records in topic clicks, and it is not catching up; it has 1 member",
     );
+
     let slow = run(&mut healthy_node(), 60..900, |s, f| {
         f.groups = backlogged_group(s, 5, |committed| committed * 90, s / 10)
     });
@@ -337,6 +352,7 @@ fn the_hint_about_a_lagging_group_describes_its_members() {
         slow.len() == 1 && slow[0].contains("grows by 90/s"),
         "{slow:?}"
     );
+
     let never = run(&mut healthy_node(), 60..400, |s, f| {
         f.groups = committing_group(1, s, s)
     });
@@ -362,6 +378,7 @@ fn a_member_that_stops_within_a_small_backlog_is_named() {
         groups[0].lag_records = 500;
         groups
     };
+
     assert_hint(
         |s, f| f.groups = stops(1, s),
         "group search lags by 40 s and 500 records in topic clicks, and it is not catching up; a member has not \
@@ -384,12 +401,15 @@ fn ordinary_but_odd_consumers_are_not_blamed() {
             )
         });
     }
+
     // Three members commit once per minute, in turn.
     assert_no_hint(|s, f| f.groups = committing_group(3, s, s.min(40 + s % 20)));
+
     // A burst comes every five minutes, and takes as long to read.
     assert_no_hint(|s, f| {
         f.groups = backlogged_group(s, 5, |committed| (300 - committed % 300) * 9_000, s % 300)
     });
+
     // The group switches to another topic, and reads it from the start.
     assert_no_hint(|s, f| {
         f.groups = match s {
@@ -397,6 +417,7 @@ fn ordinary_but_odd_consumers_are_not_blamed() {
             _ => backlogged_group(s, 5, |committed| 9_000_000 - committed * 900, 86_000 - s),
         }
     });
+
     // The group has started at the end of an idle topic, and has nothing to commit.
     assert_no_hint(|_, f| f.groups = group(1, 50_000, 0));
 }
@@ -409,6 +430,7 @@ fn a_disk_fills_at_its_current_rate_after_space_was_freed() {
         f.disk.free_bytes -= second * 500 * MB;
         f.topics[0].size_bytes += second * 500 * MB;
     });
+
     assert_eq!(history.report().figures.disk.full_in_seconds, Some(1_006));
     assert!(lines[0].contains("topic audit grows fastest"), "{lines:?}");
 }
@@ -436,8 +458,10 @@ fn a_report_is_bounded_whatever_clients_call_themselves() {
         f.groups = (0..40).map(named).collect();
         f.topics = (0..3_000).map(|n| topic(&n.to_string(), n)).collect();
     });
+
     let bytes = history.report().encode(&ClusterMetrics::default());
     assert!(bytes.len() <= REPORT_BYTES_MAX);
+
     let metrics = MetricsReport::decode(&bytes).unwrap().figures;
     let first = (metrics.groups[0].lag_records, metrics.topics[0].size_bytes);
     assert_eq!(first, (39, 2_999));

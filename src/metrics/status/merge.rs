@@ -46,11 +46,13 @@ impl ClusterOverview {
     #[must_use]
     pub fn with_reports(mut self, reports: &[ReceivedReport<'_>]) -> Self {
         self.hints = outage_hints(&self);
+
         let mut fresh_reports = Vec::new();
         for node in &mut self.nodes {
             let Some(received) = reports.iter().find(|received| received.node == node.id) else {
                 continue;
             };
+
             merge_history(&mut self.history, received);
             node.version = Some(received.report.version.clone());
             if node.is_reachable && received.age_seconds <= REPORT_AGE_SECONDS_MAX {
@@ -68,8 +70,10 @@ impl ClusterOverview {
                 fresh_reports.push(received);
             }
         }
+
         // The points were added newest first.
         self.history.reverse();
+
         let metrics: Vec<&RecentMetrics> = fresh_reports
             .iter()
             .map(|received| &received.report.figures)
@@ -77,6 +81,7 @@ impl ClusterOverview {
         self.in_bytes_per_second = metrics.iter().map(|f| f.in_bytes_per_second).sum();
         self.in_records_per_second = metrics.iter().map(|f| f.in_records_per_second).sum();
         self.out_bytes_per_second = metrics.iter().map(|f| f.out_bytes_per_second).sum();
+
         let producing = fresh_reports
             .iter()
             .filter(|n| n.report.figures.produce.count > 0);
@@ -89,17 +94,20 @@ impl ClusterOverview {
         }
         self.slowest_produces =
             select_slowest(metrics.iter().flat_map(|f| &f.slowest_produces).copied());
+
         self.add_topics(&metrics);
         self.tiered_topics =
             TieredTopicMetrics::merge_by_topic(metrics.iter().flat_map(|node| &node.tiered_topics));
         self.groups = merge_groups(&metrics);
         self.clients = merge_clients(&metrics);
+
         self.add_hints(
             fresh_reports
                 .iter()
                 .flat_map(|received| &received.report.hints),
         );
         self.add_throttling(&metrics);
+
         self
     }
 
@@ -109,9 +117,11 @@ impl ClusterOverview {
         let mut clients =
             LimitedClient::merge(metrics.iter().flat_map(|node| &node.limited_clients));
         clients.retain(LimitedClient::is_throttled);
+
         for hint in &mut self.hints {
             add_quota_cause(hint, &clients);
         }
+
         for client in &mut clients {
             client.groups.clear();
         }
@@ -131,6 +141,7 @@ impl ClusterOverview {
                 topic.size_bytes += load.size_bytes;
             }
         }
+
         self.mirrors = MirrorMetrics::merge_by_topic(metrics.iter().flat_map(|node| &node.mirrors));
         for mirror in &mut self.mirrors {
             let index = self.topics.binary_search_by(|t| t.name.cmp(&mirror.topic));
@@ -140,6 +151,7 @@ impl ClusterOverview {
                 mirror.lag_seconds = None;
             }
         }
+
         self.topics.sort_by_key(|topic| {
             let rate = topic.in_bytes_per_second + topic.out_bytes_per_second;
             (topic.is_internal, Reverse((rate, topic.size_bytes)))
@@ -157,6 +169,7 @@ impl ClusterOverview {
             {
                 continue;
             }
+
             let mut client_hints = self.clients.iter().filter_map(detect_tiny_batches);
             let summed = client_hints.find(|summed| summed.is_same_problem(hint));
             self.hints.push(Hint {
@@ -164,6 +177,7 @@ impl ClusterOverview {
                 ..summed.unwrap_or_else(|| hint.clone())
             });
         }
+
         self.hints.sort_by_key(urgency_key);
     }
 }
@@ -201,9 +215,11 @@ fn merge_groups(metrics: &[&RecentMetrics]) -> Vec<ConsumerGroupMetrics> {
                 sum.trend_records_per_minute = trends.map(|(a, b)| a + b);
             }
         };
+
         let entry = by_id.entry(&group.id);
         entry.and_modify(add).or_insert_with(|| group.clone());
     }
+
     let mut groups: Vec<ConsumerGroupMetrics> = by_id.into_values().collect();
     groups.sort_by_key(|group| Reverse(group.lag_records));
     groups
@@ -221,9 +237,11 @@ fn merge_clients(metrics: &[&RecentMetrics]) -> Vec<ClientRates> {
             sum.in_bytes_per_second += client.in_bytes_per_second;
             sum.out_bytes_per_second += client.out_bytes_per_second;
         };
+
         let entry = by_name.entry((&client.id, &client.principal));
         entry.and_modify(add).or_insert_with(|| client.clone());
     }
+
     let mut clients: Vec<ClientRates> = by_name.into_values().collect();
     clients.sort_by_key(|client| Reverse(client.cost()));
     clients

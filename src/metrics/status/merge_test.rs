@@ -16,6 +16,7 @@ fn cluster(reachable: &[bool], offline: u32, under_replicated: u32) -> ClusterOv
         name: name.into(),
         ..TopicOverview::default()
     };
+
     ClusterOverview {
         answered_by: 1,
         nodes: (1..).zip(reachable).map(node).collect(),
@@ -76,6 +77,7 @@ fn report_with_hints(node: i32) -> MetricsReport {
         };
         history.observe(second, 0, metrics);
     }
+
     history.report()
 }
 
@@ -92,6 +94,7 @@ fn nodes_that_are_down_are_named_with_what_follows() {
     let check = |status: ClusterOverview, expected: &[&str]| {
         assert_eq!(messages(&status.with_reports(&[])), expected);
     };
+
     check(cluster(&[true; 3], 0, 4), &[]);
     check(cluster(&[], 0, 0), &[]);
     check(
@@ -105,6 +108,7 @@ fn nodes_that_are_down_are_named_with_what_follows() {
         cluster(&[true, true, false], 1, 12),
         &["node 3 at host3:9092 is down or unreachable; 1 partition is offline"],
     );
+
     check(
         cluster(&[true, false, false], 12, 12),
         &[
@@ -130,11 +134,14 @@ fn a_dead_node_counts_for_the_history_only() {
         received(9, 0, &second_report),
     ];
     let status = cluster(&[true, false, true], 0, 1).with_reports(&reports);
+
     let history: Vec<u64> = status.history.iter().map(|p| p.in_bytes).collect();
     assert_eq!(history, [10, 10, 20, 20, 20, 20, 10, 10]);
     assert_eq!(status.in_bytes_per_second, 10);
+
     let has_metrics: Vec<bool> = status.nodes.iter().map(|n| n.figures.is_some()).collect();
     assert_eq!(has_metrics, [true, false, false]);
+
     let dead_node_hints = status.hints.iter().filter(|hint| hint.node == Some(2));
     assert!(dead_node_hints.map(|hint| &hint.kind).eq([Hint::NODE_DOWN]));
 }
@@ -169,9 +176,11 @@ fn what_several_nodes_report_is_summed_and_listed_once() {
         received(1, 0, &first_report),
         received(2, 1, &second_report),
     ]);
+
     let top = &status.topics[0];
     assert_eq!((&*top.name, top.size_bytes), ("secret", 1_800));
     assert_eq!((status.groups.len(), status.clients.len()), (2, 1));
+
     let tiny = messages(&status).into_iter().filter(|m| m.contains("logs"));
     let expected = "client logs sends 2,000 produce requests/s of only 90 bytes each; set linger.ms=5 to batch them into 400 requests/s";
     assert!(tiny.eq([expected]));
@@ -193,9 +202,11 @@ fn a_share_group_and_its_hint_have_no_figures_of_a_hidden_topic() {
             hint.topic = Some(topic.into());
         }
     }
+
     let status = cluster(&[true; 2], 0, 0)
         .with_reports(&[received(1, 0, &reports[0]), received(2, 0, &reports[1])]);
     let redacted = "group readers lags, at least partly in a topic that you may not describe";
+
     for (hidden, expected) in [("other", (43, 40, false)), ("secret", (3, 3, true))] {
         let visible = status.for_viewer(StatusDetail::Everything, &|resource| {
             resource != StatusResource::Topic(hidden)
@@ -220,20 +231,24 @@ fn a_viewer_reads_no_name_that_is_forbidden() {
         topic: "secret".into(),
         ..ReassignmentOverview::default()
     }];
+
     let may_describe = |resource: StatusResource<'_>| {
         let (StatusResource::Topic(name)
         | StatusResource::Group(name)
         | StatusResource::ClientsOf(name)) = resource;
         !name.starts_with("secret")
     };
+
     for detail in [StatusDetail::Hints, StatusDetail::Everything] {
         let visible = status.for_viewer(detail, &may_describe);
         assert!(!visible.to_json().contains("secret"), "{visible:#?}");
         assert_eq!(visible.hints.len(), 3);
         assert_eq!(messages(&visible)[0], "node 1: core 0 is at 99 % load");
     }
+
     let visible = status.for_viewer(StatusDetail::Everything, &may_describe);
     assert_eq!((visible.topic_count, visible.group_count), (1, 1));
+
     let unfiltered = status.for_viewer(StatusDetail::Everything, &|_| true);
     assert_eq!(
         (
@@ -266,6 +281,7 @@ fn a_disk_with_hours_left_hides_no_other_problem() {
         hints,
         ..MetricsReport::default()
     };
+
     let status = cluster(&[true], 0, 0).with_reports(&[received(1, 0, &report)]);
     assert_eq!(messages(&status), ["4", "3", "2", "1"]);
 }
@@ -286,6 +302,7 @@ fn lag_hint(leader: i32, principal: &str, quota: &str, seconds: u64) -> String {
         throttled_by: vec![quota.into()],
         ..client(principal)
     };
+
     let [first, second] = [1, 2].map(|node| {
         let mut monitor = NodeMonitor::new(node);
         let mut report = MetricsReport::default();
@@ -305,8 +322,10 @@ fn lag_hint(leader: i32, principal: &str, quota: &str, seconds: u64) -> String {
             }
             report = monitor.observe(second, metrics).1;
         }
+
         MetricsReport::decode(&report.encode(&ClusterMetrics::default())).unwrap()
     });
+
     let status =
         cluster(&[true; 2], 0, 0).with_reports(&[received(1, 0, &first), received(2, 0, &second)]);
     messages(&status).concat()
@@ -317,6 +336,7 @@ fn a_lagging_group_has_its_quota_named_whichever_node_throttles() {
     let fetch = "consumer_byte_rate";
     let plain = lag_hint(2, "User:a", fetch, 0);
     assert!(plain.starts_with("group readers lags") && !plain.contains("quota"));
+
     let cause =
         "the quota consumer_byte_rate throttles its client app of User:a: see 'corelog quota list'";
     for leader in [1, 2] {
@@ -325,6 +345,7 @@ fn a_lagging_group_has_its_quota_named_whichever_node_throttles() {
             format!("{plain}; {cause}")
         );
     }
+
     assert_eq!(lag_hint(2, "User:a", fetch, 2), plain, "a burst");
     assert_eq!(lag_hint(2, "User:b", fetch, 30), plain);
     assert_eq!(lag_hint(2, "User:a", "producer_byte_rate", 30), plain);

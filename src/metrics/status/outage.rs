@@ -15,6 +15,7 @@ pub(crate) fn outage_hints(status: &ClusterOverview) -> Vec<Hint> {
         let missing: Vec<&NodeOverview> = down.extract_if(.., |node| node.is_voter).collect();
         quorum_lost_hint(status, &missing, voters / 2 + 1 - reachable_voters)
     });
+
     let node_down_hint = |node: &&NodeOverview| {
         let impact = match (status.offline, status.under_replicated) {
             (0, 0) => "no partition is offline or under-replicated".to_owned(),
@@ -24,6 +25,7 @@ pub(crate) fn outage_hints(status: &ClusterOverview) -> Vec<Hint> {
             ),
             (count, _) => format!("{} offline", partitions_are(count)),
         };
+
         let NodeOverview { id, address, .. } = node;
         let message = format!("node {id} at {address} is down or unreachable; {impact}");
         Hint {
@@ -32,6 +34,7 @@ pub(crate) fn outage_hints(status: &ClusterOverview) -> Vec<Hint> {
             ..Hint::new(Hint::NODE_DOWN, message)
         }
     };
+
     quorum_hint
         .into_iter()
         .chain(down.iter().map(node_down_hint))
@@ -56,10 +59,12 @@ fn quorum_lost_hint(
         ),
         _ => (format!("node {} is", ids.concat()), "it is back".to_owned()),
     };
+
     let impact = match status.offline {
         0 => String::new(),
         count => format!("{} offline and ", partitions_are(count)),
     };
+
     let message = format!(
         "the quorum is lost: {subject} down or unreachable from node {}; {impact}no topic can be changed until \
          {remedy}",

@@ -68,11 +68,13 @@ impl MetricsReport {
             .len()
             .max(self.figures.groups.len())
             .max(INITIAL_ITEMS_MIN);
+
         loop {
             let bytes = serde_json::to_vec(&self).expect("a report has only strings as keys");
             if bytes.len() <= bytes_max || items_max == 0 {
                 return bytes;
             }
+
             let groups = &mut self.figures.groups;
             if groups.iter().any(|group| !group.topic_lags.is_empty()) {
                 // These details must not displace whole rows.
@@ -81,6 +83,7 @@ impl MetricsReport {
                 }
                 continue;
             }
+
             items_max /= 2;
             self.figures.topics.truncate(items_max);
             self.figures.groups.truncate(items_max);

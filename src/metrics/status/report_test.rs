@@ -65,6 +65,7 @@ fn each_state_of_a_tiered_topic_has_a_sample_and_one_name() {
             Unknown
         ]
     );
+
     for topic in topics {
         assert_eq!(TierHealth::from_name(topic.state.name()), topic.state);
     }
@@ -112,6 +113,7 @@ fn report() -> MetricsReport {
         without_topic: Some("without topic".into()),
         ..Hint::default()
     };
+
     MetricsReport {
         version: "version".into(),
         up_seconds: 6,
@@ -144,6 +146,7 @@ fn recent_metrics() -> RecentMetrics {
         p50_us,
         p99_us,
     };
+
     RecentMetrics {
         cores: vec![CoreUtilization {
             busy_percent: 14,
@@ -207,6 +210,7 @@ fn client() -> ClientRates {
 /// Returns a report that also sets the fields of feature level 6.
 fn report_of_level_6() -> MetricsReport {
     use MirrorHealth::*;
+
     let mut report = report();
     let metrics = &mut report.figures;
     metrics.in_records_per_second = 45;
@@ -225,6 +229,7 @@ fn report_of_level_6() -> MetricsReport {
         flush_us: 56,
         replication_us: 57,
     }];
+
     let mirror = |state| MirrorMetrics {
         topic: "topic".into(),
         role: "role".into(),
@@ -244,6 +249,7 @@ fn report_of_level_6() -> MetricsReport {
 /// Returns a report that sets the fields of tiered storage.
 fn report_of_level_7() -> MetricsReport {
     use TierHealth::*;
+
     let tiered = |state| TieredTopicMetrics {
         topic: "topic".into(),
         partitions: 62,
@@ -264,6 +270,7 @@ fn report_of_level_7() -> MetricsReport {
         ObjectLost,
         Unknown,
     ];
+
     let mut report = MetricsReport::default();
     report.figures.tiered_topics = states.map(tiered).to_vec();
     report

@@ -23,6 +23,7 @@ pub(super) fn expiry_warning<'a>(
         .collect();
     expiring.sort_by_key(|certificate| (certificate.not_after, &certificate.subject));
     expiring.dedup();
+
     let first = expiring.first()?;
     let verb = if first.not_after < now {
         "expired"
@@ -33,6 +34,7 @@ pub(super) fn expiry_warning<'a>(
         0 => String::new(),
         count => format!(", and {count} more soon after it"),
     };
+
     let subject = &first.subject;
     let day = format_date(first.not_after);
     Some(format!(

@@ -74,6 +74,7 @@ impl CertificateSource {
                 is_required: client_auth == ClientAuth::Required,
                 accepts_node_keys: accepted_nodes.is_some(),
             });
+
         let is_node_issued = !config.stores.has_identity();
         if let Some(node_stores) = node_stores {
             if is_node_issued {
@@ -84,6 +85,7 @@ impl CertificateSource {
                 config.stores.trusted = None;
             }
         }
+
         config.client_auth = match (client_auth, endpoint.kind) {
             // Health probes have no certificate. Other requests without one are rejected later.
             (ClientAuth::Required, ListenerKind::Http) if certificate_auth.is_some() => {
@@ -96,10 +98,12 @@ impl CertificateSource {
             }
             _ => client_auth,
         };
+
         let mut source = Self::new(Some(endpoint.clone()), config, is_node_issued);
         source.node_trust.truststore =
             accepted_nodes.and_then(|node_stores| node_stores.truststore.clone());
         let tls = ListenerTls::new(&endpoint.label(), source.acceptor.clone(), certificate_auth);
+
         if endpoint.accepts_plaintext {
             (source, tls.or_plaintext())
         } else {
@@ -151,6 +155,7 @@ impl CertificateSource {
             let more = subjects.split_off(LISTED_SUBJECTS_MAX).len();
             subjects.push(format!("{more} more"));
         }
+
         (!subjects.is_empty()).then(|| {
             format!(
                 "the trust store lets {} sign certificates for any user. That is right for an authority. Make a \
@@ -183,6 +188,7 @@ impl CertificateSource {
             .is_some_and(|error| error.kind() == corelog_tls::ErrorKind::Expired);
         let is_due = is_stable
             && (may_become_valid || self.loaded_stamps.as_ref() != Some(&self.polled_stamps));
+
         if is_due {
             self.load(now);
         }
@@ -198,11 +204,13 @@ impl CertificateSource {
     /// Reads the password files and stores, and installs the result in the acceptor.
     fn try_load(&mut self, now: TimestampMs) -> Result<(), corelog_tls::Error> {
         use corelog_tls::{Error, ErrorKind};
+
         let mut stores = self.config.stores.clone();
         for (key, path) in &self.config.password_files {
             let text = read_saved_text(path).map_err(|error| Error::unreadable(path, error))?;
             stores.set(key, text.trim_end_matches('\n'))?;
         }
+
         let missing = || {
             Error::new(
                 ErrorKind::Setting,
@@ -213,6 +221,7 @@ impl CertificateSource {
         if !self.is_node_issued {
             identity.check_valid(now)?;
         }
+
         let options = TlsServerOptions {
             identity,
             client_auth: self.config.client_auth,
@@ -223,6 +232,7 @@ impl CertificateSource {
             versions: self.config.versions,
         };
         self.acceptor.replace(&options)?;
+
         self.trust = options.trust;
         self.identity = Some(options.identity);
         Ok(())

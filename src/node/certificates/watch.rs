@@ -55,6 +55,7 @@ impl CertificateWatcher {
             sources.push(source);
             listeners.insert(&endpoint, tls);
         }
+
         // The start creates the node's own files later, so errors that they are missing are
         // ignored.
         let missing_files: Vec<OsString> = node_stores
@@ -65,6 +66,7 @@ impl CertificateWatcher {
             .collect();
         sources.extend(node_stores.map(CertificateSource::for_node));
         sources.iter_mut().for_each(|source| source.load(now()));
+
         let certificates = Self {
             sources,
             node_certificate_lifetime: settings.security.certificate_lifetime,
@@ -78,6 +80,7 @@ impl CertificateWatcher {
         if !errors.is_empty() {
             return Err(errors.join("\n").into());
         }
+
         settings.set_tls_listeners(listeners);
         Ok(certificates)
     }
@@ -96,6 +99,7 @@ impl CertificateWatcher {
                 settings.native_advertised_host(address),
             )
         }));
+
         let mut warnings: Vec<String> = self
             .sources
             .iter()
@@ -109,6 +113,7 @@ impl CertificateWatcher {
             let (Some(listener), Some(identity)) = (&source.listener, &source.identity) else {
                 continue;
             };
+
             let hosts = advertised.iter().filter(|(name, _)| *name == listener.name);
             warnings.extend(hosts.filter(|(_, host)| !identity.matches_host(host)).map(|(_, host)| {
                 format!(
@@ -117,6 +122,7 @@ impl CertificateWatcher {
                     identity.certificate().subject
                 )
             }));
+
             let world_readable = source.secret_files().filter(|path| {
                 path.metadata()
                     .is_ok_and(|file| file.mode() & WORLD_READABLE != 0)
@@ -126,9 +132,11 @@ impl CertificateWatcher {
                 format!("every user of this host can read the secret in {path}: chmod 600 {path}")
             }));
         }
+
         for (_, config) in settings.tls_configs() {
             warnings.extend(config.rules.warnings());
         }
+
         warnings.sort();
         warnings.dedup();
         warnings
@@ -147,6 +155,7 @@ impl CertificateWatcher {
         if self.sources.is_empty() {
             return Ok(());
         }
+
         let settings = settings.clone();
         self = run_blocking(move || {
             let outdated = self
@@ -163,11 +172,13 @@ impl CertificateWatcher {
         if self.sources.iter().any(|source| source.identity.is_none()) {
             return Err(self.load_errors().join("\n").into());
         }
+
         tokio::spawn(async move {
             loop {
                 for (kind, message) in self.update_findings(now()) {
                     findings.put(kind, FindingSubject::Node, message.map(Finding::new));
                 }
+
                 tokio::time::sleep(POLL_INTERVAL).await;
                 self = run_blocking(move || {
                     self.reload_changed(now());
@@ -176,6 +187,7 @@ impl CertificateWatcher {
                 .await;
             }
         });
+
         Ok(())
     }
 
@@ -215,6 +227,7 @@ impl CertificateWatcher {
                 let from = certificate.not_before.0 / 1000;
                 let until = certificate.not_after.0 / 1000;
                 CERTIFICATE_EXPIRY.set(&label, until as f64);
+
                 // The node's certificate is backdated, so its dates overstate its lifetime.
                 let lifetime = if source.is_node_issued() {
                     self.node_certificate_lifetime.as_secs_f64()
@@ -224,9 +237,11 @@ impl CertificateWatcher {
                 CERTIFICATE_LIFETIME.set(&label, lifetime);
             }
         }
+
         let expires = self.expiry_message(now);
         let failure = self.load_errors().into_iter().next();
         let failure = failure.map(|message| format!("the old certificate stays in use: {message}"));
+
         let mut changes = Vec::new();
         for ((kind, message), reported) in [
             (CERTIFICATE_EXPIRES, expires),
@@ -243,6 +258,7 @@ impl CertificateWatcher {
                 changes.push((kind, message));
             }
         }
+
         changes
     }
 
@@ -259,17 +275,20 @@ impl CertificateWatcher {
                 Some(identity) => provided.extend(identity.certificates()),
                 None => {}
             }
+
             let trusted = source.trust.iter().map(|trust| trust.certificates());
             match source.listener {
                 None => authorities.extend(trusted.flat_map(without_renewed)),
                 Some(_) => provided.extend(trusted.flat_map(without_renewed)),
             }
         }
+
         provided.retain(|certificate| !authorities.contains(certificate));
         // The node's certificate is backdated, so its dates don't show when a renewal is overdue.
         let quarter_ms =
             i64::try_from(self.node_certificate_lifetime.as_millis() / 4).unwrap_or(i64::MAX);
         node_issued.retain(|certificate| certificate.not_after.0 - now.0 < quarter_ms);
+
         let remedies = [
             (
                 node_issued,

@@ -29,6 +29,7 @@ fn tls_settings(dir: &Path, text: &str) -> (NodeSettings, PathBuf) {
     let mut settings = NodeSettings::default();
     let path = dir.join("broker.pem");
     fs::write(&path, text).unwrap();
+
     settings.set("protocol", "SSL").unwrap();
     settings
         .set("ssl.keystore.location", path.to_str().unwrap())
@@ -56,11 +57,13 @@ fn a_bad_file_keeps_the_old_certificate_and_a_good_one_ends_the_warnings() {
     let (mut settings, path) = tls_settings(dir.path(), &key_store("old", 40));
     let certificates = &mut CertificateWatcher::load(&mut settings).unwrap();
     assert_eq!(poll(certificates, now()), "");
+
     let late = in_days(11);
     assert!(
         poll(certificates, late)
             .starts_with("certificate_expires: the certificate of CN=old expires on 20")
     );
+
     let new = key_store("new", 400);
     for (bad, expected) in [
         (&new[..new.len() - 40], "cut short"),
@@ -76,6 +79,7 @@ fn a_bad_file_keeps_the_old_certificate_and_a_good_one_ends_the_warnings() {
         );
         assert_eq!(poll(certificates, late), "");
     }
+
     fs::write(&path, &new).unwrap();
     poll(certificates, late);
     assert_eq!(
@@ -120,6 +124,7 @@ fn a_password_is_read_from_its_file() {
             .to_string()
             .contains("credentials")
     );
+
     fs::write(credentials, "store-secret\n").unwrap();
     assert!(CertificateWatcher::load(&mut settings).is_ok());
 }
@@ -129,8 +134,10 @@ fn a_readable_key_and_a_host_that_is_not_named_are_reported() {
     let dir = tempfile::tempdir().unwrap();
     let (mut settings, path) = tls_settings(dir.path(), &key_store("broker", 400));
     let certificates = CertificateWatcher::load(&mut settings).unwrap();
+
     fs::set_permissions(&path, fs::Permissions::from_mode(0o640)).unwrap();
     assert_eq!(certificates.configuration_warnings(&settings), [""; 0]);
+
     fs::set_permissions(&path, fs::Permissions::from_mode(0o644)).unwrap();
     settings.set("kafka.advertise", "other:1").unwrap();
     let warnings = certificates.configuration_warnings(&settings);
@@ -147,6 +154,7 @@ fn a_certificate_of_short_life_is_named_in_its_last_quarter() {
     let issued = TestAuthority::new("root").issue_until("short", &[], TimestampMs(4 * DAY_MS));
     let identity = issued.identity();
     let warning_at = |ms| expiry_warning(identity.certificates().iter(), TimestampMs(ms));
+
     assert_eq!(warning_at(3 * DAY_MS), None);
     assert_eq!(
         warning_at(3 * DAY_MS + 1).unwrap(),
@@ -167,11 +175,14 @@ fn no_warning_advises_replacing_the_files_that_the_node_writes() {
     )
     .unwrap();
     fs::write(dir.node_key_store_path(), key_store("node", 8)).unwrap();
+
     let path = temp.path().to_str().unwrap();
     settings.set("security.dir", path).unwrap();
     settings.set("security.certificate_seconds", "8d").unwrap();
+
     let mut certificates = CertificateWatcher::load(&mut settings).unwrap();
     assert_eq!(poll(&mut certificates, in_days(5)), "");
+
     for (time, remedy) in [
         (in_days(7), "should have renewed"),
         (authority.anchor().not_after(), "security authority"),

@@ -185,6 +185,7 @@ mod tests {
             assert_eq!(settings.audit_path(), path.map(PathBuf::from), "{pairs:?}");
         };
         let on = ("acl.enforce", "true");
+
         check(&[], false, None);
         check(&[("acl.super_users", "User:a")], false, None);
         check(&[on], true, Some("/d/audit.log"));
@@ -196,6 +197,7 @@ mod tests {
     fn a_listener_that_authenticates_turns_acls_on_for_good() {
         let tls = ("native.protocol", "SSL");
         assert!(!settings(&[tls]).enforces_acls());
+
         let certificates = [tls, ("ssl.client.auth", "requested")];
         for pairs in [&certificates[..], &[("kafka.protocol", "SASL_SSL")]] {
             assert!(settings(pairs).enforces_acls(), "{pairs:?}");
@@ -233,8 +235,10 @@ mod tests {
             kafka::translate_setting(class, KAFKA_AUTHORIZER_CLASSES[0]),
             on
         );
+
         let users = Translation::Mapped("acl.super_users", "User:a".into());
         assert_eq!(kafka::translate_setting("super.users", "User:a"), users);
+
         for (name, value) in [(class, ""), ("super.users", ""), (everyone, "False")] {
             assert_eq!(
                 kafka::translate_setting(name, value),
@@ -242,6 +246,7 @@ mod tests {
                 "{name}"
             );
         }
+
         for (name, value) in [(class, "org.example.Own"), (everyone, "true")] {
             let translation = kafka::translate_setting(name, value);
             assert!(matches!(translation, Translation::Refused(_)), "{name}");

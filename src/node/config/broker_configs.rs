@@ -22,6 +22,7 @@ pub(crate) fn auto_creates_topics_by_default(settings: &NodeSettings) -> bool {
     {
         return false;
     }
+
     let addresses = settings.kafka_listen_addresses().into_iter();
     let kafka = addresses.filter_map(|address| address.resolve().ok());
     let native = settings.native_listen().ok().flatten();
@@ -50,6 +51,7 @@ pub(crate) fn resolve_connection_overrides(value: &str) -> (String, Vec<String>)
             _ => resolved.push(element.to_owned()),
         }
     }
+
     (resolved.join(","), warnings)
 }
 
@@ -64,9 +66,11 @@ pub(crate) fn parse_broker_configs(settings: &NodeSettings) -> Result<StaticBrok
         let auto = "auto.create.topics.enable";
         local.set(auto, "false").map_err(Error::new)?;
     }
+
     for (name, value) in &settings.broker {
         local.set(name, value).map_err(Error::new)?;
     }
+
     local.check().map_err(Error::new)?;
     Ok(local)
 }
@@ -111,11 +115,13 @@ fn add_node_facts(
     if let Some(rack) = &settings.rack {
         local.set_informational("broker.rack", rack);
     }
+
     let listeners = settings.listeners()?;
     let join_listeners = |format_listener: &dyn Fn(&KafkaListenerConfig) -> String| {
         let texts = listeners.iter().map(format_listener);
         texts.collect::<Vec<_>>().join(",")
     };
+
     let listen_addresses =
         join_listeners(&|listener| format!("{}://{}", listener.name, listener.bind_address));
     local.set_informational("listeners", &listen_addresses);
@@ -124,6 +130,7 @@ fn add_node_facts(
         format!("{name}:{}", settings.protocol_of(ListenerKind::Kafka, name))
     });
     local.set_informational("listener.security.protocol.map", &protocols);
+
     Ok(())
 }
 
@@ -137,6 +144,7 @@ mod tests {
         for (name, value) in pairs {
             settings.set(name, value).unwrap();
         }
+
         let node = NodeId(7);
         let mut image = MetadataImage::new(build_static_config(&settings, node, 3).unwrap());
         let _ = image.apply(&corelog_cluster::MetadataRecord::Node(NodeRegistration {
@@ -146,6 +154,7 @@ mod tests {
             cores: 3,
             ..NodeRegistration::default()
         }));
+
         let described = image.describe_broker(node);
         for (name, value) in expected {
             let config = described.iter().find(|c| c.name == *name).unwrap();

@@ -52,12 +52,14 @@ pub fn explain(sources: &mut SettingsLoader) -> Vec<ExplainedSetting> {
             ignored_reason: None,
         }
     };
+
     let corelog_rows = SETTING_KEYS.iter().map(|key| {
         let value = default_value(key, &sources.settings);
         let note = Some(key.default().to_owned())
             .filter(|description| value.as_ref() != Some(description));
         row(key.name.to_owned(), value, note)
     });
+
     let defaults = default_broker_configs(estimate_node_count(&sources.settings));
     let applied = broker_definitions()
         .iter()
@@ -79,6 +81,7 @@ pub fn explain(sources: &mut SettingsLoader) -> Vec<ExplainedSetting> {
             None,
         )
     });
+
     let ignored_rows = sources.ignored_settings().map(|ignored| ExplainedSetting {
         name: format!("{BROKER_PREFIX}{}", ignored.name),
         value: Some(ignored.value.clone()),
@@ -86,6 +89,7 @@ pub fn explain(sources: &mut SettingsLoader) -> Vec<ExplainedSetting> {
         origin: ignored.origin.clone(),
         ignored_reason: Some(ignored.reason.clone()),
     });
+
     let per_listener_names = sources
         .values
         .keys()
@@ -106,6 +110,7 @@ fn default_value(key: &SettingKey, settings: &NodeSettings) -> Option<String> {
         .ok()
         .flatten()
         .filter(|_| is_address_known);
+
     match key.name {
         "cores" | "join" | "peers.listen" | "peers.advertise" | "rack" | CLUSTER_SECRET_KEY => None,
         "security.token" | "security.token_file" | "security.names" => None,
@@ -175,6 +180,7 @@ mod tests {
             let Some(value) = default_value(key, &settings) else {
                 continue;
             };
+
             assert_eq!(settings.set(key.name, &value), Ok(()));
             let words = value.split(' ').filter(|word| !word.ends_with("iB"));
             assert_eq!(words.count(), 1, "{}: {value}", key.name);

@@ -46,6 +46,7 @@ impl NodeSettings {
                 listeners.push((endpoint, sasl));
             }
         }
+
         Ok(listeners)
     }
 
@@ -101,6 +102,7 @@ impl NodeSettings {
         if self.insecure {
             return errors;
         }
+
         let mut urls = listeners
             .iter()
             .filter_map(|(_, sasl)| Some(&sasl.oauth.as_ref()?.jwks_url));
@@ -110,11 +112,13 @@ impl NodeSettings {
                  accept the risk with --insecure"
             ));
         }
+
         let remote_peer = self.join.iter().find(|name| !name.is_loopback());
         if let Some(remote_peer) = remote_peer.filter(|_| !self.is_secure()) {
             errors.push(self.insecure_join_error(remote_peer, check_resolves));
             return errors;
         }
+
         let exposed = self
             .endpoints()
             .into_iter()
@@ -140,6 +144,7 @@ impl NodeSettings {
                 exposed.join(" and ")
             ));
         }
+
         errors.extend(
             self.peers_listen
                 .and_then(|listen| self.check_peer_listener(listen).err()),
@@ -162,12 +167,14 @@ impl NodeSettings {
                 "the SASL settings of listener {name} have no effect: no listener of this name has SASL"
             )
         };
+
         let is_open = self.insecure && self.is_secure() && !self.authenticates_clients();
         let open_warning = is_open.then(|| {
             "warning: this node has a certificate, but with --insecure its clients need no TLS and no login: leave it \
              out, or add --protocol SASL_SSL"
                 .to_owned()
         });
+
         unused.map(unused_warning).chain(open_warning).collect()
     }
 

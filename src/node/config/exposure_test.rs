@@ -14,6 +14,7 @@ fn sources(text: &str) -> (SettingsLoader, tempfile::TempDir) {
     let authority = corelog_tls::testing::TestAuthority::new("test");
     std::fs::write(&keys, authority.issue("node", &["localhost"]).pem()).unwrap();
     std::fs::write(dir.path().join("ca.pem"), authority.pem()).unwrap();
+
     let dir_text = dir.path().display();
     let stores = if text.contains("SSL") {
         format!(
@@ -27,6 +28,7 @@ fn sources(text: &str) -> (SettingsLoader, tempfile::TempDir) {
         format!("log.dirs={dir_text}/data\n{stores}\n{text}\n"),
     )
     .unwrap();
+
     let mut sources = SettingsLoader::default();
     sources.load_file(&file);
     (sources, dir)
@@ -72,15 +74,18 @@ fn another_address_than_loopback_needs_tls_and_authentication_or_insecure() {
         check("join=192.0.2.1:9292,192.0.2.2:9292", Some(command));
     }
     check(&public_listener("PLAINTEXT", "insecure=true"), None);
+
     check(&public_listener("SASL_SSL", ""), None);
     check(&public_listener("SASL_PLAINTEXT", ""), Some("--insecure"));
     check(&public_listener("SASL_PLAINTEXT", "insecure=true"), None);
+
     check(&public_listener("SSL", ""), Some("--insecure"));
     check(
         &public_listener("SSL", "ssl.client.auth=requested"),
         Some("--insecure"),
     );
     check(&public_listener("SSL", "ssl.client.auth=required"), None);
+
     check(
         &public_listener("SASL_SSL", "native.listen=192.0.2.1:9192"),
         Some("192.0.2.1:9192 serves"),
@@ -93,6 +98,7 @@ fn another_address_than_loopback_needs_tls_and_authentication_or_insecure() {
         &public_listener("SASL_SSL", "http.listen=192.0.2.1:9644\nhttp.protocol=SSL"),
         None,
     );
+
     check(
         &public_listener("SASL_SSL", "peers.listen=192.0.2.1:9292"),
         Some("serves other nodes"),
@@ -121,6 +127,7 @@ fn what_would_weaken_a_login_stops_the_start() {
     check(clear, Some("PLAIN without TLS"));
     check(&format!("{clear}insecure=true"), None);
     check("sasl.enabled.mechanisms=PLAIN", Some("no listener has it"));
+
     for (line, expected) in [
         ("sasl.enabled.mechanisms=PLAIN,GSSAPI", "Kerberos"),
         ("sasl.kerberos.service.name=kafka", "Kerberos"),
@@ -184,6 +191,7 @@ fn users_of_a_jaas_line_count_only_where_plain_is_on() {
             .map(|(endpoint, _)| endpoint.name)
             .collect::<Vec<_>>()
     };
+
     assert_eq!(have_users("PLAIN"), ["SASL_SSL", "HTTP"]);
     assert_eq!(have_users("SCRAM-SHA-512"), [""; 0]);
 }
@@ -203,12 +211,14 @@ fn a_listeners_own_settings_lie_over_those_of_all() {
          security.inter.broker.protocol=SASL_SSL"
     );
     let (settings, warnings) = read(&text).unwrap();
+
     let listeners = settings.sasl_listeners().unwrap();
     let names: Vec<&str> = listeners
         .iter()
         .map(|(endpoint, _)| endpoint.name.as_str())
         .collect();
     assert_eq!(names, ["A", "SASL_SSL", "HTTP"]);
+
     let a = &listeners[0].1;
     let secure = &listeners[1].1;
     assert_eq!(
@@ -225,6 +235,7 @@ fn a_listeners_own_settings_lie_over_those_of_all() {
         warnings.contains("listener C have no effect") && warnings.contains("sasl.mechanism.inter"),
         "{warnings}"
     );
+
     let explained = explain(&mut sources(&text).0);
     assert!(
         explained

@@ -44,6 +44,7 @@ pub(super) fn parse_config_file(text: &str, path: &str) -> Result<ConfigFile, St
         let describe_error = |error| format!("{path}, {}", describe_toml_error(text, &error));
         return toml.map(ConfigFile::Toml).map_err(describe_error);
     }
+
     let mut warnings = Vec::new();
     let as_property = |entry: &Property| RawSetting {
         origin: format!("{path}, line {}", entry.line),
@@ -55,6 +56,7 @@ pub(super) fn parse_config_file(text: &str, path: &str) -> Result<ConfigFile, St
         warnings.extend(pairs.iter().filter_map(inline_comment_warning));
         return Ok(ConfigFile::Kafka { pairs, warnings });
     };
+
     // The file is valid in both formats. Take the line numbers from the properties, and also each
     // value that parsing as TOML would break.
     for pair in &mut pairs {
@@ -65,6 +67,7 @@ pub(super) fn parse_config_file(text: &str, path: &str) -> Result<ConfigFile, St
         else {
             continue;
         };
+
         if pair.name == DATA_KEY && pair.value != property.value && is_data_dir(&property.value) {
             warnings.push(format!(
                 "warning: {}: this broker's data is in a folder whose name has the quotes and the comment \
@@ -78,6 +81,7 @@ pub(super) fn parse_config_file(text: &str, path: &str) -> Result<ConfigFile, St
             pair.origin = property.origin;
         }
     }
+
     Ok(ConfigFile::Kafka { pairs, warnings })
 }
 
@@ -115,6 +119,7 @@ fn inline_comment_warning(
 fn describe_toml_error(text: &str, error: &toml::de::Error) -> String {
     let before = error.span().and_then(|span| text.get(..span.start));
     let line = before.map_or(1, |before| before.matches('\n').count() + 1);
+
     let has_non_breaking_space = text
         .lines()
         .nth(line - 1)
@@ -151,6 +156,7 @@ fn flatten(prefix: &str, table: &toml::Table, path: &str, pairs: &mut Vec<RawSet
             }
             other => other.to_string(),
         };
+
         pairs.push(RawSetting {
             name,
             value,
@@ -169,6 +175,7 @@ pub(super) fn encoding_warnings(saved: &DecodedText, path: &str) -> Vec<String> 
             && !setting.starts_with(['#', '!'])
             && !setting.is_ascii()
     });
+
     let warning = |(number, _)| {
         format!("warning: {path}, line {number} is not UTF-8, and is read as Latin-1")
     };
@@ -238,6 +245,7 @@ mod tests {
                 "{warnings:?}"
             );
         };
+
         check(
             "log.dirs=/srv # fast",
             "/srv # fast",
@@ -268,6 +276,7 @@ mod tests {
         check("\"num.partitions\" = 3", false, &[("num.partitions", "3")]);
         check("cores = [0, 1]\n", false, &[("cores", "0,1")]);
         check("", false, &[]);
+
         for invalid in [
             "data = /srv",
             "[kafka]\nnum.partitions=a=b",

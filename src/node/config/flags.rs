@@ -101,6 +101,7 @@ impl SettingFlags {
             sources.record_unread_kafka_env(variables())
         }
         sources.load_env(variables());
+
         let flags = [
             ("--data", "data", &self.data),
             ("--join", "join", &self.join),
@@ -137,6 +138,7 @@ impl SettingFlags {
                 sources.load_flag(flag, name, value);
             }
         }
+
         for (flag, name, is_set) in [
             ("--spin", "spin", self.spin),
             ("--insecure", "insecure", self.insecure),
@@ -145,6 +147,7 @@ impl SettingFlags {
                 sources.load_flag(flag, name, "true");
             }
         }
+
         for assignment in &self.set {
             sources.load_assignment(assignment);
         }

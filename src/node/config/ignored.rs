@@ -30,10 +30,12 @@ pub(super) fn ignored_settings_notice(
             None => names_by_reason.push((&setting.reason, vec![&setting.name])),
         }
     }
+
     // List first what the operator can act on: unknown names, then settings that have a
     // replacement.
     names_by_reason
         .sort_by_key(|(reason, _)| (!reason.starts_with("unknown"), !reason.starts_with("use ")));
+
     let mut listed = 0;
     let mut parts = Vec::new();
     for (reason, names) in &names_by_reason {
@@ -41,10 +43,12 @@ pub(super) fn ignored_settings_notice(
         if remaining == 0 {
             break;
         }
+
         let names = &names[..names.len().min(remaining)];
         listed += names.len();
         parts.push(format!("{} ({reason})", names.join(", ")));
     }
+
     let more = match ignored.len() - listed {
         0 if ignored.is_empty() => return None,
         0 => String::new(),

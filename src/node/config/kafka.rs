@@ -62,12 +62,14 @@ pub(super) fn translate_setting(name: &str, value: &str) -> Translation {
         _ if parse_tls_key(name).is_some() => return Translation::Security,
         _ => {}
     }
+
     if let Some(meaning) = authorization::translate_setting(name, value) {
         return meaning;
     }
     if let Some(key) = classify_sasl_setting(name, value) {
         return translate_sasl_setting(key, value);
     }
+
     let name = split_tls_listener_prefix(name).map_or(name, |(_, rest)| rest);
     let definition = broker_definitions().iter().find(|d| d.name == name);
     // A config that is set to its default never needs a notice.
@@ -80,12 +82,14 @@ pub(super) fn translate_setting(name: &str, value: &str) -> Translation {
             Translation::Redundant
         };
     }
+
     // Earlier versions started with any value of these configs.
     if (name.starts_with("log.local.retention.") || name.starts_with("remote.log.manager."))
         && let Some(Err(message)) = definition.map(|definition| definition.parse(value))
     {
         return Translation::Ignored(message);
     }
+
     // A prefix rule such as `replica.` must not hide a config that the broker applies.
     let rule = find_rule(name)
         .filter(|rule| rule.name == name || !definition.is_some_and(|d| d.is_applied_from_file()));
@@ -140,6 +144,7 @@ pub(super) fn is_kafka_setting(name: &str) -> bool {
     {
         return false;
     }
+
     let is_translated = LISTENER_SETTINGS.contains(&name)
         || [PROCESS_ROLES, SUPER_USERS].contains(&name)
         || classify_sasl_setting(name, "").is_some();
@@ -212,12 +217,14 @@ pub(super) fn client_listeners(
 ) -> Result<ClientListeners, (&'static str, String)> {
     let text = |name: &str| kafka_settings.get(name).map_or("", String::as_str);
     let controllers = controller_listener_names(kafka_settings);
+
     let mut client_listeners = ClientListeners::default();
     let mut client_addresses = |name: &'static str| {
         let value = text(name);
         if value.is_empty() {
             return Ok(Vec::new());
         }
+
         let addresses =
             HostPort::parse_list(value).map_err(|reason| (name, format!("{value:?} {reason}")))?;
         let is_controller_listener = |address: &HostPort| {
@@ -234,6 +241,7 @@ pub(super) fn client_listeners(
         }
         Ok(kept)
     };
+
     let listen = client_addresses(LISTENERS_KEY)?;
     let advertise = client_addresses(ADVERTISED_LISTENERS_KEY)?;
     let advertise: Vec<HostPort> = advertise.into_iter().map(HostPort::or_host_name).collect();
@@ -241,6 +249,7 @@ pub(super) fn client_listeners(
         let checked = address.clone().require_connectable();
         checked.map_err(|reason| (ADVERTISED_LISTENERS_KEY, format!("{address} {reason}")))?;
     }
+
     if listen.is_empty() {
         let on_wildcard = |address: &HostPort| HostPort {
             host: "0.0.0.0".into(),
@@ -252,6 +261,7 @@ pub(super) fn client_listeners(
         client_listeners.listen = join_addresses(&listen);
     }
     client_listeners.advertise = join_addresses(&advertise);
+
     let protocols = text(PROTOCOL_MAP_KEY);
     client_listeners.protocols = (!protocols.is_empty()).then(|| protocols.to_owned());
     Ok(client_listeners)
@@ -299,6 +309,7 @@ pub(super) fn setting_for_env_var(variable: &str) -> Option<String> {
         None if is_non_broker_env_var(name) => return None,
         None => name,
     };
+
     // Three underscores become a hyphen, two become an underscore, and one becomes a dot. U+0001 is
     // a temporary placeholder for the underscore.
     let name = name.replace("___", "-").replace("__", "\u{1}");
@@ -336,6 +347,7 @@ fn is_non_broker_env_var(name: &str) -> bool {
         "SERVICE_",
         "TOOLS_",
     ];
+
     NAMES.contains(&name) || PREFIXES.iter().any(|prefix| name.starts_with(prefix))
 }
 

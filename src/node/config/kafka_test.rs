@@ -9,6 +9,7 @@ fn every_setting_of_kafka_has_a_meaning() {
     for name in NAMES.lines() {
         assert!(is_kafka_setting(name), "{name}");
     }
+
     assert_eq!(
         translate_setting("num.partitons", "3"),
         Translation::Unknown(Some("num.partitions"))
@@ -51,6 +52,7 @@ fn settings_that_people_bring() {
     ignored("unclean.leader.election.enable", "true", "never elected");
     ignored("log.flush.interval.messages", "10000", "corelog.durability");
     ignored("replica.fetch.max.bytes", "8000000", "leaders");
+
     let refused = |name, value, expected: &str| match translate_setting(name, value) {
         Translation::Refused(reason) => assert!(reason.contains(expected), "{name}: {reason}"),
         other => panic!("{name}: {other:?}"),
@@ -69,6 +71,7 @@ fn settings_that_people_bring() {
     refused("advertised.host.name", "b", "kafka.advertise");
     refused("process.roles", "controller", "file of a broker");
     refused("log.dirs", "/a,/b", "one folder");
+
     let redundant = |name, value| {
         assert_eq!(
             translate_setting(name, value),
@@ -82,6 +85,7 @@ fn settings_that_people_bring() {
     redundant("process.roles", "broker,controller");
     redundant("broker.id", "-1");
     redundant("transaction.state.log.min.isr", "1");
+
     assert_eq!(
         translate_setting("node.id", "4"),
         Translation::Mapped("node_id", "4".into())
@@ -94,6 +98,7 @@ fn settings_that_people_bring() {
         translate_setting("broker.rack", "r1"),
         Translation::Mapped("rack", "r1".into())
     );
+
     for applied in [
         "log.local.retention.ms",
         "replica.lag.time.max.ms",
@@ -134,6 +139,7 @@ fn controllers_listen_nowhere() {
         Some("PLAINTEXT://localhost:9092")
     );
     assert_eq!(listeners.controller_listeners, ["CONTROLLER"]);
+
     let listeners = translate_listeners(&[
         ("listeners", "A://h:1,K://h:2"),
         ("controller.listener.names", "k"),
@@ -155,12 +161,14 @@ fn variables_of_the_images() {
     let check = |variable, name: Option<&str>| {
         assert_eq!(setting_for_env_var(variable).as_deref(), name, "{variable}");
     };
+
     check("KAFKA_LOG_RETENTION_HOURS", Some("log.retention.hours"));
     check("KAFKA_CFG_NODE_ID", Some("node.id"));
     check(
         "KAFKA_LISTENER_NAME_A__B_SSL___X",
         Some("listener.name.a_b.ssl-x"),
     );
+
     for other in [
         "PATH",
         "KAFKA_HEAP_OPTS",

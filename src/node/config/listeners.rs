@@ -80,6 +80,7 @@ impl HostPort {
                 _ => part.to_owned(),
             }
         });
+
         let addresses = Self::parse_list(&parts.collect::<Vec<_>>().join(","))?;
         let validate = |address: Self| {
             if address.is_wildcard() && address.port > 0 {
@@ -127,6 +128,7 @@ impl HostPort {
         let parts = text.split(',').map(str::trim);
         let parts = parts.filter(|part| !part.is_empty());
         let addresses: Vec<Self> = parts.map(Self::parse).collect::<Result<_, _>>()?;
+
         for (index, address) in addresses.iter().enumerate() {
             if addresses[..index]
                 .iter()
@@ -149,6 +151,7 @@ impl HostPort {
             Some((name, address)) => (Some(name.trim().to_uppercase()), address),
             None => (None, text),
         };
+
         let malformed = || {
             let expected = "must be HOST:PORT, such as broker1.example.org:9092";
             match &name {
@@ -159,6 +162,7 @@ impl HostPort {
         if name.as_deref().is_some_and(str::is_empty) {
             return Err(malformed());
         }
+
         let (host, port) = address
             .trim_end_matches('/')
             .rsplit_once(':')
@@ -169,6 +173,7 @@ impl HostPort {
         if bare.is_none() && host.contains(':') || bare == Some("") || host.contains(' ') {
             return Err(malformed());
         }
+
         let host = bare.unwrap_or(host).to_lowercase();
         Ok(Self {
             name,
@@ -209,9 +214,11 @@ impl HostPort {
         } else {
             host
         };
+
         if let Some(address) = self.resolved.or(host.parse().ok()) {
             return Ok(SocketAddr::new(address, self.port));
         }
+
         let resolved = (host, self.port).to_socket_addrs();
         let resolved = resolved.map_err(|error| error.to_string());
         let resolved =
@@ -260,6 +267,7 @@ pub(crate) fn build_listeners(
             "there are {count} listeners, but at most {LISTENERS_MAX} are allowed"
         ));
     }
+
     // A single listener and a single advertised address are paired even if their names differ.
     let is_pair = listen.len() == 1 && advertise.len() == 1;
     let unmatched = advertise
@@ -279,6 +287,7 @@ pub(crate) fn build_listeners(
             names.join(", ")
         ));
     }
+
     let mut built: Vec<KafkaListenerConfig> = Vec::new();
     for address in listen {
         let name = address.name_or_default();
@@ -286,6 +295,7 @@ pub(crate) fn build_listeners(
             .iter()
             .find(|advertised| is_pair || advertised.name_or_default() == name);
         let listener = build_listener(address, advertised)?;
+
         let overlaps = |other: &&KafkaListenerConfig| {
             let existing = other.bind_address;
             let added = listener.bind_address;
@@ -298,8 +308,10 @@ pub(crate) fn build_listeners(
                 other.name, address.port
             ));
         }
+
         built.push(listener);
     }
+
     Ok(built)
 }
 
@@ -324,6 +336,7 @@ fn build_listener(
     if advertised.is_none() && socket_address.port() == 0 {
         return Err("port 0 cannot be advertised to clients: choose a fixed port".into());
     }
+
     // Clients verify the advertised host against the certificate, so a name must not be replaced by
     // its address.
     let host = advertised
@@ -353,6 +366,7 @@ mod tests {
         let check = |text: &str, expected: HostPort| {
             assert_eq!(HostPort::parse(text), Ok(expected), "{text}");
         };
+
         check("127.0.0.1:9092", host_port(None, "127.0.0.1", 9092));
         check(
             "Broker1.Example.org:9092",
@@ -361,6 +375,7 @@ mod tests {
         check("PLAINTEXT://:9092", host_port(Some("PLAINTEXT"), "", 9092));
         check("internal://b:1/", host_port(Some("INTERNAL"), "b", 1));
         check("[2001:DB8::1]:9092", host_port(None, "2001:db8::1", 9092));
+
         for invalid in [
             "",
             "host",
@@ -378,6 +393,7 @@ mod tests {
                 .contains("two")
         );
         assert!(HostPort::parse_list(" , ").is_err());
+
         assert_eq!(
             HostPort::parse_and_resolve("LOCALHOST:5"),
             Ok(([127, 0, 0, 1], 5).into())
@@ -395,9 +411,11 @@ mod tests {
             let texts: Vec<String> = addresses.iter().map(HostPort::to_string).collect();
             assert_eq!(texts.join(","), expected);
         };
+
         check("2001:db8::1:9092", "[2001:db8::1]:9092");
         check("A://::1:1, B://b:2", "A://[::1]:1,B://b:2");
         check("0.0.0.0:9092", "0.0.0.0:9092");
+
         for invalid in ["2001:db8::1", "0.0.0.0:0", "*:9092"] {
             assert!(
                 HostPort::parse_advertised_list(invalid).is_err(),
@@ -412,6 +430,7 @@ mod tests {
             "" => Vec::new(),
             text => HostPort::parse_list(text).unwrap(),
         };
+
         let built = build_listeners(&listen, &advertise)?;
         let lines = built.iter().map(|l| {
             format!(
@@ -436,6 +455,7 @@ mod tests {
             "EXTERNAL://localhost:16,INTERNAL://b:5",
             "INTERNAL 0.0.0.0:5 b:5, EXTERNAL 0.0.0.0:6 localhost:16",
         );
+
         let bad = |listen, advertise, expected_error: &str| {
             let refused = check(listen, advertise).unwrap_err();
             assert!(refused.contains(expected_error), "{refused}");

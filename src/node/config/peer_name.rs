@@ -116,6 +116,7 @@ pub(crate) fn parse_peer_names(text: &str) -> Result<Vec<PeerName>, String> {
     let malformed = || String::from("must be a list of HOST:PORT, such as a:9292,b:9292,c:9292");
     let mut peers = peers.map_err(|_| malformed())?;
     peers.sort();
+
     if peers.is_empty() {
         return Err(malformed());
     }
@@ -128,6 +129,7 @@ pub(crate) fn parse_peer_names(text: &str) -> Result<Vec<PeerName>, String> {
             "names {count} nodes, and a cluster is formed by {JOIN_NAMES_MAX} at most"
         ));
     }
+
     Ok(peers)
 }
 
@@ -149,6 +151,7 @@ mod tests {
                 normalize_lookup(Ok(addresses.iter().map(SocketAddr::ip).collect())).unwrap();
             assert_eq!(sorted, expected.map(|text| text.parse::<IpAddr>().unwrap()));
         };
+
         let expected = ["10.0.0.2", "10.0.0.10", "2001:db8::1"];
         check(
             ["2001:db8::1", "10.0.0.10", "10.0.0.2", "10.0.0.2"],
@@ -158,8 +161,10 @@ mod tests {
             ["10.0.0.2", "10.0.0.10", "10.0.0.2", "2001:db8::1"],
             expected,
         );
+
         let expected = ["2001:db8::1", "127.0.1.1", "::1"];
         check(["::1", "127.0.1.1", "::1", "2001:db8::1"], expected);
+
         assert!(normalize_lookup(Ok(Vec::new())).is_err());
     }
 
@@ -175,6 +180,7 @@ mod tests {
         let parsed = parse_peer_names("B:9292, a:9292,[2001:DB8::1]:1,").unwrap();
         assert_eq!(format_peer_names(&parsed), "[2001:db8::1]:1,a:9292,b:9292");
         assert_eq!(parse_peer_names(&format_peer_names(&parsed)), Ok(parsed));
+
         for (text, expected) in [
             ("", "a list of HOST:PORT"),
             ("a:9292,b", "a list of HOST:PORT"),

@@ -73,6 +73,7 @@ impl ProtocolSettings {
                 }
                 continue;
             };
+
             let name = name.trim().to_uppercase();
             let protocol: Protocol = protocol
                 .parse()
@@ -84,6 +85,7 @@ impl ProtocolSettings {
                 return Err(format!("has two protocols for {name}"));
             }
         }
+
         (self.kafka, self.by_name) = (kafka, by_name);
         Ok(())
     }
@@ -129,6 +131,7 @@ impl NodeSettings {
             }),
             accepts_plaintext: false,
         };
+
         let kafka = self.kafka_listen_addresses().into_iter().map(|host_port| {
             let address = host_port.resolve().ok();
             let configured = self.configured_kafka_protocol(&host_port);
@@ -140,6 +143,7 @@ impl NodeSettings {
             )
         });
         let mut endpoints: Vec<Endpoint> = kafka.collect();
+
         let is_migrating = self.is_migrating_to_secure(&endpoints);
         let native_or_http = |kind, name: &str, address, configured: Option<Protocol>| {
             let mut listener = new_endpoint(kind, name, Some(address), configured);
@@ -156,6 +160,7 @@ impl NodeSettings {
             }
             listener
         };
+
         let native = self.native_listen().ok().flatten();
         endpoints.extend(native.map(|address| {
             native_or_http(
@@ -171,6 +176,7 @@ impl NodeSettings {
             self.http_listen,
             self.protocols.http,
         ));
+
         endpoints
     }
 
@@ -216,6 +222,7 @@ impl NodeSettings {
             "http.protocol" => Some(ListenerKind::Http),
             _ => None,
         };
+
         let endpoints = self.endpoints().into_iter();
         let covered = endpoints.filter(|endpoint| kind.is_none_or(|kind| kind == endpoint.kind));
         // No single value describes a listener that accepts two protocols.
@@ -233,6 +240,7 @@ impl NodeSettings {
         let mut errors = Vec::new();
         let endpoints = self.endpoints();
         let addresses = self.kafka_listen_addresses();
+
         if let (Some(advertised), Some(first)) = (self.only_advertised_name(), endpoints.first())
             && let Some(promised) = self.protocols.for_listener_name(advertised)
             && ![Protocol::Plaintext, first.protocol].contains(&promised)
@@ -243,6 +251,7 @@ impl NodeSettings {
                 first.name, first.protocol
             ));
         }
+
         // Kafka's sample file maps each protocol to itself, whether it is used or not. Any other
         // name is meant to match a listener.
         let is_unmatched = |(name, protocol): &(&String, &Protocol)| {
@@ -258,6 +267,7 @@ impl NodeSettings {
                 .or(self.protocols.global)
                 .is_none()
         });
+
         if let (Some((name, protocol)), Some(without_protocol)) = (
             self.protocols.by_name.iter().find(is_unmatched),
             without_protocol,
@@ -267,6 +277,7 @@ impl NodeSettings {
                  correct kafka.protocol (listener.security.protocol.map)"
             ));
         }
+
         errors
     }
 
@@ -332,6 +343,7 @@ mod tests {
             "kafka.listen",
             "A://127.0.0.1:1,PLAINTEXT://127.0.0.1:2,SSL://127.0.0.1:3",
         );
+
         check(&[], "PLAINTEXT PLAINTEXT PLAINTEXT");
         check(&[global], "SSL SSL SSL");
         check(
@@ -375,6 +387,7 @@ mod tests {
             ),
             ("http.listen", "0.0.0.0:3"),
         ];
+
         for (change, both, anonymous) in [
             (("insecure", "true"), "NATIVE HTTP", true),
             (("insecure", "false"), "", false),
@@ -395,6 +408,7 @@ mod tests {
                 .into_iter()
                 .filter(|endpoint| endpoint.accepts_plaintext);
             let dual_protocol: Vec<String> = dual_protocol.map(|endpoint| endpoint.name).collect();
+
             assert_eq!(dual_protocol.join(" "), both, "{change:?}");
             assert_eq!(settings.http_allows_anonymous(), anonymous, "{change:?}");
         }
@@ -409,17 +423,20 @@ mod tests {
                 "{errors:?}"
             );
         };
+
         let stray = ("kafka.protocol", "EXTRNAL:SSL");
         refused(&[stray], "no listener has this name");
         refused(
             &[stray, ("kafka.listen", "EXTERNAL://127.0.0.1:1")],
             "no listener has this name",
         );
+
         let pair = [
             ("kafka.listen", "PLAINTEXT://127.0.0.1:1"),
             ("kafka.advertise", "SSL://b:1"),
         ];
         refused(&pair, "give both the same name");
+
         for invalid in ["TLS", "A:SLL", "A:SSL,A:PLAINTEXT", "SSL,PLAINTEXT"] {
             assert!(
                 NodeSettings::default()

@@ -79,6 +79,7 @@ impl StoredMembership {
                 member.without_unfinished_join()
             }
         });
+
         match member.as_ref().map_or(0, |member| member.members().count()) {
             0 if !has_node => Self::Empty,
             count => Self::Member {
@@ -110,6 +111,7 @@ pub(super) fn translate_quorum(
         Some(source) => source,
         None => return QuorumTranslation::default(),
     };
+
     let mut outcome = QuorumTranslation {
         source,
         ..QuorumTranslation::default()
@@ -118,6 +120,7 @@ pub(super) fn translate_quorum(
     let is_controller = source != ZOOKEEPER_CONNECT && config.is_controller(source);
     let is_single = is_controller && count == 1 && config.is_only_controller(source);
     let controllers = config.controllers(source);
+
     match (membership, controllers) {
         _ if is_single => {}
         (StoredMembership::Member { name, is_alone }, controllers) => {
@@ -128,6 +131,7 @@ pub(super) fn translate_quorum(
             {
                 config.derive_peer_settings(Some(local_name), &controllers, cores, &mut outcome);
             }
+
             if *is_alone {
                 let could_form_cluster = is_controller && controllers.len() > 1;
                 let join = could_form_cluster.then(|| format_peer_names(&controllers));
@@ -162,6 +166,7 @@ pub(super) fn translate_quorum(
             ));
         }
     }
+
     outcome
 }
 
@@ -227,6 +232,7 @@ impl QuorumConfig<'_> {
         else {
             return true;
         };
+
         let listeners = [LISTENERS_KEY, ADVERTISED_LISTENERS_KEY]
             .map(|name| HostPort::parse_list(self.value(name)));
         let mut listeners = listeners.into_iter().flatten().flatten();
@@ -242,6 +248,7 @@ impl QuorumConfig<'_> {
         if let Some(address) = self.local_voter_address(source) {
             return address.parse().ok();
         }
+
         let addresses = [ADVERTISED_LISTENERS_KEY, LISTENERS_KEY]
             .map(|name| controller_listener(self.kafka, name));
         let find_controller = |address: HostPort| {
@@ -255,6 +262,7 @@ impl QuorumConfig<'_> {
                 .next()
                 .filter(|name| name.is_loopback() && candidates.next().is_none())
         };
+
         let named = addresses.into_iter().flatten().find_map(find_controller);
         named.or_else(on_loopback).cloned()
     }
@@ -273,6 +281,7 @@ impl QuorumConfig<'_> {
                 .settings
                 .push(("peers.advertise", local_name.to_string()));
         }
+
         if let Some(listen) = self.settings.peers_listen {
             if let Some(local_name) =
                 local_name.filter(|local_name| local_name.port != listen.port())
@@ -285,6 +294,7 @@ impl QuorumConfig<'_> {
             }
             return;
         }
+
         let listener = controller_listener(self.kafka, LISTENERS_KEY);
         let port = listener.as_ref().map(|address| address.port);
         if let Some(HostPort {
@@ -302,6 +312,7 @@ impl QuorumConfig<'_> {
                 outcome.settings.push(("peers.listen", address.to_string()));
             }
         }
+
         if let Some(port) = port.or(local_name.map(|local_name| local_name.port)) {
             let is_neighbour =
                 |name: &&PeerName| local_name.is_some_and(|o| o.host == name.host && o != *name);
@@ -340,6 +351,7 @@ impl QuorumConfig<'_> {
         let is_crowded = neighbours
             .iter()
             .any(|n| n.abs_diff(port) < PEER_PORT_DISTANCE_MIN);
+
         let reason = format!(
             "each core listens for other nodes at a port of its own, from {port} on, and other \
              listeners use some of these ports"
@@ -373,6 +385,7 @@ impl QuorumConfig<'_> {
             addresses.filter_map(|address| address.to_string().parse::<PeerName>().ok());
         let host = addresses.into_iter().find(|name| !name.is_loopback());
         let host = host.map_or("HOST1".to_owned(), |name| name.host);
+
         format!(
             "{source} does not name the other brokers. If there are any, start each with the same list of \
              their hosts: --join {},HOST2:9292,HOST3:9292 --insecure",

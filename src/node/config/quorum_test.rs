@@ -19,6 +19,7 @@ fn outcome(lines: &[&str], directory: &StoredMembership) -> QuorumTranslation {
             drop(kafka.insert(name.to_owned(), value.to_owned()))
         }
     }
+
     translate_quorum(&kafka, &settings, directory, 4)
 }
 
@@ -29,6 +30,7 @@ fn check_in(directory: &StoredMembership, lines: &[&str], settings: &str, expect
     let translation = outcome(lines, directory);
     let set = translation.settings.iter().map(|(k, v)| format!("{k}={v}"));
     assert_eq!(set.collect::<Vec<_>>().join(" "), settings);
+
     let refusal = translation
         .refusal
         .map(|reason| format!("refused: {reason}"));
@@ -49,8 +51,10 @@ fn controllers_that_are_brokers_form_a_cluster() {
     let join = "join=a:9093,b:9093,c:9093";
     let derived = format!("{join} peers.advertise=b:9093 peers.listen=:9093");
     check(&[THREE, COMBINED, LISTENERS], &derived, "stands for --join");
+
     let named = format!("{join} peers.advertise=b:9093");
     check(&[THREE], &named, "stands for --join");
+
     let servers = "controller.quorum.bootstrap.servers=C:9093, b:9093,a:9093";
     let advertised = "advertised.listeners=CONTROLLER://b:9093";
     check(
@@ -58,9 +62,11 @@ fn controllers_that_are_brokers_form_a_cluster() {
         &derived,
         "stands for",
     );
+
     // The start finds this node by the addresses of its machine.
     let unnamed = format!("{join} peers.listen=:9093");
     check(&[servers, COMBINED, LISTENERS], &unnamed, "stands for");
+
     let local = "controller.quorum.bootstrap.servers=localhost:9093,localhost:19093";
     let on_loopback = "join=localhost:9093,localhost:19093 peers.advertise=localhost:9093";
     check(&[local, COMBINED, LISTENERS], on_loopback, "stands for");
@@ -94,16 +100,19 @@ fn a_node_that_cannot_know_the_other_brokers_reports_it() {
     let advertised = "kafka.advertise=IN://localhost:1,OUT://b:2";
     let line = "--join b:9292,HOST2:9292,HOST3:9292";
     check(&["zookeeper.connect=z:2181", advertised], "", line);
+
     let alone = "warning: this node will be alone";
     check(&["zookeeper.connect=z:2181", THREE], "", alone);
     let one_voter = "controller.quorum.voters=1@a:9093";
     check(&[one_voter, "process.roles=broker"], "", alone);
     let first = "controller.quorum.bootstrap.servers=a:9093";
     check(&[first, COMBINED, LISTENERS], "", alone);
+
     let refused = "refused: this node is none of these controllers";
     let servers = "controller.quorum.bootstrap.servers=a:9093,c:9093";
     check(&[servers, "process.roles=broker"], "", refused);
     check(&[THREE, COMBINED, "node_id=4"], "", refused);
+
     let malformed = "controller.quorum.voters=1@a,2@b";
     check(
         &[malformed],
@@ -119,11 +128,13 @@ fn a_directory_with_data_keeps_its_cluster() {
         is_alone,
     };
     let file = [THREE, COMBINED, LISTENERS];
+
     let alone = member("", true);
     check_in(&alone, &file, "", "--join a:9093,b:9093,c:9093");
     check_in(&alone, &[THREE, "process.roles=broker"], "", "stays alone");
     check_in(&alone, &["controller.quorum.voters=2@a,1@b"], "", "alone");
     check_in(&alone, &["controller.quorum.voters=2@b:9093"], "", "");
+
     let listens = "peers.advertise=b:9093 peers.listen=:9093";
     check_in(&member("b:9093", false), &file, listens, "");
     check_in(&member("b:9292", false), &file, "", "");

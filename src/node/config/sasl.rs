@@ -124,6 +124,7 @@ impl SaslSettings {
             .cloned()
             .unwrap_or_default()
             .with_fallback(self.global.clone());
+
         let is_default = |mechanism: &SaslMechanism| match mechanism {
             SaslMechanism::Scram(ScramHash::Sha256 | ScramHash::Sha512) => true,
             SaslMechanism::Plain => clear == ClearPasswords::Allowed,
@@ -137,6 +138,7 @@ impl SaslSettings {
                  SCRAM, or accept the risk with --insecure"
             ));
         }
+
         let oauth = mechanisms
             .contains(&SaslMechanism::OAuthBearer)
             .then(|| layer.oauth(listener));
@@ -170,6 +172,7 @@ impl SaslLayer {
         let millis = |min, max| {
             parse_amount(value, SettingUnit::Milliseconds, min, max).map(Duration::from_millis)
         };
+
         match name {
             MECHANISMS | AUDIENCE if list().next().is_none() => {
                 return Err("must not be an empty list".into());
@@ -198,6 +201,7 @@ impl SaslLayer {
             JAAS => self.apply_jaas(&JaasConfig::parse(value)?)?,
             _ => return Err("is not a SASL setting".into()),
         }
+
         Ok(())
     }
 
@@ -257,6 +261,7 @@ impl SaslLayer {
                 "listener {listener} has OAUTHBEARER, which needs {key} (Kafka's sasl.oauthbearer.{kafka_key})"
             )
         };
+
         Ok(OAuthSettings {
             jwks_url: self
                 .jwks_url

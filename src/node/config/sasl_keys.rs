@@ -141,11 +141,13 @@ pub(super) fn classify_sasl_setting(name: &str, value: &str) -> Option<SaslTrans
         *pattern == key || pattern.ends_with('.') && key.starts_with(pattern)
     };
     let (_, rule) = SASL_RULES.iter().find(matches_name)?;
+
     let value = value.trim();
     let short_value = match value.strip_prefix("org.apache.kafka.common.security.") {
         Some(class) => class.rsplit('.').next().unwrap_or(class),
         None => value,
     };
+
     Some(match *rule {
         _ if value.is_empty() => SaslTranslation::Redundant,
         SaslRule::MapTo(name) => SaslTranslation::Applied { listener, name },
@@ -168,6 +170,7 @@ fn split_listener_prefix(name: &str) -> (Option<String>, &str) {
     let Some(rest) = name.strip_prefix("listener.name.") else {
         return (None, name);
     };
+
     let key_prefixes = [".sasl.", ".connections.max.", ".connection.failed."];
     let Some(dot) = key_prefixes
         .iter()
@@ -176,6 +179,7 @@ fn split_listener_prefix(name: &str) -> (Option<String>, &str) {
     else {
         return (None, name);
     };
+
     let listener = match rest[..dot].rsplit_once('.') {
         Some((listener, last)) if last.parse::<SaslMechanism>().is_ok() || last == "gssapi" => {
             listener

@@ -118,6 +118,7 @@ impl SecuritySettings {
             .and_then(|n| u64::try_from(n).ok());
         let seconds = converted.or_else(|| value.parse().ok());
         let seconds = seconds.filter(|n| (LIFETIME_SECONDS_MIN..=LIFETIME_SECONDS_MAX).contains(n));
+
         let out_of_range =
             || format!("must be from {LIFETIME_SECONDS_MIN} seconds to 10 years, such as 90d");
         self.certificate_lifetime = Duration::from_secs(seconds.ok_or_else(out_of_range)?);
@@ -190,6 +191,7 @@ impl NodeSettings {
         if self.security_dir().is_none() {
             return PeerTlsStage::Off;
         }
+
         // Ignore errors here, because startup reports them later.
         let member = LocalMember::load_blocking(&self.data_dir).ok().flatten();
         let member = member.unwrap_or_else(|| LocalMember::blank(0));
@@ -198,6 +200,7 @@ impl NodeSettings {
         let is_unfinalized = (SUPPORTED_FEATURE_LEVELS.start() + 1..LEVEL_OF_SAFETY_RULES)
             .contains(&member.feature_level);
         let can_require_tls = member.members().count() <= 1 && !is_unfinalized && !self.insecure;
+
         match member.tls_stage {
             PeerTlsStage::Off if self.has_new_data_dir() || can_require_tls => {
                 PeerTlsStage::Require
@@ -225,6 +228,7 @@ impl NodeSettings {
                 "security.dir is off, so the token is of no use: leave out one of the two".into(),
             );
         }
+
         match LocalMember::load_blocking(&self.data_dir) {
             Ok(Some(member))
                 if member.tls_stage != PeerTlsStage::Off && !self.has_new_data_dir() =>
@@ -277,6 +281,7 @@ mod tests {
         if members > 0 {
             std::fs::write(data.join("node.json"), "").unwrap();
         }
+
         let mut settings = NodeSettings {
             data_dir: data.to_owned(),
             ..NodeSettings::default()
@@ -300,8 +305,10 @@ mod tests {
             let mut settings = settings(data.path(), members, stored);
             settings.insecure = insecure;
             let case = format!("{members} {stored:?} {insecure}");
+
             assert_eq!(settings.stage_at_start(), expected, "{case}");
             assert_eq!(settings.check_security_dir(), Ok(()));
+
             settings.set("security.dir", "off").unwrap();
             assert!(!settings.is_secure());
             let is_refused = settings.check_security_dir().is_err();
@@ -314,6 +321,7 @@ mod tests {
         let data = tempfile::tempdir().unwrap();
         let settings = settings(data.path(), 1, PeerTlsStage::Off);
         let mut member = LocalMember::load_blocking(data.path()).unwrap().unwrap();
+
         for (level, expected) in [(4, PeerTlsStage::Off), (5, PeerTlsStage::Require)] {
             member.feature_level = level;
             member.save_blocking(data.path());
@@ -336,10 +344,12 @@ mod tests {
         let text = token.encode();
         let (start, end) = text.expose_secret().split_at(72);
         let wide = format!("\u{feff}{start}{end}\r\n");
+
         let file = tempfile::NamedTempFile::new().unwrap();
         let mut settings = NodeSettings::default();
         let path = file.path().to_str().unwrap();
         settings.set("security.token_file", path).unwrap();
+
         for bytes in [
             format!("> {start}\r\n> {end}\r\n").into_bytes(),
             format!("“{start}=\n\u{200b}{end}”").into_bytes(),

@@ -220,16 +220,19 @@ impl NodeSettings {
             if kafka_name == corelog_cluster::ConnectionLimits::OVERRIDES {
                 (value, self.override_warnings) = resolve_connection_overrides(&value);
             }
+
             // Validate the value on a scratch configuration. Only its text is stored.
             let mut scratch = StaticBrokerConfig::new(NodeId(0));
             scratch.set(kafka_name, &value).map_err(|e| e.to_string())?;
             self.broker.insert(kafka_name.to_owned(), value);
             return Ok(());
         }
+
         if let Some((listener, key)) = parse_tls_key(name) {
             let result = self.tls.set(listener, key, value);
             return result.map_err(|reason| format!("{name} {reason}"));
         }
+
         if let Some(SaslTranslation::Applied {
             listener,
             name: sasl_name,
@@ -238,6 +241,7 @@ impl NodeSettings {
             let result = self.sasl.layer_mut(listener).set(sasl_name, value.trim());
             return result.map_err(|reason| format!("{name} {reason}"));
         }
+
         let Some(key) = SETTING_KEYS.iter().find(|key| key.name == name) else {
             let suggestion = nearest_name(name, SETTING_KEYS.iter().map(|key| key.name));
             let hint = suggestion.map_or(String::new(), |similar| {
@@ -249,6 +253,7 @@ impl NodeSettings {
         if trimmed.is_empty() {
             return Err(format!("{name} has no value: give it one, or leave it out"));
         }
+
         self.set_keys.insert(key.name);
         // Keep the value out of the error message. A rejected URL may contain a password, and a
         // rejected source of credentials may be a key.
@@ -282,6 +287,7 @@ impl NodeSettings {
         if let Err(reason) = self.listeners() {
             errors.push(reason);
         }
+
         let native = self.native_listen().unwrap_or_else(|reason| {
             errors.push(reason);
             None
@@ -295,6 +301,7 @@ impl NodeSettings {
                     .into(),
             );
         }
+
         errors.extend(self.check_security_dir().err());
         if self.peers_listen.is_some_and(|peers| peers.port() == 0) {
             errors.push("peers.listen needs a fixed port to advertise to other nodes".into());
@@ -305,6 +312,7 @@ impl NodeSettings {
         if let Err(error) = parse_broker_configs(self) {
             errors.push(error.to_string());
         }
+
         let memory = self.request_memory();
         let request = self.request_bytes_max();
         // The largest request must fit into three quarters of the pool.
@@ -314,6 +322,7 @@ impl NodeSettings {
                  {request}: raise the one or lower the other"
             ));
         }
+
         if errors.is_empty() {
             Ok(())
         } else {
@@ -385,6 +394,7 @@ impl NodeSettings {
                  write ./{data}, or stop the broker and move that directory to the home directory"
             ));
         }
+
         if let Some(advertised) = self
             .kafka_advertise
             .iter()
@@ -394,6 +404,7 @@ impl NodeSettings {
                 "the advertised address {advertised} sends each client to its own machine"
             ));
         }
+
         warnings.extend(self.single_broker_warning());
         warnings.extend(self.two_replica_warnings());
         warnings.extend_from_slice(&self.override_warnings);
@@ -422,6 +433,7 @@ impl NodeSettings {
             ("offsets.topic.replication.factor", internal),
             ("transaction.state.log.replication.factor", internal),
         ];
+
         let is_two = |name: &str| self.broker.get(name).is_some_and(|v| v.trim() == "2");
         let two = advice.into_iter().filter(|(name, _)| is_two(name));
         let lines = two.map(|(name, text)| {
@@ -465,6 +477,7 @@ impl NodeSettings {
                 port.map(|port| SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), port))
             }
         };
+
         let message = "the native protocol has no port that can be advertised: \
              name one with --listen-native ADDR, or off";
         address.map(Some).ok_or_else(|| message.into())

@@ -111,6 +111,7 @@ fn every_key_flips_something() {
     ];
     let values = [&values[..], &tls_values(), &ACCESS_VALUES, &TIER_VALUES].concat();
     assert_eq!(values.len(), SETTING_KEYS.len(), "one value for each key");
+
     for (name, value) in values {
         flip(name, value);
     }
@@ -125,15 +126,19 @@ fn unknown_keys_are_refused_with_a_suggestion() {
         refused,
         "there is no setting kafka.lisen: did you mean kafka.listen?"
     );
+
     let refused = settings.set("kafka.listen", "5").unwrap_err();
     assert!(
         refused.contains("such as broker1.example.org:9092"),
         "{refused}"
     );
+
     let refused = settings.set("nope", "x").unwrap_err();
     assert_eq!(refused, "there is no setting nope");
+
     let refused = settings.set("broker.num.partitons", "1").unwrap_err();
     assert!(refused.contains("num.partitions"), "{refused}");
+
     let refused = settings.set("data", " ").unwrap_err();
     assert!(refused.contains("data has no value"), "{refused}");
 }
@@ -155,6 +160,7 @@ fn values_as_people_type_them() {
         };
         assert_eq!(set(typed), set(plain), "{name} {typed}");
     };
+
     same("kafka.memory_bytes", "1 gib", "1073741824");
     same("kafka.request_wait_seconds", "2m", "120");
     same(
@@ -166,8 +172,10 @@ fn values_as_people_type_them() {
     same("runtime", "Glommio", "glommio");
     same("insecure", "TRUE", "true");
     same("native.listen", "OFF", "off");
+
     let home = std::env::var("HOME").unwrap();
     same("data", "~/lager", &format!("{home}/lager"));
+
     let mut settings = NodeSettings::default();
     assert!(settings.set("data", "~anna/lager").is_err());
     for refused in [("http.wait_seconds", "2d"), ("log.tail_cache_bytes", "1G")] {
@@ -183,6 +191,7 @@ fn cores_are_a_count_or_a_list() {
         Ok(CoreChoice::Cpus(vec![0, 2, 3]))
     );
     assert_eq!(parse_core_choice("1,"), Ok(CoreChoice::Cpus(vec![1])));
+
     for invalid in ["0", "", "a", "3-1", "1,1", "257"] {
         assert!(parse_core_choice(invalid).is_err(), "{invalid}");
     }
@@ -197,6 +206,7 @@ fn others_are_served_only_on_purpose() {
         }
         settings.check()
     };
+
     assert!(check(&[]).is_ok());
     let refused = check(&[("kafka.listen", "0.0.0.0:9092"), ("insecure", "true")]);
     assert!(refused.unwrap_err().contains("--advertise-kafka"));
@@ -208,7 +218,9 @@ fn others_are_served_only_on_purpose() {
         ("insecure", "true"),
     ];
     assert!(check(&wildcard).is_ok());
+
     assert!(check(&[("http.listen", "0.0.0.0:1")]).is_err());
+
     let refused = check(&[("native.listen", "10.0.0.1:9192")]);
     assert!(refused.unwrap_err().contains("--insecure"));
     let refused = check(&[("native.listen", "0.0.0.0:9192"), ("insecure", "true")]);
@@ -225,6 +237,7 @@ fn others_are_served_only_on_purpose() {
 fn a_name_that_does_not_resolve_is_reported_before_the_risk() {
     let mut settings = NodeSettings::default();
     settings.set("join", "a:9292,typo:9292").unwrap();
+
     let refused = settings.check_with(|host| match host {
         "typo" => Err("no such name".into()),
         _ => Ok(()),
@@ -233,6 +246,7 @@ fn a_name_that_does_not_resolve_is_reported_before_the_risk() {
     let expected = "--join names typo:9292 (no such name): correct the name";
     assert!(refused.starts_with(expected), "{refused}");
     assert_eq!(refused.lines().count(), 1, "{refused}");
+
     // When machines boot together, their names may resolve late.
     settings.set("insecure", "true").unwrap();
     assert_eq!(settings.check_with(|_| Err("not yet".into())), Ok(()));
@@ -246,12 +260,14 @@ fn other_machines_are_joined_only_on_purpose() {
         settings.set("insecure", insecure).unwrap();
         settings.check()
     };
+
     let refused = check("a:9292,localhost:9292", "false").unwrap_err();
     assert!(
         refused.contains("--join a:9292,localhost:9292"),
         "{refused}"
     );
     assert!(refused.contains("--insecure"), "{refused}");
+
     assert_eq!(check("a:9292,localhost:9292", "true"), Ok(()));
     assert_eq!(
         check("127.0.0.1:9292,localhost:9392,[::1]:1", "false"),
@@ -273,6 +289,7 @@ fn topics_are_auto_created_on_one_machine_only() {
             "{pairs:?}"
         );
     };
+
     check(&[], true);
     check(&[("join", "localhost:9292,127.0.0.1:9392")], true);
     check(&[("join", "a:9292,b:9292")], false);
@@ -289,6 +306,7 @@ fn a_single_broker_warns_of_settings_that_need_more_brokers() {
     settings.set("data", dir.path().to_str().unwrap()).unwrap();
     settings.set("broker.min.insync.replicas", "2").unwrap();
     assert_eq!(settings.warnings().len(), 1);
+
     let mut member = crate::data_dir::member::LocalMember::new();
     member.name = Some("a:9292".into());
     member.save_blocking(dir.path());
@@ -319,15 +337,19 @@ fn the_native_port_follows_the_kafka_port_by_default() {
             .native_listen()
             .map(|address| address.map(|address| address.to_string()))
     };
+
     assert_eq!(listen(&[]), Ok(Some("127.0.0.1:9192".into())));
+
     // The default is never reachable from other hosts.
     let moved = listen(&[("kafka.listen", "0.0.0.0:5000")]);
     assert_eq!(moved, Ok(Some("127.0.0.1:5100".into())));
+
     assert_eq!(listen(&[("native.listen", "off")]), Ok(None));
     let named = listen(&[("native.listen", "127.0.0.1:7000")]);
     assert_eq!(named, Ok(Some("127.0.0.1:7000".into())));
     assert!(listen(&[("kafka.listen", "127.0.0.1:65500")]).is_err());
     assert!(listen(&[("native.listen", "127.0.0.1:0")]).is_err());
+
     let mut settings = NodeSettings::default();
     assert!(settings.set("native.advertise", "me:9192").is_err());
 }
@@ -350,6 +372,7 @@ fn an_advertised_address_must_be_connectable() {
             "{invalid}"
         );
     }
+
     settings.set("kafka.advertise", "0.0.0.0:1").unwrap();
     let warnings = settings.warnings();
     assert!(warnings[0].contains("its own machine"), "{warnings:?}");
@@ -375,6 +398,7 @@ fn an_override_for_a_host_without_an_address_is_skipped() {
     let name = "max.connections.per.ip.overrides";
     let host = "x".repeat(64);
     let settings = flip(&format!("broker.{name}"), &format!("{host}:1,10.0.0.7:2"));
+
     assert_eq!(settings.broker[name], "10.0.0.7:2");
     assert!(
         settings

@@ -91,6 +91,7 @@ impl SettingsLoader {
             self.warnings.extend(encoding_warnings(&saved, &shown));
             parse_config_file(&saved.text, &shown)
         });
+
         match file {
             Ok(ConfigFile::Toml(pairs)) => self.apply_corelog_settings(pairs),
             Ok(ConfigFile::Kafka { pairs, warnings }) => {
@@ -119,6 +120,7 @@ impl SettingsLoader {
             {
                 return None;
             }
+
             let name = name.to_lowercase().replace("__", ".");
             let name = match name.strip_prefix(BROKER_PREFIX) {
                 Some(kafka) => format!("{BROKER_PREFIX}{}", kafka.replace('_', ".")),
@@ -131,6 +133,7 @@ impl SettingsLoader {
                 origin,
             })
         });
+
         let pairs = self.reject_non_utf8(pairs);
         self.apply_corelog_settings(pairs);
     }
@@ -146,6 +149,7 @@ impl SettingsLoader {
                 origin,
             })
         });
+
         let pairs = self.reject_non_utf8(pairs);
         self.apply_kafka_settings(pairs, UnknownNames::Ignore);
     }
@@ -206,6 +210,7 @@ impl SettingsLoader {
             is_corelog_only_setting(name)
                 || ((NodeSettings::is_known_key(name) || is_in_section) && !is_kafka_setting(name))
         };
+
         let (corelog_pairs, kafka_pairs) = pairs.into_iter().partition(is_corelog_setting);
         self.apply_kafka_settings(kafka_pairs, UnknownNames::Ignore);
         self.apply_corelog_settings(corelog_pairs);
@@ -222,6 +227,7 @@ impl SettingsLoader {
             ..pair
         });
         self.apply_kafka_settings(bare.collect(), UnknownNames::Reject);
+
         for pair in corelog_pairs {
             if is_kafka_setting(&pair.name) && !NodeSettings::is_known_key(&pair.name) {
                 let RawSetting { name, origin, .. } = pair;
@@ -243,6 +249,7 @@ impl SettingsLoader {
                 .listen_addresses
                 .insert(name.to_owned(), addresses);
         }
+
         match self.settings.set(name, &pair.value) {
             Ok(()) => {
                 self.is_listen_implied &= name != KAFKA_LISTEN_KEY;
@@ -270,6 +277,7 @@ impl SettingsLoader {
                 .map(|pair| (pair.name.clone(), pair.value.clone())),
         );
         let has_log_dirs = self.kafka.get("log.dirs").is_some_and(|v| !v.is_empty());
+
         for pair in pairs {
             self.ignored.remove(&pair.name);
             let is_misplaced = strict && is_corelog_only_setting(&pair.name);
@@ -316,6 +324,7 @@ impl SettingsLoader {
                 }
             }
         }
+
         if !listeners.is_empty() {
             self.apply_listeners(&listeners);
         }
@@ -328,6 +337,7 @@ impl SettingsLoader {
             value,
             origin,
         } = pair;
+
         // A name that matches only a prefix rule could hold anything, including a secret.
         let is_unknown = find_rule(&name).is_some_and(|rule| rule.name != name)
             && broker_definitions()
@@ -335,6 +345,7 @@ impl SettingsLoader {
                 .all(|definition| definition.name != name);
         let is_secret = is_unknown || name.contains("password") || name.contains("secret");
         let value = if is_secret { HIDDEN.into() } else { value };
+
         let ignored = IgnoredSetting {
             name: name.clone(),
             value,
@@ -357,6 +368,7 @@ impl SettingsLoader {
                 return;
             }
         };
+
         // An implied listen address never replaces an explicit one.
         let may_imply_listen = self.is_listen_implied || self.settings.kafka_listen.is_empty();
         if let (Some(pair), Some(value)) = (
@@ -376,6 +388,7 @@ impl SettingsLoader {
             );
             self.is_listen_implied = true;
         }
+
         let mappings = [
             ("listeners", KAFKA_LISTEN_KEY, client_listeners.listen),
             (
@@ -403,6 +416,7 @@ impl SettingsLoader {
                 );
             }
         }
+
         let Some(listen) = find_changed("listeners").cloned() else {
             return;
         };
@@ -422,21 +436,25 @@ impl SettingsLoader {
         if self.quorum_notices.is_some() {
             return;
         }
+
         let membership = StoredMembership::read(&self.settings);
         let cores = core_count(&self.settings.cores);
         let outcome = quorum::translate_quorum(&self.kafka, &self.settings, &membership, cores);
+
         let source = outcome.source;
         let origin = self.ignored.get(source).map(|idle| idle.origin.clone());
         let origin = origin.unwrap_or_else(|| source.to_owned());
         if let Some(reason) = outcome.refusal {
             self.errors.push(format!("{origin}: {source}: {reason}"));
         }
+
         if !outcome.settings.is_empty() {
             self.ignored.remove(source);
         }
         if let Some(name) = outcome.peer_listener_name {
             self.ignored.remove(&format!("listener {name}"));
         }
+
         for (corelog_name, value) in outcome.settings {
             let name = corelog_name.to_owned();
             let origin = origin.clone();
@@ -449,6 +467,7 @@ impl SettingsLoader {
                 },
             );
         }
+
         self.quorum_notices = Some(outcome.notices);
     }
 
@@ -484,6 +503,7 @@ impl SettingsLoader {
         let quorum_notices = self.quorum_notices.unwrap_or_default();
         let mut errors = self.errors;
         let mut settings = self.settings;
+
         let inter_broker_protocol = self.kafka.get("security.inter.broker.protocol");
         settings.sasl.inter_broker_protocol =
             inter_broker_protocol.and_then(|protocol| protocol.parse().ok());
@@ -496,9 +516,11 @@ impl SettingsLoader {
                 errors.extend(quorum_notices.iter().cloned());
             }
         }
+
         if !errors.is_empty() {
             return Err(errors);
         }
+
         let ignored: Vec<IgnoredSetting> = self.ignored.into_values().collect();
         let mut notices: Vec<String> = ignored_settings_notice(&ignored, explain_command)
             .into_iter()
@@ -513,10 +535,12 @@ impl SettingsLoader {
                  CORELOG_BROKER__NUM_PARTITIONS"
             ));
         }
+
         notices.extend(self.warnings);
         notices.extend(settings.warnings());
         notices.extend(ambiguities);
         notices.extend(quorum_notices);
+
         Ok((settings, notices))
     }
 

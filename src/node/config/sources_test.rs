@@ -7,12 +7,14 @@ fn sources(text: &str, variables: &[(&str, &str)], sets: &[&str]) -> SettingsLoa
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("file");
     fs::write(&path, text).unwrap();
+
     let mut sources = SettingsLoader::default();
     sources.load_file(&path);
     let variables = variables.iter().map(|(k, v)| ((*k).into(), (*v).into()));
     let variables: Vec<(String, String)> = variables.collect();
     sources.load_kafka_env(variables.iter().cloned());
     sources.load_env(variables.into_iter());
+
     for set in sets {
         sources.load_assignment(set);
     }
@@ -38,6 +40,7 @@ fn later_sources_win() {
         ("CORELOG_PORT", "tcp://10.0.0.1:9092"),
         ("CORELOG_PORT_9092_TCP_ADDR", "10.0.0.1"),
     ];
+
     let loader = sources(text, &variables, &["broker.num.partitions=7"]);
     let (settings, lines) = loader.finish("explain").unwrap();
     assert_eq!(settings.cores, crate::config::CoreChoice::Cpus(vec![0, 1]));
@@ -52,6 +55,7 @@ fn kafkas_files_are_read_as_they_are() {
                 advertised.listeners=PLAINTEXT://localhost:9\nlog.dirs=/srv/kafka\n\
                 num.partitions=3\nnum.io.threads=8\nzookeeper.connect=zoo:2181\njmx.port=7\n";
     let (settings, lines) = sources(text, &[], &[]).finish("explain").unwrap();
+
     assert_eq!(settings.node_id.unwrap().0, 4);
     assert_eq!(settings.data_dir.to_str(), Some("/srv/kafka"));
     assert_eq!(settings.broker["num.partitions"], "3");
@@ -60,6 +64,7 @@ fn kafkas_files_are_read_as_they_are() {
         (listener.advertised_host.as_str(), listener.advertised_port),
         ("localhost", 9)
     );
+
     let (alone, lines) = lines.split_last().unwrap();
     assert!(alone.contains("this node will be alone"), "{alone}");
     assert_eq!(
@@ -85,6 +90,7 @@ fn the_variables_of_a_compose_file_name_the_cluster() {
         ("KAFKA_CFG_ADVERTISED_LISTENERS", "PLAINTEXT://a:9092"),
     ];
     let mut sources = sources("", &variables, &["insecure=true", "cores=2"]);
+
     let rows = crate::config::explain(&mut sources);
     let join = rows.iter().find(|row| row.name == "join").unwrap();
     assert_eq!(join.value.as_deref(), Some("a:9093,b:9093"));
@@ -93,6 +99,7 @@ fn the_variables_of_a_compose_file_name_the_cluster() {
         rows.iter().all(|row| row.ignored_reason.is_none()),
         "{rows:?}"
     );
+
     let (settings, _) = sources.finish("explain").unwrap();
     assert_eq!(settings.peers_advertise, "a:9093".parse().ok());
     assert_eq!(settings.peers_listen, "0.0.0.0:9093".parse().ok());
@@ -116,16 +123,19 @@ fn unknown_names_are_refused_in_toml() {
         let lines = refused(sources(text, &[], &[]));
         assert!(lines.len() == 1 && lines[0].contains(expected), "{lines:?}");
     };
+
     only(
         "[broker]\n\"num.partitons\" = 3",
         "did you mean num.partitions?",
     );
     only("[kafka]\nlisen = \"a:1\"", "did you mean kafka.listen?");
     only("\"num.partitions\" = 3", "broker.num.partitions");
+
     let (_, lines) = sources("[broker]\n\"num.io.threads\" = 3", &[], &[])
         .finish("")
         .unwrap();
     assert!(lines[0].contains("use --cores"), "{lines:?}");
+
     let same = sources(
         "[broker]\n\"unclean.leader.election.enable\" = false",
         &[],
@@ -141,6 +151,7 @@ fn what_may_be_a_secret_is_never_shown() {
     let mut sources = sources(text, &[], &[]);
     let rows = crate::config::explain(&mut sources);
     let named = |name: &str| rows.iter().find(|row| row.name == name).unwrap();
+
     for name in [
         "cluster.secret",
         "broker.cluster.secrt",
@@ -150,6 +161,7 @@ fn what_may_be_a_secret_is_never_shown() {
     }
     assert_eq!(named("broker.num.io.threads").value.as_deref(), Some("8"));
     assert!(!format!("{rows:?}").contains("visible"), "{rows:?}");
+
     let (_, lines) = sources.finish("explain").unwrap();
     assert!(!lines.concat().contains("visible"), "{lines:?}");
 }
@@ -172,6 +184,7 @@ fn variables_are_read_as_kafkas_images_read_them() {
         ("KAFKA_HEAP_OPTS", "-Xmx1g"),
     ];
     let (settings, lines) = sources("", &variables, &[]).finish("explain").unwrap();
+
     let advertised = settings.listeners().unwrap().into_iter();
     let advertised: Vec<String> = advertised
         .map(|l| format!("{} {}:{}", l.name, l.advertised_host, l.advertised_port))
@@ -188,6 +201,7 @@ fn variables_of_kafka_set_nothing_of_corelogs_own() {
         ("KAFKA_INSECURE", "true"),
     ];
     let (settings, lines) = sources("", &variables, &[]).finish("explain").unwrap();
+
     let default = NodeSettings::default();
     assert_eq!(settings.data_dir, default.data_dir);
     assert_eq!(settings.cores, default.cores);
@@ -214,6 +228,7 @@ fn a_broker_listens_on_its_advertised_ports() {
                 listener.security.protocol.map=INSIDE:PLAINTEXT,OUTSIDE:PLAINTEXT\n";
     let lines = refused(sources(text, &[], &[]));
     assert!(lines[0].contains("--insecure"), "{lines:?}");
+
     let listeners = |variables, sets: &[&str]| {
         let (settings, _) = sources(text, variables, sets).finish("explain").unwrap();
         let listeners = settings.listeners().unwrap().into_iter();
@@ -225,6 +240,7 @@ fn a_broker_listens_on_its_advertised_ports() {
         });
         texts.collect::<Vec<_>>()
     };
+
     assert_eq!(
         listeners(&[], &["insecure=true"]),
         [
@@ -232,11 +248,13 @@ fn a_broker_listens_on_its_advertised_ports() {
             "OUTSIDE 0.0.0.0:9092 localhost:9092"
         ]
     );
+
     let later = [("KAFKA_ADVERTISED_LISTENERS", "INSIDE://b:5")];
     let moved = listeners(&later, &["insecure=true"]);
     assert_eq!(moved, ["INSIDE 0.0.0.0:5 b:5"]);
     let explicit = "kafka.listen=INSIDE://127.0.0.1:7";
     assert_eq!(listeners(&later, &[explicit]), ["INSIDE 127.0.0.1:7 b:5"]);
+
     let lines = refused(sources("advertised.listeners=SSL://b:9093\n", &[], &[]));
     assert!(
         lines[0].contains("no certificate for the TLS of SSL"),
@@ -251,6 +269,7 @@ fn variables_that_are_not_read_are_reported() {
         sources.record_unread_kafka_env(names.iter().map(|name| ((*name).into(), "x".into())));
         sources.finish("explain").unwrap().1
     };
+
     let lines = unread(&[
         "KAFKA_ADVERTISED_LISTENERS",
         "KAFKA_NUM_PARTITIONS",
@@ -260,6 +279,7 @@ fn variables_that_are_not_read_are_reported() {
         lines[0].contains("1 more") && lines[0].contains("--kafka-env"),
         "{lines:?}"
     );
+
     let lines = unread(&["KAFKA_LOG_RETENTION_HOURS"]);
     assert!(lines[0].contains("HOURS is not read"), "{lines:?}");
     assert!(unread(&["KAFKA_BOOTSTRAP_SERVERS", "KAFKA_TOPIC"]).is_empty());
@@ -282,6 +302,7 @@ fn a_later_address_replaces_its_own_kind_only() {
         ("CORELOG_KAFKA__LISTEN", "127.0.0.1:8"),
         ("CORELOG_BROKER__ADVERTISED_LISTENERS", "PLAINTEXT://c:9"),
     ];
+
     let (settings, _) = sources(text, &variables, &[]).finish("explain").unwrap();
     let listener = &settings.listeners().unwrap()[0];
     assert_eq!(

@@ -74,6 +74,7 @@ pub(crate) fn parse_upload_delay(value: &str) -> Result<Duration, String> {
     if let Some(ambiguity) = unit.ambiguity(value) {
         return Err(ambiguity.to_string());
     }
+
     let millis = unit.parse_value(value).or_else(|| value.parse().ok());
     let delay = millis
         .and_then(|millis| u64::try_from(millis).ok())

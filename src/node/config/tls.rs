@@ -119,6 +119,7 @@ impl TlsSettings {
                 .map(|(_, key, value)| (*key, value))
                 .collect::<Vec<_>>()
         };
+
         let mut global = entries_for(None);
         let overrides = entries_for(Some(&endpoint.name));
         for keys in STORE_SOURCE_GROUPS {
@@ -126,9 +127,11 @@ impl TlsSettings {
                 global.retain(|(key, _)| !keys.contains(key));
             }
         }
+
         // As in Kafka (KIP-684), a SASL listener requests client certificates only if that is set
         // for this listener.
         global.retain(|(key, _)| *key != CLIENT_AUTH || !endpoint.protocol.has_sasl());
+
         let mut config = TlsConfig::default();
         for (key, value) in global.into_iter().chain(overrides) {
             config
@@ -147,6 +150,7 @@ impl TlsConfig {
             .iter()
             .any(|suffix| key.ends_with(suffix));
         let mut password_file = |key| drop(self.password_files.insert(key, secrets_path()));
+
         match key {
             _ if is_file && value.contains("-----") => {
                 return Err("must name a file, but holds PEM text".into());
@@ -168,6 +172,7 @@ impl TlsConfig {
                 assert!(is_known, "{key} is in the table, and nothing reads it");
             }
         }
+
         Ok(())
     }
 
@@ -245,6 +250,7 @@ impl NodeSettings {
             // The stores in the node's security directory fill in for missing ones.
             (!names.is_empty() && self.node_stores().is_none()).then(|| names.join(", "))
         };
+
         let mut errors = Vec::new();
         if let Some(names) = lacking(&|config| !config.stores.has_identity()) {
             errors.push(format!(
@@ -258,6 +264,7 @@ impl NodeSettings {
                 "ssl.client.auth of {names} needs the authorities of the clients: set ssl.truststore.location"
             ));
         }
+
         for (listener, key, value) in &self.tls.entries {
             let mut scratch = TlsConfig::default();
             let implies_tls =
@@ -281,6 +288,7 @@ impl NodeSettings {
                 _ => None,
             });
         }
+
         errors.dedup();
         errors
     }

@@ -8,6 +8,7 @@ fn sources(file: &str, variables: &[(&str, &str)]) -> SettingsLoader {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("server.properties");
     std::fs::write(&path, file).unwrap();
+
     let mut sources = SettingsLoader::default();
     sources.load_file(&path);
     let variables = || {
@@ -40,6 +41,7 @@ fn a_listener_s_own_settings_count_before_the_general_ones() {
     let [inner, outer] = &configs(&file, &[])[..] else {
         panic!("two listeners have TLS");
     };
+
     assert_eq!(
         (inner.client_auth, outer.client_auth),
         (ClientAuth::Required, ClientAuth::None)
@@ -61,6 +63,7 @@ fn toml_and_variables_take_the_same_keys() {
         .map(|c| c.stores.keystore.unwrap())
         .collect();
     assert_eq!(keystores, ["/a", "/n", "/h"].map(PathBuf::from));
+
     let image = [
         ("KAFKA_SSL_KEYSTORE_FILENAME", "k.jks"),
         ("KAFKA_SSL_KEY_CREDENTIALS", "creds"),
@@ -83,8 +86,10 @@ fn the_general_client_auth_is_not_for_a_listener_with_logins() {
         protocol: corelog_tls::Protocol::SaslSsl,
         accepts_plaintext: false,
     };
+
     tls.set(None, CLIENT_AUTH, "required").unwrap();
     assert_eq!(tls.config(&endpoint).client_auth, ClientAuth::None);
+
     tls.set(Some("out"), CLIENT_AUTH, "required").unwrap();
     assert_eq!(tls.config(&endpoint).client_auth, ClientAuth::Required);
 }
@@ -98,6 +103,7 @@ fn a_setting_that_cannot_be_obeyed_never_means_off() {
             "{file}: {errors:?}"
         );
     };
+
     check(LISTENERS, "no certificate for the TLS of IN, OUT");
     check("ssl.keystore.location=/a", "no listener has TLS");
     check("ssl.client.auth=required", "no listener has TLS");
@@ -105,6 +111,7 @@ fn a_setting_that_cannot_be_obeyed_never_means_off() {
         "listener.name.http.ssl.client.auth=required",
         "which is PLAINTEXT",
     );
+
     for (line, expected) in [
         ("ssl.client.auth=yes", "is none, requested or required"),
         ("ssl.client.auth=required", "set ssl.truststore.location"),
@@ -142,6 +149,7 @@ fn no_secret_is_shown() {
         shown.contains("listener.name.in.ssl.key.password"),
         "{shown}"
     );
+
     let shown = format!("{shown} {:?}", sources.finish(""));
     assert!(!shown.contains("swordfish"), "{shown}");
 }

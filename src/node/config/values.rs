@@ -54,6 +54,7 @@ pub(crate) fn parse_seconds(value: &str) -> Result<Duration, String> {
         .and_then(|n| u64::try_from(n).ok());
     let seconds = converted.or_else(|| value.parse().ok());
     let seconds = seconds.filter(|n| (1..=SECONDS_MAX).contains(n));
+
     let invalid = || {
         format!(
             "must be a number from 1 to {SECONDS_MAX}, or {}",
@@ -86,10 +87,12 @@ pub(crate) fn parse_path(value: &str) -> Result<PathBuf, String> {
     let Some(rest) = value.strip_prefix('~') else {
         return Ok(literal);
     };
+
     let mut files = ["node.json", "placement"].iter();
     if files.any(|name| literal.join(name).exists()) {
         return Ok(literal);
     }
+
     let inner = match rest {
         "" => "",
         _ => rest
@@ -123,6 +126,7 @@ pub(crate) fn parse_core_choice(value: &str) -> Result<CoreChoice, String> {
             Ok(CoreChoice::Count(count))
         };
     }
+
     let mut cpus = Vec::new();
     for part in value
         .split(',')
@@ -137,6 +141,7 @@ pub(crate) fn parse_core_choice(value: &str) -> Result<CoreChoice, String> {
         }
         cpus.extend(first..=last);
     }
+
     let count = cpus.len();
     cpus.sort_unstable();
     cpus.dedup();

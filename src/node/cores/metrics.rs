@@ -133,6 +133,7 @@ pub fn metric_descriptions() -> Vec<MetricDescription> {
             MetricKind::Gauge
         }
     };
+
     let mut descriptions = describe_metric_table();
     descriptions
         .extend(core_metrics().map(|metric| describe(metric.name, kind_of(metric), metric.help)));
@@ -153,6 +154,7 @@ pub(crate) fn render_core_metrics(stats: &[Option<CoreStats>], alive: &[bool]) -
         let CoreMetric { name, help, .. } = metric;
         push_line(&mut text, format_args!("# HELP corelog_{name} {help}."));
         push_line(&mut text, format_args!("# TYPE corelog_{name} {kind}"));
+
         for (core, core_stats) in stats.iter().enumerate() {
             if let Some(core_stats) = core_stats {
                 let value = (metric.value)(core_stats);
@@ -163,6 +165,7 @@ pub(crate) fn render_core_metrics(stats: &[Option<CoreStats>], alive: &[bool]) -
             }
         }
     }
+
     push_line(
         &mut text,
         format_args!("# HELP corelog_core_alive {ALIVE_HELP}."),
@@ -175,6 +178,7 @@ pub(crate) fn render_core_metrics(stats: &[Option<CoreStats>], alive: &[bool]) -
             format_args!("corelog_core_alive{{core=\"{core}\"}} {alive}"),
         );
     }
+
     text
 }
 
@@ -193,6 +197,7 @@ mod tests {
         names.sort_unstable();
         names.dedup();
         assert_eq!(names.len(), core_metrics().count());
+
         for metric in core_metrics() {
             assert_eq!(
                 metric.is_counter,
@@ -201,6 +206,7 @@ mod tests {
                 metric.name
             );
         }
+
         let text = render_core_metrics(&[None], &[true]);
         assert!(
             text.ends_with("corelog_core_alive{core=\"0\"} 1\n"),

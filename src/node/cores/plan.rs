@@ -104,6 +104,7 @@ impl NodePlan {
         let logged = opened.members_in_log().filter(|membership| {
             local_member.is_some_and(|local_member| membership.members().contains(local_member))
         });
+
         let (voters, epoch) = logged.as_ref().map_or((&self.voters, 0), |membership| {
             (&membership.voters, membership.epoch)
         });

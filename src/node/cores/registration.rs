@@ -26,6 +26,7 @@ pub(super) async fn register_node(broker: &Broker, plan: &NodePlan) -> Result<()
             .chain(image.voters())
             .all(|voter| voter.node == plan.node.id)
     });
+
     let result = loop {
         match broker.admin(request.clone(), REGISTER_TIMEOUT).await {
             Err(error @ (BrokerError::TimedOut | BrokerError::NotController { .. }))
@@ -37,6 +38,7 @@ pub(super) async fn register_node(broker: &Broker, plan: &NodePlan) -> Result<()
             result => break result,
         }
     };
+
     let context = || format!("register node {}", plan.node.id);
     match result.with_context(context)? {
         AdminReply::Done(outcomes) => match outcomes.into_iter().find_map(Result::err) {
@@ -51,6 +53,7 @@ pub(super) async fn register_node(broker: &Broker, plan: &NodePlan) -> Result<()
 pub(super) fn is_removed_from_metadata(broker: &Broker, plan: &NodePlan) -> bool {
     let mut replicas = plan.voters.iter().chain(&plan.learners);
     let local = replicas.find(|replica| replica.node == plan.node.id);
+
     broker.image(|image| {
         let mut listed = image.voters().iter().chain(image.learners());
         // An id from `next_replica` on was not removed: this image is from before the node joined.

@@ -167,6 +167,7 @@ impl CoreListeners {
             ..plan.listener_options.clone()
         };
         let budget = ListenerBudget::new(&plan.listener_options).with_mesh(broker.runtime(), mesh);
+
         let mut listeners = Self {
             kafka: Vec::new(),
             native: None,
@@ -187,6 +188,7 @@ impl CoreListeners {
                 acceptor.with_context(|| format!("listen on {}", listener.bind_address))?;
             listeners.kafka.push(acceptor);
         }
+
         if let Some((addresses, advertised)) = &plan.native_listener {
             let listen = addresses[usize::from(broker.core().0)];
             let options = options(ListenerKind::Native, NATIVE_LISTENER_NAME);
@@ -197,6 +199,7 @@ impl CoreListeners {
                 .with_context(|| format!("listen on {listen}"))?;
             listeners.native = Some(acceptor);
         }
+
         Ok(listeners)
     }
 
@@ -204,6 +207,7 @@ impl CoreListeners {
     fn stats(&self, broker: &Broker, awaits_repair: bool) -> CoreStats {
         let native = self.native.as_ref().map(ClientListener::counters);
         let lending = self.kafka.first().map(ClientListener::lending_counters);
+
         CoreStats {
             broker: broker.stats(),
             kafka: self
@@ -260,6 +264,7 @@ pub(crate) async fn run_core(
                 Err(error) => (CoreStage::Idle, CoreReport::Failed(error)),
             };
         stage = next;
+
         // The supervisor is gone only when the process ends.
         drop(channels.reports.send(report));
         if is_stop {
@@ -384,17 +389,20 @@ async fn finish_start(
         transport.attach(broker);
     }
     broker.ready().await;
+
     // The first start only counts as finished after this flush, because the next start relies on
     // what the log contains.
     let is_new_replacement = plan.is_replacement && !recovery.has_started_before;
     if (is_new_replacement || plan.staleness.is_stale()) && !broker.flush().await {
         return Err("the log could not be flushed".into());
     }
+
     if recovery.is_scan_incomplete {
         // In the background, because the flush waits while the disk is full.
         let task_broker = broker.clone();
         rt.spawn(async move { task_broker.end_incomplete_start().await });
     }
+
     if rt.core() == CoreId(0) {
         plan.findings.spawn_forwarder(broker);
         plan.enforcement.apply_cluster_setting(broker)?;
@@ -406,6 +414,7 @@ async fn finish_start(
             );
             corelog_front::report_audit_losses(broker, &plan.listener_options.access);
         }
+
         let registered = register_node(broker, plan).await;
         if registered.is_err() && is_removed_from_metadata(broker, plan) {
             // A removal is not a failure. Once the monitor has the member list, it records the
@@ -414,6 +423,7 @@ async fn finish_start(
             rt.sleep(REMOVAL_WAIT_MAX).await;
         }
         registered?;
+
         spawn_metadata_link_tasks(broker, &plan.metadata_link);
         plan.enforcement.start(broker, &plan.logins).await?;
         plan.logins
@@ -422,6 +432,7 @@ async fn finish_start(
             tasks.spawn(broker);
         }
     }
+
     Ok(())
 }
 
@@ -439,6 +450,7 @@ async fn start_serving(
     }
     fence_on_split_brain(broker, plan);
     broker.compare_clocks().await;
+
     let listeners = CoreListeners::open(broker, plan, mesh).await?;
     publish_stats(broker, &listeners, channels).await;
     // All of a core's listeners share the meter.
@@ -453,6 +465,7 @@ async fn open_transport(rt: &Runtime, plan: &NodePlan) -> Result<Option<PeerTran
     let Some(transport_plan) = &plan.transport_config else {
         return Ok(None);
     };
+
     let transport = PeerTransport::open(rt, transport_plan, plan.cluster, &plan.node).await;
     let listen = transport_plan.listen[usize::from(rt.core().0)];
     transport
@@ -503,6 +516,7 @@ fn broker_setup(
 /// Spawns a task that makes this core reject writes while a rival cluster exists.
 fn fence_on_split_brain(broker: &Broker, plan: &Arc<NodePlan>) {
     plan.split_brain.apply_to_broker(broker);
+
     let task_broker = broker.clone();
     let plan = Arc::clone(plan);
     broker.runtime().spawn(async move {
@@ -519,6 +533,7 @@ async fn publish_stats(broker: &Broker, listeners: &CoreListeners, channels: &Su
     let rt = broker.runtime();
     // Give consensus one turn to report which of the new replicas have lost their state.
     rt.yield_now().await;
+
     // A separate task polls for repairs, so that slow peers don't delay the statistics.
     let awaits_repair = Shared::new(broker.stats().recovering_replicas > 0);
     let task_broker = broker.clone();
@@ -530,6 +545,7 @@ async fn publish_stats(broker: &Broker, listeners: &CoreListeners, channels: &Su
             task_broker.runtime().sleep(STATS_INTERVAL).await;
         }
     });
+
     let task_broker = broker.clone();
     let listeners = listeners.clone();
     let reports = channels.reports.clone();
@@ -541,6 +557,7 @@ async fn publish_stats(broker: &Broker, listeners: &CoreListeners, channels: &Su
         let report = CoreReport::CoreStats(task_broker.core(), Box::new(stats));
         reports.send(report).is_ok()
     };
+
     let mut is_connected = publish();
     let clock = rt.clone();
     rt.spawn(async move {
@@ -573,6 +590,7 @@ async fn stop_core(stage: CoreStage) -> Result<(), Error> {
     else {
         return Ok(());
     };
+
     if let Some(transport) = transport {
         transport.close().await;
     }

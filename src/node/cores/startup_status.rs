@@ -55,7 +55,9 @@ async fn listen_while_recovering(rt: &Runtime, plan: &NodePlan) {
     if plan.voters.len() + plan.learners.len() > 1 {
         return;
     }
+
     rt.sleep(EARLY_LISTEN_DELAY).await;
+
     let mut acceptors: Vec<BoxFuture<'_, ()>> = Vec::new();
     let wait = plan.listener_options.frame_wait;
     // Listeners with SASL stay closed, because the users are in the metadata, which is not read
@@ -83,6 +85,7 @@ async fn listen_while_recovering(rt: &Runtime, plan: &NodePlan) {
             Err(error) => tracing::warn!("listen on {}: {error}", config.bind_address),
         }
     }
+
     if let Some((listens, address)) = &plan.native_listener
         && needs_no_login(ListenerKind::Native, NATIVE_LISTENER_NAME)
     {
@@ -103,6 +106,7 @@ async fn listen_while_recovering(rt: &Runtime, plan: &NodePlan) {
             }
         }
     }
+
     join_all(acceptors).await;
 }
 
@@ -115,6 +119,7 @@ async fn report_progress(
 ) -> Infallible {
     let journal_dir = plan.data_dir.join("journal");
     let total_bytes = journal_bytes(rt, &journal_dir).await;
+
     let mut last_message = String::new();
     let mut logged_at = rt.now();
     let mut waiting_since = None;
@@ -129,6 +134,7 @@ async fn report_progress(
                 waiting_for
             }
         });
+
         let peer_address = plan
             .describe_peer_address()
             .filter(|_| waiting_for.is_some());
@@ -142,6 +148,7 @@ async fn report_progress(
             let total_mib = total_bytes >> 20;
             format!("recovering: {read_mib} of {total_mib} MiB of journals read")
         });
+
         let interval = if has_changed {
             LOG_INTERVAL
         } else {
@@ -152,6 +159,7 @@ async fn report_progress(
             last_message = message.clone();
             logged_at = rt.now();
         }
+
         http_state.set_unready_reason(Some(message));
         rt.sleep(STATUS_UPDATE_INTERVAL).await;
     }

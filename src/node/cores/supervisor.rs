@@ -57,6 +57,7 @@ impl<'a> Supervisor<'a> {
         let cores = usize::from(plan.node.cores);
         let (report_sender, reports) = flume::bounded(CHANNEL_CAPACITY * cores);
         let (sample_sender, samples) = flume::bounded(QUEUED_SAMPLES_MAX * cores);
+
         let mut order_senders = Vec::new();
         let mut core_channels = Vec::new();
         for _ in 0..cores {
@@ -81,6 +82,7 @@ impl<'a> Supervisor<'a> {
             ))
         }));
         started.context("start the cores")?;
+
         Ok(Self {
             stats: vec![None; cores],
             power_loss_marker: None,
@@ -102,6 +104,7 @@ impl<'a> Supervisor<'a> {
         let previous = load_placement(self.rt, &dir).await?;
         let mut placement =
             JournalPlacement::for_cores(self.rt, previous.as_ref(), self.plan.node.cores);
+
         let scan = match &previous {
             Some(previous) => {
                 let flushed = JournalPlacement::ensure_durable(self.rt, &dir).await;
@@ -116,6 +119,7 @@ impl<'a> Supervisor<'a> {
             None => self.scan_without_placement(&dir).await?,
         };
         self.machine.on_scanned(&scan);
+
         self.open_logs(scan, &placement).await?;
         if previous.as_ref() != Some(&placement) {
             // Commit before any replica votes. Otherwise a crash could lose a vote, which could
@@ -126,11 +130,13 @@ impl<'a> Supervisor<'a> {
             self.retire_journals(&placement.journals).await?;
         }
         self.plan.is_recovered.store(true, Ordering::Relaxed);
+
         self.send_command(0, CoreCommand::CheckStaleness)?;
         self.await_replies(1).await?;
         if self.plan.staleness.is_stale() {
             self.broadcast(|| CoreCommand::LoseState).await?;
         }
+
         self.broadcast(|| CoreCommand::Start).await?;
         if !placement.is_initialized {
             placement.is_initialized = true;
@@ -139,6 +145,7 @@ impl<'a> Supervisor<'a> {
         if self.plan.staleness.is_stale() {
             reclamation::finish_reclaim(self.rt, &dir).await?;
         }
+
         self.open_listeners().await
     }
 
@@ -194,6 +201,7 @@ impl<'a> Supervisor<'a> {
     async fn scan_without_placement(&mut self, dir: &Path) -> Result<RecoveryScan, Error> {
         let leftovers = list_journals(self.rt, dir).await;
         let leftovers = leftovers.with_context(|| format!("list {}/journal", dir.display()))?;
+
         if !leftovers.is_empty() {
             let scan = self.scan_journals(leftovers).await?;
             if scan
@@ -208,6 +216,7 @@ impl<'a> Supervisor<'a> {
             }
             self.retire_journals(&[]).await?;
         }
+
         self.scan_journals(Vec::new()).await
     }
 
@@ -219,6 +228,7 @@ impl<'a> Supervisor<'a> {
     ) -> Result<(), Error> {
         let dir = &self.plan.data_dir;
         let cores = self.plan.node.cores;
+
         // Without the marker, the next start could not detect a power loss.
         let write_marker =
             async || PowerLossMarker::open(self.rt, &self.machine.boot_id(), dir).await;
@@ -231,6 +241,7 @@ impl<'a> Supervisor<'a> {
             has_crashed: marker.was_left_behind(),
         };
         self.power_loss_marker = Some(marker);
+
         let shares = scan.split_by_core(&placement.journals, placement.epoch, |group| {
             corelog_cluster::core_of(group.group, cores)
         });
@@ -246,6 +257,7 @@ impl<'a> Supervisor<'a> {
                 },
             )?;
         }
+
         self.await_replies(self.command_senders.len()).await
     }
 
@@ -266,8 +278,10 @@ impl<'a> Supervisor<'a> {
         ] {
             self.broadcast(|| CoreCommand::PrepareStop(step)).await?;
         }
+
         self.broadcast(|| CoreCommand::Stop).await?;
         self.machine.join_cores();
+
         if let Some(marker) = self.power_loss_marker.take() {
             marker.mark_clean_shutdown(self.rt).await;
         }

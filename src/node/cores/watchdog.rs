@@ -61,6 +61,7 @@ impl CoreProgress {
                 is_stall_logged: false,
             };
         }
+
         let alive = now.duration_since(self.changed_at) < STUCK_AFTER;
         if !alive && !self.is_stall_logged {
             self.is_stall_logged = true;
@@ -82,6 +83,7 @@ mod tests {
             changed_at: start,
             is_stall_logged: false,
         };
+
         assert!(progress.update(0, 1, start));
         assert!(progress.update(0, 1, start + STUCK_AFTER / 2));
         assert!(!progress.update(0, 1, start + STUCK_AFTER));

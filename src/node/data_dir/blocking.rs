@@ -50,6 +50,7 @@ pub(crate) mod hanging_file {
                     .unwrap()
                     .success()
             );
+
             let (release, released) = channel();
             let reader = std::thread::spawn(move || {
                 let is_released = released.recv_timeout(HANG_MAX).is_ok();

@@ -103,6 +103,7 @@ pub(crate) fn decode_checksummed<T: DeserializeOwned>(bytes: &[u8]) -> io::Resul
         let reason = "its checksum does not match";
         return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
     }
+
     Ok(serde_json::from_value(value)?)
 }
 
@@ -120,6 +121,7 @@ pub(crate) fn decode_versioned<T: DeserializeOwned>(
     struct Versioned {
         version: u32,
     }
+
     // Read the version by itself first, because a newer file may not parse as `T`.
     let Versioned { version } = decode_checksummed(bytes).map_err(FileError::Corrupt)?;
     if version > version_max {
@@ -128,6 +130,7 @@ pub(crate) fn decode_versioned<T: DeserializeOwned>(
             version_max,
         });
     }
+
     decode_checksummed(bytes).map_err(FileError::Corrupt)
 }
 
@@ -168,6 +171,7 @@ mod tests {
         };
         let bytes = encode_checksummed(&stored).unwrap();
         assert_eq!(decode_checksummed::<Stored>(&bytes).unwrap(), stored);
+
         for bit in 0..bytes.len() * 8 {
             let mut flipped = bytes.clone();
             flipped[bit / 8] ^= 1 << (bit % 8);

@@ -57,8 +57,10 @@ mod tests {
         for name in ["deleted", "new", "used/0"] {
             fs::create_dir_all(path(name)).unwrap();
         }
+
         let empty = sweep_empty_dirs(dir.path(), &BTreeSet::new());
         assert_eq!(empty, [path("deleted"), path("new")].into());
+
         fs::create_dir(path("new/0")).unwrap();
         assert_eq!(sweep_empty_dirs(dir.path(), &empty), BTreeSet::new());
         let exists = ["deleted", "new/0", "used/0"].map(|name| path(name).exists());

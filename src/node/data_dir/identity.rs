@@ -72,6 +72,7 @@ pub(crate) fn lock_data_dir(dir: &Path) -> Result<DataDirLock, Error> {
         .write(true)
         .open(&path);
     let file = file.with_context(|| format!("open {}", path.display()))?;
+
     match file.try_lock() {
         Ok(()) => Ok(DataDirLock(file)),
         Err(TryLockError::WouldBlock) => Err(Error::new(format!(
@@ -101,6 +102,7 @@ pub(crate) async fn load_data_dir_state(
     let identity_path = identity_path.display();
     let member_path = dir.join(member::FILE_NAME);
     let member_path = member_path.display();
+
     let member = LocalMember::load(rt, dir)
         .await
         .map_err(|error| load_error(&member_path, error))?;
@@ -110,6 +112,7 @@ pub(crate) async fn load_data_dir_state(
     {
         return Err(Error::in_file(member_path, RECOVERY_INTERRUPTED));
     }
+
     let (version, identity) = match load_identity(rt, dir)
         .await
         .map_err(|error| load_error(&identity_path, error))?
@@ -134,6 +137,7 @@ pub(crate) async fn load_data_dir_state(
         }
     };
     check_node_id(rt, dir, configured_id).await?;
+
     let member = match member {
         Some(member) if version == FORMAT_VERSION => member,
         None if version == FORMAT_VERSION => {
@@ -148,6 +152,7 @@ pub(crate) async fn load_data_dir_state(
             member
         }
     };
+
     Ok(DataDirState::Member(identity, member))
 }
 
@@ -260,6 +265,7 @@ pub(crate) async fn load_membership(
     let member = LocalMember::load(rt, dir)
         .await
         .map_err(|error| in_file(member::FILE_NAME, error))?;
+
     match (identity, member) {
         (Some((FORMAT_VERSION, identity)), Some(member)) => Ok((identity, member)),
         _ => Err(Error::new(format!(
@@ -299,6 +305,7 @@ pub(crate) async fn find_file_problems(rt: &Runtime, dir: &Path) -> Vec<(&'stati
         Ok(_) => {}
         Err(error) => problems.push((FILE_NAME, error.to_string())),
     }
+
     match LocalMember::load(rt, dir).await {
         // A missing file is normal for version 1: the first release had no `member.json`.
         Ok(None) if matches!(identity, Ok(Some((FORMAT_VERSION, _)))) => {
@@ -310,6 +317,7 @@ pub(crate) async fn find_file_problems(rt: &Runtime, dir: &Path) -> Vec<(&'stati
         Ok(_) => {}
         Err(error) => problems.push((member::FILE_NAME, error.to_string())),
     }
+
     problems
 }
 
@@ -333,6 +341,7 @@ async fn load_identity(rt: &Runtime, dir: &Path) -> Result<Option<(u32, NodeIden
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(FileError::Unreadable(error)),
     };
+
     let stored: StoredIdentity = decode_versioned(&bytes, FORMAT_VERSION)?;
     let cluster = stored.cluster_id.parse();
     let identity = NodeIdentity {
@@ -375,6 +384,7 @@ mod tests {
         let DataDirState::Member(identity, member) = start_single_node(rt, dir, None).await else {
             panic!("it is a member");
         };
+
         let cluster = random_cluster_id(rt);
         let recovering = LocalMember {
             recovery_target: Some(cluster),
@@ -385,18 +395,21 @@ mod tests {
             load_membership(rt, dir).await,
             Ok((identity, recovering.clone()))
         );
+
         let is_refused = async || {
             load_data_dir_state(rt, dir, None)
                 .await
                 .is_err_and(|error| error.to_string().contains("cut short"))
         };
         assert!(is_refused().await);
+
         let new_identity = NodeIdentity {
             cluster,
             ..identity
         };
         save_identity(rt, dir, new_identity).await.unwrap();
         assert!(is_refused().await);
+
         save_recovered_membership(rt, dir, new_identity, &member)
             .await
             .unwrap();
@@ -414,14 +427,17 @@ mod tests {
         let DataDirState::Member(identity, member) = &first else {
             panic!("{first:?}");
         };
+
         assert_eq!(identity.node, NodeId(4));
         assert_eq!(member.voters[0].incarnation, member.incarnation);
         assert_eq!(load_data_dir_state(rt, dir.path(), None).await, Ok(first));
+
         let error = load_data_dir_state(rt, dir.path(), Some(NodeId(5)))
             .await
             .unwrap_err()
             .to_string();
         assert!(error.contains("node 4, not 5"), "{error}");
+
         for name in [FILE_NAME, member::FILE_NAME] {
             let text = fs::read(dir.path().join(name)).unwrap();
             fs::write(dir.path().join(name), "{").unwrap();
@@ -430,6 +446,7 @@ mod tests {
                 .unwrap_err()
                 .to_string();
             assert!(error.contains("corrupt") && error.contains(name), "{error}");
+
             fs::remove_file(dir.path().join(name)).unwrap();
             if name == member::FILE_NAME {
                 let error = load_data_dir_state(rt, dir.path(), None)
@@ -438,6 +455,7 @@ mod tests {
                     .to_string();
                 assert!(error.contains("member.json is gone"), "{error}");
             }
+
             fs::write(dir.path().join(name), text).unwrap();
         }
     }
@@ -451,6 +469,7 @@ mod tests {
             load_data_dir_state(rt, dir.path(), None).await.unwrap(),
             blank
         );
+
         let other = tempfile::tempdir().unwrap();
         assert_ne!(
             load_data_dir_state(rt, other.path(), None).await.unwrap(),
@@ -465,6 +484,7 @@ mod tests {
         let Ok(DataDirState::Blank(blank)) = load_data_dir_state(rt, dir.path(), None).await else {
             panic!("a new directory is blank");
         };
+
         let other = LocalMember::new().with_sole_voter(NodeId(1));
         let mut joining = other.clone();
         joining.incarnation = blank.incarnation;
@@ -474,6 +494,7 @@ mod tests {
             load_data_dir_state(rt, dir.path(), None).await,
             Ok(DataDirState::Blank(blank.clone()))
         );
+
         // An initial member stays bound by its agreement.
         joining.voters.append(&mut joining.learners);
         joining.save(rt, dir.path()).await.unwrap();
@@ -499,6 +520,7 @@ mod tests {
         )
         .unwrap();
         assert_eq!(find_file_problems(rt, dir.path()).await, []);
+
         let Ok(DataDirState::Member(identity, member)) =
             load_data_dir_state(rt, dir.path(), None).await
         else {
@@ -511,10 +533,12 @@ mod tests {
             (member.voters[0].replica.node, member.voters[0].replica.id),
             (node, 1)
         );
+
         assert_eq!(
             load_identity(rt, dir.path()).await.unwrap(),
             Some((2, identity))
         );
+
         // A crash between the two writes keeps the incarnation.
         fs::write(
             dir.path().join(FILE_NAME),
@@ -535,6 +559,7 @@ mod tests {
     async fn files_of_a_newer_version_are_not_corrupt() {
         let rt = &Runtime::housekeeping();
         let dir = tempfile::tempdir().unwrap();
+
         let _ = start_single_node(rt, dir.path(), None).await;
         let newer = br#"{"version":9,"surprise":true}"#;
         for name in [FILE_NAME, member::FILE_NAME] {
@@ -548,6 +573,7 @@ mod tests {
             assert!(!error.contains("restore"), "{error}");
             fs::write(dir.path().join(name), text).unwrap();
         }
+
         let Ok(DataDirState::Member(_, mut member)) =
             load_data_dir_state(rt, dir.path(), None).await
         else {

@@ -27,6 +27,7 @@ pub(crate) fn check_not_kafka_dir(dir: &Path) -> Result<(), Error> {
     if has_corelog_files {
         return Ok(());
     }
+
     Err(Error::new(format!(
         "{} holds Apache Kafka's own data ({kafka_file}), which corelog neither reads nor changes. Start with \
          a new directory (--data DIR), and copy the topics from the running Kafka: all of them with \
@@ -46,9 +47,11 @@ mod tests {
     fn kafkas_data_is_left_alone() {
         let dir = tempfile::tempdir().unwrap();
         assert_eq!(check_not_kafka_dir(dir.path()), Ok(()));
+
         fs::write(dir.path().join("meta.properties"), "version=1\n").unwrap();
         let error = check_not_kafka_dir(dir.path()).unwrap_err().to_string();
         assert!(error.contains("corelog mirror run"), "{error}");
+
         // An earlier release has served from this directory, so its records must stay accessible.
         fs::write(dir.path().join("node.json"), "{}").unwrap();
         assert_eq!(check_not_kafka_dir(dir.path()), Ok(()));

@@ -185,6 +185,7 @@ impl LocalMember {
             },
             ..member
         });
+
         let (learners, voters) = numbered.partition(|member| member.is_learner);
         self.voters = to_cluster_members(voters);
         self.learners = to_cluster_members(learners);
@@ -208,6 +209,7 @@ impl LocalMember {
             .chain(local_learner)
             .map(|peer| peer.replica.id)
             .collect();
+
         self.learners.retain(|peer| {
             peer.incarnation == local_incarnation || replica_ids.insert(peer.replica.id)
         });
@@ -245,6 +247,7 @@ impl LocalMember {
             members: member_list.members.clone(),
             next_replica: member_list.next_replica,
         };
+
         let before = self.clone();
         self = self.with_members(&view);
         self.feature_level = self.feature_level.max(member_list.feature_level);
@@ -253,23 +256,27 @@ impl LocalMember {
         if member_list.members.len() > 1 || self.name.is_some() {
             self.name = name.or(self.name);
         }
+
         for peer in self.members_mut() {
             // Compare replicas and not only node ids: the id of a removed node may be reused.
             let Some(known) = before.members().find(|known| known.replica == peer.replica) else {
                 continue;
             };
+
             if peer.name.is_empty() {
                 peer.name.clone_from(&known.name);
             }
             if peer.name == known.name {
                 peer.address = known.address;
             }
+
             // The metadata lags for an initial member that has not registered yet, and for a member
             // that has not registered since it replaced its directory.
             if peer.incarnation == 0 || is_later_incarnation(known.incarnation, peer.incarnation) {
                 peer.incarnation = known.incarnation;
             }
         }
+
         self
     }
 
@@ -312,6 +319,7 @@ impl LocalMember {
             is_learner,
             is_new: false,
         };
+
         let voters = self.voters.iter().map(|peer| to_info(peer, false));
         let learners = self.learners.iter().map(|peer| to_info(peer, true));
         ClusterView {
@@ -463,6 +471,7 @@ impl TryFrom<StoredLocalMember> for LocalMember {
         if stored.level > FEATURE_LEVEL_MAX {
             return Err(FileError::UnsupportedFeatureLevel(stored.level));
         }
+
         let peers = |stored: Vec<StoredClusterMember>| -> Result<Vec<ClusterMember>, FileError> {
             stored.into_iter().map(ClusterMember::try_from).collect()
         };

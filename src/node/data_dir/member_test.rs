@@ -32,6 +32,7 @@ async fn what_older_programs_wrote_is_read_and_what_they_do_not_know_has_a_versi
             r#"{{"version":{version},"incarnation":"000000000000000b","level":2,"name":"a:1","voters":[{peer}]{extra_field}}}"#
         );
         fs::write(dir.path().join(FILE_NAME), text).unwrap();
+
         let member = LocalMember::load(rt, dir.path()).await.unwrap().unwrap();
         assert_eq!(
             (member.feature_level, member.is_replacement),
@@ -39,6 +40,7 @@ async fn what_older_programs_wrote_is_read_and_what_they_do_not_know_has_a_versi
         );
         assert_eq!(member.local_entry().unwrap().replica.id, 1);
         assert_eq!(StoredLocalMember::from(&member).version, version);
+
         let b = member_info(2, "b:1", 22, true);
         let grown = member
             .updated_from_metadata(&member_list(vec![member_info(1, "", 11, false), b]), None);
@@ -48,6 +50,7 @@ async fn what_older_programs_wrote_is_read_and_what_they_do_not_know_has_a_versi
             LocalMember::load(rt, dir.path()).await.unwrap(),
             Some(grown.clone())
         );
+
         let tls = PeerTlsStage::Dial;
         let secured = LocalMember {
             tls_stage: tls,
@@ -76,6 +79,7 @@ fn a_member_that_was_away_meets_those_that_have_joined() {
         ],
         next_replica: 0,
     };
+
     let merged = alone.clone().with_new_members_from(&view);
     assert_eq!(merged.voters, alone.voters);
     let learners: Vec<&str> = merged.learners.iter().map(|peer| &*peer.name).collect();
@@ -89,23 +93,27 @@ fn a_member_knows_who_has_come_and_gone() {
     alone.feature_level = 2;
     let local = member_info(1, "a:1", alone.incarnation, false);
     let name = Some("a:1".to_owned());
+
     let same = alone
         .clone()
         .updated_from_metadata(&member_list(vec![local.clone()]), name.clone());
     // No peer needs the name of a single node, so its next start may choose another one.
     assert_eq!((same.name, same.feature_level), (None, FEATURE_LEVEL_MAX));
+
     let b = member_info(2, "b:1", 22, true);
     let c = member_info(3, "c:1", 33, false);
     let mut grown =
         alone.updated_from_metadata(&member_list(vec![local.clone(), b.clone(), c]), name);
     assert_eq!(grown.name.as_deref(), Some("a:1"));
     assert_eq!((grown.voters.len(), grown.learners.len()), (2, 1));
+
     let address = Some(SocketAddr::from(([10, 0, 0, 2], 1)));
     let new_incarnation = next_incarnation(22, 1);
     for peer in grown.members_mut().filter(|peer| peer.name == "b:1") {
         peer.address = address;
         peer.incarnation = new_incarnation;
     }
+
     // Node 2 has replaced its data directory, and the metadata doesn't show that yet.
     let updated = grown
         .clone()
@@ -113,11 +121,13 @@ fn a_member_knows_who_has_come_and_gone() {
     let b = &updated.learners[0];
     assert_eq!((b.incarnation, b.address), (new_incarnation, address));
     assert_eq!(updated.members().count(), 2);
+
     // Node 2 has not registered yet.
     let b = member_info(2, "", 0, false);
     let updated = grown.updated_from_metadata(&member_list(vec![local.clone(), b]), None);
     let b = &updated.voters[1];
     assert_eq!((&*b.name, b.incarnation), ("b:1", new_incarnation));
+
     // Node 2 was removed and its id was reused. The new node's random incarnation looks like a
     // predecessor.
     let mut other = member_info(2, "d:1", 22, true);
@@ -143,6 +153,7 @@ fn a_replica_id_that_two_histories_gave_stays_with_this_node() {
         members,
         next_replica: 13,
     };
+
     let joined = blank.with_members(&view);
     assert_eq!(
         Vec::from_iter(joined.members().map(|peer| &*peer.name)),

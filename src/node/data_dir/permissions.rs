@@ -32,6 +32,7 @@ pub(crate) fn create_private_dir(dir: &Path) -> io::Result<()> {
             .mode(MODE_OWNER_ONLY)
             .create(dir);
     }
+
     let is_ignorable = |entry: io::Result<fs::DirEntry>| {
         entry.is_ok_and(|entry| {
             UNUSED_DIR_ENTRIES
@@ -48,6 +49,7 @@ pub(crate) fn create_private_dir(dir: &Path) -> io::Result<()> {
             Permissions::from_mode(MODE_OWNER_ONLY),
         ));
     }
+
     Ok(())
 }
 
@@ -57,6 +59,7 @@ pub(crate) fn advise_on_access(error: Error, dir: &Path) -> Error {
     let dir = std::path::absolute(dir).unwrap_or_else(|_| dir.to_owned());
     let path = dir.display();
     let user = format!("{}:{}", geteuid().as_raw(), getegid().as_raw());
+
     if error.is_caused_by(|cause| cause.kind() == io::ErrorKind::PermissionDenied) {
         error.hint(format!(
             ". The node runs as user {user}, who must be able to reach and write {path}: as root, run \
@@ -93,11 +96,14 @@ mod tests {
     fn a_new_or_empty_directory_becomes_private_and_one_in_use_is_warned_of() {
         let top = tempfile::tempdir().unwrap();
         let dir = top.path().join("parent/data");
+
         create_private_dir(&dir).unwrap();
         assert_eq!((mode(&dir), permissions_warning(&dir)), (0o700, None));
+
         fs::set_permissions(&dir, Permissions::from_mode(0o755)).unwrap();
         create_private_dir(&dir).unwrap();
         assert_eq!(mode(&dir), 0o700);
+
         fs::write(dir.join("node.json"), "").unwrap();
         fs::set_permissions(&dir, Permissions::from_mode(0o755)).unwrap();
         create_private_dir(&dir).unwrap();

@@ -68,12 +68,14 @@ impl JournalPlacement {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(error),
         };
+
         let invalid = |error| io::Error::new(io::ErrorKind::InvalidData, error);
         let stored: StoredPlacement = decode_versioned(&bytes, FORMAT_VERSION).map_err(invalid)?;
         let journals = stored.journals.iter().map(|text| {
             let id = u64::from_str_radix(text, 16).map(JournalId);
             id.map_err(|e| io::Error::new(io::ErrorKind::InvalidData, e))
         });
+
         Ok(Some(Self {
             epoch: stored.epoch,
             journals: journals.collect::<io::Result<_>>()?,
@@ -151,6 +153,7 @@ pub(crate) async fn list_journals(rt: &Runtime, dir: &Path) -> io::Result<Vec<Jo
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries?,
     };
+
     let mut ids = Vec::new();
     for entry in entries {
         let name = entry.name;
@@ -169,11 +172,13 @@ mod tests {
         let rt = &Runtime::housekeeping();
         let dir = tempfile::tempdir().unwrap();
         assert_eq!(JournalPlacement::load(rt, dir.path()).await.unwrap(), None);
+
         let first = JournalPlacement::for_cores(rt, None, 2);
         first.commit(rt, dir.path()).await.unwrap();
         let loaded = JournalPlacement::load(rt, dir.path()).await.unwrap();
         assert_eq!(loaded.as_ref(), Some(&first));
         assert_eq!(JournalPlacement::for_cores(rt, loaded.as_ref(), 2), first);
+
         let other = JournalPlacement::for_cores(rt, loaded.as_ref(), 3);
         assert_eq!((other.epoch, other.journals.len()), (2, 3));
         assert!(other.journals.iter().all(|id| !first.journals.contains(id)));
@@ -185,6 +190,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let old = "{\"version\":1,\"epoch\":4,\"journals\":[\"00000000000000ff\"]}";
         fs::write(dir.path().join(FILE_NAME), old).unwrap();
+
         let loaded = JournalPlacement::load(rt, dir.path())
             .await
             .unwrap()

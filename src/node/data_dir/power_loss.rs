@@ -46,6 +46,7 @@ impl PowerLossMarker {
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(error) => return Err(error),
         };
+
         let was_lost = stored_id.as_ref().is_some_and(|b| b != boot_id.as_bytes());
         let marker = Self {
             path,
@@ -55,6 +56,7 @@ impl PowerLossMarker {
             write_task: None,
             is_write_due: Rc::new(Cell::new(was_lost)),
         };
+
         if stored_id.is_none() {
             rt.write_small(&marker.path, boot_id.into()).await?;
         }
@@ -83,6 +85,7 @@ impl PowerLossMarker {
             let path = self.path.clone();
             let is_due = Rc::clone(&self.is_write_due);
             let write = rt.write_small(&path, self.boot_id.clone().into());
+
             self.write_task = Some(Task::spawn(rt, async move |_| {
                 let failure = write.await.err();
                 is_due.set(failure.is_some());
@@ -131,20 +134,25 @@ mod tests {
         let rt = &Runtime::housekeeping();
         let dir = tempfile::tempdir().unwrap();
         let start = async |boot| PowerLossMarker::open(rt, boot, dir.path()).await.unwrap();
+
         assert!(!start("a").await.has_unrepaired_loss(), "the first start");
         assert!(!start("a").await.has_unrepaired_loss(), "killed");
+
         start("a").await.mark_clean_shutdown(rt).await;
         assert!(!start("b").await.has_unrepaired_loss(), "stopped");
+
         assert!(start("c").await.has_unrepaired_loss(), "without power");
         assert!(
             start("c").await.has_unrepaired_loss(),
             "killed before the replicas were repaired"
         );
+
         start("c").await.mark_clean_shutdown(rt).await;
         assert!(
             start("c").await.has_unrepaired_loss(),
             "stopped before that"
         );
+
         let mut marker = start("c").await;
         let obstacle = dir.path().join("boot.tmp");
         std::fs::create_dir(&obstacle).unwrap();
@@ -154,12 +162,15 @@ mod tests {
             start("c").await.has_unrepaired_loss(),
             "the write has failed"
         );
+
         std::fs::remove_dir(&obstacle).unwrap();
         marker.mark_repaired(rt);
         marker.wait_for_write().await;
         assert!(!marker.has_unrepaired_loss() && !start("c").await.has_unrepaired_loss());
+
         marker.mark_clean_shutdown(rt).await;
         assert!(!start("d").await.has_unrepaired_loss());
+
         std::fs::write(dir.path().join(FILE_NAME), "").unwrap();
         assert!(start("d").await.has_unrepaired_loss(), "cut short");
     }
@@ -171,9 +182,11 @@ mod tests {
         let path = dir.path().join(FILE_NAME);
         PowerLossMarker::open(rt, "a", dir.path()).await.unwrap();
         let mut marker = PowerLossMarker::open(rt, "b", dir.path()).await.unwrap();
+
         let hung = HangingFile::create(path.with_extension("tmp"));
         marker.mark_repaired(rt);
         hung.release();
+
         marker.mark_clean_shutdown(rt).await;
         assert!(!path.exists());
     }

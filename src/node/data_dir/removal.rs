@@ -59,6 +59,7 @@ pub(crate) async fn write_marker(rt: &Runtime, dir: &Path, identity: NodeIdentit
         Ok(Err(error)) => error.to_string(),
         Err(_) => "the disk hangs".to_owned(),
     };
+
     let path = path.display();
     tracing::warn!(
         "the removal is not recorded, so the next start must query the other nodes: write {path}: {reason}"
@@ -92,6 +93,7 @@ pub(crate) async fn salvage_hint(rt: &Runtime, dir: &Path) -> Option<String> {
         };
         is_sole_voter || !matches!(corelog_log::has_unconfirmed_logs(rt, dir).await, Ok(false))
     };
+
     let dir = dir.display();
     // If the disk doesn't respond, assume that the directory is worth keeping.
     timeout(rt, READ_TIMEOUT, may_hold_only_copy).await.unwrap_or(true).then(|| {
@@ -125,12 +127,14 @@ mod tests {
             cluster: ClusterId([cluster; 16]),
         };
         assert!(!has_marker(rt, dir, identity(7)).await);
+
         write_marker(rt, dir, identity(7)).await;
         assert!(has_marker(rt, dir, identity(7)).await);
         assert!(
             !has_marker(rt, dir, identity(8)).await,
             "it was recovered since"
         );
+
         std::fs::write(dir.join(FILE_NAME), "{").unwrap();
         assert!(
             !has_marker(rt, dir, identity(7)).await,

@@ -58,6 +58,7 @@ impl AddressWatch {
         watched.retain(|WatchedAddress { ip, .. }| {
             !ip.is_loopback() && !ip.is_unspecified() && rt.has_address(*ip)
         });
+
         self.0.with(|state| {
             state.watched = watched;
             state.initial_addresses = Vec::from_iter(local_addresses());
@@ -74,12 +75,14 @@ impl AddressWatch {
     pub(crate) async fn wait_until_moved(&self, rt: &Runtime) {
         loop {
             rt.sleep(CHECK_INTERVAL).await;
+
             let mut lost = self.0.with(|state| state.watched.clone());
             lost.retain(|address| !rt.has_address(address.ip));
             // Without a free file descriptor, the check fails for every address.
             if !lost.is_empty() && !rt.has_address(Ipv4Addr::LOCALHOST.into()) {
                 continue;
             }
+
             self.set_problem(describe_loss(&lost));
             if let Some(ip) = self.find_replacements(rt, &lost).await {
                 tracing::warn!("the node restarts to listen on its new address {ip}");
@@ -124,9 +127,11 @@ fn listener_addresses(settings: &NodeSettings, peers: Option<&PeerAddress>) -> V
         };
         (needs_name_server(host) && !settings.is_read_from_pipe).then(|| host.clone())
     };
+
     let mut addresses = Vec::new();
     let mut add = |setting, ip, host| addresses.push(WatchedAddress { setting, ip, host });
     let mut advertised = Vec::new();
+
     // Other nodes can follow only a node that they know by a host name.
     let peer_host = peers
         .filter(|peers| needs_name_server(&peers.name.host))
@@ -135,6 +140,7 @@ fn listener_addresses(settings: &NodeSettings, peers: Option<&PeerAddress>) -> V
         add("peers.listen", listen.ip(), peer_host.clone());
         advertised.push(("peers.advertise", listen.ip(), name.host.clone()));
     }
+
     for (index, listener) in settings.listeners().into_iter().flatten().enumerate() {
         let ip = listener.bind_address.ip();
         add(
@@ -144,11 +150,13 @@ fn listener_addresses(settings: &NodeSettings, peers: Option<&PeerAddress>) -> V
         );
         advertised.push(("kafka.advertise", ip, listener.advertised_host));
     }
+
     let native = settings.native_listen().ok().flatten();
     if let Some(listen) = native {
         let host = settings.native_advertised_host(listen);
         advertised.push(("native.advertise", listen.ip(), host));
     }
+
     for (setting, listen) in [
         ("native.listen", native),
         ("http.listen", Some(settings.http_listen)),
@@ -158,6 +166,7 @@ fn listener_addresses(settings: &NodeSettings, peers: Option<&PeerAddress>) -> V
             add(setting, listen.ip(), host_of(setting, 0, None));
         }
     }
+
     for (setting, listen_ip, host) in advertised {
         if listen_ip.is_unspecified()
             && let Ok(ip) = host.parse()
@@ -165,6 +174,7 @@ fn listener_addresses(settings: &NodeSettings, peers: Option<&PeerAddress>) -> V
             add(setting, ip, None);
         }
     }
+
     addresses
 }
 
@@ -181,6 +191,7 @@ fn select_replacement(lost: IpAddr, resolved: &[IpAddr], initial: &[IpAddr]) -> 
             && !ip.is_unspecified()
             && !is_link_local
     });
+
     let first = candidates.next()?;
     let is_new = first != lost && !initial.contains(&first);
     (is_new && candidates.all(|other| other == first)).then_some(first)
@@ -199,6 +210,7 @@ fn describe_loss(lost: &[WatchedAddress]) -> Option<String> {
         }
         _ => "restart the node with its new listen and advertised addresses".to_owned(),
     };
+
     Some(format!(
         "the node's machine no longer has the address of {}, so no connection arrives there: restore the \
          address, or {remedy}",

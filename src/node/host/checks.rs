@@ -47,11 +47,13 @@ pub(crate) fn check_host(settings: &NodeSettings) -> Result<u64, Error> {
              host's other limits too"
         )));
     }
+
     let dir = &settings.data_dir;
     create_private_dir(dir).with_context(|| format!("create the directory {}", dir.display()))?;
     if let Some(warning) = permissions_warning(dir) {
         tracing::warn!("{warning}");
     }
+
     probe_direct_io(dir).map_err(Error::new)?;
     if let Some(bytes) = corelog_rt::oversized_physical_block(dir) {
         tracing::warn!(
@@ -62,11 +64,13 @@ pub(crate) fn check_host(settings: &NodeSettings) -> Result<u64, Error> {
             bytes >> 10
         );
     }
+
     if let (Ok(host), Ok(dir)) = (Host::open(Path::new("/")), std::path::absolute(dir)) {
         for warning in dropped_flush_warnings(&host, &dir) {
             tracing::warn!("{warning}");
         }
     }
+
     Ok(descriptors)
 }
 
@@ -127,6 +131,7 @@ pub(crate) fn assign_cpus(
         }
         CoreChoice::Cpus(cpus) => cpus,
     };
+
     let refused: Vec<usize> = cpus
         .iter()
         .copied()
@@ -135,6 +140,7 @@ pub(crate) fn assign_cpus(
     if refused.is_empty() {
         return Ok(cpus.iter().copied().map(Some).collect());
     }
+
     Err(Error::new(format!(
         "cores names CPU {}, and this process may run on {}: choose from these, or give a number of \
          cores, such as --cores {}. `corelog tune` proposes a list. For CPUs of isolcpus, start the node with \
@@ -175,6 +181,7 @@ pub(crate) async fn reserve_ports(
     let deadline = rt.now() + PORT_WAIT_MAX;
     let ports = core_listener_ports(settings, peers, cores)?;
     check_port_conflicts(&with_metrics_port(&ports, settings), settings.http_listen)?;
+
     let mut reserved = Vec::with_capacity(ports.len());
     for (setting, address) in ports {
         reserved.push(reserve_port(rt, setting, address, deadline).await?);
@@ -194,6 +201,7 @@ pub(crate) fn check_ports(
 ) -> Result<(), Error> {
     let mut ports = with_metrics_port(&core_listener_ports(settings, peers, cores)?, settings);
     check_port_conflicts(&ports, settings.http_listen)?;
+
     ports.push(("http.listen", settings.http_listen));
     let is_foreign = |address: &SocketAddr| {
         let bound = UdpSocket::bind((address.ip(), 0));
@@ -245,6 +253,7 @@ fn core_listener_ports(
     let mut ports: Vec<_> = kafka
         .map(|listener| ("kafka.listen", listener.bind_address))
         .collect();
+
     let per_core = [
         ("native.listen", settings.native_listen()?),
         (PEERS_LISTEN_KEY, peers),
@@ -279,6 +288,7 @@ pub(crate) async fn try_reserve_default_peer_ports(
         settings.http_listen,
     )
     .ok()?;
+
     let mut reserved = Vec::with_capacity(ports.len());
     for port in ports {
         match reserve_port(rt, PEERS_LISTEN_KEY, port, deadline).await {
@@ -289,6 +299,7 @@ pub(crate) async fn try_reserve_default_peer_ports(
             }
         }
     }
+
     Some((peer_address, reserved))
 }
 
@@ -304,6 +315,7 @@ fn check_port_conflicts(ports: &[(&str, SocketAddr)], http: SocketAddr) -> Resul
                 && first.port() > 0
                 && (has_wildcard || first.ip() == second.ip())
         };
+
         if let Some((other, second)) = all_ports().skip(index + 1).find(clashes) {
             return Err(Error::new(format!(
                 "{setting} and {other} both need port {}: choose another {other}. native.listen and \
@@ -336,6 +348,7 @@ async fn reserve_port(
                     }
                     _ => String::new(),
                 };
+
                 return Err(Error::new(error)
                     .context(format!("cannot listen on {address}"))
                     .hint(format!(". {remedy}, or choose another {setting}{flag}")));
@@ -412,6 +425,7 @@ mod tests {
         let rt = &Runtime::housekeeping();
         let taken = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = taken.local_addr().unwrap();
+
         let refused = reserve_port(rt, "kafka.listen", address, rt.now()).await;
         let refused = refused.err().unwrap().to_string();
         assert!(
@@ -425,6 +439,7 @@ mod tests {
         let rt = &Runtime::housekeeping();
         let taken = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = taken.local_addr().unwrap().port();
+
         let mut settings = NodeSettings::default();
         settings.native = crate::config::settings::NativeListen::Off;
         let peer_address = PeerAddress {
@@ -435,7 +450,9 @@ mod tests {
             try_reserve_default_peer_ports(rt, &settings, peer_address.clone(), 1, Duration::ZERO)
                 .await
         };
+
         assert!(reserve().await.is_none());
+
         drop(taken);
         assert!(
             reserve()
@@ -451,14 +468,17 @@ mod tests {
             let parse = |(name, text): &(&'static str, &str)| (*name, text.parse().unwrap());
             check_port_conflicts(&ports.iter().map(parse).collect::<Vec<_>>(), http)
         };
+
         let native = ("native.listen", "127.0.0.1:9193");
         assert_eq!(check(&[native, ("peers.listen", "10.0.0.1:9193")]), Ok(()));
+
         for peers in ["127.0.0.1:9193", "0.0.0.0:9193"] {
             let refused = check(&[native, ("peers.listen", peers)])
                 .unwrap_err()
                 .to_string();
             assert!(refused.contains("choose another peers.listen"), "{refused}");
         }
+
         let refused = check(&[("peers.listen", "127.0.0.1:9644")])
             .unwrap_err()
             .to_string();
@@ -502,8 +522,10 @@ mod tests {
         assert_eq!(assign(All, &[]), Ok(vec![None]));
         assert_eq!(assign(Count(2), &[3]), Ok(vec![Some(3), None]));
         assert_eq!(assign(Cpus(vec![2]), &[1, 2]), Ok(vec![Some(2)]));
+
         // If the allowed CPUs are unknown, any CPU is tried.
         assert_eq!(assign(Cpus(vec![7]), &[]), Ok(vec![Some(7)]));
+
         let refused = assign(Cpus(vec![0, 2, 8, 9]), &[0, 1, 2, 4])
             .unwrap_err()
             .to_string();

@@ -40,6 +40,7 @@ pub(crate) fn adjust_native_ports(settings: &mut NodeSettings, peers: SocketAddr
     else {
         return;
     };
+
     let mut taken = single_ports(settings);
     taken.push(PortRange::new(peers, cores));
     if let Some(free) =
@@ -107,11 +108,13 @@ mod tests {
             adjust_native_ports(&mut settings, peers.parse().unwrap(), cores);
             settings.native_listen().unwrap().unwrap().port()
         };
+
         assert_eq!(native(None, "0.0.0.0:9292", 100), 9192);
         assert_eq!(native(None, "0.0.0.0:9292", 101), 9492);
         assert_eq!(native(None, "127.0.0.1:9292", 192), 9692, "behind HTTP");
         assert_eq!(native(None, "10.0.0.1:9292", 192), 9192);
         assert_eq!(native(Some("127.0.0.1:9192"), "0.0.0.0:9292", 101), 9192);
+
         let wanted = "127.0.0.1:9292".parse().unwrap();
         let peers = |cores| {
             find_peer_ports(&NodeSettings::default(), wanted, cores).map(|address| address.port())

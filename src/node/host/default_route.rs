@@ -30,6 +30,7 @@ mod tests {
         let bridge = format!("podman0\t{:08X}\t00000000\t0001\n", word([10, 8, 0, 0]));
         let default = format!("eth0\t00000000\t{:08X}\t0003\n", word([10, 77, 0, 1]));
         let table = format!("Iface\tDestination\tGateway\tFlags\n{bridge}");
+
         assert_eq!(parse_gateway(&table), None);
         assert_eq!(
             parse_gateway(&(table + &default)),

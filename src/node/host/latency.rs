@@ -73,6 +73,7 @@ fn describe_device_error(device: &Path, error: &io::Error, launch_mode: LaunchMo
         }
         _ => "the kernel refused it",
     };
+
     format!(
         "latency = \"low\" needs {}, and {remedy} ({error}). Or leave latency at normal: \
          `corelog tune apply idle_states` on the host has the same effect",
@@ -89,10 +90,12 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let device = dir.path().join("device");
         std::fs::write(&device, "").unwrap();
+
         let guard = CpuLatencyGuard::acquire_from(&device).unwrap();
         assert_eq!(std::fs::read(&device).unwrap(), 2i32.to_ne_bytes());
         let metadata = guard._device.as_ref().unwrap().metadata().unwrap();
         assert_eq!(metadata.len(), 4, "it is open");
+
         assert!(
             CpuLatencyGuard::acquire(LatencyChoice::Normal)
                 .unwrap()
@@ -108,11 +111,13 @@ mod tests {
             .unwrap_err()
             .to_string();
         assert!(refused.contains("--device"), "{refused}");
+
         let refused = CpuLatencyGuard::acquire_from(dir.path())
             .unwrap_err()
             .to_string();
         assert!(refused.contains("latency at normal"), "{refused}");
         assert!(refused.contains("corelog tune apply"), "{refused}");
+
         let message_for = |kind: io::ErrorKind| {
             describe_device_error(
                 Path::new(LATENCY_DEVICE),

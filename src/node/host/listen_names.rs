@@ -41,11 +41,13 @@ pub fn wait_for_names(hosts: &[String]) -> Result<NamesResolved, Error> {
         .enable_all()
         .build_local(LocalOptions::default());
     let runtime = runtime.context("start the housekeeping thread")?;
+
     let result = runtime.block_on(async {
         let rt = &Runtime::housekeeping();
         if reason_to_wait(rt, hosts).await.is_none() {
             return Ok(NamesResolved::Immediately);
         }
+
         let mut signals = Signals::new()?;
         let stopped = async {
             signals.wait_for_stop().await;
@@ -53,6 +55,7 @@ pub fn wait_for_names(hosts: &[String]) -> Result<NamesResolved, Error> {
         };
         or(stopped, async { Ok(poll_until_resolved(rt, hosts).await) }).await
     });
+
     // Don't wait for the runtime's threads, because a lookup may hang.
     runtime.shutdown_background();
     result
@@ -64,15 +67,18 @@ async fn poll_until_resolved(rt: &Runtime, hosts: &[String]) -> NamesResolved {
     let status = Arc::new(HttpState::new());
     let mut next_report = rt.now();
     let _systemd = SystemdNotifier::start(Arc::clone(&status));
+
     while let Some(reason) = reason_to_wait(rt, hosts).await {
         if rt.now() >= next_report {
             // Standard error may be closed. The node keeps waiting anyway.
             let _ = writeln!(io::stderr(), "corelog: {reason}");
             next_report = rt.now() + REPORT_INTERVAL;
         }
+
         status.set_unready_reason(Some(reason));
         rt.sleep(LOOKUP_INTERVAL).await;
     }
+
     NamesResolved::AfterWaiting
 }
 

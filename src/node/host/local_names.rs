@@ -33,10 +33,12 @@ fn parse_local_addresses(routes: &str, interfaces: &str) -> BTreeSet<IpAddr> {
     let pairs = routes.lines().zip(routes.lines().skip(1));
     let local = pairs.filter(|(_, kind)| kind.trim() == "/32 host LOCAL");
     let v4 = local.filter_map(|(line, _)| line.split_whitespace().last()?.parse().ok());
+
     let v6 = interfaces.lines().filter_map(|line| {
         let bits = u128::from_str_radix(line.split_whitespace().next()?, 16).ok()?;
         Some(Ipv6Addr::from(bits)).filter(|address| !address.is_unicast_link_local())
     });
+
     v4.chain(v6.map(IpAddr::V6))
         .filter(|address: &IpAddr| !address.is_loopback())
         .collect()

@@ -192,17 +192,20 @@ pub(crate) fn memory_limit_bytes(root: &Path) -> u64 {
     let read = |path: &str| fs::read_to_string(root.join(path)).unwrap_or_default();
     let groups = read("proc/self/cgroup");
     let mut limit = parse_mem_total(&read("proc/meminfo")).unwrap_or(u64::MAX);
+
     for line in groups.lines() {
         let mut fields = line.splitn(3, ':').skip(1);
         let (Some(controllers), Some(group)) = (fields.next(), fields.next()) else {
             continue;
         };
+
         // cgroup v2 has an empty list of controllers, and v1 names them.
         let (mount, file) = match controllers {
             "" => ("sys/fs/cgroup", "memory.max"),
             "memory" => ("sys/fs/cgroup/memory", "memory.limit_in_bytes"),
             _ => continue,
         };
+
         // The limit of an ancestor applies too. In a container, the group's path is the host's, and
         // only the root of the mount is visible.
         for ancestor in Path::new(group).ancestors() {
@@ -214,6 +217,7 @@ pub(crate) fn memory_limit_bytes(root: &Path) -> u64 {
             limit = limit.min(text.trim().parse().unwrap_or(u64::MAX));
         }
     }
+
     limit
 }
 
@@ -238,6 +242,7 @@ mod tests {
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(path, text).unwrap();
         }
+
         assert_eq!(memory_limit_bytes(&root), expected, "{files:?}");
         let _ = fs::remove_dir_all(&root);
     }
@@ -246,18 +251,22 @@ mod tests {
     fn the_least_limit_holds() {
         let host = ("proc/meminfo", "MemFree: 1 kB\nMemTotal:       4096 kB\n");
         check(&[host], 4 << 20);
+
         let cgroup_v2 = ("proc/self/cgroup", "0::/system/broker\n");
         let unlimited = ("sys/fs/cgroup/system/broker/memory.max", "max\n");
         check(&[host, cgroup_v2, unlimited], 4 << 20);
         let parent = ("sys/fs/cgroup/system/memory.max", "1048576\n");
         check(&[host, cgroup_v2, unlimited, parent], 1 << 20);
+
         // In a container, the group's path doesn't exist, and the root of the mount is the
         // container's group.
         let container = ("sys/fs/cgroup/memory.max", "2097152\n");
         check(&[host, cgroup_v2, container], 2 << 20);
+
         let cgroup_v1 = ("proc/self/cgroup", "3:cpu:/x\n2:memory:/x\n");
         let limit = ("sys/fs/cgroup/memory/x/memory.limit_in_bytes", "3145728\n");
         check(&[host, cgroup_v1, limit], 3 << 20);
+
         check(&[], u64::MAX);
     }
 
@@ -269,8 +278,10 @@ mod tests {
             descriptors,
         };
         let connections = |limits: ProcessLimits| limits.connections_max(&settings, 2, &[]);
+
         assert_eq!(connections(limits_of(u64::MAX, 1 << 20)), Ok(16_384));
         assert_eq!(connections(limits_of(u64::MAX, 1024)), Ok(320));
+
         let budgets = BASE_BYTES + 2 * ((256 + 192 + 64 + 64 + 32) << 20);
         let least = budgets + 2 * 64 * CONNECTION_BYTES;
         assert_eq!(connections(limits_of(least, 1 << 20)), Ok(64));
@@ -278,12 +289,14 @@ mod tests {
             .unwrap_err()
             .to_string();
         assert!(refused.contains("lower kafka.memory_bytes"), "{refused}");
+
         // Two other nodes may send 16 MiB to each core.
         let in_cluster = |bytes| limits_of(bytes, 1 << 20).connections_max(&settings, 2, &[2, 2]);
         assert!(in_cluster(least).is_err());
         let needed = least + 2 * 2 * (16 << 20) + 24 * (64 << 10);
         assert!(in_cluster(needed - 1).is_err());
         assert_eq!(in_cluster(needed), Ok(64));
+
         let mut secure = settings.clone();
         secure.set("security.dir", "keys").unwrap();
         let with_tls = |bytes| limits_of(bytes, 1 << 20).connections_max(&secure, 2, &[2, 2]);
@@ -417,6 +430,7 @@ mod tests {
             };
             limits.connections_max(&NodeSettings::default(), cores, others)
         };
+
         assert_eq!(connections(1024, 16, &[15, 14]), Ok((640 - 236) / 16));
         let refused = connections(1024, 64, &[63]).unwrap_err().to_string();
         assert!(
@@ -435,12 +449,14 @@ mod tests {
         };
         let mut settings = NodeSettings::default();
         assert!(limits.connections_max(&settings, 2, &[]).is_ok());
+
         settings.set("tier.credentials", "environment").unwrap();
         let refused = limits.connections_max(&settings, 2, &[]).unwrap_err();
         assert!(
             refused.to_string().contains("tier.memory_bytes"),
             "{refused}"
         );
+
         settings.set("tier.memory_bytes", "64MiB").unwrap();
         assert!(limits.connections_max(&settings, 2, &[]).is_ok());
     }
@@ -453,6 +469,7 @@ mod tests {
         };
         let mut settings = NodeSettings::default();
         let plain = limits.connections_max(&settings, 1, &[]).unwrap();
+
         settings.set("protocol", "SSL").unwrap();
         let with_tls = limits.connections_max(&settings, 1, &[]).unwrap();
         assert!(plain.abs_diff(with_tls * 9 / 4) <= 3, "{plain} {with_tls}");

@@ -96,6 +96,7 @@ pub(crate) async fn locate_local_node(
             select_peer_address(&resolved, listen, settings.peers_advertise.as_ref())?
         }
     };
+
     if !names.is_empty() {
         apply_kafka_listener_defaults(settings, &local_node);
     }
@@ -152,6 +153,7 @@ pub(crate) async fn find_in_join_list(
         settings.peers_listen,
         settings.peers_advertise.as_ref(),
     )?;
+
     if let JoinListMatch::Listed(local_node) = &matched {
         apply_kafka_listener_defaults(settings, local_node);
     }
@@ -176,6 +178,7 @@ fn match_join_list(
     for entry in resolved.iter_mut().filter(|entry| is_shared(entry)) {
         entry.local_addresses.clear();
     }
+
     let is_candidate = |entry: &ResolvedName| match advertise {
         Some(name) => entry.name == *name,
         None => entry.fit(listen) == NameFit::Exact,
@@ -186,6 +189,7 @@ fn match_join_list(
     {
         return select_peer_address(&resolved, listen, advertise).map(JoinListMatch::Listed);
     }
+
     let reason = match shared.first() {
         Some(entry) => Some(format!(
             "{}, which is this machine and others, so it is no node's own name. List one name per initial node in --join",
@@ -227,6 +231,7 @@ pub(crate) async fn locate_unlisted_node(
             };
             let source_ip = rt.source_address(addresses.map_err(transient)?[0]);
             let source_ip = source_ip.map_err(|error| transient(error.to_string()))?;
+
             let port = listen.map_or(DEFAULT_PEER_PORT, |listen| listen.port());
             let advertised = SocketAddr::new(source_ip, port);
             PeerAddress {
@@ -235,6 +240,7 @@ pub(crate) async fn locate_unlisted_node(
             }
         }
     };
+
     apply_kafka_listener_defaults(settings, &local_node);
     Ok(local_node)
 }
@@ -250,12 +256,14 @@ pub(crate) fn default_peer_address(settings: &NodeSettings, cores: u16) -> Optio
     let first = listeners.first()?;
     let wanted = SocketAddr::new(first.bind_address.ip(), DEFAULT_PEER_PORT);
     let listen = default_ports::find_peer_ports(settings, wanted, cores)?;
+
     let mut advertised = settings.kafka_advertise.iter();
     let host = if advertised.any(|address| address.host == first.advertised_host) {
         first.advertised_host.clone()
     } else {
         first.bind_address.ip().to_string()
     };
+
     Some(PeerAddress {
         name: HostPort::new(host, listen.port())
             .to_string()
@@ -282,6 +290,7 @@ fn fallback_listen_address(
     else {
         return None;
     };
+
     let is_loopback_only = !name.is_loopback() && local_addresses.iter().all(IpAddr::is_loopback);
     let first = settings.kafka_listen.first().filter(|_| is_loopback_only)?;
     let address = first.resolve().ok()?;
@@ -295,6 +304,7 @@ fn apply_kafka_listener_defaults(settings: &mut NodeSettings, local_node: &PeerA
         let host = local_node.listen.ip().to_string();
         settings.kafka_listen = vec![HostPort::new(host, DEFAULT_KAFKA_PORT)];
     }
+
     if let ([first, ..], []) = (&settings.kafka_listen[..], &settings.kafka_advertise[..]) {
         settings.kafka_advertise = vec![HostPort {
             host: first
@@ -317,6 +327,7 @@ async fn resolve_all(
 ) -> Vec<ResolvedName> {
     let find = async move |rt: &Runtime, name| ResolvedName::resolve(rt, name, last_address).await;
     let mut resolved = Task::for_each(rt, names.to_vec(), find).await;
+
     if resolved.iter().any(|entry| entry.local_addresses.len() > 1) {
         let named = resolved
             .iter()
@@ -328,10 +339,12 @@ async fn resolve_all(
         let source_for = |to| rt.source_address(to).ok();
         let toward_peers: Vec<IpAddr> = remote.filter_map(source_for).collect();
         let toward_gateway = default_route::gateway().and_then(source_for);
+
         resolved.iter_mut().for_each(|entry| {
             sort_by_preference(&mut entry.local_addresses, &toward_peers, toward_gateway)
         });
     }
+
     resolved
 }
 
@@ -375,6 +388,7 @@ impl ResolvedName {
                 .map(|last_address| vec![last_address])
                 .ok_or(reason)
         });
+
         let local_addresses = addresses.iter().flatten().copied();
         Self {
             name,
@@ -395,6 +409,7 @@ impl ResolvedName {
                 self.local_addresses.iter().all(IpAddr::is_loopback) && !address.is_loopback();
             address.is_unspecified() || self.local_addresses.contains(&address) || is_loopback_only
         };
+
         match listen {
             _ if self.local_addresses.is_empty() => NameFit::OtherMachine,
             Some(address) if !resolves_to(address.ip()) => NameFit::OtherAddress,
@@ -411,6 +426,7 @@ impl ResolvedName {
         let addresses = addresses.filter(|address| !address.is_loopback());
         let (local_addresses, remote): (Vec<&IpAddr>, Vec<_>) =
             addresses.partition(|a| self.local_addresses.contains(a));
+
         let has_remote_of_same_family = |local: &&IpAddr| {
             remote
                 .iter()
@@ -447,6 +463,7 @@ fn select_peer_address(
             local_name.name.port,
         ),
     };
+
     Ok(PeerAddress {
         name: local_name.name.clone(),
         listen,
@@ -472,6 +489,7 @@ fn select_local_name<'a>(
             format!("peers.advertise is {name}, which is none of the nodes in --join {names}")
         });
     }
+
     let is_single = resolved.len() == 1;
     // A single name is this node's, even while it doesn't resolve.
     let candidates = resolved
@@ -482,6 +500,7 @@ fn select_local_name<'a>(
         let mut fitting = candidates.iter().copied().filter(|entry| fits(entry));
         fitting.next().filter(|_| fitting.next().is_none())
     };
+
     if let Some(listen) = listen {
         let is_other = |entry: &ResolvedName| entry.fit(Some(listen)) == NameFit::OtherAddress;
         let fits = |entry: &ResolvedName| {
@@ -495,6 +514,7 @@ fn select_local_name<'a>(
             )
         });
     }
+
     let on_default_port = || unique(&|entry| entry.name.port == DEFAULT_PEER_PORT);
     unique(&|_| true)
         .or_else(on_default_port)
@@ -534,6 +554,7 @@ fn reachable_address(
             "waits for its own name: {reason}"
         )));
     };
+
     // Some systems map their own name to 127.0.1.1, which remote nodes can't reach.
     let remote = resolved
         .iter()

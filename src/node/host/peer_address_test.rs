@@ -25,6 +25,7 @@ fn check(
 ) {
     let listen = listen.map(|text| text.parse().unwrap());
     let advertise = advertise.map(|text| text.parse().unwrap());
+
     let result = select_peer_address(&resolved(names), listen, advertise.as_ref())
         .map_err(|error| crate::Error::from(error).to_string());
     match (result, expected) {
@@ -49,6 +50,7 @@ fn one_machine_for_each_node() {
         ("b:7000", &["+10.0.0.2"]),
         ("c:9292", &["10.0.0.3"]),
     ];
+
     let b = Ok(("b:7000", "10.0.0.2:7000"));
     check(&names, None, None, b);
     check(
@@ -99,6 +101,7 @@ fn several_nodes_on_one_machine() {
         None,
         Err("--listen-peers 127.0.0.1:9392"),
     );
+
     // The same port on several addresses.
     let names: [(&str, &[&str]); 2] = [("a:9292", &["+127.0.0.1"]), ("b:9292", &["+127.0.0.2"])];
     check(&names, None, None, Err("are all this machine"));
@@ -143,12 +146,15 @@ async fn a_member_listens_where_it_did_while_its_name_is_unknown() {
         for address in listen {
             settings.set("peers.listen", address).unwrap();
         }
+
         let local_node = locate_local_node(rt, &mut settings, &names, last.parse().ok(), &[]).await;
         local_node
             .map(|local_node| local_node.unwrap().listen.to_string())
             .map_err(|error| crate::Error::from(error).to_string())
     };
+
     assert_eq!(find("127.0.0.1", &[]).await, Ok("127.0.0.1:9292".into()));
+
     // An address for documentation belongs to no machine.
     for last in ["", "192.0.2.1"] {
         let mut settings = NodeSettings::default();
@@ -158,6 +164,7 @@ async fn a_member_listens_where_it_did_while_its_name_is_unknown() {
             local_node.unwrap().unwrap().listen.to_string(),
             "0.0.0.0:9292"
         );
+
         let refused = find(last, &[]).await.unwrap_err();
         assert!(refused.contains("--listen-peers ADDRESS:9292"), "{refused}");
         let explicit = find(last, &["127.0.0.2:9292"]).await;
@@ -174,6 +181,7 @@ async fn a_node_that_nobody_names_advertises_its_address() {
         for (name, value) in set {
             settings.set(name, value).unwrap();
         }
+
         let local_node = locate_unlisted_node(rt, &mut settings, &member)
             .await
             .unwrap();
@@ -183,13 +191,17 @@ async fn a_node_that_nobody_names_advertises_its_address() {
         );
         settings.listeners().unwrap()[0].advertised_host.clone()
     };
+
     let seen = "127.0.0.1:9292";
     assert_eq!(check(&[], [seen; 2]).await, "127.0.0.1");
+
     let listen = ("peers.listen", "127.0.0.2:9392");
     assert_eq!(check(&[listen], ["127.0.0.2:9392"; 2]).await, "127.0.0.2");
+
     let anywhere = ("peers.listen", "0.0.0.0:9392");
     let advertised = ["127.0.0.1:9392", "0.0.0.0:9392"];
     check(&[anywhere], advertised).await;
+
     let name = ("peers.advertise", "localhost:9492");
     let advertised = check(&[name], ["localhost:9492", "127.0.0.1:9492"]).await;
     assert_eq!(advertised, "localhost");
@@ -204,14 +216,17 @@ async fn a_blank_node_may_be_none_of_those_that_it_names() {
         if let Some(listen) = listen {
             settings.set("peers.listen", listen).unwrap();
         }
+
         let names = crate::config::peer_name::parse_peer_names(names).unwrap();
         match find_in_join_list(rt, &mut settings, &names).await.unwrap() {
             JoinListMatch::Listed(local_node) => local_node.name.to_string(),
             JoinListMatch::NotListed(message) => message,
         }
     };
+
     let local = "127.0.0.1:9292";
     assert_eq!(find(local, None).await, local);
+
     for (names, listen) in [
         (local, Some("127.0.0.1:9392")),
         // Another node of this machine has the same port.
@@ -232,21 +247,25 @@ fn a_node_alone_listens_for_others_beside_its_clients() {
         for (name, value) in set {
             settings.set(name, value).unwrap();
         }
+
         let local_node = default_peer_address(&settings, 1);
         let local_node = local_node
             .map(|local_node| [local_node.name.to_string(), local_node.listen.to_string()]);
         assert_eq!(local_node, expected.map(|texts| texts.map(str::to_owned)));
     };
+
     check(&[], Some(["127.0.0.1:9292"; 2]));
     let anywhere = ("kafka.listen", "0.0.0.0:7");
     let named = ("kafka.advertise", "a:8");
     check(&[anywhere, named], Some(["a:9292", "0.0.0.0:9292"]));
+
     check(&[("kafka.listen", "[::1]:7")], Some(["[::1]:9292"; 2]));
     let ipv6 = [
         ("kafka.listen", "[::]:7"),
         ("kafka.advertise", "[2001:db8::1]:8"),
     ];
     check(&ipv6, Some(["[2001:db8::1]:9292", "[::]:9292"]));
+
     // This address would send each peer to its own machine, as it does with clients.
     check(&[anywhere, ("kafka.advertise", "0.0.0.0:8")], None);
 }
@@ -257,15 +276,18 @@ async fn clients_are_served_under_the_same_name() {
     let mut settings = NodeSettings::default();
     let names =
         crate::config::peer_name::parse_peer_names("localhost:9292,localhost:9392").unwrap();
+
     let local_node = locate_local_node(rt, &mut settings, &names, None, &[]).await;
     let local_node = local_node.unwrap().unwrap();
     assert_eq!(local_node.name.to_string(), "localhost:9292");
+
     let listeners = settings.listeners().unwrap();
     assert!(listeners[0].bind_address.ip().is_loopback());
     assert_eq!(
         format_advertised(&listeners[0]),
         "PLAINTEXT://localhost:9092"
     );
+
     let mut settings = NodeSettings::default();
     settings.set("kafka.listen", "127.0.0.1:7").unwrap();
     settings.set("kafka.advertise", "x:8").unwrap();
@@ -287,6 +309,7 @@ fn a_name_that_also_leads_elsewhere_is_nobodys_own() {
         };
         assert!(result.contains(expected), "{result}");
     };
+
     let shared: (&str, &[&str]) = ("all:1", &["10.0.0.1", "+10.0.0.2"]);
     check(&[shared], None, "no node's own name");
     check(&[shared], Some("all:1"), "no node's own name");
@@ -301,6 +324,7 @@ fn a_name_that_also_leads_elsewhere_is_nobodys_own() {
         Some("all:1"),
         "this is all:1",
     );
+
     for addresses in [
         ["+10.0.0.2", "+10.1.0.2"],
         ["+10.0.0.2", "2001:db8::1"],
@@ -320,6 +344,7 @@ fn a_bridge_for_containers_is_the_last_choice() {
         sort_by_preference(&mut local, facing, outward);
         local[0]
     };
+
     assert_eq!(first(&[private], Some(public)), private);
     assert_eq!(first(&[public, private], Some(public)), private);
     assert_eq!(first(&[], Some(public)), public);

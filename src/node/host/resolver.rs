@@ -82,6 +82,7 @@ impl Resolver {
                 host.waiters.len() == 1
             }
         });
+
         if is_first {
             let resolver = self.clone();
             let host = name.to_owned();
@@ -93,6 +94,7 @@ impl Resolver {
                 resolver.complete_lookup(&core, &host, result.map(prefer_non_loopback));
             });
         }
+
         receiver.recv_async().await.unwrap_or_default()
     }
 
@@ -103,12 +105,14 @@ impl Resolver {
             let previous = host.last_result.replace((rt.now(), addresses.clone()));
             (previous, std::mem::take(&mut host.waiters))
         });
+
         // Log only the first of consecutive failures.
         if let Err(reason) = result
             && previous.is_none_or(|(_, previous)| !previous.is_empty())
         {
             tracing::warn!(host = name, "look up a node: {reason}");
         }
+
         for waiter in waiters {
             // The core may have stopped.
             drop(waiter.send(addresses.clone()));
@@ -157,6 +161,7 @@ mod tests {
         let lookups = AtomicU8::new(0);
         let next = move || IpAddr::from([10, 0, 0, lookups.fetch_add(1, Ordering::Relaxed)]);
         let resolver = Resolver::with_immediate_lookup(result_ttl, move || vec![next()]);
+
         for (host, last) in ["a", "a", "b"].into_iter().zip(expected) {
             assert_eq!(
                 resolver.addresses(rt, host).await,
@@ -186,11 +191,13 @@ mod tests {
                 Ok(LOOPBACK.to_vec())
             })
         });
+
         let mut first = pin!(resolver.addresses(rt, "hangs"));
         let mut second = pin!(resolver.addresses(rt, "hangs"));
         assert_eq!(poll_once(&mut first).await, None);
         assert_eq!(poll_once(&mut second).await, None);
         assert_eq!(resolver.addresses(rt, "b").await, LOOPBACK);
+
         // One look-up serves both.
         release.send(()).unwrap();
         assert_eq!([first.await, second.await], [LOOPBACK; 2]);

@@ -18,11 +18,13 @@ pub(crate) fn with_selected_runtime(settings: &NodeSettings) -> Result<NodeSetti
             Error::new(missing)
         }
     })?;
+
     if let RuntimeChoice::Fallback(reason) = &choice {
         tracing::warn!(
             "using the epoll runtime, which is as durable and takes more CPU per request, because {reason}"
         );
     }
+
     Ok(NodeSettings {
         runtime: Some(choice.kind()),
         ..settings.clone()
@@ -36,6 +38,7 @@ pub(crate) fn commit_mode(settings: &NodeSettings) -> Result<CommitMode, Error> 
     if settings.runtime() == RuntimeKind::Glommio {
         return Ok(CommitMode::default());
     }
+
     let path = settings.data_dir.join("commit-mode");
     match std::fs::read_to_string(&path).as_deref().map(str::trim) {
         Ok("linked") => return Ok(CommitMode::LinkedFlush),
@@ -45,8 +48,10 @@ pub(crate) fn commit_mode(settings: &NodeSettings) -> Result<CommitMode, Error> 
         _ if settings.runtime() == RuntimeKind::Epoll => return Ok(CommitMode::Dsync),
         _ => {}
     }
+
     let mode = corelog_rt::probe_commit_mode(&settings.data_dir);
     let mode = mode.with_context(|| format!("measure {}", settings.data_dir.display()))?;
+
     let text = match mode {
         CommitMode::LinkedFlush => "linked\n",
         CommitMode::Dsync => "dsync\n",

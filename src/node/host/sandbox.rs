@@ -75,6 +75,7 @@ fn find_hint(failure: &str) -> Option<String> {
         let mut words = lines.flat_map(|line| line.split([' ', ':', '=']));
         words.any(|word| is_within(Path::new(word), dirs))
     })?;
+
     Some(format!(
         "corelog's systemd unit {advice} with `systemctl edit corelog`."
     ))

@@ -113,11 +113,13 @@ impl NotifySocket {
         let Some(name) = std::env::var_os("NOTIFY_SOCKET") else {
             return Ok(None);
         };
+
         // A leading `@` denotes a socket in the abstract namespace.
         let address = match name.as_bytes().strip_prefix(b"@") {
             Some(name) => SocketAddr::from_abstract_name(name)?,
             None => SocketAddr::from_pathname(&name)?,
         };
+
         let socket = UnixDatagram::unbound()?;
         // A service manager that doesn't read must not block the housekeeping thread.
         socket.set_nonblocking(true)?;
@@ -135,6 +137,7 @@ impl NotifySocket {
         let started = Instant::now();
         let mut sent = SentNotifications::default();
         let mut has_warned = false;
+
         loop {
             let ServiceState { phase, http_status } = receiver.borrow_and_update().clone();
             let unready_reason = http_status.unready_reason();
@@ -148,6 +151,7 @@ impl NotifySocket {
                     }
                 }
             }
+
             if let Ok(Err(_)) = tokio::time::timeout(NOTIFY_INTERVAL, receiver.changed()).await {
                 return;
             }
@@ -189,10 +193,12 @@ impl SentNotifications {
             }
             ServicePhase::Stopping => ("stopping", true),
         };
+
         // Replace control characters: a newline would start a second message, and names in the
         // status come from other nodes.
         let status = unready_reason.as_deref().unwrap_or(status);
         let status = format!("STATUS={}", status.replace(char::is_control, " "));
+
         let is_ready = !matches!(phase, ServicePhase::Starting) || uptime >= READY_DELAY_MAX;
         let messages = [
             (status.as_str(), status != self.status),

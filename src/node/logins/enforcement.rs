@@ -54,6 +54,7 @@ impl AclEnforcement {
         if self.stance == NodeAclMode::Enforcing {
             return Ok(());
         }
+
         let is_enforced = broker.image(|image| match image.acl_scope() {
             Some(scope) => scope == AclScope::Cluster,
             // Until this node has reported, the controller may count it as enforcing.
@@ -62,6 +63,7 @@ impl AclEnforcement {
                     && image.node_acl_mode(broker.node()) == Some(NodeAclMode::Enforcing)
             }
         });
+
         let is_newly_enforced = is_enforced && !self.access.is_enforced();
         self.access.set_enforced(is_enforced);
         if is_newly_enforced {
@@ -85,17 +87,20 @@ impl AclEnforcement {
                 rt.sleep(FORMING_POLL_INTERVAL).await;
             }
         };
+
         wait_for(|image| !image.is_forming()).await;
         logins.create_first_admin(broker).await;
         self.report_local_setting(broker, logins).await;
         self.apply_cluster_setting(broker)?;
         wait_for(MetadataImage::are_users_known).await;
+
         if self.stance == NodeAclMode::Open && self.access.is_enforced() {
             tracing::warn!(
                 "the cluster enforces ACLs, so they apply on this node too, although its settings don't enable them. \
                  Its clients are User:ANONYMOUS. See docs/authorization.md to turn ACLs off"
             );
         }
+
         rt.spawn(self.clone().sync_loop(broker.clone(), logins.clone()));
         Ok(())
     }

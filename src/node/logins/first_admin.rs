@@ -36,9 +36,11 @@ impl FirstAdmin {
         let (Some(password), None) = (lines.next(), lines.next()) else {
             return Err("it must hold one line, the password").with_context(context);
         };
+
         if let Some(stray) = describe_stray_characters(password) {
             tracing::warn!("the password in {} {stray}", path.display());
         }
+
         Ok(Self(derive_stored_credentials(
             &SecretString::from(password),
             &random_salt(),
@@ -52,6 +54,7 @@ impl FirstAdmin {
         let Err(error) = self.try_create(broker).await else {
             return;
         };
+
         tracing::info!("the user {ADMIN} is not created yet, trying again: {error}");
         let task_broker = broker.clone();
         broker.runtime().spawn(async move {
@@ -66,6 +69,7 @@ impl FirstAdmin {
         if broker.image(|image| image.users().has_ever_had_user()) {
             return Ok(());
         }
+
         // The controller decides, so another node's administrator may win.
         let request = PolicyRequest::FirstUser {
             name: ADMIN.into(),
@@ -88,6 +92,7 @@ fn admin_acls() -> Vec<Acl> {
         (ResourceType::Group, "*"),
         (ResourceType::TransactionalId, "*"),
     ];
+
     let allow = |(resource_type, name): (ResourceType, &str)| Acl {
         resource_type,
         pattern_type: PatternType::Literal,

@@ -43,6 +43,7 @@ impl JwksSource {
                 .transpose()
         });
         let connector = connector.context("sasl.oauth.jwks_ca_file")?;
+
         let source = Self {
             tls: connector.map(|connector| connector.config()),
             verifier: Arc::new(TokenVerifier::new(oauth.rules.clone())),
@@ -65,6 +66,7 @@ impl JwksSource {
         let refresh = self.oauth.refresh_interval;
         let mut has_failed = false;
         let pause = FETCH_INTERVAL_MIN.min(refresh);
+
         loop {
             let loaded = self.load().await;
             match &loaded {
@@ -75,6 +77,7 @@ impl JwksSource {
                 _ => {}
             }
             has_failed = loaded.is_err();
+
             sleep(pause).await;
             if !has_failed {
                 timeout(refresh - pause, self.verifier.wait_for_unknown_key())

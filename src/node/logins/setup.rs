@@ -101,6 +101,7 @@ impl LoginConfig {
         let Some(http) = self.http.clone() else {
             return;
         };
+
         http.set_audit(audit.clone());
         rt.spawn(async move {
             let mut last_revision = None;
@@ -142,6 +143,7 @@ impl LoginConfig {
             .admin_password_file
             .clone()
             .or(default_password_file);
+
         let mut logins = Self {
             first_admin: password_file
                 .as_deref()
@@ -154,6 +156,7 @@ impl LoginConfig {
             })),
             ..Self::default()
         };
+
         let mut sources: Vec<JwksSource> = Vec::new();
         for (endpoint, config) in settings.sasl_listeners()? {
             if let Some(oauth) = config
@@ -163,6 +166,7 @@ impl LoginConfig {
             {
                 sources.push(JwksSource::open(oauth.clone()).await?);
             }
+
             let source = config
                 .oauth
                 .and_then(|oauth| sources.iter().find(|source| source.matches(&oauth)));
@@ -176,6 +180,7 @@ impl LoginConfig {
                 failure_delay: config.failure_delay,
                 cluster_authority: anchor.clone(),
             };
+
             match endpoint.kind {
                 ListenerKind::Http => {
                     logins.http = Some(Arc::new(HttpAuthenticator::new(
@@ -190,6 +195,7 @@ impl LoginConfig {
                 ),
             }
         }
+
         Ok((logins, sources))
     }
 }

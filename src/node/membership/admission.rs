@@ -48,6 +48,7 @@ pub(crate) async fn serve_announcements(
     let state = Arc::new(Mutex::new(AdmissionState::default()));
     let (sender, mut announcements) = mpsc::channel(QUEUED_ANNOUNCEMENTS_MAX);
     let shared = Arc::clone(&state);
+
     // This callback runs on a core, and must not block.
     directories.set_join_handler(move |name| {
         let mut state = shared.lock().unwrap_or_else(PoisonError::into_inner);
@@ -56,9 +57,11 @@ pub(crate) async fn serve_announcements(
         }
         state.refusals.get(name).cloned()
     });
+
     while let Some(name) = announcements.recv().await {
         let result =
             handle_announcement(rt, &name, credentials, link, split_brain, &on_member).await;
+
         let mut state = state.lock().unwrap_or_else(PoisonError::into_inner);
         state.queued.remove(&name);
         state.refusals.remove(&name);
@@ -102,17 +105,20 @@ async fn handle_announcement(
             peer.name
         ));
     }
+
     if peer.membership.is_some() {
         // The peer is a member that has moved or is new to this node, or it belongs to another
         // cluster.
         on_member(peer);
         return Ok(());
     }
+
     // A fenced cluster must not grow. The new member would accept writes, because the rival cluster
     // doesn't list its name.
     if let Some(reason) = split_brain.fence_reason() {
         return Err(format!("it admits no nodes, and reports: {reason}"));
     }
+
     // Admission needs the metadata. The wait is bounded, because this node may need the next
     // announcement in order to get the metadata.
     let mut member_list = link.member_list.clone();
@@ -132,6 +138,7 @@ async fn handle_announcement(
              it: start a newer one there"
         ));
     }
+
     let (reply_sender, reply) = oneshot::channel();
     let request = JoinRequest {
         admission: AdmissionRequest {
@@ -176,12 +183,14 @@ mod tests {
             history: None,
         };
         let (_sender, introduction) = watch::channel(introduction);
+
         let (list_sender, member_list) = watch::channel(MemberList::default());
         let (join_requests, requests) = flume::bounded::<JoinRequest>(1);
         let link = MetadataLink {
             member_list,
             join_requests,
         };
+
         let _responder = spawn_responder(rt, listener, credentials.clone(), introduction, drop);
         let no_rivals = SplitBrainGuard::default();
         tokio::select! {

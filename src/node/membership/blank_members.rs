@@ -32,6 +32,7 @@ pub(crate) async fn watch_blocked_replacements(
     let Some((credentials, directories)) = peers else {
         return std::future::pending().await;
     };
+
     let mut reported = None;
     loop {
         rt.sleep(CHECK_INTERVAL).await;
@@ -60,10 +61,12 @@ async fn find_blocked_replacement(
             && !member.is_new
             && !directories.is_connected(NodeId(member.node))
     });
+
     // A blocked replacement needs two disconnected members: a blank one, and one that is down.
     if members.len() < 2 {
         return None;
     }
+
     let query = async move |rt: &Runtime, member: MemberInfo| {
         (query_peer(rt, &member.name, &credentials).await, member)
     };
@@ -76,10 +79,12 @@ async fn find_blocked_replacement(
             None => down.push(member),
         }
     }
+
     // No node can be removed without the controller quorum, whose loss is reported separately.
     if 2 * (count_voters(&blank) + count_voters(&down)) >= voter_count {
         return None;
     }
+
     let blank = blank.first()?.node;
     let down = down.first()?.node;
     let finding = Finding::new(format!(

@@ -52,6 +52,7 @@ pub(crate) fn candidate_names(
         }
         DataDirState::Member(_, member) => member,
     };
+
     let local_name = match &settings.peers_advertise {
         Some(name) => Some(name.clone()),
         None => member.name.as_ref().and_then(|name| name.parse().ok()),
@@ -117,6 +118,7 @@ pub(crate) async fn enter_cluster(
         }
         DataDirState::Blank(member) => member,
     };
+
     // An agreement from an earlier start takes precedence over the settings.
     let (join, node_id) = match member.local_entry() {
         Some(local) => (sorted_names(&member.voters), Some(local.replica.node)),
@@ -132,6 +134,7 @@ pub(crate) async fn enter_cluster(
             dir.display()
         )));
     }
+
     let mut introduction = build_introduction(local_address, &member, &join, cores);
     introduction.node_id = node_id.map(|id| id.0);
     let agreed = (!member.voters.is_empty()).then(|| {
@@ -140,6 +143,7 @@ pub(crate) async fn enter_cluster(
         let cluster = derive_cluster_id(&agreed.members);
         ClusterView { cluster, ..agreed }
     });
+
     let formation = ClusterFormation::new(introduction, agreed);
     run_formation(
         rt,
@@ -167,6 +171,7 @@ fn prepare_reclaim(
         .ok_or("member.json doesn't name this node")?;
     let replica = local.replica.id;
     let members: Vec<ClusterMember> = member.members().cloned().collect();
+
     let blank = LocalMember {
         feature_level: member.feature_level,
         tls_stage: member.tls_stage,
@@ -195,6 +200,7 @@ async fn resolve_member_addresses(rt: &Runtime, member: &mut LocalMember, listen
             name.port,
         ))
     });
+
     for (peer, lookup) in member.members_mut().zip(lookups.await) {
         if let Ok(address) = lookup {
             peer.address = Some(address);
@@ -222,6 +228,7 @@ pub(crate) async fn build_transport_config(
     {
         tracing::warn!("{error}");
     }
+
     let others = member.members();
     let others = others.filter(|peer| peer.replica.node != identity.node);
     let known = others.filter_map(|peer| {
@@ -231,6 +238,7 @@ pub(crate) async fn build_transport_config(
     let known = known.collect();
     let cores = u16::try_from(listen.len()).unwrap_or(u16::MAX);
     let join = sorted_names(&member.voters);
+
     let directories = MemberRegistry::default();
     // Register the incarnations before any peer connects, because names may not resolve for a
     // while.
@@ -239,6 +247,7 @@ pub(crate) async fn build_transport_config(
         membership: Some(member.to_cluster_view(identity.cluster.0)),
         ..build_introduction(local_address, member, &join, cores)
     });
+
     let [a, b, c, ..] = rt.random().to_le_bytes();
     PeerTransportConfig {
         listen,
@@ -274,6 +283,7 @@ mod tests {
             members: (1..).zip(names).map(member).collect(),
             next_replica: 0,
         };
+
         let mut local = LocalMember::new().with_members(&view);
         local.incarnation = 101;
         local.name = names.first().map(|name| (*name).to_owned());
@@ -297,11 +307,13 @@ mod tests {
         let blank = DataDirState::Blank(LocalMember::new());
         check(&blank, "", Ok(""));
         check(&blank, "b:1,a:1", Ok("a:1,b:1"));
+
         // The node was killed after it had agreed to a cluster, but before it had formed it.
         let agreed = DataDirState::Blank(initial_member(&["a:1", "b:1"]));
         check(&agreed, "", Ok("a:1"));
         check(&agreed, "B:1,a:1", Ok("a:1"));
         check(&agreed, "a:1,c:1", Err("empty it to start over"));
+
         let mut rejoining = initial_member(&["a:1", "b:1"]);
         rejoining.is_replacement = true;
         check(&DataDirState::Blank(rejoining), "b:1", Ok("a:1"));
@@ -318,6 +330,7 @@ mod tests {
         check(&member, "c:1,b:1,a:1", Ok("a:1"));
         // The members have changed since the first start.
         check(&member, "d:1,e:1", Ok("a:1"));
+
         let alone = DataDirState::Member(identity, LocalMember::new().with_sole_voter(NodeId(1)));
         check(&alone, "", Ok(""));
         check(&alone, "a:1,b:1", Ok(""));
@@ -344,6 +357,7 @@ mod tests {
             name: "127.0.0.1:1".parse().unwrap(),
             listen,
         };
+
         let transport_plan = build_transport_config(
             rt,
             &settings,

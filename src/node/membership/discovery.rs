@@ -62,6 +62,7 @@ pub(crate) async fn discover_local_address(
         },
         DataDirState::Member(identity, member) => {
             check_join_matches_cluster(rt, settings, *identity, member).await?;
+
             let join = settings.join.clone();
             // A single node without a peer name takes its name from `--join`, so that others can
             // join it.
@@ -72,6 +73,7 @@ pub(crate) async fn discover_local_address(
             {
                 return Ok(Some(local_address));
             }
+
             relocation::choose_member_address(rt, settings, member, names).await
         }
         DataDirState::Blank(member) => {
@@ -101,6 +103,7 @@ async fn discovery_round(
         JoinListMatch::Listed(local_address) => return Ok(JoinListMatch::Listed(local_address)),
         JoinListMatch::NotListed(mismatch) => mismatch,
     };
+
     let mut failures = Vec::new();
     let mut all_permanent = true;
     let mut all_tls = true;
@@ -110,6 +113,7 @@ async fn discovery_round(
         all_tls &= response
             .as_ref()
             .is_err_and(|error| error.is_tls_mismatch());
+
         let response = response.map_err(|error| error.to_string());
         let view = response.and_then(|peer| peer.membership.ok_or("has no cluster yet".into()));
         let members = match view {
@@ -119,6 +123,7 @@ async fn discovery_round(
                 continue;
             }
         };
+
         let mut members = reported_member_names(&members, name);
         let local_address = match peer_address::find_in_join_list(rt, settings, &members).await? {
             JoinListMatch::Listed(local_address) => local_address,
@@ -129,12 +134,14 @@ async fn discovery_round(
                 }
             }
         };
+
         if !members.contains(&local_address.name) {
             members.push(local_address.name.clone());
         }
         settings.join = members;
         return Ok(JoinListMatch::Listed(local_address));
     }
+
     // Every peer has failed because of a wrong setting, so waiting would not help.
     if let Some((name, reason)) = failures.first().filter(|_| all_permanent) {
         if all_tls {
@@ -145,6 +152,7 @@ async fn discovery_round(
              same cluster.secret"
         ).into());
     }
+
     let failures = failures.iter().map(|(name, reason)| (name, &**reason));
     let message =
         format_waits_for(failures).expect("at least one peer was queried, and all have failed");
@@ -167,6 +175,7 @@ async fn reason_to_wait_for_own_name(
     if settings.peers_advertise.is_some() || rt.now().since(started_at) >= OWN_NAME_WAIT_MAX {
         return None;
     }
+
     for name in names.iter().filter(|name| needs_name_server(&name.host)) {
         if let Err(reason) = query_peer(rt, &name.to_string(), &settings.credentials()).await {
             return Some(format!(
@@ -216,11 +225,13 @@ fn stored_member_names(member: &LocalMember) -> Vec<PeerName> {
 fn reported_member_names(members: &[MemberInfo], queried: &PeerName) -> Vec<PeerName> {
     let names = members.iter().filter_map(|member| member.name.parse().ok());
     let mut names: Vec<PeerName> = names.collect();
+
     // The peer is a single node that is still starting, and has no name yet. With an empty list,
     // this node would form a cluster of its own.
     if names.is_empty() {
         names.push(queried.clone());
     }
+
     names.sort();
     names
 }
@@ -240,20 +251,24 @@ async fn check_join_matches_cluster(
         .filter(|peer| peer.incarnation != member.incarnation);
     let others: Vec<&str> = others.map(|peer| &*peer.name).collect();
     let names = settings.join.iter().map(PeerName::to_string);
+
     // One current member in `--join` is enough. The names of former members may have been reused by
     // any node.
     if names.clone().any(|name| others.contains(&&*name)) {
         return Ok(());
     }
+
     let unknown_names = names.filter(|name| member.members().all(|peer| peer.name != *name));
     // Query concurrently, because some nodes may not respond.
     let queries = Task::for_each(rt, unknown_names, async move |rt, name| {
         (query_peer(rt, &name, &credentials).await, name)
     });
+
     for (response, name) in queries.await {
         let Ok(response) = response else {
             continue;
         };
+
         // Ignore the cluster that this node has left by a recovery. It still lists this
         // incarnation.
         let lists_local_node = |view: &ClusterView| view.node_of(member.incarnation).is_some();
@@ -268,6 +283,7 @@ async fn check_join_matches_cluster(
             ));
         }
     }
+
     Ok(())
 }
 
@@ -291,9 +307,11 @@ mod tests {
         socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
         let listen = socket.local_addr().unwrap();
         let names = [PeerName::from_address(listen)];
+
         let mut settings = NodeSettings::default();
         settings.set("peers.listen", "127.0.0.1:1").unwrap();
         let (report_sender, mut last_report) = watch::channel(String::new());
+
         let member = async {
             let mut wait_for_report = async |reason: &str| {
                 let prefix = format!("waits for {listen} ({reason})");
@@ -303,6 +321,7 @@ mod tests {
                     .unwrap();
             };
             wait_for_report("not started").await;
+
             let name = names[0].clone();
             let mut member = LocalMember::new();
             member.name = Some(name.to_string());
@@ -320,10 +339,12 @@ mod tests {
                 drop,
             );
             wait_for_report("has no cluster yet").await;
+
             let view = member.with_sole_voter(NodeId(1)).to_cluster_view([7; 16]);
             publisher.send_modify(|introduction| introduction.membership = Some(view));
             std::future::pending::<()>().await;
         };
+
         let dir_state = DataDirState::Blank(LocalMember::new());
         let report_wait = |reason| drop(report_sender.send_replace(reason));
         let local_address = tokio::select! {
@@ -357,10 +378,12 @@ mod tests {
             introduction,
             drop,
         );
+
         let mut settings = NodeSettings::default();
         settings.set("peers.listen", "127.0.0.1:1").unwrap();
         let dir_state = DataDirState::Blank(LocalMember::new());
         let report_wait = |reason| panic!("{reason}");
+
         let result =
             discover_local_address(rt, &mut settings, &dir_state, &names, report_wait).await;
         let reason = crate::Error::from(result.map(drop).unwrap_err()).to_string();
@@ -378,6 +401,7 @@ mod tests {
             reported_member_names(&member.to_cluster_view([7; 16]).members, &queried)
         };
         assert_eq!(members(&alone), std::slice::from_ref(&queried));
+
         alone.voters[0].name = "b:1".into();
         assert_eq!(members(&alone), ["b:1".parse().unwrap()]);
     }

@@ -49,6 +49,7 @@ pub(crate) async fn check_not_running(
 ) -> Result<Vec<Introduction>, Error> {
     let deadline = rt.now() + STALE_CONNECTION_WAIT_MAX;
     let mut was_connected = false;
+
     let responses = loop {
         // Read the clock before the queries: a process that was paused during them gets outdated
         // responses.
@@ -67,6 +68,7 @@ pub(crate) async fn check_not_running(
         }
         rt.sleep(QUERY_INTERVAL).await;
     };
+
     let mut members = responses
         .iter()
         .flat_map(|peer| &peer.membership)
@@ -76,6 +78,7 @@ pub(crate) async fn check_not_running(
     // An announcement under its own name makes the other process log this attempt. It may be
     // unreachable.
     drop(announce_to_peer(rt, name, credentials, name).await);
+
     Err(Error::new(format!(
         "node {} of cluster {} is running already, as {name}, and this is a copy of its data directory. Stop that \
          process first. To add a node, start it with an empty --data DIR and --join",
@@ -101,6 +104,7 @@ async fn query_members(
             .ok()?
             .ok()
     });
+
     let responses = queries.await.into_iter().flatten();
     let is_member = |peer: &Introduction| {
         peer.membership
@@ -130,9 +134,11 @@ fn detect_duplicate(
                 .flatten()
                 .any(|node| *node == identity.node.0)
     };
+
     if responses.iter().any(|peer| peer.incarnation == incarnation) {
         return DuplicateVerdict::DuplicateResponded;
     }
+
     // All members must agree, because a member with a stuck core reports that core's connections
     // forever.
     if !responses.is_empty() && responses.iter().all(is_connected) {
@@ -171,6 +177,7 @@ mod tests {
         };
         let check =
             |responses: &[Introduction]| detect_duplicate(identity, local.incarnation, responses);
+
         assert_eq!(check(&[]), DuplicateVerdict::NoDuplicate);
         assert_eq!(
             check(&[peer(2, &[1, 3]), peer(3, &[2])]),
@@ -184,6 +191,7 @@ mod tests {
             check(&[peer(local.incarnation, &[])]),
             DuplicateVerdict::DuplicateResponded
         );
+
         let replaced = local.incarnation ^ 1;
         assert_eq!(
             detect_duplicate(identity, replaced, &[peer(2, &[1])]),

@@ -65,6 +65,7 @@ pub(super) fn is_removed(
                 && (listed.is_new || listed.incarnation != local.incarnation)
         })
     };
+
     let is_listed = members
         .iter()
         .any(|listed| listed.node == identity.node.0 && !is_later(listed));
@@ -87,6 +88,7 @@ pub(super) fn detect_local_exclusion(
             .local_entry()
             .map(|_| MembershipEvent::LocalNodeRemoved);
     }
+
     let mut members = view.members.iter();
     let known = members.find(|listed| listed.node == identity.node.0)?;
     // The incarnation of an earlier or later member with this node id is unrelated to the local
@@ -116,12 +118,14 @@ pub(super) fn classify_response(
     if let Some(cluster) = seceded_to(identity, member, introduction) {
         return MembershipEvent::PeerSeceded(cluster);
     }
+
     let is_same_cluster = introduction.agreed_cluster == cluster
         || introduction.membership.as_ref().map(|view| view.cluster) == cluster;
     let known = member.members().find(|peer| peer.replica.node == *node);
     if !is_same_cluster && known.is_some_and(|known| known.name == introduction.name) {
         return MembershipEvent::PeerOutsideCluster;
     }
+
     // The peer may have joined as a new member, because its old directory was given up.
     let peer_view = introduction.membership.as_ref();
     let is_other_node = peer_view.is_some_and(|view| {
@@ -133,6 +137,7 @@ pub(super) fn classify_response(
             && known.name == introduction.name
             && is_later_incarnation(introduction.incarnation, known.incarnation)
     });
+
     let is_rejoining = is_same_cluster && is_successor && *disconnected_for >= DISCONNECTED_MIN;
     if !is_rejoining {
         MembershipEvent::Unchanged

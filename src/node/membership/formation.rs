@@ -115,6 +115,7 @@ impl ClusterFormation {
         {
             self.listed_as.insert(name.to_owned(), local_entry.clone());
         }
+
         self.responses.insert(name.to_owned(), response);
         self.record_agreements();
     }
@@ -170,6 +171,7 @@ impl ClusterFormation {
         let Some(agreed) = &self.agreed else {
             return;
         };
+
         for member in &agreed.members {
             let response = self.responses.get(&member.name);
             if let Some(Ok(other)) = response
@@ -203,6 +205,7 @@ impl ClusterFormation {
             Some(Err(conflict)) => return FormationDecision::Wait(conflict),
             None => {}
         }
+
         // Check this before the unresponsive peers: an agreement stays valid while its node is
         // down.
         if let Some(agreed) = &self.agreed {
@@ -211,6 +214,7 @@ impl ClusterFormation {
                 return FormationDecision::BecomeMember(agreed.clone());
             }
         }
+
         let names = self.peers_to_query();
         let unresponsive = names.iter().filter_map(|name| {
             let reason = match self.responses.get(name) {
@@ -228,6 +232,7 @@ impl ClusterFormation {
                 None => message,
             });
         }
+
         // A directory that reclaims its membership never forms a new cluster.
         if self.former_membership.is_some() {
             return FormationDecision::Wait("waits for a member that has its data".into());
@@ -235,6 +240,7 @@ impl ClusterFormation {
         if let Some(conflict) = self.find_conflict() {
             return FormationDecision::Wait(conflict);
         }
+
         match (self.proposed_cluster(), &self.agreed) {
             (Err(conflict), _) => FormationDecision::Wait(conflict),
             (Ok(view), None) => FormationDecision::Agree(view),
@@ -273,6 +279,7 @@ impl ClusterFormation {
         {
             return FormationDecision::Refuse(reason);
         }
+
         let members = view.members.iter();
         // This incarnation may be listed twice: as a rejoining member, and as a node that was
         // admitted since.
@@ -289,6 +296,7 @@ impl ClusterFormation {
                 .retain(|member| member == local_entry || !is_local(member));
             return FormationDecision::BecomeMember(view);
         }
+
         match find_member_by_name(view, &self.local.name) {
             Some(local_entry) if self.has_never_registered(local_entry) => {
                 self.request_admission(name, view)
@@ -325,6 +333,7 @@ impl ClusterFormation {
         let mut entries = members
             .filter(|m| m.replica == local_entry.replica)
             .peekable();
+
         let has_no_claim = self.former_membership.is_none() && !self.is_rejoining;
         has_no_claim
             && local_entry.is_learner
@@ -345,6 +354,7 @@ impl ClusterFormation {
         else {
             return FormationDecision::Wait(reason);
         };
+
         FormationDecision::RequestAdmission {
             member: name.to_owned(),
             reason: match &member.join_refusal {
@@ -367,6 +377,7 @@ impl ClusterFormation {
                  Nothing is stored in its data directory yet: empty it to start over"
             ));
         }
+
         let member = self
             .responses
             .get(name)
@@ -377,6 +388,7 @@ impl ClusterFormation {
                  version on all of its nodes first"
             ));
         }
+
         let refusal = member.and_then(|member| member.join_refusal.as_ref());
         FormationDecision::RequestAdmission {
             member: name.to_owned(),
@@ -406,6 +418,7 @@ impl ClusterFormation {
                     "{name} has the same data directory as this node, or a copy of that directory: empty one of them"
                 ));
             }
+
             let mut peer_join = other.join.clone();
             peer_join.sort();
             if peer_join != self.local.join {
@@ -416,6 +429,7 @@ impl ClusterFormation {
                     self.local.join.join(",")
                 ));
             }
+
             let local_versions = &self.local.versions;
 let peer_versions = &other.versions;
             if local_versions.start().max(peer_versions.start()) > local_versions.end().min(peer_versions.end()) {
@@ -424,6 +438,7 @@ let peer_versions = &other.versions;
                      same version on both"
                 ));
             }
+
             let local_cluster = match &self.agreed {
                 Some(agreed) => Some(agreed.cluster),
                 None => self.proposed_cluster().ok().map(|view| view.cluster),
@@ -458,6 +473,7 @@ let peer_versions = &other.versions;
         };
         let nodes: Vec<&Introduction> =
             self.local.join.iter().filter_map(introduction_of).collect();
+
         let mut requested_ids = BTreeMap::new();
         for node in &nodes {
             if let Some(id) = node.node_id
@@ -467,6 +483,7 @@ let peer_versions = &other.versions;
                 return Err(format!("{other} and {name} both have --node-id {id}"));
             }
         }
+
         // `join` is sorted, so every node assigns the same ids.
         let mut free_ids = (1..).filter(|id| !requested_ids.contains_key(id));
         let member = |node: &&Introduction| MemberInfo {
@@ -485,6 +502,7 @@ let peer_versions = &other.versions;
         for (replica, member) in (1..).zip(&mut members) {
             member.replica = replica;
         }
+
         let cluster = derive_cluster_id(&members);
         Ok(ClusterView {
             cluster,
@@ -503,6 +521,7 @@ pub(crate) fn derive_cluster_id(members: &[MemberInfo]) -> [u8; 16] {
         hash.update((member.name.len() as u64).to_le_bytes());
         hash.update(&member.name);
     }
+
     let digest = hash.finalize();
     let mut id = [0; 16];
     id.copy_from_slice(&digest[..16]);

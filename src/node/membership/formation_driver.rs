@@ -67,17 +67,20 @@ pub(crate) async fn run_formation(
     member.name = Some(formation.introduction().name.clone());
     let listener = rt.listen(local_address.listen).await;
     let listener = listener.with_context(|| format!("listen on {}", local_address.listen))?;
+
     let (publisher, published) = watch::channel(formation.introduction().clone());
     let (contact_sender, mut contacts) = mpsc::channel(PENDING_QUERIES_MAX);
     // A member repeats a contact that is dropped here.
     let on_contact = move |contact| drop(contact_sender.try_send(contact));
     let responder = spawn_responder(rt, listener, credentials.clone(), published, on_contact);
     let mut tasks = vec![responder];
+
     let mut quiet_period = QuietPeriod::new(rt.now(), formation.introduction().join.len());
     let (outcomes, mut responses) = mpsc::channel(PENDING_QUERIES_MAX);
     let (announce, targets) = watch::channel(AnnounceTargets::new());
     let mut polled = BTreeSet::new();
     let mut reporter = WaitReporter::new(rt, status).with_address(local_address);
+
     loop {
         drain_contacts(rt, &mut contacts, &mut quiet_period, &mut formation);
         for name in formation.peers_to_query() {
@@ -86,9 +89,11 @@ pub(crate) async fn run_formation(
                 tasks.push(poller);
             }
         }
+
         if let Some(tls) = &credentials.tls {
             tls.set_forming(formation.is_forming() && quiet_period.wait_reason(rt.now()).is_none());
         }
+
         match formation.decide_or_defer(quiet_period.wait_reason(rt.now())) {
             FormationDecision::Wait(reason) => reporter.report(reason),
             FormationDecision::RequestAdmission { member, reason } => {
@@ -121,6 +126,7 @@ pub(crate) async fn run_formation(
             }
             FormationDecision::Refuse(reason) => return Err(reason.into()),
         }
+
         // Wake up even without a response, to log the wait and to notice the end of the quiet
         // period.
         if let Ok(Some((name, response))) = timeout(rt, WAIT_LOG_DELAY, responses.recv()).await {
@@ -163,6 +169,7 @@ async fn complete_formation(
         is_replacement: member.is_replacement && !super::planted::forgets_replacement(),
         ..member
     };
+
     let replica = member
         .local_entry()
         .expect("the cluster lists this node")
@@ -172,6 +179,7 @@ async fn complete_formation(
         cluster: ClusterId(view.cluster),
     };
     identity::save_membership(rt, dir, identity, &member).await?;
+
     let is_learner = member.learners.iter().any(|peer| peer.replica == replica);
     let outcome = match (member.is_replacement, is_learner) {
         (true, _) => "this node is a member again, without its previous state",
@@ -247,6 +255,7 @@ fn spawn_peer_poller(
     let outcomes = outcomes.clone();
     let targets = targets.clone();
     let credentials = credentials.clone();
+
     Task::spawn(rt, async move |rt| {
         loop {
             let announce_as = targets.borrow().get(&name).cloned();
@@ -254,6 +263,7 @@ fn spawn_peer_poller(
                 Some(local_name) => announce_to_peer(rt, &name, &credentials, &local_name).await,
                 None => query_peer(rt, &name, &credentials).await,
             };
+
             let response = response.map_err(|reason| reason.to_string());
             if outcomes.send((name.clone(), response)).await.is_err() {
                 return;

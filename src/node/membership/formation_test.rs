@@ -61,6 +61,7 @@ impl SimulatedNode {
         let Some(running) = &mut self.running else {
             return;
         };
+
         match running.decide() {
             FormationDecision::Wait(_) => {}
             FormationDecision::Agree(view) => {
@@ -99,6 +100,7 @@ impl Simulation {
         let count = 3 + random.below(3) as usize;
         let join = names[..count].to_vec();
         let has_node_ids = random.below(2) == 0;
+
         let node = |(i, name): (usize, &&str)| SimulatedNode {
             name: (*name).to_owned(),
             node_id: (has_node_ids && i % 2 == 0).then_some(10 - i as i32),
@@ -143,6 +145,7 @@ impl Simulation {
     fn random_event(&mut self, may_empty_dirs: bool) {
         let node = self.random_node();
         let other = self.random_node();
+
         match self.random.below(if may_empty_dirs { 101 } else { 100 }) {
             0..40 if node != other => self.query(node, other),
             40..75 if !self.in_flight.is_empty() => {
@@ -193,6 +196,7 @@ impl Simulation {
                 node.start(&join);
             }
         }
+
         for _ in 0..4 {
             for from in 0..self.nodes.len() {
                 for to in (0..self.nodes.len()).filter(|to| *to != from) {
@@ -215,8 +219,10 @@ fn there_is_one_cluster_in_the_end_and_never_two() {
             run.random_event(false);
             assert!(run.clusters().len() <= 1, "seed {seed}");
         }
+
         run.run_without_faults();
         assert_eq!(run.clusters().len(), 1, "seed {seed}");
+
         let views = run.nodes.iter().map(|node| node.disk.formed.as_ref());
         let views: Option<Vec<&ClusterView>> = views.collect();
         let views = views.unwrap_or_else(|| panic!("seed {seed}: a node was left out"));
@@ -274,16 +280,19 @@ fn no_cluster_forms_before_all_nodes_respond_and_agree() {
         std::slice::from_ref(&b),
         &["waits for c:1 (not contacted yet)"],
     );
+
     let FormationDecision::Agree(view) = decide(&[b.clone(), c.clone()]) else {
         panic!("all are there");
     };
     let ids: Vec<(i32, &str)> = view.members.iter().map(|m| (m.node, &*m.name)).collect();
     assert_eq!(ids, [(1, "a:1"), (2, "b:1"), (3, "c:1")]);
+
     let mut formation = ClusterFormation::new(introduction("a:1", JOIN, 1), None);
     formation.handle_response("b:1", Ok(b.clone()));
     formation.handle_response("c:1", Ok(c.clone()));
     formation.agree(view.clone());
     assert!(matches!(formation.decide(), FormationDecision::Wait(_)));
+
     for mut other in [b, c] {
         other.agreed_cluster = Some(view.cluster);
         formation.handle_response(&other.name.clone(), Ok(other));
@@ -292,6 +301,7 @@ fn no_cluster_forms_before_all_nodes_respond_and_agree() {
         formation.decide(),
         FormationDecision::BecomeMember(view.clone())
     );
+
     // An agreement stays valid while its node is down.
     formation.handle_response("b:1", Err("silent".into()));
     assert_eq!(formation.decide(), FormationDecision::BecomeMember(view));
@@ -306,6 +316,7 @@ fn each_conflict_is_reported() {
         change(&mut c);
         [b.clone(), c]
     };
+
     assert_waits(
         &with(|c| c.join = vec!["c:1".into(), "a:1".into()]),
         &["c:1 was started with --join a:1,c:1", "--join a:1,b:1,c:1"],
@@ -323,6 +334,7 @@ fn each_conflict_is_reported() {
         &with(|c| c.agreed_cluster = Some([9; 16])),
         &["empty their data directories"],
     );
+
     let mut same = with(|c| c.node_id = Some(2));
     same[0].node_id = Some(2);
     assert_waits(&same, &["b:1 and c:1 both have --node-id 2"]);
@@ -361,30 +373,36 @@ fn a_node_joins_a_cluster_that_is_there() {
         assert_eq!(member, "b:1");
         reason
     };
+
     assert_eq!(admission_reason(&b), "waits for b:1 to admit this node");
+
     let refusing = Introduction {
         join_refusal: Some("it has no majority".into()),
         ..b.clone()
     };
     let reason = admission_reason(&refusing);
     assert!(reason.ends_with("yet: it has no majority"), "{reason}");
+
     let older = Introduction {
         versions: 2..=2,
         ..b.clone()
     };
     assert_waits(&[older], &["b:1 runs a version", "cannot admit nodes to"]);
+
     // The node was admitted.
     let decision = decide(&[member_response(&[("a:1", 1), ("b:1", 2)])]);
     assert!(
         matches!(decision, FormationDecision::BecomeMember(_)),
         "{decision:?}"
     );
+
     // Its data directory was emptied before it had registered, so no member relies on the old one.
     let mut emptied = member_response(&[("a:1", 9), ("b:1", 2)]);
     for known in &mut emptied.membership.as_mut().unwrap().members {
         known.is_new = known.name == "a:1";
     }
     admission_reason(&emptied);
+
     // It was removed while it was rejoining, and then admitted as a new node.
     let mut formation = ClusterFormation::new(introduction("a:1", JOIN, 1), None);
     formation.rejoin([5; 16], 9);
@@ -394,6 +412,7 @@ fn a_node_joins_a_cluster_that_is_there() {
         matches!(decision, FormationDecision::BecomeMember(_)),
         "{decision:?}"
     );
+
     // It has already agreed to form another cluster.
     let agreed = b.membership.clone().map(|view| ClusterView {
         cluster: [6; 16],
@@ -425,15 +444,18 @@ fn an_older_member_lets_nobody_come_back() {
 fn a_node_that_has_lost_its_data_may_join_as_a_new_one() {
     let mut b = member_response(&[("a:1", 7), ("b:1", 2), ("c:1", 3)]);
     b.connected_nodes = Some(vec![2]);
+
     let FormationDecision::RequestAdmission { member, reason } = decide(std::slice::from_ref(&b))
     else {
         panic!("the node must request admission");
     };
     assert!(member == "b:1" && reason.contains("`corelog cluster remove 1`"));
+
     b.join_refusal = Some("it is known".into());
     let decision = decide(std::slice::from_ref(&b));
     let has_refusal = matches!(&decision, FormationDecision::RequestAdmission { reason, .. } if reason.ends_with("it is known"));
     assert!(has_refusal, "{decision:?}");
+
     let members = &mut b.membership.as_mut().unwrap().members;
     members.push(MemberInfo {
         node: 4,
@@ -447,6 +469,7 @@ fn a_node_that_has_lost_its_data_may_join_as_a_new_one() {
         matches!(decision, FormationDecision::BecomeMember(_)),
         "{decision:?}"
     );
+
     // The node loses that directory too. Members may rely on the first one until it has left the
     // cluster.
     let members = &mut b.membership.as_mut().unwrap().members;
@@ -457,6 +480,7 @@ fn a_node_that_has_lost_its_data_may_join_as_a_new_one() {
     let decision = decide(&responses);
     let waits = matches!(&decision, FormationDecision::RequestAdmission { reason, .. } if reason.contains("has not left"));
     assert!(waits, "{decision:?}");
+
     for response in &mut responses {
         response.membership.as_mut().unwrap().members.remove(0);
     }
@@ -482,6 +506,7 @@ fn a_rejoining_node_explains_how_to_join_as_a_new_one() {
     formation.rejoin([5; 16], next_incarnation(7, 1));
     formation.handle_response("b:1", Ok(b));
     formation.handle_response("c:1", Err("not started".into()));
+
     let decision = formation.decide();
     let FormationDecision::Wait(reason) = &decision else {
         panic!("{decision:?}");

@@ -33,6 +33,7 @@ impl MemberList {
             name: entry.name,
             incarnation: entry.incarnation,
         };
+
         Self {
             members: image.metadata_replicas().into_iter().map(member).collect(),
             next_replica: image.next_replica(),
@@ -94,6 +95,7 @@ impl MetadataLink {
 pub(crate) fn channel() -> (MetadataLinkCoreEnd, MetadataLink) {
     let (list_sender, member_list) = watch::channel(MemberList::default());
     let (request_sender, join_requests) = flume::bounded(JOIN_REQUESTS_MAX);
+
     let core_end = MetadataLinkCoreEnd {
         member_list: list_sender,
         join_requests,
@@ -121,6 +123,7 @@ pub(crate) fn spawn_metadata_link_tasks(broker: &Broker, core_end: &MetadataLink
             image_source.runtime().sleep(PUBLISH_INTERVAL).await;
         }
     });
+
     let admitter = broker.clone();
     let core_end = core_end.clone();
     broker.runtime().spawn(async move {

@@ -76,6 +76,7 @@ pub(crate) async fn monitor_membership(
         link.keep_feature_level_saved(rt, context.dir, member).await;
         return pending().await;
     };
+
     let IntroductionQueue { sender, receiver } = introductions;
     // A member repeats an announcement that is dropped because the queue is full.
     let admissions = serve_announcements(
@@ -86,6 +87,7 @@ pub(crate) async fn monitor_membership(
         context.split_brain,
         |peer| drop(sender.try_send(peer)),
     );
+
     let (response_sender, responses) = mpsc::channel(1);
     let removed = Arc::new(Notify::new());
     // Detect a removal outside of the monitor's loop. The loop may be waiting for the disk, and a
@@ -94,6 +96,7 @@ pub(crate) async fn monitor_membership(
     let local = member.clone();
     let delisted =
         list.wait_for(|list| is_removed(identity, &local, &list.members, list.next_replica));
+
     let monitor = MembershipMonitor {
         rt,
         dir: context.dir,
@@ -112,6 +115,7 @@ pub(crate) async fn monitor_membership(
         seceded_members: BTreeSet::new(),
         too_old_members: BTreeMap::new(),
     };
+
     let end = tokio::select! {
         biased;
         Ok(_) = delisted => ExitReason::Removed(removal::exit_message(identity)),
@@ -171,6 +175,7 @@ impl MembershipMonitor<'_> {
         let mut next_tick = self.rt.now();
         self.publish_members();
         self.update_pollers();
+
         loop {
             // The rarer events come first, so that none starves.
             let exit = tokio::select! {
@@ -186,6 +191,7 @@ impl MembershipMonitor<'_> {
             if let Some(end) = exit {
                 return end;
             }
+
             if self.rt.now() >= next_tick {
                 self.advance_tls_stage().await;
                 if self.is_unsaved {
@@ -210,11 +216,13 @@ impl MembershipMonitor<'_> {
         let Some(stage) = tls.take_requested_stage() else {
             return;
         };
+
         let mut next = self.member.clone();
         next.tls_stage = stage;
         if let Err(error) = next.save(self.rt, self.dir).await {
             return tracing::warn!("cannot advance the stage of TLS between nodes: {error}");
         }
+
         self.member = next;
         tls.advance(stage);
         tracing::info!(stage = stage.name(), "TLS between nodes is at a new stage");
@@ -231,6 +239,7 @@ impl MembershipMonitor<'_> {
             .map(|listed| (NodeId(listed.node), listed.name))
             .collect();
         others.remove(&self.identity.node);
+
         self.pollers
             .retain(|node, (name, _)| others.get(node) == Some(name));
         for (node, name) in others {
@@ -258,6 +267,7 @@ impl MembershipMonitor<'_> {
         match classify_response(self.identity, &self.member, &response) {
             MembershipEvent::Unchanged => {
                 self.learn_members_from(&response.introduction);
+
                 let known = self.cluster_view();
                 let local = known
                     .members
@@ -333,12 +343,14 @@ impl MembershipMonitor<'_> {
         if !self.directories.replace_incarnation(node, incarnation) {
             return;
         }
+
         let saved =
             save_peer_incarnation(self.rt, self.dir, &mut self.member, node, incarnation).await;
         if let Err(error) = saved {
             tracing::warn!("a member that has lost its data cannot rejoin yet: {error}");
             return;
         }
+
         // Publish only now: the rejoining node takes that as proof that its incarnation is saved.
         self.publish_members();
         let name = response.introduction.name;
@@ -372,6 +384,7 @@ impl MembershipMonitor<'_> {
             );
             return None;
         }
+
         match detect_local_exclusion(self.identity, &self.member, peer) {
             Some(MembershipEvent::LocalNodeRemoved) => {
                 return self
@@ -382,6 +395,7 @@ impl MembershipMonitor<'_> {
             Some(_) => return Some(self.replaced_exit()),
             None => self.learn_members_from(peer),
         }
+
         if let Some(name) = &self.name {
             let incarnation = self.member.incarnation;
             split_brain.check_peer(&self.cluster_view(), name, incarnation, peer, self.rt.now());
@@ -399,9 +413,11 @@ impl MembershipMonitor<'_> {
         let Some(view) = view.filter(|view| view.cluster == self.identity.cluster.0) else {
             return;
         };
+
         if self.member_list.members.is_empty() {
             self.member = self.member.clone().with_new_members_from(view);
         }
+
         let is_local = |node: NodeId| node == self.identity.node;
         if !view.node_of(peer.incarnation).is_some_and(is_local) {
             let known = self.cluster_view();
@@ -411,6 +427,7 @@ impl MembershipMonitor<'_> {
                 tracing::info!(node = member.node, name = member.name, "a member has moved");
             }
         }
+
         self.update_pollers();
         self.publish_members();
     }
@@ -432,6 +449,7 @@ impl MembershipMonitor<'_> {
             return is_removed(self.identity, &self.member, members, *next_replica)
                 .then(|| self.removed_exit());
         }
+
         self.directories.set_members_epoch(member_list.epoch);
         let next = self
             .member
@@ -457,6 +475,7 @@ impl MembershipMonitor<'_> {
             self.member = next;
             self.save_members().await;
         }
+
         self.member_list = member_list;
         self.update_pollers();
         self.publish_members();
@@ -478,6 +497,7 @@ impl MembershipMonitor<'_> {
     fn cluster_view(&self) -> ClusterView {
         let mut view = self.member.to_cluster_view(self.identity.cluster.0);
         view.next_replica = self.member_list.next_replica;
+
         for member in &mut view.members {
             let mut known = self.member_list.members.iter();
             member.is_new = known.any(|listed| listed.node == member.node && listed.is_new);
@@ -544,6 +564,7 @@ impl MemberPoller {
                     continue;
                 }
             }
+
             let Ok(peer) = query_peer(rt, &name, &self.credentials).await else {
                 last_reset = rt.now();
                 continue;
@@ -554,6 +575,7 @@ impl MemberPoller {
             {
                 return self.removed.notify_one();
             }
+
             let disconnected_for = rt.now().since(last_reset);
             // The timeout keeps the polls going while the monitor waits for the disk.
             drop(
@@ -587,6 +609,7 @@ async fn save_peer_incarnation(
             peer.incarnation = incarnation;
         }
     }
+
     updated.save(rt, dir).await?;
     *member = updated;
     Ok(())

@@ -74,6 +74,7 @@ impl TestNode {
         });
         member.incarnation = 2;
         self.directories.set_introduction(introduction(2, 2));
+
         let monitor = MembershipMonitor {
             rt: &self.rt,
             dir: self.dir.path(),
@@ -111,12 +112,14 @@ impl TestNode {
         let path = self.dir.path().join("member.json.tmp");
         let hung = HangingFile::create(path.clone());
         let before = self.published_incarnations();
+
         let mut step = pin!(step);
         assert!(
             poll_once(&mut step).await.is_none(),
             "it waits for the disk"
         );
         assert_eq!(self.published_incarnations(), before);
+
         hung.release();
         assert!(step.await.is_none());
         std::fs::remove_file(path).unwrap();
@@ -143,9 +146,11 @@ async fn a_member_that_comes_back_is_named_only_once_it_is_written_down() {
         introduction: introduction(1, new_incarnation),
         disconnected_for: DISCONNECTED_MIN,
     };
+
     node.run_with_hanging_write(monitor.handle_poll_response(response()))
         .await;
     assert_eq!(node.published_incarnations(), [1, 2]);
+
     assert!(monitor.handle_poll_response(response()).await.is_none());
     assert_eq!(node.published_incarnations(), [new_incarnation, 2]);
     let written = LocalMember::load_blocking(node.dir.path())
@@ -163,6 +168,7 @@ async fn check_removal(is_in_own_metadata: bool) {
         mut member,
         ..
     } = node.new_monitor();
+
     let listener = node.rt.listen(([127, 0, 0, 1], 0).into()).await.unwrap();
     let name = listener.local_addr().unwrap().to_string();
     member.voters[0].name.clone_from(&name);
@@ -174,6 +180,7 @@ async fn check_removal(is_in_own_metadata: bool) {
         published,
         drop,
     );
+
     let (list, member_list_of_core) = tokio::sync::watch::channel(MemberList::default());
     let link = MetadataLink {
         member_list: member_list_of_core,
@@ -185,6 +192,7 @@ async fn check_removal(is_in_own_metadata: bool) {
         peers: Some((&node.credentials, &node.directories)),
         split_brain: &SplitBrainGuard::default(),
     };
+
     let hung = HangingFile::create(node.dir.path().join("member.json.tmp"));
     let mut running = pin!(monitor_membership(
         &node.rt,
@@ -199,6 +207,7 @@ async fn check_removal(is_in_own_metadata: bool) {
         assert_eq!(poll_once(&mut running).await, None);
     }
     assert!(!removal::has_marker(&node.rt, node.dir.path(), identity).await);
+
     let after_removal = member_list(&[1, 3], 4);
     if is_in_own_metadata {
         drop(list.send_replace(after_removal))
@@ -211,6 +220,7 @@ async fn check_removal(is_in_own_metadata: bool) {
             });
         })
     }
+
     let end = running.await;
     hung.release();
     assert!(matches!(end, ExitReason::Removed(_)), "{end:?}");
@@ -235,6 +245,7 @@ async fn metadata_that_catches_up_does_not_lock_out_the_present_owner_of_a_node_
             .await
             .is_none()
     );
+
     let mut members = member_list(&[1, 2, 4], 5).members;
     members[2].node = 3;
     let peer = Introduction {
@@ -247,6 +258,7 @@ async fn metadata_that_catches_up_does_not_lock_out_the_present_owner_of_a_node_
     };
     monitor.learn_members_from(&peer);
     assert_eq!(node.directories.update_incarnation(NodeId(3), 4), 4);
+
     let behind = member_list(&[1, 2, 3], 4);
     assert!(monitor.handle_member_list(behind).await.is_none());
     monitor.learn_members_from(&peer);

@@ -82,6 +82,7 @@ impl Simulation {
             members: (0..count).map(member).collect(),
             next_replica: 0,
         };
+
         let node = |member: &MemberInfo| {
             let mut local = LocalMember::new().with_members(&view);
             local.incarnation = member.incarnation;
@@ -94,6 +95,7 @@ impl Simulation {
                 state: NodeState::Serving,
             }
         };
+
         Self {
             nodes: view.members.iter().map(node).collect(),
             random,
@@ -120,6 +122,7 @@ impl Simulation {
         let connected = (0..self.nodes.len())
             .filter(|second| *second != index && self.is_connected(index, *second));
         let member = &self.nodes[index].disk.member;
+
         match &self.nodes[index].state {
             NodeState::Down | NodeState::Refused => None,
             NodeState::Joining(formation) => Some(formation.introduction().clone()),
@@ -135,6 +138,7 @@ impl Simulation {
         let Some(peer) = self.respond(to) else {
             return;
         };
+
         let message = match self.nodes[from].state {
             NodeState::Joining(_) => Message::ToBlankNode(peer),
             NodeState::Serving if !self.is_connected(from, to) => Message::ToMember(PollResponse {
@@ -151,6 +155,7 @@ impl Simulation {
         let (to, from, message) = self.in_flight.swap_remove(index);
         let is_connected = self.is_connected(to, from);
         let node = &mut self.nodes[to];
+
         match (&mut node.state, message) {
             (NodeState::Joining(formation), Message::ToBlankNode(peer)) => {
                 formation.handle_response(NAMES[from], Ok(peer))
@@ -187,6 +192,7 @@ impl Simulation {
         let NodeState::Joining(formation) = state else {
             return;
         };
+
         match formation.decide() {
             FormationDecision::Wait(_) => {}
             FormationDecision::Rejoin {
@@ -213,6 +219,7 @@ impl Simulation {
             is_member: false,
         };
         empty.member.incarnation = self.random.next_u64().max(1);
+
         let node = &mut self.nodes[index];
         node.state = NodeState::Down;
         let lost = std::mem::replace(&mut node.disk, empty);
@@ -227,6 +234,7 @@ impl Simulation {
         // Losing two directories at once may lose committed state, so the simulation avoids that.
         let others_are_intact =
             (0..self.nodes.len()).all(|index| index == first || self.is_intact(index));
+
         match self.random.below(100) {
             0..40 if first != second => self.query(first, second),
             40..72 if !self.in_flight.is_empty() => {
@@ -312,6 +320,7 @@ impl Simulation {
                 }
                 self.start(index);
             }
+
             for _ in 0..20 {
                 for (from, to) in pairs(self.nodes.len()) {
                     self.query(from, to);
@@ -355,6 +364,7 @@ fn a_replaced_directory_stays_refused_and_all_nodes_rejoin() {
             run.random_event();
             run.check(seed);
         }
+
         run.run_without_faults();
         run.check(seed);
         for (first, second) in pairs(run.nodes.len()) {
@@ -364,6 +374,7 @@ fn a_replaced_directory_stays_refused_and_all_nodes_rejoin() {
                 run.describe_nodes()
             );
         }
+
         replaced += run
             .nodes
             .iter()
@@ -387,6 +398,7 @@ fn a_member_comes_back_only_with_a_version_that_knows_the_clusters_level() {
         },
         disconnected_for: DISCONNECTED_MIN,
     };
+
     for (level, expected) in [
         (3, MembershipEvent::PeerRejoining(later)),
         (4, MembershipEvent::PeerTooOld(later)),
@@ -413,6 +425,7 @@ fn a_report_about_an_earlier_node_with_this_id_does_not_stop_the_node() {
     };
     let mut member = LocalMember::new().with_members(&view(70, 9));
     member.incarnation = 70;
+
     let is_replaced = |incarnation, replica| {
         let response = PollResponse {
             node: NodeId(2),
@@ -427,6 +440,7 @@ fn a_report_about_an_earlier_node_with_this_id_does_not_stop_the_node() {
             MembershipEvent::LocalDirReplaced
         )
     };
+
     let later = next_incarnation(70, 1);
     assert!(is_replaced(later, 9));
     assert!(!is_replaced(later, 3));
@@ -447,6 +461,7 @@ fn a_node_that_was_removed_during_its_join_stops_although_it_was_admitted_again(
         next_replica: replica + 1,
     };
     let member = LocalMember::blank(70).with_members(&admission(9));
+
     for (replica, expected) in [(8, false), (9, false), (10, true)] {
         let view = admission(replica);
         let stops = is_removed(identity(0), &member, &view.members, view.next_replica);

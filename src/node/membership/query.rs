@@ -126,6 +126,7 @@ async fn query_all_addresses(
         }
         resolved => normalize_lookup(resolved).map_err(QueryError::Unreachable)?,
     };
+
     // Dropping the tasks on return cancels the remaining queries.
     let mut queries = Vec::new();
     let (sender, receiver) = flume::bounded(addresses.len());
@@ -137,6 +138,7 @@ async fn query_all_addresses(
         let sender = sender.clone();
         let address = SocketAddr::new(address, parsed.port);
         let local_name = local_name.map(str::to_owned);
+
         queries.push(Task::spawn(rt, async move |rt| {
             let outcome =
                 query_address(rt, address, &credentials, &request, local_name.as_deref()).await;
@@ -144,6 +146,7 @@ async fn query_all_addresses(
         }));
     }
     drop(sender);
+
     let mut outcomes = Vec::new();
     while let Ok((index, outcome)) = receiver.recv_async().await {
         // The lowest rank wins, and the order of the addresses breaks a tie.
@@ -155,6 +158,7 @@ async fn query_all_addresses(
         };
         outcomes.push(((rank, index), outcome));
     }
+
     let best = outcomes.into_iter().min_by_key(|(order, _)| *order);
     best.map_or(Err(QueryError::TimedOut), |(_, outcome)| outcome)
 }
@@ -173,6 +177,7 @@ async fn query_address(
         let stream = credentials.secure_outgoing(rt, stream).await?;
         corelog_peers::send_identity_query(&stream, request, local_name).await
     };
+
     match timeout(rt, deadline.since(rt.now()), exchange).await {
         Ok(Ok(response)) => response.map_err(QueryError::Refused),
         Ok(Err(error)) if let Some(failure) = TlsHandshakeFailure::classify(&error) => {
@@ -197,6 +202,7 @@ async fn is_kafka_listener(rt: &Runtime, address: SocketAddr) -> io::Result<bool
     stream
         .send(vec![Bytes::from_static(API_VERSIONS_REQUEST)])
         .await?;
+
     let mut header = BytesMut::with_capacity(RESPONSE_CORRELATION_ID.end);
     while header.len() < RESPONSE_CORRELATION_ID.end {
         let received;
@@ -205,6 +211,7 @@ async fn is_kafka_listener(rt: &Runtime, address: SocketAddr) -> io::Result<bool
             return Ok(false);
         }
     }
+
     Ok(header[RESPONSE_CORRELATION_ID] == API_VERSIONS_REQUEST[REQUEST_CORRELATION_ID])
 }
 

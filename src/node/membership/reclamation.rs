@@ -71,6 +71,7 @@ pub async fn reclaim(rt: &Runtime, dir: &Path) -> Result<(NodeId, ClusterId), Er
             dir.display()
         )));
     }
+
     let stored = StoredReclaim {
         version: FORMAT_VERSION,
         cluster_id: identity.cluster.to_string(),
@@ -99,12 +100,14 @@ impl ReclaimState {
             let hint = format!(": run `corelog log reclaim {}` again", dir.display());
             Error::in_file(path.display(), error).hint(hint)
         };
+
         let bytes = match rt.read_small(&path).await {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Self::NotRequested),
             Err(error) => return Err(with_hint(FileError::Unreadable(error))),
         };
         let stored: StoredReclaim = decode_versioned(&bytes, FORMAT_VERSION).map_err(with_hint)?;
+
         Ok(if stored.cluster_id != identity.cluster.to_string() {
             // The node was recovered into another cluster after the request.
             Self::NotRequested
@@ -126,6 +129,7 @@ pub(crate) async fn finish_reclaim(rt: &Runtime, dir: &Path) -> Result<(), Error
         rt.remove_file(&path).await?;
         rt.sync_dir(dir).await
     };
+
     match removing.await {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
             Err(error).with_context(|| format!("remove {}", path.display()))
@@ -178,22 +182,26 @@ mod tests {
             ReclaimState::load(rt, dir, IDENTITY, &member).await,
             Ok(ReclaimState::NotRequested)
         );
+
         reclaim(rt, dir).await.unwrap();
         assert_eq!(
             ReclaimState::load(rt, dir, IDENTITY, &member).await,
             Ok(ReclaimState::Requested)
         );
+
         member.incarnation ^= 2;
         assert_eq!(
             ReclaimState::load(rt, dir, IDENTITY, &member).await,
             Ok(ReclaimState::Granted)
         );
+
         std::fs::write(dir.join(FILE_NAME), "{").unwrap();
         assert!(
             ReclaimState::load(rt, dir, IDENTITY, &member)
                 .await
                 .is_err()
         );
+
         finish_reclaim(rt, dir).await.unwrap();
         assert_eq!(
             ReclaimState::load(rt, dir, IDENTITY, &member).await,
@@ -210,6 +218,7 @@ mod tests {
                 .refusal(name, &member().to_cluster_view([cluster; 16]))
                 .is_some()
         };
+
         assert!(!is_gone(1, "a:1", 7));
         assert!(is_gone(2, "a:1", 7) && is_gone(1, "b:1", 7) && is_gone(1, "a:1", 8));
     }

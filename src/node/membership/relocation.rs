@@ -40,6 +40,7 @@ pub(super) async fn choose_member_address(
     let last_ip = last_ip
         .and_then(|local| local.address)
         .map(|address| address.ip());
+
     let others = || {
         member
             .members()
@@ -61,6 +62,7 @@ pub(super) async fn choose_member_address(
             return Ok(Some(moved));
         }
     }
+
     let others: Vec<IpAddr> = others()
         .filter_map(|peer| Some(peer.address?.ip()))
         .collect();
@@ -81,6 +83,7 @@ async fn choose_new_address(
     if fit == NameFit::Exact {
         return Ok(None);
     }
+
     let mut unknown = settings.join.clone();
     unknown.retain(|name| name != stored_name && !peer_names.contains(name));
     if !unknown.is_empty()
@@ -90,6 +93,7 @@ async fn choose_new_address(
     {
         return Ok(Some(local_address));
     }
+
     let other_port = listen
         .map(|address| address.port())
         .filter(|port| *port != stored_name.port);
@@ -100,6 +104,7 @@ async fn choose_new_address(
         };
         return peer_address::locate_local_node(rt, settings, &[name], last_ip, &[]).await;
     }
+
     // With a configured listen address, a name that resolves to another machine may be a NAT.
     let has_listen_address = listen.is_some() || !settings.kafka_listen.is_empty();
     let may_be_right = fit == NameFit::OtherMachine && has_listen_address && other_port.is_none();
@@ -128,6 +133,7 @@ mod tests {
         let mut member = member.with_sole_voter(NodeId(1));
         member.learners = LocalMember::new().with_sole_voter(NodeId(2)).voters;
         member.learners[0].name = "127.0.0.1:7000".into();
+
         let mut settings = NodeSettings::default();
         for (name, value) in overrides {
             settings.set(name, value).unwrap();
@@ -136,6 +142,7 @@ mod tests {
             .peers_advertise
             .clone()
             .unwrap_or(stored_name.parse().unwrap());
+
         match (
             choose_member_address(rt, &mut settings, &member, &[name])
                 .await
@@ -155,6 +162,7 @@ mod tests {
         let listen = |address| [("peers.listen", address)];
         let local = "127.0.0.1:9292";
         let named = "localhost:9292";
+
         check(local, &[], Ok(local)).await;
         check(local, &listen("0.0.0.0:9292"), Ok(local)).await;
         check(local, &[("join", "127.0.0.1:9392")], Ok(local)).await;
@@ -163,6 +171,7 @@ mod tests {
         check(local, &listen("127.0.0.2:9292"), Ok("127.0.0.2:9292")).await;
         check(named, &listen("127.0.0.2:9392"), Err("--advertise-peers")).await;
         check(local, &listen("127.0.0.1:7000"), Err("is another member")).await;
+
         // This address is reserved for documentation, so no machine has it.
         let gone = "192.0.2.1:9292";
         check(gone, &[], Ok(local)).await;

@@ -65,13 +65,16 @@ impl Rendezvous<'_> {
         else {
             return std::future::pending().await;
         };
+
         let local = MemberInfo { name, ..local };
         let voters = others.into_iter().filter(|listed| !listed.is_learner);
         let join = self.settings.join.iter().map(ToString::to_string);
         let mut names: Vec<String> = voters.map(|voter| voter.name).chain(join).collect();
+
         let (outcomes, mut receiver) = mpsc::channel(PENDING_QUERIES_MAX);
         let mut responses = BTreeMap::new();
         let mut tasks = Vec::new();
+
         loop {
             for name in std::mem::take(&mut names) {
                 if !responses.contains_key(&name) && responses.len() < POLLED_NAMES_MAX {
@@ -85,11 +88,13 @@ impl Rendezvous<'_> {
                     }));
                 }
             }
+
             wait_reason.send_replace(Some(format_wait_reason(
                 self.identity,
                 self.member,
                 &self.voter_outcomes(&responses),
             )));
+
             let (name, response) = receiver.recv().await.expect("this task has a sender");
             if let Some(peer) = response
                 .as_ref()
@@ -103,6 +108,7 @@ impl Rendezvous<'_> {
                 // A full queue loses nothing for good, because the peer is queried again.
                 drop(monitor.try_send(peer.clone()));
             }
+
             responses.insert(name, Some(response));
             if !self.may_have_moved(&responses)
                 && let Some(reason) = detect_wrong_cluster(
@@ -141,6 +147,7 @@ impl Rendezvous<'_> {
             let pending = || Err(REASON_NOT_QUERIED.to_owned());
             Some((name.clone(), response.clone().unwrap_or_else(pending)))
         };
+
         others
             .filter_map(|voter| outcome_of(&voter.name, voter.incarnation))
             .collect()
@@ -176,6 +183,7 @@ async fn poll_and_announce(
     let mut announced_at = rt.now();
     let mut refusal = None;
     let mut announce_interval = None;
+
     loop {
         let is_due = announce_interval
             .is_some_and(|announce_interval| rt.now().since(announced_at) >= announce_interval);
@@ -184,6 +192,7 @@ async fn poll_and_announce(
         } else {
             query_peer(rt, &name, &credentials).await
         };
+
         announce_interval = None;
         if let Ok(peer) = &mut response
             && peer
@@ -205,6 +214,7 @@ async fn poll_and_announce(
                 REACHABILITY_CHECK_INTERVAL
             });
         }
+
         let response = response.map_err(|reason| reason.to_string());
         if outcomes.send((name.clone(), response)).await.is_err() {
             return;
@@ -235,6 +245,7 @@ fn format_wait_reason(
         Some((name, reason))
     });
     let missing: Vec<_> = missing.collect();
+
     let reasons = missing.iter().map(|(name, reason)| (*name, &**reason));
     format_waits_for(reasons).unwrap_or_else(|| "waits for the cluster's metadata".into())
 }
@@ -271,6 +282,7 @@ fn detect_wrong_cluster(
     if elsewhere.len() * 2 < member.voters.len() {
         return None;
     }
+
     let secession_message = |(name, response): &QueryOutcome| {
         let cluster = seceded_to(identity, member, response.as_ref().ok()?)?;
         Some(format!(
@@ -280,6 +292,7 @@ fn detect_wrong_cluster(
     if let Some(reason) = others.iter().find_map(secession_message) {
         return Some(reason);
     }
+
     let names: Vec<&str> = elsewhere.iter().map(|(_, name)| &**name).collect();
     Some(format!(
         "this data directory belongs to cluster {}, and {} to cluster {cluster}: start each node from \
@@ -313,6 +326,7 @@ mod tests {
             members: members.clone(),
             next_replica: 0,
         };
+
         let response = |(number, member): (usize, &MemberInfo)| {
             let cluster = if number < elsewhere { 8 } else { 7 };
             let introduction = Introduction {
@@ -335,6 +349,7 @@ mod tests {
             node: NodeId(1),
             cluster: ClusterId([7; 16]),
         };
+
         let reason = detect_wrong_cluster(
             identity,
             &LocalMember::new().with_members(&view(7)),

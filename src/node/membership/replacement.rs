@@ -43,6 +43,7 @@ pub(crate) fn existing_cluster(
         Some((name, view))
     });
     let (name, first) = views.next()?;
+
     let mut merged = first.clone();
     for (other, view) in views {
         if view.cluster != merged.cluster {
@@ -55,6 +56,7 @@ pub(crate) fn existing_cluster(
         }
         merged = merge_views(merged, view.clone());
     }
+
     Some(Ok((name, merged)))
 }
 
@@ -70,6 +72,7 @@ fn merge_views(left: ClusterView, right: ClusterView) -> ClusterView {
     } else {
         (left, right)
     };
+
     for reported in earlier.members {
         let mut members = latest.members.iter_mut();
         match members.find(|member| member.node == reported.node) {
@@ -85,6 +88,7 @@ fn merge_views(left: ClusterView, right: ClusterView) -> ClusterView {
             None => latest.members.push(reported),
         }
     }
+
     latest
 }
 
@@ -127,6 +131,7 @@ impl<'a> PeerStates<'a> {
             if member == local_entry || member.is_new {
                 continue;
             }
+
             let mut mark_unknown = |reason: &str| others.unknown.push((name, reason.to_owned()));
             if !name.is_empty() && find_member_by_name(view, name) != Some(member) {
                 // The directory that was given up can't be queried, and may be in use somewhere.
@@ -135,6 +140,7 @@ impl<'a> PeerStates<'a> {
                 mark_unknown("its former data directory has not left the cluster yet");
                 continue;
             }
+
             match responses.get(name) {
                 None => mark_unknown("not contacted yet"),
                 Some(Err(reason)) => mark_unknown(reason),
@@ -150,6 +156,7 @@ impl<'a> PeerStates<'a> {
                 },
             }
         }
+
         others
     }
 
@@ -162,6 +169,7 @@ impl<'a> PeerStates<'a> {
         if blank_voters + usize::from(!local_entry.is_learner) < majority {
             return None;
         }
+
         let names: Vec<&str> = self.blank.iter().map(|(name, _)| *name).collect();
         let subject = if names.is_empty() {
             "this node has lost its data directory, and with it".to_owned()
@@ -195,6 +203,7 @@ pub(crate) fn decide_rejoin(
             "cluster {cluster} has registered {name} as node {node}: leave out --node-id"
         ));
     }
+
     let others = PeerStates::classify(local_entry, view, responses);
     // Step 1: all members must respond, and none may be connected to the old directory.
     for (name, other, _) in &others.intact {
@@ -217,6 +226,7 @@ pub(crate) fn decide_rejoin(
             Some(_) => {}
         }
     }
+
     if let Some(problem) = others.lost_quorum_message(local_entry, view) {
         return FormationDecision::Wait(problem);
     }
@@ -232,6 +242,7 @@ pub(crate) fn decide_rejoin(
             local_entry.node
         ));
     }
+
     // Step 2: take a successor of the latest incarnation, unless the node already has one.
     let is_current = local.incarnation == local_entry.incarnation
         || is_later_incarnation(local.incarnation, local_entry.incarnation);
@@ -241,6 +252,7 @@ pub(crate) fn decide_rejoin(
             lost_incarnation: local_entry.incarnation,
         };
     }
+
     // Steps 3 and 4: wait until each member with data reports the new incarnation.
     decide_admission(local, view, &others)
 }
@@ -258,6 +270,7 @@ fn decide_admission(
         .iter()
         .filter(|(_, _, peer_view)| !lists_local_node(peer_view));
     let unaware: Vec<&str> = unaware.map(|(name, ..)| *name).collect();
+
     if unaware.is_empty() {
         FormationDecision::BecomeMember(view.clone())
     } else {

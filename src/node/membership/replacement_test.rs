@@ -31,6 +31,7 @@ fn member_response(name: &str, incarnation: u64, c: u64) -> Introduction {
         is_learner: false,
         is_new: false,
     };
+
     Introduction {
         membership: Some(ClusterView {
             cluster: [5; 16],
@@ -75,6 +76,7 @@ fn a_node_comes_back_once_all_others_know() {
         decide(&blank_response("c:1", 9), a.clone(), Ok(b.clone())),
         lost
     );
+
     let successor_incarnation = next_incarnation(LOST_INCARNATION, 1);
     let local = Introduction {
         agreed_cluster: Some([5; 16]),
@@ -82,6 +84,7 @@ fn a_node_comes_back_once_all_others_know() {
     };
     let a_knows = member_response("a:1", 11, successor_incarnation);
     let b_knows = member_response("b:1", 22, successor_incarnation);
+
     for (a, b, missing) in [
         (&a, &b, "waits for a:1 and b:1 to let"),
         (&a, &b_knows, "waits for a:1 to let"),
@@ -92,9 +95,11 @@ fn a_node_comes_back_once_all_others_know() {
             "{decision:?}"
         );
     }
+
     let view = a_knows.membership.clone().unwrap();
     let decision = decide(&local, a_knows.clone(), Ok(b_knows.clone()));
     assert_eq!(decision, FormationDecision::BecomeMember(view));
+
     // An earlier start had got this far, and was killed.
     let decision = decide(&blank_response("c:1", 9), a_knows, Ok(b));
     assert!(
@@ -116,6 +121,7 @@ fn a_waiting_node_reports_the_reason() {
         Ok(a.clone()),
         "b:1 (a:1 responds at that address)",
     );
+
     let connected = Introduction {
         connected_nodes: Some(vec![1, 3]),
         ..b.clone()
@@ -125,8 +131,10 @@ fn a_waiting_node_reports_the_reason() {
         Ok(connected),
         "b:1 is still connected to the previous node at c:1",
     );
+
     let lost = "b:1 and this node have lost their data directories";
     assert_waits(a.clone(), Ok(blank_response("b:1", 7)), lost);
+
     let mut replaced = a.clone();
     replaced.membership.as_mut().unwrap().members[1].incarnation = next_incarnation(22, 1);
     assert_waits(
@@ -134,6 +142,7 @@ fn a_waiting_node_reports_the_reason() {
         Ok(b.clone()),
         "b:1 (started from an old data directory)",
     );
+
     let mut elsewhere = b;
     elsewhere.membership.as_mut().unwrap().cluster = [6; 16];
     let responses = [("a:1".to_owned(), Ok(a)), ("b:1".to_owned(), Ok(elsewhere))];
@@ -154,6 +163,7 @@ fn only_voters_count_for_the_majority_and_only_registered_members_must_respond()
         edit(&mut a.membership.as_mut().unwrap().members[index]);
         a
     };
+
     // Both have lost their data, and a:1 is the only voter.
     let mut a = change(1, |b| b.is_learner = true);
     a.membership.as_mut().unwrap().members[2].is_learner = true;
@@ -162,6 +172,7 @@ fn only_voters_count_for_the_majority_and_only_registered_members_must_respond()
         matches!(decision, FormationDecision::Rejoin { .. }),
         "{decision:?}"
     );
+
     // b:1 was admitted, but has never registered.
     let a = change(1, |b| b.is_new = true);
     let decision = decide(&blank_response("c:1", 9), a, Err("not started"));
@@ -183,6 +194,7 @@ fn an_impossible_rejoin_is_refused() {
         node_id: Some(7),
         ..blank_response("c:1", 9)
     };
+
     for (local, b, fragment) in [
         (
             blank_response("c:1", 9),
@@ -212,6 +224,7 @@ fn nothing_is_taken_over_from_the_earlier_owner_of_a_node_id() {
         (third.replica, third.is_new) = (replica, replica > 3);
         response
     };
+
     // The incarnations of different members are random, so either may look like the later one.
     for (earlier, later) in [
         (LOST_INCARNATION, next_incarnation(LOST_INCARNATION, 1)),

@@ -99,6 +99,7 @@ pub(crate) fn spawn_responder(
             }),
             ContactAttempt::Announcement(name) => on_contact(MemberContact::Announced(name)),
         };
+
         let exchange = async {
             let stream = credentials.secure_incoming(rt, stream).await?;
             serve_without_cluster(&stream, &credentials, &introduction, on_request).await
@@ -106,6 +107,7 @@ pub(crate) fn spawn_responder(
         // A peer repeats a failed query.
         let _ = timeout(rt, QUERY_TIMEOUT, exchange).await;
     };
+
     Task::spawn(rt, async |rt| {
         listener
             .serve(rt, PENDING_QUERIES_MAX as u64, serve_connection)
@@ -123,6 +125,7 @@ mod tests {
         let mut period = QuietPeriod::new(start, 1);
         assert!(period.wait_reason(start + REDIAL_INTERVAL_MAX).is_some());
         assert_eq!(period.wait_reason(start + 2 * REDIAL_INTERVAL_MAX), None);
+
         let contact = MemberContact::Dialed {
             cluster: ClusterId([7; 16]),
             node: NodeId(2),

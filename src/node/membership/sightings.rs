@@ -55,12 +55,14 @@ impl MemberSightings {
                 .find(|member| member.incarnation == peer.incarnation)?
                 .clone()
         };
+
         let Some(change) = detect_change(known, &member) else {
             // The report is not ahead of the metadata, so an earlier sighting is obsolete.
             self.0
                 .retain(|_, (seen, _)| seen.incarnation != member.incarnation);
             return None;
         };
+
         let before = self.0.insert(member.node, (member.clone(), now));
         before
             .is_none_or(|(before, _)| before.name != member.name)
@@ -101,6 +103,7 @@ impl MemberSightings {
                 }),
             }
         }
+
         known
     }
 }
@@ -187,6 +190,7 @@ mod tests {
         let known = cluster(&KNOWN, 5);
         let now = Monotonic(0);
         let mut sightings = MemberSightings::default();
+
         assert_eq!(
             sightings.record(&known, peer, now).is_some(),
             expected != KNOWN
@@ -196,8 +200,10 @@ mod tests {
             None,
             "a change is reported once"
         );
+
         assert!(!sightings.expire(now + SIGHTING_TTL / 2));
         assert_eq!(sightings.apply(known.clone()), cluster(expected, 5));
+
         sightings.expire(now + SIGHTING_TTL);
         assert_eq!(sightings.apply(known.clone()), known);
     }
@@ -208,15 +214,18 @@ mod tests {
         check(&introduction(b), &KNOWN);
         check(&introduction((2, "c:2", 3)), &[a, (2, "c:2", 3)]);
         check(&introduction((3, "c:1", 6)), &[a, b, (3, "c:1", 6)]);
+
         // The id of a removed node was reused.
         check(&introduction((2, "c:1", 5)), &[a, (2, "c:1", 5)]);
         for removed in [(3, "c:1", 4), (2, "c:1", 2)] {
             check(&introduction(removed), &KNOWN);
         }
+
         let mut other_directory = introduction((2, "c:1", 3));
         other_directory.incarnation = 9;
         other_directory.membership.as_mut().unwrap().members[0].incarnation = 9;
         check(&other_directory, &KNOWN);
+
         let mut other_cluster = introduction((2, "c:1", 3));
         other_cluster.membership.as_mut().unwrap().cluster = [8; 16];
         check(&other_cluster, &KNOWN);
@@ -230,6 +239,7 @@ mod tests {
         for row in [(2, "c:2", 3), KNOWN[1], (3, "c:1", 6)] {
             let _ = sightings.record(&known, &introduction(row), now);
         }
+
         let later = cluster(&KNOWN, 7);
         assert_eq!(sightings.apply(later.clone()), later);
     }

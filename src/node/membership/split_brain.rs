@@ -91,6 +91,7 @@ impl SplitBrainGuard {
                 rivals.fencing.insert(id.to_owned(), message.to_owned());
             }
         }
+
         Self {
             dir: dir.to_owned(),
             initial_contents: saved,
@@ -122,11 +123,13 @@ impl SplitBrainGuard {
         let Some(listed) = rival.members.iter().find(|listed| listed.name == name) else {
             return;
         };
+
         let id = ClusterId(rival.cluster).to_string();
         let mut rivals = self.lock_rivals();
         if rivals.dismissed.contains(&id) || rivals.fencing.contains_key(&id) {
             return;
         }
+
         let peer_name = &peer.name;
         let node = listed.node;
         let dismiss = self.dismiss_command(&id);
@@ -137,6 +140,7 @@ impl SplitBrainGuard {
         } else {
             "One of the two was formed on empty data directories"
         };
+
         if !is_recovered(local_cluster)
             && (is_backup || claims_all_members(rival, local_view))
             && rivals.fencing.len() < RIVALS_MAX
@@ -178,6 +182,7 @@ impl SplitBrainGuard {
             |id: &str, message: &str| Finding::new(message).with_command(self.dismiss_command(id));
         let fencing = rivals.fencing.first_key_value();
         broker.refuse_writes(fencing.map(|(id, message)| finding(id, message)));
+
         let overlapping = rivals.overlapping.first_key_value();
         let warning = overlapping.map(|(id, (message, _))| finding(id, message));
         broker.put_finding(NAME_IN_OTHER_CLUSTER, FindingSubject::Node, warning);
@@ -189,9 +194,11 @@ impl SplitBrainGuard {
         let path = self.dir.join(RIVAL_FILE_NAME);
         let mut saved = self.initial_contents.clone();
         let mut has_warned = false;
+
         loop {
             let dismissed = list_dismissed_clusters(rt, &self.dir).await;
             self.lock_rivals().prune(dismissed, rt.now());
+
             let lines = Vec::from_iter(self.lock_rivals().fencing.values().cloned()).join("\n");
             if lines != saved {
                 match write_rival_file(rt, &path, &lines).await {
@@ -201,6 +208,7 @@ impl SplitBrainGuard {
                     Err(error) => tracing::warn!("write {}: {error}", path.display()),
                 }
             }
+
             if saved.is_empty() && self.lock_rivals().is_empty() {
                 self.rival_added.notified().await;
             } else {
@@ -232,6 +240,7 @@ impl RivalClusters {
             self.fencing.remove(id);
             self.overlapping.remove(id);
         }
+
         self.dismissed.extend(dismissed);
         self.overlapping
             .retain(|_, (_, last_contact)| now < *last_contact + WARNING_TTL);
@@ -251,6 +260,7 @@ pub async fn dismiss(rt: &Runtime, dir: &Path, cluster: &str) -> Result<(), Erro
             "{cluster} is this node's own cluster: name the other one"
         )));
     }
+
     let path = dir.join(format!("{DISMISSED_FILE_PREFIX}{cluster}"));
     let written = rt.write_small(&path, Vec::new()).await;
     written.with_context(|| format!("write {}", path.display()))
@@ -336,6 +346,7 @@ mod tests {
             }
             .with_sole_voter(NodeId(node))
         });
+
         let mut first = members.next().unwrap();
         first
             .learners
@@ -349,6 +360,7 @@ mod tests {
         let check = |local: &ClusterView| claims_all_members(&old, local);
         assert!(check(&cluster(&["a:1"])));
         assert!(check(&cluster(&["a:1", "b:1"])));
+
         let mut grown = cluster(&["a:1", "d:1"]);
         assert!(!check(&grown));
         grown.members[1].is_new = true;

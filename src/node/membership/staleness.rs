@@ -88,6 +88,7 @@ pub(crate) async fn check_staleness(
     staleness
         .is_sole_voter
         .store(opened.is_only_metadata_voter(), Ordering::Relaxed);
+
     let keeper: DataDirAgeMonitor = transport.prove_age(dir, quorum).await?;
     if keeper.was_outdated() {
         tracing::warn!(
@@ -98,6 +99,7 @@ pub(crate) async fn check_staleness(
         );
         staleness.mark_stale();
     }
+
     let staleness = Arc::clone(staleness);
     rt.spawn(async move {
         if keeper.run().await {

@@ -112,12 +112,14 @@ impl PeerTransport {
             long_frames_version: Some(LEVEL_OF_SAFETY_RULES),
             ..Default::default()
         };
+
         let peers = PeerEndpoint::open(rt.clone(), local_node, listen, options).await?;
         if let Some(tls) = &config.credentials.tls {
             peers.set_tls(tls);
         }
         peers.set_registry(&config.directories);
         peers.set_relays(&config.relays);
+
         let transport = Self {
             rt: rt.clone(),
             local_node: node.id,
@@ -135,10 +137,12 @@ impl PeerTransport {
             }
             corelog_broker::BrokerTransport::update_node(&transport, node);
         }
+
         if core == CoreId(0) {
             let transport = transport.clone();
             rt.spawn(async move { transport.register_new_members().await });
         }
+
         Ok(transport)
     }
 
@@ -153,6 +157,7 @@ impl PeerTransport {
             let name = node_from_member(node.id, &member.name, member.incarnation)?.peers;
             name.filter(|name| Some(name) != node.peers.as_ref())
         };
+
         let resolved = Shared::new([Vec::new(), Vec::new()]);
         // Track the two names independently, because the old one may hang in the resolver.
         let registered = self.track_name(node, &resolved, REGISTERED_SLOT, || node.peers.clone());
@@ -181,6 +186,7 @@ impl PeerTransport {
                 let addresses = self.resolver.addresses(&self.rt, &host).await.into_iter();
                 let addresses: Vec<_> = addresses.map(|ip| SocketAddr::new(ip, port)).collect();
                 let has_changed = resolved.with(|resolved| resolved[slot] != addresses);
+
                 // Check again, because the description may have changed during the lookup.
                 if has_changed && !addresses.is_empty() && is_latest() {
                     let mut candidates = resolved.with(|resolved| {
@@ -192,6 +198,7 @@ impl PeerTransport {
                         .set_location_with_alternatives(node.id, first, candidates);
                 }
             }
+
             self.rt.sleep(RESOLVE_INTERVAL).await;
         }
     }
@@ -272,6 +279,7 @@ impl corelog_broker::BrokerTransport for PeerTransport {
         if node.id == self.local_node || node.peers.is_none() {
             return;
         }
+
         let before = self.nodes.with(|nodes| nodes.insert(node.id, node.clone()));
         if before.as_ref() != Some(node) {
             let transport = self.clone();
@@ -396,6 +404,7 @@ mod tests {
                 let transport =
                     PeerTransport::open(&rt, &config, ClusterId([7; 16]), &node(1, 1)).await;
                 let transport = transport.unwrap();
+
                 let sending = async {
                     while timeout(&rt, RETRY_INTERVAL, end.recv_async())
                         .await
@@ -413,11 +422,13 @@ mod tests {
                     register(transport.clone()).await;
                     pending().await
                 };
+
                 let result = timeout(&rt, TEST_TIMEOUT, or(sending, registering)).await;
                 assert!(result.is_ok(), "node 1 did not connect to node 2");
                 transport.close().await;
             }
         };
+
         let plan = CorePlan {
             core: CoreId(0),
             cpu: None,
@@ -444,6 +455,7 @@ mod tests {
                 vec![IpAddr::from([127, 0, 0, 1])]
             }
         };
+
         let config = test_config(Resolver::with_immediate_lookup(Duration::ZERO, find));
         check(&config, listener, move |transport| async move {
             transport.update_node(&node(2, port));
@@ -467,6 +479,7 @@ mod tests {
         let name = listener.local_addr().unwrap().to_string();
         let find = || vec![IpAddr::from([127, 0, 0, 1])];
         let config = test_config(Resolver::with_immediate_lookup(Duration::ZERO, find));
+
         let introduction = format!(
             r#"{{"incarnation":1,"name":"a","join":[],"cores":1,"versions":{{"start":1,"end":1}},"founded":
             {{"cluster":{:?},"members":[{{"node":2,"name":"{name}","incarnation":2}}]}}}}"#,

@@ -44,6 +44,7 @@ impl ClientAggregator {
         clients
             .values_mut()
             .for_each(|(absent_seconds, _)| *absent_seconds += seconds);
+
         for (name, cost) in cores.iter().flat_map(|core| &core.requests.clients) {
             let Some(name) = name else {
                 add_cost(&mut rest, cost);
@@ -54,6 +55,7 @@ impl ClientAggregator {
             add_cost(sum, cost);
         }
         clients.retain(|_, (absent_seconds, _)| *absent_seconds <= DISCONNECTED_SECONDS_MAX);
+
         let rows = clients
             .into_iter()
             .map(|(name, (absent_seconds, cost))| RankingCandidate {
@@ -67,6 +69,7 @@ impl ClientAggregator {
             .iter()
             .for_each(|(.., cost)| add_cost(&mut rest, cost));
         self.has_rest_row |= rest.requests > 0;
+
         let mut metrics = Vec::new();
         for (name, absent_seconds, cost) in named {
             metrics.push(client_row(name.principal.as_str(), &name.id, &cost));
@@ -76,6 +79,7 @@ impl ClientAggregator {
             };
             self.named.insert(name, (absent_seconds, idle));
         }
+
         rest.address = None;
         metrics.extend(
             self.has_rest_row

@@ -50,6 +50,7 @@ pub(super) fn cluster_metrics(cluster: &ClusterSample, cores: &[IntervalSample])
             .filter(|(.., reassignment)| reassignment.reason == reason)
             .count() as u64,
     });
+
     let mut total = DegradedPartitionCounts::default();
     for topic in cluster.degraded.values() {
         total += degraded_counts(topic);
@@ -57,6 +58,7 @@ pub(super) fn cluster_metrics(cluster: &ClusterSample, cores: &[IntervalSample])
     // Like `cluster health`, count at least one if the metadata is under-replicated.
     let count_min = u32::from(cluster.is_metadata_under_replicated && total.offline == 0);
     total.under_replicated = total.under_replicated.max(count_min);
+
     ClusterMetrics {
         nodes: u32::try_from(image.nodes().count()).unwrap_or(u32::MAX),
         controller: cluster.controller.map(|node| node.0),

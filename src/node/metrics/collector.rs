@@ -78,6 +78,7 @@ impl MetricsCollector {
                 return None;
             }
         };
+
         // Use this core's previous sample before it is overwritten.
         let overdue = self.is_fresh[core]
             .then(|| self.finish_interval(now))
@@ -85,6 +86,7 @@ impl MetricsCollector {
         if let Some(cluster) = interval.broker.cluster.take() {
             self.cluster = cluster;
         }
+
         self.cores[core] = interval;
         self.is_fresh[core] = true;
         if self.is_fresh.iter().all(|is_fresh| *is_fresh) {
@@ -109,6 +111,7 @@ impl MetricsCollector {
     /// before the first sample of the cluster, because zeros would look like a lost quorum.
     fn finish_interval(&mut self, now: Duration) -> Option<IntervalMetrics> {
         self.cluster.image.node(self.node)?;
+
         let elapsed = now.saturating_sub(std::mem::replace(&mut self.computed_at, now));
         // Take the shortest length, because a core that was stuck reports several intervals at
         // once.
@@ -116,6 +119,7 @@ impl MetricsCollector {
         let length = lengths.filter(|length| !length.is_zero()).min();
         let now = now.as_secs_f64();
         let seconds = length.unwrap_or(elapsed).as_secs_f64();
+
         let traffic = self.topics.aggregate(seconds, &self.cores, &self.cluster);
         let cores = (0..).zip(&self.cores).zip(traffic.core_shares);
         let cores = cores.map(|((core, interval), topics)| CoreMetrics {
@@ -129,6 +133,7 @@ impl MetricsCollector {
         let (groups, other_groups) =
             self.groups
                 .aggregate(now, seconds, &self.cores, &self.cluster.image);
+
         let metrics = IntervalMetrics {
             node: self.node.0,
             end_ms: wall_clock_ms(),
@@ -160,6 +165,7 @@ impl MetricsCollector {
             lags: self.groups.partition_lags(),
             ..partition_breakdown(&self.cores)
         };
+
         self.is_fresh.fill(false);
         self.cores.iter_mut().for_each(reset_counters);
         Some(metrics)
@@ -180,6 +186,7 @@ impl MetricsCollector {
                 .map(|began| core.sampled_at.since(began))
                 .max(longest_running);
         }
+
         let with_disk_size = self.cores.iter().filter(|core| core.log.disk_bytes > 0);
         let disk = with_disk_size
             .max_by_key(|core| core.sampled_at)
@@ -189,6 +196,7 @@ impl MetricsCollector {
                 reserve_bytes: core.log.disk_reserve_bytes,
                 full_in_seconds: None,
             });
+
         IntervalMetrics {
             disk: disk.unwrap_or_default(),
             flushes: flushes.to_histogram(),
@@ -207,11 +215,13 @@ impl MetricsCollector {
                 .iter()
                 .map(|core| &core.broker.background[kind as usize])
         };
+
         // A recorder costs thousands of instructions, and most kinds have no work.
         let mut steps: Option<LatencyRecorder> = None;
         for (duration, count) in samples().flat_map(|sample| &sample.steps) {
             steps.get_or_insert_default().record(*duration, *count);
         }
+
         BackgroundWorkMetrics {
             kind: kind.name(),
             backlog_bytes: samples().map(|sample| sample.backlog_bytes).sum(),
@@ -229,11 +239,13 @@ fn reset_counters(interval: &mut IntervalSample) {
     for replica in &mut used.broker.replicas {
         replica.traffic = Default::default();
     }
+
     interval.sampled_at = used.sampled_at;
     interval.log = used.log;
     interval.mirrors = used.mirrors;
     interval.tier = used.tier;
     interval.bucket_totals = used.bucket_totals;
+
     interval.broker = CoreSample {
         replicas: used.broker.replicas,
         follower_lags: used.broker.follower_lags,

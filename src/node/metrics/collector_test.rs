@@ -39,6 +39,7 @@ fn image(topics: u32) -> Arc<MetadataImage> {
         cores: 1,
         ..NodeRegistration::default()
     }));
+
     for topic in 0..topics {
         let id = u64::from(topic) + 1;
         let _ = image.apply(&MetadataRecord::TopicCreated(TopicCreated {
@@ -53,6 +54,7 @@ fn image(topics: u32) -> Arc<MetadataImage> {
             configs: Default::default(),
         }));
     }
+
     Arc::new(image)
 }
 
@@ -124,12 +126,14 @@ fn the_largest_are_named_and_nothing_of_the_rest_is_lost() {
     const MANY: u32 = 10_000;
     let image = image(MANY);
     let mut collector = MetricsCollector::new(NODE, 1);
+
     let groups = (0..MANY).map(|topic| progress(&format!("g{topic}"), topic, 0));
     let sample = GroupsSample {
         pages: vec![groups.collect()],
         ..GroupsSample::default()
     };
     collector.add_sample(SECOND, CoreId(0), MetricsSample::Groups(sample));
+
     let mut sample = interval(&image, (0..MANY).map(|topic| replica(topic, topic)));
     sample.requests.clients.extend((0..MANY).map(|client| {
         let principal = Principal::anonymous();
@@ -141,6 +145,7 @@ fn the_largest_are_named_and_nothing_of_the_rest_is_lost() {
         };
         (Some(Arc::new(ClientName { principal, id })), cost)
     }));
+
     let metrics = add_sample(&mut collector, 1, 0, sample).unwrap();
     let topics = &metrics.topics;
     let groups = &metrics.groups;
@@ -149,6 +154,7 @@ fn the_largest_are_named_and_nothing_of_the_rest_is_lost() {
         [topics.len(), groups.len(), clients.len()],
         [NAMED_ROWS_MAX + 1; 3]
     );
+
     let names = |index: usize| {
         [
             &*topics[index].name,
@@ -159,6 +165,7 @@ fn the_largest_are_named_and_nothing_of_the_rest_is_lost() {
     assert_eq!(names(0), ["t9999", "g9999", "c9999"]);
     assert_eq!(names(NAMED_ROWS_MAX - 1), ["t9000", "g9000", "c9000"]);
     assert_eq!(names(NAMED_ROWS_MAX), [OTHER_ROW_NAME; 3]);
+
     let total = u64::from((0..MANY).sum::<u32>());
     assert_eq!(metrics.total_traffic().in_bytes, total);
     assert_eq!(groups.iter().map(|g| g.lag_records).sum::<u64>(), total);
@@ -194,16 +201,19 @@ fn a_stuck_core_holds_nothing_up_and_is_counted_once() {
             metrics.cores[1].busy_fraction,
         )
     };
+
     assert_eq!(add_sample(&mut collector, 1, 0, sample(0)), None);
     assert_eq!(
         add_sample(&mut collector, 1, 1, sample(1)).map(summary),
         Some((200, 200, 0.25))
     );
+
     assert_eq!(add_sample(&mut collector, 2, 0, sample(0)), None);
     assert_eq!(
         add_sample(&mut collector, 3, 0, sample(0)).map(summary),
         Some((100, 200, 0.0))
     );
+
     assert_eq!(collector.finish_if_overdue(4 * SECOND), None);
     let metrics = collector.finish_if_overdue(9 * SECOND).unwrap();
     assert_eq!(summary(metrics), (100, 200, 0.0));
@@ -231,6 +241,7 @@ fn a_group_lags_by_the_age_of_its_first_open_record_and_not_by_a_marker() {
             remote_log_starts: [(key(2), Offset((second / 2).into()))].into(),
         };
         collector.add_sample(second * SECOND, CoreId(0), MetricsSample::Groups(sample));
+
         let ended = ReplicaSample {
             records_end: Some(Offset(9)),
             ..replica(1, 10)
@@ -242,11 +253,13 @@ fn a_group_lags_by_the_age_of_its_first_open_record_and_not_by_a_marker() {
         let replicas = [replica(0, 10 * second), ended, empty];
         last = add_sample(&mut collector, second, 0, interval(&image, replicas));
     }
+
     let groups = last.unwrap().groups;
     let lags = groups.iter().map(|group| {
         let topic = group.topic.as_deref().unwrap_or_default();
         (&*group.id, group.lag_records, group.lag_seconds, topic)
     });
+
     let expected = [
         ("never committed", 1_000, 99, "t0"),
         ("stopped", 601, 60, "t0"),
@@ -272,10 +285,12 @@ fn a_lag_is_only_known_while_the_leader_reports_the_end() {
             ..GroupsSample::default()
         };
         collector.add_sample(second * SECOND, CoreId(0), MetricsSample::Groups(sample));
+
         let metrics =
             add_sample(&mut collector, second, 0, interval(&image, [replica(0, 5)])).unwrap();
         assert_eq!(metrics.groups[0].lag_records, sum);
         assert_eq!(metrics.groups[0].is_lag_partial, end.is_none());
+
         let cores = collector.take_breakdown().lags;
         let lags = cores[0].iter().map(|row| row.lag.lag_records);
         assert_eq!(Vec::from_iter(lags), [Some(5), end.map(u64::from)]);
@@ -296,6 +311,7 @@ fn a_move_is_counted_by_its_reason() {
             epoch: 0,
         },
     });
+
     let metrics = add_sample(
         &mut MetricsCollector::new(NODE, 1),
         1,
@@ -321,6 +337,7 @@ fn each_request_to_the_bucket_counts_once_also_while_a_core_is_stuck() {
     let location = corelog_tier::parse_location("s3://archive", Some("region"), None, None);
     let record = MetadataRecord::Tier(TierChange::SetLocation(location.unwrap()));
     let _ = Arc::make_mut(&mut image).apply(&record);
+
     let mut collector = MetricsCollector::new(NODE, 2);
     let mut counts = Vec::<u64>::new();
     for (second, core, total) in [(1, 0, 3), (1, 1, 10), (2, 0, 5), (3, 0, 6), (3, 1, 30)] {
@@ -330,5 +347,6 @@ fn each_request_to_the_bucket_counts_once_also_while_a_core_is_stuck() {
             counts.push(metrics.tier.requests.iter().map(|row| row.requests).sum());
         }
     }
+
     assert_eq!(counts, [13, 2, 21]);
 }

@@ -102,6 +102,7 @@ impl GroupLagTracker {
                 .unwrap_or(&tracked.log_start);
             tracked.records_end = None;
         }
+
         self.cores[core].pending = Some((time, sample));
     }
 
@@ -120,6 +121,7 @@ impl GroupLagTracker {
             tracked.log_start = replica.log_start;
             tracked.records_end = replica.records_end;
         }
+
         for core in &mut self.cores {
             core.update_lags(now, &mut self.partitions);
         }
@@ -128,10 +130,12 @@ impl GroupLagTracker {
                 now - tracked.arrivals.last_observed().max(tracked.used_at) < UNSEEN_SECONDS_MAX;
             is_used && image.topic(key.topic).is_some()
         });
+
         let mut lags: HashMap<&String, GroupLag> = HashMap::new();
         for (name, lag) in self.cores.iter().flat_map(|core| &core.lags) {
             lags.entry(name).or_default().merge(lag);
         }
+
         let rows = lags.into_iter().map(|(name, lag)| RankingCandidate {
             key: name.clone(),
             size: lag.records as f64,
@@ -142,6 +146,7 @@ impl GroupLagTracker {
         let mut others = GroupLag::default();
         rest.iter().for_each(|(_, lag)| others.merge(lag));
         let others = (!rest.is_empty()).then_some((OTHER_ROW_NAME, others));
+
         let row = |(name, lag): (&str, GroupLag)| lag.to_row(name, image);
         let named = named.into_iter().chain(others).map(row);
         (named.collect(), rest.into_iter().map(row).collect())
@@ -182,6 +187,7 @@ impl CoreGroups {
         let Some((time, sample)) = self.pending.take() else {
             return;
         };
+
         let previous = std::mem::take(&mut self.reading_since);
         let mut lags: HashMap<&str, GroupLag> = HashMap::new();
         let mut by_partition = Vec::new();
@@ -193,9 +199,11 @@ impl CoreGroups {
                 reading_since = previous.get(&reader).copied().unwrap_or(self.sampled_at);
                 self.reading_since.insert(reader, reading_since);
             }
+
             let name = &row.group[..row.group.floor_char_boundary(GROUP_NAME_BYTES_MAX)];
             let sum = lags.entry(name).or_default();
             sum.members = sum.members.max(row.member_count);
+
             let tracked = partitions.get_mut(&partition_key(row));
             // An end from before this sample only gives a lower bound.
             let current = tracked
@@ -204,11 +212,13 @@ impl CoreGroups {
             let end = current.map(|partition| Offset(partition.arrivals.high_watermark()));
             let lag =
                 tracked.map(|tracked| tracked.group_lag(now, time.wall_ms, reading_since, row));
+
             if let Some(lag) = &lag {
                 sum.merge(lag);
                 sum.add_topic_lag(row.topic, lag.records, lag.seconds);
             }
             sum.is_partial |= end.is_none();
+
             let lag = end.and(lag.as_ref());
             by_partition.push(PartitionLag {
                 group: Arc::clone(&row.group),
@@ -221,6 +231,7 @@ impl CoreGroups {
                 },
             });
         }
+
         self.partition_lags = by_partition.into();
         let lags = lags.into_iter().map(|(name, lag)| (name.to_owned(), lag));
         self.sampled_at = time.seconds;
@@ -249,6 +260,7 @@ impl TrackedPartition {
         let offsets = lag_records(row.offset.map(|offset| offset.0), self.log_start.0..end);
         let first_unread = end - offsets.cast_signed();
         let records = offsets.saturating_sub(row.completed_count);
+
         // Some clients never commit past the marker that ends a transaction. If the content of the
         // last offset is unknown, assume that it is such a marker.
         let has_unread =
@@ -263,11 +275,13 @@ impl TrackedPartition {
             // them.
             seconds = seconds.min(self.arrivals.age_since(now, reading_since).unwrap_or(0.0));
         }
+
         let since_commit = match (row.member_count, row.committed_at) {
             (None, _) => 0.0,
             (_, Some(time)) => wall_ms.saturating_sub(time.0) as f64 / 1e3,
             (_, None) => seconds,
         };
+
         GroupLag {
             members: row.member_count,
             records,
@@ -291,6 +305,7 @@ impl GroupLag {
         self.uncommitted_seconds = self.uncommitted_seconds.max(other.uncommitted_seconds);
         self.last_commit = self.last_commit.max(other.last_commit);
         self.worst_partition = self.worst_partition.max(other.worst_partition);
+
         for (&topic, &(records, seconds)) in &other.by_topic {
             self.add_topic_lag(topic, records, seconds);
         }
@@ -319,6 +334,7 @@ impl GroupLag {
                     seconds: seconds.round() as u64,
                 })
             });
+
         ConsumerGroupMetrics {
             id: name.to_owned(),
             members: self.members.filter(|_| name != OTHER_ROW_NAME),

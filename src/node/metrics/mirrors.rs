@@ -56,11 +56,13 @@ impl MirrorSampler {
                 .mirror_statuses(partitions.iter().map(|partition| partition.key).collect())
                 .await
         };
+
         let now = broker.runtime().now();
         let previous = std::mem::take(self);
         for (kind, subject) in previous.active_warnings {
             broker.put_finding(kind, subject, None);
         }
+
         // This warning concerns the whole cluster, so one core reports it.
         if broker.core().0 == 0
             && let Some(message) = broker.image(unmirrored_warning)
@@ -68,6 +70,7 @@ impl MirrorSampler {
             let kind = FindingKind::MIRROR_INCOMPLETE;
             self.warn(broker, kind, FindingSubject::Cluster, &message);
         }
+
         let cluster_id = broker
             .image(MetadataImage::cluster_id)
             .map(|id| id.to_string())
@@ -89,6 +92,7 @@ impl MirrorSampler {
                 {
                     self.warn(broker, kind, subject, &message);
                 }
+
                 let mut report = status.report;
                 if let Some((report, _)) = &mut report {
                     report.message = report.explain(partition.role, &cluster_id);
@@ -98,6 +102,7 @@ impl MirrorSampler {
                     report,
                     partition.needs_process.then(|| now.since(since)),
                 );
+
                 if matches!(metrics.state, MirrorHealth::Waiting | MirrorHealth::Silent) {
                     self.waiting_since.insert(partition.group, since);
                 }
@@ -109,6 +114,7 @@ impl MirrorSampler {
                         &metrics.message,
                     );
                 }
+
                 metrics
             });
         rows.collect()
@@ -139,6 +145,7 @@ fn unmirrored_warning(image: &MetadataImage) -> Option<String> {
     let mut parts: Vec<_> = named
         .map(|topic| escape_control_chars(&topic.message))
         .collect();
+
     let other_count = topics.count();
     if other_count > 0 {
         parts.push(format!("and {other_count} more"));
@@ -154,6 +161,7 @@ fn led_mirrored_partitions(
     if image.topics().all(|topic| topic.mirror().is_none()) {
         return Vec::new();
     }
+
     let keys = replicas
         .iter()
         .filter(|replica| replica.is_leader)
@@ -191,6 +199,7 @@ fn derive_state(
         "" => summary.to_owned(),
         message => format!("{summary}: {}", escape_control_chars(message)),
     };
+
     // A report from long before the wait belongs to an earlier leadership or role, so its age
     // doesn't count.
     let silence = |waited: Duration| {
@@ -200,6 +209,7 @@ fn derive_state(
             waited
         }
     };
+
     (metrics.state, metrics.message) =
         match ((age < limit).then_some(report.state), waited.map(silence)) {
             (Some(MirroringState::Stranded), _) => (
@@ -231,6 +241,7 @@ fn derive_state(
                 (MirrorHealth::Silent, reason)
             }
         };
+
     metrics.skipped_offsets = report.skipped_offsets;
     metrics
 }
@@ -265,6 +276,7 @@ mod tests {
                 };
                 (report, Duration::from_secs(age))
             });
+
             let metrics = derive_state(
                 MirrorMetrics::default(),
                 report,

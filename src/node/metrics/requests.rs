@@ -37,6 +37,7 @@ pub(super) fn request_metrics(cores: &[IntervalSample]) -> Vec<ApiMetrics> {
         for ((api, code), count) in &core.requests.errors {
             *by_api.entry(*api).errors.entry(*code).or_default() += count;
         }
+
         // One phase of one API at a time, so that a histogram is not looked up for each sample.
         let apis: BTreeSet<ApiId> = core
             .requests
@@ -54,6 +55,7 @@ pub(super) fn request_metrics(cores: &[IntervalSample]) -> Vec<ApiMetrics> {
                 Some((t.queue + t.handle + t.send.unwrap_or_default(), t.weight))
             });
         }
+
         let commits = &core.broker.commits;
         if !commits.is_empty() {
             let totals = by_api.by_name.entry("Produce".to_owned()).or_default();
@@ -68,6 +70,7 @@ pub(super) fn request_metrics(cores: &[IntervalSample]) -> Vec<ApiMetrics> {
             });
         }
     }
+
     let rows = by_api.by_name.into_iter().map(|(api, totals)| {
         let errors = totals.errors.into_iter().map(|(code, count)| NamedCount {
             name: error_name(code),
@@ -94,6 +97,7 @@ pub(super) fn slowest_produce(cores: &[IntervalSample]) -> Option<SlowProduce> {
     let commits =
         commits.map(|commit| [commit.queue, commit.hop, commit.flush, commit.replication]);
     let slowest = commits.max_by_key(|phases| phases.iter().sum::<Duration>())?;
+
     let phases = slowest.map(|duration| u64::try_from(duration.as_micros()).unwrap_or(0));
     let [queue_us, hop_us, flush_us, replication_us] = phases;
     Some(SlowProduce {

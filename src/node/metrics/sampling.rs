@@ -64,11 +64,13 @@ async fn sample_core(broker: Broker, meter: RequestMeter, samples: SampleSender)
         .expect("the interval fits in 64 bits of nanoseconds");
     let mut mirrors = MirrorSampler::default();
     let mut last = (rt.now(), rt.busy_time());
+
     while !samples.is_disconnected() {
         // A timer may fire slightly early. Adding a tenth prevents a very short interval after
         // that.
         let due = Monotonic((rt.now().0 + interval_ns / 10).next_multiple_of(interval_ns));
         rt.sleep(due.since(rt.now())).await;
+
         let now = rt.now();
         let busy = rt.busy_time();
         let previous = std::mem::replace(&mut last, (now, busy));
@@ -97,6 +99,7 @@ async fn sample_groups(broker: Broker, samples: SampleSender) {
         let offsets = to_u32(sample.pages.iter().map(Vec::len).sum());
         let pause = PAUSE_PER_OFFSET * offsets
             + PAUSE_PER_REMOTE_PARTITION * to_u32(sample.remote_high_watermarks.len());
+
         let _ = samples.try_send((broker.core(), MetricsSample::Groups(sample)));
         broker.runtime().sleep(SAMPLE_INTERVAL.max(pause)).await;
     }

@@ -26,12 +26,14 @@ impl TierAggregator {
         if image.tier_location().is_none() {
             return TierMetrics::default();
         }
+
         let mut problems = BTreeMap::new();
         let mut rows = Vec::new();
         for finding in cores.iter().flat_map(|core| &core.tier.findings) {
             let entry = problems.entry((finding.kind, None));
             entry.or_insert_with(|| to_problem(finding, None));
         }
+
         for partition in cores.iter().flat_map(|core| &core.tier.partitions) {
             let Some(topic) = image.topic(partition.key.topic) else {
                 continue;
@@ -47,6 +49,7 @@ impl TierAggregator {
                     to_problem(finding, Some((&topic.name, partition.key.partition.0)))
                 });
             }
+
             rows.push(TieredTopicMetrics {
                 topic: topic.name.clone(),
                 partitions: 1,
@@ -57,6 +60,7 @@ impl TierAggregator {
                 pending_seconds: partition.pending_seconds,
             });
         }
+
         TierMetrics {
             topics: TieredTopicMetrics::merge_by_topic(rows.iter()),
             problems: problems.into_values().collect(),
@@ -86,6 +90,7 @@ impl TierAggregator {
             }
             *previous = totals;
         }
+
         rows
     }
 }

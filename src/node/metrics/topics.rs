@@ -65,6 +65,7 @@ impl TopicAggregator {
             *delivered.entry(*key).or_default() += bytes;
             sums.entry(key.topic).or_default().traffic.out_bytes += bytes;
         }
+
         let mut hot = Vec::new();
         let mut shares = Vec::new();
         for (core, interval) in (0..).zip(cores) {
@@ -77,6 +78,7 @@ impl TopicAggregator {
                 ));
             }
             active.sort_by_key(|entry| (Reverse(entry.work), entry.replica.key));
+
             let core_work = active.iter().map(|entry| entry.work).sum::<u64>() as f64;
             let led = active.iter().filter(|entry| entry.replica.is_leader);
             let led = led.filter_map(|entry| {
@@ -85,6 +87,7 @@ impl TopicAggregator {
             hot.extend(led.take(HOT_PARTITIONS_MAX));
             shares.push(core_shares(&active, core_work, &cluster.image));
         }
+
         hot.sort_by_key(|(work, _)| Reverse(*work));
         hot.truncate(HOT_PARTITIONS_MAX);
         let (topics, others) = self.rank(seconds, sums, cluster);
@@ -120,6 +123,7 @@ impl TopicAggregator {
                 row: sum,
             }
         });
+
         let (mut named, others) = self.0.split(seconds, rows);
         named.extend((!others.is_empty()).then(|| TopicMetrics {
             name: OTHER_ROW_NAME.to_owned(),
@@ -138,6 +142,7 @@ impl<'a> ActiveReplica<'a> {
         let bytes = counters.written_bytes.max(counters.in_bytes);
         let batches = counters.written_batches.max(counters.in_batches);
         let work = bytes + batches * BATCH_OVERHEAD_BYTES + out_bytes.div_ceil(READS_PER_WRITE);
+
         (work > 0).then(|| Self {
             replica,
             traffic: ClientTraffic {
@@ -178,6 +183,7 @@ pub(super) fn partition_breakdown(cores: &[IntervalSample]) -> PartitionBreakdow
         )
     });
     let led = replicas.filter(|replica| replica.is_leader);
+
     PartitionBreakdown {
         traffic: written
             .map(|replica| (replica.key, produce_traffic(replica)))
@@ -233,6 +239,7 @@ fn core_shares(
             .or_insert((0, entry))
             .0 += entry.work;
     }
+
     let mut topics: Vec<_> = topics.into_iter().collect();
     topics.sort_unstable_by_key(|(id, (work, _))| (Reverse(*work), *id));
     let shares = topics.into_iter().filter_map(|(id, (work, busiest))| {

@@ -28,6 +28,7 @@ pub(crate) async fn inspect_node_files(rt: &Runtime, dir: &Path) -> io::Result<V
         let path = dir.join(name);
         problems.push(FileProblem { path, description });
     }
+
     let present = placement::list_journals(rt, dir).await?;
     let path = dir.join(placement::FILE_NAME);
     match JournalPlacement::load(rt, dir).await {
@@ -51,6 +52,7 @@ pub(crate) async fn inspect_node_files(rt: &Runtime, dir: &Path) -> io::Result<V
         // The first start may have been killed before it wrote the placement.
         Ok(None) => {}
     }
+
     Ok(problems)
 }
 
@@ -70,10 +72,12 @@ mod tests {
         identity::form_single_node_cluster(rt, dir.path(), member, None)
             .await
             .unwrap();
+
         let placement = JournalPlacement::for_cores(rt, None, 1);
         let journal = format!("journal/{:016x}", placement.journals[0].0);
         fs::create_dir_all(dir.path().join(journal)).unwrap();
         placement.commit(rt, dir.path()).await.unwrap();
+
         change(dir.path());
         let problems = inspect_node_files(rt, dir.path()).await.unwrap();
         let names: Vec<_> = problems
@@ -82,6 +86,7 @@ mod tests {
             .map(|path| path.to_str().unwrap().split('/').next().unwrap())
             .collect();
         assert_eq!(names, expected);
+
         let refused = load_data_dir_state(rt, dir.path(), None).await.is_err();
         let identity_files = ["node.json", "member.json"];
         assert_eq!(

@@ -32,6 +32,7 @@ pub fn verify(dir: &Path) -> Result<Vec<VerifyFinding>, Error> {
         let problems = inspect_node_files(rt, dir)
             .await
             .with_context(|| format!("list {}", dir.display()))?;
+
         let node_findings = problems.into_iter().map(|problem| VerifyFinding {
             path: problem.path,
             bytes: 0..0,
@@ -87,6 +88,7 @@ pub fn recover(
         .is_some()
         .then(|| check_same_user(dir).and_then(|()| lock_data_dir(dir)))
         .transpose()?;
+
     block_on_core(dir, async move |rt, dir| {
         let (_, member) = load_membership(rt, dir).await?;
         let secret = std::env::var("CORELOG_CLUSTER__SECRET");
@@ -133,6 +135,7 @@ fn check_same_user(dir: &Path) -> Result<(), Error> {
     if owner_uid == process_uid {
         return Ok(());
     }
+
     Err(Error::new(format!(
         "{} belongs to the user with the id {owner_uid}: run this command as that user, such as with `sudo -u '#{owner_uid}'`",
         dir.display()
@@ -151,6 +154,7 @@ fn block_on_core<T: Send + 'static>(
         cpu: None,
     };
     let runtime = choose_runtime(None).map_err(Error::new)?;
+
     let cores = corelog_rt::start(
         runtime.kind(),
         vec![plan],
@@ -165,6 +169,7 @@ fn block_on_core<T: Send + 'static>(
             }
         },
     );
+
     cores.context("start a core")?.join();
     let result = receiver.recv();
     result.map_err(|_| "the core stopped before the command had finished")?

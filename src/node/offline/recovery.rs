@@ -78,6 +78,7 @@ async fn list_or_recover(
         .local_entry()
         .ok_or("this node is no longer a member")?;
     let local = local.clone();
+
     let others = member
         .members()
         .filter(|peer| peer.replica != local.replica);
@@ -87,11 +88,13 @@ async fn list_or_recover(
     } else {
         None
     };
+
     let is_copy = lost.is_some() && is_running_elsewhere(rt, &local, credentials).await;
     if let Some(lost) = lost.filter(|_| !is_copy && !others.is_empty()) {
         check_lost_nodes(lost, &member, &others)?;
         check_members_are_down(rt, identity, &member, &others, credentials).await?;
     }
+
     let (mut logs, placement) = match scanned {
         Some(scanned) => scanned,
         None => scan_logs(rt, dir, identity.node).await?,
@@ -99,6 +102,7 @@ async fn list_or_recover(
     logs.numbering = numbering;
     let partitions = logs.partitions();
     let tier_location = logs.tier_location().cloned();
+
     let mut new_cluster = None;
     if lost.is_some() {
         check_free_space(rt, dir, logs.unsettled_bytes, &placement).await?;
@@ -109,11 +113,13 @@ async fn list_or_recover(
             .get_or_insert_with(|| new_recovered_cluster_id(rt));
         member.save(rt, dir).await?;
         force_single_member(rt, dir, logs, cluster, local.replica, placement).await?;
+
         let member = sole_member(member, local, is_copy);
         let node = identity.node;
         save_recovered_membership(rt, dir, NodeIdentity { node, cluster }, &member).await?;
         new_cluster = Some(cluster.to_string());
     }
+
     let others = others.into_iter();
     Ok(RecoveryReport {
         node: identity.node,
@@ -179,6 +185,7 @@ async fn scan_for_unlisted_members(
     let (logs, placement) = scan_logs(rt, dir, node)
         .await
         .with_context(|| format!("{advice}. If it doesn't start"))?;
+
     let logged = logs
         .members()
         .into_iter()
@@ -189,6 +196,7 @@ async fn scan_for_unlisted_members(
         incarnation: entry.incarnation,
         address: None,
     }));
+
     if others.is_empty() && !logs.is_forked && member.recovery_target.is_none() {
         Err(advice.into())
     } else {
@@ -212,11 +220,13 @@ fn check_lost_nodes(
             "node {unknown_id} is not one of the other members of this cluster"
         )));
     }
+
     // Allow this even for the only voter, which may have no replica of the partitions on the
     // others.
     if others.iter().all(|peer| is_lost(&peer)) {
         return Ok(());
     }
+
     let voter_count = member.voters.len();
     let surviving_voters = voter_count - member.voters.iter().filter(is_lost).count();
     if 2 * surviving_voters > voter_count {
@@ -226,6 +236,7 @@ fn check_lost_nodes(
              of this directory may be recovered while the node runs ({CREDENTIALS_HINT})"
         )));
     }
+
     let other_ids: Vec<String> = others.iter().map(|p| p.replica.node.to_string()).collect();
     Err(Error::new(format!(
         "this node can only continue without all others, because no controller quorum is left. See first which of the nodes that \
@@ -274,6 +285,7 @@ async fn check_members_are_down(
         // An interrupted recovery may already have removed the other members from some logs.
         Some(_) => "put back the copy of this directory that was made before, and start it",
     };
+
     for peer in others {
         let mut response = query_peer(rt, &peer.name, credentials).await;
         // The name server may be down, so try the last address. Any program may have it by now, so
@@ -283,6 +295,7 @@ async fn check_members_are_down(
                 .await
                 .or(response);
         }
+
         let evidence = match response {
             Ok(introduction) if !is_in_same_cluster(identity, &introduction) => continue,
             Ok(_) => "it is a member of this cluster".to_owned(),
@@ -298,6 +311,7 @@ async fn check_members_are_down(
             peer.name, peer.replica.node
         )));
     }
+
     Ok(())
 }
 
@@ -314,6 +328,7 @@ async fn check_free_space(
     if space.free_bytes >= needed {
         return Ok(());
     }
+
     let dir = dir.display();
     let free_mib = space.free_bytes >> 20;
     let needed_mib = needed >> 20;
@@ -400,6 +415,7 @@ mod tests {
         check(2, 2, &[2], Ok(()));
         check(3, 5, &[2, 3, 4, 5], Ok(()));
         check(1, 2, &[2], Ok(()));
+
         check(3, 3, &[2], Err("have a controller quorum without"));
         check(3, 5, &[4, 5], Err("have a controller quorum without"));
         check(5, 5, &[3, 4, 5], Err("pass --lost 2,3,4,5 there"));
@@ -429,6 +445,7 @@ mod tests {
             cluster: ClusterId([7; 16]),
         };
         let credentials = PeerCredentials::default();
+
         for (recovers, remedy) in [
             (None, "start this one again"),
             (Some(ClusterId([8; 16])), "put back the copy"),
@@ -440,6 +457,7 @@ mod tests {
                     drop(listener.accept().await);
                 }
             };
+
             let error = tokio::select! {
                 gone = gone => gone.unwrap_err().to_string(),
                 () = hangs_up => unreachable!(),
@@ -475,6 +493,7 @@ mod tests {
         let seceded_to =
             |cluster, incarnation| seceded_to(identity, &local, &peer(cluster, incarnation));
         let other = || Some(cluster(8, 1, 1));
+
         assert_eq!(seceded_to(other(), 102), Some(ClusterId([8; 16])));
         // The peer has joined another cluster with another disk.
         assert_eq!(seceded_to(other(), 99), None);

@@ -64,6 +64,7 @@ impl AddressProof {
         if request[0] == PROOF_REQUEST[0] {
             stream.read_exact(&mut request[1..]).await?;
         }
+
         if request == PROOF_REQUEST {
             stream.write_all(&self.0).await?;
         }
@@ -107,6 +108,7 @@ pub(super) fn listen_on_reserved_port(address: SocketAddr) -> io::Result<TcpList
         SocketAddr::V4(_) => TcpSocket::new_v4()?,
         SocketAddr::V6(_) => TcpSocket::new_v6()?,
     };
+
     socket.set_reuseaddr(true)?;
     socket.set_reuseport(true)?;
     socket.bind(address)?;

@@ -63,6 +63,7 @@ impl AnonymousAclCreator {
                 if outcome.is_ok() {
                     tracing::info!("created ACLs that allow User:ANONYMOUS everything");
                 }
+
                 let mut latest = this
                     .latest_attempt
                     .lock()
@@ -86,6 +87,7 @@ fn anonymous_acls() -> Vec<Acl> {
         operation: AclOperation::All,
         permission: Permission::Allow,
     };
+
     let resources = [
         (ResourceType::Topic, "*"),
         (ResourceType::Group, "*"),

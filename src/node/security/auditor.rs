@@ -71,6 +71,7 @@ impl SecurityAuditor {
             return;
         }
         last_logged_ms.store(time.0, Ordering::Relaxed);
+
         tracing::warn!(%address, "refused a machine that wants to join: {reason}");
         let write_line = move |audit: &AuditLog| {
             audit.record_login(AuditedLogin {
@@ -91,6 +92,7 @@ impl SecurityAuditor {
         if let Some(access) = self.access.get() {
             return write_line(access.audit());
         }
+
         // The lock is held across the write, so that only one thread has the file open.
         let guard = self.settings.lock().await;
         let settings = guard.clone();

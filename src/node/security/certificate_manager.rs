@@ -73,6 +73,7 @@ pub(super) fn certificate_spec(
 ) -> CertificateSpec {
     let mut hosts = local_names();
     hosts.extend(settings.security.names.iter().cloned());
+
     let mut listens = vec![settings.http_listen];
     for listener in settings.listeners().unwrap_or_default() {
         hosts.push(listener.advertised_host);
@@ -82,12 +83,14 @@ pub(super) fn certificate_spec(
         hosts.push(settings.native_advertised_host(listen));
         listens.push(listen);
     }
+
     hosts.extend(peer_address.map(|peer_address| peer_address.name.host.clone()));
     let addresses = listens
         .iter()
         .map(|address| address.ip())
         .filter(|address| !address.is_unspecified());
     hosts.extend(addresses.map(|address| address.to_string()));
+
     hosts.sort();
     hosts.dedup();
     CertificateSpec {
@@ -116,6 +119,7 @@ impl CertificateManager {
         applicant_tls: Option<MutualTls>,
     ) -> Result<Self, Error> {
         dir.store_authority(&keys)?;
+
         let authority = keys.signer();
         let is_usable = |identity: &KeyWithChain| {
             spec.is_met_by(identity, now())
@@ -129,10 +133,12 @@ impl CertificateManager {
                 key.identity
             }
         };
+
         let tls =
             applicant_tls.unwrap_or_else(|| MutualTls::new(authority.anchor(), &stored, stage));
         tls.trusted().replace(keys.anchors());
         tls.set_identity(&stored);
+
         let active_keys = watch::Sender::new(ActiveKeys {
             keys: keys.clone(),
             certificate_expiry: stored.certificate().not_after,
@@ -162,9 +168,11 @@ impl CertificateManager {
     fn publish(&self) {
         let keys = self.keys.clone();
         let expires = self.stored_identity.certificate().not_after;
+
         set_expiry_metric("node", expires);
         CERTIFICATE_LIFETIME.set("node", self.spec.lifetime.as_secs_f64());
         set_expiry_metric("authority", keys.signer().anchor().not_after());
+
         self.active_keys.send_replace(ActiveKeys {
             keys,
             certificate_expiry: expires,
@@ -182,6 +190,7 @@ impl CertificateManager {
         let keys = step.apply(&self.keys)?;
         self.keys = run_blocking(move || dir.store_authority(&keys).map(|()| keys)).await?;
         self.tls.trusted().replace(self.keys.anchors());
+
         if self
             .keys
             .signer()

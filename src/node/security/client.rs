@@ -140,6 +140,7 @@ impl SecurityClient {
         if status.feature_level > *SUPPORTED_FEATURE_LEVELS.start() {
             check_feature_level(status.feature_level, LEVEL_OF_JOIN_TOKENS)?;
         }
+
         let request = SecurityRequest::Manage(request);
         let started_at = Instant::now();
         loop {
@@ -165,6 +166,7 @@ impl SecurityClient {
     ) -> Result<(), Error> {
         let reports = self.member_statuses().await?;
         check_members_ready(&reports, LEVEL_OF_SAFETY_RULES)?;
+
         let statuses = reports.iter().flat_map(|report| &report.status);
         let members: Vec<&SecurityStatus> =
             statuses.filter(|status| status.node.is_some()).collect();
@@ -181,6 +183,7 @@ impl SecurityClient {
                 on_progress(EnableProgress::AnonymousAllowed);
             }
         }
+
         for stage in [
             PeerTlsStage::Accept,
             PeerTlsStage::Dial,
@@ -207,6 +210,7 @@ impl SecurityClient {
                 _ => sleep(QUERY_INTERVAL).await,
             }
         };
+
         Err(error.context(format!(
             "create the ACLs for User:ANONYMOUS on {}",
             self.bootstrap
@@ -224,6 +228,7 @@ impl SecurityClient {
                 },
                 Err(error) => error,
             };
+
             if started_at.elapsed() > STEP_TIMEOUT {
                 let stage = stage.name();
                 return Err(error
@@ -246,6 +251,7 @@ impl SecurityClient {
                 self.bootstrap
             )));
         };
+
         let query = |(node, name): (i32, String)| {
             let name = if node == bootstrap_node {
                 self.bootstrap.clone()
@@ -265,6 +271,7 @@ impl SecurityClient {
                 NodeSecurityReport { node, name, status }
             }
         };
+
         let queries: JoinSet<_> = bootstrap_status.members.into_iter().map(query).collect();
         let mut reports = queries.join_all().await;
         reports.sort_by_key(|report| report.node);
@@ -307,6 +314,7 @@ pub(super) fn check_members_ready(
     let statuses = reports.iter().flat_map(|report| &report.status);
     let level = statuses.map(|status| status.feature_level).max();
     level.map_or(Ok(()), |level| check_feature_level(level, level_min))?;
+
     match describe_lagging_nodes(reports, PeerTlsStage::Off) {
         Some(reason) => Err(Error::new(format!(
             "nothing was changed, because each node must run and have its certificate: {reason}"
@@ -328,6 +336,7 @@ fn describe_lagging_nodes(reports: &[NodeSecurityReport], stage: PeerTlsStage) -
             };
             Some(format!("node {node} at {name} ({reason})"))
         });
+
     let details: Vec<String> = details.collect();
     (!details.is_empty()).then(|| details.join(", "))
 }

@@ -67,6 +67,7 @@ impl TokenEnrolment {
             needs_key: true,
             ..self.machine()
         };
+
         match or(self.send_join(machine), proof.serve(listener)).await? {
             GrantedCredentials::Key(keys) => Ok(keys),
             GrantedCredentials::Certificate(..) => {
@@ -105,12 +106,14 @@ impl TokenEnrolment {
         if self.peer_names.is_empty() {
             return Err("the token needs a node to join: name one with --join HOST:9292".into());
         }
+
         let connector =
             Connector::from_config(key_holder_client_config(vec![self.token.authority()], None));
         let request = SecurityRequest::Join {
             token: self.token.encode().expose_secret().to_owned(),
             machine: Some(machine),
         };
+
         let mut next_log_at = Instant::now();
         loop {
             let mut failures = Vec::new();
@@ -120,9 +123,11 @@ impl TokenEnrolment {
                     Err(error) => failures.push((name, error)),
                 }
             }
+
             if let Some(error) = permanent_failure(&failures) {
                 return Err(error.into());
             }
+
             if Instant::now() >= next_log_at {
                 let details: Vec<_> = failures
                     .iter()
@@ -170,6 +175,7 @@ fn parse_join_reply(
         }
         _ => None,
     };
+
     granted.ok_or_else(|| format!("{name} has not sent the authority that the token names").into())
 }
 
@@ -187,6 +193,7 @@ fn permanent_failure(failures: &[(&String, SendError)]) -> Option<String> {
             JoinTokenError::WrongAuthority
         ));
     }
+
     let (name, _) = failures.first()?;
     (failed_with(TlsHandshakeFailure::NotTls).count() == failures.len()).then(|| {
         format!(

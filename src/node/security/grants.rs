@@ -56,11 +56,13 @@ pub(super) fn decide_grant(
     let Some(machine) = machine else {
         return JoinGrant::RetryLater("the machine runs an older version of corelog");
     };
+
     let has_same_data_dir =
         |member: &&MemberInfo| member.incarnation == machine.incarnation && member.incarnation != 0;
     let voters = members.iter().filter(|member| !member.is_learner);
     let has_majority =
         voters.clone().filter(|voter| is_running(voter)).count() > voters.count() / 2;
+
     match members.iter().find(has_same_data_dir) {
         Some(member) if is_running(member) => {
             JoinGrant::RetryLater("a node with this data directory is running")
@@ -102,6 +104,7 @@ mod tests {
                 machine.as_ref(),
             )
         };
+
         assert_eq!(check(5, 3, None), JoinGrant::Key);
         assert_eq!(
             check(6, 1, Some((13, false))),
@@ -112,6 +115,7 @@ mod tests {
             check(6, 1, Some((99, false))),
             JoinGrant::CertificateWithoutQuorum
         );
+
         for (feature_level, machine) in [
             (6, None),
             (6, Some((12, true))),

@@ -125,6 +125,7 @@ impl SecurityHandler {
         tokio::spawn(CertificateManager::renewal_loop(Arc::clone(
             &handler.certificate_manager,
         )));
+
         let this = Arc::clone(&handler);
         let housekeeping = Handle::current();
         // Operators have their own limit, so that other callers can't lock them out.
@@ -147,12 +148,14 @@ impl SecurityHandler {
                         ),
                     }
                 });
+
                 let reply = reply
                     .await
                     .unwrap_or_else(|_| SecurityReply::Later("it is stopping".into()));
                 serde_json::to_vec(&reply).expect("a reply always serializes to JSON")
             })
         });
+
         handler
     }
 
@@ -177,6 +180,7 @@ impl SecurityHandler {
             self.cluster.set(cluster).is_ok(),
             "a node joins only one cluster"
         );
+
         let this = Arc::clone(self);
         tokio::spawn(async move {
             while member_list
@@ -250,6 +254,7 @@ impl SecurityHandler {
             Ok(token) => self.redeem_token(&token, machine, address).await,
             Err(reason) => Err(reason),
         };
+
         if let Err(LedgerError::Refused(reason)) = result {
             let is_signed = !matches!(
                 reason,
@@ -280,6 +285,7 @@ impl SecurityHandler {
             None if self.tls.is_forming() => JoinGrant::KeyForInitialMember,
             None => JoinGrant::RetryLater("it is not a member yet"),
         };
+
         let location = self.check_address(grant, machine, address).await;
         if let Err(reason) = &location
             && machine.is_none_or(|machine| machine.needs_key)
@@ -290,6 +296,7 @@ impl SecurityHandler {
                 .await;
             return Ok(SecurityReply::Later(reason.clone()));
         }
+
         let id = token.id();
         let record = TokenRecord::new(token).with_use(machine_hash(machine, address));
         match grant {
@@ -312,6 +319,7 @@ impl SecurityHandler {
                 committed => committed?,
             },
         }
+
         let keys = self.keys();
         let key = || SecurityReply::Authority {
             pem: keys.to_pem().expose_secret().to_owned(),
@@ -329,6 +337,7 @@ impl SecurityHandler {
                 "a short certificate".to_owned(),
             ),
         };
+
         let change = format!("used the join token {id} for {granted}");
         self.auditor
             .log_change(address, token_principal(token), change)
@@ -353,6 +362,7 @@ impl SecurityHandler {
             }
             _ => return Ok(()),
         };
+
         let listening = machine.filter(|machine| machine.needs_key);
         let evidence = AddressEvidence {
             proof: listening.map(|machine| AddressProof::from_secret(&machine.secret)),
@@ -362,6 +372,7 @@ impl SecurityHandler {
         if evidence.matches_any(&names).await {
             return Ok(());
         }
+
         Err(format!(
             "only the machine at {} gets the authority's key. Start the node there, or copy \
              authority.key from another node into its security directory",
@@ -386,6 +397,7 @@ impl SecurityHandler {
             let reason = "it has just started, and waits for the controller quorum";
             return Err(LedgerError::NoQuorum(reason.into()));
         }
+
         self.ledger.record_locally(id, record).await
     }
 
@@ -413,6 +425,7 @@ impl SecurityHandler {
                         .any(|name| *name == record.authority)
                 };
                 records.retain(|_, record| record.expires_ms > now().0 && is_trusted(record));
+
                 return Ok(SecurityReply::Tokens(
                     records
                         .into_iter()
@@ -442,10 +455,12 @@ impl SecurityHandler {
                         }
                     },
                 };
+
                 self.ledger.commit(&id, record.into_revocation()).await?;
                 format!("revoked the join token {id}")
             }
         };
+
         self.auditor
             .log_change(address, operator_principal(), change)
             .await;
@@ -460,6 +475,7 @@ impl SecurityHandler {
         if let Err(error) = manager.rotate(step).await {
             return SecurityReply::Refused(error.to_string());
         }
+
         let keys = self.keys();
         let after = AuthorityFingerprints::from_keys(&keys);
         if after != before {
@@ -479,6 +495,7 @@ impl SecurityHandler {
                 .log_change(address, operator_principal(), change)
                 .await;
         }
+
         keys.next()
             .map_or(SecurityReply::Done, |next| SecurityReply::Authority {
                 pem: next.to_pem().expose_secret().to_owned(),
@@ -509,6 +526,7 @@ impl SecurityHandler {
             authorities: Some(AuthorityFingerprints::from_keys(&active.keys)),
             ..SecurityStatus::default()
         };
+
         if let Some(cluster) = self.cluster.get() {
             let members = cluster.directories.members().into_iter();
             status.members = members.map(|member| (member.node, member.name)).collect();
@@ -577,6 +595,7 @@ mod tests {
         let dir = SecurityDir::new(path);
         let keys = AuthorityKeyRing::from(CertificateAuthority::generate(now()).unwrap());
         let spec = certificate_spec(&settings, CertificateHolder::UnjoinedNode, None);
+
         let manager =
             CertificateManager::open(dir.clone(), keys.clone(), spec, PeerTlsStage::Off, None)
                 .unwrap();
@@ -596,6 +615,7 @@ mod tests {
         let tls = handler.tls();
         let address = ([127, 0, 0, 1], 1).into();
         let send = |holder, request| handler.handle_request(Requester { address, holder }, request);
+
         let join = |expires_in_ms| {
             let token = keys
                 .signer()
@@ -607,6 +627,7 @@ mod tests {
             }
         };
         let stage = PeerTlsStage::Dial;
+
         for holder in [CertificateHolder::Other, CertificateHolder::Applicant] {
             for request in [
                 SecurityRequest::Status,
@@ -626,26 +647,31 @@ mod tests {
             }
         }
         assert_eq!(tls.take_requested_stage(), None);
+
         let by_node = send(
             CertificateHolder::UnjoinedNode,
             SecurityRequest::Manage(OperatorRequest::ListTokens),
         )
         .await;
         assert!(matches!(by_node, SecurityReply::Refused(_)));
+
         let early = send(CertificateHolder::Other, join(600_000)).await;
         assert!(
             matches!(early, SecurityReply::Later(_)),
             "it may have a cluster"
         );
+
         tls.set_forming(true);
         let forming = send(CertificateHolder::Other, join(600_000)).await;
         assert!(matches!(forming, SecurityReply::Authority { .. }));
+
         let stranger = Requester {
             address: ([127, 0, 0, 2], 1).into(),
             holder: CertificateHolder::Other,
         };
         let unlisted = handler.handle_request(stranger, join(600_000)).await;
         assert!(matches!(unlisted, SecurityReply::Later(_)), "not in --join");
+
         let SecurityReply::Status(status) = send(
             CertificateHolder::UnjoinedNode,
             SecurityRequest::Advance { stage },

@@ -46,6 +46,7 @@ fn each_variant_has_a_sample() {
             SecurityRequest::Manage(OperatorRequest::Rotate(RotationRequest::Drop { .. })),
         ]
     );
+
     let replies = replies().into_iter().chain(replies_of_level_6());
     assert_each_variant!(
         replies.map(|(_, reply)| reply),
@@ -84,6 +85,7 @@ fn requests() -> Named<SecurityRequest> {
         machine: None,
     };
     let advance = |stage| SecurityRequest::Advance { stage };
+
     vec![
         ("request/join", join),
         ("request/status", SecurityRequest::Status),
@@ -138,6 +140,7 @@ fn requests_of_level_6() -> Named<SecurityRequest> {
     let record = OperatorRequest::RecordToken { token: token() };
     let revoke = OperatorRequest::RevokeToken { token: token() };
     let rotate = |step| SecurityRequest::Manage(OperatorRequest::Rotate(step));
+
     vec![
         ("request/join/machine", join),
         ("request/token/record", SecurityRequest::Manage(record)),
@@ -180,6 +183,7 @@ fn replies_of_level_6() -> Named<SecurityReply> {
         }),
         ..status()
     };
+
     vec![
         ("reply/certificate", certificate),
         (

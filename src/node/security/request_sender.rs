@@ -71,6 +71,7 @@ pub(super) async fn send_request(
     let resolved = timeout(RESOLVE_TIMEOUT, lookup_host((&*name.host, name.port))).await;
     let resolved = resolved.unwrap_or_else(|_| Err(io::Error::other("no name server answers")));
     let resolved = resolved.map(|addresses| addresses.map(|address| address.ip()).collect());
+
     for address in prefer_non_loopback(normalize_lookup(resolved).map_err(SendError::new)?) {
         let sending = send_to_address(SocketAddr::new(address, name.port), connector, &body);
         let sent = timeout(REPLY_TIMEOUT, sending).await;
@@ -82,6 +83,7 @@ pub(super) async fn send_request(
             Err(_) => {}
         }
     }
+
     Err(failure)
 }
 

@@ -61,15 +61,18 @@ impl RotationStep {
     ) -> Result<(), Error> {
         let reports = client.member_statuses().await?;
         check_members_ready(&reports, LEVEL_OF_JOIN_TOKENS)?;
+
         let mut nodes = Vec::new();
         for report in reports {
             let too_old = || format!("node {} runs an older version of corelog", report.node);
             nodes.push((report.name, report.status?.authorities.ok_or_else(too_old)?));
         }
+
         // The first node decides which authority is added. Nodes that have added one come first, so
         // the authority of an interrupted or faster command wins.
         nodes.sort_by_key(|(_, trusted)| trusted.next.is_none());
         let (names, per_node): (Vec<_>, Vec<_>) = nodes.into_iter().unzip();
+
         let mut step = self.build_request(&per_node, keys)?;
         for name in names {
             let reply = client
@@ -80,6 +83,7 @@ impl RotationStep {
                 step = RotationRequest::Add { pem };
             }
         }
+
         sleep(LISTENER_RELOAD_WAIT).await;
         Ok(())
     }
@@ -107,6 +111,7 @@ impl RotationStep {
                 "nothing was changed: run `corelog security authority {step}` first"
             )))
         };
+
         let added = per_node.iter().find_map(|trusted| trusted.next.clone());
         let reissued = per_node.iter().find(|trusted| trusted.previous.is_some());
         let reissued = reissued.map(|trusted| trusted.signer.clone());
@@ -115,6 +120,7 @@ impl RotationStep {
                 .iter()
                 .all(|trusted| trusted.next.as_ref().unwrap_or(&trusted.signer) == new)
         };
+
         match (self, added, reissued) {
             (Self::Add, _, None) => {
                 let pem = keys

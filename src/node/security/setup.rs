@@ -34,14 +34,17 @@ pub fn init_security_dir(dir: &SecurityDir) -> Result<(), Error> {
             Ok(())
         }
     };
+
     // Check before the lock, which a running node holds. Check again after it, because another
     // `init` may have been faster.
     check_no_authority()?;
     let _lock = dir.lock()?;
     check_no_authority()?;
+
     dir.create_admin()?;
     let keys = AuthorityKeyRing::from(CertificateAuthority::generate(now())?);
     dir.store_authority(&keys)?;
+
     let spec = certificate_spec(
         &NodeSettings::default(),
         CertificateHolder::UnjoinedNode,
@@ -100,6 +103,7 @@ pub(crate) fn operator_tls(data: &Path, stage: PeerTlsStage) -> Result<Option<Mu
     let Some(keys) = dir.map(|dir| dir.load_authority()).transpose()?.flatten() else {
         return Ok(None);
     };
+
     let identity = issue_operator_identity(keys.signer())?;
     let tls = MutualTls::new(keys.signer().anchor(), &identity, stage);
     tls.trusted().replace(keys.anchors());

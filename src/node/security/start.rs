@@ -120,11 +120,13 @@ pub(crate) async fn start(
         settings.set_startup_security(None);
         return Ok(None);
     };
+
     let stage = settings.stage_at_start();
     let source = find_authority_source(settings, &dir)?;
     // Only the exit of the process releases the lock, because a write may still hang on another
     // thread.
     std::mem::forget(dir.lock()?);
+
     let (member, holder) = match dir_state {
         DataDirState::Blank(member) => (member, CertificateHolder::UnjoinedNode),
         DataDirState::Member(_, member) => {
@@ -133,6 +135,7 @@ pub(crate) async fn start(
         }
     };
     let spec = certificate_spec(settings, holder, None);
+
     let credentials = match source {
         AuthoritySource::Stored(keys) => {
             StartupCredentials::HasKey(start_handler(settings, &dir, keys, spec, None).await?)
@@ -157,10 +160,12 @@ pub(crate) async fn start(
             }
         }
     };
+
     if member.tls_stage != stage {
         member.tls_stage = stage;
         member.save(rt, &settings.data_dir).await?;
     }
+
     let tls = match &credentials {
         StartupCredentials::HasKey(handler) => handler.tls(),
         StartupCredentials::Applicant(_, tls) => tls.clone(),
@@ -185,6 +190,7 @@ async fn start_handler(
             TokenLedger::open(dir),
         )
     };
+
     let (manager, ledger) = run_blocking(open).await;
     Ok(SecurityHandler::start(
         manager?,
@@ -245,6 +251,7 @@ impl JoiningSecurity {
                 start_handler(settings, &self.dir, keys, spec, Some(tls)).await?
             }
         };
+
         let first = settings.listeners()?.into_iter().next();
         let has_tls = |name| settings.protocol_of(ListenerKind::Kafka, name).has_tls();
         let address = NodeAddress {
@@ -254,6 +261,7 @@ impl JoiningSecurity {
             }),
             peers: peer_address.map(|peer_address| peer_address.name.to_string()),
         };
+
         let dir = self.dir.clone();
         if let Err(error) = run_blocking(move || dir.store_address(&address)).await {
             tracing::warn!(
@@ -279,6 +287,7 @@ impl MemberSecurity {
         // A node that has just joined has not stored the cluster's feature level yet.
         let has_joined = member.is_replacement || !member.learners.is_empty();
         let is_behind = has_joined || member.feature_level >= LEVEL_OF_JOIN_TOKENS;
+
         let cluster = ClusterContext {
             local_node: identity.node,
             stored_feature_level: member.feature_level,
@@ -313,6 +322,7 @@ pub(crate) async fn delete_keys_after_removal(settings: &NodeSettings) {
         }
         _ => Ok(()),
     });
+
     let deleted = timeout(DELETE_KEYS_TIMEOUT, deleting).await;
     if let Err(error) = deleted.unwrap_or_else(|_| Err("the disk hangs".into())) {
         tracing::warn!(

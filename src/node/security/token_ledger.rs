@@ -144,6 +144,7 @@ impl TokenRecord {
         if existing.is_used_up() && !self.machines.is_subset(&existing.machines) {
             return Err(LedgerError::Refused(JoinTokenError::UsedUp));
         }
+
         self.merge(existing);
         Ok(self)
     }
@@ -160,6 +161,7 @@ impl TokenLedger {
             let dir = dir.path().display();
             format!("tokens.json in {dir} is corrupt ({error}): delete it, and the node gets it from the metadata")
         })?;
+
         let local = Mutex::new(LocalRecords {
             records: records.unwrap_or_default(),
             is_unsaved: false,
@@ -201,6 +203,7 @@ impl TokenLedger {
             .await
             .map_err(LedgerError::NoQuorum)?;
         let record = update.apply_to(self.merge_records(parse_records(&entries)).await.get(id))?;
+
         let entries = self
             .request_entries(compare_and_set(&entries, id, Some(&record)))
             .await;
@@ -230,9 +233,11 @@ impl TokenLedger {
             // The next call tries again.
             drop(self.list().await);
         }
+
         let entries = self.request_entries(EntriesRequest::ReadLocal).await?;
         let committed = parse_records(&entries);
         let merged = self.merge_records(committed.clone()).await;
+
         let added = merged.keys().filter(|id| !committed.contains_key(*id));
         for id in committed.keys().chain(added) {
             if merged.get(id) != committed.get(id) {
@@ -270,9 +275,11 @@ impl TokenLedger {
         local
             .records
             .retain(|_, record| record.expires_ms > now().0 - EXPIRED_RETENTION_MS);
+
         if local.records == before && !local.is_unsaved {
             return;
         }
+
         let dir = self.dir.clone();
         let text = to_json(&local.records);
         let stored = run_blocking(move || dir.store_tokens(&text)).await;

@@ -35,6 +35,7 @@ pub(crate) fn network_cards(host: &Host) -> Vec<Device> {
         let state = host.read_line(&format!("{dir}/operstate"));
         host.exists(&format!("{dir}/device")) && state.is_none_or(|state| state != "down")
     };
+
     let used = dirs.filter(is_used);
     used.map(|dir| Device::from_sysfs(host, dir)).collect()
 }
@@ -50,6 +51,7 @@ impl BlockDeviceStack {
                 source.strip_prefix("/dev/")?
             ))
         };
+
         let top = host.resolve(format!("/sys/dev/block/{}", mount.device));
         Self::from_top_device(host, top.or_else(by_source))
     }
@@ -66,6 +68,7 @@ impl BlockDeviceStack {
             if disks.iter().any(|visited| visited.sysfs_dir == dir) {
                 continue;
             }
+
             let device = Device::from_sysfs(host, dir);
             let lower = device.lower_devices(host);
             if lower.is_empty() {
@@ -75,6 +78,7 @@ impl BlockDeviceStack {
             }
             pending.extend(lower.into_iter().rev());
         }
+
         disks
     }
 
@@ -99,6 +103,7 @@ impl Device {
     /// Reads the name, NUMA node and interrupts of the device with this sysfs directory.
     fn from_sysfs(host: &Host, dir: String) -> Self {
         let name = dir.rsplit('/').next().unwrap_or_default().to_owned();
+
         // Find the nearest PCI function among the ancestors. Those further up are bridges, with
         // interrupts of their own.
         let mut ancestors = dir.rmatch_indices('/').map(|(end, _)| &dir[..end]);
@@ -107,6 +112,7 @@ impl Device {
                 && (host.exists(&format!("{path}/irq")) || host.exists(&format!("{path}/msi_irqs")))
         };
         let pci_function = ancestors.find(is_pci_function);
+
         let read_number = |file: &str| -> Option<usize> {
             host.read_line(&format!("{}/{file}", pci_function?))?
                 .parse()
@@ -118,6 +124,7 @@ impl Device {
             (_, Some(line @ 1..)) => vec![line],
             _ => interrupts_by_device_name(host, &name),
         };
+
         Self {
             numa_node: read_number("numa_node"),
             interrupts,
@@ -131,6 +138,7 @@ impl Device {
         let slaves = format!("{}/slaves", self.sysfs_dir);
         let names = host.list_dir(&slaves).into_iter();
         let mut links: Vec<String> = names.map(|name| format!("{slaves}/{name}")).collect();
+
         // The namespace nvme0n1 of a subsystem is reached by the paths nvme0c0n1, nvme0c1n1 and so
         // on.
         if self.sysfs_dir.contains("/nvme-subsystem/")
@@ -142,6 +150,7 @@ impl Device {
             let paths = names.filter(|name| name.starts_with(&prefix) && name.ends_with(&suffix));
             links.extend(paths.map(|name| format!("/sys/block/{name}")));
         }
+
         links.iter().filter_map(|link| host.resolve(link)).collect()
     }
 }

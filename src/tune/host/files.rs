@@ -35,6 +35,7 @@ impl Host {
             );
             return Err(Error::new(ErrorKind::Usage, message));
         };
+
         let writer = Box::new(write_value);
         Ok(Self { root, writer })
     }
@@ -129,6 +130,7 @@ impl Host {
         {
             return Err(io::Error::other("corelog never writes this file"));
         }
+
         (self.writer)(&self.path(real), value)
     }
 }

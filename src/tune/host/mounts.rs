@@ -29,6 +29,7 @@ impl Mount {
         let mut candidates: Vec<Self> = mounts
             .filter(|m| path.starts_with(&m.mount_point))
             .collect();
+
         // Descend as the kernel does. A mount on /srv hides an earlier one on /srv/data, which has
         // the same parent.
         candidates.sort_by_key(|mount| mount.mount_point.len());
@@ -71,6 +72,7 @@ fn parse_mountinfo_line(line: &str) -> Option<Mount> {
     let [kind, source, file_system_options, ..] = &file_system[..] else {
         return None;
     };
+
     let options = options.split(',').chain(file_system_options.split(','));
     Some(Mount {
         id: (*id).to_owned(),

@@ -30,11 +30,13 @@ impl CpuTopology {
             let text = host.read_line(&format!("/sys/devices/system/{path}"));
             text.and_then(|t| cpus::parse_list(&t)).unwrap_or_default()
         };
+
         let mut node_by_cpu = BTreeMap::new();
         for node in host.list_numbered("/sys/devices/system/node", "node") {
             let cpus = read_list(&format!("node/node{node}/cpulist"));
             node_by_cpu.extend(cpus.into_iter().map(|cpu| (cpu, node)));
         }
+
         let online = read_list("cpu/online");
         let mut remaining = &online - &read_list("cpu/isolated");
         let mut cores = Vec::new();
@@ -49,6 +51,7 @@ impl CpuTopology {
                 numa_node: node,
             });
         }
+
         Self { online, cores }
     }
 

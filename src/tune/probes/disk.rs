@@ -17,6 +17,7 @@ pub(super) fn check_queue_setting(
     let path = format!("{}/queue/{}", disk.sysfs_dir, finding.setting.path);
     let setting = finding.setting;
     let finding = machine.check_files(finding, [path]);
+
     let physical =
         BlockDeviceStack::from_top_device(machine.host, Some(disk.sysfs_dir.clone())).physical;
     match finding.current.clone() {
@@ -79,6 +80,7 @@ fn has_volatile_cache(host: &Host, disk: &Device) -> bool {
     let mut cache_modes = scsi
         .chain(["cache_type", "queue/write_cache"].map(String::from))
         .filter_map(|f| read(&f));
+
     read("queue/fua").as_deref() == Some("1")
         || cache_modes.any(|cache| cache.starts_with("write back"))
 }
@@ -125,6 +127,7 @@ pub(super) fn check_trim(machine: &ProbeContext, finding: TuningFinding) -> Tuni
         let bytes = host.read_line(&format!("{}/queue/discard_max_bytes", disk.sysfs_dir));
         bytes.is_some_and(|bytes| bytes != "0")
     };
+
     match &machine.mount {
         None => finding,
         Some(mount) if mount.has_option("discard") => finding.good("discard"),
@@ -147,6 +150,7 @@ fn is_rotational(machine: &ProbeContext, disk: &Device) -> Option<bool> {
             .read_line(&format!("{}/{file}", disk.sysfs_dir))
     };
     let rotates = read("queue/rotational")? == "1";
+
     let virtual_buses = ["/virtio", "/vbd-", "/VMBUS", "/virtual/"];
     let vendor_and_model: String = ["device/vendor", "device/model"]
         .into_iter()

@@ -45,6 +45,7 @@ pub(super) fn check_movable_interrupts(
     if interrupts.is_empty() {
         return finding;
     }
+
     let current = cpus::describe(&union_of_cpus(&interrupts));
     let nearby_spare = machine
         .layout
@@ -59,6 +60,7 @@ pub(super) fn check_movable_interrupts(
             changes.push(interrupt.change_to(ValueFormat::CpuList, &[*cpu].into()));
         }
     }
+
     finding.with_changes(current, cpus::describe(&proposed), changes)
 }
 
@@ -73,9 +75,11 @@ pub(super) fn check_managed_interrupts(
     if interrupts.is_empty() {
         return finding.good("none");
     }
+
     let layout = &machine.layout;
     let current = cpus::describe(&union_of_cpus(&interrupts));
     let avoided = cpus_isolated_from_managed_irqs(machine);
+
     // The kernel chooses among the CPUs of an interrupt's own mask, and never beyond them.
     let can_move_away = |interrupt: &AffinityFile| {
         let exposed = &(&interrupt.cpus & &layout.broker) - &avoided;
@@ -84,6 +88,7 @@ pub(super) fn check_managed_interrupts(
     if !interrupts.iter().any(can_move_away) {
         return finding.note(current);
     }
+
     let broker = cpus::format_list(&layout.broker);
     finding
         .manual(current, &broker)
@@ -105,6 +110,7 @@ pub(super) fn check_packet_steering(
     if queues.is_empty() {
         return finding;
     }
+
     let nearby_spare = machine.layout.spare_near(&machine.topology, card.numa_node);
     let needs_change =
         |q: &&AffinityFile| !nearby_spare.is_empty() && !q.cpus.is_subset(&machine.layout.spare);
@@ -128,17 +134,20 @@ pub(super) fn check_irqbalance(machine: &ProbeContext, finding: TuningFinding) -
     let Some(pid) = processes.find(is_irqbalance) else {
         return finding.good("not running");
     };
+
     let banned = banned_by_irqbalance(host, pid).unwrap_or_default();
     let current = if banned.is_empty() {
         "running".to_owned()
     } else {
         format!("avoids {}", cpus::format_list(&banned))
     };
+
     let spare = &machine.layout.spare;
     let to_ban = &machine.topology.online - spare;
     if spare.is_empty() || to_ban.is_subset(&banned) {
         return finding.good(current);
     }
+
     let to_ban = cpus::format_list(&to_ban);
     finding
         .manual(current, &to_ban)
@@ -160,6 +169,7 @@ fn banned_by_irqbalance(host: &Host, pid: usize) -> Option<CpuSet> {
         .read_text(&format!("/proc/{pid}/environ"))
         .or_else(read_config_file)
         .unwrap_or_default();
+
     let value = |name: &str| {
         let mut pairs = text
             .rsplit(['\0', '\n'])
@@ -169,6 +179,7 @@ fn banned_by_irqbalance(host: &Host, pid: usize) -> Option<CpuSet> {
     };
     let read_kernel_list =
         |file: &str| cpus::parse_list(&host.read_line(&format!("/sys/devices/system/cpu/{file}"))?);
+
     match (
         value("IRQBALANCE_BANNED_CPUS"),
         value("IRQBALANCE_BANNED_CPULIST"),
@@ -194,6 +205,7 @@ fn split_managed_and_movable(
     let numbers = device.interrupts.iter();
     let paths = numbers.map(|number| format!("/proc/irq/{number}/smp_affinity_list"));
     let files = paths.filter_map(|path| AffinityFile::read(machine, ValueFormat::CpuList, path));
+
     // Newer kernels make the file of a managed interrupt read-only. On older kernels, only a
     // refused write reveals it.
     files.partition(|file| {

@@ -54,6 +54,7 @@ pub(super) fn check_limit(
             host.read_field("/proc/self/limits", limit.proc_label),
         ),
     };
+
     let finding = TuningFinding::new(setting, subject);
     let Some(current) = values.get(limit.effective_index).or(values.first()) else {
         return finding;
@@ -84,6 +85,7 @@ pub(super) fn broker_cpu_affinity(host: &Host) -> CpuSet {
 fn read_unit(host: &Host) -> Option<String> {
     let read = |dir: &&str| host.read_text(&format!("{dir}/{UNIT_NAME}"));
     let mut text = UNIT_DIRS.iter().find_map(read)?;
+
     let drop_in_dir = format!("{}/{UNIT_NAME}.d", UNIT_DIRS[0]);
     for name in host
         .list_dir(&drop_in_dir)
@@ -117,6 +119,7 @@ fn parse_limit(text: &str) -> Option<u64> {
     if ["infinity", "unlimited"].contains(&text) {
         return Some(u64::MAX);
     }
+
     let units = [("K", 10), ("M", 20), ("G", 30), ("T", 40), ("", 0)];
     units.into_iter().find_map(|(unit, shift)| {
         let count: u64 = text.strip_suffix(unit)?.parse().ok()?;

@@ -45,6 +45,7 @@ impl<'a> ProbeContext<'a> {
         let topology = CpuTopology::read(host);
         let devices = disks.physical.iter().chain(&cards);
         let numa_nodes = devices.filter_map(|device| device.numa_node).collect();
+
         Self {
             host,
             data_dir: broker.data_dir.display().to_string(),
@@ -76,6 +77,7 @@ impl<'a> ProbeContext<'a> {
         if values.is_empty() {
             return finding;
         }
+
         let current = form.summarize(values.iter().map(|(value, _)| &**value));
         let changes = values.into_iter().filter_map(|(from, path)| {
             let to = finding.setting.replacement_for(&from)?;
@@ -87,6 +89,7 @@ impl<'a> ProbeContext<'a> {
             })
         });
         let changes: Vec<PlannedWrite> = changes.collect();
+
         let proposed = form.summarize(changes.iter().map(|change| &*change.to));
         finding.with_changes(current, proposed, changes)
     }

@@ -17,6 +17,7 @@ pub(super) fn check_cores(machine: &ProbeContext, finding: TuningFinding) -> Tun
     let current = cpus::format_list(&machine.layout.configured);
     let usable = machine.topology.cpus_where(|_| true);
     let isolated = &machine.layout.configured - &usable;
+
     match &machine.layout.proposed {
         _ if machine.topology.cores.is_empty() => finding,
         None if isolated.is_subset(&broker_cpu_affinity(machine.host)) => finding.good(current),
@@ -64,6 +65,7 @@ pub(super) fn check_governor(machine: &ProbeContext, finding: TuningFinding) -> 
     let mut offers =
         files("scaling_available_governors").filter_map(|f| machine.host.read_line(&f));
     let is_offered = offers.all(|offer| offer.split(' ').any(|name| name == recommended));
+
     let finding = machine.check_files(finding, files("scaling_governor"));
     match finding.current.clone() {
         Some(current) if finding.verdict.deviates() && !is_offered => {
@@ -81,12 +83,14 @@ pub(super) fn check_idle_states(machine: &ProbeContext, finding: TuningFinding) 
         .want
         .parse()
         .expect("the table's wake-up latency is a number");
+
     let mut has_idle_states = false;
     let mut names = BTreeSet::new();
     let mut changes = Vec::new();
     for cpu in &machine.topology.online {
         let states = sleep_states(host, *cpu);
         has_idle_states |= !states.is_empty();
+
         // Keep the shallowest state. Without it, an idle CPU would poll.
         for (dir, name) in states.into_iter().skip(1) {
             let wake_up_us = host.read_line(&format!("{dir}/latency"));
@@ -105,6 +109,7 @@ pub(super) fn check_idle_states(machine: &ProbeContext, finding: TuningFinding) 
             }
         }
     }
+
     match Vec::from_iter(names).join(", ") {
         _ if !has_idle_states => finding,
         names if names.is_empty() => finding.good("disabled"),

@@ -35,6 +35,7 @@ pub fn inspect_host(host: &Host, broker: &TuningTarget, selection: &SettingFilte
         }
         findings.extend(setting_findings);
     }
+
     HostReport {
         findings,
         cpus: machine.layout.broker.iter().copied().collect(),
@@ -51,6 +52,7 @@ pub fn dropped_flush_warnings(host: &Host, data_dir: &Path) -> Vec<String> {
     let Some(mount) = Mount::containing(host, data_dir) else {
         return Vec::new();
     };
+
     let disks = BlockDeviceStack::from_mount(host, &mount);
     let mut findings = Vec::new();
     for setting in HostSetting::table() {
@@ -70,6 +72,7 @@ pub fn dropped_flush_warnings(host: &Host, data_dir: &Path) -> Vec<String> {
             _ => {}
         }
     }
+
     let warning = |finding: &TuningFinding| {
         let name = &finding.name;
         let current = finding.current.as_ref()?;
@@ -85,6 +88,7 @@ pub fn dropped_flush_warnings(host: &Host, data_dir: &Path) -> Vec<String> {
 fn run_probe(machine: &ProbeContext, setting: &'static HostSetting) -> Vec<TuningFinding> {
     /// A probe that checks one disk or network card.
     type DeviceProbe = fn(&ProbeContext, TuningFinding, &Device) -> TuningFinding;
+
     let on_host = |probe: fn(&ProbeContext, TuningFinding) -> TuningFinding| {
         vec![probe(
             machine,
@@ -97,6 +101,7 @@ fn run_probe(machine: &ProbeContext, setting: &'static HostSetting) -> Vec<Tunin
     };
     let disks = &machine.disks;
     let cards = &machine.network_cards;
+
     match setting.probe {
         Probe::Sysctl => on_host(system::check_sysctl),
         Probe::File => on_host(system::check_file),

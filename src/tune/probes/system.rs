@@ -27,6 +27,7 @@ pub(super) fn check_kernel_version(
         let mut numbers = text.split(|c: char| !c.is_ascii_digit());
         Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
     };
+
     let release = machine.host.read_line("/proc/sys/kernel/osrelease");
     let release = release.unwrap_or_default();
     let required = &finding.setting.want;
@@ -75,6 +76,7 @@ pub(super) fn check_clock_source(machine: &ProbeContext, finding: TuningFinding)
     if setting.replacement_for(&from).is_none() {
         return finding.good(from);
     }
+
     let offered = machine
         .host
         .read_line(&format!("{CLOCK_SOURCE_DIR}/available_clocksource"));
@@ -87,6 +89,7 @@ pub(super) fn check_clock_source(machine: &ProbeContext, finding: TuningFinding)
     else {
         return finding.manual(from, &setting.want);
     };
+
     finding.with_changes(
         from.clone(),
         to.clone(),

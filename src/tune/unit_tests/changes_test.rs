@@ -88,6 +88,7 @@ fn apply_leaves_only_what_is_done_by_hand_and_undo_takes_all_back() {
     for tree in [Tree::server(&temp_dir()), Tree::cloud(&temp_dir())] {
         let before = tree.values();
         let host = host(&tree);
+
         let report = apply(&host, &broker(CoresSetting::All), &SettingFilter::default()).unwrap();
         assert!(
             report
@@ -102,6 +103,7 @@ fn apply_leaves_only_what_is_done_by_hand_and_undo_takes_all_back() {
                 .any(|finding| finding.name == "--cores")
         );
         assert_eq!(tree.get(SWAPPINESS), "1");
+
         let findings =
             inspect_host(&host, &broker(CoresSetting::All), &SettingFilter::default()).findings;
         assert!(
@@ -110,6 +112,7 @@ fn apply_leaves_only_what_is_done_by_hand_and_undo_takes_all_back() {
                 .any(|finding| matches!(finding.verdict, TuningVerdict::Change(_)))
         );
         assert_eq!(apply_all(&host), [""; 0]);
+
         assert_eq!(undo_all(&host).len(), report.outcomes.len());
         assert_eq!(tree.values(), before);
         assert_eq!(undo_all(&host), [""; 0]);
@@ -123,6 +126,7 @@ fn the_kernel_gets_its_own_spellings() {
         &apply_all(&host(&tree)),
         "changed | deep idle states | enabled | disabled",
     );
+
     let cpu = |irq| tree.get(&format!("/proc/irq/{irq}/smp_affinity_list"));
     assert_eq!(
         [200, 201, 202, 203, 204].map(cpu),
@@ -138,6 +142,7 @@ fn the_kernel_gets_its_own_spellings() {
         tree.get("/sys/class/net/eth0/queues/rx-0/rps_cpus"),
         "00030000,00030000"
     );
+
     let state = |n| {
         tree.get(&format!(
             "/sys/devices/system/cpu/cpu63/cpuidle/state{n}/disable"
@@ -154,17 +159,21 @@ fn the_kernel_gets_its_own_spellings() {
 fn undo_is_right_after_a_kill_at_any_write() {
     let tree = Tree::cloud(&temp_dir());
     let before = tree.values();
+
     let mut writes = 0;
     while is_killed(&tree, writes, apply_all) {
         undo_all(&host(&tree));
         assert_eq!(tree.values(), before, "apply killed after {writes}");
+
         assert!(is_killed(&tree, writes, apply_all));
         apply_all(&host(&tree));
         assert!(is_killed(&tree, writes, undo_all));
         undo_all(&host(&tree));
         assert_eq!(tree.values(), before, "both killed after {writes}");
+
         writes += 1;
     }
+
     assert_eq!(writes, 11);
 }
 
@@ -180,6 +189,7 @@ fn a_second_apply_keeps_the_first_former_values() {
                 .outcomes,
         )
     };
+
     for writes in [0, 1, 3, usize::MAX] {
         apply_all(&host(&tree));
         assert_eq!(is_killed(&tree, writes, again), writes < usize::MAX);
@@ -194,6 +204,7 @@ fn values_of_an_earlier_boot_are_never_written() {
     for is_applied_at_boot in [false, true] {
         tree.put(SWAPPINESS, "60");
         apply_all(&host(&tree));
+
         // The new boot has another default, and by chance the values that were applied.
         tree.add("/proc/sys/kernel/random/boot_id", "next");
         tree.put(SWAPPINESS, "30");
@@ -204,6 +215,7 @@ fn values_of_an_earlier_boot_are_never_written() {
                 ["changed | vm.swappiness | 30 | 1"]
             );
         }
+
         let undone = undo(&host(&tree), &SettingFilter::default()).unwrap();
         assert_eq!(undone.has_rebooted, !is_applied_at_boot);
         assert_eq!(tree.values(), booted);
@@ -216,6 +228,7 @@ fn undo_leaves_what_others_have_changed_and_tries_a_refused_value_again() {
     apply_all(&host(&tree));
     tree.put(SWAPPINESS, "10");
     fs::remove_dir_all(tree.path("/proc/irq/26")).unwrap();
+
     let busy = |path: &Path| {
         path.ends_with("scheduler")
             .then(|| Err(io::Error::from_raw_os_error(16)))
@@ -224,6 +237,7 @@ fn undo_leaves_what_others_have_changed_and_tries_a_refused_value_again() {
     assert_has_line(&lines, "kept | vm.swappiness | 10 | 10");
     assert_has_line(&lines, "gone | interrupts of ens3 | - | -");
     assert_has_line(&lines, "failed | scheduler of vda | none | none");
+
     assert_eq!(
         undo_all(&host(&tree)),
         ["changed | scheduler of vda | none | mq-deadline"]
@@ -239,6 +253,7 @@ fn a_refusal_holds_up_nothing_and_a_managed_interrupt_is_remembered() {
         path if path.ends_with("/current_clocksource") => Some(Ok(())),
         _ => None,
     });
+
     let report = apply(
         &kernel,
         &broker(CoresSetting::All),
@@ -257,6 +272,7 @@ fn a_refusal_holds_up_nothing_and_a_managed_interrupt_is_remembered() {
         &format_outcomes(&report.outcomes),
         "changed | vm.swappiness | 60 | 1",
     );
+
     let advises_isolcpus = |finding: &crate::TuningFinding| {
         finding
             .verdict
@@ -266,6 +282,7 @@ fn a_refusal_holds_up_nothing_and_a_managed_interrupt_is_remembered() {
     };
     assert!(report.manual_findings.iter().any(advises_isolcpus));
     assert_eq!(apply_all(&kernel), failed);
+
     tree.put("/proc/cmdline", "ro isolcpus=managed_irq,1-3 quiet");
     let report = apply(
         &kernel,
@@ -282,8 +299,10 @@ fn a_selection_bounds_apply_and_undo() {
     let host = host(&tree);
     let swappiness = ["vm.swappiness".to_owned()];
     let others = SettingFilter::default().without(&swappiness).unwrap();
+
     apply(&host, &broker(CoresSetting::All), &others).unwrap();
     assert_eq!(apply_all(&host), ["changed | vm.swappiness | 60 | 1"]);
+
     let report = undo(&host, &SettingFilter::only(&swappiness).unwrap()).unwrap();
     assert_eq!(
         format_outcomes(&report.outcomes),
@@ -342,11 +361,13 @@ fn nothing_is_changed_without_permission_or_a_place_for_the_former_values() {
         let before = tree.values();
         let host = host(&tree);
         let selection = SettingFilter::default();
+
         let apply = apply(&host, &broker(CoresSetting::All), &selection).unwrap_err();
         for refused in [apply, undo(&host, &selection).unwrap_err()] {
             assert_eq!(refused.kind, kind);
             assert!(refused.to_string().contains(expected_message), "{refused}");
         }
+
         assert_eq!(tree.values(), before);
         assert_eq!(tree.path("/var").exists(), kind == ErrorKind::Storage);
     }
@@ -360,6 +381,7 @@ fn no_write_reaches_a_write_cache_or_leaves_the_tree() {
     tree.put("/etc/passwd", "");
     std::os::unix::fs::symlink(other.path(SWAPPINESS), tree.path("/proc/out")).unwrap();
     let before = (tree.values(), other.values());
+
     for path in [&cache, "/proc/../etc/passwd", "/proc/out", "/proc/new"] {
         assert!(host(&tree).write(path, "write through").is_err(), "{path}");
     }
@@ -374,6 +396,7 @@ fn undo_brings_back_the_energy_preference_that_went_with_the_governor() {
     tree.put(&governor, "powersave");
     tree.put(&preference, "balance_power");
     let before = tree.values();
+
     let file = tree.path(&preference);
     let governor = tree.path(&governor);
     let amd_pstate = host(&tree).with_writer(Box::new(move |path: &Path, value: &str| {
@@ -383,6 +406,7 @@ fn undo_brings_back_the_energy_preference_that_went_with_the_governor() {
             _ => Ok(()),
         }
     }));
+
     apply_all(&amd_pstate);
     assert_has_line(
         &undo_all(&amd_pstate),

@@ -69,6 +69,7 @@ fn the_udev_rules_are_the_table() {
     let set: Vec<&str> = parts
         .filter(|p| p.starts_with("ATTR{") && !p.contains("=="))
         .collect();
+
     let table = HostSetting::table()
         .iter()
         .filter(|s| s.probe == Probe::Queue);
@@ -86,6 +87,7 @@ fn the_unit_has_the_limits_of_the_table() {
     };
     let limits =
         crate::SettingFilter::only(&["open_files".into(), "locked_memory".into()]).unwrap();
+
     let findings =
         crate::inspect_host(&crate::Host::open(tree.root()).unwrap(), &broker, &limits).findings;
     assert_eq!(
@@ -121,6 +123,7 @@ fn the_script_has_the_values_of_the_table() {
     ] {
         assert!(CHECK.contains(&part), "{part}");
     }
+
     let (checked, _) = SYSCTLS.split_once("# tuning/check stops here").unwrap();
     for (name, value, _) in parse_sysctls(checked) {
         let may_be_larger = value.contains(' ') || CHECK.contains(&name);
@@ -146,6 +149,7 @@ fn the_script_answers_as_it_was_released() {
             String::from_utf8(output.stdout).unwrap(),
         )
     };
+
     let (code, out) = run(&["--data", env!("CARGO_MANIFEST_DIR")]);
     let count = out
         .lines()
@@ -153,6 +157,7 @@ fn the_script_answers_as_it_was_released() {
         .count();
     assert!(out.ends_with(&format!("\n\n{count} deviate\n")), "{out}");
     assert_eq!(code, Some(i32::from(count > 0)));
+
     let names = parse_sysctls(SYSCTLS).into_iter().map(|(name, ..)| name);
     assert_eq!(names.filter(|name| out.contains(name)).count(), 8, "{out}");
     assert_eq!(run(&["--data"]).0, Some(2));

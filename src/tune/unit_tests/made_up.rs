@@ -25,6 +25,7 @@ impl Tree {
         let tree = Self::linux(parent, 32, "6.8.0-45-generic");
         tree.put("/sys/devices/system/node/node0/cpulist", "0-15,32-47");
         tree.put("/sys/devices/system/node/node1/cpulist", "16-31,48-63");
+
         for cpu in 0..64 {
             let policy = format!("{CPU}/cpufreq/policy{cpu}");
             tree.put(&format!("{policy}/scaling_governor"), "powersave");
@@ -42,7 +43,9 @@ impl Tree {
                 }
             }
         }
+
         tree.add_server_disks();
+
         let card = "/sys/devices/pci0000:80/0000:83:00.0";
         tree.pci_function(
             card,
@@ -60,6 +63,7 @@ impl Tree {
             &[(210, "0-63")],
         );
         tree.card("/sys/devices/pci0000:00/0000:01:00.0", "eno1", "down");
+
         tree.put("/proc/812/comm", "irqbalance");
         tree.add("/proc/swaps", "/swap.img file 8388604 0 -2");
         tree.put("/proc/sys/kernel/numa_balancing", "1");
@@ -80,6 +84,7 @@ impl Tree {
             self.mark_managed(first + 2);
             self.disk(disk, "none [mq-deadline] kyber", "0");
         }
+
         let md = "/sys/devices/virtual/block/md0";
         let dm = "/sys/devices/virtual/block/dm-0";
         for (disk, name) in [(NVME0, "nvme0n1p2"), (NVME1, "nvme1n1p2")] {
@@ -90,6 +95,7 @@ impl Tree {
         self.disk(dm, "none", "0");
         self.link(&format!("{dm}/slaves/md0"), md);
         self.link("/sys/dev/block/253:0", dm);
+
         let system = "/sys/devices/pci0000:00/0000:00:17.0";
         self.pci_function(system, "0", &[(40, "0-63")]);
         self.disk(
@@ -98,6 +104,7 @@ impl Tree {
             "1",
         );
         self.link("/sys/dev/block/8:0", &format!("{system}/ata1/block/sda"));
+
         self.add(
             "/proc/self/mountinfo",
             "20 1 8:0 / / rw,relatime shared:1 - ext4 /dev/sda rw",
@@ -115,6 +122,7 @@ impl Tree {
         let tree = Self::linux(parent, 4, "5.14.0-503.el9.x86_64");
         let disk = "/sys/devices/pci0000:00/0000:00:04.0";
         let card = "/sys/devices/pci0000:00/0000:00:03.0";
+
         tree.pci_function(disk, "-1", &[(24, "0-7"), (25, "0-7")]);
         let vda = format!("{disk}/virtio1/block/vda");
         tree.disk(&vda, "[mq-deadline] kyber none", "1");
@@ -126,8 +134,10 @@ impl Tree {
             "/proc/self/mountinfo",
             "20 1 252:1 / / rw - ext4 /dev/vda1 rw,discard,nobarrier",
         );
+
         tree.pci_function(card, "-1", &[(26, "0-7"), (27, "0-7")]);
         tree.card(&format!("{card}/virtio0"), "ens3", "up");
+
         tree.put(&format!("{CLOCK}/current_clocksource"), "acpi_pm");
         tree.put(
             &format!("{CLOCK}/available_clocksource"),
@@ -148,6 +158,7 @@ impl Tree {
                 &siblings,
             );
         }
+
         for (path, value) in [
             ("cmdline", "root=/dev/sda ro quiet"),
             ("swaps", "Filename\tType\tSize\tUsed\tPriority"),
@@ -179,6 +190,7 @@ impl Tree {
         ] {
             tree.put(&format!("/proc/{path}"), value);
         }
+
         tree.put(&format!("{CLOCK}/current_clocksource"), "tsc");
         tree.put(
             "/sys/kernel/mm/transparent_hugepage/enabled",
@@ -243,6 +255,7 @@ impl Tree {
                 }
             }
         }
+
         values
     }
 
@@ -258,6 +271,7 @@ impl Tree {
         ] {
             self.put(&format!("{dir}/queue/{file}"), value);
         }
+
         let name = dir.rsplit('/').next().unwrap();
         self.link(&format!("/sys/block/{name}"), dir);
         self.link(&format!("/sys/class/block/{name}"), dir);

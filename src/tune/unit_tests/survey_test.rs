@@ -84,6 +84,7 @@ fn a_server_with_two_sockets() {
         "change | net.ipv4.tcp_rmem | 4096 262144 6291456 | 4096 262144 33554432",
     ];
     assert_eq!(deviations(&tree), expected);
+
     check(
         &tree,
         &[
@@ -116,6 +117,7 @@ fn a_cloud_machine() {
         "change | net.ipv4.tcp_rmem | 4096 262144 6291456 | 4096 262144 33554432",
     ];
     assert_eq!(deviations(&tree), expected);
+
     check(
         &tree,
         &[
@@ -134,6 +136,7 @@ fn a_host_that_shows_nothing_deviates_in_nothing() {
     for name in ["sys", "proc"] {
         std::fs::create_dir(dir.path().join(name)).unwrap();
     }
+
     let broker = TuningTarget {
         data_dir: "/srv".into(),
         cores: CoresSetting::Count(4),
@@ -157,6 +160,7 @@ fn interrupts_follow_the_cores_that_the_operator_chose() {
     let tree = Tree::server(&temp_dir());
     let check = |cores, expected: &[&str]| check_with(&tree, "/srv", cores, expected);
     let cpus = |list: &[usize]| CoresSetting::Cpus(list.to_vec());
+
     check(
         CoresSetting::Cpus((16..31).collect()),
         &[
@@ -164,16 +168,19 @@ fn interrupts_follow_the_cores_that_the_operator_chose() {
             "change | interrupts of eth0 | CPUs 0-63 | CPUs 31,63",
         ],
     );
+
     // No CPU is left on the card's node.
     check(
         CoresSetting::Cpus((16..32).collect()),
         &["change | interrupts of eth0 | CPUs 0-63 | CPUs 0-4"],
     );
+
     // Only the other hyperthreads are left.
     check(
         CoresSetting::Count(32),
         &["change | interrupts of eth0 | CPUs 0-63 | CPUs 48-52"],
     );
+
     // Both threads of a core, the far socket, and a CPU that doesn't exist.
     check(cpus(&[20, 52]), &["manual | --cores | 20,52 | 18-31"]);
     check(CoresSetting::Count(4), &["manual | --cores | 0-3 | 18-31"]);
@@ -191,8 +198,10 @@ fn the_proposed_cores_follow_the_machine() {
             "change | interrupts of eno1 | CPUs 0-63 | CPU 0",
         ],
     );
+
     tree.put("/sys/devices/system/cpu/isolated", "30-31,62-63");
     check(&tree, &["manual | --cores | 0-29,32-61 | 2-15,18-29"]);
+
     let small = Tree::cloud(&temp_dir());
     small.put("/sys/devices/system/cpu/online", "0-1,4-5");
     check(
@@ -211,12 +220,15 @@ fn disks_are_found_as_the_kernel_finds_them() {
     let mount = |line: &str| tree.add("/proc/self/mountinfo", line);
     assert_eq!(disks("/srv/not/made/yet"), "nvme0n1 nvme1n1");
     assert_eq!(disks("/srv2"), "sda");
+
     tree.put("/srv/corelog/node.json", "");
     tree.link("/var/lib/corelog", "/srv/corelog");
     assert_eq!(disks("/var/lib/corelog/data"), "nvme0n1 nvme1n1");
+
     tree.put("/dev/nvme1n1", "");
     mount("40 30 0:51 / /srv/my\\040data rw - btrfs /dev/nvme1n1 rw");
     assert_eq!(disks("/srv/my data/a"), "nvme1n1");
+
     let head = "/sys/devices/virtual/nvme-subsystem/nvme-subsys2/nvme2n1";
     tree.disk(head, "none", "0");
     tree.link("/sys/dev/block/259:9", head);
@@ -230,6 +242,7 @@ fn disks_are_found_as_the_kernel_finds_them() {
     // This mount hides both earlier mounts under /srv.
     mount("41 30 259:9 / /srv rw - xfs /dev/nvme2n1 rw");
     assert_eq!(disks("/srv/my data/a"), "nvme2c2n1 nvme2c3n1");
+
     mount("42 20 0:60 / /mnt rw - tmpfs tmpfs rw");
     check_with(
         &tree,
@@ -252,6 +265,7 @@ fn disks_are_found_as_the_kernel_finds_them() {
 fn a_volatile_cache_that_is_marked_write_through_is_reported() {
     let server = Tree::server(&temp_dir());
     let cloud = Tree::cloud(&temp_dir());
+
     server.put(&format!("{NVME0}/queue/write_cache"), "write through");
     server.put("/sys/block/dm-0/queue/write_cache", "write through");
     check(
@@ -262,11 +276,13 @@ fn a_volatile_cache_that_is_marked_write_through_is_reported() {
             "ok | write cache of nvme1n1 | write back | -",
         ],
     );
+
     server.put(&format!("{NVME0}/queue/fua"), "0");
     check(
         &server,
         &["ok | write cache of nvme0n1 | write through | -"],
     );
+
     cloud.put("/sys/block/vda/queue/write_cache", "write through");
     check(
         &cloud,
@@ -284,10 +300,12 @@ fn a_layer_that_drops_flushes_above_a_volatile_cache_is_also_reported_at_startup
         server.put(&format!("/sys/block/{name}/queue/fua"), "0");
     };
     assert_eq!(warnings(), [""; 0]);
+
     for name in ["dm-0", "md0", "nvme0n1", "nvme1n1"] {
         set(name, "write through");
     }
     assert_eq!(warnings(), [""; 0], "no cache is volatile");
+
     set("nvme1n1", "write back");
     check(
         &server,
@@ -323,6 +341,7 @@ fn what_was_done_by_hand_is_seen() {
     );
     tree.put("/proc/sys/kernel/io_uring_disabled", "1");
     tree.put("/proc/sys/kernel/io_uring_group", "990");
+
     check(
         &tree,
         &[
@@ -352,6 +371,7 @@ fn only_what_the_kernel_offers_is_set() {
             "10",
         );
     }
+
     check(
         &tree,
         &[
@@ -380,6 +400,7 @@ fn irqbalance_is_judged_by_the_value_that_it_reads() {
     let process = "/proc/8/environ";
     let good = "ok | irqbalance | avoids 1-3,5-7 | -";
     let bad = "manual | irqbalance | avoids 0 | avoid 1-3,5-7";
+
     for (path, text, expected) in [
         ("/sys/devices/system/cpu/nohz_full", "1-3,5-7", good),
         (file, "CPUS=00000001\nCPULIST=1-3,5-7", bad),
@@ -399,10 +420,13 @@ fn isolated_cpus_are_good_only_for_a_broker_that_is_started_on_them() {
     let check = |row: &str| check_with(&tree, "/srv", CoresSetting::Cpus(vec![2, 3]), &[row]);
     let good = "ok | --cores | 2-3 | -";
     let bad = "manual | --cores | 2-3 | CPUAffinity=0-7";
+
     tree.put("/sys/devices/system/cpu/isolated", "2-3");
     check(bad);
+
     tree.add("/proc/self/status", "Cpus_allowed_list:\t0-7");
     check(good);
+
     for (unit, expected) in [
         ("", bad),
         ("CPUAffinity=0 2\nCPUAffinity=3", good),
@@ -424,6 +448,7 @@ fn a_multipath_device_has_a_scheduler_and_a_virtual_disk_may_not_rotate() {
     tree.link("/sys/dev/block/253:0", dm);
     tree.add("/proc/self/mountinfo", "30 20 253:0 / /srv rw - xfs a rw");
     check(&tree, &["note | scheduler of dm-0 | mq-deadline | -"]);
+
     for vendor in ["Msft    ", "VMware  "] {
         tree.put(&format!("{sda}/device/vendor"), vendor);
         check(&tree, &["unknown | kind of sda | - | -"]);

@@ -50,6 +50,7 @@ impl QueryString<'_> {
         if self.parameter_bytes("partition")?.as_deref() != Some(b"all") {
             return Ok(false);
         }
+
         for name in ["offset", "time", "key", "text", "record"] {
             if self.parameter_bytes(name)?.is_some() {
                 return Err(StatusError::Invalid(format!(
@@ -57,6 +58,7 @@ impl QueryString<'_> {
                 )));
             }
         }
+
         Ok(true)
     }
 
@@ -70,6 +72,7 @@ impl QueryString<'_> {
             let message = "record names one offset: leave out offset and time";
             return Err(StatusError::Invalid(message.to_owned()));
         }
+
         let from = match (offset.or(filter.offset), time) {
             (Some(_), Some(_)) => {
                 return Err(StatusError::Invalid(
@@ -83,6 +86,7 @@ impl QueryString<'_> {
             }
             (None, None) => SearchStart::Newest,
         };
+
         Ok(RecordSearch {
             topic: self.topic()?,
             partition: self.number("partition")?.map(PartitionIndex),
@@ -152,6 +156,7 @@ fn percent_decode(text: &str) -> Option<Vec<u8>> {
             byte => byte,
         });
     }
+
     Some(decoded)
 }
 
@@ -174,10 +179,12 @@ mod tests {
             },
         };
         assert_eq!(search, expected);
+
         assert_eq!(
             QueryString("topic=t").record_search().unwrap().from,
             SearchStart::Newest
         );
+
         let long = format!("topic=t&text={}", "x".repeat(SEARCH_BYTES_MAX + 1));
         for (query, message) in [
             ("", "name a topic"),

@@ -112,6 +112,7 @@ pub(in super::super) async fn handle_request(
             (*content).into(),
         ));
     }
+
     let (status, message) =
         match handle_api_request(state, path.strip_prefix("/api/")?, request).await {
             Ok(text) => {
@@ -133,6 +134,7 @@ pub(in super::super) async fn handle_request(
                 None => (StatusCode::SERVICE_UNAVAILABLE, message),
             },
         };
+
     Some(page_response(
         status,
         CONTENT_TYPE_JSON,
@@ -158,6 +160,7 @@ async fn handle_api_request(
         address: request.peer,
         is_node: false,
     };
+
     if origin == Some(HttpOrigin::UntrustedHostName) {
         let message = "on this machine, open the page as localhost or by an address, such as http://127.0.0.1:9644/";
         return Err(StatusError::Forbidden(message.to_owned()));
@@ -167,6 +170,7 @@ async fn handle_api_request(
                    node's machine or through an SSH tunnel";
         return Err(StatusError::Forbidden(message.to_owned()));
     }
+
     let service = state.status_service();
     let query = QueryString(request.uri.query().unwrap_or_default());
     service
@@ -219,6 +223,7 @@ fn page_response(
 ) -> Response<Full<Bytes>> {
     let mut response = Response::new(Full::new(body));
     *response.status_mut() = status;
+
     for (name, value) in SECURITY_HEADERS
         .into_iter()
         .chain([("content-type", content_type)])
@@ -226,5 +231,6 @@ fn page_response(
         let value = HeaderValue::from_static(value);
         response.headers_mut().insert(name, value);
     }
+
     response
 }

@@ -42,11 +42,13 @@ pub(in super::super) async fn describe(call: &KafkaCall) -> Result<Reply, Malfor
             }));
         }
     };
+
     let credit = call
         .session
         .pools()
         .take_work(acls.estimated_bytes() as u64 * DESCRIBE_MEMORY_FACTOR)
         .await;
+
     let filter = parse_filter(&DeleteAclsFilter {
         resource_type_filter: request.resource_type_filter,
         resource_name_filter: request.resource_name_filter,
@@ -59,6 +61,7 @@ pub(in super::super) async fn describe(call: &KafkaCall) -> Result<Reply, Malfor
     // A filter with an unknown code matches nothing, because no stored ACL can have that code.
     let mut matching = filter.map_or(Vec::new(), |filter| acls.matching(&filter));
     matching.sort_unstable();
+
     let resources = matching
         .chunk_by(|a, b| resource_pattern(a) == resource_pattern(b))
         .map(|resource_acls| {
@@ -73,6 +76,7 @@ pub(in super::super) async fn describe(call: &KafkaCall) -> Result<Reply, Malfor
                     .collect(),
             }
         });
+
     let response = DescribeAclsResponse {
         resources: resources.collect(),
         ..Default::default()
@@ -83,6 +87,7 @@ pub(in super::super) async fn describe(call: &KafkaCall) -> Result<Reply, Malfor
 /// Handles CreateAcls: validates each ACL, and has the controller store the valid ones.
 pub(in super::super) async fn create(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = CreateAclsRequest::decode(call.version, call.body())?;
+
     let count = request.creations.len();
     let outcomes = match stored_acls(call).and(check_part_count(count)) {
         Ok(()) => {
@@ -95,6 +100,7 @@ pub(in super::super) async fn create(call: &KafkaCall) -> Result<Reply, Malforme
         }
         Err(error) => Err(error),
     };
+
     let results = error_fields_per_part(&outcomes, count).map(|(error_code, error_message)| {
         AclCreationResult {
             error_code,
@@ -120,11 +126,13 @@ pub(in super::super) async fn delete(call: &KafkaCall) -> Result<Reply, Malforme
             Ok(Ok(acls)) => acls.as_slice(),
             _ => &[],
         };
+
     // Several filters may match one ACL. Delete it once, and report the outcome under each filter.
     let to_delete: BTreeSet<&Acl> = (0..count).flat_map(matches_of).collect();
     let to_delete = Vec::from_iter(to_delete);
     let parts = to_delete.iter().map(|acl| Ok(Acl::clone(acl))).collect();
     let outcomes = submit_policy_changes(call, parts, PolicyRequest::DeleteAcls).await;
+
     let results = error_fields_per_part(&matched, count).enumerate();
     let results = results.map(|(filter_index, (error_code, error_message))| {
         let rows = matches_of(filter_index).iter().map(|acl| {
@@ -137,6 +145,7 @@ pub(in super::super) async fn delete(call: &KafkaCall) -> Result<Reply, Malforme
             matching_acls: rows.collect(),
         }
     });
+
     Ok(call.reply(&DeleteAclsResponse {
         filter_results: results.collect(),
         ..Default::default()
@@ -150,15 +159,18 @@ async fn match_filters(
     request: &DeleteAclsRequest<'_>,
 ) -> Result<Vec<Result<Vec<Acl>, ApiError>>, ApiError> {
     stored_acls(call).and(check_part_count(request.filters.len()))?;
+
     // A lagging node would miss an ACL, and report to the client that there is none.
     if !call.context.broker.confirm_metadata().await {
         return Err(Error::NotController { leader: None }.into());
     }
+
     let acls = stored_acls(call)?;
     let rt = call.context.broker.runtime();
     let mut matched = Vec::new();
     let mut remaining = POLICY_PARTS_MAX;
     let mut time_slice = TimeSlice::begin(rt);
+
     for wire_filter in request.filters.iter() {
         matched.push(parse_filter(&wire_filter).and_then(|filter| {
             let matching = acls.matching(&filter);
@@ -171,6 +183,7 @@ async fn match_filters(
         }));
         time_slice.yield_if_expired(rt).await;
     }
+
     Ok(matched)
 }
 
@@ -185,6 +198,7 @@ fn stored_acls(call: &KafkaCall) -> Result<Arc<Acls>, ApiError> {
         if has_had_user_or_acl || call.context.access.is_enforced() {
             return Ok(Arc::clone(image.acls()));
         }
+
         let message =
             "no authorizer is configured: every client that reaches this broker may do everything";
         Err(ApiError::new(ErrorCode::SECURITY_DISABLED, message))
@@ -214,6 +228,7 @@ fn parse_acl(creation: &AclCreation<'_>) -> Result<Acl, ApiError> {
         principal: creation.principal.to_owned(),
         host: creation.host.to_owned(),
     };
+
     acl.check().map_err(to_api_error)?;
     Ok(acl)
 }
@@ -230,6 +245,7 @@ fn parse_filter<'a>(filter: &DeleteAclsFilter<'a>) -> Result<AclFilter<'a>, ApiE
             .then(|| parse_code(field, code, from_code))
             .transpose()
     }
+
     Ok(AclFilter {
         resource_type: unless_any(
             "resource type",

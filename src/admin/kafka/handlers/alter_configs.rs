@@ -41,6 +41,7 @@ struct ResourceChanges<'a> {
 /// Handles AlterConfigs: replaces all dynamic configs of each resource.
 pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = AlterConfigsRequest::decode(call.version, call.body())?;
+
     let requested = request.resources.iter().map(|resource| {
         let changes = resource.configs.iter().map(|config| ConfigChange {
             name: config.name.to_owned(),
@@ -54,6 +55,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         }
     });
     let requested: Vec<ResourceChanges<'_>> = requested.collect();
+
     let outcomes = alter_resources(call, &requested, true, request.validate_only).await;
     Ok(call.reply(&AlterConfigsResponse {
         responses: resource_responses(&requested, &outcomes),
@@ -66,6 +68,7 @@ pub(in super::super) async fn handle_incremental(
     call: &KafkaCall,
 ) -> Result<Reply, MalformedRequest> {
     let request = IncrementalAlterConfigsRequest::decode(call.version, call.body())?;
+
     let requested = request.resources.iter().map(|resource| {
         let changes = resource.configs.iter().map(|config| {
             Ok(ConfigChange {
@@ -81,6 +84,7 @@ pub(in super::super) async fn handle_incremental(
         }
     });
     let requested: Vec<ResourceChanges<'_>> = requested.collect();
+
     let outcomes = alter_resources(call, &requested, false, request.validate_only).await;
     Ok(call.reply(&IncrementalAlterConfigsResponse {
         responses: resource_responses(&requested, &outcomes),
@@ -137,6 +141,7 @@ async fn alter_resources(
             .iter()
             .map(|entry| (entry.resource_type, entry.name)),
     );
+
     // The log level is local to this node, so its changes don't go to the controller.
     let parts: Vec<_> = requested
         .iter()
@@ -147,6 +152,7 @@ async fn alter_resources(
                 let message = "the resource is named twice";
                 return Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
             }
+
             let resource = parse_resource(call, entry)?;
             let changes = entry.changes.clone()?;
             check_cordoned_log_dirs(call, &resource, &changes)?;
@@ -154,6 +160,7 @@ async fn alter_resources(
             Ok((resource, changes))
         })
         .collect();
+
     let resources = collect_valid(&parts);
     let count = resources.len();
     let request = AdminRequest::AlterConfigs {
@@ -166,6 +173,7 @@ async fn alter_resources(
         change_metadata(call, request, CONTROLLER_TIMEOUT, count, expect_done).await,
     )
     .into_iter();
+
     let outcome = |requested: &ResourceChanges<'_>| match requested.resource_type {
         BROKER_LOGGER => Some(alter_log_level(call, requested, validate_only)),
         _ => outcomes.next(),
@@ -181,16 +189,20 @@ fn alter_log_level(
 ) -> Result<(), ApiError> {
     authorize_config_resource(call, requested.resource_type, requested.name)?;
     check_is_local_node(requested.name, call.context.broker.node())?;
+
     let changes = requested.changes.clone()?;
     let changes = changes.iter().map(LogLevelChange::from_config_change);
     let changes = changes.collect::<Result<Vec<_>, _>>()?;
+
     if !validate_only && !changes.is_empty() {
         changes.iter().for_each(LogLevelChange::apply);
+
         let node = call.context.broker.node();
         let level = corelog_logging::level();
         let description = format!("set the log level of node {node} to {level}");
         PendingChangeLog::new(&call.authorizer(), vec![description]).log_outcomes(&vec![Ok(())]);
     }
+
     Ok(())
 }
 
@@ -202,6 +214,7 @@ fn authorize_dead_letter_topics(call: &KafkaCall, changes: &[ConfigChange]) -> A
             .authorizer()
             .requiring(RequiredAcls::on_topic(AclOperation::Write));
         authorizer.authorize_topic(name)?;
+
         if authorizer
             .broker
             .image(|image| image.topic_named(name).is_none())
@@ -226,6 +239,7 @@ fn check_cordoned_log_dirs(
     let ConfigResource::Broker(node) = resource else {
         return Ok(());
     };
+
     let adds_value = |change: &&ConfigChange| {
         matches!(
             change.operation,
@@ -236,6 +250,7 @@ fn check_cordoned_log_dirs(
         .iter()
         .filter(adds_value)
         .filter(|change| change.name == "cordoned.log.dirs");
+
     for value in cordons.filter_map(|change| change.value.as_deref()) {
         let message = match value.trim() {
             "" | "*" => continue,
@@ -253,6 +268,7 @@ fn check_cordoned_log_dirs(
             format!("cordoned.log.dirs: {message}"),
         ));
     }
+
     Ok(())
 }
 

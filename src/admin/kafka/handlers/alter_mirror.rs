@@ -48,16 +48,19 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
             ..Default::default()
         }));
     }
+
     let credit = call
         .session
         .pools()
         .take_work(estimate_memory_bytes(call, &request))
         .await;
+
     let creations = request
         .creations
         .iter()
         .map(|requested| authorize_creation(call, &requested));
     let created = submit_to_controller(call, creations.collect(), request.timeout_ms).await;
+
     let changes = request
         .changes
         .iter()
@@ -66,6 +69,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
     let changed: Vec<_> = (changed.into_iter().zip(request.changes.iter()))
         .map(|(outcome, requested)| outcome.and_then(|()| target_after_change(call, &requested)))
         .collect();
+
     let page = request
         .list_from
         .map(|from| list_mirrors(call, from))
@@ -80,6 +84,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
             target: MirrorTargetData::from_target(target),
         });
     let statuses = describe_partitions(call, &request).await;
+
     let reply = call.reply(&AlterMirrorResponse {
         creations: created.iter().map(creation_result).collect(),
         changes: changed.iter().map(change_result).collect(),
@@ -100,10 +105,12 @@ async fn check_request(call: &KafkaCall, request: &AlterMirrorRequest<'_>) -> Re
         let message = format!("one request names at most {count_max} topics or partitions");
         return Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
     }
+
     // Commands lift fences based on this list, so an isolated node must not return a stale one.
     if request.list_from.is_some() && !call.context.broker.confirm_metadata().await {
         return Err(Error::NotController { leader: None }.into());
     }
+
     Ok(())
 }
 
@@ -132,6 +139,7 @@ fn authorize_creation(
     authorizer
         .requiring(RequiredAcls::CREATE)
         .authorize_topic(creation.topic.name)?;
+
     Ok(MirrorRequest::Create(
         parse_topic_spec(&creation.topic),
         parse_target(&creation.target)?,
@@ -167,6 +175,7 @@ async fn submit_to_controller(
     timeout_ms: i32,
 ) -> Vec<Result<(), ApiError>> {
     let quota = mutation_quota::admit(call, &mut parts, false);
+
     let valid = collect_valid(&parts);
     let count = valid.len();
     let admin_request = AdminRequest::Mirror(valid);
@@ -181,6 +190,7 @@ async fn submit_to_controller(
         )
         .await,
     );
+
     quota.charge(&outcomes);
     outcomes
 }
@@ -207,6 +217,7 @@ fn list_mirrors(call: &KafkaCall, first_topic: &str) -> MirrorListPage {
     let authorizer = call.authorizer();
     let mut page = MirrorListPage::default();
     let mut bytes = 0;
+
     call.context.broker.image(|image| {
         let topics = image
             .topics()
@@ -220,11 +231,13 @@ fn list_mirrors(call: &KafkaCall, first_topic: &str) -> MirrorListPage {
                 page.next_topic = Some(name);
                 break;
             }
+
             bytes += LISTED_TOPIC_BYTES + name.len() + target.note.len();
             page.topics
                 .push((name, topic.id, topic.partition_count(), target.clone()));
         }
     });
+
     page
 }
 
@@ -238,6 +251,7 @@ async fn describe_partitions(
         resolve_partition_key(call, requested.topic, requested.partition).map_err(ApiError::from)
     });
     let keys: Vec<_> = keys.collect();
+
     let statuses = call
         .context
         .broker

@@ -20,6 +20,7 @@ use super::describe_log_dirs::data_dir;
 /// node's data directory.
 pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = AlterReplicaLogDirsRequest::decode(call.version, call.body())?;
+
     let local_dir = data_dir(call);
     let mut results = Vec::new();
     for dir in request.dirs.iter() {
@@ -42,6 +43,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
             });
         }
     }
+
     Ok(call.reply(&AlterReplicaLogDirsResponse {
         results: results.into(),
         ..Default::default()

@@ -13,6 +13,7 @@ use corelog_wire::kafka::{AlterTierRequest, AlterTierResponse, ErrorCode, TierLo
 /// Handles AlterTier. Responds once the bucket and the controller have done their parts.
 pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = AlterTierRequest::decode(call.version, call.body())?;
+
     let outcome = match request.operation {
         AlterTierRequest::INIT => init(call, &request.location).await.map(|()| 0),
         AlterTierRequest::CLAIM => claim(call).await,
@@ -21,6 +22,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
             "there is no such operation",
         )),
     };
+
     Ok(call.reply(&match &outcome {
         Ok(count) => AlterTierResponse {
             deleted_token_count: *count,
@@ -60,6 +62,7 @@ pub(super) fn validate_location(
     let location = requested
         .to_location()
         .ok_or_else(|| invalid("the request names no bucket"))?;
+
     corelog_tier::parse_location(
         &location.to_string(),
         Some(&location.region),

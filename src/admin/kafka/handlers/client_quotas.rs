@@ -44,6 +44,7 @@ pub(in super::super) async fn describe(call: &KafkaCall) -> Result<Reply, Malfor
             }));
         }
     };
+
     let broker = &call.context.broker;
     let bytes = broker.image(|image| image.quotas().estimated_bytes());
     let credit = call
@@ -51,6 +52,7 @@ pub(in super::super) async fn describe(call: &KafkaCall) -> Result<Reply, Malfor
         .pools()
         .take_work(bytes as u64 * DESCRIBE_MEMORY_FACTOR)
         .await;
+
     let matches_filter = |entity: &QuotaEntity| {
         let matching = entity.parts().filter(|(entity_type, name)| {
             let required = filter.get(entity_type);
@@ -61,6 +63,7 @@ pub(in super::super) async fn describe(call: &KafkaCall) -> Result<Reply, Malfor
         matching.count() == filter.len()
             && (!request.strict || entity.parts().count() == filter.len())
     };
+
     let quotas: Vec<(QuotaEntity, QuotaLimits)> = broker.image(|image| {
         let quotas = image
             .quotas()
@@ -70,6 +73,7 @@ pub(in super::super) async fn describe(call: &KafkaCall) -> Result<Reply, Malfor
             .map(|(entity, limits)| (entity.clone(), limits.clone()))
             .collect()
     });
+
     let response = DescribeClientQuotasResponse {
         entries: Some(
             quotas
@@ -88,6 +92,7 @@ pub(in super::super) async fn alter(call: &KafkaCall) -> Result<Reply, Malformed
     let request = AlterClientQuotasRequest::decode(call.version, call.body())?;
     let count = request.entries.len();
     let validate_only = request.validate_only;
+
     let outcomes = match check_part_count(count) {
         Ok(()) => {
             let mut parts = reject_duplicate_entities(
@@ -106,6 +111,7 @@ pub(in super::super) async fn alter(call: &KafkaCall) -> Result<Reply, Malformed
         }
         Err(error) => Err(error),
     };
+
     let results = request
         .entries
         .iter()
@@ -142,6 +148,7 @@ fn parse_filter<'a>(
                 ));
             }
         };
+
         if ![QuotaEntity::USER, QuotaEntity::CLIENT_ID, QuotaEntity::IP].contains(&entity_type) {
             let message = "the entity types are user, client-id and ip";
             return Err(ApiError::new(ErrorCode::UNSUPPORTED_VERSION, message));
@@ -152,6 +159,7 @@ fn parse_filter<'a>(
             )));
         }
     }
+
     if filter.contains_key(QuotaEntity::IP) && filter.len() > 1 {
         Err(invalid_request(
             "the entity type ip can't be combined with others",
@@ -181,6 +189,7 @@ async fn reject_above_feature_level(call: &KafkaCall, parts: &mut [Result<QuotaC
         // The upgrade may just have been finalized through another node.
         broker.catch_up_metadata().await;
     }
+
     for part in parts {
         if let Ok(Err(error)) = part.as_ref().map(check) {
             *part = Err(to_api_error(error));
@@ -198,6 +207,7 @@ fn quota_entry<'a>(entity: &'a QuotaEntity, limits: &QuotaLimits) -> ClientQuota
         key: kind.key(),
         value: *value,
     });
+
     ClientQuotaEntry {
         entity: parts.collect(),
         values: values.collect(),
@@ -228,6 +238,7 @@ fn parse_quota_change(entry: &AlterClientQuotasEntry<'_>) -> Result<QuotaChange,
             )));
         }
     }
+
     let mut values = Vec::new();
     for op in entry.ops.iter() {
         match QuotaKind::from_key(op.key) {
@@ -243,6 +254,7 @@ fn parse_quota_change(entry: &AlterClientQuotasEntry<'_>) -> Result<QuotaChange,
             }
         }
     }
+
     let change = QuotaChange { entity, values };
     change.check().map_err(to_api_error)?;
     Ok(change)
@@ -256,6 +268,7 @@ fn reject_duplicate_entities(
     let entities = parts.iter().flatten().map(|change| &change.entity);
     let repeated = corelog_cluster::find_duplicates(entities);
     let repeated: Vec<QuotaEntity> = repeated.into_iter().cloned().collect();
+
     for part in &mut parts {
         if part
             .as_ref()
@@ -264,5 +277,6 @@ fn reject_duplicate_entities(
             *part = Err(invalid_request("the entity is named twice"));
         }
     }
+
     parts
 }

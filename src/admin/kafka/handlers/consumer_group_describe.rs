@@ -22,6 +22,7 @@ const MEMBER_TYPE_CONSUMER: i8 = 1;
 /// of its members.
 pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = ConsumerGroupDescribeRequest::decode(call.version, call.body())?;
+
     let mut outcomes = Vec::new();
     for group in request.group_ids.iter() {
         let reply = send_group_request(
@@ -40,6 +41,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         });
         outcomes.push((group, described));
     }
+
     let include_operations = request.include_authorized_operations;
     let groups = outcomes
         .iter()

@@ -18,6 +18,7 @@ use super::mutation_quota;
 /// mutation quota.
 pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = CreatePartitionsRequest::decode(call.version, call.body())?;
+
     let repeated = find_duplicates(request.topics.iter().map(|topic| topic.name));
     let mut parts: Vec<Result<NewPartitions, ApiError>> = request
         .topics
@@ -31,6 +32,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
             Ok(parse_new_partitions(&topic))
         })
         .collect();
+
     let quota = mutation_quota::admit(call, &mut parts, request.validate_only);
     let topics = collect_valid(&parts);
     let count = topics.len();
@@ -48,6 +50,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
     .await;
     let outcomes = merge_outcomes(parts, outcomes);
     quota.charge(&outcomes);
+
     let results = request.topics.iter().zip(&outcomes);
     let results = results.map(|(topic, outcome)| CreatePartitionsTopicResult {
         name: topic.name,

@@ -20,6 +20,7 @@ use super::mutation_quota;
 /// returns its id and configs.
 pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = CreateTopicsRequest::decode(call.version, call.body())?;
+
     let repeated = find_duplicates(request.topics.iter().map(|topic| topic.name));
     let mut parts: Vec<Result<TopicSpec, ApiError>> = request
         .topics
@@ -33,6 +34,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
             Ok(parse_topic_spec(&topic))
         })
         .collect();
+
     let quota = mutation_quota::admit(call, &mut parts, request.validate_only);
     let admin_request = AdminRequest::CreateTopics {
         topics: collect_valid(&parts),
@@ -52,6 +54,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
     .await;
     let outcomes = merge_outcomes(parts, outcomes);
     quota.charge(&outcomes);
+
     let described: Vec<Vec<DescribedConfig>> = outcomes
         .iter()
         .map(|outcome| effective_configs(call, outcome))
@@ -79,6 +82,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
             ..Default::default()
         },
     });
+
     Ok(call.reply(&CreateTopicsResponse {
         topics: topics.collect(),
         ..Default::default()
@@ -125,6 +129,7 @@ pub(super) fn parse_topic_spec(topic: &CreatableTopic<'_>) -> TopicSpec {
     };
     let config =
         |entry: CreatableTopicConfig<'_>| (entry.name.to_owned(), entry.value.map(str::to_owned));
+
     TopicSpec {
         name: topic.name.to_owned(),
         partitions: topic.num_partitions,

@@ -14,6 +14,7 @@ use super::share_offsets::delete_topic_share_state;
 /// Handles DeleteGroups: deletes each group that has no members, with all its offsets.
 pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = DeleteGroupsRequest::decode(call.version, call.body())?;
+
     let mut results = Vec::new();
     for group_id in request.groups_names.iter() {
         let error_code = match delete_share_state(call, group_id).await {
@@ -29,6 +30,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
             error_message: None,
         });
     }
+
     Ok(call.reply(&DeleteGroupsResponse {
         results: results.into(),
         ..Default::default()
@@ -47,6 +49,7 @@ async fn delete_share_state(call: &KafkaCall, group: &str) -> Result<(), ErrorCo
     if !described.members.is_empty() {
         return Err(ErrorCode::NON_EMPTY_GROUP);
     }
+
     for (topic, _, partitions) in &described.initialized_partitions {
         delete_topic_share_state(call, group, *topic, partitions).await?;
     }

@@ -18,18 +18,21 @@ const HIGH_WATERMARK: i64 = -1;
 /// log start offset.
 pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = DeleteRecordsRequest::decode(call.version, call.body())?;
+
     let mut parts = Vec::new();
     for topic in request.topics.iter() {
         for partition in topic.partitions.iter() {
             parts.push(parse_trim_part(call, topic.name, &partition));
         }
     }
+
     let log_starts = call
         .context
         .broker
         .delete_records(collect_valid(&parts))
         .await;
     let mut log_starts = merge_outcomes(parts, log_starts).into_iter();
+
     let topics = request.topics.iter().map(|topic| DeleteRecordsTopicResult {
         name: topic.name,
         partitions: topic
@@ -56,6 +59,7 @@ fn check_deletion_allowed(call: &KafkaCall, topic: &str) -> Result<(), ErrorCode
     if is_internal(topic) {
         return Err(ErrorCode::INVALID_TOPIC_EXCEPTION);
     }
+
     let cleanup = call.context.broker.image(|image| {
         let topic = image.topic_named(topic);
         topic.map(|topic| topic.settings().cleanup)
@@ -74,6 +78,7 @@ fn parse_trim_part(
     partition: &DeleteRecordsPartition,
 ) -> Result<TrimPart, ApiError> {
     check_deletion_allowed(call, topic)?;
+
     Ok(TrimPart {
         key: resolve_partition_key(call, topic, partition.partition_index)
             .map_err(ApiError::from)?,

@@ -16,6 +16,7 @@ use super::mutation_quota;
 /// Handles DeleteTopics: has the controller delete each topic, subject to the mutation quota.
 pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = DeleteTopicsRequest::decode(call.version, call.body())?;
+
     // Up to version 5, the request has only names.
     let topics: Vec<DeleteTopicState<'_>> = match call.version {
         ..=5 => request
@@ -28,6 +29,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
             .collect(),
         _ => request.topics.iter().collect(),
     };
+
     let mut parts: Vec<Result<TopicId, ApiError>> = topics
         .iter()
         .map(|topic| resolve_topic_id(call, topic))
@@ -40,6 +42,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
             *part = Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
         }
     }
+
     // Look up the names for the response before the topics are gone.
     let names: Vec<Option<String>> = call.context.broker.image(|image| {
         let name = |id: &TopicId| image.topic(*id).map(|topic| topic.name.clone());
@@ -52,6 +55,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         .iter()
         .map(|part| part.as_ref().map_or(TopicId::ZERO, |id| *id));
     let ids: Vec<TopicId> = ids.collect();
+
     let quota = mutation_quota::admit(call, &mut parts, false);
     let valid_ids = collect_valid(&parts);
     let count = valid_ids.len();
@@ -66,6 +70,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
     .await;
     let outcomes = merge_outcomes(parts, outcomes);
     quota.charge(&outcomes);
+
     let responses = topics.iter().zip(&outcomes).zip(names.iter().zip(&ids));
     let responses = responses.map(|((topic, outcome), (name, id))| DeletableTopicResult {
         name: topic.name.or(name.as_deref()),
@@ -82,6 +87,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
             .err()
             .and_then(|error| error.message.as_deref()),
     });
+
     Ok(call.reply(&DeleteTopicsResponse {
         responses: responses.collect(),
         ..Default::default()

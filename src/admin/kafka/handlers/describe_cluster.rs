@@ -28,6 +28,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         0 => ENDPOINT_TYPE_BROKERS,
         _ => request.endpoint_type,
     };
+
     if let Err(error) = check_request(call, &request, endpoint_type) {
         return Ok(call.reply(&DescribeClusterResponse {
             error_code: error.code,
@@ -38,6 +39,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
     if let Some(detail) = StatusDetail::from_wire(request.corelog_status) {
         return Ok(status_reply(call, detail).await);
     }
+
     let (health_verdict, stop_verdict) = requested_verdicts(call, &request).await;
     let verdict = health_verdict.as_ref().map(HealthVerdict::is_healthy);
     let verdict = verdict.or(stop_verdict.as_ref().map(StopVerdict::is_safe));
@@ -47,6 +49,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         message: &obstacle.message,
         is_by_design: obstacle.is_by_design,
     });
+
     let cluster_id = call.context.broker.image(|image| image.cluster_id());
     let cluster_id = cluster_id.map(|id| id.to_string()).unwrap_or_default();
     let endpoints = if request.include_fenced_brokers {
@@ -61,6 +64,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         rack: endpoint.rack.as_deref(),
         is_fenced: !call.context.broker.is_node_up(endpoint.node),
     });
+
     Ok(call.reply(&DescribeClusterResponse {
         endpoint_type,
         cluster_id: &cluster_id,
@@ -141,6 +145,7 @@ async fn status_reply(call: &KafkaCall, detail: StatusDetail) -> Reply {
         }
         None => Ok(String::new()),
     };
+
     call.reply(&match &status {
         Ok(json) => DescribeClusterResponse {
             corelog_status: json.as_bytes(),
@@ -163,6 +168,7 @@ async fn cluster_health(call: &KafkaCall, request: &DescribeClusterRequest) -> H
     if findings.any(|finding| finding.severity == Severity::Problem) && !request.corelog_findings {
         verdict.partitions.under_replicated = verdict.partitions.under_replicated.max(1);
     }
+
     call.context
         .broker
         .image(|image| verdict.hide_topics(image, &|topic| may_describe_topic(call, image, topic)));
@@ -188,6 +194,7 @@ async fn check_may_stop(call: &KafkaCall, node: NodeId) -> Option<StopVerdict> {
                 .nodes()
                 .all(|member| *member.supported_levels.end() >= LEVEL_OF_SAFETY_RULES)
     });
+
     if can_check {
         Some(
             broker
@@ -206,6 +213,7 @@ fn finding_to_wire(summary: &FindingSummary) -> ClusterFinding<'_> {
         topic,
         partition_index: index.0,
     });
+
     ClusterFinding {
         kind: &summary.kind,
         is_problem: summary.severity == Severity::Problem,
@@ -221,6 +229,7 @@ fn finding_to_wire(summary: &FindingSummary) -> ClusterFinding<'_> {
 fn health_to_wire(verdict: &HealthVerdict) -> ClusterHealth<'_> {
     let health = &verdict.partitions;
     let to_wire = |count: u32| i32::try_from(count).unwrap_or(i32::MAX);
+
     let nodes = health.nodes.iter().map(|node| ClusterHealthNode {
         node_id: node.node.id.0,
         cores: i32::from(node.node.cores),
@@ -230,6 +239,7 @@ fn health_to_wire(verdict: &HealthVerdict) -> ClusterHealth<'_> {
         replica_count: to_wire(node.replica_count),
         is_active: node.node.state == NodeState::Active,
     });
+
     let replica_to_wire = |replica: &OutOfSyncReplica| ClusterHealthReplica {
         node_id: replica.node.0,
         since_ms: replica.since.0,
@@ -245,6 +255,7 @@ fn health_to_wire(verdict: &HealthVerdict) -> ClusterHealth<'_> {
             replica_count: to_wire(partition.replica_count),
             out_of_sync: partition.out_of_sync.iter().map(replica_to_wire).collect(),
         });
+
     ClusterHealth {
         partitions: to_wire(health.partition_count),
         leaderless: to_wire(health.leaderless),

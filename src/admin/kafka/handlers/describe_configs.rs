@@ -41,6 +41,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         documentation: request.include_documentation,
     };
     let local_node = call.context.broker.node();
+
     let mut seen = BTreeSet::new();
     let resources = request.resources.iter();
     let first_mentions: Vec<bool> = resources
@@ -51,17 +52,20 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         .pools()
         .take_work(DESCRIBED_RESOURCE_BYTES * seen.len() as u64)
         .await;
+
     let resources = request.resources.iter().zip(&first_mentions);
     let described = resources.map(|(resource, is_first_mention)| {
         if !is_first_mention {
             let message = "the resource is named twice";
             return Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
         }
+
         authorize_config_resource(call, resource.resource_type, resource.resource_name)?;
         let broker = &call.context.broker;
         broker.image(|image| describe_resource(image, local_node, &resource))
     });
     let described: Vec<Result<Vec<DescribedConfig>, ApiError>> = described.collect();
+
     let results = request
         .resources
         .iter()
@@ -87,6 +91,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
                 },
             }
         });
+
     let reply = call.reply(&DescribeConfigsResponse {
         results: results.collect(),
         ..Default::default()
@@ -135,12 +140,14 @@ fn describe_resource(
         }
         (resource_type, _) => return Err(unknown_resource_type(resource_type)),
     };
+
     // An empty list requests all configs, as a null list does.
     let keys = resource.configuration_keys.as_ref();
     if let Some(keys) = keys.filter(|keys| !keys.is_empty()) {
         let requested: Vec<&str> = keys.iter().collect();
         configs.retain(|config| requested.contains(&config.name));
     }
+
     Ok(configs)
 }
 
@@ -178,6 +185,7 @@ fn config_to_wire(
     } else {
         Array::EMPTY
     };
+
     DescribeConfigsResourceResult {
         name: config.name,
         value: config.value.as_deref(),

@@ -12,6 +12,7 @@ use corelog_wire::kafka::{
 /// Handles DescribeGroups: returns the state and the members of each classic group.
 pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = DescribeGroupsRequest::decode(call.version, call.body())?;
+
     let mut outcomes = Vec::new();
     for group in request.groups.iter() {
         let reply = send_group_request(call, group, GroupRequest::Describe(group.to_owned())).await;
@@ -23,6 +24,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
             }),
         ));
     }
+
     let include_operations = request.include_authorized_operations;
     let groups = outcomes.iter().map(|(group, outcome)| DescribedGroup {
         group_id: group,

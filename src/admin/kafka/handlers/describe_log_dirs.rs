@@ -17,6 +17,7 @@ use corelog_wire::kafka::{
 /// requested replica in it.
 pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = DescribeLogDirsRequest::decode(call.version, call.body())?;
+
     // `None` requests all partitions.
     let mut requested: Option<BTreeSet<(&str, i32)>> = None;
     if let Some(topics) = &request.topics {
@@ -25,6 +26,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
             requested.extend(topic.partitions.iter().map(|index| (topic.topic, index)));
         }
     }
+
     let directory = data_dir(call);
     let space = call
         .context
@@ -37,6 +39,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         Ok(sizes) => (sizes, ErrorCode::NONE),
         Err(error) => (Vec::new(), broker_error_code(&error)),
     };
+
     let names = topic_names(call, &sizes);
     let mut topics: BTreeMap<&str, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
     for size in &sizes {
@@ -50,6 +53,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         {
             continue;
         }
+
         topics
             .entry(name)
             .or_default()
@@ -60,6 +64,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
                 is_future_key: false,
             });
     }
+
     let topics = topics
         .into_iter()
         .map(|(name, partitions)| DescribeLogDirsTopic {
@@ -68,6 +73,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         });
     let broker = &call.context.broker;
     let is_cordoned = broker.image(|image| image.is_cordoned(broker.node()));
+
     let result = DescribeLogDirsResult {
         error_code,
         log_dir: &directory,

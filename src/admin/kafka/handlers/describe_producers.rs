@@ -13,6 +13,7 @@ use corelog_wire::kafka::{
 /// each partition.
 pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = DescribeProducersRequest::decode(call.version, call.body())?;
+
     let mut parts = Vec::new();
     for topic in request.topics.iter() {
         let keys = topic.partition_indexes.iter();
@@ -22,12 +23,14 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
             }),
         );
     }
+
     let outcomes = call
         .context
         .broker
         .describe_producers(collect_valid(&parts))
         .await;
     let outcomes = merge_outcomes(parts, outcomes);
+
     let mut remaining = outcomes.iter();
     let topics = request
         .topics

@@ -16,12 +16,14 @@ const METADATA_TOPIC: &str = "__cluster_metadata";
 /// log end offsets.
 pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = DescribeQuorumRequest::decode(call.version, call.body())?;
+
     let quorum = call.context.broker.describe_quorum().await;
     let log_ends = match &quorum {
         Ok(_) => call.context.broker.metadata_log_ends().await,
         Err(_) => Vec::new(),
     };
     let now = call.context.broker.runtime().wall();
+
     let mut errors = Vec::new();
     for topic in request.topics.iter() {
         for partition in topic.partitions.iter() {
@@ -34,6 +36,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
             });
         }
     }
+
     let mut remaining = errors.iter();
     let topics = request.topics.iter().map(|topic| QuorumTopic {
         topic_name: topic.topic_name,
@@ -55,6 +58,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
             })
             .collect(),
     });
+
     let endpoints = call.context.registered_endpoints();
     let nodes = endpoints.iter().map(|endpoint| QuorumNode {
         node_id: endpoint.node.0,
@@ -65,6 +69,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         }]
         .into(),
     });
+
     Ok(call.reply(&DescribeQuorumResponse {
         topics: topics.collect(),
         nodes: nodes.collect(),
@@ -87,6 +92,7 @@ fn quorum_partition(
             // The follower was queried after the leader, so it may seem to be ahead.
             reported.map(|(_, end)| quorum.log_end.min(*end))
         };
+
         let now_if = |condition: bool| if condition { now.0 } else { -1 };
         QuorumReplica {
             replica_id: node.0,
@@ -96,6 +102,7 @@ fn quorum_partition(
             ..Default::default()
         }
     };
+
     let nodes = log_ends.iter().map(|(node, _)| node);
     let observers = nodes.filter(|node| !quorum.voters.contains(node));
     QuorumPartition {
@@ -124,6 +131,7 @@ mod tests {
             voters: (1..=4).map(NodeId).collect(),
         };
         let log_ends = [(2, 95), (3, 40), (5, 90)].map(|(node, end)| (NodeId(node), end));
+
         let described = quorum_partition(&quorum, &log_ends, TimestampMs(7));
         let row = |replica: QuorumReplica| {
             let times = (
@@ -132,6 +140,7 @@ mod tests {
             );
             (replica.replica_id, replica.log_end_offset, times)
         };
+
         let voters: Vec<_> = described.current_voters.iter().map(row).collect();
         let expected = [
             (1, 91, (7, 7)),
@@ -140,6 +149,7 @@ mod tests {
             (4, -1, (-1, -1)),
         ];
         assert_eq!(voters, expected);
+
         let observers: Vec<_> = described.observers.iter().map(row).collect();
         assert_eq!(observers, [(5, 90, (7, 7))]);
     }

@@ -27,6 +27,7 @@ struct DescribedTopic<'a> {
 /// Handles DescribeTier. Sends no request to the bucket or to another node's partitions.
 pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = DescribeTierRequest::decode(call.version, call.body())?;
+
     let broker = &call.context.broker;
     let partition_count: usize = broker.image(|image| {
         let tiered = image
@@ -39,6 +40,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         .pools()
         .take_work(partition_count as u64 * DESCRIBED_PARTITION_BYTES)
         .await;
+
     let status = match authorize_and_collect(call, &request).await {
         Ok(status) => status,
         Err(error) => {
@@ -49,6 +51,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
             }));
         }
     };
+
     let location = broker.image(|image| image.tier_location().cloned());
     let topics = describe_topics(call, &request, &status);
     let reply = call.reply(&DescribeTierResponse {
@@ -99,6 +102,7 @@ fn describe_topics<'a>(
             (request.topics.is_empty() || named.contains(&topic.id))
                 && authorizer.is_visible(image, ResourceType::Topic, &topic.name)
         });
+
         let described = requested.filter_map(|topic| {
             let first = status
                 .partitions
@@ -107,6 +111,7 @@ fn describe_topics<'a>(
                 .iter()
                 .take_while(|led| led.key.topic == topic.id);
             let partitions = Vec::from_iter(led.map(|led| (led, join_findings(&led.findings))));
+
             let is_enabled = topic.settings().tiering.is_enabled;
             let expected_count = if is_enabled {
                 topic.partitions().len()
@@ -119,6 +124,7 @@ fn describe_topics<'a>(
                 partitions,
             })
         });
+
         described.collect()
     })
 }
@@ -146,6 +152,7 @@ fn topic_to_wire<'a>(topic: &'a DescribedTopic<'_>) -> DescribeTierTopic<'a> {
             message,
             leftover_bytes: saturating_i64(partition.leftover_bytes),
         });
+
     DescribeTierTopic {
         name: &topic.name,
         partition_count: topic.partition_count,

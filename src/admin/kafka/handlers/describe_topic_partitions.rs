@@ -37,9 +37,11 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         let index = usize::try_from(cursor.partition_index).unwrap_or(0);
         (cursor.topic_name, index)
     });
+
     let requested: BTreeSet<&str> = request.topics.iter().map(|topic| topic.name).collect();
     let names = topic_names_from(call, &requested, cursor.map_or("", |(name, _)| name));
     let (slices, next_cursor) = fill_page(call, &names, cursor, limit);
+
     Ok(call.context.broker.image(|image| {
         let topics = slices
             .iter()
@@ -59,6 +61,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
                 },
                 None => unknown_topic_result(&slice.name),
             });
+
         call.reply(&DescribeTopicPartitionsResponse {
             topics: topics.collect(),
             next_cursor: next_cursor.map(|(name, index)| Cursor {
@@ -83,6 +86,7 @@ fn topic_names_from(
             .map(|name| (*name).to_owned())
             .collect();
     }
+
     call.context.broker.image(|image| {
         let names = image.topics().map(|topic| topic.name.as_str());
         let names = names.filter(|name| *name >= first_topic);
@@ -90,6 +94,7 @@ fn topic_names_from(
             call.authorizer()
                 .is_visible(image, ResourceType::Topic, name)
         });
+
         // A page holds at most this many topics. One more is needed for the next cursor.
         let names = names.take(PAGE_PARTITIONS_MAX + 1);
         names.map(str::to_owned).collect()
@@ -113,6 +118,7 @@ fn fill_page<'n>(
         if remaining == 0 {
             return (slices, Some((name, first)));
         }
+
         let topic = call.context.broker.image(|image| {
             let topic = image.topic_named(name)?;
             Some((topic.id, topic.partitions().len()))
@@ -127,6 +133,7 @@ fn fill_page<'n>(
             });
             continue;
         };
+
         let end = count.min(first + remaining);
         let route = |index: usize| {
             let partition = PartitionIndex(i32::try_from(index).unwrap_or(i32::MAX));
@@ -140,10 +147,12 @@ fn fill_page<'n>(
             first_partition: first,
             routes,
         });
+
         if end < count {
             return (slices, Some((name, end)));
         }
     }
+
     (slices, None)
 }
 
@@ -184,6 +193,7 @@ fn topic_result<'a>(
             last_known_elr: Some(Array::EMPTY),
         },
     );
+
     DescribeTopicPartitionsResponseTopic {
         name: Some(&topic.name),
         topic_id: topic.id,

@@ -97,6 +97,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
             ..Default::default()
         }));
     }
+
     let timeout_ms = u64::try_from(request.timeout_ms).unwrap_or(0);
     let limit = Duration::from_millis(timeout_ms).min(REQUEST_TIMEOUT_MAX);
     let now = call.context.broker.runtime().now();
@@ -110,6 +111,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         isr_announced_by: now + ISR_WAIT_MAX,
         quorum_loss_noticed_by: now + UNCLEAN_STEP_TIMEOUT_MIN,
     };
+
     let mut outcomes_by_topic: Vec<(String, Vec<(i32, ElectionOutcome)>)> = Vec::new();
     match &request.topic_partitions {
         Some(topics) => {
@@ -127,6 +129,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         }
         None => outcomes_by_topic = elect_all_partitions(call, election_type, options).await,
     }
+
     Ok(election_reply(call, &outcomes_by_topic))
 }
 
@@ -151,6 +154,7 @@ fn election_reply(
                 })
                 .collect(),
         });
+
     call.reply(&ElectLeadersResponse {
         replica_election_results: results.collect(),
         ..Default::default()
@@ -170,6 +174,7 @@ async fn elect_all_partitions(
             .map(|topic| (topic.id, topic.name.clone(), topic.partition_count()))
             .collect()
     });
+
     let mut outcomes_by_topic = Vec::new();
     for (topic, name, count) in topics {
         let mut outcomes = Vec::new();
@@ -185,10 +190,12 @@ async fn elect_all_partitions(
                 outcomes.push((partition.0, outcome));
             }
         }
+
         if !outcomes.is_empty() {
             outcomes_by_topic.push((name, outcomes));
         }
     }
+
     outcomes_by_topic
 }
 
@@ -208,17 +215,20 @@ async fn elect_partition(
     let Some(preferred) = preferred else {
         return ElectionOutcome::from(Error::UnknownPartition);
     };
+
     if election_type != PREFERRED {
         return match broker.available_leader(key) {
             Some(_) => election_not_needed("the partition has a leader").into(),
             None => elect_unclean(call, key, election_type, options).await,
         };
     }
+
     let leader = broker.leadership(key).leader;
     let error = preferred_election_error(leader, preferred);
     if error.code != ErrorCode::PREFERRED_LEADER_NOT_AVAILABLE {
         return error.into();
     }
+
     let is_out_of_sync = || {
         if broker.runtime().now() < options.isr_announced_by {
             return preferred != broker.node() && !broker.can_reach(preferred);
@@ -234,12 +244,14 @@ async fn elect_partition(
         if broker.leadership(key).leader == Some(preferred) {
             return ElectionOutcome::from(ErrorCode::NONE);
         }
+
         if broker.runtime().now() >= next_request_at {
             broker.request_preferred_election(preferred);
             next_request_at = broker.runtime().now() + PREFERRED_REQUEST_INTERVAL;
         }
         broker.runtime().sleep(POLL_INTERVAL).await;
     }
+
     error.into()
 }
 
@@ -258,6 +270,7 @@ async fn elect_unclean(
         Ok(remaining) => remaining,
         Err(error) => return ElectionOutcome::from(error),
     };
+
     let leader = old_leadership
         .leader
         .filter(|leader| broker.can_reach(*leader));
@@ -265,6 +278,7 @@ async fn elect_unclean(
         // A reconfiguration is in progress, so the group's members differ from the metadata.
         return election_not_needed("the partition has a leader").into();
     }
+
     let is_up_but_unreachable =
         |node: &&NodeId| broker.is_node_up(**node) && !broker.can_reach(**node);
     if let Some(node) = remaining.lost_nodes.iter().find(is_up_but_unreachable) {
@@ -273,6 +287,7 @@ async fn elect_unclean(
         );
         return ApiError::new(ErrorCode::ELIGIBLE_LEADERS_NOT_AVAILABLE, message).into();
     }
+
     let survivor = remaining.survivor();
     if !(election_type == UNCLEAN && survivor.is_some()
         || election_type == START_EMPTY && remaining.is_empty())
@@ -280,6 +295,7 @@ async fn elect_unclean(
         let continues_at = broker.offset_after_recovery(key, survivor, options.numbering);
         return report_without_election(&remaining, continues_at);
     }
+
     if let Some(survivor) = survivor
         && let Err(outcome) = verify_survivor(call, key, &remaining, survivor, options).await
     {
@@ -294,9 +310,11 @@ async fn elect_unclean(
         )
         .into();
     }
+
     if let Err(error) = force_reconfiguration(call, key, &remaining, options.numbering).await {
         return ElectionOutcome::from(error);
     }
+
     let deadline = options.unclean_step_deadline(broker.runtime().now());
     // Require a new epoch, because an old leader may not have noticed yet that it has lost its
     // majority.
@@ -310,6 +328,7 @@ async fn elect_unclean(
         }
         broker.runtime().sleep(POLL_INTERVAL).await;
     }
+
     ApiError::new(ErrorCode::NONE, describe_remaining_replicas(&remaining)).into()
 }
 
@@ -341,12 +360,14 @@ async fn force_reconfiguration(
 ) -> Result<(), Error> {
     let broker = &call.context.broker;
     let authorizer = call.authorizer();
+
     let topic = broker.image(|image| image.topic(key.topic).map(|topic| topic.name.clone()));
     let topic = topic.unwrap_or_default();
     let index = key.partition.0;
     let summary = describe_remaining_replicas(remaining);
     let description = format!("forced an unclean election of partition {topic}-{index}: {summary}");
     let changes = PendingChangeLog::new(&authorizer, vec![description]);
+
     let retry_deadline = broker.runtime().now() + UNCLEAN_STEP_TIMEOUT_MIN;
     // Retry a rejection for a while: the controller checks only once per second which nodes are up.
     while let Err(error) = broker
@@ -363,6 +384,7 @@ async fn force_reconfiguration(
             Error::Cluster(refusal) => Some(refusal.kind),
             _ => None,
         };
+
         // The partition was already forced, by an attempt whose reply was lost or by another
         // client.
         if kind == Some(ErrorKind::UnknownTopic) {
@@ -372,8 +394,10 @@ async fn force_reconfiguration(
             changes.log_outcomes::<()>(&vec![Err(error.clone())]);
             return Err(error);
         }
+
         broker.runtime().sleep(POLL_INTERVAL).await;
     }
+
     changes.log_outcomes(&vec![Ok(())]);
     Ok(())
 }
@@ -400,14 +424,17 @@ async fn verify_survivor(
                 ..ApiError::new(ErrorCode::REQUEST_TIMED_OUT, message).into()
             });
         }
+
         broker.runtime().sleep(POLL_INTERVAL).await;
     }
+
     let rechecked = broker.survey_replicas(key).await?;
     if rechecked.survivor().map(|best| best.replica) == Some(survivor.replica)
         && rechecked.lost_nodes == remaining.lost_nodes
     {
         return Ok(());
     }
+
     let message = format!(
         "the replicas were read, and now {}",
         describe_remaining_replicas(&rechecked)
@@ -440,6 +467,7 @@ fn describe_remaining_replicas(remaining: &LeaderlessPartition) -> String {
              start the newer one there; if its replica is corrupt, see its log; if it is lost, too, stop it"
         );
     }
+
     let lost: Vec<String> = remaining
         .lost_nodes
         .iter()
@@ -449,6 +477,7 @@ fn describe_remaining_replicas(remaining: &LeaderlessPartition) -> String {
     let Some(survivor) = remaining.replicas.first() else {
         return format!("no replica is left, so it would start empty; lost: {lost}");
     };
+
     let node = survivor.replica.node;
     let start = survivor.offsets.start;
     let end = survivor.offsets.end;
@@ -484,6 +513,7 @@ mod tests {
         let check = |leader, expected| {
             assert_eq!(preferred_election_error(leader, preferred).code, expected)
         };
+
         check(Some(preferred), ErrorCode::ELECTION_NOT_NEEDED);
         check(Some(other), ErrorCode::PREFERRED_LEADER_NOT_AVAILABLE);
         check(None, ErrorCode::PREFERRED_LEADER_NOT_AVAILABLE);

@@ -23,6 +23,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
     } else if requested_types.is_empty() {
         requested_types = vec![TOPIC, BROKER, BROKER_LOGGER, GROUP];
     }
+
     let supported_types = [TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP];
     if requested_types
         .iter()
@@ -33,12 +34,14 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
             ..Default::default()
         }));
     }
+
     let mut listed: Vec<(i8, String)> = Vec::new();
     call.context.broker.image(|image| {
         for resource_type in [TOPIC, BROKER, BROKER_LOGGER, GROUP] {
             if !requested_types.contains(&resource_type) {
                 continue;
             }
+
             let names: Vec<String> = match resource_type {
                 TOPIC => image.topics().map(|topic| topic.name.clone()).collect(),
                 GROUP => image.configured_groups().map(str::to_owned).collect(),
@@ -47,6 +50,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
             listed.extend(names.into_iter().map(|name| (resource_type, name)));
         }
     });
+
     let resources = listed
         .iter()
         .map(|(resource_type, name)| ListedConfigResource {

@@ -12,6 +12,7 @@ use corelog_wire::kafka::{ListGroupsRequest, ListGroupsResponse, ListedGroup};
 /// describe.
 pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = ListGroupsRequest::decode(call.version, call.body())?;
+
     let list = ListGroupsFilter {
         states: request.states_filter.iter().map(str::to_owned).collect(),
         types: request.types_filter.iter().map(str::to_owned).collect(),
@@ -19,6 +20,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
     let list = CoordinatorRequest::Group(GroupRequest::List(list));
     let (replies, error_code) =
         send_to_local_coordinators(call, CoordinatorKind::Groups, &list).await;
+
     let mut listed: Vec<GroupOverview> = replies
         .into_iter()
         .flat_map(|reply| match reply {
@@ -32,6 +34,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
                 .is_visible(image, ResourceType::Group, &entry.group)
         });
     });
+
     let groups = listed.iter().map(|group| ListedGroup {
         group_id: &group.group,
         protocol_type: &group.protocol_type,

@@ -22,6 +22,7 @@ use corelog_wire::kafka::{
 /// client may describe.
 pub(in super::super) async fn list(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = ListTransactionsRequest::decode(call.version, call.body())?;
+
     let (valid_states, unknown_states): (Vec<&str>, Vec<&str>) = request
         .state_filters
         .iter()
@@ -35,6 +36,7 @@ pub(in super::super) async fn list(call: &KafkaCall) -> Result<Reply, MalformedR
         open_for_ms: (request.duration_filter >= 0).then_some(request.duration_filter),
         pattern: request.transactional_id_pattern.map(str::to_owned),
     };
+
     // A filter with only unknown states matches nothing, whereas an empty filter matches all.
     let matches_nothing = valid_states.is_empty() && !unknown_states.is_empty();
     let list = CoordinatorRequest::Transaction(TxnRequest::List(list));
@@ -43,6 +45,7 @@ pub(in super::super) async fn list(call: &KafkaCall) -> Result<Reply, MalformedR
     } else {
         send_to_local_coordinators(call, CoordinatorKind::Transactions, &list).await
     };
+
     let listed = replies.into_iter().flat_map(|reply| match reply {
         CoordinatorReply::Transaction(TxnReply::Listed(listed)) => listed,
         _ => unreachable!("a list request gets a list of transactions"),
@@ -56,6 +59,7 @@ pub(in super::super) async fn list(call: &KafkaCall) -> Result<Reply, MalformedR
             })
             .collect()
     });
+
     let states = listed
         .iter()
         .map(|overview| ListTransactionsTransactionState {
@@ -75,10 +79,12 @@ pub(in super::super) async fn list(call: &KafkaCall) -> Result<Reply, MalformedR
 /// id.
 pub(in super::super) async fn describe(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = DescribeTransactionsRequest::decode(call.version, call.body())?;
+
     let mut outcomes = Vec::new();
     for id in request.transactional_ids.iter() {
         outcomes.push((id, describe_transaction(call, id).await));
     }
+
     Ok(call.reply(&DescribeTransactionsResponse {
         transaction_states: outcomes
             .iter()
@@ -92,6 +98,7 @@ pub(in super::super) async fn describe(call: &KafkaCall) -> Result<Reply, Malfor
 /// may not describe.
 async fn describe_transaction(call: &KafkaCall, id: &str) -> Result<TxnDescription, ErrorCode> {
     call.authorizer().authorize_transactional_id(id)?;
+
     let describe = TxnRequest::Describe(DescribeTxnParams {
         transactional_id: id.to_owned(),
     });
@@ -99,6 +106,7 @@ async fn describe_transaction(call: &KafkaCall, id: &str) -> Result<TxnDescripti
     let TxnReply::Described(mut described) = reply.map_err(coordinator_error_code)? else {
         unreachable!("a describe request gets a description")
     };
+
     call.context.broker.image(|image| {
         let authorizer = call.authorizer();
         let topics = &mut described.partitions;
@@ -122,6 +130,7 @@ fn transaction_result<'a>(
             };
         }
     };
+
     let topics = described.partitions.iter();
     let topics = topics.map(|(topic, indexes)| DescribeTransactionsTopicData {
         topic,

@@ -47,6 +47,7 @@ impl LogLevelChange {
             let name = &change.name;
             return Err(invalid(format!("there is no logger {name:?}, only {ROOT}")));
         }
+
         match change.operation {
             ConfigOperation::Set => {
                 let level = change.value.as_deref().unwrap_or_default().parse();

@@ -18,6 +18,7 @@ use corelog_wire::kafka::{
 /// request has none.
 pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = MirrorOffsetsRequest::decode(call.version, call.body())?;
+
     let reply = send_to_coordinator(call, &request).await;
     let response = match &reply {
         Ok(GroupReply::MirrorView(view)) => visible_offsets_response(call, view),
@@ -41,6 +42,7 @@ async fn send_to_coordinator(
     request: &MirrorOffsetsRequest<'_>,
 ) -> Result<GroupReply, ErrorCode> {
     call.authorizer().authorize_group(request.group_id)?;
+
     let group_request = match request.commits.len() + request.notes.len() {
         0 => GroupRequest::MirrorRead(request.group_id.to_owned()),
         1..=MirrorOffsetsRequest::PARTS_MAX => {
@@ -48,10 +50,12 @@ async fn send_to_coordinator(
         }
         _ => return Err(ErrorCode::INVALID_REQUEST),
     };
+
     let broker = &call.context.broker;
     if broker.image(|image| image.feature_level()) < LEVEL_OF_MIRROR_FACTS {
         return Err(ErrorCode::UNSUPPORTED_VERSION);
     }
+
     confirm_topic_names(broker).await?;
     send_group_request(call, request.group_id, group_request).await
 }
@@ -68,6 +72,7 @@ fn parse_write(
         offsets: Vec::new(),
         notes: Vec::new(),
     };
+
     for commit in request.commits.iter() {
         call.authorizer().authorize_topic_id(commit.topic_id)?;
         write.offsets.push(OffsetChange {
@@ -79,6 +84,7 @@ fn parse_write(
             metadata: commit.metadata.to_owned(),
         });
     }
+
     for change in request.notes.iter() {
         call.authorizer().authorize_topic_id(change.topic_id)?;
         if change.note.len() > MirrorOffsetsRequest::NOTE_BYTES_MAX {
@@ -91,6 +97,7 @@ fn parse_write(
             note: change.note.to_vec(),
         });
     }
+
     Ok(write)
 }
 
@@ -107,6 +114,7 @@ fn visible_offsets_response<'a>(
                 .is_visible(image, ResourceType::Topic, topic)
         })
     };
+
     let offsets = view
         .offsets
         .iter()
@@ -118,12 +126,14 @@ fn visible_offsets_response<'a>(
         metadata: &committed.metadata,
         author: committed.author as i8,
     });
+
     let notes = view.notes.iter().filter(|(topic, ..)| may_read(topic));
     let notes = notes.map(|(topic, partition, note)| MirrorOffsetsNote {
         topic,
         partition: *partition,
         note,
     });
+
     MirrorOffsetsResponse {
         offsets: offsets.collect(),
         notes: notes.collect(),

@@ -36,13 +36,16 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
             ..Default::default()
         }));
     }
+
     let work_bytes = REQUEST_MEMORY_FACTOR * call.body().len()
         + (request.changes.len() + request.topics.len()) * DESCRIBED_TOPIC_BYTES
         + usize::from(request.list_patterns) * 2 * PAIR_PATTERNS_BYTES_MAX;
     let credit = call.session.pools().take_work(work_bytes as u64).await;
+
     let changed = submit_changes(call, &request).await;
     let patterns = request.list_patterns.then(|| list_patterns(call));
     let topics = Vec::from_iter(request.topics.iter().map(|name| describe_topic(call, name)));
+
     let reply = call.reply(&MirrorPairResponse {
         stores_facts: call.context.broker.image(|image| image.feature_level())
             >= LEVEL_OF_MIRROR_FACTS,
@@ -64,11 +67,13 @@ async fn check_request(call: &KafkaCall, request: &MirrorPairRequest<'_>) -> Res
         let message = format!("one request has at most {count_max} changes or topics");
         return Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
     }
+
     // A stale response would let the mirror process recreate a deleted topic.
     let reads_metadata = request.list_patterns || !request.topics.is_empty();
     if reads_metadata && !call.context.broker.confirm_metadata().await {
         return Err(Error::NotController { leader: None }.into());
     }
+
     Ok(())
 }
 
@@ -86,6 +91,7 @@ async fn submit_changes(
     let allowed = collect_valid(&parts);
     let count = allowed.len();
     let admin_request = AdminRequest::Mirror(allowed);
+
     merge_outcomes(
         parts,
         change_metadata(
@@ -113,6 +119,7 @@ fn authorize_change(
     let change = requested
         .to_change()
         .ok_or_else(|| invalid("there is no such change"))?;
+
     let authorizer = call.authorizer();
     let cluster_operation = match &change {
         PairChange::FollowSettings(update) => {
@@ -124,6 +131,7 @@ fn authorize_change(
         PairChange::SetPattern(..) => ClusterAction,
         PairChange::RemovePattern(_) | PairChange::Exclude(..) | PairChange::Include(_) => Alter,
     };
+
     authorizer
         .requiring(RequiredAcls::on_cluster(cluster_operation))
         .authorize_cluster()?;

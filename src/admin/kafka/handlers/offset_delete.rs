@@ -13,12 +13,14 @@ use corelog_wire::kafka::{
 /// Handles OffsetDelete: deletes a group's committed offsets in the requested partitions.
 pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = OffsetDeleteRequest::decode(call.version, call.body())?;
+
     let authorizer = call.authorizer();
     let allowed = request.topics.iter().map(|topic| {
         authorizer.authorize_group(request.group_id).is_ok()
             && authorizer.authorize_topic(topic.name).is_ok()
     });
     let allowed: Vec<bool> = allowed.collect();
+
     let topics = request.topics.iter().zip(&allowed);
     let topics = topics
         .filter(|(_, is_allowed)| **is_allowed)
@@ -30,6 +32,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         group: request.group_id.to_owned(),
         topics: topics.collect(),
     };
+
     let reply =
         send_group_request(call, request.group_id, GroupRequest::DeleteOffsets(delete)).await;
     if let Err(error_code) = reply {
@@ -38,6 +41,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
             ..Default::default()
         }));
     }
+
     // The coordinator returns codes only for the partitions of allowed topics, in order.
     let mut codes = part_error_codes(reply, 0).into_iter();
     let topics = request
@@ -54,6 +58,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
                 };
                 call.context.broker.image(find_partition).is_some()
             };
+
             OffsetDeleteResponseTopic {
                 name: topic.name,
                 partitions: partitions
@@ -69,6 +74,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
                     .collect(),
             }
         });
+
     Ok(call.reply(&OffsetDeleteResponse {
         topics: topics.collect(),
         ..Default::default()

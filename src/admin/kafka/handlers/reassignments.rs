@@ -34,6 +34,7 @@ pub(in super::super) async fn list(call: &KafkaCall) -> Result<Reply, MalformedR
                     .any(|index| index == partition.0)
         }),
     };
+
     let mut moves: BTreeMap<String, Vec<OngoingPartitionReassignment<'_>>> = BTreeMap::new();
     call.context.broker.image(|image| {
         for (topic, partition, reassignment) in image.moves() {
@@ -43,6 +44,7 @@ pub(in super::super) async fn list(call: &KafkaCall) -> Result<Reply, MalformedR
             }
         }
     });
+
     let topics = moves
         .iter()
         .map(|(name, partitions)| OngoingTopicReassignment {
@@ -79,6 +81,7 @@ fn reassignment_to_wire(
 pub(in super::super) async fn alter(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = AlterPartitionReassignmentsRequest::decode(call.version, call.body())?;
     let timeout = admin_timeout(request.timeout_ms);
+
     let mut nodes = Vec::new();
     for node in request.corelog_nodes.iter() {
         nodes.push((
@@ -86,6 +89,7 @@ pub(in super::super) async fn alter(call: &KafkaCall) -> Result<Reply, Malformed
             set_node_state(call, &node, timeout).await.err(),
         ));
     }
+
     let (partitions, factors) = requested_changes(&request);
     let partition_count = partitions.len();
     let topic_count = factors.len();
@@ -103,6 +107,7 @@ pub(in super::super) async fn alter(call: &KafkaCall) -> Result<Reply, Malformed
         expect_done,
     )
     .await;
+
     let move_results = to_errors(move_results);
     let factor_results = to_errors(factor_results);
     let mut move_results = move_results.iter();
@@ -121,6 +126,7 @@ pub(in super::super) async fn alter(call: &KafkaCall) -> Result<Reply, Malformed
             partitions: outcomes.into(),
         }
     });
+
     let nodes = nodes
         .iter()
         .map(|(node_id, error)| ReassignableNodeResponse {
@@ -152,10 +158,12 @@ fn requested_changes(
                 .map(|node_ids| node_ids.iter().map(NodeId).collect()),
         });
         partitions.extend(reassignments);
+
         if let Ok(factor @ 1..) = u16::try_from(topic.corelog_copies) {
             factors.push((topic.name.to_owned(), factor));
         }
     }
+
     (partitions, factors)
 }
 
@@ -200,6 +208,7 @@ async fn set_node_state(
             ));
         }
     };
+
     let node = NodeId(requested.node_id);
     let request = AdminRequest::SetNodeState { node, state };
     let outcomes = change_metadata(call, request, timeout, 1, expect_done).await;

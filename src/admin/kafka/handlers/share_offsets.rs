@@ -55,10 +55,12 @@ fn check_named_partition(call: &KafkaCall, partition: TopicIdPartition) -> Resul
 /// Handles DescribeShareGroupOffsets: returns each group's start offset and lag per partition.
 pub(in super::super) async fn describe(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = DescribeShareGroupOffsetsRequest::decode(call.version, call.body())?;
+
     let mut groups = Vec::new();
     for group in request.groups.iter() {
         groups.push((group.group_id, describe_group_offsets(call, &group).await));
     }
+
     let rows = groups.iter().map(|(group_id, outcome)| match outcome {
         Ok(topics) => DescribeShareGroupOffsetsResponseGroup {
             group_id,
@@ -85,6 +87,7 @@ async fn describe_group_offsets(
     request: &DescribeShareGroupOffsetsRequestGroup<'_>,
 ) -> Result<Vec<TopicShareOffsets>, ErrorCode> {
     let group = describe_share_group(call, request.group_id).await?;
+
     let selected: Vec<(String, Result<TopicId, ErrorCode>, Vec<i32>)> = match &request.topics {
         None => call.context.broker.image(|image| {
             let group_topics = group.initialized_partitions.into_iter();
@@ -108,6 +111,7 @@ async fn describe_group_offsets(
             })
             .collect(),
     };
+
     let mut topics = Vec::new();
     for (name, id, indexes) in selected {
         let mut partitions = Vec::new();
@@ -118,12 +122,14 @@ async fn describe_group_offsets(
             };
             partitions.push((index, outcome));
         }
+
         topics.push(TopicShareOffsets {
             name,
             id: id.unwrap_or(TopicId::ZERO),
             partitions,
         });
     }
+
     Ok(topics)
 }
 
@@ -175,6 +181,7 @@ fn topic_result(topic: &TopicShareOffsets) -> DescribeShareGroupOffsetsResponseT
                 ..Default::default()
             },
         });
+
     DescribeShareGroupOffsetsResponseTopic {
         topic_name: &topic.name,
         topic_id: topic.id,
@@ -190,6 +197,7 @@ async fn register_partitions(
 ) -> Result<(), ErrorCode> {
     call.authorizer().authorize_group(request.group_id)?;
     confirm_topic_names(&call.context.broker).await?;
+
     let mut valid_partitions = Vec::new();
     for topic in request.topics.iter() {
         // Skip denied and unknown partitions here. The caller reports their errors.
@@ -201,6 +209,7 @@ async fn register_partitions(
             partitions.filter(|partition| authorize_existing_partition(call, *partition).is_ok()),
         );
     }
+
     let group_request = GroupRequest::InitSharePartitions {
         group: request.group_id.to_owned(),
         partitions: valid_partitions,
@@ -220,6 +229,7 @@ pub(in super::super) async fn alter(call: &KafkaCall) -> Result<Reply, Malformed
             ..Default::default()
         }));
     }
+
     let mut topics = Vec::new();
     for topic in request.topics.iter() {
         let id = authorized_topic_id(call, topic.topic_name);
@@ -238,12 +248,14 @@ pub(in super::super) async fn alter(call: &KafkaCall) -> Result<Reply, Malformed
                 error_message: code.name().filter(|_| !code.is_none()),
             });
         }
+
         topics.push(AlterShareGroupOffsetsResponseTopic {
             topic_name: topic.topic_name,
             topic_id: id.unwrap_or(TopicId::ZERO),
             partitions: partitions.into(),
         });
     }
+
     Ok(call.reply(&AlterShareGroupOffsetsResponse {
         responses: topics.into(),
         ..Default::default()
@@ -278,11 +290,13 @@ pub(in super::super) async fn delete(call: &KafkaCall) -> Result<Reply, Malforme
         error_message: error_code.name(),
         ..Default::default()
     };
+
     let group = match describe_share_group(call, request.group_id).await {
         Ok(group) if group.members.is_empty() => group,
         Ok(_) => return Ok(call.reply(&error_response(ErrorCode::NON_EMPTY_GROUP))),
         Err(code) => return Ok(call.reply(&error_response(code))),
     };
+
     let group_topics: BTreeMap<String, (TopicId, Vec<i32>)> = group
         .initialized_partitions
         .into_iter()
@@ -306,6 +320,7 @@ pub(in super::super) async fn delete(call: &KafkaCall) -> Result<Reply, Malforme
             }
             Err(code) => Err(code),
         };
+
         let code = outcome.err().unwrap_or_default();
         rows.push(DeleteShareGroupOffsetsResponseTopic {
             topic_name: name,
@@ -314,6 +329,7 @@ pub(in super::super) async fn delete(call: &KafkaCall) -> Result<Reply, Malforme
             error_message: code.name().filter(|_| !code.is_none()),
         });
     }
+
     Ok(call.reply(&DeleteShareGroupOffsetsResponse {
         responses: rows.into(),
         ..Default::default()
@@ -341,6 +357,7 @@ pub(super) async fn delete_topic_share_state(
         )
         .await?;
     }
+
     let request = GroupRequest::RemoveShareTopic {
         group: group.to_owned(),
         topic,

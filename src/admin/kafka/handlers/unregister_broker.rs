@@ -34,6 +34,7 @@ async fn start_node_removal(call: &KafkaCall, node: NodeId) -> Result<(), ApiErr
     let state = NodeState::Leaving;
     let request = AdminRequest::SetNodeState { node, state };
     let outcomes = change_metadata(call, request, CONTROLLER_TIMEOUT, 1, expect_done).await;
+
     let is_registered = || {
         call.context
             .broker

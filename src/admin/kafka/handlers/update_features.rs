@@ -14,6 +14,7 @@ use corelog_wire::kafka::{
 /// Handles UpdateFeatures: finalizes the cluster's feature level, or sets the scope of ACLs.
 pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = UpdateFeaturesRequest::decode(call.version, call.body())?;
+
     // As in Kafka, the first error fails the whole request. Among several updates only the feature
     // level can change, so apply it last, when all others have passed.
     let mut updates: Vec<_> = request.feature_updates.iter().collect();
@@ -27,6 +28,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
             }));
         }
     }
+
     let results = updates.iter().map(|update| UpdatableFeatureResult {
         feature: update.feature,
         error_message: None,
@@ -50,6 +52,7 @@ async fn apply_feature_update(
     if update.feature == ACL_SCOPE_FEATURE {
         return set_acl_scope(call, update.max_version_level, request).await;
     }
+
     if update.feature != LEVEL_FEATURE {
         let level = call.context.broker.image(|image| image.feature_level());
         return match finalized_feature_level(update.feature, level) {
@@ -61,9 +64,11 @@ async fn apply_feature_update(
             None => refused("corelog doesn't have this feature"),
         };
     }
+
     let Ok(requested @ 1..) = u16::try_from(update.max_version_level) else {
         return refused("the feature level can't be disabled");
     };
+
     let admin_request = AdminRequest::FinalizeFeatureLevel {
         level: requested,
         validate_only: request.validate_only,
@@ -100,10 +105,12 @@ async fn set_acl_scope(
         (1, 1) => AclScope::Cluster,
         _ => return refused("this feature is set to 0 or 1, in a request of its own"),
     };
+
     let broker = &call.context.broker;
     if !broker.confirm_metadata().await {
         return Err(Error::NotController { leader: None }.into());
     }
+
     match (broker.image(|image| image.acl_scope()), scope) {
         (None, AclScope::Cluster) => refused(
             "the cluster takes over the enforcement of ACLs by itself, once all nodes enforce them and the upgrade is \

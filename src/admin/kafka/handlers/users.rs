@@ -29,6 +29,7 @@ pub(in super::super) async fn describe(call: &KafkaCall) -> Result<Reply, Malfor
         0 => broker.image(|image| image.users().iter().len()),
         count => count,
     };
+
     if let Err(error) = check_part_count(requested.len()) {
         return Ok(call.reply(&DescribeUserScramCredentialsResponse {
             error_code: error.code,
@@ -36,8 +37,10 @@ pub(in super::super) async fn describe(call: &KafkaCall) -> Result<Reply, Malfor
             ..Default::default()
         }));
     }
+
     let bytes = count as u64 * DESCRIBED_USER_BYTES + call.body().len() as u64;
     let credit = call.session.pools().take_work(bytes).await;
+
     let users = broker.image(|image| {
         let users = image.users();
         let mut seen = BTreeSet::new();
@@ -53,6 +56,7 @@ pub(in super::super) async fn describe(call: &KafkaCall) -> Result<Reply, Malfor
                 .collect()
         }
     });
+
     let repeated = find_duplicates(names());
     let results = users.iter().map(|(name, credentials)| {
         let error_result = |error_code, message| DescribeUserScramCredentialsResult {
@@ -73,6 +77,7 @@ pub(in super::super) async fn describe(call: &KafkaCall) -> Result<Reply, Malfor
             },
         }
     });
+
     let response = DescribeUserScramCredentialsResponse {
         results: results.collect(),
         ..Default::default()
@@ -89,6 +94,7 @@ pub(in super::super) async fn alter(call: &KafkaCall) -> Result<Reply, Malformed
     let names: Vec<&str> = user_names(&request)
         .filter(|name| seen.insert(*name))
         .collect();
+
     let outcomes = match check_part_count(request.deletions.len() + request.upsertions.len()) {
         Ok(()) => Ok(submit_policy_changes(
             call,
@@ -98,6 +104,7 @@ pub(in super::super) async fn alter(call: &KafkaCall) -> Result<Reply, Malformed
         .await),
         Err(error) => Err(error),
     };
+
     let results = names
         .iter()
         .zip(error_fields_per_part(&outcomes, names.len()));
@@ -129,6 +136,7 @@ fn parse_user_changes(
     if let Some(twin_change) = parse_twin_credentials(request) {
         return vec![Ok(twin_change)];
     }
+
     let repeated = find_duplicates(user_names(request));
     let mut seen = BTreeSet::new();
     let deletions = request
@@ -141,12 +149,14 @@ fn parse_user_changes(
             .iter()
             .map(|requested| parse_upsertion(&requested)),
     );
+
     let parts = user_names(request)
         .zip(changes)
         .filter(|(name, _)| seen.insert(*name));
     let parts = parts.map(|(name, change)| {
         let change = change?;
         change.check().map_err(to_api_error)?;
+
         let message = "a request changes one credential per user: send one request per mechanism";
         if repeated.contains(name) {
             Err(ApiError::new(ErrorCode::DUPLICATE_RESOURCE, message))
@@ -165,12 +175,14 @@ fn parse_twin_credentials(request: &AlterUserScramCredentialsRequest<'_>) -> Opt
     if (request.deletions.len(), request.upsertions.len()) != (0, 2) {
         return None;
     }
+
     let mut changes = request
         .upsertions
         .iter()
         .map(|requested| parse_upsertion(&requested));
     let mut first = changes.next()?.ok()?;
     let second = changes.next()?.ok()?;
+
     let are_twins = first.name == second.name && first.set.first()?.is_twin_of(second.set.first()?);
     first.set.extend(second.set);
     are_twins.then_some(first)
@@ -218,6 +230,7 @@ fn parse_upsertion(requested: &ScramCredentialUpsertion<'_>) -> Result<UserChang
         let message = format!("a salted password of {name} has {key_bytes} bytes");
         return Err(ApiError::new(ErrorCode::UNACCEPTABLE_CREDENTIAL, message));
     }
+
     let hash = match mechanism {
         ScramMechanism::Sha256 => ScramHash::Sha256,
         ScramMechanism::Sha512 => ScramHash::Sha512,
@@ -230,6 +243,7 @@ fn parse_upsertion(requested: &ScramCredentialUpsertion<'_>) -> Result<UserChang
         salt,
         iterations,
     );
+
     let credential = UserCredential::new(
         mechanism,
         iterations,

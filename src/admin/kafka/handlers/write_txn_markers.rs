@@ -17,6 +17,7 @@ const EPOCH_BUMP_VERSION_MIN: i8 = 2;
 /// Handles WriteTxnMarkers: appends a commit or abort marker to each requested partition.
 pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = WriteTxnMarkersRequest::decode(call.version, call.body())?;
+
     let mut parts = Vec::new();
     for marker in request.markers.iter() {
         for topic in marker.topics.iter() {
@@ -26,12 +27,14 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
             );
         }
     }
+
     let written = call
         .context
         .broker
         .write_markers(collect_valid(&parts))
         .await;
     let mut written = merge_outcomes(parts, written).into_iter();
+
     let markers = request
         .markers
         .iter()
