@@ -107,6 +107,7 @@ fn the_key_decides_the_algorithm() {
     };
     check(&rsa(""), &format!("{}.", message("none")), "signature");
 
+    // This token is forged by using the public key as an HMAC secret.
     let public = URL_SAFE_NO_PAD.decode(MODULUS).unwrap();
     let forged =
         URL_SAFE_NO_PAD.encode(ScramHash::Sha256.hmac(&public, message("HS256").as_bytes()));

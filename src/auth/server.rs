@@ -108,6 +108,7 @@ impl ServerLogin {
         users: &dyn UserStore,
         verifiers: &CredentialVerifiers,
     ) -> Result<ServerStep, Error> {
+        // The state stays `Finished` unless an arm sets the next one, so an error ends the login.
         let state = std::mem::replace(&mut self.state, ServerLoginState::Finished);
         let message = str::from_utf8(message_bytes);
         let message = message.map_err(|_| Error::malformed("a SASL message is not UTF-8"))?;

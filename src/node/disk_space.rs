@@ -70,6 +70,7 @@ pub(crate) async fn wait_for_first_start(
         let Err(error) = check_space(settings, cores, space.free_bytes) else {
             break;
         };
+        // Waiting is useless if even the empty file system would be too small.
         if check_space(settings, cores, space.total_bytes).is_err() {
             return Err(error.hint(format!(
                 ": this file system has only {} MiB in all",

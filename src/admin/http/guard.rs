@@ -43,6 +43,7 @@ impl GuardedListener {
         self.open_connections
             .retain(|connection| !connection.is_closed());
         while self.open_connections.len() >= CONNECTIONS_MAX {
+            // Dropping the sender evicts the connection.
             self.open_connections.pop_front();
         }
 

@@ -71,6 +71,7 @@ mod tests {
 
         assert!(is_first("a", "t", 0) && is_first("b", "t", 0));
 
+        // Once the set is full, an untracked reader counts as first every time.
         assert!((0..TRACKED_READERS_MAX).all(|n| is_first("a", &n.to_string(), 1)));
         assert!(is_first("c", "t", 2) && is_first("c", "t", 3));
 

@@ -96,6 +96,7 @@ impl StatusService {
                 && permissions.may_describe(StatusResource::Topic(row.topic))
         });
 
+        // The totals cover all visible partitions, so compute them before the filter by member.
         let lag = rows
             .iter()
             .map(|row| row.offsets.lag)

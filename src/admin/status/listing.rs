@@ -69,6 +69,7 @@ impl ListQuery {
             search.split_whitespace().all(|word| name.contains(word))
         });
 
+        // The sort by column below is stable, so ties stay in the order of their names.
         rows.sort_by(|a, b| name(a).cmp(name(b)));
         match columns.iter().find(|(key, _)| *key == sort) {
             Some((_, value_of)) => {

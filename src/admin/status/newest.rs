@@ -95,6 +95,7 @@ impl StatusService {
         };
 
         let mut extents = Vec::from_iter(extents);
+        // Read the partitions with the newest records first, so that older ones can be skipped.
         extents.cold_sort_by_key(|(_, extent)| Reverse(extent.timestamp_ms_max));
 
         let mut newest = NewestRecords::default();

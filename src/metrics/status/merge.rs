@@ -131,6 +131,7 @@ impl ClusterOverview {
     /// Sums the nodes' metrics into the lists of topics and mirrors, and sorts the topics by
     /// traffic.
     fn add_topics(&mut self, metrics: &[&RecentMetrics]) {
+        // The binary searches below need the topics in the order of their names.
         self.topics.sort_by(|a, b| a.name.cmp(&b.name));
         for load in metrics.iter().flat_map(|node| &node.topics) {
             if let Ok(index) = self.topics.binary_search_by(|t| t.name.cmp(&load.name)) {

@@ -154,6 +154,7 @@ mod tests {
         );
 
         let mut marker = start("c").await;
+        // A directory in the place of the temporary file makes the write fail.
         let obstacle = dir.path().join("boot.tmp");
         std::fs::create_dir(&obstacle).unwrap();
         marker.mark_repaired(rt);

@@ -145,6 +145,7 @@ async fn query_all_addresses(
             drop(sender.send((index, outcome)));
         }));
     }
+    // The loop below ends only once every sender is gone, including this one.
     drop(sender);
 
     let mut outcomes = Vec::new();

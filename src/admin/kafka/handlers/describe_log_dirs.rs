@@ -28,6 +28,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
     }
 
     let directory = data_dir(call);
+    // If the space can't be read, the response reports -1 for it.
     let space = call
         .context
         .broker
