@@ -311,6 +311,7 @@ async fn execute_command(
             let setup = broker_setup(rt, plan, *share, recovery, mesh, peers, buckets);
             let opened = Broker::open(rt.clone(), setup).await;
             let opened = opened.context("open the log")?;
+
             Ok((
                 CoreStage::Opened(opened, transport, recovery),
                 CoreReport::Opened,
@@ -330,6 +331,7 @@ async fn execute_command(
             let listeners =
                 start_serving(&broker, transport.as_ref(), plan, channels, mesh).await?;
             on_start(&broker, &Vec::from_iter(listeners.iter().cloned()));
+
             let stage = CoreStage::Serving(broker, transport, listeners);
             Ok((stage, CoreReport::Serving))
         }
