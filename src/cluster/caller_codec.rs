@@ -45,6 +45,7 @@ pub fn decode_caller(archive: &[u8]) -> Option<CallerIdentity> {
         }),
         None => None,
     };
+
     Some(CallerIdentity {
         principal: Principal::user(&caller.name),
         address: caller.address.parse().ok()?,

@@ -84,15 +84,18 @@ pub fn encode(records: &[MetadataRecord]) -> Bytes {
     payload.put_u16_le(CONTAINER_FORMAT);
     payload.put_u16_le(u16::try_from(records.len()).expect("plans are bounded"));
     payload.put_u32_le(0);
+
     for record in records {
         let (kind, version, archive) = archive_record(record);
         payload.put_u16_le(kind);
         payload.put_u16_le(version);
         payload.put_u32_le(u32::try_from(archive.len()).expect("plans are bounded"));
+
         payload.extend_from_slice(&archive);
         let padded = payload.len().next_multiple_of(HEADER_BYTES);
         payload.resize(padded, 0);
     }
+
     payload.freeze()
 }
 
@@ -218,6 +221,7 @@ pub fn decode(data: &[u8]) -> Result<Vec<MetadataRecord>, Error> {
     if format != CONTAINER_FORMAT {
         return Err(malformed(format!("container format {format} is unknown")));
     }
+
     let mut records = Vec::new();
     for _ in 0..record_count {
         let ([kind, version, length_low, length_high], body) = split_header(rest)?;
@@ -228,6 +232,7 @@ pub fn decode(data: &[u8]) -> Result<Vec<MetadataRecord>, Error> {
             .get(archive_bytes.next_multiple_of(HEADER_BYTES)..)
             .ok_or_else(truncated_error)?;
     }
+
     if !rest.is_empty() {
         return Err(malformed(format!(
             "{} bytes after the last record",
@@ -265,6 +270,7 @@ fn decode_record(kind: u16, version: u16, archive: &[u8]) -> Result<MetadataReco
             deserialize!($type, kind, &aligned)
         };
     }
+
     Ok(match (kind, version) {
         (kind::CLUSTER, 1) => MetadataRecord::Cluster(ClusterId(value!(ClusterV1).id)),
         (kind::NODE, 1) => MetadataRecord::Node(NodeRegistration::from(value!(NodeV1))),
@@ -341,6 +347,7 @@ fn decode_snapshot(version: u16, aligned: &[u8]) -> Result<MetadataRecord, Error
         8 => MetadataSnapshot::try_from(deserialize!(SnapshotV8, kind, aligned))?,
         _ => return Err(unknown_record_error(kind, version)),
     };
+
     checked_snapshot_record(snapshot)
 }
 

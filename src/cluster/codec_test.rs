@@ -115,8 +115,10 @@ fn samples() -> Vec<MetadataRecord> {
         next_producer: 1000,
         policy: SecurityPolicy::default(),
     };
+
     let mut records = samples_of_level_3(&topic, snapshot.clone());
     records.extend(samples_of_level_5(snapshot.clone()));
+
     records.extend([
         MetadataRecord::Cluster(ClusterId([3; 16])),
         MetadataRecord::Node(node),
@@ -154,10 +156,13 @@ fn samples_of_level_5(mut snapshot: MetadataSnapshot) -> Vec<MetadataRecord> {
     snapshot.features = [(LEVEL_FEATURE.into(), 5)].into();
     (snapshot.config_files, snapshot.cluster_settings) =
         (vec![file.clone()], Some(settings.clone()));
+
     let topic = snapshot.topics[0].id;
     snapshot.pinned = vec![topic];
     let is_pinned = true;
+
     snapshot.policy = SecurityPolicy::restore(&policy_changes(), [9, 8, 7, 6]);
+
     let mut records = vec![
         MetadataRecord::TopicPinned { topic, is_pinned },
         MetadataRecord::NodeConfigFile(file),
@@ -192,10 +197,13 @@ fn samples_of_level_6(mut snapshot: MetadataSnapshot) -> [MetadataRecord; 2] {
 fn samples_of_level_7(mut snapshot: MetadataSnapshot) -> [MetadataRecord; 3] {
     let exclusion = corelog_base::MirrorExclusion::PromotedDeleted(TopicId([4; 16]));
     let change = corelog_base::PairChange::Exclude("orders".into(), exclusion);
+
     snapshot.features = [(LEVEL_FEATURE.into(), 7)].into();
     snapshot.pairs = vec![change.clone()];
+
     let token = crate::TierChange::AddOwnerToken(crate::OwnerToken(8));
     snapshot.tier.apply(&token);
+
     [
         MetadataRecord::Pair(change),
         MetadataRecord::Tier(token),
@@ -233,8 +241,10 @@ fn policy_changes() -> Vec<PolicyChange> {
         client_id: Some(QuotaName::Default),
         ip: None,
     };
+
     let key = "stage".into();
     let value = Some(vec![3]);
+
     vec![
         PolicyChange::User("ann".into(), vec![credential]),
         PolicyChange::AclCreated(acl(Permission::Allow)),
@@ -256,11 +266,13 @@ fn samples_of_level_3(topic: &TopicCreated, mut snapshot: MetadataSnapshot) -> V
     snapshot.admitted = vec![admitted.clone()];
     snapshot.next_node = 5;
     (snapshot.reconfiguration_count, snapshot.members_epoch) = (9, 4);
+
     let mut other = topic.clone();
     other.id = TopicId([8; 16]);
     other.partitions[1].moving = Some(Box::new(moving()));
     other.partitions[2].moving = Some(Box::new(moving()));
     snapshot.topics.push(other);
+
     vec![
         MetadataRecord::Learners(moving().leftover_members),
         MetadataRecord::NodeAdmitted(admitted),
@@ -289,6 +301,7 @@ fn every_kind_is_read_as_it_was_written() {
             single
         );
     }
+
     assert_eq!(
         decode(&encode(&records)).expect("the encoding is valid"),
         records
@@ -315,6 +328,7 @@ fn mutations() {
             bytes: encode(&[record]).to_vec(),
         })
         .collect();
+
     let mut accepted = 0;
     fuzz.run("metadata records", &seeds, |bytes| {
         accepted += u64::from(decode(bytes).is_ok());
@@ -374,6 +388,7 @@ fn what_the_first_release_wrote_is_read() {
         decode(&unhex(NODE_V1)),
         Ok(vec![MetadataRecord::Node(node.clone())])
     );
+
     let mut expected = level_2_snapshot();
     expected.nodes = vec![node];
     expected.voters = Vec::new();
@@ -402,6 +417,7 @@ fn what_a_newer_version_wrote_is_refused_with_what_to_do() {
         assert!(message.contains("newer version of corelog"), "{message}");
         assert!(message.contains("start the newer one"), "{message}");
     }
+
     let level = MetadataRecord::Feature {
         name: LEVEL_FEATURE.into(),
         level: FEATURE_LEVEL_MAX + 1,

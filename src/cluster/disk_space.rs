@@ -89,6 +89,7 @@ impl<'a> DiskProjection<'a> {
             disk.target_bytes = usage.complete_bytes();
             disk.peak_bytes = usage.complete_bytes();
         }
+
         for (_, partition, _) in image.moves() {
             let before = PartitionRegistration {
                 moving: None,
@@ -96,6 +97,7 @@ impl<'a> DiskProjection<'a> {
             };
             space.replace(&before, partition);
         }
+
         space.with_means(image)
     }
 
@@ -108,6 +110,7 @@ impl<'a> DiskProjection<'a> {
             };
             (*node, disk)
         });
+
         Self {
             observed,
             disks: disks.collect_tree(),
@@ -128,6 +131,7 @@ impl<'a> DiskProjection<'a> {
                 replicas += u64::from(image.load().node_counts(node.id).replicas);
             }
         }
+
         self.usage_mean = total.usage(total.target_bytes);
         self.replica_bytes_mean = total.target_bytes / replicas.max(1);
         self
@@ -155,6 +159,7 @@ impl<'a> DiskProjection<'a> {
             let Some(disk) = self.disks.get_mut(&member.node) else {
                 continue;
             };
+
             disk.peak_bytes = adjust(disk.peak_bytes, bytes);
             if partition.target().contains(member) {
                 disk.target_bytes = adjust(disk.target_bytes, bytes);

@@ -51,6 +51,7 @@ impl GroupSettings {
         let text = |name| layers.resource_value(configs, group_definition(name));
         let number = |name| text(name).parse::<u32>().unwrap_or(0);
         let time = |name| Duration::from_millis(u64::from(number(name)));
+
         Self {
             consumer_session_timeout: time("consumer.session.timeout.ms"),
             consumer_heartbeat_interval: time("consumer.heartbeat.interval.ms"),
@@ -87,10 +88,12 @@ mod tests {
             let back = |s| ShareOffsetReset::ByDuration(Duration::from_secs_f64(s));
             assert_eq!(ShareOffsetReset::parse(text), seconds.map(back), "{text}");
         };
+
         check("by_duration:PT1H", Some(3600.0));
         check("by_duration:P1DT2H3M4.5S", Some(93_784.5));
         check("by_duration:P2D", Some(172_800.0));
         check("by_duration:PT0S", Some(0.0));
+
         for invalid in [
             "",
             "P1D",
@@ -102,6 +105,7 @@ mod tests {
             check(invalid, None);
         }
         check("by_duration:PT-1H", None);
+
         assert_eq!(
             ShareOffsetReset::parse("earliest"),
             Some(ShareOffsetReset::Earliest)
@@ -117,6 +121,7 @@ mod tests {
         let resolve = |configs: &Configs| GroupSettings::resolve(configs, &ConfigLayers::default());
         let configured = resolve(&set.into());
         let defaults = resolve(&Configs::new());
+
         assert_eq!(configured.share.offset_reset, ShareOffsetReset::Earliest);
         assert_eq!(configured.consumer_session_timeout, Duration::from_secs(50));
         assert_eq!(defaults.consumer_session_timeout, Duration::from_secs(45));

@@ -43,6 +43,7 @@ impl FromStr for ClusterId {
         if text.len() != 22 {
             return Err(());
         }
+
         let mut bits = 0u128;
         for (i, byte) in text.bytes().enumerate() {
             let value = BASE64_URL_ALPHABET
@@ -58,6 +59,7 @@ impl FromStr for ClusterId {
                 return Err(());
             }
         }
+
         Ok(Self(bits.to_be_bytes()))
     }
 }

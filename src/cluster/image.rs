@@ -487,6 +487,7 @@ impl MetadataImage {
             source_settings: SourceSettings::new(),
             offset_floors: BTreeMap::new(),
         };
+
         self.track_tiered_topic(&topic);
         let previous = self
             .topic_ids_by_name
@@ -520,15 +521,18 @@ impl MetadataImage {
         for (partition, index) in partitions.iter().zip(first_index..) {
             assert_eq!(i64::from(partition.index.0), i64::from(index), "no gaps");
             self.load.add(partition);
+
             let after = GroupId(partition.group.0 + 1);
             self.next_group = self.next_group.max(after);
             for replica in partition.members() {
                 self.next_replica = self.next_replica.max(replica.id + 1);
             }
+
             if partition.moving.is_some() {
                 self.moving.insert((topic, partition.index));
             }
         }
+
         self.partition_count += partitions.len() as u64;
     }
 
@@ -542,11 +546,13 @@ impl MetadataImage {
         self.topic_ids_by_collision_key
             .remove(&collision_key(&topic.name));
         Arc::make_mut(&mut self.tier).delete_topic(id);
+
         self.partition_count -= topic.partitions.len() as u64;
         for partition in &topic.partitions {
             self.load.remove(partition);
             self.moving.remove(&(id, partition.index));
         }
+
         MetadataChange::TopicDeleted {
             topic: id,
             groups: topic

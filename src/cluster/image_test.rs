@@ -22,11 +22,13 @@ fn configure(
 fn a_topic_comes_grows_and_goes() {
     let mut image = cluster(1);
     let topic = id(1);
+
     let change = create(&mut image, topic, &spec("orders", 2));
     assert_eq!(change, MetadataChange::TopicCreated { topic });
     let stored = image.topic_named("orders").unwrap();
     assert_eq!((stored.id, stored.partition_count()), (topic, 2));
     assert_eq!(image.partition_count(), 2);
+
     let more = NewPartitions {
         topic: "orders".into(),
         total: 5,
@@ -40,6 +42,7 @@ fn a_topic_comes_grows_and_goes() {
     assert_eq!(indexes, [0, 1, 2, 3, 4]);
     assert!(stored.partition(PartitionIndex(5)).is_none());
     assert!(stored.partition(PartitionIndex(-1)).is_none());
+
     let groups: Vec<_> = stored
         .partitions()
         .iter()
@@ -58,6 +61,7 @@ fn a_name_can_be_taken_again_and_an_id_of_a_group_cannot() {
     let _ = create(&mut image, id(1), &spec("a.b", 3));
     let before = image.next_group();
     let _ = image.apply(&MetadataRecord::TopicDeleted(id(1)));
+
     let _ = create(&mut image, id(2), &spec("a_b", 1));
     let topic = image.topic(id(2)).unwrap();
     assert_eq!(topic.partitions()[0].group, before);
@@ -72,6 +76,7 @@ fn groups_and_replicas_are_numbered_once() {
         wanted.replication = 3;
         let _ = create(&mut image, id(n), &wanted);
     }
+
     let partitions: Vec<&PartitionRegistration> =
         image.topics().flat_map(TopicImage::partitions).collect();
     let mut groups: Vec<u64> = partitions.iter().map(|p| p.group.0).collect();
@@ -79,6 +84,7 @@ fn groups_and_replicas_are_numbered_once() {
     let mut ids: Vec<u64> = replicas.map(|r| r.id).collect();
     // The replicas of the metadata group share the same id space.
     ids.extend(image.voters().iter().map(|voter| voter.id));
+
     for (numbers, next, expected) in [
         (&mut groups, image.next_group().0, 20),
         (&mut ids, image.next_replica(), 61),
@@ -97,6 +103,7 @@ fn layers_of_configuration_are_resolved_for_every_topic() {
     let age = |image: &MetadataImage| image.topic_settings(id(1)).retention_age;
     let days = |n: u64| Some(Duration::from_secs(n * 86_400));
     assert_eq!(age(&image), days(7));
+
     let change = configure(
         &mut image,
         &ConfigResource::Brokers,
@@ -105,20 +112,25 @@ fn layers_of_configuration_are_resolved_for_every_topic() {
     );
     assert_eq!(change, MetadataChange::BrokersConfigured);
     assert_eq!(age(&image), days(2));
+
     let broker = ConfigResource::Broker(NodeId(0));
     let _ = configure(&mut image, &broker, "log.retention.ms", "86400000");
     assert_eq!(age(&image), days(1));
+
     let topic = ConfigResource::Topic("t".into());
     let change = configure(&mut image, &topic, "retention.ms", "-1");
     assert_eq!(change, MetadataChange::TopicConfigured { topic: id(1) });
     assert_eq!(age(&image), None);
+
     // An unknown topic has the default settings.
     assert_eq!(image.topic_settings(id(9)).retention_age, days(1));
+
     let _ = image.apply(&MetadataRecord::ConfigsChanged(ConfigsChanged {
         scope: ConfigScope::Topic(id(1)),
         changes: [("retention.ms".to_owned(), None)].into(),
     }));
     assert_eq!(age(&image), days(1));
+
     // The configs of another node don't apply to this one.
     let _ = image.apply(&MetadataRecord::ConfigsChanged(ConfigsChanged {
         scope: ConfigScope::Broker(NodeId(4)),
@@ -136,6 +148,7 @@ fn a_value_that_is_not_legal_any_more_is_passed_over() {
         .push(("segment.bytes".into(), Some("2097152".into())));
     let _ = create(&mut image, id(1), &wanted);
     assert_eq!(image.topic_settings(id(1)).segment_bytes, 2 << 20);
+
     let _ = image.apply(&MetadataRecord::ConfigsChanged(ConfigsChanged {
         scope: ConfigScope::Topic(id(1)),
         changes: [("segment.bytes".to_owned(), Some("many".to_owned()))].into(),
@@ -149,6 +162,7 @@ fn a_legacy_value_stays_in_effect_and_gets_a_warning() {
     let mut image = cluster(1);
     let _ = create(&mut image, id(1), &spec("t", 1));
     assert_eq!(image.config_warnings(), [""; 0]);
+
     let mut stored = |scope, pairs: &[(&str, &str)]| {
         let changes = pairs.iter().map(|(n, v)| ((*n).into(), Some((*v).into())));
         let changes = changes.collect();
@@ -165,11 +179,13 @@ fn a_legacy_value_stays_in_effect_and_gets_a_warning() {
         ("max.compaction.lag.ms", "5"),
     ];
     stored(ConfigScope::Topic(id(1)), &lags);
+
     let settings = image.topic_settings(id(1));
     assert_eq!(settings.retention_age, Some(Duration::ZERO));
     assert_eq!(settings.compaction.lag_max, Some(Duration::from_millis(5)));
     let groups = &image.broker_settings().group_defaults;
     assert_eq!(groups.consumer_heartbeat_interval, Duration::from_secs(60));
+
     let warnings = image.config_warnings();
     assert_eq!(warnings.len(), 3, "{warnings:?}");
     for (warning, about) in warnings
@@ -178,10 +194,12 @@ fn a_legacy_value_stays_in_effect_and_gets_a_warning() {
     {
         assert!(warning.contains(about), "{warning}");
     }
+
     // The legacy values don't block other changes.
     let _ = configure(&mut image, &ConfigResource::Brokers, "log.roll.ms", "9");
     let topic = ConfigResource::Topic("t".into());
     let _ = configure(&mut image, &topic, "segment.ms", "9");
+
     // Nor do they block a tool that sends back all configs that are set.
     let mut configs = image.broker_defaults().clone();
     configs.insert("log.roll.ms".into(), "10".into());
@@ -204,6 +222,7 @@ fn a_snapshot_gives_the_same_image() {
     let _ = create(&mut image, id(1), &spec("gone", 4));
     let _ = create(&mut image, id(2), &spec("a.b", 3));
     let _ = image.apply(&MetadataRecord::TopicDeleted(id(1)));
+
     let _ = configure(
         &mut image,
         &ConfigResource::Topic("a.b".into()),
@@ -218,8 +237,10 @@ fn a_snapshot_gives_the_same_image() {
     );
     let broker = ConfigResource::Broker(NodeId(1));
     let _ = configure(&mut image, &broker, "log.segment.bytes", "1048576");
+
     let (ids, records) = plan_producer_ids(&image);
     let _ = apply(&mut image, &records);
+
     let member = |node, id| RaftMember {
         node: NodeId(node),
         id,
@@ -244,13 +265,16 @@ fn a_snapshot_gives_the_same_image() {
         }),
     ];
     let _ = apply(&mut image, &members);
+
     let snapshot = image.snapshot();
     let read = crate::decode(&crate::encode(std::slice::from_ref(&snapshot)));
     assert_eq!(read.as_deref(), Ok(std::slice::from_ref(&snapshot)));
+
     let mut other = cluster(1);
     let _ = create(&mut other, id(7), &spec("other", 1));
     assert_eq!(other.apply(&snapshot), MetadataChange::Everything);
     assert_eq!(other, image);
+
     // Ids that were assigned before the snapshot are not reused.
     assert_eq!(plan_producer_ids(&other).0.start, ids.end);
     let _ = create(&mut other, id(3), &spec("next", 1));
@@ -282,6 +306,7 @@ fn another_cluster_id_is_a_bug() {
 fn a_gap_between_partitions_is_a_bug() {
     let mut image = cluster(1);
     let _ = create(&mut image, id(1), &spec("t", 1));
+
     let mut partition = image.topic(id(1)).unwrap().partitions()[0].clone();
     partition.index = PartitionIndex(2);
     let _ = image.apply(&MetadataRecord::PartitionsAdded {
@@ -309,14 +334,17 @@ fn internal_topics_are_flushed_whatever_others_are() {
         "memory",
     );
     let _ = create(&mut image, id(1), &spec("t", 1));
+
     let mut internal = spec("__consumer_offsets", 1);
     let set_itself = ("durability".to_owned(), Some("memory".to_owned()));
     internal.configs.push(set_itself);
     let _ = create(&mut image, id(2), &internal);
     let resource = ConfigResource::Topic("__consumer_offsets".into());
     let _ = configure(&mut image, &resource, "durability", "written");
+
     assert_eq!(image.topic_settings(id(1)).durability, Durability::Memory);
     assert_eq!(image.topic_settings(id(2)).durability, Durability::Disk);
+
     // The stored configs match the effective settings.
     let topic = image.topic(id(2)).unwrap();
     assert_eq!(topic.configs()["durability"], "disk");
@@ -331,6 +359,7 @@ fn an_internal_topic_that_was_created_like_any_other_is_compacted() {
     };
     created.name = "__consumer_offsets".into();
     let _ = image.apply(&crate::MetadataRecord::TopicCreated(created));
+
     let cleanup = image.topic_settings(id(1)).cleanup;
     assert!(cleanup.compact && !cleanup.delete);
 }

@@ -66,11 +66,13 @@ impl<'a> PartitionPlacer<'a> {
     ) -> Self {
         let mut load = image.load().clone();
         let space = DiskProjection::from_reports(image, observed);
+
         // Assume that an unregistered node has as many cores as the first registered one.
         for node in image.unregistered_voters() {
             let cores = image.nodes().next().map_or(1, |first| first.cores);
             load.recount_node(node, cores, image.topics().flat_map(|t| t.partitions()));
         }
+
         let candidate = |node: NodeId| {
             let fill = space.fill_for_empty(node, load.node_counts(node).replicas);
             let core_counts = load.core_counts(node).to_vec();
@@ -80,6 +82,7 @@ impl<'a> PartitionPlacer<'a> {
             for partition in existing.iter().filter(is_led_by_node) {
                 topic_leaders[core_index(partition.group.0, core_counts.len())] += 1;
             }
+
             CandidateNode {
                 node,
                 may_lead: !image.is_drained(node) && observed.is_reachable(node),
@@ -88,6 +91,7 @@ impl<'a> PartitionPlacer<'a> {
                 topic_leaders,
             }
         };
+
         let nodes = image
             .nodes()
             .map(|node| node.id)
@@ -124,6 +128,7 @@ impl<'a> PartitionPlacer<'a> {
             self.image.placement_candidates().partition(is_uncordoned);
         self.candidates
             .retain(|candidate| eligible.contains(&candidate.node));
+
         let available = eligible.len();
         if replication > available {
             let mut message =
@@ -138,6 +143,7 @@ impl<'a> PartitionPlacer<'a> {
                 "no broker takes partitions: all are draining, leaving, or can't be reached";
             return Err(Error::new(ErrorKind::InvalidReplicationFactor, message));
         }
+
         let mut core_counts = self
             .candidates
             .iter()
@@ -148,9 +154,11 @@ impl<'a> PartitionPlacer<'a> {
         } else {
             GROUP_IDS_TRIED
         };
+
         let mut placed = Vec::new();
         for _ in 0..new_count {
             let (leader, group) = self.choose_leader(&self.leader_candidates(replication), total);
+
             // Ids that differ by the leader's core count map to the same core there. Take the one
             // whose cores have the fewest replicas in total.
             let step = self.candidates[leader].cores.len() as u64;
@@ -165,6 +173,7 @@ impl<'a> PartitionPlacer<'a> {
                 })
                 .min()
                 .expect("at least one id is tried");
+
             placed.push(self.record_placement(group, &chosen));
         }
         Ok(placed)
@@ -183,6 +192,7 @@ impl<'a> PartitionPlacer<'a> {
         };
         let chosen: Option<Vec<usize>> = nodes.iter().map(index_of).collect();
         let chosen = chosen.expect("assignments are checked");
+
         let (_, distance) = self.candidates[chosen[0]]
             .least_loaded_core(self.next_group, self.partition_hash(), u32::MAX)
             .expect("without a limit, every core qualifies");
@@ -222,6 +232,7 @@ impl<'a> PartitionPlacer<'a> {
         {
             return eligible;
         }
+
         let best = self.fill_replicas(Vec::new(), self.next_group, replication);
         let fits_as_well = |other: &usize| {
             best.contains(other)
@@ -231,6 +242,7 @@ impl<'a> PartitionPlacer<'a> {
                     self.rank(*other, &rest) <= self.rank(*index, &rest)
                 })
         };
+
         let fitting: Vec<usize> = eligible.iter().copied().filter(fits_as_well).collect();
         if fitting.is_empty() {
             eligible
@@ -248,6 +260,7 @@ impl<'a> PartitionPlacer<'a> {
             .sum();
         let share = |core_count: usize| (total as usize * core_count).div_ceil(cores);
         let core_share = u32::try_from(share(1)).unwrap_or(u32::MAX);
+
         let ranked = leaders.iter().filter_map(|index| {
             let candidate = &self.candidates[*index];
             let is_below_share = (candidate.topic_leaders.iter().sum::<u32>() as usize)
@@ -255,6 +268,7 @@ impl<'a> PartitionPlacer<'a> {
             let (counts, distance) = candidate
                 .least_loaded_core(self.next_group, self.partition_hash(), core_share)
                 .filter(|_| is_below_share)?;
+
             let leads: u64 = candidate
                 .cores
                 .iter()
@@ -270,6 +284,7 @@ impl<'a> PartitionPlacer<'a> {
                 *index,
             ))
         });
+
         // The shares are rounded up, so together they cover all partitions.
         let (.., distance, leader) = ranked.min().expect("some core has not had its share");
         (leader, self.next_group + distance)
@@ -291,6 +306,7 @@ impl<'a> PartitionPlacer<'a> {
                     *index,
                 )
             };
+
             let others = (0..self.candidates.len()).filter(|index| !chosen.contains(index));
             chosen.push(others.min_by_key(rank).expect("as many nodes as replicas"));
         }
@@ -308,9 +324,11 @@ impl<'a> PartitionPlacer<'a> {
                 candidate.cores[core].leaders += 1;
                 candidate.topic_leaders[core] += 1;
             }
+
             let replicas = candidate.cores.iter().map(|core| core.replicas).sum();
             candidate.fill = self.space.fill_for_empty(candidate.node, replicas);
         }
+
         self.next_group = group + 1;
         self.next_partition += 1;
         PartitionPlacement {

@@ -59,6 +59,7 @@ fn no_core_has_much_more_to_do_than_others() {
         for replication in 1..=3 {
             let mut image = with_cores(&[cores; 3]);
             fill(&mut image, 120, replication);
+
             let replica_imbalance =
                 max_to_mean(cores_of(&image).flatten().map(|core| core.replicas));
             let leads = leader_imbalance(&image);
@@ -131,8 +132,10 @@ fn nodes_of_different_sizes_lead_by_their_cores() {
     for cores in [[2, 4, 8], [2, 3, 5], [8, 7, 2], [3, 3, 4]] {
         let mut image = with_cores(&cores);
         fill(&mut image, 200, 3);
+
         let imbalance = leader_imbalance(&image);
         assert!(imbalance < 1.2, "{cores:?}: {imbalance}");
+
         // Each node has a replica of every partition, spread over its cores.
         for counts in cores_of(&image) {
             let replica_imbalance = max_to_mean(counts.iter().map(|core| core.replicas));
@@ -146,7 +149,9 @@ fn a_topic_is_spread_although_a_new_node_has_nothing() {
     let mut image = with_cores(&[2, 2]);
     fill(&mut image, 60, 2);
     let _ = image.apply(&MetadataRecord::Node(node(2)));
+
     let _ = create(&mut image, id(200), &spec("new", 12));
+
     let new = image.topic(id(200)).unwrap().partitions();
     let mut by_core = BTreeMap::new();
     for partition in new {
@@ -164,7 +169,9 @@ fn replicas_are_distinct_and_in_different_racks() {
         node.rack = Some(rack.into());
         let _ = image.apply(&MetadataRecord::Node(node));
     }
+
     fill(&mut image, 120, 3);
+
     let mut pairs = BTreeMap::new();
     for partition in image.topics().flat_map(|topic| topic.partitions()) {
         let nodes: Vec<NodeId> = partition.replicas.iter().map(|r| r.node).collect();
@@ -176,6 +183,7 @@ fn replicas_are_distinct_and_in_different_racks() {
             *pairs.entry((nodes[0], *follower)).or_insert(0) += 1;
         }
     }
+
     // When a node dies, all nodes of other racks take over from it.
     assert_eq!(pairs.len(), 6 * 4, "{pairs:?}");
 }
@@ -187,11 +195,13 @@ fn nodes_that_give_partitions_away_get_few_new_ones() {
         let mut other = node(1);
         other.state = state;
         let _ = image.apply(&MetadataRecord::Node(other));
+
         let mut wanted = spec("t", 4);
         wanted.replication = replication;
         let records =
             crate::plan_create_topic(&image, &crate::ObservedState::default(), &wanted, id(1))?;
         let _ = crate::testing::apply(&mut image, &records);
+
         Ok::<_, Error>(
             image
                 .load()
@@ -202,6 +212,7 @@ fn nodes_that_give_partitions_away_get_few_new_ones() {
                 }),
         )
     };
+
     assert_eq!(place(NodeState::Draining, 2), Ok((0, 0)));
     assert_eq!(place(NodeState::Draining, 3), Ok((0, 4)));
     assert_eq!(place(NodeState::Leaving, 2), Ok((0, 0)));
@@ -225,6 +236,7 @@ fn place_without(lost: &[i32], replication: i16) -> (MetadataImage, Vec<Vec<i32>
     let records =
         crate::plan_create_topic(&image, &with_unreachable(lost), &wanted, id(1)).unwrap();
     let _ = crate::testing::apply(&mut image, &records);
+
     let nodes = |p: &PartitionRegistration| p.replicas.iter().map(|r| r.node.0).collect();
     let partitions = image.topic(id(1)).unwrap().partitions();
     let initial_nodes = partitions.iter().map(nodes).collect();
@@ -248,20 +260,24 @@ fn nodes_that_are_away_get_what_has_no_other_place() {
 fn a_partition_begins_without_those_that_would_keep_it_from_beginning() {
     let (mut image, initial_nodes) = place_without(&[1, 2, 3], 2);
     assert_eq!(initial_nodes, vec![[0]; 4]);
+
     let replica_count = |image: &MetadataImage| {
         (0..4)
             .map(|n| image.load().node_counts(NodeId(n)).replicas)
             .sum::<u32>()
     };
     assert_eq!((image.moves().count(), replica_count(&image)), (4, 8));
+
     // The moves wait for these nodes, or for replacements once the nodes count as lost.
     let mut lost = with_unreachable(&[1, 2, 3]);
     lost.lost = lost.unreachable.clone();
     assert_eq!(crate::plan_maintenance(&image, &lost), []);
+
     let _ = image.apply(&MetadataRecord::Node(node(4)));
     let records = crate::plan_maintenance(&image, &lost);
     let _ = crate::testing::apply(&mut image, &records);
     assert_eq!(image.load().node_counts(NodeId(4)).replicas, 4);
+
     // A partition can't start with only unreachable nodes.
     let mut wanted = spec("u", -1);
     wanted.assignments = vec![(corelog_base::PartitionIndex(0), vec![NodeId(1), NodeId(2)])];
@@ -278,11 +294,13 @@ fn initial_members_that_have_not_registered_yet_are_counted_on() {
     let voters: Vec<_> = (0..3).map(crate::testing::voter).collect();
     let _ = image.apply(&MetadataRecord::Voters(voters));
     let _ = image.apply(&MetadataRecord::Node(node(1)));
+
     for n in 0..4 {
         let _ = create(&mut image, id(n), &spec(&format!("t{n}"), 3));
     }
     let _ = image.apply(&MetadataRecord::Node(node(0)));
     let _ = image.apply(&MetadataRecord::Node(node(2)));
+
     let mut partitions = image.topics().flat_map(|topic| topic.partitions());
     assert!(partitions.all(|p| p.replicas.len() == 3));
     assert_eq!(leader_imbalance(&image), 1.0);

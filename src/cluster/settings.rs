@@ -202,6 +202,7 @@ impl TopicSettings {
         let long = |name: &'static str| parse_validated_number(name, &text(name));
         let cleanup = text("cleanup.policy");
         let has_policy = |wanted| cleanup.split(',').any(|part| part.trim() == wanted);
+
         Self {
             durability: match text("durability").as_str() {
                 "written" => Durability::Written,
@@ -258,6 +259,7 @@ impl BrokerSettings {
         };
         let long = |name: &'static str| parse_validated_number(name, &text(name));
         let replication = |name| u16::try_from(long(name)).unwrap_or(1);
+
         Self {
             auto_create_topics: text("auto.create.topics.enable") == "true",
             delete_topics: text("delete.topic.enable") == "true",

@@ -64,6 +64,7 @@ pub(crate) fn cluster(nodes: i32) -> MetadataImage {
         let records = plan_register_node(&image, &node(n)).unwrap();
         let _ = apply(&mut image, &records);
     }
+
     let records = plan_automatic_upgrade(&image);
     let _ = apply(&mut image, &records);
     image

@@ -49,6 +49,7 @@ mod tests {
                 |(partition, node)| throttled.applies_to(PartitionIndex(partition), NodeId(node));
             assert_eq!([(0, 1), (0, 2), (7, 1)].map(has), expected, "{text:?}");
         };
+
         check("", [true; 3]);
         check("*", [true; 3]);
         check("0:1, 7:1", [true, false, true]);
@@ -63,7 +64,9 @@ mod tests {
             let changes = [(name, Some(rate.to_owned()))].into();
             MetadataRecord::ConfigsChanged(ConfigsChanged { scope, changes })
         };
+
         assert_eq!(image.follower_throttle_rate(NodeId(1)), None);
+
         let for_all = set(ConfigScope::AllBrokers, "900");
         let _ = apply(
             &mut image,

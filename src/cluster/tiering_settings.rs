@@ -72,6 +72,7 @@ impl TieringSettings {
             }
             (limit != i64::MAX).then_some(limit.unsigned_abs())
         };
+
         Self {
             local_retention_age: local_limit(RETENTION_BY_AGE).map(Duration::from_millis),
             local_retention_bytes: local_limit(RETENTION_BY_SIZE),

@@ -15,6 +15,7 @@ const RESERVED_TOPIC_NAME: &str = "__cluster_metadata";
 /// `InvalidTopic`, with the rule that the name breaks.
 pub fn check_topic_name(name: &str) -> Result<(), Error> {
     let refuse = |message: String| Err(Error::new(ErrorKind::InvalidTopic, message));
+
     if name.is_empty() {
         return refuse("a topic's name must not be empty".into());
     }
@@ -27,6 +28,7 @@ pub fn check_topic_name(name: &str) -> Result<(), Error> {
             "a topic's name must have at most {NAME_BYTES_MAX} characters, this has {bytes}"
         ));
     }
+
     let legal = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
     if let Some(bad) = name.chars().find(|c| !legal(*c)) {
         return refuse(format!(
@@ -36,6 +38,7 @@ pub fn check_topic_name(name: &str) -> Result<(), Error> {
     if name == RESERVED_TOPIC_NAME {
         return refuse(format!("the name {RESERVED_TOPIC_NAME} is reserved"));
     }
+
     Ok(())
 }
 
@@ -71,6 +74,7 @@ mod tests {
         for good in ["a", "A.b_c-9", "...", "__consumer_offsets", long.as_str()] {
             assert_eq!(check_topic_name(good), Ok(()), "{good}");
         }
+
         let longer = "a".repeat(250);
         for bad in [
             "",

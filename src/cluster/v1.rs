@@ -291,6 +291,7 @@ impl TryFrom<ConfigsChangedV1> for ConfigsChanged {
                 return Err(Error::new(ErrorKind::Malformed, message));
             }
         };
+
         Ok(Self {
             scope,
             changes: changes_from_v1(changed.changes),

@@ -148,6 +148,7 @@ impl TryFrom<NodeV2> for NodeRegistration {
                 return Err(Error::new(ErrorKind::Malformed, message));
             }
         };
+
         Ok(Self {
             id: NodeId(node.id),
             host: node.host,
@@ -222,6 +223,7 @@ impl From<&MetadataSnapshot> for SnapshotV2 {
             group: group.clone(),
             configs: configs_to_v1(configs),
         };
+
         Self {
             cluster: snapshot.cluster_id.map(|id| id.0),
             nodes: snapshot.nodes.iter().map(NodeV2::from).collect(),
@@ -250,6 +252,7 @@ impl TryFrom<SnapshotV2> for MetadataSnapshot {
         let nodes = stored.nodes.into_iter().map(NodeRegistration::try_from);
         let group = |g: GroupConfigsV2| (g.group, configs_from_v1(g.configs));
         let features = stored.features.into_iter().map(|f| (f.name, f.level));
+
         Ok(Self {
             cluster_id: stored.cluster.map(ClusterId),
             nodes: nodes.collect::<Result<_, _>>()?,

@@ -88,6 +88,7 @@ impl MovingV1 {
             4 => MoveReason::Balance,
             other => return Err(malformed(format!("a move has the unknown reason {other}"))),
         };
+
         let moving = PartitionMove {
             target: members_from_v1(self.target),
             leftover_members: members_from_v1(self.leftover_members),
@@ -144,6 +145,7 @@ impl From<&MetadataSnapshot> for SnapshotV3 {
             });
             moving.collect::<Vec<_>>()
         };
+
         Self {
             base: SnapshotV2::from(snapshot),
             moving: snapshot.topics.iter().flat_map(moves_of).collect(),
@@ -161,11 +163,13 @@ impl TryFrom<SnapshotV3> for MetadataSnapshot {
 
     fn try_from(stored: SnapshotV3) -> Result<Self, Error> {
         let mut snapshot = Self::try_from(stored.base)?;
+
         // The moves are stored in the order of their topics, so one pass finds them all.
         let mut topics = snapshot.topics.iter_mut().peekable();
         for moving in stored.moving {
             let (id, index, moving) = moving.into_parts()?;
             while topics.next_if(|topic| topic.id != id).is_some() {}
+
             let topic = topics.peek_mut();
             let partitions = topic.map(|topic| &mut topic.partitions);
             let position = usize::try_from(index.0).ok();
@@ -176,6 +180,7 @@ impl TryFrom<SnapshotV3> for MetadataSnapshot {
                 .ok_or_else(|| malformed("a move refers to an unknown partition".into()))?;
             partition.moving = Some(Box::new(moving));
         }
+
         snapshot.learners = members_from_v1(stored.learners);
         snapshot.admitted = stored
             .admitted

@@ -319,6 +319,7 @@ impl From<&QuotaEntity> for QuotaEntityV1 {
                 client_id: Some(name(ip)),
             };
         }
+
         Self {
             user: entity.user.as_ref().map(name),
             client_id: entity.client_id.as_ref().map(name),
@@ -335,6 +336,7 @@ impl From<QuotaEntityV1> for QuotaEntity {
                 ..Self::default()
             };
         }
+
         Self {
             user: entity.user.map(name),
             client_id: entity.client_id.map(name),

@@ -118,6 +118,7 @@ impl TryFrom<PairChangeV1> for PairChange {
             message,
             remedy,
         };
+
         Ok(match change {
             PairChangeV1::SetPattern(key, texts) => {
                 Self::SetPattern(to_pattern(key), texts.into_iter().map(finding).collect())
@@ -164,6 +165,7 @@ impl From<SettingsUpdateV1> for MirrorSettingsUpdate {
             };
             (stored.key, setting)
         });
+
         Self {
             topic: update.topic,
             source: TopicId(update.source),

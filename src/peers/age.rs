@@ -119,6 +119,7 @@ impl AgeClaim {
         if crc32c(&proof[8..28]) != u32::from_le_bytes(read_field(proof, 28)) {
             return Err(PeerRefusal::Malformed);
         }
+
         Ok(Some(Self {
             counter: u64::from_le_bytes(read_field(proof, 8)),
             seen_of_receiver: AgeStamp {
@@ -177,6 +178,7 @@ impl AgeTracker {
         let Some(claim) = claim else {
             return;
         };
+
         let is_current = self
             .highest_seen(hello)
             .is_none_or(|seen| seen.counter <= claim.counter);
@@ -189,10 +191,12 @@ impl AgeTracker {
         {
             self.record_peer_counter(hello, claim.counter);
         }
+
         if !self.is_startup_check_done && is_current {
             // The cluster may have shrunk while this node was away.
             self.quorum.voter_count = self.quorum.voter_count.min(usize::from(claim.voter_count));
         }
+
         // In a current directory, a value from another process can't exceed the counter with which
         // this process started.
         let sent_max = if claim.seen_of_receiver.process == self.process {
@@ -210,6 +214,7 @@ impl AgeTracker {
                 own = local,
                 "this data directory is outdated: a peer has seen a later age counter of it"
             );
+
             self.base_counter = seen.max(local).saturating_add(OUTDATED_COUNTER_JUMP);
             self.stored.is_outdated = true;
             self.needs_restart |= self.is_startup_check_done;
@@ -249,9 +254,11 @@ impl AgeTracker {
         if previous.is_some_and(|previous| previous.counter >= counter) {
             return;
         }
+
         let process = hello.process;
         let seen = (hello.incarnation, AgeStamp { counter, process });
         self.stored.peers.insert(hello.node, seen);
+
         self.save_urgency = self.save_urgency.max(match previous {
             Some(previous)
                 if previous.process == process

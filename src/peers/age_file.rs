@@ -25,12 +25,14 @@ pub(crate) fn encode(cluster: [u8; 16], stored: &StoredAge) -> Vec<u8> {
     let mut body = cluster.to_vec();
     body.put_u64_le(stored.counter);
     body.put_u8(u8::from(stored.is_outdated));
+
     for (node, (incarnation, stamp)) in &stored.peers {
         body.put_i32_le(node.0);
         body.put_u64_le(*incarnation);
         body.put_u64_le(stamp.counter);
         body.put_slice(&stamp.process);
     }
+
     [&MAGIC[..], &crc32c(&body).to_le_bytes(), &body].concat()
 }
 
@@ -41,9 +43,11 @@ pub(crate) fn decode(cluster: [u8; 16], bytes: &[u8]) -> Option<StoredAge> {
     if crc32c(body) != u32::from_le_bytes(*checksum) {
         return None;
     }
+
     let Some(body) = body.strip_prefix(&cluster) else {
         return Some(StoredAge::default());
     };
+
     let (mut local, peers) = body.split_at_checked(LOCAL_STATE_BYTES)?;
     let decode_peer = |mut bytes: &[u8]| {
         let node = NodeId(bytes.get_i32_le());
@@ -55,6 +59,7 @@ pub(crate) fn decode(cluster: [u8; 16], bytes: &[u8]) -> Option<StoredAge> {
         bytes.copy_to_slice(&mut stamp.process);
         (node, (incarnation, stamp))
     };
+
     Some(StoredAge {
         counter: local.get_u64_le(),
         is_outdated: local.get_u8() != 0,
@@ -80,10 +85,12 @@ mod tests {
             is_outdated: true,
             peers: [(NodeId(2), (22, stamp))].into(),
         };
+
         let bytes = encode([7; 16], &stored);
         assert_eq!(bytes.len(), 28 + LOCAL_STATE_BYTES + PEER_ENTRY_BYTES);
         assert_eq!(decode([7; 16], &bytes), Some(stored));
         assert_eq!(decode([8; 16], &bytes), Some(StoredAge::default()));
+
         for position in 0..bytes.len() {
             let mut flipped = bytes.clone();
             flipped[position] ^= 1;

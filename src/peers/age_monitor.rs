@@ -72,11 +72,13 @@ impl DataDirAgeMonitor {
         };
         let age = AgeTracker::new(monitor.load().await?, peers.0.local.process, quorum);
         peers.0.table.with(|nodes| nodes.registry.set_age(age));
+
         let rt = &peers.0.rt;
         while !monitor.with_tracker(|age| age.has_quorum()) {
             monitor.dial_pending_peers();
             rt.sleep(COMPARE_POLL_INTERVAL).await;
         }
+
         let deadline = rt.now() + STRAGGLER_WAIT_MAX;
         while monitor
             .dial_pending_peers()
@@ -86,10 +88,12 @@ impl DataDirAgeMonitor {
         {
             rt.sleep(COMPARE_POLL_INTERVAL).await;
         }
+
         monitor.was_outdated = monitor.with_tracker(AgeTracker::finish_startup_check);
         if monitor.with_tracker(|age| age.has_peers()) {
             monitor.save(1).await;
         }
+
         Ok(monitor)
     }
 
@@ -116,12 +120,14 @@ impl DataDirAgeMonitor {
         let rt = &self.peers.rt;
         let mut due = rt.now() + INCREMENT_INTERVAL;
         let mut had_peers = self.with_tracker(|age| age.has_peers());
+
         while !self.peers.table.with(|nodes| nodes.is_closed) {
             if self.with_tracker(|age| age.needs_restart()) {
                 // If this write fails, the same peer reports it again after the restart.
                 let _ = timeout(rt, FINAL_WRITE_TIMEOUT, self.save(0)).await;
                 return true;
             }
+
             let is_connected = self
                 .peers
                 .table
@@ -130,6 +136,7 @@ impl DataDirAgeMonitor {
             // which must see a value that no backup has.
             let is_due = rt.now() >= due || is_connected && !had_peers;
             had_peers |= is_connected;
+
             // A snapshot that is resumed without a network must not count past what its peers have
             // seen.
             let increments = is_due && is_connected;
@@ -140,11 +147,13 @@ impl DataDirAgeMonitor {
             {
                 self.save(u64::from(increments)).await;
             }
+
             if is_due {
                 due = rt.now() + INCREMENT_INTERVAL;
             }
             rt.sleep(TICK_INTERVAL).await;
         }
+
         false
     }
 
@@ -175,6 +184,7 @@ impl DataDirAgeMonitor {
                 .filter(|(_, node)| node.location.is_some());
             located.map(|(id, _)| *id).collect()
         });
+
         self.with_tracker(|age| nodes.retain(|node| !age.has_compared(*node)));
         nodes.iter().for_each(|node| self.peers.probe(*node));
         nodes
@@ -207,6 +217,7 @@ impl DataDirAgeMonitor {
         let stored = self.with_tracker(|age| age.begin_save(increment));
         let bytes = encode(self.peers.local.cluster, &stored);
         let written = self.peers.rt.write_small(&self.path, bytes).await;
+
         let failed_before = self
             .is_failing
             .with(|is_failing| std::mem::replace(is_failing, written.is_err()));
@@ -220,6 +231,7 @@ impl DataDirAgeMonitor {
             }
             return;
         }
+
         self.with_tracker(|age| age.on_saved(stored.counter));
         if increment > 0 {
             let connections = self.peers.table.with(|nodes| nodes.liveness_handles());

@@ -139,6 +139,7 @@ pub fn explain_handshake(error: &io::Error) -> String {
             "a certificate is a client's, and not a node's"
         }
     };
+
     message.to_owned()
 }
 
@@ -152,6 +153,7 @@ pub(crate) async fn accept_optional_tls<H: HandshakeHost, S: Stream>(
     let Some(tls) = tls else {
         return Ok(MaybeTls::Plain(stream));
     };
+
     let sniffed = sniff(stream).await?;
     if sniffed.is_tls() {
         sniffed

@@ -99,6 +99,7 @@ impl PeerEndpoint {
                 tls: OnceCell::new(),
                 gate: Gate::new(),
             });
+
             let accepting = Rc::clone(&inner);
             inner.spawn(async move {
                 or(
@@ -107,11 +108,13 @@ impl PeerEndpoint {
                 )
                 .await;
             });
+
             let guard = DetachOnDrop(Rc::clone(&inner));
             inner.spawn(async move {
                 let DetachOnDrop(ticking) = &guard;
                 or(ticking.stop_ticking.notified(), ticking.tick_loop()).await;
             });
+
             Ok(Self(inner))
         })
     }
@@ -152,6 +155,7 @@ impl PeerEndpoint {
             let links: Vec<OutgoingLink> = table.entry(node).links.values().cloned().collect();
             (outdated, links)
         });
+
         outdated.iter().for_each(|liveness| liveness.stop.notify());
         links.iter().for_each(OutgoingLink::clear_failure);
     }
@@ -221,6 +225,7 @@ impl PeerEndpoint {
             class,
         };
         let sent = self.0.route(target, parts.into());
+
         if let SendOutcome::Dropped(reason) = sent {
             self.0.record_dropped(to, 1, reason);
         }
@@ -252,6 +257,7 @@ impl PeerEndpoint {
                 .collect();
             (links, handshakes, table.liveness_handles())
         });
+
         self.0.close_relay();
         self.0.stop_relaying.notify();
         links.iter().for_each(OutgoingLink::close);
@@ -261,6 +267,7 @@ impl PeerEndpoint {
             .for_each(|(_, liveness)| liveness.stop.notify());
         self.0.stop_accepting.notify();
         self.0.stop_ticking.notify();
+
         self.0.gate.close().await;
     }
 }
@@ -321,6 +328,7 @@ impl EndpointInner {
         });
         stale.iter().for_each(|liveness| liveness.stop.notify());
         self.notify_reachability(hello.node, reachability);
+
         let added = self
             .table
             .with(|table| table.add_connection(hello, direction, liveness.clone()))?;
@@ -330,6 +338,7 @@ impl EndpointInner {
             replaced.stop.notify();
         }
         added.links.iter().for_each(OutgoingLink::clear_failure);
+
         self.notify_reachability(hello.node, added.reachability);
         Ok(added.id)
     }
@@ -397,6 +406,7 @@ impl EndpointInner {
             // This happens briefly at every restart.
             return tracing::debug!(%address, "no connection with a peer yet: {refusal}");
         }
+
         let is_new = self
             .table
             .with(|table| table.logged_refusals.insert(address.ip(), node, refusal));
@@ -431,11 +441,13 @@ impl EndpointInner {
         loop {
             self.rt.sleep(TICK_INTERVAL).await;
             self.deliver_relay_losses();
+
             let (connections, trackers) = self.table.with(|table| {
                 let entries = table.nodes.iter();
                 let trackers = entries.map(|(id, node)| (*id, node.traffic.clone()));
                 (table.liveness_handles(), trackers.collect::<Vec<_>>())
             });
+
             let needs_restart = self.needs_restart();
             for ((node, core, class, direction), liveness) in connections {
                 if needs_restart {
@@ -444,6 +456,7 @@ impl EndpointInner {
                     tracing::info!(%node, %core, lane = ?class, way = ?direction, "closed a connection on which the peer sends no heartbeats");
                 }
             }
+
             for (node, traffic) in trackers {
                 if let Some(dropped) = traffic.with(|traffic| traffic.tick()) {
                     tracing::info!(%node, dropped, "messages for a node are sent again");

@@ -70,10 +70,12 @@ impl FrameDecoder {
         let Some(header) = self.buffer.first_chunk::<FRAME_HEADER_BYTES>() else {
             return Ok(None);
         };
+
         let [a, b, c, d, checksum @ ..] = *header;
         let length = u32::from_le_bytes([a, b, c, d]);
         self.checksum = checksum;
         self.buffer.advance(FRAME_HEADER_BYTES);
+
         match length {
             HEARTBEAT_MARKER => Ok(Some(FrameStart::Heartbeat)),
             COUNTER_MARKER => Ok(Some(FrameStart::AgeCounter)),
@@ -88,6 +90,7 @@ impl FrameDecoder {
         if self.buffer.len() < length as usize {
             return Ok(None);
         }
+
         let frame = self.buffer.split_to(length as usize).freeze();
         if frame.len() > CHUNK_BYTES && self.buffer.is_empty() {
             // Release the large frame's buffer, so that an idle connection doesn't keep it as its
@@ -95,6 +98,7 @@ impl FrameDecoder {
             self.buffer = BytesMut::new();
             self.follows_large = true;
         }
+
         if frame_header(&frame).ends_with(&self.checksum) {
             Ok(Some(frame))
         } else {
@@ -108,9 +112,11 @@ impl FrameDecoder {
         let mut bytes = std::mem::take(&mut self.buffer);
         let buffered = bytes.len();
         debug_assert!(buffered < wanted);
+
         if std::mem::take(&mut self.follows_large) {
             return copy_with_capacity(&bytes, PEEK_BYTES);
         }
+
         if wanted > CHUNK_BYTES {
             let is_dedicated = bytes.capacity() > CHUNK_BYTES;
             if is_dedicated && bytes.capacity() > buffered {
@@ -122,6 +128,7 @@ impl FrameDecoder {
                 wanted.min(buffered + buffered.max(PREALLOCATE_BYTES_MAX)),
             );
         }
+
         let fits = bytes.capacity() >= wanted.max(buffered + CHUNK_FREE_BYTES_MIN);
         // The same chunk is reused as soon as no frame refers to it.
         if fits || bytes.try_reclaim(CHUNK_BYTES - buffered) {

@@ -13,6 +13,7 @@ fn receive(mut sent: &[u8], read_bytes_max: usize) -> Result<(Vec<Bytes>, usize)
     let mut decoder = FrameDecoder::new(8 << 20);
     let mut frames = Vec::new();
     let mut ahead = 0;
+
     let mut fill = |decoder: &mut FrameDecoder, wanted| {
         let mut bytes = decoder.take_buffer(wanted);
         let free = bytes.capacity() - bytes.len();
@@ -23,6 +24,7 @@ fn receive(mut sent: &[u8], read_bytes_max: usize) -> Result<(Vec<Bytes>, usize)
         sent = later;
         !now.is_empty()
     };
+
     loop {
         match decoder.next_header()? {
             None if !fill(&mut decoder, FRAME_HEADER_BYTES) => return Ok((frames, ahead)),
@@ -60,6 +62,7 @@ fn frames_of_all_lengths_come_out_whole() {
         sent.extend(frame(byte, length));
         sent.extend_from_slice(&encode_heartbeat());
     }
+
     for read_bytes_max in [1000, 4096, 65_537, usize::MAX] {
         let (frames, _) = receive(&sent, read_bytes_max).unwrap();
         assert_eq!(frames.len(), lengths.len());
@@ -89,6 +92,7 @@ fn a_length_takes_no_memory() {
     assert_eq!(frames.len(), 1);
     // Half of the frame had arrived when the buffer last grew.
     assert!(ahead <= 4 << 20, "{ahead}");
+
     let mut decoder = FrameDecoder::new(8 << 20);
     decoder.return_buffer(BytesMut::from(&encoded[..100]));
     assert_eq!(decoder.next_header(), Ok(Some(FrameStart::Frame(8 << 20))));
@@ -102,9 +106,11 @@ fn what_is_no_frame_is_refused() {
         receive(&frame(1, (8 << 20) + 1), 1000).unwrap_err(),
         InvalidFrame::Length
     );
+
     let mut changed = frame(1, 1000);
     changed[500] ^= 1;
     assert_eq!(receive(&changed, 1000).unwrap_err(), InvalidFrame::Checksum);
+
     let mut shorter = frame(1, 1000);
     shorter[0] -= 1;
     assert_eq!(receive(&shorter, 1000).unwrap_err(), InvalidFrame::Checksum);
@@ -116,6 +122,7 @@ fn little_of_large_frames_is_received_where_it_must_be_copied_from() {
     decoder.return_buffer(BytesMut::from(&frame(1, 100_000)[..]));
     assert_eq!(decoder.next_header(), Ok(Some(FrameStart::Frame(100_000))));
     assert!(decoder.next_payload(100_000).unwrap().is_some());
+
     let peek = decoder.take_buffer(FRAME_HEADER_BYTES);
     assert_eq!(peek.capacity(), PEEK_BYTES);
     decoder.return_buffer(peek);

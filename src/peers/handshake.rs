@@ -58,10 +58,12 @@ pub(crate) async fn read_exact<S: Stream>(stream: &S, bytes: &mut [u8]) -> io::R
         if received? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
+
         let end = bytes.len().min(count + buf.len());
         bytes[count..end].copy_from_slice(&buf[..end - count]);
         count = end;
     }
+
     Ok(())
 }
 
@@ -88,6 +90,7 @@ impl EndpointInner {
             self.rt.random().to_le_bytes(),
         ];
         let mac = self.local.secret.sign(&[b"nonce", &random[0], &random[1]]);
+
         let mut nonce = [0; 16];
         nonce.copy_from_slice(&mac[..16]);
         nonce
@@ -171,6 +174,7 @@ impl EndpointInner {
             Err(refusal) => return Ok(Err(refusal)),
         };
         read_exact(stream, &mut name).await?;
+
         Ok(
             verify_announcement(head, &name, &self.local.secret).map(|name| {
                 introduction.join_refusal = self
@@ -190,6 +194,7 @@ impl EndpointInner {
     ) -> Result<Hello, PeerConnectError> {
         let sent = Hello::new(&self.local, class).encode(self.generate_nonce());
         send_head(stream, sent).await?;
+
         let received = read_head(stream).await?;
         let node = Some(expected.0);
         if HeadKind::from_head(&received) == Some(HeadKind::Refusal) {
@@ -201,12 +206,14 @@ impl EndpointInner {
         let Some(hello) = Hello::decode(&received) else {
             return Err(PeerConnectError::Refused(node, PeerRefusal::Malformed));
         };
+
         let identity = TlsIdentity::from_stream(stream);
         let validated = self.validate_hello(&hello, Some(expected));
         let validated = validated.and_then(|()| identity.check_hello(&hello));
         if let Err(refusal) = validated.and_then(|()| self.check_still_allowed(identity)) {
             return Err(send_refusal(stream, node, refusal).await);
         }
+
         let transcript = HandshakeTranscript {
             hellos: [sent, received],
         };
@@ -215,11 +222,13 @@ impl EndpointInner {
             self.build_proof(&transcript, HandshakeRole::Connector, &hello),
         )
         .await?;
+
         let proof = read_head(stream).await?;
         let verified = transcript.verify_proof(&self.local.secret, HandshakeRole::Listener, &proof);
         let verified =
             verified.and_then(|()| self.compare_ages(HandshakeRole::Listener, &hello, &proof));
         verified.map_err(|refusal| PeerConnectError::Refused(node, refusal))?;
+
         Ok(hello)
     }
 
@@ -243,6 +252,7 @@ impl EndpointInner {
         if let Err(refusal) = admitted {
             return Err(send_refusal(stream, None, refusal).await);
         }
+
         let Some(hello) = Hello::decode(&received) else {
             let introduction = self.table.with(|nodes| nodes.registry.introduction());
             let response = match (HeadKind::from_head(&received), introduction) {
@@ -261,6 +271,7 @@ impl EndpointInner {
                 }
                 _ => Err(PeerRefusal::Malformed),
             };
+
             return match response {
                 Ok(response) => {
                     stream.send(vec![response.into()]).await?;
@@ -269,6 +280,7 @@ impl EndpointInner {
                 Err(refusal) => Err(send_refusal(stream, None, refusal).await),
             };
         };
+
         let node = Some(hello.node);
         if let Err(refusal) = identity.check_hello(&hello) {
             return Err(send_refusal(stream, node, refusal).await);
@@ -278,8 +290,10 @@ impl EndpointInner {
         if self.receiver().is_none() && self.with_age(|_| ()).is_none() {
             return Err(send_refusal(stream, node, PeerRefusal::Starting).await);
         }
+
         let sent = Hello::new(&self.local, hello.class).encode(self.generate_nonce());
         send_head(stream, sent).await?;
+
         let transcript = HandshakeTranscript {
             hellos: [received, sent],
         };
@@ -293,6 +307,7 @@ impl EndpointInner {
         if let Err(refusal) = accepted {
             return Err(send_refusal(stream, node, refusal).await);
         }
+
         let proof = self.build_proof(&transcript, HandshakeRole::Listener, &hello);
         Ok(Some((hello, proof)))
     }

@@ -78,9 +78,11 @@ mod tests {
             Some(HeadKind::Refusal)
         );
         assert_eq!(HeadKind::from_head(&[0; HEAD_BYTES]), None);
+
         let mut other = HeadKind::Hello.new_head();
         other[7] = b'G';
         assert_eq!(HeadKind::from_head(&other), None);
+
         other = HeadKind::Hello.new_head();
         other[0] = b'C';
         assert_eq!(HeadKind::from_head(&other), None);

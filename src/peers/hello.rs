@@ -97,6 +97,7 @@ impl Hello {
             },
             process: read_field(head, 45),
         };
+
         let is_valid = hello.node.0 >= 0 && hello.core.0 < hello.cores;
         (HeadKind::from_head(head) == Some(HeadKind::Hello) && is_valid).then_some(hello)
     }
@@ -120,6 +121,7 @@ impl Hello {
         let is_expected = expected.is_none_or(|expected| expected == (self.node, self.core));
         let lowest = *self.versions.start().max(local.versions.start());
         let highest = *self.versions.end().min(local.versions.end());
+
         if self.cluster != local.cluster {
             Err(PeerRefusal::WrongCluster)
         } else if valid_incarnation

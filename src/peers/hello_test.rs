@@ -18,6 +18,7 @@ fn a_hello_travels_in_a_frozen_layout() {
     let hello = Hello::new(&local_node(), TrafficClass::Bulk);
     let head = hello.encode([9; 16]);
     assert_eq!(Hello::decode(&head), Some(hello));
+
     let mut expected = b"corelog>".to_vec();
     expected.extend([1; 16]);
     expected.extend([1, 0, 0, 0]);
@@ -34,6 +35,7 @@ fn a_hello_that_contradicts_itself_is_none() {
         head[position] = byte;
         assert_eq!(Hello::decode(&head), None, "{position}");
     };
+
     refused(7, b'<');
     // A negative node id, a core beyond the last one, and an unknown traffic class.
     refused(27, 0x80);
@@ -53,6 +55,7 @@ fn check(
         ..local_node()
     };
     change(&mut other);
+
     let hello = Hello::new(&other, TrafficClass::Urgent);
     let dialed = Some((NodeId(2), CoreId(2)));
     assert_eq!(
@@ -66,6 +69,7 @@ fn each_mismatch_has_its_reason() {
     check(|_| {}, None, Ok(()));
     check(|_| {}, Some(200), Ok(()));
     check(|_| {}, Some(201), Err(PeerRefusal::WrongIncarnation));
+
     check(
         |other| other.cluster = [2; 16],
         Some(201),
@@ -81,6 +85,7 @@ fn each_mismatch_has_its_reason() {
         None,
         Err(PeerRefusal::WrongAddress),
     );
+
     check(|other| other.versions = 3..=9, None, Ok(()));
     check(
         |other| other.versions = 4..=9,
@@ -92,6 +97,7 @@ fn each_mismatch_has_its_reason() {
         None,
         Err(PeerRefusal::IncompatibleVersions),
     );
+
     // A second node with this one's id, and this node itself.
     check(
         |other| other.node = NodeId(1),
@@ -114,6 +120,7 @@ fn each_side_proves_for_itself() {
     let proof = transcript(0).build_proof(&secret, HandshakeRole::Connector);
     let check =
         |nonce, secret: &ClusterSecret, side| transcript(nonce).verify_proof(secret, side, &proof);
+
     assert_eq!(check(0, &secret, HandshakeRole::Connector), Ok(()));
     assert_eq!(
         check(0, &secret, HandshakeRole::Listener),
@@ -127,6 +134,7 @@ fn each_side_proves_for_itself() {
         check(0, &ClusterSecret::new("two"), HandshakeRole::Connector),
         Err(PeerRefusal::WrongSecret)
     );
+
     let verify = |head| transcript(0).verify_proof(&secret, HandshakeRole::Connector, &head);
     assert_eq!(
         verify(PeerRefusal::IncompatibleVersions.encode()),

@@ -89,6 +89,7 @@ impl EndpointInner {
             id
         });
         self.evict_pending_handshake();
+
         let closed = async {
             stop.notified().await;
             Ok(None)
@@ -98,9 +99,11 @@ impl EndpointInner {
             let accepted = self.handshake_incoming(&stream).await?;
             Ok(accepted.map(|(hello, proof)| (stream, hello, proof)))
         };
+
         let accepted = timeout(&self.rt, HANDSHAKE_TIMEOUT, or(closed, handshake)).await;
         self.table
             .with(|nodes| nodes.pending_handshakes.remove(&id));
+
         match accepted {
             Ok(Ok(accepted)) => accepted,
             Ok(Err(PeerConnectError::Refused(node, refusal))) => {
@@ -126,6 +129,7 @@ impl EndpointInner {
             if (nodes.pending_handshakes.len() as u64) < PENDING_HANDSHAKES_MAX {
                 return None;
             }
+
             let mut counts: BTreeMap<IpAddr, u64> = BTreeMap::new();
             let top_address = nodes.pending_handshakes.values().find_map(|(address, _)| {
                 let count = counts.entry(*address).or_default();
@@ -138,6 +142,7 @@ impl EndpointInner {
                 .find(|(address, _)| *address == top_address)
                 .cloned()
         });
+
         if let Some((address, stop)) = oldest {
             tracing::debug!(%address, "too many connections from this address are still in the handshake: closed the oldest");
             stop.notify();
@@ -162,6 +167,7 @@ impl EndpointInner {
                 return;
             }
         };
+
         let proof = proof.to_vec().into();
         let heartbeats = async {
             let mut next = vec![proof];
@@ -173,10 +179,12 @@ impl EndpointInner {
             }
             Err(ReceiveEnd::Closed)
         };
+
         let stopped = async {
             or(liveness.stop.notified(), self.wait_until_revoked(stream)).await;
             Err(ReceiveEnd::Closed)
         };
+
         let receiving = self.receive_frames(stream, hello, &liveness);
         let Err(ended) = or(stopped, or(receiving, heartbeats)).await;
         if let ReceiveEnd::Invalid(defect) = ended {
@@ -184,6 +192,7 @@ impl EndpointInner {
             let core = hello.core;
             tracing::warn!(%node, %core, bad = ?defect, "closed the connection of a peer that has sent an invalid frame");
         }
+
         stream.close();
         self.unregister_connection(
             (hello.node, hello.core, hello.class, ConnectionDirection::In),
@@ -205,6 +214,7 @@ impl EndpointInner {
             (node.bulk_budget.clone(), node.traffic.clone())
         });
         let receiver = self.receiver().ok_or(ReceiveEnd::Closed)?;
+
         loop {
             let length = match decoder.next_header()? {
                 Some(FrameStart::Frame(length)) => length,
@@ -221,11 +231,13 @@ impl EndpointInner {
                     continue;
                 }
             };
+
             let reservation = match hello.class {
                 TrafficClass::Urgent => FrameReservation::NONE,
                 TrafficClass::Bulk => reserve_memory(&memory, length, liveness).await,
             };
             let bytes = receive_payload(&mut decoder, stream, length, liveness).await?;
+
             traffic.with(|traffic| {
                 traffic.counters.received_frames += 1;
                 traffic.counters.received_bytes += u64::from(length);
@@ -284,6 +296,7 @@ async fn reserve_memory(
     if let Some(credit) = memory.try_take(bytes) {
         return FrameReservation::new(credit);
     }
+
     liveness.set_paused(true);
     let credit = memory.take(bytes).await;
     liveness.set_paused(false);

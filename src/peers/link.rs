@@ -75,6 +75,7 @@ impl OutgoingLink {
             state
                 .queue
                 .set_bytes_max(self.bytes_per_sender_max * senders);
+
             if state.is_closed {
                 (SendOutcome::Dropped(DropReason::Closed), false)
             } else if state.has_failed {
@@ -87,6 +88,7 @@ impl OutgoingLink {
                 (SendOutcome::Dropped(DropReason::Full), false)
             }
         });
+
         if should_wake {
             self.wake.notify();
         }
@@ -149,6 +151,7 @@ impl OutgoingLink {
                 };
                 (is_needed || state.is_closed).then_some(!state.is_closed)
             });
+
             match next {
                 Some(is_open) => return is_open,
                 None => self.wake.notified().await,

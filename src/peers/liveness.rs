@@ -78,6 +78,7 @@ impl ConnectionLiveness {
             state.silent_ticks = if is_alive { 0 } else { state.silent_ticks + 1 };
             state.silent_ticks == SILENT_TICKS_MAX
         });
+
         if is_silent {
             self.stop.notify()
         } else {
@@ -96,10 +97,13 @@ mod tests {
         let liveness = ConnectionLiveness::new(Notify::new(), Notify::new());
         let ticks = |count| (0..count).map(|_| liveness.tick()).collect::<Vec<_>>();
         assert_eq!(ticks(3), [false; 3]);
+
         liveness.on_received();
         assert_eq!(ticks(4), [false; 4]);
+
         liveness.set_paused(true);
         assert_eq!(ticks(9), [false; 9]);
+
         liveness.set_paused(false);
         assert_eq!(ticks(4), [false, false, false, true]);
     }

@@ -104,6 +104,7 @@ impl MemberRegistry {
         let Some(history) = peer.history else {
             return true;
         };
+
         self.with(|state| {
             // A node keeps a replica during the first steps of the change that removes it.
             let is_later = state
@@ -309,13 +310,16 @@ mod tests {
         let registry = MemberRegistry::default();
         // Another core shares them.
         let core = registry.clone();
+
         assert_eq!(core.update_incarnation(NODE, old), old);
         assert!(core.add_connection(NODE, old) && core.add_connection(NODE, old));
         core.remove_connection(NODE);
         assert!(registry.is_connected(NODE) && !registry.replace_incarnation(NODE, new));
         assert_eq!(core.incarnation(NODE), Some(old));
+
         core.remove_connection(NODE);
         assert!(!registry.is_connected(NODE) && registry.replace_incarnation(NODE, new));
+
         assert!(
             !core.add_connection(NODE, old),
             "it was greeted just before"
@@ -349,6 +353,7 @@ mod tests {
                 next_replica: 0,
             });
         }
+
         assert_eq!(
             owners.map(|owner| registry.update_incarnation(NODE, owner)),
             [7; 3]
@@ -364,10 +369,12 @@ mod tests {
     fn a_member_reports_which_nodes_are_connected() {
         let registry = MemberRegistry::default();
         assert_eq!(registry.introduction(), None);
+
         let introduction = r#"{"incarnation":1,"name":"a","join":[],"cores":1,"versions":{"start":1,"end":1},
             "founded":{"cluster":[1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1],"members":[]}}"#;
         let introduction: Introduction = serde_json::from_str(introduction).unwrap();
         assert_eq!(introduction.connected_nodes, None);
+
         registry.set_introduction(introduction);
         assert!(registry.add_connection(NODE, 7) && registry.add_connection(NodeId(4), 7));
         registry.remove_connection(NodeId(4));

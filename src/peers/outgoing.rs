@@ -81,6 +81,7 @@ impl EndpointInner {
         let mut is_logged = false;
         let mut backoff = BACKOFF_MIN;
         let mut failures = 0;
+
         while link.wait_for_demand().await {
             let closed = async {
                 link.stop.notified().await;
@@ -94,6 +95,7 @@ impl EndpointInner {
                 )
             });
             let address = base_address.and_then(|base_address| to.address(base_address));
+
             let uptime = match or(closed, async { Some(self.establish(to, address).await) }).await {
                 None => continue,
                 Some(Ok(connection)) => {
@@ -115,6 +117,7 @@ impl EndpointInner {
                     Duration::ZERO
                 }
             };
+
             if uptime >= STABLE_AFTER {
                 backoff = BACKOFF_MIN;
                 continue;
@@ -146,6 +149,7 @@ impl EndpointInner {
     ) -> io::Result<MaybeTls<TcpStream>> {
         let connecting = timeout(&self.rt, CONNECT_TIMEOUT, self.rt.connect(address));
         let stream = connecting.await.map_err(timed_out)??;
+
         let Some(tls) = tls else {
             return Ok(MaybeTls::Plain(stream));
         };
@@ -190,11 +194,13 @@ impl EndpointInner {
                 }
             }
         }
+
         match link.on_connect_failed() {
             // Frames sent since the previous failure were rejected at once.
             0 => {}
             frames => self.report_lost_frames(to.node, frames),
         }
+
         if to.core == CoreId(0) {
             let reachability = self
                 .table
@@ -216,6 +222,7 @@ impl EndpointInner {
     ) -> Duration {
         let started_at = self.rt.now();
         let mut connection_id = None;
+
         loop {
             let liveness = ConnectionLiveness::new(link.wake.clone(), link.stop.clone());
             link.on_connected();
@@ -225,6 +232,7 @@ impl EndpointInner {
                 break;
             };
             connection_id = Some(id);
+
             let stopped = async {
                 link.stop.notified().await;
                 None
@@ -235,6 +243,7 @@ impl EndpointInner {
             )
             .await;
             connection.stream.close();
+
             // Report a loss after a replacement too: the peer may have closed the old connection
             // with frames unread.
             self.report_lost_frames(to.node, link.on_disconnected());
@@ -243,6 +252,7 @@ impl EndpointInner {
                 None => break,
             }
         }
+
         if let Some(id) = connection_id {
             self.unregister_connection((to.node, to.core, to.class, ConnectionDirection::Out), id);
         }
@@ -274,6 +284,7 @@ impl EndpointInner {
             }
             std::future::pending().await
         };
+
         let traffic = self
             .table
             .with(|table| table.entry(to.node).traffic.clone());
@@ -285,11 +296,13 @@ impl EndpointInner {
         };
         let is_replaced = || next.with(|next| next.is_some());
         let sending = send_loop(stream, link, liveness, &traffic, heartbeat, is_replaced);
+
         let ending = or(
             receive_heartbeats(stream, liveness),
             self.wait_until_revoked(stream),
         );
         or(or(ending, preparing), sending).await;
+
         self.finish_handshake(to, next.with(Option::take)?, None)
             .await
             .ok()
@@ -354,10 +367,12 @@ async fn send_loop<S: Stream>(
             link.wake.notified().await;
             continue;
         }
+
         let bytes: usize = parts.iter().map(Bytes::len).sum();
         if stream.send(parts).await.is_err() {
             return;
         }
+
         let frames = link.finish_batch();
         traffic.with(|traffic| {
             traffic.counters.sent_frames += frames;

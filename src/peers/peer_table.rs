@@ -76,6 +76,7 @@ impl RemoteNode {
         let likeliest = candidates()
             .find(|address| Some(*address) == self.last_good_address)
             .unwrap_or(primary);
+
         let turn = (failures / 2).checked_rem(self.alternative_addresses.len());
         let other = turn.and_then(|turn| {
             candidates()
@@ -160,11 +161,13 @@ impl PeerTable {
         if self.is_closed {
             return Err(DropReason::Closed);
         }
+
         let bytes_max = self.options.queue_bytes_max;
         let node = self.nodes.get_mut(&to.node).ok_or(DropReason::Unknown)?;
         if let Some(link) = node.links.get(&(to.core, to.class)) {
             return Ok((link.clone(), false));
         }
+
         // Either count may be stale: a restarted node reports it in its hello and in the metadata.
         let cores = node
             .location
@@ -174,6 +177,7 @@ impl PeerTable {
         if to.core.0 >= cores {
             return Err(DropReason::Unknown);
         }
+
         let link = OutgoingLink::new(bytes_max);
         node.links.insert((to.core, to.class), link.clone());
         Ok((link, true))
@@ -193,6 +197,7 @@ impl PeerTable {
     ) -> Vec<ConnectionLiveness> {
         self.entry(node).location = Some(location);
         let incarnation = self.registry.update_incarnation(node, location.incarnation);
+
         let connections = self.connections.iter();
         let outdated = connections
             .filter(|(key, connection)| key.0 == node && connection.incarnation != incarnation);
@@ -219,6 +224,7 @@ impl PeerTable {
             key.0 == hello.node && is_known && process != hello.process
         });
         let earlier: Vec<ConnectionKey> = earlier.map(|(key, _)| *key).collect();
+
         let taken = earlier
             .into_iter()
             .filter_map(|key| self.remove_connection(key));
@@ -245,6 +251,7 @@ impl PeerTable {
         if !self.registry.add_connection(hello.node, hello.incarnation) {
             return Err(PeerRefusal::WrongIncarnation);
         }
+
         self.incoming_count += u32::from(is_new_incoming);
         let id = self.next_id();
         let connection = OpenConnection {
@@ -258,10 +265,12 @@ impl PeerTable {
             self.registry.remove_connection(hello.node);
         }
         self.logged_refusals.forget(hello.node);
+
         let node = self.entry(hello.node);
         node.cores = hello.cores;
         node.version_max = *hello.versions.end();
         node.connection_count += u32::from(is_new);
+
         Ok(ConnectionAdded {
             id,
             reachability: node.set_reachability(PeerReachability::Connected),

@@ -35,11 +35,13 @@ fn a_node_is_lost_with_its_last_connection() {
         .add_connection(&hello(1, 0), ConnectionDirection::In, liveness())
         .unwrap();
     assert_eq!(first.reachability, Some(PeerReachability::Connected));
+
     let second = table
         .add_connection(&hello(1, 0), ConnectionDirection::Out, liveness())
         .unwrap();
     assert_eq!(second.reachability, None);
     assert!(table.is_connected(NodeId(1)));
+
     assert_eq!(
         table.on_connection_closed(key(1, 0, ConnectionDirection::In), first.id),
         None
@@ -65,6 +67,7 @@ fn a_newer_connection_replaces_the_older_one() {
         .add_connection(&hello(1, 0), ConnectionDirection::In, liveness())
         .unwrap();
     assert!(older.replaced.is_none() && newer.replaced.is_some());
+
     assert_eq!(
         table.on_connection_closed(key(1, 0, ConnectionDirection::In), older.id),
         None
@@ -88,11 +91,13 @@ fn a_new_process_ends_what_an_older_one_has_left() {
     table
         .add_connection(&hello_from(1, 1), ConnectionDirection::In, liveness())
         .unwrap();
+
     assert!(table.remove_stale_connections(&hello_from(0, 1)).is_empty());
     assert!(
         table.remove_stale_connections(&hello_from(0, 0)).is_empty(),
         "no process id"
     );
+
     assert_eq!(table.remove_stale_connections(&hello_from(0, 2)).len(), 2);
     assert_eq!(
         table.mark_lost_if_disconnected(NodeId(1)),
@@ -102,6 +107,7 @@ fn a_new_process_ends_what_an_older_one_has_left() {
         table.on_connection_closed(key(1, 0, ConnectionDirection::Out), first.id),
         None
     );
+
     let restarted = table
         .add_connection(&hello_from(0, 2), ConnectionDirection::In, liveness())
         .unwrap();
@@ -124,6 +130,7 @@ fn only_what_others_make_counts_against_the_bound() {
             .add_connection(&hello(2, 0), ConnectionDirection::Out, liveness())
             .is_ok()
     );
+
     let refused = table.add_connection(&hello(2, 0), ConnectionDirection::In, liveness());
     assert!(matches!(refused, Err(PeerRefusal::TooManyConnections)));
     assert!(
@@ -132,6 +139,7 @@ fn only_what_others_make_counts_against_the_bound() {
             .is_ok(),
         "it replaces one"
     );
+
     table.on_connection_closed(key(1, 0, ConnectionDirection::In), first.id);
     assert!(
         table
@@ -139,6 +147,7 @@ fn only_what_others_make_counts_against_the_bound() {
             .is_err(),
         "that one had gone before"
     );
+
     table.is_closed = true;
     assert!(
         table

@@ -237,10 +237,12 @@ impl IdentityQuery {
         if self.response_length(head)? != json.len() {
             return Err(PeerRefusal::Malformed);
         }
+
         let signed = [&head[..MAC_POSITION], &self.nonce, json];
         if !self.secret.verify(&signed, &head[MAC_POSITION..]) {
             return Err(PeerRefusal::WrongSecret);
         }
+
         serde_json::from_slice(json).map_err(|_| PeerRefusal::IncompatibleVersions)
     }
 }
@@ -300,11 +302,13 @@ pub(crate) fn encode_query_response(
     let length = u32::try_from(json.len()).ok();
     let length = length.filter(|length| *length <= JSON_BYTES_MAX);
     let length = length.expect("names are bounded, and so are members");
+
     let mut head = HeadKind::QueryResponse.new_head();
     head[8..12].copy_from_slice(&length.to_le_bytes());
     let nonce: [u8; 16] = read_field(query, 8);
     let mac = secret.sign(&[&head[..MAC_POSITION], &nonce, &json]);
     head[MAC_POSITION..].copy_from_slice(&mac);
+
     [&head[..], &json].concat()
 }
 

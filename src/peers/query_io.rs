@@ -42,12 +42,14 @@ pub async fn send_identity_query<S: Stream>(
         |local_name| query.encode_announcement(local_name),
     );
     stream.send(vec![encoded.into()]).await?;
+
     let head = read_head(stream).await?;
     let mut json = match query.response_length(&head) {
         Ok(length) => vec![0; length],
         Err(refusal) => return Ok(Err(refusal)),
     };
     read_exact(stream, &mut json).await?;
+
     let introduction = query.decode_response(&head, &json);
     Ok(introduction.and_then(|introduction| {
         TlsIdentity::from_stream(stream)
@@ -74,11 +76,13 @@ pub async fn serve_without_cluster<S: Stream>(
     if let Err(refusal) = identity.authorize(tls, &head) {
         return stream.send(vec![refusal.encode().to_vec().into()]).await;
     }
+
     if HeadKind::from_head(&head) == Some(HeadKind::Request) {
         let reply = request::handle_request(stream, tls, identity, &head).await?;
         let reply = reply.unwrap_or_else(|refusal| refusal.encode().to_vec());
         return stream.send(vec![reply.into()]).await;
     }
+
     if let Some(Hello { cluster, node, .. }) = Hello::decode(&head) {
         on_contact(ContactAttempt::Hello { cluster, node });
     } else if let (Some(HeadKind::Announcement), Ok(length)) =
@@ -90,6 +94,7 @@ pub async fn serve_without_cluster<S: Stream>(
             on_contact(ContactAttempt::Announcement(name.to_owned()));
         }
     }
+
     let response = respond_to_query(&head, secret, introduction)
         .unwrap_or_else(|refusal| refusal.encode().to_vec());
     stream.send(vec![response.into()]).await

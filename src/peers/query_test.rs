@@ -9,6 +9,7 @@ fn introduction() -> Introduction {
         is_learner: false,
         is_new: false,
     };
+
     Introduction {
         incarnation: 7,
         name: "b:9292".into(),
@@ -43,6 +44,7 @@ fn round_trip(
         Err(refusal) => refusal.encode().to_vec(),
     };
     change(&mut sent);
+
     let (head, json) = sent.split_first_chunk().unwrap();
     assert_eq!(query.response_length(head)?, json.len());
     query.decode_response(head, json)
@@ -75,6 +77,7 @@ fn an_answer_is_proven_whole() {
         let end = response.len() - 1;
         response[end] = b' ';
     };
+
     assert_eq!(round_trip(&secret(), last), Err(PeerRefusal::WrongSecret));
     assert_eq!(
         round_trip(&secret(), |response| response[20] = 1),
@@ -95,6 +98,7 @@ fn an_answer_serves_one_question() {
     let query = IdentityQuery::new([1; 16], secret()).encode();
     let response = respond_to_query(&query, &secret(), &introduction()).unwrap();
     let (head, json) = response.split_first_chunk().unwrap();
+
     let later = IdentityQuery::new([2; 16], secret());
     assert_eq!(
         later.decode_response(head, json),
@@ -116,6 +120,7 @@ fn a_length_is_bounded() {
 fn a_node_that_starts_reports_that_to_its_peers() {
     let hello = respond_to_query(&HeadKind::Hello.new_head(), &secret(), &introduction());
     assert_eq!(hello, Err(PeerRefusal::Starting));
+
     let stranger = respond_to_query(
         b"GET / HTTP/1.1\r\nHost: b:9292\r\nUser-Agent: curl/8.5.0\r\nAccept: */",
         &secret(),
@@ -134,11 +139,13 @@ fn an_announcement_is_authenticated_together_with_its_name() {
         verify_announcement(head, b"e:9292", &secret()),
         Err(PeerRefusal::WrongSecret)
     );
+
     // An announcement doesn't pass as a plain query.
     assert_eq!(
         respond_to_query(head, &secret(), &introduction()),
         Err(PeerRefusal::Starting)
     );
+
     let mut long = *head;
     long[24..28].copy_from_slice(&u32::MAX.to_le_bytes());
     assert_eq!(announced_name_length(&long), Err(PeerRefusal::Malformed));

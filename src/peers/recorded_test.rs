@@ -54,6 +54,7 @@ fn samples() -> Vec<FrameSample> {
         frame("frame/beat", Received::Heartbeat),
         frame("frame/counter", Received::Counter(0x0807_0605_0403_0201)),
     ];
+
     for (name, refusal) in REFUSALS {
         let decode = |bytes: &[u8]| Some(PeerRefusal::decode(head(bytes, HeadKind::Refusal)?));
         samples.push(FrameSample::new(
@@ -63,6 +64,7 @@ fn samples() -> Vec<FrameSample> {
             decode,
         ));
     }
+
     samples
 }
 
@@ -76,6 +78,7 @@ fn each_variant_has_a_sample() {
     let samples = samples();
     let encodings = || samples.iter().map(FrameSample::bytes);
     let heads = || encodings().filter_map(<[u8]>::first_chunk);
+
     assert_each_variant!(
         heads().filter_map(HeadKind::from_head),
         [
@@ -88,8 +91,10 @@ fn each_variant_has_a_sample() {
             HeadKind::Request,
         ]
     );
+
     let classes = heads().filter_map(Hello::decode).map(|hello| hello.class);
     assert_each_variant!(classes, [TrafficClass::Urgent, TrafficClass::Bulk]);
+
     let frames = encodings().filter_map(|bytes| decoder_with(bytes).next_header().ok()?);
     assert_each_variant!(
         frames,
@@ -99,6 +104,7 @@ fn each_variant_has_a_sample() {
             FrameStart::Frame(_)
         ]
     );
+
     assert_each_variant!(
         REFUSALS.iter().map(|(_, refusal)| refusal),
         [
@@ -172,6 +178,7 @@ fn proof(name: &str, side: HandshakeRole, claim: Option<AgeClaim>) -> FrameSampl
         }
         proof.to_vec()
     };
+
     FrameSample::new(name, claim, encode, move |bytes| {
         let proof = bytes.first_chunk()?;
         transcript().verify_proof(&secret(), side, proof).ok()?;
@@ -242,6 +249,7 @@ fn member() -> Introduction {
         is_new: true,
         ..learner.clone()
     };
+
     Introduction {
         join: vec!["b:9292".into(), "c:9292".into()],
         node_id: Some(5),
@@ -321,6 +329,7 @@ fn frame(name: &str, frame: Received) -> FrameSample {
         Received::Heartbeat => encode_heartbeat().to_vec(),
         Received::Counter(counter) => encode_counter_heartbeat(*counter).to_vec(),
     };
+
     FrameSample::new(name, frame, encode, |bytes| {
         let mut decoder = decoder_with(bytes);
         Some(match decoder.next_header().ok()?? {

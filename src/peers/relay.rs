@@ -104,6 +104,7 @@ impl RelayMailboxes {
     ) -> RelayOutcome {
         let bytes_max = bytes_max * self.0.len() as u64;
         let cost = u64::from(frame.bytes) + FRAME_OVERHEAD_BYTES;
+
         let (outcome, waker) = self.with(carrier, |mailbox| {
             let used = &mut mailbox.bytes[frame.to.class as usize];
             if !mailbox.is_open {
@@ -112,10 +113,12 @@ impl RelayMailboxes {
             if *used > 0 && *used + cost > bytes_max {
                 return (RelayOutcome::Full, None);
             }
+
             *used += cost;
             mailbox.frames.push(frame);
             (RelayOutcome::Queued, mailbox.waker.take())
         });
+
         if let Some(waker) = waker {
             waker.wake();
         }
@@ -130,6 +133,7 @@ impl RelayMailboxes {
                     mailbox.waker = Some(context.waker().clone());
                     return Poll::Pending;
                 }
+
                 mailbox.bytes = [0; 2];
                 Poll::Ready(std::mem::take(&mut mailbox.frames))
             })

@@ -51,6 +51,7 @@ pub(crate) async fn handle_request<S: Stream>(
     let (Some(tls), TlsIdentity::Tls(holder)) = (tls, identity) else {
         return Ok(Err(PeerRefusal::TlsRequired));
     };
+
     let address = stream.peer_addr();
     let bytes_max = match holder {
         CertificateHolder::Operator => OPERATOR_REQUEST_BYTES_MAX,
@@ -63,6 +64,7 @@ pub(crate) async fn handle_request<S: Stream>(
         }
         Err(refusal) => return Ok(Err(refusal)),
     };
+
     Ok(reply
         .map(|reply| encode(&reply))
         .ok_or(PeerRefusal::Starting))

@@ -20,6 +20,7 @@ impl EndpointInner {
         else {
             return SendOutcome::Dropped(DropReason::TooLong);
         };
+
         let from = self.local.core;
         let frame = OutgoingFrame {
             from,
@@ -32,6 +33,7 @@ impl EndpointInner {
         let Some((relays, carrier)) = relay else {
             return self.enqueue(frame);
         };
+
         if let Err(reason) = self.ensure_connected(to.node) {
             return SendOutcome::Dropped(reason);
         }
@@ -51,6 +53,7 @@ impl EndpointInner {
         {
             return Ok(());
         }
+
         let link = self.link(LinkTarget::core_zero(node))?;
         link.request_connection();
         if link.has_failed() {
@@ -85,6 +88,7 @@ impl EndpointInner {
                     relays.record_loss(from, node);
                 }
             }
+
             // Other cores may fill the mailbox as fast as this one empties it.
             self.rt.yield_now().await;
         }
@@ -95,6 +99,7 @@ impl EndpointInner {
         let Some(relays) = self.relays.get() else {
             return;
         };
+
         let links: Vec<OutgoingLink> = self
             .table
             .with(|table| table.entry(node).links.values().cloned().collect());
@@ -121,6 +126,7 @@ impl EndpointInner {
             for frame in relays.close(self.local.core) {
                 relays.record_loss(frame.from, frame.to.node);
             }
+
             let nodes: Vec<NodeId> = self
                 .table
                 .with(|table| table.nodes.keys().copied().collect());

@@ -66,6 +66,7 @@ mod tests {
         let secret = ClusterSecret::new("one");
         let other = ClusterSecret::new("other");
         let proof = secret.sign(&[b"abc"]);
+
         assert!(secret.verify(&[b"ab", b"c"], &proof));
         assert!(!secret.verify(&[b"abd"], &proof));
         assert!(!other.verify(&[b"abc"], &proof));

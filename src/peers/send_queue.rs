@@ -82,12 +82,14 @@ impl SendQueue {
             if self.sending_frames > 0 && self.sending_bytes + cost > SEND_BYTES_MAX {
                 break;
             }
+
             self.sending_bytes += cost;
             self.sending_frames += 1;
             if let Some(frame) = self.frames.pop_front() {
                 self.encode_frame(frame, &mut parts);
             }
         }
+
         self.flush_scratch(&mut parts);
         parts
     }
@@ -98,6 +100,7 @@ impl SendQueue {
         let header = frame_header_from_crc(frame.bytes, frame.parts.crc());
         let is_copied = frame.bytes <= COPIED_FRAME_BYTES_MAX;
         let copied = if is_copied { frame.bytes as usize } else { 0 };
+
         if self.scratch.capacity() - self.scratch.len() < FRAME_HEADER_BYTES + copied {
             self.flush_scratch(parts);
             self.scratch.reserve(SCRATCH_BYTES);

@@ -41,6 +41,7 @@ fn one_send_takes_all_that_has_gathered() {
         let (parts, bytes) = parts(byte, lengths);
         assert!(queue.push(parts, bytes));
     }
+
     let large = queue.frames[2].parts[0].as_ptr();
     let sent = queue.take_batch();
     assert!(queue.is_empty());
@@ -48,11 +49,13 @@ fn one_send_takes_all_that_has_gathered() {
         sent.iter().any(|part| part.as_ptr() == large),
         "it is not copied"
     );
+
     // Headers and short frames share one part between the longer frames.
     assert_eq!(sent.iter().filter(|part| !part.is_empty()).count(), 6);
     for ((byte, lengths), frame) in (0..).zip(cases).zip(decode_frames(&sent)) {
         assert_eq!(frame, vec![byte; lengths.iter().sum()]);
     }
+
     assert_eq!(queue.finish_batch(), 6);
     assert!(queue.take_batch().is_empty());
 }
@@ -64,13 +67,16 @@ fn what_waits_is_bounded_until_it_has_left() {
         let (parts, bytes) = parts(1, &[length]);
         queue.push(parts, bytes)
     };
+
     assert!(
         push(&mut queue, 50_000),
         "a frame that is alone always fits"
     );
     assert!(!push(&mut queue, 0));
+
     queue.take_batch();
     assert!(!push(&mut queue, 0), "it is still memory while it is sent");
+
     queue.finish_batch();
     let count = (0..).take_while(|_| push(&mut queue, 0)).count();
     assert_eq!(count as u64, 10_000 / FRAME_OVERHEAD_BYTES);
@@ -84,6 +90,7 @@ fn a_send_has_a_bound() {
         let (parts, bytes) = parts(1, &[length]);
         assert!(queue.push(parts, bytes));
     }
+
     let mut counts = Vec::new();
     while !queue.is_empty() {
         let sent = queue.take_batch();
@@ -105,5 +112,6 @@ fn the_memory_of_headers_serves_again() {
         drop(sent);
         queue.finish_batch();
     }
+
     assert!(buffers.len() <= 4, "{}", buffers.len());
 }

@@ -52,6 +52,7 @@ impl TrafficTracker {
         if !has_sent || has_dropped {
             return None;
         }
+
         let at_start = self.at_outage_start.take()?;
         Some(self.counters.dropped_frames - at_start.dropped_frames)
     }
@@ -97,13 +98,17 @@ mod tests {
         assert!(traffic.record_dropped(2));
         assert!(!traffic.record_dropped(3));
         assert_eq!(traffic.tick(), None);
+
         // Without a sent frame, it is unknown whether the outage is over.
         assert_eq!(traffic.tick(), None);
+
         traffic.counters.sent_frames += 1;
         assert!(!traffic.record_dropped(1));
         assert_eq!(traffic.tick(), None, "it still drops");
+
         traffic.counters.sent_frames += 1;
         assert_eq!(traffic.tick(), Some(6));
+
         traffic.counters.sent_frames += 1;
         assert_eq!(traffic.tick(), None);
         assert!(traffic.record_dropped(1));
@@ -114,13 +119,16 @@ mod tests {
         let mut logged = LoggedRefusals::default();
         let address = IpAddr::from([10, 0, 0, 1]);
         let two = Some(NodeId(2));
+
         assert!(logged.insert(address, two, PeerRefusal::WrongSecret));
         assert!(!logged.insert(address, two, PeerRefusal::WrongSecret));
         assert!(logged.insert(address, two, PeerRefusal::IncompatibleVersions));
         assert!(logged.insert(address, None, PeerRefusal::WrongSecret));
+
         logged.forget(NodeId(2));
         assert!(logged.insert(address, two, PeerRefusal::WrongSecret));
         assert!(!logged.insert(address, None, PeerRefusal::WrongSecret));
+
         for node in 0..1000 {
             assert!(logged.insert(address, Some(NodeId(node)), PeerRefusal::WrongCluster));
         }

@@ -40,9 +40,11 @@ impl AbortedFilter {
             self.aborting_producers.insert(*producer);
             self.upcoming.pop();
         }
+
         if control_key.and_then(|key| key.get(2..4)) == Some(&ABORT_TYPE) {
             self.aborting_producers.remove(&header.producer_id);
         }
+
         header.attributes.is_transactional()
             && self.aborting_producers.contains(&header.producer_id)
     }

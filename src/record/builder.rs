@@ -64,6 +64,7 @@ impl BatchBuilder {
     pub fn new(codec: Codec) -> Self {
         let mut bytes = BytesMut::new();
         bytes.put_bytes(0, BatchHeader::BYTES);
+
         Self {
             codec,
             producer: BatchProducer::NONE,
@@ -122,6 +123,7 @@ impl BatchBuilder {
             ErrorKind::Timestamp,
             "the timestamps are too far apart",
         ))?;
+
         // The body begins with one byte of attributes, which are unused. Its length precedes it.
         let body_bytes = 1
             + varlong_bytes(timestamp_delta)
@@ -136,8 +138,10 @@ impl BatchBuilder {
                 "the batch would be too large",
             ));
         }
+
         self.base_timestamp = base;
         self.max_timestamp = self.max_timestamp.max(timestamp);
+
         let out = &mut self.bytes;
         out.reserve(body_bytes + VARLONG_BYTES_MAX);
         put_varlong(out, length_as_i64(body_bytes));
@@ -146,11 +150,13 @@ impl BatchBuilder {
         put_varlong(out, i64::from(self.record_count));
         put_nullable(out, key);
         put_nullable(out, value);
+
         put_varlong(out, length_as_i64(headers.len()));
         for header in headers {
             put_nullable(out, Some(header.key));
             put_nullable(out, header.value);
         }
+
         self.record_count += 1;
         Ok(())
     }
@@ -179,12 +185,14 @@ impl BatchBuilder {
     /// If no record was added: Kafka accepts no empty batch from a producer.
     pub fn finish(mut self) -> BytesMut {
         assert!(self.record_count > 0, "a batch has records");
+
         let header = self.encode_header(self.record_count - 1);
         if self.codec != Codec::None {
             let compressed = compress(self.codec, &self.bytes[BatchHeader::BYTES..]);
             self.bytes.truncate(BatchHeader::BYTES);
             self.bytes.extend_from_slice(&compressed);
         }
+
         self.bytes[..BatchHeader::BYTES].copy_from_slice(&header);
         stamp_length_and_crc(&mut self.bytes);
         self.bytes
@@ -207,6 +215,7 @@ impl BatchBuilder {
         out.put_i16(self.producer.epoch.0);
         out.put_i32(self.producer.base_sequence);
         out.put_i32(self.record_count);
+
         debug_assert!(out.is_empty());
         header
     }

@@ -169,12 +169,14 @@ impl CappedOutput {
         if count > self.remaining() {
             return Err(too_large());
         }
+
         let old_len = self.bytes.len();
         let new_len = old_len + count;
         if new_len > self.bytes.capacity() {
             let capacity = next_capacity(self.bytes.capacity(), self.bytes_max);
             self.bytes.reserve_exact(capacity.max(new_len) - old_len);
         }
+
         self.bytes.resize(new_len, 0);
         let (before, new) = self.bytes.split_at_mut(old_len);
         Ok((before, new))

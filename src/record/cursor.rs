@@ -76,6 +76,7 @@ impl<'a> Cursor<'a> {
                 return Ok(unzigzag(value));
             }
         }
+
         Err(Error::new(
             ErrorKind::Length,
             "a variable integer is too long",
@@ -119,6 +120,7 @@ pub(crate) fn put_varlong(out: &mut impl Extend<u8>, value: i64) {
         rest >>= 7;
         count += 1;
     }
+
     bytes[count] = rest as u8;
     out.extend(bytes.into_iter().take(count + 1));
 }
@@ -153,6 +155,7 @@ mod tests {
             let mut bytes = Vec::new();
             put_varlong(&mut bytes, value);
             assert_eq!(bytes.len(), varlong_bytes(value), "{value}");
+
             let mut cursor = Cursor::new(&bytes);
             assert_eq!(cursor.varlong(), Ok(value));
             assert_eq!(cursor.remaining(), 0);
@@ -165,12 +168,14 @@ mod tests {
         assert_eq!(check(&[]), Err(ErrorKind::Length));
         assert_eq!(check(&[0x80; 3]), Err(ErrorKind::Length));
         assert_eq!(check(&[0xff; 11]), Err(ErrorKind::Length));
+
         let mut wide = Vec::new();
         put_varlong(&mut wide, 1 << 40);
         assert_eq!(
             Cursor::new(&wide).varint().map_err(|e| e.kind),
             Err(ErrorKind::Length)
         );
+
         assert!(
             Cursor::new(&[0x03]).nullable_bytes().is_err(),
             "-2 is not a valid length"

@@ -47,6 +47,7 @@ pub(crate) fn decompress(bytes: &[u8], bytes_max: usize) -> Result<Vec<u8>, Erro
         skip_header(&mut cursor)?;
         let start = output.len();
         INFLATER.with_borrow_mut(|inflater| inflate(inflater, &mut cursor, &mut output))?;
+
         let mut crc = Crc::new();
         crc.update(output.written_since(start));
         let stored_crc = read_array(&mut cursor)?;
@@ -54,6 +55,7 @@ pub(crate) fn decompress(bytes: &[u8], bytes_max: usize) -> Result<Vec<u8>, Erro
         if stored_crc != crc.sum().to_le_bytes() || stored_size != crc.amount().to_le_bytes() {
             return Err(invalid_gzip());
         }
+
         if cursor.remaining() == 0 {
             return Ok(output.finish());
         }
@@ -67,6 +69,7 @@ fn skip_header(cursor: &mut Cursor<'_>) -> Result<(), Error> {
     if [first, second] != MAGIC || method != METHOD_DEFLATE || flags & FLAGS_RESERVED != 0 {
         return Err(invalid_gzip());
     }
+
     // Skip the modification time (4 bytes), the extra flags and the operating system.
     read_array::<6>(cursor)?;
     if flags & FLAG_EXTRA != 0 {
@@ -75,6 +78,7 @@ fn skip_header(cursor: &mut Cursor<'_>) -> Result<(), Error> {
             .take(usize::from(length))
             .map_err(|_| invalid_gzip())?;
     }
+
     // The name and the comment are NUL-terminated.
     for flag in [FLAG_NAME, FLAG_COMMENT] {
         if flags & flag != 0 {
@@ -83,6 +87,7 @@ fn skip_header(cursor: &mut Cursor<'_>) -> Result<(), Error> {
             cursor.take(length).map_err(|_| invalid_gzip())?;
         }
     }
+
     if flags & FLAG_HEADER_CHECKSUM != 0 {
         let length = start.remaining() - cursor.remaining();
         let mut crc = Crc::new();
@@ -92,6 +97,7 @@ fn skip_header(cursor: &mut Cursor<'_>) -> Result<(), Error> {
             return Err(invalid_gzip());
         }
     }
+
     Ok(())
 }
 
@@ -106,6 +112,7 @@ fn inflate(
         let chunk_bytes = output.len().max(CHUNK_BYTES_MIN).min(output.remaining());
         let read_before = inflater.total_in();
         let written_before = inflater.total_out();
+
         // At the limit, offer one spare byte: the stream must end without writing to it.
         let mut overflow = [0];
         let chunk = match chunk_bytes {
@@ -114,6 +121,7 @@ fn inflate(
         };
         let status = inflater.decompress(unread(cursor), chunk, FlushDecompress::None);
         let status = status.map_err(|_| invalid_gzip())?;
+
         let read = bytes_between(inflater.total_in(), read_before);
         let written = bytes_between(inflater.total_out(), written_before);
         cursor.take(read).map_err(|_| invalid_gzip())?;
@@ -121,6 +129,7 @@ fn inflate(
             return Err(too_large());
         }
         output.discard_last(chunk_bytes - written);
+
         match status {
             Status::StreamEnd => return Ok(()),
             // No progress means that the input is truncated.
@@ -159,11 +168,13 @@ mod tests {
         let mut head = plain[..10].to_vec();
         head[3] = flags;
         head.extend_from_slice(fields);
+
         if flags & FLAG_HEADER_CHECKSUM != 0 {
             let mut crc = Crc::new();
             crc.update(&head);
             head.extend_from_slice(&crc.sum().to_le_bytes()[..2]);
         }
+
         [&head, &plain[10..]].concat()
     }
 
@@ -178,6 +189,7 @@ mod tests {
             (FLAG_HEADER_CHECKSUM, b""),
             (0b1_1110, &all_fields),
         ];
+
         for (flags, fields) in cases {
             let bytes = member(flags, fields, b"text");
             assert_eq!(decompress(&bytes, 100), Ok(b"text".to_vec()), "{flags}");
@@ -185,6 +197,7 @@ mod tests {
                 assert!(decompress(&bytes[..cut], 100).is_err(), "{flags} at {cut}");
             }
         }
+
         assert!(decompress(&member(0x20, b"", b"text"), 100).is_err());
     }
 

@@ -113,6 +113,7 @@ impl BatchHeader {
                 "the batch is shorter than its header",
             ));
         }
+
         let mut cursor = Cursor::new(bytes);
         let base_offset = i64::from_be_bytes(cursor.array()?);
         let length = i32::from_be_bytes(cursor.array()?);
@@ -124,6 +125,7 @@ impl BatchHeader {
                 "the batch is not of format version 2",
             ));
         }
+
         let header = Self {
             base_offset: Offset(base_offset),
             batch_bytes: batch_bytes_from_length(length)?,
@@ -157,10 +159,12 @@ impl BatchHeader {
                 "the batch has more records than offsets",
             ));
         }
+
         let offset_count = i64::from(self.last_offset_delta) + 1;
         if self.base_offset.0.checked_add(offset_count).is_none() {
             return Err(Error::new(ErrorKind::Count, "the batch's offsets overflow"));
         }
+
         Ok(())
     }
 

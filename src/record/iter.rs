@@ -35,6 +35,7 @@ impl<'a> Iterator for BatchIter<'a> {
                 };
             }
         };
+
         let (batch, rest) = self.rest.split_at_checked(header.batch_bytes as usize)?;
         self.rest = rest;
         Some(Ok((header, batch)))
@@ -91,6 +92,7 @@ impl<'a> RecordHeaders<'a> {
             cursor: cursor.clone(),
             headers_left: count,
         };
+
         // A header takes at least two bytes, so the input bounds this loop even if the count is
         // wrong.
         for _ in 0..count {
@@ -102,6 +104,7 @@ impl<'a> RecordHeaders<'a> {
                 "a record is longer than its fields",
             ));
         }
+
         Ok(headers)
     }
 }
@@ -156,6 +159,7 @@ pub(crate) fn read_record_prefix<'a>(
     let _attributes = rest.u8()?;
     let timestamp_delta = rest.varlong()?;
     let offset_delta = rest.varint()?;
+
     if offset_delta < *delta_min || offset_delta > header.last_offset_delta {
         return Err(Error::new(
             ErrorKind::Count,
@@ -163,6 +167,7 @@ pub(crate) fn read_record_prefix<'a>(
         ));
     }
     *delta_min = offset_delta.saturating_add(1);
+
     Ok(RecordPrefix {
         offset: header.base_offset.plus(i64::from(offset_delta)),
         timestamp: header.record_timestamp(timestamp_delta)?,
@@ -232,6 +237,7 @@ impl<'a> Iterator for RecordIter<'a> {
         if i64::from(self.records_read) == i64::from(self.header.record_count) {
             return self.finish();
         }
+
         let record = self
             .read_record()
             .map_err(|error| error.for_record(self.records_read));

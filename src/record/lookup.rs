@@ -19,6 +19,7 @@ pub fn first_record_at_or_after(
     if header.max_timestamp < timestamp {
         return Ok(None);
     }
+
     let section = decompress_section(&header, batch, decompressed_bytes_max)?;
     for record in RecordIter::new(&header, &section) {
         let record = record?;
@@ -26,6 +27,7 @@ pub fn first_record_at_or_after(
             return Ok(Some((record.offset, record.timestamp)));
         }
     }
+
     Ok(None)
 }
 
@@ -39,6 +41,7 @@ pub fn max_timestamp_record(
 ) -> Result<(Offset, TimestampMs), Error> {
     let header = BatchHeader::parse(batch)?;
     let section = decompress_section(&header, batch, decompressed_bytes_max)?;
+
     let mut highest: Option<(Offset, TimestampMs)> = None;
     for record in RecordIter::new(&header, &section) {
         let record = record?;
@@ -46,5 +49,6 @@ pub fn max_timestamp_record(
             highest = Some((record.offset, record.timestamp));
         }
     }
+
     highest.ok_or(Error::new(ErrorKind::Count, "the batch has no records"))
 }

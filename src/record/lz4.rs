@@ -49,6 +49,7 @@ pub(crate) fn compress(bytes: &[u8]) -> Vec<u8> {
     out.extend_from_slice(&MAGIC.to_le_bytes());
     out.extend_from_slice(&descriptor);
     out.push(header_checksum(&descriptor));
+
     let mut block = vec![0; get_maximum_output_size(BLOCK_BYTES.min(bytes.len()))];
     for chunk in bytes.chunks(BLOCK_BYTES) {
         let count =
@@ -61,6 +62,7 @@ pub(crate) fn compress(bytes: &[u8]) -> Vec<u8> {
         out.extend_from_slice(&length.to_le_bytes());
         out.extend_from_slice(data);
     }
+
     out.extend_from_slice(&END_MARK);
     out
 }
@@ -90,6 +92,7 @@ pub(crate) fn decompress(bytes: &[u8], bytes_max: usize) -> Result<Vec<u8>, Erro
         } else {
             return Err(invalid_lz4());
         }
+
         if cursor.remaining() == 0 {
             return Ok(output.finish());
         }
@@ -100,11 +103,13 @@ pub(crate) fn decompress(bytes: &[u8], bytes_max: usize) -> Result<Vec<u8>, Erro
 fn decompress_frame(cursor: &mut Cursor<'_>, output: &mut CappedOutput) -> Result<(), Error> {
     let frame = FrameDescriptor::read(cursor, output.remaining())?;
     let start = output.len();
+
     loop {
         let length = u32::from_le_bytes(read_array(cursor)?);
         if length == 0 {
             break;
         }
+
         let data = read_slice(cursor, length & !UNCOMPRESSED_BIT)?;
         if data.len() > frame.block_bytes_max {
             return Err(invalid_lz4());
@@ -112,6 +117,7 @@ fn decompress_frame(cursor: &mut Cursor<'_>, output: &mut CappedOutput) -> Resul
         if frame.has_flag(FLAG_BLOCK_CHECKSUM) {
             verify_checksum(data, read_array(cursor)?)?;
         }
+
         if length & UNCOMPRESSED_BIT != 0 {
             output.extend_zeroed(data.len())?.1.copy_from_slice(data);
         } else {
@@ -123,6 +129,7 @@ fn decompress_frame(cursor: &mut Cursor<'_>, output: &mut CappedOutput) -> Resul
             decompress_block(data, frame.block_bytes_max, history_from, output)?;
         }
     }
+
     if frame.has_flag(FLAG_CONTENT_CHECKSUM) {
         verify_checksum(output.written_since(start), read_array(cursor)?)?;
     }
@@ -151,11 +158,13 @@ impl FrameDescriptor {
         if flags & FLAG_VERSION_MASK != FLAG_VERSION_1 || reserved != 0 {
             return Err(invalid_lz4());
         }
+
         let block_bytes_max = match block_descriptor >> 4 {
             // The codes 4 to 7 mean 64 KiB, 256 KiB, 1 MiB and 4 MiB.
             size @ 4..=7 if block_descriptor & 0xf == 0 => 1 << (8 + 2 * u32::from(size)),
             _ => return Err(invalid_lz4()),
         };
+
         let mut content_bytes = None;
         if flags & FLAG_CONTENT_SIZE != 0 {
             let declared = u64::from_le_bytes(read_array(cursor)?);
@@ -165,12 +174,14 @@ impl FrameDescriptor {
             }
             content_bytes = Some(declared);
         }
+
         let descriptor = start
             .take(start.remaining() - cursor.remaining())
             .map_err(|_| invalid_lz4())?;
         if [header_checksum(descriptor)] != read_array(cursor)? {
             return Err(invalid_lz4());
         }
+
         Ok(Self {
             flags,
             block_bytes_max,
@@ -195,6 +206,7 @@ fn decompress_block(
     let capacity = bound.min(output.remaining());
     let (before, new) = output.extend_zeroed(capacity)?;
     let history = before.get(history_from..).unwrap_or_default();
+
     let decoded = if history.is_empty() {
         decompress_into(data, new)
     } else {

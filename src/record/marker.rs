@@ -34,6 +34,7 @@ impl EndMarker {
         key[2..].copy_from_slice(&kind.to_be_bytes());
         let mut value = [0; 6];
         value[2..].copy_from_slice(&self.coordinator_epoch.to_be_bytes());
+
         let mut builder = BatchBuilder::new(Codec::None);
         builder.transactional().control().producer(BatchProducer {
             id,
@@ -54,20 +55,24 @@ impl EndMarker {
         if !header.attributes.is_control() || header.record_count == 0 {
             return Ok(None);
         }
+
         let truncated = Error::new(ErrorKind::Truncated, "a control record is too short");
         let records = read_records(batch, MARKER_BYTES_MAX)?;
         let record = records.iter().next().ok_or(truncated)??;
+
         let kind = record.key.and_then(|key| key.get(2..4)).ok_or(truncated)?;
         let committed = match i16::from_be_bytes(kind.try_into().map_err(|_| truncated)?) {
             ABORT => false,
             COMMIT => true,
             _ => return Ok(None),
         };
+
         let epoch = record
             .value
             .and_then(|value| value.get(2..6))
             .ok_or(truncated)?;
         let coordinator_epoch = i32::from_be_bytes(epoch.try_into().map_err(|_| truncated)?);
+
         Ok(Some(Self {
             committed,
             coordinator_epoch,
@@ -111,6 +116,7 @@ mod tests {
         let batch = builder.finish();
         let header = BatchHeader::parse(&batch).unwrap();
         assert_eq!(EndMarker::parse(&header, &batch), Ok(None));
+
         let mut builder = BatchBuilder::new(Codec::None);
         builder.control();
         builder

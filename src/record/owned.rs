@@ -46,6 +46,7 @@ pub fn owned_records(
             Ok(record) => record,
             Err(error) => return Some(Err(error)),
         };
+
         let headers = record.headers().map(|record_header| {
             let value = record_header.value.map(|value| section.slice_ref(value));
             (section.slice_ref(record_header.key), value)

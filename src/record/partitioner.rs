@@ -19,19 +19,23 @@ pub fn key_partition(key: &[u8], count: i32) -> PartitionIndex {
 fn murmur2(data: &[u8]) -> u32 {
     const M: u32 = 0x5bd1_e995;
     const SEED: u32 = 0x9747_b28c;
+
     let length = u32::try_from(data.len()).expect("a key is below 2 GiB");
     let mut hash = SEED ^ length;
+
     let (words, rest) = data.as_chunks::<4>();
     for word in words {
         let mut k = u32::from_le_bytes(*word).wrapping_mul(M);
         k ^= k >> 24;
         hash = hash.wrapping_mul(M) ^ k.wrapping_mul(M);
     }
+
     if !rest.is_empty() {
         let mut last = [0; 4];
         last[..rest.len()].copy_from_slice(rest);
         hash = (hash ^ u32::from_le_bytes(last)).wrapping_mul(M);
     }
+
     hash ^= hash >> 13;
     hash = hash.wrapping_mul(M);
     hash ^ hash >> 15
@@ -69,6 +73,7 @@ impl StickyPartitioner {
                 i32::try_from(drawn).expect("the index is below the partition count");
             self.bytes_left = STICKY_BYTES;
         }
+
         self.bytes_left = self.bytes_left.saturating_sub(record_bytes);
         PartitionIndex(self.current_partition)
     }
@@ -87,6 +92,7 @@ mod tests {
     #[test]
     fn murmur2_is_javas() {
         let check = |key: &[u8], expected: i32| assert_eq!(murmur2(key) as i32, expected);
+
         check(b"21", -973_932_308);
         check(b"foobar", -790_332_482);
         check(b"a-little-bit-long-string", -985_981_536);

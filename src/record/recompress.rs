@@ -25,6 +25,7 @@ pub fn recompress(
     if header.attributes.codec()? == codec {
         return Ok(BytesMut::from(original));
     }
+
     let section = decompress_section(&header, original, decompressed_bytes_max)?;
     let compressed = match codec {
         // Avoid a copy: the decompressed records may be a thousand times the size of the input.
@@ -37,9 +38,11 @@ pub fn recompress(
             "the batch's records would exceed 1 GiB",
         ));
     }
+
     let mut out = BytesMut::with_capacity(BatchHeader::BYTES + compressed.len());
     out.extend_from_slice(original.get(..BatchHeader::BYTES).unwrap_or_default());
     out.extend_from_slice(&compressed);
+
     let attributes =
         get_header_i16(&out, ATTRIBUTES_POSITION) & !BatchAttributes::CODEC_MASK | codec as i16;
     put_header_field(&mut out, ATTRIBUTES_POSITION, attributes.to_be_bytes());

@@ -25,6 +25,7 @@ pub(crate) fn compress(bytes: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(64 + bytes.len() / 2);
     out.extend_from_slice(&XERIAL_MAGIC);
     out.extend_from_slice(&XERIAL_VERSIONS);
+
     let mut block = vec![0; max_compress_len(BLOCK_BYTES.min(bytes.len()))];
     for chunk in bytes.chunks(BLOCK_BYTES) {
         let count = encoder
@@ -34,6 +35,7 @@ pub(crate) fn compress(bytes: &[u8]) -> Vec<u8> {
         out.extend_from_slice(&length.to_be_bytes());
         out.extend_from_slice(&block[..count]);
     }
+
     out
 }
 
@@ -46,6 +48,7 @@ pub(crate) fn decompress(bytes: &[u8], bytes_max: usize) -> Result<Vec<u8>, Erro
         decompress_block(bytes, &mut output)?;
         return Ok(output.finish());
     }
+
     cursor
         .take(XERIAL_VERSIONS.len())
         .map_err(|_| invalid_snappy())?;
@@ -57,6 +60,7 @@ pub(crate) fn decompress(bytes: &[u8], bytes_max: usize) -> Result<Vec<u8>, Erro
             &mut output,
         )?;
     }
+
     Ok(output.finish())
 }
 
@@ -69,6 +73,7 @@ fn decompress_block(bytes: &[u8], output: &mut CappedOutput) -> Result<(), Error
     if declared > bytes.len().saturating_mul(COMPRESSION_RATIO_MAX) {
         return Err(invalid_snappy());
     }
+
     let (_, new) = output.extend_zeroed(declared)?;
     let count = Decoder::new()
         .decompress(bytes, new)

@@ -86,6 +86,7 @@ impl<'a> Iterator for CompactionRecords<'a> {
         if self.records_left <= 0 {
             return None;
         }
+
         self.records_left -= 1;
         let record = self.read_record();
         if record.is_err() {
@@ -164,13 +165,16 @@ impl BatchCompactor {
         horizon: Option<TimestampMs>,
     ) -> Result<BytesMut, Error> {
         assert!(self.kept_count > 0, "at least one record is kept");
+
         let attributes = self.header.attributes;
         let horizon = horizon.filter(|_| self.header.delete_horizon().is_none());
+
         let bytes: usize = self.kept_ranges.iter().map(Range::len).sum();
         let mut kept = Vec::with_capacity(bytes);
         for range in &self.kept_ranges {
             kept.extend_from_slice(section.get(range.clone()).unwrap_or_default());
         }
+
         // The horizon replaces the base timestamp, so the deltas must change. With LogAppendTime,
         // readers ignore them.
         if let Some(horizon) = horizon
@@ -178,6 +182,7 @@ impl BatchCompactor {
         {
             kept = rebase_timestamps(&kept, self.header.base_timestamp, horizon)?;
         }
+
         let codec = attributes.codec()?;
         let compressed = match codec {
             Codec::None => kept,
@@ -189,8 +194,10 @@ impl BatchCompactor {
                 "the batch's records would exceed 1 GiB",
             ));
         }
+
         let mut out = copy_header(batch, compressed.len())?;
         out.extend_from_slice(&compressed);
+
         if let Some(horizon) = horizon {
             let attributes = attributes.0 | BatchAttributes::DELETE_HORIZON;
             put_header_field(&mut out, ATTRIBUTES_POSITION, attributes.to_be_bytes());
@@ -208,6 +215,7 @@ impl BatchCompactor {
             RECORD_COUNT_POSITION,
             self.kept_count.to_be_bytes(),
         );
+
         builder::stamp_length_and_crc(&mut out);
         Ok(out)
     }
@@ -220,6 +228,7 @@ impl BatchCompactor {
 /// `Truncated` if the batch is shorter than a header.
 pub fn without_records(batch: &[u8]) -> Result<BytesMut, Error> {
     let mut out = copy_header(batch, 0)?;
+
     let cleared_bits = BatchAttributes::CODEC_MASK | BatchAttributes::DELETE_HORIZON;
     let attributes = get_header_i16(&out, ATTRIBUTES_POSITION) & !cleared_bits;
     put_header_field(&mut out, ATTRIBUTES_POSITION, attributes.to_be_bytes());
@@ -229,6 +238,7 @@ pub fn without_records(batch: &[u8]) -> Result<BytesMut, Error> {
         TimestampMs::NONE.0.to_be_bytes(),
     );
     put_header_field(&mut out, RECORD_COUNT_POSITION, 0i32.to_be_bytes());
+
     builder::stamp_length_and_crc(&mut out);
     Ok(out)
 }
@@ -261,6 +271,7 @@ fn rebase_timestamps(
         let mut rest = Cursor::new(record);
         let attributes = rest.u8()?;
         let delta = rest.varlong()?;
+
         let overflow = Error::new(
             ErrorKind::Timestamp,
             "a record's timestamp is too far from the delete horizon",
@@ -270,6 +281,7 @@ fn rebase_timestamps(
             .checked_add(delta)
             .and_then(|time| time.checked_sub(new_base.0))
             .ok_or(overflow)?;
+
         let tail = rest.take(rest.remaining())?;
         let bytes = 1 + varlong_bytes(delta) + tail.len();
         let length = i64::try_from(bytes)
@@ -279,6 +291,7 @@ fn rebase_timestamps(
         put_varlong(&mut out, delta);
         out.extend_from_slice(tail);
     }
+
     Ok(out)
 }
 

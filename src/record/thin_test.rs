@@ -18,6 +18,7 @@ fn sample_batch(codec: Codec) -> BytesMut {
         epoch: ProducerEpoch(2),
         base_sequence: 40,
     });
+
     for n in 0..10u8 {
         let value = vec![n; 300];
         let value = (n % 4 != 3).then_some(&value[..]);
@@ -34,6 +35,7 @@ fn sample_batch(codec: Codec) -> BytesMut {
             )
             .unwrap();
     }
+
     builder.finish()
 }
 
@@ -46,6 +48,7 @@ fn compact(
 ) -> (BytesMut, Vec<(i64, i64, Vec<u8>)>) {
     let header = BatchHeader::parse(batch).unwrap();
     let section = records_section(batch, OUTPUT_BYTES_MAX).unwrap();
+
     let mut thinning = BatchCompactor::new(&header);
     for record in CompactionRecords::new(&header, &section) {
         let record = record.unwrap();
@@ -57,8 +60,10 @@ fn compact(
         thinning.keeps_all(),
         keep.len() == header.record_count as usize
     );
+
     let out = thinning.finish(batch, &section, horizon).unwrap();
     verify_batch(&out).unwrap();
+
     let kept = read_records(&out, OUTPUT_BYTES_MAX).unwrap();
     let kept = kept
         .iter()
@@ -76,6 +81,7 @@ fn offsets_times_and_producer_stay() {
     for codec in Codec::ALL {
         let batch = sample_batch(codec);
         let before = BatchHeader::parse(&batch).unwrap();
+
         let (out, records) = compact(&batch, &[1, 2, 7], None);
         let expected = [
             (101, 1_100, vec![1]),
@@ -83,6 +89,7 @@ fn offsets_times_and_producer_stay() {
             (107, 1_700, vec![7]),
         ];
         assert_eq!(records, expected);
+
         let after = BatchHeader::parse(&out).unwrap();
         assert_eq!(after.record_count, 3);
         assert_eq!(after.max_timestamp, TimestampMs(1_700));
@@ -101,17 +108,20 @@ fn offsets_times_and_producer_stay() {
 fn a_horizon_takes_the_place_of_the_base_timestamp_and_times_stay() {
     let horizon = TimestampMs(1_700_000_000_000);
     let batch = sample_batch(Codec::Zstd);
+
     let (out, records) = compact(&batch, &[0, 3, 9], Some(horizon));
     let times: Vec<i64> = records.iter().map(|r| r.1).collect();
     assert_eq!(times, [1_000, 1_300, 1_900]);
     let header = BatchHeader::parse(&out).unwrap();
     assert_eq!(header.delete_horizon(), Some(horizon));
     assert_eq!(header.base_timestamp, horizon);
+
     // An existing horizon is not replaced.
     let (again, records) = compact(&out, &[3, 9], Some(TimestampMs(5)));
     let header = BatchHeader::parse(&again).unwrap();
     assert_eq!(header.delete_horizon(), Some(horizon));
     assert_eq!((records[0].1, records[1].1), (1_300, 1_900));
+
     let every_delta: Vec<i64> = (0..10).collect();
     let (out, records) = compact(&batch, &every_delta, Some(horizon));
     assert_eq!(records.len(), 10);
@@ -133,6 +143,7 @@ fn append_time_stays_the_time_of_all() {
 fn a_batch_without_records_keeps_its_offsets_and_sequences() {
     let batch = sample_batch(Codec::Lz4);
     let before = BatchHeader::parse(&batch).unwrap();
+
     let out = without_records(&batch).unwrap();
     let after = verify_batch(&out).unwrap();
     assert_eq!((out.len(), after.record_count), (BatchHeader::BYTES, 0));
@@ -150,6 +161,7 @@ fn tombstones_and_values_are_distinguished() {
     let batch = sample_batch(Codec::None);
     let header = BatchHeader::parse(&batch).unwrap();
     let section = records_section(&batch, OUTPUT_BYTES_MAX).unwrap();
+
     let values: Vec<bool> = CompactionRecords::new(&header, &section)
         .map(|record| record.unwrap().has_value)
         .collect();
@@ -162,6 +174,7 @@ fn bytes_that_are_cut_are_an_error_and_end_the_walk() {
     let batch = sample_batch(Codec::None);
     let header = BatchHeader::parse(&batch).unwrap();
     let section = records_section(&batch, OUTPUT_BYTES_MAX).unwrap();
+
     for length in 0..section.len() {
         let walked: Vec<_> = CompactionRecords::new(&header, &section[..length]).collect();
         assert!(walked.last().unwrap().is_err(), "{length}");

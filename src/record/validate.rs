@@ -52,6 +52,7 @@ pub fn verify_batch(batch: &[u8]) -> Result<BatchHeader, Error> {
     if batch.len() > batch_bytes {
         return Err(Error::new(ErrorKind::Length, "bytes follow the batch"));
     }
+
     let covered = batch.get(ATTRIBUTES_POSITION..).unwrap_or_default();
     if crc32c(covered) != header.crc {
         return Err(Error::new(
@@ -59,6 +60,7 @@ pub fn verify_batch(batch: &[u8]) -> Result<BatchHeader, Error> {
             "the batch's CRC does not match",
         ));
     }
+
     Ok(header)
 }
 
@@ -81,12 +83,14 @@ pub fn validate_produced_batch(
 ) -> Result<BatchHeader, Error> {
     let mut header = verify_batch(batch)?;
     check_header(&header)?;
+
     let codec = header.attributes.codec()?;
     if codec != Codec::None && !policy.check_compressed_records && !policy.keys_required {
         check_timestamp(header.base_timestamp, policy)?;
         check_timestamp(header.max_timestamp, policy)?;
         return Ok(header);
     }
+
     let section = decompress_section(&header, batch, policy.decompressed_bytes_max)?;
     let mut latest = TimestampMs::NONE;
     for (index, record) in (0u32..).zip(RecordIter::new(&header, &section)) {
@@ -94,6 +98,7 @@ pub fn validate_produced_batch(
         check_record(&record, policy).map_err(|error| error.for_record(index))?;
         latest = latest.max(record.timestamp);
     }
+
     header.max_timestamp = latest;
     Ok(header)
 }
@@ -112,6 +117,7 @@ pub fn record_errors(
 ) -> Result<Vec<Error>, Error> {
     let header = BatchHeader::parse(batch)?;
     let section = decompress_section(&header, batch, policy.decompressed_bytes_max)?;
+
     let records = (0u32..).zip(RecordIter::new(&header, &section));
     let refused = records.filter_map(|(index, record)| match record {
         Ok(record) => check_record(&record, policy)
@@ -130,6 +136,7 @@ fn check_header(header: &BatchHeader) -> Result<(), Error> {
         let message = "the record count does not match the last offset delta";
         return Err(Error::new(ErrorKind::Count, message));
     }
+
     if header.attributes.is_control() {
         return Err(Error::new(
             ErrorKind::Producer,
@@ -142,6 +149,7 @@ fn check_header(header: &BatchHeader) -> Result<(), Error> {
             "only the broker may set the timestamp type LogAppendTime",
         ));
     }
+
     let without_sequence = header.producer_epoch.0 < 0 || header.base_sequence < 0;
     if header.producer_id != ProducerId::NONE && (header.producer_id.0 < 0 || without_sequence) {
         let message = "a producer id needs an epoch and a sequence";
@@ -151,6 +159,7 @@ fn check_header(header: &BatchHeader) -> Result<(), Error> {
         let message = "a transactional batch needs a producer id";
         return Err(Error::new(ErrorKind::Producer, message));
     }
+
     Ok(())
 }
 

@@ -41,6 +41,7 @@ pub(crate) fn decompress(bytes: &[u8], bytes_max: usize) -> Result<Vec<u8>, Erro
     {
         return Err(too_large());
     }
+
     let estimate = bytes.len().saturating_mul(INITIAL_CAPACITY_RATIO);
     let mut capacity = estimate.max(INITIAL_CAPACITY_BYTES_MIN).min(bytes_max);
     loop {

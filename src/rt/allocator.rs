@@ -63,6 +63,7 @@ pub(crate) fn set_memory_purge_delay(delay: Duration) -> bool {
     let Ok(delay) = c_long::try_from(delay.as_millis()) else {
         return false;
     };
+
     // SAFETY: only reads an option. mimalloc returns 0 for an unknown one.
     let is_default = unsafe { mi_option_get(PURGE_DELAY_OPTION) } == DEFAULT_PURGE_DELAY_MS;
     if is_default {

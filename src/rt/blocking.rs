@@ -31,6 +31,7 @@ impl BlockingThread {
                     job();
                 }
             })?;
+
         Ok(Self {
             jobs,
             thread: Some(thread),
@@ -52,11 +53,13 @@ impl BlockingThread {
             // The future may have been dropped.
             let _ = result_sender.send(work());
         }));
+
         let pending_send = match self.jobs.try_send(job) {
             Err(TrySendError::Full(job)) => Some(self.jobs.clone().into_send_async(job)),
             // A rejected job drops its sender, which the receiver reports below.
             Ok(()) | Err(TrySendError::Disconnected(_)) => None,
         };
+
         let result = result.into_recv_async();
         async move {
             if let Some(send) = pending_send {
@@ -99,6 +102,7 @@ mod tests {
             let tx = tx.clone();
             drop(blocking.run(move || tx.send(n).map_err(io::Error::other)));
         }
+
         assert_eq!(block_on(blocking.run(|| Ok(7))).unwrap(), 7);
         drop(blocking);
         assert_eq!(rx.try_iter().collect::<Vec<_>>(), [0, 1, 2]);
@@ -123,8 +127,10 @@ mod tests {
     fn a_job_waits_while_the_queue_is_full() {
         let blocking = BlockingThread::start().unwrap();
         let (release, blocker, queued) = overfill_queue(&blocking);
+
         let mut last = Box::pin(blocking.run(|| Ok(7)));
         assert!(block_on(poll_once(&mut last)).is_none());
+
         drop(release);
         assert_eq!(block_on(last).unwrap(), 7);
         assert!(block_on(blocker).unwrap());
@@ -138,8 +144,10 @@ mod tests {
         let blocking = BlockingThread::start().unwrap();
         let (release, blocker, queued) = overfill_queue(&blocking);
         let last = blocking.run(|| Ok(7));
+
         drop(release);
         drop(blocking);
+
         let error = block_on(last).unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::NotConnected);
         assert!(block_on(blocker).unwrap());

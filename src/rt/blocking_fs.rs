@@ -36,6 +36,7 @@ pub(crate) fn open_direct(path: &Path, mode: OpenMode) -> io::Result<(OwnedFd, u
         .create_new(mode == OpenMode::CreateNew)
         .custom_flags(libc::O_DIRECT | libc::O_CLOEXEC)
         .open(path)?;
+
     if mode != OpenMode::Read {
         lock_for_writing(&file)?;
     }
@@ -90,6 +91,7 @@ fn choose_alignment(direct_alignment: u32, block_bytes: u32) -> io::Result<u32> 
              {ALIGNMENT_MAX} is supported"
         )));
     }
+
     if block_bytes.is_power_of_two() && block_bytes <= PHYSICAL_BLOCK_BYTES_MAX {
         Ok(needed.max(block_bytes))
     } else {
@@ -144,6 +146,7 @@ pub(crate) fn read_dir(path: &Path) -> io::Result<Vec<DirEntry>> {
             bytes: meta.len(),
         });
     }
+
     entries.cold_sort_by(|a, b| a.name.cmp(&b.name));
     Ok(entries)
 }
@@ -166,13 +169,16 @@ pub(crate) fn write_small(path: &Path, bytes: &[u8]) -> io::Result<()> {
     } else {
         dir
     };
+
     let mut temporary = name.to_os_string();
     temporary.push(".tmp");
     let temporary = dir.join(temporary);
+
     let mut file = File::create(&temporary)?;
     file.write_all(bytes)?;
     file.sync_all()?;
     drop(file);
+
     fs::rename(&temporary, path)?;
     sync_dir(dir)
 }
@@ -205,6 +211,7 @@ mod tests {
                 "{direct_alignment}, {block_bytes}"
             );
         };
+
         check(0, 0, Some(4096));
         check(512, 512, Some(4096));
         check(512, 16 << 10, Some(16 << 10));

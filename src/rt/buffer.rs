@@ -50,11 +50,13 @@ impl AlignedBuf {
     /// Allocates an empty buffer with the given function. None of its bytes counts as initialised.
     fn allocate(capacity: usize, allocate: impl FnOnce(Layout) -> *mut u8) -> Self {
         assert!(capacity > 0);
+
         let capacity = capacity.next_multiple_of(Self::ALIGNMENT);
         let layout = Self::layout(capacity);
         let Some(start) = NonNull::new(allocate(layout)) else {
             handle_alloc_error(layout)
         };
+
         Self {
             start,
             capacity,
@@ -102,6 +104,7 @@ impl AlignedBuf {
     pub fn extend_from_slice(&mut self, bytes: &[u8]) {
         let old_len = self.len;
         assert!(bytes.len() <= self.capacity - old_len);
+
         // SAFETY: the bytes fit after `len`, as asserted, and nothing else refers to this memory.
         unsafe {
             let destination = self.start.as_ptr().add(old_len);
@@ -176,9 +179,11 @@ mod tests {
         let mut buf = AlignedBuf::with_capacity(5000);
         assert_eq!(buf.capacity(), 8192);
         assert_eq!(buf.as_mut_ptr() as usize % AlignedBuf::ALIGNMENT, 0);
+
         buf.extend_from_slice(b"abc");
         buf.pad_to(4096);
         assert_eq!(buf.len(), 4096);
+
         let bytes = buf.into_bytes();
         assert_eq!(&bytes[..4], b"abc\0");
     }
@@ -187,10 +192,12 @@ mod tests {
     fn an_uncleared_buffer_shows_what_was_written() {
         let mut buf = AlignedBuf::uninitialised(5000);
         assert_eq!((buf.capacity(), buf.len()), (8192, 0));
+
         buf.extend_from_slice(b"abc");
         buf.set_len(2);
         buf.set_len(3);
         assert_eq!(&buf[..], b"abc");
+
         buf.pad_to(5);
         buf.extend_zeros(1);
         assert_eq!(&buf[..], b"abc\0\0\0");

@@ -145,6 +145,7 @@ where
     B: Fn(CorePlan, StartBarrier, HeartbeatWriter) + Send + Sync + 'static,
 {
     crate::crypto_thread::fit_to_cores(&plans);
+
     let body = Arc::new(body);
     let heartbeats = CoreHeartbeats(
         plans
@@ -153,6 +154,7 @@ where
             .collect(),
     );
     let (report, reports) = mpsc::channel();
+
     let mut threads = Vec::new();
     let mut start_senders = Vec::new();
     for (core_index, plan) in plans.into_iter().enumerate() {
@@ -166,6 +168,7 @@ where
             core_index,
         };
         let body = Arc::clone(&body);
+
         let thread = std::thread::Builder::new()
             .name(format!("core-{}", plan.core))
             .spawn(move || {
@@ -177,6 +180,7 @@ where
         threads.push(thread);
         start_senders.push(start_sender);
     }
+
     drop(report);
     let outcome: io::Result<Vec<()>> = reports.iter().collect();
     match outcome {
@@ -257,6 +261,7 @@ mod tests {
         .unwrap();
         let heartbeats = cores.heartbeats();
         cores.join();
+
         assert_eq!(heartbeats.turns(CoreId(0)), Some(1));
         assert_eq!(heartbeats.turns(CoreId(1)), Some(2));
         assert_eq!(heartbeats.turns(CoreId(2)), None);

@@ -75,6 +75,7 @@ impl CryptoPool {
             core_cpus: Vec::new(),
             spare_cpu_count: 0,
         });
+
         Self {
             sender,
             receiver,
@@ -217,6 +218,7 @@ mod tests {
             core: CoreId(core),
             cpu: Some(core.into()),
         };
+
         let pool = Box::leak(Box::new(CryptoPool::new()));
         pool.fit_to_cores(
             &Vec::from_iter((0..cores).map(plan)),
@@ -301,6 +303,7 @@ mod tests {
             }));
             sys::set_affinity_avoiding(&all_cpus).unwrap();
             assert_eq!(allowed_cpus(), all_cpus);
+
             sys::set_affinity_avoiding(&all_cpus[1..]).unwrap();
             assert_eq!(allowed_cpus(), all_cpus[..1]);
         });

@@ -101,6 +101,7 @@ impl<T> Sender<T> {
             slot.value = Some(value);
             Ok(slot.waker.take())
         })?;
+
         if let Some(waker) = waker {
             waker.wake();
         }
@@ -259,6 +260,7 @@ impl Gate {
             if self.0.pass_count.get() == 0 {
                 return Poll::Ready(());
             }
+
             let mut waiters = self.0.close_waiters.borrow_mut();
             if !waiters.iter().any(|waker| waker.will_wake(cx.waker())) {
                 waiters.push(cx.waker().clone());
@@ -381,6 +383,7 @@ impl Credits {
         if let Some(credit) = self.try_take(amount) {
             return credit;
         }
+
         self.reserve(amount).await;
         if let Some(parent) = self.parent() {
             let reserved = ShareReservation(self, amount);
@@ -388,6 +391,7 @@ impl Credits {
             // From here on, the `Credit` returns the amount to both budgets.
             std::mem::forget(reserved);
         }
+
         Credit {
             budget: self.clone(),
             amount,
@@ -403,6 +407,7 @@ impl Credits {
                 state.last_waiter_id
             }),
         };
+
         poll_fn(|cx| {
             let waker = cx.waker().clone();
             // The old waker is dropped outside the borrow, because that may run code.
@@ -420,6 +425,7 @@ impl Credits {
                     state.free -= amount;
                     return Poll::Ready(());
                 }
+
                 match queue_index {
                     Some(queue_index) => {
                         old_waker = Some(replace(&mut state.waiters[queue_index].waker, waker))
@@ -494,6 +500,7 @@ impl Drop for WaiterGuard {
                 .position(|waiter| waiter.id == self.id)?;
             state.waiters.remove(queue_index)
         });
+
         // Drop the waiter outside the borrow, because dropping its waker may run code.
         drop(removed);
         self.budget.wake_first_waiter();

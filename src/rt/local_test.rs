@@ -8,9 +8,11 @@ fn oneshot_delivers_or_reports_that_it_cannot() {
     let (tx, rx) = oneshot();
     tx.send(5).unwrap();
     assert_eq!(block_on(rx), Some(5));
+
     let (tx, rx) = oneshot::<u8>();
     drop(tx);
     assert_eq!(block_on(rx), None);
+
     let (tx, rx) = oneshot();
     drop(rx);
     assert_eq!(tx.send(7), Err(7));
@@ -29,13 +31,16 @@ fn credits_are_first_in_first_out_and_survive_cancellation() {
     block_on(async {
         let credits = Credits::new(10);
         let credit = credits.take(8).await;
+
         let mut big = Box::pin(credits.take(9));
         assert!(poll_once(&mut big).await.is_none());
         let mut small = Box::pin(credits.take(1));
         assert!(poll_once(&mut small).await.is_none(), "no overtaking");
         assert!(credits.try_take(1).is_none());
+
         drop(big);
         assert!(poll_once(&mut small).await.is_some());
+
         drop(credit);
         assert_eq!(credits.free(), 10);
     });
@@ -51,6 +56,7 @@ fn a_value_that_nobody_takes_is_dropped_outside_the_borrow() {
             self.1.set(true);
         }
     }
+
     let dropped = Rc::new(Cell::new(false));
     let (tx, rx) = oneshot();
     let second_sender = Sender(tx.0.clone());
@@ -58,6 +64,7 @@ fn a_value_that_nobody_takes_is_dropped_outside_the_borrow() {
         tx.send(Reentrant(Some(second_sender), dropped.clone()))
             .is_ok()
     );
+
     drop(rx);
     assert!(dropped.get());
 }
@@ -69,10 +76,12 @@ fn every_closer_is_woken_when_a_gate_is_empty() {
         let pass = gate.enter().unwrap();
         let first_wakes = WakeCount::new();
         let second_wakes = WakeCount::new();
+
         let mut first = Box::pin(gate.close());
         let mut second = Box::pin(gate.close());
         assert!(first_wakes.poll(first.as_mut()).is_pending());
         assert!(second_wakes.poll(second.as_mut()).is_pending());
+
         drop(pass);
         assert_eq!((first_wakes.count(), second_wakes.count()), (1, 1));
         first.await;
@@ -112,9 +121,11 @@ fn gate_waits_for_those_inside() {
     block_on(async {
         let gate = Gate::new();
         let pass = gate.enter().unwrap();
+
         let mut closing = Box::pin(gate.close());
         assert!(poll_once(&mut closing).await.is_none());
         assert!(gate.enter().is_none());
+
         drop(pass);
         closing.await;
     });
@@ -127,11 +138,13 @@ fn a_share_counts_in_the_whole_and_its_waiters_hold_up_nobody_else() {
         let share = parent.share(6);
         let other_share = parent.share(6);
         let credit = share.take(6).await;
+
         let mut more = Box::pin(share.take(1));
         assert!(poll_once(&mut more).await.is_none());
         assert!(other_share.try_take(4).is_some() && other_share.try_take(5).is_none());
         assert!(poll_once(other_share.take(5)).await.is_none());
         assert_eq!((other_share.free(), parent.free()), (6, 4));
+
         drop(credit);
         let _more = more.await;
         assert_eq!((share.free(), parent.free()), (5, 9));

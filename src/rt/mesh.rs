@@ -37,6 +37,7 @@ pub struct MeshEnd<M> {
 /// If either argument is 0.
 pub fn build<M: Send + 'static>(cores: u16, batches_max: usize) -> Vec<MeshEnd<M>> {
     assert!(cores > 0 && batches_max > 0);
+
     let count = usize::from(cores);
     let mut endpoints: Vec<MeshEnd<M>> = (0..cores)
         .map(|core| MeshEnd {
@@ -45,6 +46,7 @@ pub fn build<M: Send + 'static>(cores: u16, batches_max: usize) -> Vec<MeshEnd<M
             receivers: Vec::with_capacity(count),
         })
         .collect();
+
     for source in 0..count {
         for destination in 0..count {
             let (tx, rx) = flume::bounded(batches_max);
@@ -52,6 +54,7 @@ pub fn build<M: Send + 'static>(cores: u16, batches_max: usize) -> Vec<MeshEnd<M
             endpoints[destination].receivers.push(rx);
         }
     }
+
     endpoints
 }
 
@@ -108,6 +111,7 @@ impl<M: Send + 'static> MeshEnd<M> {
             if source == self.core.0 {
                 continue;
             }
+
             let on_batch = on_batch.clone();
             let task_rt = rt.clone();
             rt.spawn(async move {
@@ -123,6 +127,7 @@ impl<M: Send + 'static> MeshEnd<M> {
                 }
             });
         }
+
         let channels = (0u16..)
             .zip(self.senders)
             .map(|(destination, sender)| {
@@ -139,6 +144,7 @@ impl<M: Send + 'static> MeshEnd<M> {
                 channel
             })
             .collect();
+
         Mesh {
             core: self.core,
             channels,
@@ -181,6 +187,7 @@ impl<M: Send + 'static> Mesh<M> {
     /// If `to` is this core. The caller must handle that case without a message.
     pub fn post(&self, to: CoreId, message: M) {
         assert_ne!(to, self.core);
+
         let channel = &self.channels[usize::from(to.0)];
         let undeliverable = channel.outbox.with(|outbox| {
             if outbox.is_closed {
@@ -189,6 +196,7 @@ impl<M: Send + 'static> Mesh<M> {
             outbox.messages.push(message);
             None
         });
+
         // An undeliverable message is dropped on return, outside the borrow.
         if undeliverable.is_none() {
             channel.message_posted.notify();

@@ -15,11 +15,13 @@ pub(crate) fn resolve(host: &str) -> Boxed<io::Result<Vec<IpAddr>>> {
     if let Ok(address) = host.parse() {
         return Box::pin(ready(Ok(vec![address])));
     }
+
     let host = host.to_owned();
     let (sender, receiver) = flume::bounded(1);
     let thread = std::thread::Builder::new().name("resolver".into());
     // The caller may have given up.
     let started = thread.spawn(move || drop(sender.send((host, 0).to_socket_addrs())));
+
     Box::pin(async move {
         started?;
         let addresses = receiver.recv_async().await.map_err(io::Error::other)??;
@@ -33,6 +35,7 @@ pub(crate) fn source_address(destination: IpAddr) -> io::Result<IpAddr> {
         IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
         IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
     };
+
     let socket = UdpSocket::bind((unspecified, 0))?;
     // Connecting a UDP socket selects a route and sends nothing.
     socket.connect((destination, ROUTE_LOOKUP_PORT))?;

@@ -29,6 +29,7 @@ impl PortReservation {
         sys::set_reuse_address(&socket, true)?;
         sys::bind_and_listen(&socket, address)?;
         sys::set_reuse_address(&socket, false)?;
+
         // Stop listening but stay bound, and only now allow the cores to share the port.
         sys::shutdown(&socket);
         sys::set_reuse_port(&socket)?;
@@ -56,8 +57,10 @@ mod tests {
         assert!(PortReservation::reserve(address).is_err());
         let wildcard = SocketAddr::new([0, 0, 0, 0].into(), address.port());
         assert!(PortReservation::reserve(wildcard).is_err());
+
         let cores = [(); 2].map(|()| TcpListener::from(sys::listen(address).unwrap()));
         assert!(PortReservation::reserve(address).is_err());
+
         // The reserving socket takes no connections away from the cores.
         let clients: Vec<_> = (0..8).map(|_| TcpStream::connect(address)).collect();
         let mut accepted = 0;
@@ -67,6 +70,7 @@ mod tests {
         }
         assert_eq!(accepted, clients.iter().flatten().count());
         assert_eq!(accepted, 8);
+
         drop((cores, clients, reservation));
         PortReservation::reserve(address).unwrap();
     }

@@ -197,6 +197,7 @@ pub fn probe(runtime: RuntimeKind) -> Result<(), ProbeError> {
     if runtime == RuntimeKind::Epoll {
         return Ok(());
     }
+
     let refused = |error| classify_ring_error(error, io_uring_disabled_level());
     // The ring is as large as a core's, because some kernels count it as locked memory.
     let ring = ring::build_ring().map_err(refused)?;
@@ -204,6 +205,7 @@ pub fn probe(runtime: RuntimeKind) -> Result<(), ProbeError> {
     let registered = ring.submitter().register_probe(&mut opcodes);
     // A filter may refuse any one of the three calls.
     registered.and_then(|()| ring.submit()).map_err(refused)?;
+
     // Multishot accept can't be probed. It came with Linux 5.19, as did OP_SOCKET.
     let is_supported = opcodes.is_supported(opcode::MsgRingData::CODE)
         && opcodes.is_supported(opcode::Socket::CODE)
@@ -212,6 +214,7 @@ pub fn probe(runtime: RuntimeKind) -> Result<(), ProbeError> {
     if !is_supported {
         return Err(kernel_too_old());
     }
+
     if runtime == RuntimeKind::Glommio {
         let limit_bytes = sys::memlock_limit_bytes().map_err(|source| ProbeError::Other {
             operation: "read RLIMIT_MEMLOCK".into(),
@@ -219,6 +222,7 @@ pub fn probe(runtime: RuntimeKind) -> Result<(), ProbeError> {
         })?;
         check_memlock(limit_bytes)?;
     }
+
     Ok(())
 }
 
@@ -274,6 +278,7 @@ pub fn probe_direct_io(dir: &Path) -> Result<(), ProbeError> {
     let opened = blocking_fs::open_direct(&path, OpenMode::CreateNew);
     // A file system may create the file and refuse the flag.
     let _ = fs::remove_file(&path);
+
     // A node that already has data must start even without space or inodes for another file.
     let opened = match opened {
         Err(error) if is_disk_full(&error) => open_any_file(dir).unwrap_or(Err(error)),
@@ -346,6 +351,7 @@ mod tests {
         check(libc::EINVAL, None, "too old");
         check(libc::ENOMEM, Some(0), "ulimit -l");
         check(libc::EMFILE, Some(0), "set up io_uring");
+
         let text = check_memlock(64 * 1024).unwrap_err().to_string();
         assert!(
             text.contains("64 KiB") && text.contains("ulimit -l 512"),
@@ -357,6 +363,7 @@ mod tests {
     #[test]
     fn epoll_is_taken_only_if_none_is_named_and_io_uring_is_refused() {
         use RuntimeKind::{Epoll, Glommio, Ring};
+
         let check = |configured, error: Option<i32>, expected| {
             let refusal =
                 error.map(|code| classify_ring_error(io::Error::from_raw_os_error(code), None));
@@ -364,11 +371,13 @@ mod tests {
             let kind = chosen.ok().map(|choice| choice.kind());
             assert_eq!(kind, expected, "{configured:?}, {error:?}");
         };
+
         check(None, None, Some(Ring));
         check(None, Some(libc::EMFILE), None);
         for configured in [Ring, Glommio, Epoll] {
             check(Some(configured), None, Some(configured));
         }
+
         for error in [
             libc::EPERM,
             libc::EACCES,
@@ -390,6 +399,7 @@ mod tests {
             probe_error,
             ProbeError::Other { .. } | ProbeError::NoDirectIo { .. }
         ));
+
         let text = probe_direct_io(Path::new("/no/such"))
             .unwrap_err()
             .to_string();

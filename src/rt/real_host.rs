@@ -47,6 +47,7 @@ impl Harness for RealHost {
                 }
             }
         };
+
         start(self.kind, plans(cores), self.options, main)
             .unwrap()
             .join();
@@ -100,11 +101,14 @@ pub(crate) fn a_short_write_is_continued_and_its_failure_reported(harness: &impl
             let file = rt.open(&path, OpenMode::CreateNew).await.unwrap();
             let mut buf = AlignedBuf::with_capacity(4 * 4096);
             buf.set_len(4 * 4096);
+
             let (result, buf) = file.commit(buf, 0).await;
             assert_eq!(result.unwrap_err().kind(), ErrorKind::FileTooLarge);
             assert_eq!(file.bytes().await.unwrap(), 2 * 4096);
+
             let (result, _) = file.write(buf, 0).await;
             assert_eq!(result.unwrap_err().kind(), ErrorKind::FileTooLarge);
+
             // A write within the limit still succeeds.
             let mut small = AlignedBuf::with_capacity(4096);
             small.set_len(4096);
@@ -123,6 +127,7 @@ fn run_in_child(name: &str, test: impl FnOnce()) -> Option<Output> {
         test();
         return None;
     }
+
     let child = Command::new(std::env::current_exe().unwrap())
         .args(["--exact", name, "--nocapture"])
         .env(CHILD_ENV_VAR, "1")

@@ -40,6 +40,7 @@ impl SendParts {
                 self.sent_in_part += count;
                 return;
             }
+
             count -= remaining_in_part;
             self.current_part += 1;
             self.sent_in_part = 0;
@@ -63,6 +64,7 @@ mod tests {
                 if remaining.is_empty() {
                     break;
                 }
+
                 let count = step.min(remaining.len());
                 seen.extend_from_slice(&remaining[..count]);
                 parts.advance(count);

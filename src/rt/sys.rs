@@ -75,6 +75,7 @@ pub(crate) fn lower_priority(nice_increment: libc::c_int) -> io::Result<()> {
             0,
             nice + nice_increment,
         ));
+
         let parameters: libc::sched_param = zeroed();
         check_errno(libc::sched_setscheduler(
             0,
@@ -133,6 +134,7 @@ pub(crate) fn set_affinity_avoiding(avoided: &[usize]) -> io::Result<()> {
             CPU_SET_BYTES,
             &raw mut allowed,
         ))?;
+
         let mut spare = allowed;
         for cpu in avoided.iter().filter(|cpu| **cpu < 8 * CPU_SET_BYTES) {
             libc::CPU_CLR(*cpu, &mut spare);
@@ -142,6 +144,7 @@ pub(crate) fn set_affinity_avoiding(avoided: &[usize]) -> io::Result<()> {
         } else {
             allowed
         };
+
         check_errno(libc::sched_setaffinity(0, CPU_SET_BYTES, &raw const chosen))?;
     }
     Ok(())
@@ -171,6 +174,7 @@ pub(crate) fn direct_io_alignment(file: &File) -> Option<u32> {
     if result != 0 {
         return None;
     }
+
     // SAFETY: every bit pattern is a statx, and it was zeroed before.
     let stat = unsafe { stat.assume_init() };
     (stat.stx_mask & libc::STATX_DIOALIGN != 0)
@@ -185,6 +189,7 @@ pub(crate) fn space(path: &Path) -> io::Result<FileSystemSpace> {
     check_errno(unsafe { libc::statvfs(path.as_ptr(), stat.as_mut_ptr()) })?;
     // SAFETY: every bit pattern is a statvfs, and it was zeroed before.
     let stat = unsafe { stat.assume_init() };
+
     Ok(FileSystemSpace {
         free_bytes: stat.f_bavail.saturating_mul(stat.f_frsize),
         total_bytes: stat.f_blocks.saturating_mul(stat.f_frsize),
@@ -198,10 +203,12 @@ pub(crate) fn space(path: &Path) -> io::Result<FileSystemSpace> {
 /// Whether `path` is on tmpfs or ramfs.
 pub(crate) fn is_memory_backed(path: &Path) -> io::Result<bool> {
     const MEMORY_FILE_SYSTEMS: [i64; 2] = [libc::TMPFS_MAGIC, RAMFS_MAGIC];
+
     let path = CString::new(path.as_os_str().as_bytes())?;
     let mut stat = MaybeUninit::<libc::statfs>::zeroed();
     // SAFETY: the path ends in a zero and the result has room for a statfs.
     check_errno(unsafe { libc::statfs(path.as_ptr(), stat.as_mut_ptr()) })?;
+
     // SAFETY: every bit pattern is a statfs, and it was zeroed before.
     let stat = unsafe { stat.assume_init() };
     Ok(MEMORY_FILE_SYSTEMS.contains(&stat.f_type))
@@ -214,6 +221,7 @@ pub(crate) fn unshare_blocks(file: &File) -> io::Result<()> {
     if bytes == 0 {
         return Ok(());
     }
+
     let bytes = libc::off_t::try_from(bytes).map_err(io::Error::other)?;
     let mode = libc::FALLOC_FL_UNSHARE_RANGE;
     // SAFETY: the descriptor is open; takes no pointers.
@@ -305,6 +313,7 @@ impl RawSocketAddr {
                 size_of::<libc::sockaddr_in6>()
             }
         };
+
         Self {
             storage,
             len: len as libc::socklen_t,
@@ -401,6 +410,7 @@ pub(crate) fn try_send(socket: &impl AsRawFd, slices: &[IoSlice<'_>]) -> io::Res
     // IoSlice has the layout of an iovec, and a send only reads it.
     header.msg_iov = slices.as_ptr().cast_mut().cast();
     header.msg_iovlen = slices.len();
+
     let flags = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
     // SAFETY: the header points to slices that outlive the call.
     let sent = unsafe { libc::sendmsg(socket.as_raw_fd(), &raw const header, flags) };
@@ -473,6 +483,7 @@ mod tests {
             let bound = TcpListener::from(socket).local_addr().unwrap();
             assert_ne!(bound.port(), 0);
             assert!(bound.ip().is_loopback());
+
             // SO_REUSEPORT allows a second listener on the same port.
             listen(bound).unwrap();
         }

@@ -28,12 +28,14 @@ impl<T: 'static> Task<T> {
     pub fn spawn(rt: &Runtime, task: impl AsyncFnOnce(&Runtime) -> T + 'static) -> Self {
         let (result_sender, result) = oneshot();
         let (cancel_on_drop, cancelled) = oneshot();
+
         let task_rt = rt.clone();
         let cancelled = async { cancelled.await.unwrap_or_default() };
         // `or` polls the cancellation first, so a cancelled task is not polled again.
         rt.spawn(or(cancelled, async move {
             drop(result_sender.send(task(&task_rt).await))
         }));
+
         Self {
             result,
             cancel_on_drop,
@@ -54,6 +56,7 @@ impl<T: 'static> Task<T> {
             let task = task.clone();
             Self::spawn(rt, async move |rt| task(rt, item).await)
         };
+
         let mut results = Vec::new();
         // Collect first, so that all tasks are spawned before any is awaited.
         for handle in Vec::from_iter(items.into_iter().map(spawn)) {
@@ -127,6 +130,7 @@ impl Listener {
                 rt.sleep(ACCEPT_BACKOFF).await;
                 continue;
             };
+
             tasks.retain(|handle| !handle.is_finished());
             tasks.push(Task::spawn(rt, async move |rt| {
                 task(rt, stream).await;

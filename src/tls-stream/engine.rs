@@ -145,11 +145,13 @@ impl TlsEngine {
         self.buffers
             .outgoing
             .reserve(encrypted_bytes_max(remaining_bytes));
+
         let mut coalesced = Vec::new();
         let mut no_plaintext = BytesMut::new();
         while let Some(part) = parts.front_mut().filter(|_| remaining_bytes > 0) {
             let record_bytes = (coalesced.len() + remaining_bytes).min(PLAIN_RECORD_BYTES_MAX);
             let count = part.len().min(record_bytes - coalesced.len());
+
             // A part that fills the record by itself needs no copy.
             if count == record_bytes {
                 self.process(None, &mut no_plaintext, PendingWrite::Data(&part[..count]));
@@ -161,6 +163,7 @@ impl TlsEngine {
                 self.process(None, &mut no_plaintext, PendingWrite::Data(&coalesced));
                 coalesced.clear();
             }
+
             remaining_bytes -= count;
             part.advance(count);
             if part.is_empty() {
@@ -180,6 +183,7 @@ impl TlsEngine {
         if self.failure.is_some() || self.buffers.is_peer_closed {
             return false;
         }
+
         match complete_record_bytes(incoming) {
             Ok(Some(bytes)) => {
                 self.process(
@@ -207,6 +211,7 @@ impl TlsEngine {
         if self.failure.is_some() {
             return;
         }
+
         let mut buffered = std::mem::take(&mut self.partial_handshake);
         let result = match record {
             // Usually nothing is buffered, and the record is processed in place.
@@ -221,6 +226,7 @@ impl TlsEngine {
             }
         };
         self.failure = result.err();
+
         match buffered.len() {
             0 => {}
             1..=PARTIAL_HANDSHAKE_BYTES_MAX => self.partial_handshake = buffered,
@@ -321,6 +327,7 @@ impl EngineOutput {
             _ if matches!(write, PendingWrite::Data(_)) => return Err(Error::EncryptError),
             _ => return Ok((consumed, StepOutcome::Idle)),
         }
+
         Ok((consumed, StepOutcome::Continue))
     }
 
@@ -335,6 +342,7 @@ impl EngineOutput {
             Err(EncryptError::InsufficientSize(size)) => Ok(Err(size.required_size)),
             Err(EncryptError::EncryptExhausted) => Err(Error::EncryptError),
         };
+
         match write {
             PendingWrite::Nothing => Ok(()),
             PendingWrite::Data(data) => self
@@ -364,9 +372,11 @@ impl EngineOutput {
             self.outgoing
                 .extend_from_slice(&ZEROS[..space_bytes.min(ZEROS.len())]);
             self.outgoing.resize(start + space_bytes, 0);
+
             let filled = fill(&mut self.outgoing[start..]);
             let written = filled.as_ref().map_or(0, |filled| filled.unwrap_or(0));
             self.outgoing.truncate(start + written);
+
             match filled? {
                 Ok(_) => return Ok(()),
                 Err(needed) => space_bytes = needed,

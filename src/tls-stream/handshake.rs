@@ -41,10 +41,12 @@ pub(crate) async fn server_handshake<H: HandshakeHost, S: Stream>(
             drop(stream.send(vec![Bytes::from_static(NOT_TLS_ALERT)]).await);
             return Err(to_io_error(error));
         }
+
         let config = acceptor.config_for(&incoming);
         let config = config.ok_or_else(|| io::Error::other("this node has no certificate yet"))?;
         let mut config = Arc::unwrap_or_clone(config);
         config.time_provider = HandshakeClock::from_host(host);
+
         let connection = UnbufferedServerConnection::new(Arc::new(config)).map_err(to_io_error)?;
         drive_handshake(
             host,
@@ -54,6 +56,7 @@ pub(crate) async fn server_handshake<H: HandshakeHost, S: Stream>(
         )
         .await
     };
+
     with_timeout(host, &stream, timeout, handshake).await
 }
 
@@ -67,6 +70,7 @@ pub(crate) async fn client_handshake<H: HandshakeHost, S: Stream>(
 ) -> io::Result<TlsStream<S>> {
     let mut config = Arc::unwrap_or_clone(connector.config());
     config.time_provider = HandshakeClock::from_host(host);
+
     let handshake = async {
         let setup = ClientSetup { config, name };
         let engine = host
@@ -75,6 +79,7 @@ pub(crate) async fn client_handshake<H: HandshakeHost, S: Stream>(
             .map_err(to_io_error)?;
         drive_handshake(host, &stream, engine, BytesMut::new()).await
     };
+
     with_timeout(host, &stream, timeout, handshake).await
 }
 
@@ -107,6 +112,7 @@ async fn with_timeout<H: HandshakeHost, S: Stream>(
         let message = format!("the TLS handshake has not ended within {timeout:?}");
         Err(io::Error::new(io::ErrorKind::TimedOut, message))
     };
+
     or(handshake, timed_out)
         .await
         .inspect_err(|_| stream.close())
@@ -125,21 +131,25 @@ async fn drive_handshake<H: HandshakeHost, S: Stream>(
             (engine, incoming)
         };
         (engine, incoming) = host.offload(step).await?;
+
         let outgoing = engine.take_outgoing();
         let sent = if outgoing.is_empty() {
             Ok(())
         } else {
             stream.send(vec![outgoing]).await
         };
+
         // Check only after the send, so that the peer gets the alert. A TLS error takes precedence
         // over a failed send.
         engine.check_failure().and(sent)?;
+
         if !engine.state().is_handshaking() {
             return Ok(TlsStream::new(stream.clone(), engine, incoming));
         }
         if engine.is_peer_closed() {
             return Err(closed_during_handshake());
         }
+
         receive_record(stream, &mut incoming).await?;
     }
 }
@@ -148,6 +158,7 @@ async fn drive_handshake<H: HandshakeHost, S: Stream>(
 async fn receive_record<S: Stream>(stream: &S, incoming: &mut BytesMut) -> io::Result<()> {
     /// The initial size of the receive buffer, which fits the first message of common clients.
     const INITIAL_BUFFER_BYTES: usize = 4 << 10;
+
     while complete_record_bytes(incoming) == Ok(None) {
         if spare_capacity(incoming) == 0 {
             reallocate(
@@ -159,6 +170,7 @@ async fn receive_record<S: Stream>(stream: &S, incoming: &mut BytesMut) -> io::R
                 },
             );
         }
+
         let (received, buffer) = stream.recv(std::mem::take(incoming)).await;
         *incoming = buffer;
         if received? == 0 {

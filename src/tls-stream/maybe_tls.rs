@@ -76,6 +76,7 @@ impl<S: Stream> Stream for MaybeTls<S> {
             let output = Some((Ok(unread.len()), buf));
             return Operation::Done { output };
         }
+
         match self.io_layer() {
             IoLayer::Socket(socket) => Operation::Plain {
                 future: socket.recv(buf),

@@ -69,6 +69,7 @@ impl<S: Stream> TlsStream<S> {
             peer_certificates,
             state,
         });
+
         Self { socket, session }
     }
 
@@ -103,6 +104,7 @@ impl<S: Stream> TlsStream<S> {
             else {
                 return Ok(plaintext.len() - initial_len);
             };
+
             let (received, incoming) = self.socket.recv(incoming).await;
             self.session.lock_state().restore_buffer(incoming);
             if received? == 0 {
@@ -129,6 +131,7 @@ impl<S: Stream> Stream for TlsStream<S> {
         let Self { socket, session } = self.clone();
         parts.retain(|part| !part.is_empty());
         let mut parts = VecDeque::from(parts);
+
         async move {
             while !parts.is_empty() {
                 let records = session
@@ -161,8 +164,10 @@ impl SessionState {
         if spare_capacity(plaintext) < wanted_bytes || self.engine.is_peer_closed() {
             return Ok(None);
         }
+
         // A failure is reported only after all plaintext before it was delivered.
         self.engine.check_failure()?;
+
         let needs_large_buffer = self.was_buffer_filled || wanted_bytes > IDLE_READ_BYTES_MAX;
         // Less than one record is buffered, so both sizes leave free space.
         reallocate(

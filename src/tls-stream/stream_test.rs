@@ -47,6 +47,7 @@ fn mutual_tls_options(authority: &TestAuthority) -> (TlsClientOptions, TlsServer
         trust: Some(authority.trust()),
         ..TlsServerOptions::new(authority.issue("broker", &["broker"]).identity())
     };
+
     (client, server)
 }
 
@@ -106,11 +107,13 @@ async fn check_transfer(sender: &impl Stream, receiver: &impl Stream, seed: u64,
     let mut random = Random::new(seed);
     let mut payload = vec![0; bytes];
     random.fill(&mut payload);
+
     let mut rest = Bytes::from(payload.clone());
     let mut parts = vec![Bytes::new()];
     while !rest.is_empty() {
         parts.push(rest.split_to(random_size(&mut random).min(rest.len())));
     }
+
     let receiving = async {
         let mut received = Vec::new();
         while received.len() < bytes {
@@ -121,6 +124,7 @@ async fn check_transfer(sender: &impl Stream, receiver: &impl Stream, seed: u64,
         }
         received
     };
+
     let (sent, received) = zip(sender.send(parts), receiving).await;
     assert!(sent.is_ok() && received == payload, "seed {seed}");
 }
@@ -136,8 +140,10 @@ async fn check_connection<S: Stream>(
     let server = server.unwrap();
     let leaf = CertificateInfo::parse(&server.peer_certificates()[0]).unwrap();
     assert_eq!(leaf.subject, "CN=billing");
+
     let to_server = check_transfer(&client, &server, seed, bytes);
     zip(to_server, check_transfer(&server, &client, !seed, bytes)).await;
+
     let MaybeTls::Tls(client) = client else {
         panic!("no TLS");
     };
@@ -161,6 +167,7 @@ impl Stream for FragmentingStream {
     fn send(&self, parts: Vec<Bytes>) -> impl Future<Output = io::Result<()>> + 'static {
         let Self(socket, rt) = self.clone();
         let mut rest = Bytes::from(parts.concat());
+
         async move {
             let mut random = Random::new(rt.random());
             while !rest.is_empty() {
@@ -186,6 +193,7 @@ async fn check_fragmented_connection(rt: Runtime, seed: u64) {
         connector,
         acceptor,
     } = build_configs(&options.0, &options.1);
+
     // With records of 40 bytes, handshake messages span several records.
     let (record_bytes, bytes) = if seed % 4 < 2 {
         (None, 600_000)
@@ -196,9 +204,11 @@ async fn check_fragmented_connection(rt: Runtime, seed: u64) {
     let mut server = Arc::unwrap_or_clone(acceptor.config().unwrap());
     client.max_fragment_size = record_bytes;
     server.max_fragment_size = record_bytes;
+
     // Session tickets are handshake messages that arrive while the client is already sending.
     server.session_storage = rustls::server::ServerSessionMemoryCache::new(4);
     server.send_tls13_tickets = 4;
+
     let configs = TlsConfigs {
         connector: Connector::from_config(client),
         acceptor: Acceptor::from_config(server),
@@ -233,6 +243,7 @@ fn bytes_arrive_in_order_on_the_real_runtimes() {
             )
             .await;
         };
+
         let plans = vec![CorePlan { core, cpu }];
         let cores = corelog_rt::start(kind, plans, corelog_rt::RuntimeOptions::default(), main);
         cores.unwrap().join();
@@ -248,6 +259,7 @@ fn check(
     let authority = TestAuthority::new("root");
     let mut options = mutual_tls_options(&authority);
     change(&authority, &mut options.0, &mut options.1);
+
     simulate(1, |rt| async move {
         let (client, server) = handshake(
             &rt,
@@ -257,6 +269,7 @@ fn check(
         .await;
         let server = async { server?.send(vec![Bytes::from_static(b"x")]).await }.await;
         let client = async { client?.recv(BytesMut::with_capacity(1)).await.0.map(drop) }.await;
+
         for (outcome, fragment) in [client, server].into_iter().zip(expected) {
             let message = outcome.map_or_else(|error| explain_error(&error), |()| String::new());
             assert!(
@@ -271,6 +284,7 @@ fn check(
 fn foreign_expired_and_missing_certificates_are_refused_with_the_reason() {
     const FOREIGN: &str = "not signed by a trusted authority";
     const REFUSES: &str = "refuses this side's certificate";
+
     let foreign = || {
         TestAuthority::new("root")
             .issue("broker", &["broker"])
@@ -281,6 +295,7 @@ fn foreign_expired_and_missing_certificates_are_refused_with_the_reason() {
             .issue_until("x", &["broker"], TimestampMs(1000))
             .identity()
     };
+
     check(|_, _, _| {}, ["", ""]);
     check(
         |_, _, server| server.identity = foreign(),
@@ -302,6 +317,7 @@ fn foreign_expired_and_missing_certificates_are_refused_with_the_reason() {
         |_, client, _| client.identity = None,
         ["requires a certificate", "sent no certificate"],
     );
+
     for (identity, expected) in [(None, ["", ""]), (Some(foreign()), [REFUSES, FOREIGN])] {
         check(
             |_, client, server| {
@@ -310,6 +326,7 @@ fn foreign_expired_and_missing_certificates_are_refused_with_the_reason() {
             expected,
         );
     }
+
     // This date has passed in real time. The simulated clock applies, which is earlier in 2023.
     let later = TimestampMs(1_700_100_000_000);
     check(
@@ -325,11 +342,13 @@ fn without_the_check_of_the_name_the_chain_is_still_checked() {
         |ca, _, server| server.identity = misnamed(ca),
         ["does not name broker", "refuses"],
     );
+
     let off = HostNameCheck::Off;
     check(
         |ca, client, server| (client.host_name_check, server.identity) = (off, misnamed(ca)),
         ["", ""],
     );
+
     let foreign = misnamed(&TestAuthority::new("other"));
     check(
         |_, client, server| (client.host_name_check, server.identity) = (off, foreign),
@@ -342,6 +361,7 @@ fn a_replaced_certificate_counts_for_new_connections_and_leaves_old_ones() {
     simulate(1, |rt| async move {
         let configs = mutual_tls_configs("old");
         let old_connection = handshake(&rt, &configs, socket_pair(&rt).await).await;
+
         let (client, server) = mutual_tls_options(&TestAuthority::new("new"));
         configs.acceptor.replace(&server).unwrap();
         assert!(
@@ -350,6 +370,7 @@ fn a_replaced_certificate_counts_for_new_connections_and_leaves_old_ones() {
                 .0
                 .is_err()
         );
+
         configs.connector.replace(&client).unwrap();
         check_connection(
             handshake(&rt, &configs, socket_pair(&rt).await).await,
@@ -365,6 +386,7 @@ fn a_replaced_certificate_counts_for_new_connections_and_leaves_old_ones() {
 fn a_plain_client_gets_an_alert_and_a_silent_one_a_deadline() {
     simulate(1, |rt| async move {
         let TlsConfigs { acceptor, .. } = mutual_tls_configs("root");
+
         let (client_socket, server_socket) = socket_pair(&rt).await;
         client_socket
             .send(vec![Bytes::from_static(&[0])])
@@ -378,6 +400,7 @@ fn a_plain_client_gets_an_alert_and_a_silent_one_a_deadline() {
         assert!(is_alert(
             &client_socket.recv(BytesMut::with_capacity(9)).await.1
         ));
+
         let (client_socket, server_socket) = socket_pair(&rt).await;
         client_socket
             .send(vec![Bytes::from_static(&[0x16, 3, 1])])
@@ -408,9 +431,11 @@ fn a_forged_record_ends_the_stream_for_good() {
             handshake(&rt, &configs, (client_socket.clone(), server_socket)).await;
         let client = client.unwrap();
         let server = server.unwrap();
+
         let forged = [&[0x17, 3, 3, 0, 40][..], &[7; 40]].concat();
         client_socket.send(vec![forged.into()]).await.unwrap();
         client.send(vec![Bytes::from_static(b"x")]).await.unwrap();
+
         for _ in 0..2 {
             let (received, _) = server.recv(BytesMut::with_capacity(9)).await;
             assert_eq!(received.unwrap_err().kind(), ErrorKind::InvalidData);
@@ -426,6 +451,7 @@ fn one_port_serves_clients_with_and_without_tls() {
             connector,
             acceptor,
         } = mutual_tls_configs("root");
+
         let (client_socket, server_socket) = socket_pair(&rt).await;
         let server = async {
             let sniffed = sniff(server_socket).await?;
@@ -440,6 +466,7 @@ fn one_port_serves_clients_with_and_without_tls() {
             TIMEOUT,
         );
         check_connection(zip(client, server).await, 1, 100).await;
+
         let (client_socket, server_socket) = socket_pair(&rt).await;
         client_socket
             .send(vec![Bytes::from_static(b"c")])

@@ -78,6 +78,7 @@ impl TlsServerOptions {
             .map_err(|error| Error::new(ErrorKind::Setting, error.to_string()))?
             .with_client_cert_verifier(self.client_verifier()?)
             .with_cert_resolver(Arc::new(key));
+
         // Disable session resumption, so that each connection's certificate is checked against the
         // current time and trust store.
         config.session_storage = Arc::new(NoServerSessionStorage {});
@@ -90,11 +91,13 @@ impl TlsServerOptions {
         if self.client_auth == ClientAuth::None {
             return Ok(WebPkiClientVerifier::no_client_auth());
         }
+
         let trust = self.trust.as_ref().ok_or_else(|| {
             let message =
                 "ssl.client.auth needs the authorities of the clients: set ssl.truststore.location";
             Error::new(ErrorKind::Setting, message)
         })?;
+
         let mut verifier = ClientVerifier::new(trust);
         verifier.is_required = self.client_auth == ClientAuth::Required;
         verifier.checks_chain = self.client_auth != ClientAuth::Unchecked;

@@ -61,6 +61,7 @@ impl CertificateInfo {
         } else {
             return Ok(());
         };
+
         let message = format!("the certificate of {} {problem}", self.subject);
         Err(Error::new(ErrorKind::Expired, message))
     }
@@ -81,6 +82,7 @@ impl CertificateInfo {
             is_version_1: signed.version() != x509_cert::Version::V3,
             public_key: signed.subject_public_key_info().to_der()?,
         };
+
         let names = signed.get_extension::<SubjectAltName>()?;
         for name in names.into_iter().flat_map(|(_, names)| names.0) {
             match name {
@@ -96,6 +98,7 @@ impl CertificateInfo {
                 _ => {}
             }
         }
+
         Ok(certificate)
     }
 }
@@ -132,6 +135,7 @@ fn format_rfc2253(name: &Name) -> x509_cert::der::Result<String> {
         let attributes: Result<Vec<String>, _> = part.iter().map(format_attribute).collect();
         parts.push(attributes?.join("+"));
     }
+
     // RFC 2253 lists the parts in the reverse of their encoded order.
     parts.reverse();
     Ok(parts.join(","))
@@ -151,13 +155,16 @@ fn format_attribute(attribute: &AttributeTypeAndValue) -> x509_cert::der::Result
         ("0.9.2342.19200300.100.1.1", "UID"),
         ("0.9.2342.19200300.100.1.25", "DC"),
     ];
+
     let oid = attribute.oid.to_string();
     let keyword = KEYWORDS.iter().find(|(keyword_oid, _)| *keyword_oid == oid);
     let keyword = keyword.map(|(_, keyword)| *keyword);
+
     let value = &attribute.value;
     if let (Some(keyword), Some(text)) = (keyword, decode_asn1_string(value.tag(), value.value())) {
         return Ok(format!("{keyword}={}", escape_attribute_value(&text)));
     }
+
     let mut text = format!("{}=#", keyword.unwrap_or(&oid));
     for byte in value.to_der()? {
         let _ = write!(text, "{byte:02x}");
@@ -186,6 +193,7 @@ fn decode_asn1_string(tag: Tag, bytes: &[u8]) -> Option<String> {
 /// name, as Java does.
 fn escape_attribute_value(text: &str) -> String {
     const BLANKS: [char; 2] = [' ', '\r'];
+
     let trimmed_range =
         text.len() - text.trim_start_matches(BLANKS).len()..text.trim_end_matches(BLANKS).len();
     let mut escaped = String::new();
@@ -199,6 +207,7 @@ fn escape_attribute_value(text: &str) -> String {
         }
         escaped.push(character);
     }
+
     escaped
 }
 
@@ -231,6 +240,7 @@ mod tests {
         let check = |time_ms: i64| certificate.check_valid(TimestampMs(time_ms));
         let first = certificate.not_before.0;
         let last = certificate.not_after.0;
+
         assert_eq!((check(first), check(last)), (Ok(()), Ok(())));
         assert!(check(first - 1).unwrap_err().to_string().contains("clock"));
         assert!(

@@ -99,6 +99,7 @@ impl TlsClientOptions {
             .map_err(|error| Error::new(ErrorKind::Setting, error.to_string()))?
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(verifier));
+
         let mut config = match &self.identity {
             Some(identity) => {
                 let key = SingleCertAndKey::from(identity.certified_key());

@@ -68,6 +68,7 @@ fn explain_certificate_error(reason: &CertificateError) -> String {
     };
     // rustls has no variants for these errors of webpki, so they are matched by their debug output.
     let is_webpki_error = |name: &str| matches!(reason, CertificateError::Other(other) if format!("{other:?}").contains(name));
+
     match reason {
         _ if matches!(
             reason,

@@ -102,6 +102,7 @@ impl KeyWithChain {
         let parse = |der: CertificateDer<'static>| Ok((CertificateInfo::parse(&der)?, der));
         let parsed = contents.certificates.into_iter().map(parse);
         let mut certificates: Vec<_> = parsed.collect::<Result<_, Error>>()?;
+
         let mut last_error =
             Error::invalid_format("there is no private key: is this a trust store?");
         for key in contents.keys {
@@ -112,6 +113,7 @@ impl KeyWithChain {
                 Err(error) => last_error = error,
             }
         }
+
         Err(last_error)
     }
 
@@ -131,6 +133,7 @@ impl KeyWithChain {
         {
             chain.push(candidates.remove(issuer_index));
         }
+
         // The other side has the root already, so its version doesn't matter.
         let version_1 = chain.iter().skip(1).find(|(certificate, _)| {
             certificate.is_version_1 && certificate.issuer != certificate.subject
@@ -141,6 +144,7 @@ impl KeyWithChain {
                 format!("the certificate of {subject} is X.509 version 1: {VERSION_1_REMEDY}");
             return Err(Error::new(ErrorKind::Version1, message));
         }
+
         let (certificates, chain): (Vec<_>, Vec<_>) = chain.into_iter().unzip();
         Ok(Self {
             key: Arc::new(CertifiedKey::new(chain, key)),
@@ -164,10 +168,12 @@ fn find_leaf(
              ECDSA or Ed25519 (`keytool -genkeypair -keyalg RSA`)",
         )
     })?;
+
     let public_key = key.public_key().map(|public_key| public_key.to_vec());
     let matching = certificates.iter().enumerate();
     let matching = matching
         .filter(|(_, (certificate, _))| Some(&certificate.public_key) == public_key.as_ref());
+
     match (
         matching.max_by_key(|(_, (certificate, _))| certificate.not_after),
         certificates.first(),

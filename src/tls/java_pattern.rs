@@ -38,6 +38,7 @@ pub(crate) fn translate(java_pattern: &str) -> Result<String, String> {
         flags: String::new(),
     };
     let translated = translator.translate_sequence(0)?;
+
     if translator.rest.is_empty() {
         Ok(translated)
     } else {
@@ -70,6 +71,7 @@ impl<'a> PatternTranslator<'a> {
             if self.rest.is_empty() || self.rest.starts_with(')') {
                 return Ok(translated);
             }
+
             translated += &match self.next_char()? {
                 '(' => self.translate_group(increment_depth(depth)?)?,
                 '[' => self
@@ -114,6 +116,7 @@ impl<'a> PatternTranslator<'a> {
         {
             return Err("look-around and atomic groups are not supported".into());
         }
+
         let outer_flags = self.flags.clone();
         let group_prefix = if self.consume("?<") || self.consume("?P<") {
             format!("?<{}>", self.read_until('>')?)
@@ -126,9 +129,11 @@ impl<'a> PatternTranslator<'a> {
         } else {
             String::new()
         };
+
         let inner = self.translate_sequence(depth)?;
         self.read_until(')')?;
         self.flags = outer_flags;
+
         Ok(format!("({group_prefix}{inner})"))
     }
 
@@ -204,6 +209,7 @@ impl<'a> PatternTranslator<'a> {
                     .flatten(),
             );
         }
+
         translated
     }
 
@@ -221,6 +227,7 @@ impl<'a> PatternTranslator<'a> {
         if first != '\\' {
             return Ok(PatternAtom::Literal(first));
         }
+
         let name = self.next_char()?;
         // An uppercase escape, such as `\D`, negates its class.
         let set = |items: &str| {
@@ -230,6 +237,7 @@ impl<'a> PatternTranslator<'a> {
                 format!("[{items}]")
             }
         };
+
         Ok(PatternAtom::Translated(match name {
             'b' | 'B' | 'd' | 'D' | 's' | 'S' | 'w' | 'W' if self.has_flag('U') => {
                 format!(r"\{name}")
@@ -267,6 +275,7 @@ impl<'a> PatternTranslator<'a> {
             '0' => self.read_number(8, 2),
             _ => (!name.is_ascii_alphanumeric()).then_some(u32::from(name)),
         };
+
         code.and_then(char::from_u32)
             .ok_or_else(|| format!(r"this \{name} is not supported"))
     }
@@ -278,6 +287,7 @@ impl<'a> PatternTranslator<'a> {
         } else {
             self.next_char()?.to_string()
         };
+
         let name = match name.as_str() {
             "Lower" | "Upper" if self.has_flag('i') => "Alpha",
             "Ll" | "Lu" | "Lt" if self.has_flag('i') => "LC",
@@ -285,6 +295,7 @@ impl<'a> PatternTranslator<'a> {
             "javaDigit" => "Nd",
             name => name.strip_prefix("java").unwrap_or(name),
         };
+
         let unprefixed = name.strip_prefix("Is").unwrap_or(name);
         Ok(
             match POSIX_CLASSES
@@ -380,5 +391,6 @@ fn expand_quoted_sections(java_pattern: &str) -> String {
             _ => expanded.push(character),
         }
     }
+
     expanded
 }

@@ -88,6 +88,7 @@ impl FromStr for PrincipalRules {
             let rule = format!(r"^(?:DEFAULT|RULE:{part}/{part}/([LU]?))\s*(?:,[,\s]*|$)");
             Regex::new(&rule).expect("the pattern is constant")
         });
+
         let mut rules = Vec::new();
         let mut rest = text.trim().trim_start_matches([',', ' ']);
         while !rest.is_empty() {
@@ -100,6 +101,7 @@ impl FromStr for PrincipalRules {
             });
             rest = &rest[captures[0].len()..];
         }
+
         Ok(if rules.is_empty() {
             Self::default()
         } else {
@@ -119,8 +121,10 @@ impl MappingRule {
         let compile = |pattern: &str| {
             Regex::new(pattern).map_err(|reason| invalid_pattern(reason.to_string()))
         };
+
         let translated = java_pattern::translate(pattern_text).map_err(invalid_pattern)?;
         let pattern = compile(&translated)?;
+
         Ok(Self::Replace {
             anchored: compile(&format!("^(?:{translated})$"))?,
             replacement: translate_replacement(replacement, pattern.captures_len()),
@@ -146,6 +150,7 @@ impl MappingRule {
         {
             groups.expand(replacement, &mut added);
         }
+
         !added.is_empty()
     }
 
@@ -160,6 +165,7 @@ impl MappingRule {
         else {
             return Some(subject.to_owned());
         };
+
         // Like Kafka, match the whole subject first, and then replace with the unanchored pattern.
         let name = anchored
             .is_match(subject)
@@ -186,6 +192,7 @@ fn replace_all(subject: &str, pattern: &Regex, replacement: &str) -> String {
         groups.expand(replacement, &mut name);
         copied_end = matched.end();
         search_start = matched.end();
+
         // Skip a character after an empty match, which would otherwise be found again.
         if matched.is_empty() {
             search_start += subject[search_start..]
@@ -194,6 +201,7 @@ fn replace_all(subject: &str, pattern: &Regex, replacement: &str) -> String {
                 .map_or(1, char::len_utf8);
         }
     }
+
     name + &subject[copied_end..]
 }
 
@@ -210,6 +218,7 @@ fn translate_replacement(java_replacement: &str, group_count: usize) -> String {
         let digits = rest.bytes().take_while(u8::is_ascii_digit).count();
         let mut numbers = (1..=digits).rev().map(|length| &rest[..length]);
         let group = numbers.find(|number| number.parse().is_ok_and(|n: usize| n < group_count));
+
         match (character, group) {
             ('$', Some(group)) => {
                 translated.push_str(&format!("${{{group}}}"));
@@ -224,6 +233,7 @@ fn translate_replacement(java_replacement: &str, group_count: usize) -> String {
             (other, _) => translated.push(other),
         }
     }
+
     translated
 }
 
@@ -248,6 +258,7 @@ mod tests {
         check(rules, "CN=Admin,OU=Ops,O=x", Some("admin@ops"));
         check(rules, "L=y,CN=shop,C=DE", Some("SHOP"));
         check(rules, "CN=other", Some("CN=other"));
+
         check("", "CN=other", Some("CN=other"));
         check("RULE:CN=(\\w+)/$1/", "CN=a,O=b", None);
         check("RULE:CN=(.*)/$1/", "CN=", None);

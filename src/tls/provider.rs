@@ -54,6 +54,7 @@ impl FromStr for TlsVersions {
         let is_known =
             |name: &String| ["tlsv1", "tlsv1.1", "tlsv1.2", "tlsv1.3"].contains(&&**name);
         let is_listed = |version: &str| names.iter().any(|name| name == version);
+
         match (
             names.iter().all(is_known),
             is_listed("tlsv1.2"),

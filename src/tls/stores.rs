@@ -48,6 +48,7 @@ impl StoreOptions {
         let path = || non_empty.map(|value| PathBuf::from(value.trim()));
         let secret = || non_empty.map(SecretString::from);
         let text = || non_empty.map(str::to_owned);
+
         match name {
             "ssl.keystore.location" | "ssl.certificate.location" => self.keystore = path(),
             "ssl.keystore.password" => self.keystore_password = secret(),
@@ -68,6 +69,7 @@ impl StoreOptions {
             }
             _ => return Ok(false),
         }
+
         Ok(true)
     }
 
@@ -101,6 +103,7 @@ impl StoreOptions {
                 self.key.as_ref().map(|key| key.expose_secret()),
             ),
         ];
+
         load_stores(&files, &inline_pems, request, KeyWithChain::from_store)
     }
 
@@ -145,6 +148,7 @@ fn load_stores<T>(
         origins.push(origin);
         Ok::<(), Error>(())
     };
+
     for path in files.iter().copied().flatten() {
         add(path.display().to_string(), &read_file(path)?)?;
     }
@@ -153,6 +157,7 @@ fn load_stores<T>(
             add((*setting).to_owned(), text.as_bytes())?;
         }
     }
+
     if origins.is_empty() {
         return Ok(None);
     }
@@ -168,10 +173,12 @@ fn read_file(path: &Path) -> Result<Vec<u8>, Error> {
             ssl.keystore.certificate.chain or ssl.truststore.certificates for it";
         return Err(Error::new(ErrorKind::Setting, message));
     }
+
     let mut bytes = Vec::new();
     let read =
         File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
     read.map_err(|error| Error::unreadable(path, error))?;
+
     if bytes.len() as u64 > FILE_BYTES_MAX {
         return Err(
             Error::invalid_format("it is too large for a key store").with_origin(path.display())

@@ -29,6 +29,7 @@ fn store_options(settings: &[(&str, &str)]) -> StoreOptions {
         };
         assert_eq!(stores.set(name, &value), Ok(true), "{name}");
     }
+
     stores
 }
 
@@ -54,6 +55,7 @@ fn check_refused(settings: &[(&str, &str)], kind: ErrorKind, remedy: &str) {
         .load_identity()
         .and(stores.load_trust_store())
         .unwrap_err();
+
     let output = format!("{error} {stores:?}");
     assert!(error.kind() == kind && output.contains(remedy), "{error:?}");
     assert!(
@@ -88,6 +90,7 @@ fn pem_is_read_in_any_order_and_from_one_line() {
             KEY_PASSWORD,
         ]);
     }
+
     for line_end in [" ", "", "\\n", "\r\n"] {
         check_identity(&[
             (
@@ -120,6 +123,7 @@ fn the_format_of_a_trust_store_is_detected_from_its_content() {
         let subjects: Vec<&str> = trust.certificates().iter().map(|c| &*c.subject).collect();
         assert_eq!(subjects, ["CN=root"], "{settings:?}");
     }
+
     let empty = StoreOptions::default();
     assert!(
         empty.load_trust_store().unwrap().is_none() && empty.load_identity().unwrap().is_none()
@@ -146,6 +150,7 @@ fn the_chain_of_a_key_is_not_trusted() {
 fn a_missing_or_wrong_password_names_its_setting() {
     let check =
         |settings: &[(&str, &str)], remedy| check_refused(settings, ErrorKind::Password, remedy);
+
     for name in ["openssl.p12", "keytool.jks"] {
         let store = ("ssl.keystore.location", name);
         check(&[store], "set ssl.keystore.password");
@@ -154,6 +159,7 @@ fn a_missing_or_wrong_password_names_its_setting() {
             "check ssl.keystore.password",
         );
     }
+
     check(
         &[("ssl.keystore.location", "keytool.jks"), STORE_PASSWORD],
         "check ssl.key.password",
@@ -175,6 +181,7 @@ fn what_cannot_be_used_is_refused_with_the_remedy() {
     let leaf = ("ssl.keystore.location", "leaf.pem");
     let key = ("ssl.key.location", "key.pem");
     let foreign = TestAuthority::new("other").issue("other", &[]).key_pem;
+
     check_refused(
         &[leaf, ("ssl.keystore.key", &foreign)],
         ErrorKind::KeyMismatch,
@@ -187,6 +194,7 @@ fn what_cannot_be_used_is_refused_with_the_remedy() {
         ErrorKind::Format,
         "no certificate",
     );
+
     for legacy_key in ["key-pbes1.pem", "key-traditional.pem"] {
         check_refused(
             &[leaf, (key.0, legacy_key), KEY_PASSWORD],
@@ -200,6 +208,7 @@ fn what_cannot_be_used_is_refused_with_the_remedy() {
         ErrorKind::Unreadable,
         "missing.pem",
     );
+
     let misplaced = store_options(&[(key.0, &foreign)])
         .load_identity()
         .unwrap_err();
@@ -220,6 +229,7 @@ fn a_store_that_is_cut_short_is_refused() {
         key_password: Some(&key),
     };
     let certificates = StoreRequest::Certificates { password: None };
+
     for (name, request) in [
         ("keytool.jks", keys),
         ("openssl.p12", keys),

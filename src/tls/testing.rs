@@ -104,6 +104,7 @@ fn generate_key() -> KeyPair {
 fn end_entity_params(common_name: &str, hosts: &[&str]) -> CertificateParams {
     let hosts: Vec<String> = hosts.iter().map(|host| (*host).to_owned()).collect();
     let mut parameters = CertificateParams::new(hosts).expect("hosts are ASCII");
+
     parameters.distinguished_name = DistinguishedName::new();
     parameters
         .distinguished_name

@@ -47,11 +47,13 @@ impl TrustStore {
             .iter()
             .filter_map(|der| CertificateInfo::parse(der).ok());
         let certificates = certificates.collect();
+
         for der in &encoded {
             let corrupt =
                 |error| Error::invalid_format(format!("a certificate is corrupt ({error})"));
             RootCertStore::empty().add(der.clone()).map_err(corrupt)?;
         }
+
         Self::from_entries(encoded, certificates)
             .ok_or_else(|| Error::invalid_format("there is no certificate"))
     }
@@ -123,6 +125,7 @@ impl TrustStore {
                 .into_iter()
                 .filter(|der| trust_role(der) != TrustRole::EndEntity),
         );
+
         (!entries.is_empty()).then(|| Self {
             roots: Arc::new(roots),
             entries: Arc::new(entries),

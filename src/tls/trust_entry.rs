@@ -48,6 +48,7 @@ impl TrustEntry {
         else {
             return None;
         };
+
         let role = match rest
             .iter()
             .find(|field| field.starts_with(&[EXTENSIONS_TAG]))
@@ -58,6 +59,7 @@ impl TrustEntry {
             None if !has_version && issuer == subject => TrustRole::AmbiguousAuthority,
             None => TrustRole::EndEntity,
         };
+
         Some(Self {
             role: match role {
                 TrustRole::AmbiguousAuthority if issuer != subject => TrustRole::Authority,
@@ -88,6 +90,7 @@ fn role_from_extensions(extensions: &[u8]) -> der::Result<TrustRole> {
                 .as_bytes(),
         )
     };
+
     let constraints = find(BasicConstraints::OID)
         .map(Vec::<AnyRef<'_>>::from_der)
         .transpose()?;
@@ -96,6 +99,7 @@ fn role_from_extensions(extensions: &[u8]) -> der::Result<TrustRole> {
         .flatten()
         .next()
         .is_some_and(|ca| ca.decode_as::<bool>() == Ok(true));
+
     let usage = find(KeyUsage::OID).map(AnyRef::from_der).transpose()?;
     // A bit string starts with the count of its unused bits.
     let may_sign_certificates = usage.map(|bits| {
@@ -103,6 +107,7 @@ fn role_from_extensions(extensions: &[u8]) -> der::Result<TrustRole> {
             .get(1)
             .is_some_and(|byte| byte & KEY_CERT_SIGN_BIT != 0)
     });
+
     let is_for_connections = find(SubjectAltName::OID)
         .or(find(ExtendedKeyUsage::OID))
         .is_some();

@@ -74,6 +74,7 @@ impl ClientVerifier {
         else {
             return false;
         };
+
         let roots = cluster_authority.roots();
         let algorithms = provider().signature_verification_algorithms.all;
         matches!(
@@ -147,6 +148,7 @@ impl ClientCertVerifier for ClientVerifier {
                     .map(drop)
             })?;
         }
+
         Ok(ClientCertVerified::assertion())
     }
 
@@ -172,6 +174,7 @@ impl ServerCertVerifier for ServerVerifier {
             None => (ParsedCertificate::try_from(leaf)?, provider()),
         };
         let algorithms = provider.signature_verification_algorithms.all;
+
         verify_leaf(&self.trust, leaf, now, || {
             verify_server_cert_signed_by_trust_anchor(
                 &parsed,
@@ -199,9 +202,11 @@ fn verify_leaf(
     check_chain: impl FnOnce() -> Result<(), Error>,
 ) -> Result<(), Error> {
     ParsedCertificate::try_from(to_version_3(leaf).as_ref().unwrap_or(leaf))?;
+
     if trust.contains(leaf) {
         return Ok(check_validity_period(leaf, now)?);
     }
+
     let is_self_issued =
         || TrustEntry::parse(leaf).is_some_and(|entry| entry.issuer == entry.subject);
     check_chain().map_err(|error| match error {
@@ -220,6 +225,7 @@ fn check_validity_period(leaf: &[u8], time: UnixTime) -> Result<(), CertificateE
     let to_unix_time = |timestamp: TimestampMs| {
         UnixTime::since_unix_epoch(Duration::from_millis(timestamp.0.unsigned_abs()))
     };
+
     match (
         to_unix_time(certificate.not_before),
         to_unix_time(certificate.not_after),

@@ -23,6 +23,7 @@ fn make_certificate(
     let mut parameters = CertificateParams::default();
     parameters.distinguished_name.push(DnType::CommonName, name);
     change(&mut parameters);
+
     let key = KeyPair::generate().unwrap();
     match issuer {
         Some(issuer) => Signer::signed_by(parameters, key, issuer).unwrap(),
@@ -42,11 +43,13 @@ fn check(entry: &CertificateDer<'static>, leaf: &CertificateDer<'_>, expected: &
     let chain = [entry.clone()];
     let now = UnixTime::now();
     let client = ClientVerifier::new(&trust).verify_client_cert(leaf, &chain, now);
+
     let verifier = ServerVerifier {
         trust,
         checks_host_name: false,
     };
     let server = verifier.verify_server_cert(leaf, &chain, &server_name("a").unwrap(), &[], now);
+
     for refusal in [client.err(), server.err()] {
         let message = refusal.map_or("passes".into(), |error| {
             explain_error(&std::io::Error::other(error))
@@ -73,6 +76,7 @@ fn each_entry_vouches_for_itself_and_only_an_authority_for_others() {
             let entry = make_certificate("billing", issuer, |p| {
                 (p.is_ca, p.key_usages) = (is_ca, usages.to_vec())
             });
+
             check(entry.der(), entry.der(), "passes");
             check(
                 entry.der(),
@@ -85,6 +89,7 @@ fn each_entry_vouches_for_itself_and_only_an_authority_for_others() {
                 UNTRUSTED,
             );
             check(entry.der(), root.der(), UNTRUSTED);
+
             let is_ambiguous = is_ca == AUTHORITY && usages.is_empty() && issuer.is_none();
             assert_eq!(
                 trust_store_with(entry.der()).ambiguous_authorities().len(),
@@ -110,12 +115,15 @@ fn an_entry_with_corrupt_names_is_no_authority() {
 fn an_entry_still_needs_its_dates_and_the_host_s_name() {
     let expired = make_certificate("a", None, |p| p.not_after = date_time_ymd(2000, 1, 1));
     check(expired.der(), expired.der(), "expired on 2000");
+
     let early = make_certificate("a", None, |p| p.not_before = date_time_ymd(4000, 1, 1));
     check(early.der(), early.der(), "not valid before 4000");
+
     let version_1 =
         CertificateDer::from_pem_slice(include_bytes!("fixtures/version1.pem")).unwrap();
     check(&version_1, &version_1, "passes");
     assert!(trust_store_with(&version_1).roots().is_empty());
+
     let leaf = CertificateDer::from_pem_slice(include_bytes!("fixtures/leaf.pem")).unwrap();
     let verifier = ServerVerifier {
         trust: trust_store_with(&leaf),
@@ -146,8 +154,10 @@ fn a_leaf_of_version_1_needs_its_issuer_its_signature_and_its_dates() {
     let leaf = parse(include_str!("fixtures/version1.pem"));
     let middle = parse(include_str!("fixtures/middle.pem"));
     let root = parse(include_str!("fixtures/root.pem"));
+
     check(&middle, &leaf, "passes");
     check(&root, &leaf, UNTRUSTED);
+
     let verifier = ClientVerifier::new(&trust_store_with(&root));
     let passes = |leaf: &[u8], issuer: &CertificateDer<'_>, time| {
         let issuers = std::slice::from_ref(issuer);
@@ -157,6 +167,7 @@ fn a_leaf_of_version_1_needs_its_issuer_its_signature_and_its_dates() {
     };
     let now = UnixTime::now();
     assert!(passes(&leaf, &middle, now));
+
     let namesake = make_certificate("middle", None, |p| p.is_ca = AUTHORITY);
     assert!(!passes(&leaf, namesake.der(), now));
     assert!(!passes(&to_version_3(&leaf).unwrap(), &middle, now));
@@ -164,6 +175,7 @@ fn a_leaf_of_version_1_needs_its_issuer_its_signature_and_its_dates() {
         let time = UnixTime::since_unix_epoch(Duration::from_secs(seconds));
         assert!(!passes(&leaf, &middle, time));
     }
+
     for index in 0..leaf.len() {
         let mut altered = leaf.to_vec();
         altered[index] ^= 1;

@@ -30,6 +30,7 @@ pub(crate) fn to_version_3(certificate: &[u8]) -> Option<CertificateDer<'static>
     if fields.len() != VERSION_1_FIELD_COUNT || fields.first()?.starts_with(&[VERSION_TAG]) {
         return None;
     }
+
     fields.insert(0, VERSION_3_FIELD.to_vec());
     *signed = encode_sequence(&fields)?;
     encode_sequence(&parts).map(Into::into)

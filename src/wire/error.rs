@@ -80,6 +80,7 @@ impl fmt::Display for Error {
         } else {
             self.message
         };
+
         write!(f, "{message}: {description} (byte {})", self.position)
     }
 }

@@ -251,6 +251,7 @@ impl OrderConstraint {
         if low < high || self.allows_equal && low == high {
             return None;
         }
+
         let requirement = if self.allows_equal {
             "must not be above"
         } else {
@@ -267,6 +268,7 @@ fn connection_lockout(value_of: impl Fn(&str) -> Option<String>) -> Option<Contr
     // This only names the two configs. Their values are not compared.
     static BOTH: OrderConstraint =
         below(ConnectionLimits::PER_ADDRESS, ConnectionLimits::OVERRIDES);
+
     let overrides = ConnectionLimits::parse_overrides(&value_of(BOTH.high)?)?;
     let is_closed = value_of(BOTH.low)? == "0" && overrides.values().all(|count| *count == 0);
     is_closed.then(|| {
@@ -281,6 +283,7 @@ impl ConfigLayers<'_> {
     /// Returns the constraints that the effective broker configs violate.
     pub(crate) fn broker_contradictions(&self) -> Vec<Contradiction> {
         let value = |name: &str| self.broker_value(broker_definition(name)?);
+
         // Enforce only limits that are set explicitly, because earlier versions had no limits.
         let is_explicit_limit = |name: &str| {
             let is_limit = matches!(name.split('.').nth(2), Some("min" | "max"));
@@ -290,6 +293,7 @@ impl ConfigLayers<'_> {
         let limits = GROUP_DEFAULT_CONSTRAINTS.iter().filter(|constraint| {
             is_explicit_limit(constraint.low) || is_explicit_limit(constraint.high)
         });
+
         let constraints = BROKER_CONSTRAINTS.iter().chain(limits);
         constraints
             .filter_map(|constraint| constraint.violation(value))
@@ -331,6 +335,7 @@ mod tests {
         assert!(layers.broker_contradictions().is_empty());
         assert!(layers.topic_contradictions(&Configs::new()).is_empty());
         assert!(layers.group_contradictions(&Configs::new()).is_empty());
+
         // These configs are older than their limits, so a default limit must not reject them.
         let set = |name: &str, value: &str| {
             let brokers = Configs::from([(name.to_owned(), value.to_owned())]);
@@ -343,6 +348,7 @@ mod tests {
         assert_eq!(set("group.consumer.session.timeout.ms", "30000"), 0);
         assert_eq!(set("group.consumer.min.session.timeout.ms", "100000"), 1);
         assert_eq!(set("max.connections.per.ip", "0"), 1);
+
         for constraint in GROUP_CONSTRAINTS {
             let is_known =
                 |name| find_group_definition(name).is_some() || broker_definition(name).is_some();

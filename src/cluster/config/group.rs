@@ -274,6 +274,7 @@ mod tests {
             let default = definition.default.expect("a default");
             let parsed = definition.parse(default);
             assert_eq!(parsed.as_deref(), Ok(default), "{}", definition.name);
+
             for (name, _) in definition.synonyms {
                 let synonym = broker_definition(name).expect("a broker's configuration");
                 assert_eq!(synonym.default, definition.default, "{}", definition.name);

@@ -73,6 +73,7 @@ impl<'a> ConfigLayers<'a> {
             Some(_) => value_in(cluster).map(String::as_str),
             None => self.local.and_then(|local| local.get(definition.name)),
         };
+
         let layers = [
             (
                 ConfigSource::DynamicBroker,
@@ -144,6 +145,7 @@ impl<'a> ConfigLayers<'a> {
                 raw_value: value.clone(),
                 value,
             });
+
         let layers = if is_pinned_by_tiering(configs, definition.name) {
             Self::default()
         } else {
@@ -160,6 +162,7 @@ impl<'a> ConfigLayers<'a> {
                     raw_value,
                 })
         });
+
         let default = definition.default.map(|value| LayerValue {
             source: ConfigSource::Default,
             name: definition.name,
@@ -168,6 +171,7 @@ impl<'a> ConfigLayers<'a> {
         });
         // The synonyms have the same default, so it must not be listed twice.
         let default = default.filter(|_| definition.synonyms.is_empty());
+
         explicit.into_iter().chain(inherited).chain(default)
     }
 }

@@ -67,6 +67,7 @@ impl StaticBrokerConfig {
             };
             return refuse(format!("there is no broker configuration {name}{hint}"));
         };
+
         if definition.access == ConfigAccess::Informational
             || name == CORDONED_LOG_DIRS && !value.trim().is_empty()
         {
@@ -75,6 +76,7 @@ impl StaticBrokerConfig {
                 definition.documentation
             ));
         }
+
         match definition.parse(value) {
             Ok(value) => self.configs.insert(definition.name, value),
             Err(message) => return refuse(message),
@@ -118,6 +120,7 @@ mod tests {
         let mut local = StaticBrokerConfig::new(NodeId(1));
         local.set("num.partitions", " 3 ").unwrap();
         assert_eq!(local.get("num.partitions"), Some("3"));
+
         let error = local.set("num.partition", "3").unwrap_err();
         assert!(
             error.message.contains("did you mean num.partitions?"),
@@ -127,6 +130,7 @@ mod tests {
         assert!(error.message.contains("at least 1"), "{error}");
         let error = local.set("log.dirs", "/tmp").unwrap_err();
         assert!(error.message.contains("cannot be set"), "{error}");
+
         local.set_informational("log.dirs", "/tmp");
         assert_eq!(local.get("log.dirs"), Some("/tmp"));
     }
@@ -136,11 +140,14 @@ mod tests {
         let mut local = StaticBrokerConfig::new(NodeId(1));
         let heartbeat = "group.consumer.heartbeat.interval.ms";
         let session = "group.consumer.session.timeout.ms";
+
         local.set(heartbeat, "60000").unwrap();
         let error = local.check().unwrap_err();
         assert!(error.message.contains(session), "{error}");
+
         local.set(session, "60000").unwrap();
         assert!(local.check().is_err());
+
         local.set(session, "60001").unwrap();
         assert_eq!(local.check(), Ok(()));
     }

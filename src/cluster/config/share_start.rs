@@ -32,6 +32,7 @@ fn parse_iso_duration(text: &str) -> Option<Duration> {
         Some(_) => return None,
         None => (text, ""),
     };
+
     let mut total = Duration::ZERO;
     let mut has_part = false;
     let parts = [
@@ -48,9 +49,11 @@ fn parse_iso_duration(text: &str) -> Option<Duration> {
             rest = after;
             has_part = true;
         }
+
         if !rest.is_empty() {
             return None;
         }
     }
+
     has_part.then_some(total)
 }

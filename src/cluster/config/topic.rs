@@ -403,6 +403,7 @@ mod tests {
             );
             let resolved = ConfigLayers::default().resource_value(&BTreeMap::new(), definition);
             assert_eq!(resolved, default, "{}", definition.name);
+
             for (name, factor) in definition.synonyms {
                 let synonym = broker_definition(name).expect("a broker's configuration");
                 // Kafka accepts a retention of 0 for a topic, but not as the broker's default.

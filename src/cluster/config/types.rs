@@ -113,6 +113,7 @@ impl ConfigDefinition {
             ConfigType::List => list_elements(text).collect::<Vec<_>>().join(","),
             ConfigType::String | ConfigType::Password => text.to_string(),
         };
+
         self.validate(&normalized)
             .map_err(|reason| self.invalid_value_message(value, &reason))?;
         Ok(normalized)
@@ -143,6 +144,7 @@ impl ConfigDefinition {
             let unit_hint = unit.map_or(String::new(), |unit| format!(", or {}", unit.example()));
             self.invalid_value_message(value, &format!("a whole number is expected{unit_hint}"))
         })?;
+
         if number < min || number > max {
             return Err(
                 self.invalid_value_message(value, &format!("it must be from {min} to {max}"))

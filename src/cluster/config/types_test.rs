@@ -100,9 +100,11 @@ fn times_and_sizes_may_have_a_unit() {
         let parsed = named(name).parse(value);
         assert_eq!(parsed.as_deref().ok(), expected, "{name} {value}");
     };
+
     check("retention.ms", "7d", Some("604800000"));
     check("retention.bytes", "10GiB", Some("10737418240"));
     check("log.retention.hours", "7d", Some("168"));
+
     check("retention.ms", "7GiB", None);
     check("num.partitions", "7d", None);
 }
@@ -151,6 +153,7 @@ fn words_are_those_of_the_table() {
         ConfigValidator::Only("false", "nothing is tiered"),
         &[("False", Some("false")), ("true", None)],
     );
+
     let only = definition(
         ConfigType::Boolean,
         ConfigValidator::Only("false", "nothing is tiered"),

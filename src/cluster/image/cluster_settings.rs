@@ -58,6 +58,7 @@ impl MetadataImage {
                     .then(|| self.awaited_files_warning()),
             );
         };
+
         let node = self.local.node();
         let values = self.local.cluster_wide_values();
         let mut warnings = Vec::new();
@@ -78,6 +79,7 @@ impl MetadataImage {
                     "its configuration gives {name}={local_value}, but the cluster has recorded {cluster_value}: {advice}"
                 ));
             }
+
             let local_value = self
                 .broker_configs(node)
                 .and_then(|configs| setting.value_in(configs));
@@ -91,6 +93,7 @@ impl MetadataImage {
                 ));
             }
         }
+
         warnings
     }
 

@@ -16,8 +16,10 @@ impl MetadataImage {
             .flatten()
             .flat_map(|configs| legacy_value_errors(configs, broker_definition))
             .collect();
+
         let contradictions = layers.broker_contradictions();
         warnings.extend(contradictions.into_iter().map(|(_, message)| message));
+
         for topic in self.topics().filter(|topic| !topic.configs().is_empty()) {
             let violations = layers.topic_contradictions(topic.configs()).into_iter();
             // Violations that the topic only inherits have been reported above.
@@ -29,6 +31,7 @@ impl MetadataImage {
                 violations.chain(legacy_value_errors(topic.configs(), find_topic_definition));
             warnings.extend(messages.map(|message| format!("topic {}: {message}", topic.name)));
         }
+
         warnings.truncate(CONFIG_WARNINGS_MAX);
         warnings
     }

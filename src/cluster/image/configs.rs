@@ -33,6 +33,7 @@ impl MetadataImage {
                 };
             }
         };
+
         match &changed.scope {
             ConfigScope::Topic(id) => {
                 let topic = self.topics.get_mut(id).expect("the topic exists");
@@ -40,6 +41,7 @@ impl MetadataImage {
                 apply_to(&mut topic.configs);
                 protect_internal_topic(&topic.name, &mut topic.configs);
                 topic.settings = TopicSettings::resolve(&topic.configs, &self.layers());
+
                 self.track_tiered_topic(&topic);
                 self.topics.insert(*id, Arc::new(topic));
                 return MetadataChange::TopicConfigured { topic: *id };
@@ -61,6 +63,7 @@ impl MetadataImage {
                 }
             }
         }
+
         self.recompute_settings();
         MetadataChange::BrokersConfigured
     }
@@ -76,6 +79,7 @@ impl MetadataImage {
     /// broker configs.
     pub(super) fn recompute_settings(&mut self) {
         self.settings = BrokerSettings::resolve(&self.layers());
+
         let mut topics = std::mem::take(&mut self.topics);
         for topic in topics.values_mut() {
             let settings = TopicSettings::resolve(&topic.configs, &self.layers());

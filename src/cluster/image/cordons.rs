@@ -52,8 +52,10 @@ mod tests {
         let observed = ObservedState::default();
         let node = NodeId(2);
         let cordon = [set(CORDONED_LOG_DIRS, "*")];
+
         let for_all = plan_configs(&image, &ConfigResource::Brokers, &cordon, false);
         assert_eq!(for_all.unwrap_err().kind, ErrorKind::InvalidRequest);
+
         let records = plan_configs(&image, &ConfigResource::Broker(node), &cordon, false);
         let _ = apply(&mut image, &records.unwrap());
 
@@ -75,12 +77,14 @@ mod tests {
             ..spec("u", 1)
         };
         assert_eq!(refusal(three), ErrorKind::InvalidReplicationFactor);
+
         let assignments = vec![(PartitionIndex(0), vec![node])];
         let named = TopicSpec {
             assignments,
             ..spec("u", -1)
         };
         assert_eq!(refusal(named), ErrorKind::InvalidReplicaAssignment);
+
         let reassignment = Reassignment {
             topic: "t".into(),
             partition: PartitionIndex(0),

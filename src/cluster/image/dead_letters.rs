@@ -39,8 +39,10 @@ impl MetadataImage {
             let definition = broker_definition(name).expect("the config is in the table");
             layers.broker_value(definition).unwrap_or_default()
         };
+
         let prefix = broker_value(TOPIC_NAME_PREFIX);
         let enable = topic_definition(DEAD_LETTER_ENABLE);
+
         let message = match self.topic_named(name) {
             _ if !name.starts_with(&prefix) => {
                 format!(

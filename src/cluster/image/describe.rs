@@ -88,6 +88,7 @@ impl MetadataImage {
                 .unzip();
             describe_config(definition, values, synonyms)
         };
+
         definitions.iter().map(describe).collect()
     }
 
@@ -100,6 +101,7 @@ impl MetadataImage {
             local: (node == self.local().node()).then(|| self.local()),
             ..self.layers()
         };
+
         let describe = |definition: &'static ConfigDefinition| {
             let (values, synonyms) = layers
                 .broker_values(definition)
@@ -114,6 +116,7 @@ impl MetadataImage {
                 .unzip();
             describe_config(definition, values, synonyms)
         };
+
         self.with_decompression_limit(broker_definitions().iter().map(describe).collect())
     }
 
@@ -148,6 +151,7 @@ fn describe_config(
     if sensitive {
         synonyms.iter_mut().for_each(|synonym| synonym.value = None);
     }
+
     DescribedConfig {
         name: definition.name,
         value: values.into_iter().next().filter(|_| !sensitive),

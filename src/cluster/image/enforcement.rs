@@ -85,16 +85,19 @@ impl MetadataImage {
         if self.feature_level() < LEVEL_OF_ENFORCEMENT || !self.has_acl_modes() {
             return Vec::new();
         }
+
         let record = |key: &str, value| {
             MetadataRecord::Policy(PolicyChange::Entry(SecurityEntry {
                 key: key.to_owned(),
                 value,
             }))
         };
+
         let member_keys: Vec<String> = self.nodes().map(|node| acl_mode_key(node.id)).collect();
         let modes = self.security_entries().with_prefix(ACL_MODE_KEY_PREFIX);
         let removed = modes.filter(|(key, _)| member_keys.iter().all(|member| member != key));
         let mut records: Vec<MetadataRecord> = removed.map(|(key, _)| record(key, None)).collect();
+
         match self.acl_scope() {
             None if self.nodes_with_acl_mode(NodeAclMode::Enforcing).len() == member_keys.len() => {
                 records.push(record(
@@ -107,6 +110,7 @@ impl MetadataImage {
             }
             _ => {}
         }
+
         records
     }
 

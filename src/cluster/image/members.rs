@@ -89,6 +89,7 @@ impl MetadataImage {
             let partitions = self.topics.values().flat_map(|topic| &topic.partitions);
             self.load.recount_node(node.id, node.cores, partitions);
         }
+
         self.update_peak_node_count(self.nodes.len());
     }
 
@@ -150,9 +151,11 @@ impl MetadataImage {
         let partition =
             position.and_then(|position| Arc::make_mut(topic).partitions.get_mut(position));
         let partition = partition.expect("the partition exists");
+
         self.load.remove(partition);
         change(partition);
         self.load.add(partition);
+
         for member in partition.members() {
             self.next_replica = self.next_replica.max(member.id + 1);
         }
@@ -160,6 +163,7 @@ impl MetadataImage {
             Some(_) => self.moving.insert((id, index)),
             None => self.moving.remove(&(id, index)),
         };
+
         MetadataChange::PartitionMoved {
             topic: id,
             partition: index,

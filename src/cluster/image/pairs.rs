@@ -107,6 +107,7 @@ impl MetadataImage {
                 return MetadataChange::TopicConfigured { topic: id };
             }
         }
+
         MetadataChange::Nothing
     }
 
@@ -120,6 +121,7 @@ impl MetadataImage {
         for (pattern, unmirrored) in &self.pairs.patterns {
             changes.push(PairChange::SetPattern(pattern.clone(), unmirrored.clone()));
         }
+
         for topic in self
             .topics()
             .filter(|topic| !topic.source_settings.is_empty())
@@ -130,6 +132,7 @@ impl MetadataImage {
                 ..MirrorSettingsUpdate::default()
             }));
         }
+
         changes
     }
 }

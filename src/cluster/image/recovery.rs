@@ -46,6 +46,7 @@ impl MetadataImage {
         snapshot
             .config_files
             .retain(|file| file.node == survivor.node);
+
         if snapshot.cluster_settings.is_some() && !self.has_always_been_single_node() {
             // Per-broker values of cluster-wide settings were ignored so far. Drop them, or they
             // would take effect on a single node.
@@ -53,20 +54,25 @@ impl MetadataImage {
                 configs.retain(|name, _| !is_cluster_wide(name));
             }
         }
+
         protect_objects(&mut snapshot);
         snapshot.offset_floors = offset_floors;
+
         snapshot.admitted.clear();
         snapshot.voters = vec![survivor];
         snapshot.learners = Vec::new();
         // This resets the default replication factor to 1.
         snapshot.peak_node_count = 1;
+
         snapshot
             .features
             .insert(LEVEL_FEATURE.into(), FEATURE_LEVEL_MAX);
         snapshot.reconfiguration_count = snapshot.reconfiguration_count.max(epoch) + 1;
         snapshot.members_epoch = snapshot.reconfiguration_count;
+
         snapshot.next_producer += PRODUCER_IDS_SKIPPED;
         snapshot.next_replica = snapshot.next_replica.max(survivor.id + 1);
+
         for partition in snapshot.topics.iter_mut().flat_map(|t| &mut t.partitions) {
             let id = replica_of(partition.group).unwrap_or(snapshot.next_replica);
             snapshot.next_replica = snapshot.next_replica.max(id + 1);
@@ -76,6 +82,7 @@ impl MetadataImage {
             }];
             partition.moving = None;
         }
+
         MetadataRecord::Snapshot(Box::new(snapshot))
     }
 }
@@ -111,6 +118,7 @@ mod tests {
                 ..spec("orders", 2)
             },
         );
+
         let partition = &image.topic(id(1)).unwrap().partitions()[0];
         let group = partition.group;
         let index = partition.index;
@@ -126,6 +134,7 @@ mod tests {
             },
         };
         let _ = apply(&mut image, &[moving]);
+
         let survivor = voter(1);
         let other = ClusterId([6; 16]);
         let leaving = NodeRegistration {
@@ -133,12 +142,14 @@ mod tests {
             ..node(1)
         };
         let _ = apply(&mut image, &[MetadataRecord::Node(leaving)]);
+
         // The survivor's log has an older replica id than the metadata lists for this partition.
         let record = image.single_node_snapshot(other, survivor, 70, Vec::new(), |queried| {
             (queried == group).then_some(90)
         });
         let mut alone = image.clone();
         let _ = alone.apply(&record);
+
         assert_eq!(alone.cluster_id(), Some(other));
         assert_eq!(
             (alone.voters(), alone.learners()),
@@ -146,6 +157,7 @@ mod tests {
         );
         let nodes: Vec<_> = alone.nodes().map(|node| (node.id, node.state)).collect();
         assert_eq!(nodes, [(survivor.node, NodeState::Active)]);
+
         let topic = alone.topic_named("orders").unwrap();
         let replicas = topic.partitions().iter().map(|p| p.replicas.clone());
         let member = |id| {
@@ -156,6 +168,7 @@ mod tests {
         };
         assert_eq!(replicas.collect::<Vec<_>>(), [member(90), member(91)]);
         assert_eq!((alone.moves().count(), alone.members_epoch()), (0, 71));
+
         // Ids that the lost nodes may have assigned are not reused.
         assert!(alone.next_replica() > 91 && alone.next_producer() > image.next_producer());
         assert!(alone.next_node() > NodeId(2));

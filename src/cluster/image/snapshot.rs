@@ -25,6 +25,7 @@ impl MetadataImage {
         };
         let pinned = self.topics().filter(|topic| topic.is_pinned);
         let mirror = |topic: &TopicImage| Some((topic.id, topic.mirror.clone()?));
+
         MetadataSnapshot {
             cluster_id: self.cluster_id,
             nodes: self.nodes.values().cloned().collect(),
@@ -59,6 +60,7 @@ impl MetadataImage {
     pub(super) fn restore(&mut self, snapshot: &MetadataSnapshot) {
         let mut image = MetadataImage::new(Arc::clone(&self.local));
         image.cluster_id = snapshot.cluster_id;
+
         for node in &snapshot.nodes {
             image.register_node(node);
         }
@@ -73,6 +75,7 @@ impl MetadataImage {
         image.reconfiguration_count = snapshot.reconfiguration_count;
         image.members_epoch = snapshot.members_epoch;
         image.peak_node_count = snapshot.peak_node_count;
+
         image.broker_defaults = snapshot.broker_defaults.clone();
         image.broker_configs = snapshot.broker_configs.clone();
         image.group_configs.clone_from(&snapshot.group_configs);
@@ -83,6 +86,7 @@ impl MetadataImage {
             .clone_from(&snapshot.cluster_settings);
         image.settings = BrokerSettings::resolve(&image.layers());
         image.features = snapshot.features.clone();
+
         // Topics come after the nodes and the broker configs, from which their load and their
         // settings are derived.
         for topic in &snapshot.topics {
@@ -100,6 +104,7 @@ impl MetadataImage {
         for topic in &snapshot.pinned {
             let _ = image.set_pinned(*topic, true);
         }
+
         assert!(
             image.next_group <= snapshot.next_group,
             "ids are never reused"
@@ -111,8 +116,10 @@ impl MetadataImage {
         image.next_group = snapshot.next_group;
         image.next_replica = snapshot.next_replica;
         image.next_producer = snapshot.next_producer;
+
         image.policy = snapshot.policy.clone();
         image.tier = Arc::new(snapshot.tier.clone());
+
         *self = image;
     }
 }

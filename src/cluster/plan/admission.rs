@@ -53,6 +53,7 @@ pub fn plan_admit(
     {
         return refuse(format!("{request:?} is not a valid request to join"));
     }
+
     let members = image.metadata_replicas();
     if members
         .iter()
@@ -60,6 +61,7 @@ pub fn plan_admit(
     {
         return Ok(Vec::new());
     }
+
     // An earlier admission under this name has never registered, and its directory was emptied. The
     // new admission replaces it.
     let mut unregistered = image.admitted();
@@ -67,6 +69,7 @@ pub fn plan_admit(
     let superseded = superseded.map(|admitted| admitted.node);
     let is_superseded = |node: NodeId| Some(node) == superseded;
     let mut others = members.iter().filter(|m| !is_superseded(m.replica.node));
+
     // A leaving node that has lost its directory never returns, so a new node may take its name.
     let stays = |member: &&MetadataReplica| {
         let node = image.node(member.replica.node);
@@ -81,6 +84,7 @@ pub fn plan_admit(
              `corelog cluster remove {node}` frees the name for a new node"
         ));
     }
+
     // Below this level, each node deletes records by its own configuration file, and a new
     // machine's file may have any values. A replacement is still admitted, because the upgrade
     // can't be finalized while a member is down.
@@ -92,13 +96,16 @@ pub fn plan_admit(
             image.feature_level()
         ));
     }
+
     if others.clone().count() >= MEMBERS_MAX {
         return refuse(format!("a cluster has at most {MEMBERS_MAX} nodes"));
     }
+
     let node = request.node.unwrap_or(image.next_node());
     if image.node(node).is_some() || others.any(|member| member.replica.node == node) {
         return refuse(format!("this cluster has a node {node} already"));
     }
+
     let mut records: Vec<MetadataRecord> = superseded
         .map(MetadataRecord::NodeRemoved)
         .into_iter()
@@ -136,6 +143,7 @@ impl MetadataImage {
                 incarnation,
             }
         };
+
         let replicas = self.voters().iter().chain(self.learners());
         replicas.map(member).collect()
     }

@@ -16,6 +16,7 @@ fn join_request(name: &str, incarnation: u64) -> AdmissionRequest {
 fn admit(image: &mut MetadataImage, request: &AdmissionRequest) -> (i32, u64) {
     let records = plan_admit(image, request).unwrap();
     let _ = apply(image, &records);
+
     let members = image.metadata_replicas();
     let mut matching = members
         .iter()
@@ -35,12 +36,14 @@ fn assert_refused(image: &MetadataImage, request: &AdmissionRequest, fragment: &
 fn a_repeated_request_gets_the_same_ids() {
     let mut image = cluster(3);
     let replica = image.next_replica();
+
     let first = admit(&mut image, &join_request("d:9292", 77));
     assert_eq!(first, (3, replica));
     assert_eq!(
         plan_admit(&image, &join_request("d:9292", 77)),
         Ok(Vec::new())
     );
+
     // The ids also stay after the node has registered.
     let registered = NodeRegistration {
         peers: Some(crate::NodeEndpoint {
@@ -59,6 +62,7 @@ fn a_repeated_request_gets_the_same_ids() {
         &join_request("d:9292", 78),
         "another data directory",
     );
+
     // Another node is admitted although its random incarnation looks like a successor of the first.
     let other = join_request("e:9292", corelog_base::next_incarnation(77, 1));
     assert_eq!(admit(&mut image, &other), (4, replica + 1));
@@ -73,6 +77,7 @@ fn a_directory_that_was_emptied_before_it_registered_is_forgotten() {
         (4, replica + 1)
     );
     assert_eq!(image.learners().len(), 1);
+
     // The same holds if the node requests its earlier id.
     let mut again = join_request("d:9292", 79);
     again.node = Some(NodeId(4));
@@ -95,6 +100,7 @@ fn a_node_that_leaves_gives_its_name_to_a_new_one() {
     };
     let _ = apply(&mut image, &[MetadataRecord::Node(lost.clone())]);
     assert_refused(&image, &join_request("c:9292", 78), "cluster remove 0");
+
     let leaving = NodeRegistration {
         state: NodeState::Leaving,
         ..lost
@@ -110,10 +116,13 @@ fn an_id_belongs_to_one_node() {
         node: Some(NodeId(node)),
         ..join_request("d:9292", 77)
     };
+
     assert_refused(&image, &with_id(2), "has a node 2 already");
     assert_refused(&image, &with_id(-1), "not a valid request to join");
+
     assert_eq!(admit(&mut image, &with_id(9)).0, 9);
     assert_eq!(admit(&mut image, &join_request("e:9292", 78)).0, 10);
+
     let _ = image.apply(&MetadataRecord::NodeRemoved(NodeId(9)));
     assert_eq!(admit(&mut image, &join_request("f:9292", 79)).0, 11);
 }
@@ -136,6 +145,7 @@ fn every_node_must_know_that_members_change() {
     let voters = [voter(0), voter(1)];
     let first = crate::plan_bootstrap(&image, crate::ClusterId([5; 16]), &voters);
     let _ = apply(&mut image, &first);
+
     let _ = apply(&mut image, &[MetadataRecord::Node(node(0))]);
     assert_eq!(plan_automatic_upgrade(&image), []);
     assert_refused(
@@ -143,6 +153,7 @@ fn every_node_must_know_that_members_change() {
         &join_request("d:9292", 77),
         "node 1 has not started yet",
     );
+
     let old = NodeRegistration {
         supported_levels: 2..=2,
         ..node(1)
@@ -157,6 +168,7 @@ fn every_node_must_know_that_members_change() {
         &join_request("d:9292", 77),
         "node 1 runs an older version",
     );
+
     let new = NodeRegistration {
         supported_levels: 2..=3,
         ..node(1)
@@ -173,6 +185,7 @@ fn every_node_must_know_that_members_change() {
         &join_request("d:9292", 77),
         "cluster upgrade finalize",
     );
+
     // A node with a lost disk can still be replaced.
     let lost = NodeRegistration {
         peers: "d:9292".parse().ok(),
@@ -181,6 +194,7 @@ fn every_node_must_know_that_members_change() {
     };
     let _ = apply(&mut image, &[MetadataRecord::Node(lost)]);
     admit(&mut image, &join_request("d:9292", 77));
+
     let message = plan_register_node(&image, &old).unwrap_err().message;
     assert!(message.contains("start a newer one"), "{message}");
 }
@@ -190,6 +204,7 @@ fn every_node_must_know_that_members_change() {
 fn a_node_that_never_came_can_be_removed() {
     let mut image = cluster(3);
     let (node, _) = admit(&mut image, &join_request("d:9292", 77));
+
     let leaving = NodeState::Leaving;
     let records =
         plan_node_state(&image, &ObservedState::default(), NodeId(node), leaving).unwrap();
@@ -201,6 +216,7 @@ fn a_node_that_never_came_can_be_removed() {
             .iter()
             .all(|member| member.replica.node != NodeId(node))
     );
+
     let (next, _) = admit(&mut image, &join_request("d:9292", 78));
     assert_eq!(next, node + 1, "no id is used twice");
 }

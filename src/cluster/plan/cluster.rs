@@ -56,6 +56,7 @@ pub fn plan_automatic_upgrade(image: &MetadataImage) -> Vec<MetadataRecord> {
     if voters.any(|voter| image.node(voter.node).is_none()) {
         return Vec::new();
     }
+
     let automatic_max = if image.feature_level() <= *SUPPORTED_FEATURE_LEVELS.start() {
         FEATURE_LEVEL_MAX
     } else {
@@ -63,6 +64,7 @@ pub fn plan_automatic_upgrade(image: &MetadataImage) -> Vec<MetadataRecord> {
     };
     let supported = image.nodes().map(|node| *node.supported_levels.end()).min();
     let target = supported.map_or(0, |supported| supported.min(automatic_max));
+
     if target > image.feature_level() {
         vec![feature_level_record(target)]
     } else {
@@ -85,6 +87,7 @@ pub fn plan_finalize_upgrade(
 ) -> Result<Vec<MetadataRecord>, Error> {
     let refuse = |message: String| Err(Error::new(ErrorKind::InvalidRequest, message));
     let current = image.feature_level();
+
     if target < current {
         return refuse(format!(
             "the cluster has reached feature level {current}, which cannot be lowered"
@@ -95,6 +98,7 @@ pub fn plan_finalize_upgrade(
             "this version of corelog doesn't support feature level {target}: the highest is {FEATURE_LEVEL_MAX}"
         ));
     }
+
     let outdated = image
         .nodes()
         .filter(|node| *node.supported_levels.end() < target);
@@ -106,9 +110,11 @@ pub fn plan_finalize_upgrade(
             outdated.join(", ")
         ));
     }
+
     if target == current {
         return Ok(Vec::new());
     }
+
     for node in image
         .metadata_replicas()
         .iter()
@@ -128,6 +134,7 @@ pub fn plan_finalize_upgrade(
             ));
         }
     }
+
     Ok(vec![feature_level_record(target)])
 }
 
@@ -139,10 +146,12 @@ pub(super) fn check_moves_supported(image: &MetadataImage) -> Result<(), Error> 
     if image.feature_level() >= LEVEL_OF_MOVES {
         return Ok(());
     }
+
     let is_old = |node: &&NodeRegistration| *node.supported_levels.end() < LEVEL_OF_MOVES;
     let outdated = image.nodes().find(is_old).map(|node| node.id);
     let mut voters = image.voters().iter().map(|voter| voter.node);
     let unregistered = voters.find(|node| image.node(*node).is_none());
+
     let message = match (outdated, unregistered) {
         (Some(node), _) => format!(
             "node {node} runs an older version of corelog, which doesn't support changes of the members: \
@@ -171,6 +180,7 @@ pub fn plan_register_node(
     if node.id.0 < 0 || node.cores == 0 || node.host.is_empty() || node.port == 0 {
         return refuse(format!("{node:?} is not a node that clients can reach"));
     }
+
     let registered = image.node(node.id);
     // Keep the registered state, because a starting node is unaware that it is being drained.
     let state = registered.map_or(node.state, |registered| registered.state);
@@ -181,6 +191,7 @@ pub fn plan_register_node(
     if registered == Some(&node) {
         return Ok(Vec::new());
     }
+
     if *node.supported_levels.end() < image.feature_level() {
         return refuse(format!(
             "the cluster has reached feature level {}, and this node's version of corelog doesn't support it: start a \
@@ -188,6 +199,7 @@ pub fn plan_register_node(
             image.feature_level()
         ));
     }
+
     // From the level of moves on, only admitted nodes may register.
     let is_member = image
         .metadata_replicas()
@@ -199,6 +211,7 @@ pub fn plan_register_node(
             node.id
         ));
     }
+
     let has_other_dir = |registered: &NodeRegistration| {
         let old = registered.incarnation;
         let new = node.incarnation;
@@ -210,6 +223,7 @@ pub fn plan_register_node(
             node.id
         ));
     }
+
     let mut records = plan_configs_for_second_node(image, node.id);
     records.push(MetadataRecord::Node(node));
     Ok(records)
@@ -242,6 +256,7 @@ pub(super) fn require_feature_level(
             format!("the cluster is new, and has {feature} once all its nodes have started");
         return Err(Error::new(ErrorKind::FeatureLevelTooLow, message));
     }
+
     let message = format!(
         "{feature} need feature level {level}, and the cluster has feature level {}: start \
          this version of corelog on all nodes, then run `corelog cluster upgrade finalize`",

@@ -93,6 +93,7 @@ fn parse_config_value(definition: &ConfigDefinition, value: Option<&str>) -> Res
         let message = format!("configuration {} has no value", definition.name);
         return Err(Error::new(ErrorKind::InvalidConfig, message));
     };
+
     // An ambiguous unit is refused only in requests. Files and stored values keep their meaning.
     let unit = SettingUnit::from_setting_name(definition.name);
     if let Some(ambiguity) = unit.and_then(|unit| unit.ambiguity(value)) {
@@ -102,6 +103,7 @@ fn parse_config_value(definition: &ConfigDefinition, value: Option<&str>) -> Res
         );
         return Err(Error::new(ErrorKind::InvalidConfig, message));
     }
+
     let parsed = definition.parse(value);
     parsed.map_err(|message| Error::new(ErrorKind::InvalidConfig, message))
 }
@@ -141,12 +143,14 @@ pub(super) fn plan_config_records(
 ) -> Result<Vec<MetadataRecord>, Error> {
     let empty = BTreeMap::new();
     let target = resolve_target(image, resource, &empty)?;
+
     let mut desired = target.current.clone();
     if replace {
         // Kafka's tools don't send this key. Dropping it would let partitions leave the nodes to
         // which they were assigned.
         desired.retain(|name, _| name == BALANCE_ENABLE);
     }
+
     let mut seen = BTreeSet::new();
     for change in changes {
         if !seen.insert(change.name.as_str()) {
@@ -156,12 +160,14 @@ pub(super) fn plan_config_records(
         if deletes_unknown_key(&target, change) {
             continue;
         }
+
         let definition = alterable_definition(&target, change)?;
         match apply_operation(image, &target, definition, change)? {
             Some(value) => desired.insert(definition.name.to_string(), value),
             None => desired.remove(definition.name),
         };
     }
+
     if let ConfigResource::Topic(name) = resource
         && let Some(topic) = image.topic_named(name)
     {
@@ -170,6 +176,7 @@ pub(super) fn plan_config_records(
         }
         prepare_changed_tiering(image, topic, changes, &mut desired)?;
     }
+
     let contradictions = find_contradictions(image, &target, &desired);
     let mut side_records = Vec::new();
     if let ConfigScope::Topic(id) = target.scope
@@ -180,14 +187,17 @@ pub(super) fn plan_config_records(
         let explicit = if replace { &[] } else { changes };
         side_records.extend(record_chosen_settings(topic, &desired, explicit));
     }
+
     let changes = diff_configs(target.current, desired);
     if changes.is_empty() {
         return Ok(side_records);
     }
+
     check_contradictions(contradictions, &changes)?;
     for (name, value) in &changes {
         check_value_in_context(image, &target.scope, name, value.as_deref().unwrap_or(""))?;
     }
+
     let changed = MetadataRecord::ConfigsChanged(ConfigsChanged {
         scope: target.scope,
         changes,
@@ -210,6 +220,7 @@ pub(super) fn require_disk_durability(
     if durability == disk {
         return Ok(());
     }
+
     let message = format!(
         "a topic that takes part in mirroring needs durability={disk}, so topic {topic} can't have {durability}"
     );
@@ -313,6 +324,7 @@ fn diff_configs(
     let removed = current.keys().filter(|name| !desired.contains_key(*name));
     let mut changes: BTreeMap<String, Option<String>> =
         removed.map(|name| (name.clone(), None)).collect_tree();
+
     let set = desired
         .into_iter()
         .filter(|(name, value)| current.get(name) != Some(value));
@@ -383,6 +395,7 @@ fn alterable_definition(
         }
         ConfigScope::AllBrokers | ConfigScope::Broker(_) => {}
     }
+
     let dynamic = broker_definitions()
         .iter()
         .filter(|d| d.access == ConfigAccess::Dynamic);
@@ -426,6 +439,7 @@ fn apply_operation(
         ConfigOperation::Append => true,
         ConfigOperation::Subtract => false,
     };
+
     if definition.kind != ConfigType::List {
         let message = format!(
             "{} is not a list: it can be set and deleted, not appended to or subtracted from",
@@ -437,6 +451,7 @@ fn apply_operation(
         let message = format!("configuration {} has no value", definition.name);
         return Err(Error::new(ErrorKind::InvalidConfig, message));
     };
+
     let current = effective_value(image, target, definition);
     let mut elements: Vec<&str> = split_list(&current).collect();
     for element in split_list(value) {
@@ -446,6 +461,7 @@ fn apply_operation(
             _ => {}
         }
     }
+
     parse_config_value(definition, Some(&elements.join(","))).map(Some)
 }
 
@@ -458,6 +474,7 @@ fn effective_value(
     if let Some(value) = target.current.get(definition.name) {
         return value.clone();
     }
+
     match target.scope {
         ConfigScope::Topic(_) | ConfigScope::Group(_) => {
             image.layers().resource_value(target.current, definition)

@@ -45,9 +45,11 @@ pub(super) fn balance_disk_usage(layout: &mut PlannedLayout<'_>) {
         let replicas = u64::from(layout.load_of(*from).replicas.max(1));
         let is_large_enough =
             *bytes >= space.target_bytes(*from) / replicas / SMALL_REPLICA_DIVISOR;
+
         let more_bytes = space.replica_bytes(candidate.partition.group, to);
         let improves_balance = space.fill(to, more_bytes) == DiskFill::Balanced
             || space.usage(to, more_bytes) <= space.usage_without(*from, *bytes);
+
         is_large_enough && improves_balance && layout.is_in_sync(candidate.partition)
     });
 }
@@ -69,11 +71,13 @@ fn shed_replicas(
         if !layout.has_free_slot() {
             return;
         }
+
         let space = layout.space();
         // Check the disk again, because the moves planned so far may have relieved it.
         if !layout.is_movable(partition) || space.fill_after_moves(candidate.from) < fill {
             continue;
         }
+
         let nodes = partition.target_nodes();
         let rest = without_position(&nodes, position);
         let recipients = layout.eligible_nodes().map(|node| node.id);
@@ -86,6 +90,7 @@ fn shed_replicas(
                 let fits = keeps_racks && space.has_spare_capacity(to, more_bytes);
                 (fits && accepts(layout, &candidate, to)).then(|| (space.usage(to, more_bytes), to))
             });
+
         if let Some((_, to)) = recipients.min_by(|a, b| a.0.total_cmp(&b.0)) {
             let nodes = with_node_at(&nodes, position, to);
             layout.try_move(candidate.topic.id, partition, &nodes, MoveReason::Balance);
@@ -100,10 +105,12 @@ fn move_candidates<'a>(layout: &PlannedLayout<'a>, fill: DiskFill) -> Vec<MoveCa
     let donors = layout.eligible_nodes().map(|node| node.id);
     let donors = donors.filter(|node| space.fill_after_moves(*node) >= fill);
     let donors: BTreeSet<NodeId> = donors.collect_tree();
+
     let mut candidates = Vec::new();
     if donors.is_empty() {
         return candidates;
     }
+
     for topic in layout.image().topics().filter(|t| t.allows_balancing()) {
         for partition in topic.partitions() {
             let nodes = partition.target().iter().map(|member| member.node);
@@ -118,6 +125,7 @@ fn move_candidates<'a>(layout: &PlannedLayout<'a>, fill: DiskFill) -> Vec<MoveCa
             }
         }
     }
+
     candidates.retain(|candidate| candidate.bytes > 0);
     candidates.cold_sort_by_key(|candidate| Reverse(candidate.bytes));
     candidates

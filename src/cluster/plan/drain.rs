@@ -21,6 +21,7 @@ pub(super) fn empty_drained_nodes(layout: &mut PlannedLayout<'_>) {
     if drained.is_empty() {
         return;
     }
+
     for topic in image.topics() {
         for partition in topic.partitions() {
             let mut nodes = partition.target_nodes();
@@ -29,6 +30,7 @@ pub(super) fn empty_drained_nodes(layout: &mut PlannedLayout<'_>) {
             if !has_slot || !nodes.iter().any(|node| drained.contains(node)) {
                 continue;
             }
+
             // Also replace a new replica on an unreachable node, so that the drain doesn't wait for
             // it.
             let leaves = |node: &NodeId| {
@@ -44,6 +46,7 @@ pub(super) fn empty_drained_nodes(layout: &mut PlannedLayout<'_>) {
                     nodes[position] = node;
                 }
             }
+
             // Put the remaining drained nodes last, so they don't lead. The sort is stable.
             nodes.cold_sort_by_key(|node| drained.contains(node));
             layout.try_move(topic.id, partition, &nodes, MoveReason::Drain);
@@ -61,6 +64,7 @@ pub fn drains_without_space(
     if !image.nodes().any(|node| image.is_drained(node.id)) {
         return blocked;
     }
+
     let layout = PlannedLayout::new(image, observed, PlanOrigin::Request);
     for partition in image.topics().flat_map(|topic| topic.partitions()) {
         let nodes = partition.target_nodes();
@@ -72,6 +76,7 @@ pub fn drains_without_space(
             }
         }
     }
+
     blocked
 }
 
@@ -87,6 +92,7 @@ pub(super) fn cancel_drain(
     if !observed.is_reachable(node) {
         return Vec::new();
     }
+
     let mut layout = PlannedLayout::new(image, observed, PlanOrigin::Request);
     for (topic, partition, moving) in image.moves() {
         let current = partition.replica_nodes();
@@ -94,6 +100,7 @@ pub(super) fn cancel_drain(
         if moving.reason != MoveReason::Drain || !current.contains(&node) || nodes.contains(&node) {
             continue;
         }
+
         // Revert only one new replica. The others replace another drained node, or raise the
         // replication factor.
         let added = nodes.iter_mut().filter(|new| !current.contains(new));
@@ -106,9 +113,11 @@ pub(super) fn cancel_drain(
             continue;
         };
         *replacement = node;
+
         // Restore the order, and with it the preferred leader, from before the drain.
         nodes.cold_sort_by_key(|id| current.iter().position(|p| p == id).unwrap_or(usize::MAX));
         layout.try_move(topic.id, partition, &nodes, MoveReason::Drain);
     }
+
     layout.into_records()
 }

@@ -48,6 +48,7 @@ pub fn plan_config_file_report(
     if image.feature_level() < LEVEL_OF_SAFETY_RULES || registered != Some(report.incarnation) {
         return Vec::new();
     }
+
     let previous = image.config_file(report.node);
     let previous = previous.filter(|previous| previous.incarnation == report.incarnation);
     let mut files: ReportedFiles = image
@@ -62,6 +63,7 @@ pub fn plan_config_file_report(
             .map_or_else(BTreeSet::new, |previous| previous.pending_edits.clone()),
     };
     files.insert(report.node, file);
+
     let settings = match (image.cluster_settings(), previous) {
         (None, _) => plan_initial_settings(image, &files),
         (Some(recorded), Some(previous)) => {
@@ -69,6 +71,7 @@ pub fn plan_config_file_report(
         }
         (Some(_), None) => Vec::new(),
     };
+
     let changed = files.into_values();
     let changed = changed.filter(|file| image.config_file(file.node) != Some(file));
     changed
@@ -99,12 +102,14 @@ fn plan_initial_settings(image: &MetadataImage, files: &ReportedFiles) -> Vec<Me
     if image.nodes().any(|node| !files.contains_key(&node.id)) {
         return Vec::new();
     }
+
     let mut recorded = Configs::new();
     for setting in CLUSTER_WIDE_SETTINGS {
         let value =
             |file: &NodeConfigFile| setting.effective_value(&image.file_layers(&file.values));
         let safest = setting.safest_value(files.values().map(value));
         let safest = safest.expect("one node has just reported");
+
         // Prefer a file that sets the value explicitly, so that the value stays if its default
         // changes.
         let with_safest = files.values().filter(|file| value(file) == safest);
@@ -113,6 +118,7 @@ fn plan_initial_settings(image: &MetadataImage, files: &ReportedFiles) -> Vec<Me
             .max();
         recorded.extend(entries.unwrap_or_else(|| [(setting.name.to_owned(), safest)].into()));
     }
+
     let mut records = if image.has_always_been_single_node() {
         Vec::new()
     } else {
@@ -133,6 +139,7 @@ fn promote_broker_configs<'a>(
         broker_defaults: Some(image.broker_defaults()),
         ..image.file_layers(file)
     };
+
     let mut changes = BTreeMap::new();
     for setting in CLUSTER_WIDE_SETTINGS {
         let per_broker = |node| {
@@ -143,15 +150,18 @@ fn promote_broker_configs<'a>(
         let effective = |node| {
             per_broker(node).unwrap_or_else(|| setting.effective_value(&layers(file_of(node))))
         };
+
         let safest = setting.safest_value(image.nodes().map(|node| effective(node.id)));
         let is_set = image.nodes().any(|node| per_broker(node.id).is_some());
         if is_set && safest != Some(setting.effective_value(&layers(recorded))) {
             changes.insert(setting.name.to_owned(), safest);
         }
     }
+
     if changes.is_empty() {
         return Vec::new();
     }
+
     let scope = ConfigScope::AllBrokers;
     vec![MetadataRecord::ConfigsChanged(ConfigsChanged {
         scope,
@@ -172,6 +182,7 @@ fn plan_edited_settings(
     let mut next = recorded.clone();
     let mut members = image.voters().iter().chain(image.learners());
     let have_all_reported = members.all(|member| files.contains_key(&member.node));
+
     for setting in CLUSTER_WIDE_SETTINGS {
         let file = files
             .get_mut(&previous.node)
@@ -185,6 +196,7 @@ fn plan_edited_settings(
         if !is_edited && !file.pending_edits.contains(setting.name) {
             continue;
         }
+
         // A member that has not reported may have the current value in its file. Until all have
         // reported, adopt only values that retain at least as much.
         let retains_as_much = |entries: &Configs| {
@@ -202,6 +214,7 @@ fn plan_edited_settings(
             }
         }
     }
+
     let is_new = next != *recorded;
     Vec::from_iter(is_new.then_some(MetadataRecord::ClusterSettings(next)))
 }
@@ -215,6 +228,7 @@ fn uncontested_proposal(setting: &ClusterWideSetting, files: &ReportedFiles) -> 
             .filter_map(|file| setting.value_in(&file.values));
         proposer.pending_edits.contains(setting.name) && values.all(|value| Some(value) == proposed)
     };
+
     let proposer = files.values().find(is_agreed)?;
     Some(setting.entries_in(&proposer.values))
 }

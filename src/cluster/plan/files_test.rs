@@ -31,6 +31,7 @@ fn start(image: &mut MetadataImage, node: i32, file: ConfigFile<'_>) {
     };
     let records = plan_config_file_report(image, &report);
     let _ = apply(image, &records);
+
     assert_eq!(
         plan_config_file_report(image, &report),
         [],
@@ -61,6 +62,7 @@ fn join(image: &mut MetadataImage, id: i32, file: ConfigFile<'_>) {
             MetadataRecord::Learners(learners),
         ],
     );
+
     let records = plan_register_node(image, &node(id)).unwrap();
     let _ = apply(image, &records);
     start(image, id, file);
@@ -101,6 +103,7 @@ fn where_the_first_files_differ_the_value_that_keeps_more_is_recorded() {
         retention(&formed(&[&[(MS, "9")], &[(HOURS, "1")]])),
         Some(3_600_000)
     );
+
     let image = formed(&[
         &[
             ("corelog.durability", "memory"),
@@ -134,6 +137,7 @@ fn a_node_that_joins_or_is_replaced_or_removed_changes_nothing() {
         warnings[0].contains("log.retention.ms=604800000"),
         "{warnings:?}"
     );
+
     let replaced = NodeRegistration {
         incarnation: 77,
         ..node(0)
@@ -143,6 +147,7 @@ fn a_node_that_joins_or_is_replaced_or_removed_changes_nothing() {
     let _ = image.apply(&MetadataRecord::NodeRemoved(NodeId(0)));
     start(&mut image, 2, &[(MS, "9")]);
     assert_eq!(retention(&image), None);
+
     // Removing the overruled value from the file changes nothing either.
     start(&mut image, 2, &[]);
     assert_eq!(retention(&image), None);
@@ -153,12 +158,15 @@ fn an_edit_holds_once_no_file_names_another_value() {
     let old: ConfigFile<'_> = &[(HOURS, "1")];
     let mut image = formed(&[old, old, old]);
     assert!(!seen_by(&image, 0, &[(MS, "60000")]).is_local_file_recorded());
+
     start(&mut image, 0, &[(MS, "60000")]);
     assert!(seen_by(&image, 0, &[(MS, "60000")]).is_local_file_recorded());
     start(&mut image, 1, &[("log.retention.minutes", "1")]);
     assert_eq!(retention(&image), Some(3_600_000));
+
     start(&mut image, 2, &[]);
     assert_eq!(retention(&image), Some(60_000));
+
     // A removed key proposes the default.
     start(&mut image, 0, &[]);
     assert_eq!(retention(&image), Some(60_000));
@@ -182,13 +190,16 @@ fn a_single_node_obeys_its_edits_and_its_own_values_also_after_it_has_grown() {
     let mut image = formed(&[&[(MS, "9")]]);
     start(&mut image, 0, &[]);
     assert_eq!(retention(&image), WEEK);
+
     set_for_broker(&mut image, 0, "-1");
     assert_eq!(retention(&image), None);
+
     join(&mut image, 1, &[]);
     assert_eq!(
         seen_by(&image, 1, &[]).topic_settings(id(1)).retention_age,
         None
     );
+
     set_for_broker(&mut image, 0, "9");
     assert_eq!(retention(&image), None);
     assert!(image.overridden_setting_warnings()[0].contains("for this broker alone"));
@@ -208,10 +219,12 @@ fn while_a_member_has_not_reported_only_equal_files_permit_deleting() {
     let mut image = cluster(3);
     start(&mut image, 0, &[(MS, "9")]);
     assert!(seen_by(&image, 0, &[(MS, "9")]).are_settings_safe_for_deletion());
+
     start(&mut image, 1, &[(MS, "-1")]);
     let seen = seen_by(&image, 0, &[(MS, "9")]);
     assert!(!seen.are_settings_safe_for_deletion());
     assert!(seen.overridden_setting_warnings()[0].ends_with("removed: 2"));
+
     let _ = image.apply(&MetadataRecord::NodeRemoved(NodeId(2)));
     start(&mut image, 0, &[(MS, "9")]);
     assert!(seen_by(&image, 0, &[(MS, "9")]).are_settings_safe_for_deletion());
@@ -224,6 +237,7 @@ fn nothing_is_recorded_while_a_downgrade_is_possible() {
     let name = crate::LEVEL_FEATURE.into();
     let level = LEVEL_OF_SAFETY_RULES - 1;
     let _ = image.apply(&MetadataRecord::Feature { name, level });
+
     start(&mut image, 0, &[(MS, "9")]);
     assert_eq!(
         (image.cluster_settings(), image.config_files().count()),
@@ -236,10 +250,13 @@ fn nothing_is_recorded_while_a_downgrade_is_possible() {
 fn while_a_member_has_not_reported_only_an_edit_that_keeps_more_holds() {
     let mut image = formed(&[&[(MS, "50")]]);
     let _ = image.apply(&MetadataRecord::Learners(vec![crate::testing::voter(1)]));
+
     start(&mut image, 0, &[(MS, "90")]);
     assert_eq!(retention(&image), Some(90));
+
     start(&mut image, 0, &[(MS, "9")]);
     assert_eq!(retention(&image), Some(90));
+
     join(&mut image, 1, &[]);
     start(&mut image, 0, &[(MS, "9")]);
     assert_eq!(retention(&image), Some(9));

@@ -47,9 +47,11 @@ fn internal_topics_get_their_configured_factor_once_there_are_nodes() {
     for topic in ["__consumer_offsets", "__transaction_state", "orders"] {
         world.add_topic(topic, 30, 1, 0);
     }
+
     for (offsets, transactions) in [(1, 1), (3, 3), (3, 4), (3, 5), (3, 5)] {
         world.add_node("", LARGE_DISK_BYTES);
         world.run_until_idle();
+
         assert_eq!(factors(&world, "__consumer_offsets"), [offsets]);
         assert_eq!(factors(&world, "__transaction_state"), [transactions]);
         assert_eq!(factors(&world, "orders"), [1]);
@@ -65,9 +67,11 @@ fn internal_topics_get_three_replicas_where_two_are_configured() {
     ];
     set_for_brokers(&mut world, &two);
     world.add_topic("__consumer_offsets", 5, 1, 0);
+
     for factor in [2, 3, 3] {
         world.add_node("", LARGE_DISK_BYTES);
         world.run_until_idle();
+
         assert_eq!(factors(&world, "__consumer_offsets"), [factor]);
         let new = world
             .image
@@ -80,13 +84,16 @@ fn internal_topics_get_three_replicas_where_two_are_configured() {
 fn a_small_disk_gets_only_what_fits() {
     let mut world = ModelCluster::new(&[""]);
     world.add_topic("orders", 20, 1, 5 * MB);
+
     let small = world.add_node("", 30 * MB);
     world.run_until_idle();
     assert_eq!(world.target_bytes(small), 0);
+
     world.add_topic("new", 40, 1, 0);
     world.run_until_idle();
     let replicas = world.image.load().node_counts(small).replicas;
     assert!(replicas < 15, "{replicas} of 60, which grow");
+
     let error = world.set_factor("orders", 2).unwrap_err();
     assert!(error.message.contains("disk space"), "{error}");
 }
@@ -96,9 +103,11 @@ fn disks_of_different_sizes_end_equally_full() {
     let mut world = ModelCluster::new(&[""]);
     world.capacities.insert(NodeId(0), 1_000 * MB);
     world.add_topic("orders", 90, 1, 10 * MB);
+
     world.add_node("", 250 * MB);
     world.add_node("", 750 * MB);
     world.run_until_idle();
+
     for (node, capacity) in &world.capacities {
         let percent = world.target_bytes(*node) * 100 / capacity;
         assert!((35..=50).contains(&percent), "node {node}: {percent}%");
@@ -111,13 +120,16 @@ fn a_drain_waits_for_space_and_for_the_report_of_a_new_disk() {
     world.add_topic("orders", 20, 1, 5 * MB);
     let small = world.add_node("", 30 * MB);
     world.set_state(NodeId(0), NodeState::Draining).unwrap();
+
     world.observed.disks.remove(&small);
     assert_eq!(plan_maintenance(&world.image, &world.observed), []);
+
     world.report_disks();
     world.run_until_idle();
     assert_eq!(world.target_bytes(small), 25 * MB);
     let waiting = crate::drains_without_space(&world.image, &world.observed);
     assert_eq!(waiting, [(NodeId(0), 15)].into());
+
     world.add_node("", LARGE_DISK_BYTES);
     world.run_until_idle();
     assert_eq!(world.target_bytes(NodeId(0)), 0);
@@ -128,9 +140,11 @@ fn a_move_whose_partitions_outgrow_the_target_is_given_up() {
     let mut world = ModelCluster::new(&[""]);
     world.add_topic("orders", 4, 1, MB);
     let small = world.add_node("", 30 * MB);
+
     world.set_state(NodeId(0), NodeState::Draining).unwrap();
     world.apply(&plan_maintenance(&world.image, &world.observed));
     assert_eq!(world.target_bytes(small), 4 * MB);
+
     world.bytes.values_mut().for_each(|bytes| *bytes = 10 * MB);
     world.report_disks();
     world.apply(&plan_maintenance(&world.image, &world.observed));
@@ -141,9 +155,11 @@ fn a_move_whose_partitions_outgrow_the_target_is_given_up() {
 fn racks_are_restored_after_a_drain_and_after_a_restart() {
     let mut world = ModelCluster::new(&["a", "b", "c", "a"]);
     world.add_topic("orders", 60, 3, MB);
+
     world.set_state(NodeId(1), NodeState::Draining).unwrap();
     world.run_until_idle();
     assert_eq!(partitions_sharing_a_rack(&world), 60);
+
     world.set_state(NodeId(1), NodeState::Active).unwrap();
     world.observed.unreachable.insert(NodeId(2));
     world.add_topic("new", 6, 3, 0);
@@ -152,6 +168,7 @@ fn racks_are_restored_after_a_drain_and_after_a_restart() {
     let is_needless =
         |p: &crate::PartitionRegistration| world.image.shares_rack_needlessly(&p.target_nodes());
     assert!(world.partitions().all(is_needless));
+
     world.run_until_idle();
     assert_eq!(partitions_sharing_a_rack(&world), 0);
 }
@@ -160,9 +177,11 @@ fn racks_are_restored_after_a_drain_and_after_a_restart() {
 fn no_rack_gets_the_majority_of_the_controller_quorum() {
     let mut world = ModelCluster::new(&["a", "b", "c", "a", "a"]);
     assert_eq!(world.voters(), [0, 1, 2].map(NodeId));
+
     world.add_node("b", LARGE_DISK_BYTES);
     world.run_until_idle();
     assert_eq!(world.voters(), [0, 1, 2, 3, 5].map(NodeId));
+
     // No choice survives the loss of the larger rack, so five tolerate more.
     assert_eq!(
         ModelCluster::new(&["a", "a", "a", "b", "b"]).voters().len(),
@@ -187,9 +206,11 @@ fn a_lower_factor_keeps_the_replicas_in_sync() {
     world.add_topic("orders", 6, 3, MB);
     let groups: Vec<_> = world.partitions().map(|p| p.group).collect();
     let lags = |node| groups.iter().map(move |group| (*group, NodeId(node)));
+
     world.observed.out_of_sync = lags(0).chain(lags(1)).collect();
     let error = world.set_factor("orders", 2).unwrap_err();
     assert!(error.message.contains("no quorum"), "{error}");
+
     world.observed.out_of_sync = lags(0).collect();
     world.set_factor("orders", 2).unwrap();
     assert_eq!(world.target_bytes(NodeId(0)), 0);
@@ -205,27 +226,32 @@ fn a_pin_is_no_setting_and_ends_with_the_setting() {
     world.create(&named).unwrap();
     world.add_topic("moved", 1, 1, 0);
     world.add_topic("grown", 1, 1, 0);
+
     let moved = Reassignment {
         topic: "moved".into(),
         partition: PartitionIndex(0),
         nodes: Some(vec![NodeId(0)]),
     };
     world.apply(&plan_reassign(&world.image, &world.observed, &moved, true).unwrap());
+
     let grown = NewPartitions {
         topic: "grown".into(),
         total: 2,
         assignments: vec![vec![NodeId(0)]],
     };
     world.apply(&plan_add_partitions(&world.image, &world.observed, &grown).unwrap());
+
     world.apply(&[world.image.snapshot()]);
     world.run_until_idle();
     for topic in world.image.topics() {
         assert!(topic.is_pinned() && topic.configs().is_empty(), "{topic:?}");
     }
     assert_eq!(world.image.load().node_counts(NodeId(1)).replicas, 1);
+
     let named = ConfigResource::Topic("named".into());
     configure(&mut world, &named, "retention.ms", "5");
     assert!(world.image.topic_named("named").unwrap().is_pinned());
+
     configure(&mut world, &named, BALANCE, "true");
     world.run_until_idle();
     assert!(world.image.load().node_counts(NodeId(1)).replicas > 1);
@@ -238,9 +264,11 @@ fn below_level_5_a_pin_is_still_a_setting() {
     let name = LEVEL_FEATURE.into();
     let level = 4;
     world.apply(&[MetadataRecord::Feature { name, level }]);
+
     let mut named = spec("named", -1);
     named.assignments = vec![(PartitionIndex(0), vec![NodeId(0)])];
     world.create(&named).unwrap();
+
     world.add_topic("moved", 1, 1, 0);
     let moved = Reassignment {
         topic: "moved".into(),
@@ -248,6 +276,7 @@ fn below_level_5_a_pin_is_still_a_setting() {
         nodes: Some(vec![NodeId(0)]),
     };
     world.apply(&plan_reassign(&world.image, &world.observed, &moved, true).unwrap());
+
     for topic in world.image.topics() {
         assert!(!topic.is_pinned() && !topic.allows_balancing());
         assert_eq!(topic.configs()[BALANCE], "false");
@@ -270,6 +299,7 @@ fn an_undrained_node_takes_the_place_of_the_new_replica_in_its_rack() {
         world.set_state(NodeId(2), NodeState::Draining).unwrap();
         world.apply(&plan_maintenance(&world.image, &world.observed));
         assert!(world.image.moves().count() > 0);
+
         world
             .set_state(NodeId(undrained), NodeState::Active)
             .unwrap();

@@ -147,6 +147,7 @@ impl<'a> PlannedLayout<'a> {
         let image = self.image;
         let observed = self.observed;
         let origin = self.origin;
+
         image.nodes().filter(move |node| {
             let is_disk_known = origin == PlanOrigin::Request || observed.is_measured(node.id);
             let is_active = node.state == NodeState::Active && node.cores > 0;
@@ -166,6 +167,7 @@ impl<'a> PlannedLayout<'a> {
         if partition.has_replica_on(node) {
             return self.space.fill_after_moves(node);
         }
+
         let for_empty = self.space.fill_for_empty(node, self.load_of(node).replicas);
         let more_bytes = if partition.members().any(|member| member.node == node) {
             0
@@ -192,15 +194,18 @@ impl<'a> PlannedLayout<'a> {
         let ranked = others.map(|node| {
             let fill = self.fill_with_replica(partition, node.id);
             let fit = PlacementRank::new(self.image, self.observed, node.id, fill, beside);
+
             let core_load = self.load.owning_core_counts(node.id, partition.group);
             let leader_count = match role {
                 ReplicaRole::PreferredLeader => core_load.leaders,
                 ReplicaRole::Follower => 0,
             };
+
             // The hash breaks ties, and spreads one node's replicas over all others.
             let hash = placement_hash(partition.group.0, node.id);
             (fit, leader_count, core_load.replicas, hash, node.id, fill)
         });
+
         match ranked.min() {
             None => Err(MoveBlocked::TooFewNodes),
             Some((.., DiskFill::Full)) => Err(MoveBlocked::DisksFull),
@@ -218,6 +223,7 @@ impl<'a> PlannedLayout<'a> {
         if nodes.len() == current.len() && current.iter().all(is_kept) {
             return self.observed.reaches_majority(nodes);
         }
+
         let can_acknowledge = |node: &&NodeId| {
             if current.contains(node) {
                 self.observed.is_in_sync(partition.group, **node)
@@ -241,6 +247,7 @@ impl<'a> PlannedLayout<'a> {
         if partition.target_nodes() == nodes || self.planned.contains(&partition.group) {
             return Ok(());
         }
+
         let current = partition.replica_nodes();
         // Without a reachable majority the move could not start, and would only take a slot.
         let is_stuck = reason != MoveReason::Requested && !self.observed.reaches_majority(&current);
@@ -251,21 +258,25 @@ impl<'a> PlannedLayout<'a> {
         if is_stuck || !only_adds && !self.keeps_quorum(partition, nodes) {
             return Err(MoveBlocked::NoQuorum);
         }
+
         // The planner copies no partition of unknown size.
         let has_size = current.iter().any(|n| self.observed.is_measured(*n));
         let adds = nodes.iter().any(|node| !current.contains(node));
         if adds && !has_size && self.origin != PlanOrigin::Request {
             return Err(MoveBlocked::DisksFull);
         }
+
         let moving = build_move(partition, nodes, reason, &mut self.next_replica);
         let moving = moving.expect("the new target differs from the current one");
         let after = PartitionRegistration {
             moving: Some(Box::new(moving.clone())),
             ..partition.clone()
         };
+
         self.load.remove(partition);
         self.load.add(&after);
         self.space.replace(partition, &after);
+
         self.planned.insert(partition.group);
         self.records.push(move_record(topic, partition, moving));
         Ok(())

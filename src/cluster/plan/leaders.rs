@@ -56,6 +56,7 @@ impl LeaderCounts {
 pub(super) fn balance_leaders(layout: &mut PlannedLayout<'_>) {
     let image = layout.image();
     let observed = layout.observed();
+
     // Wait for a node that may only be restarting, because it gets its leaderships back.
     let is_away = |node: &NodeRegistration| {
         !observed.is_reachable(node.id) && !observed.lost.contains(&node.id)
@@ -63,13 +64,16 @@ pub(super) fn balance_leaders(layout: &mut PlannedLayout<'_>) {
     if image.nodes().any(is_away) {
         return;
     }
+
     let mut eligible = count_leaders(layout);
     let total_cores: u64 = eligible.values().map(|counts| counts.cores).sum();
     let total_leaders: u64 = eligible.values().map(|counts| counts.total).sum();
+
     let topics = image.topics().filter(|topic| topic.allows_balancing());
     let mut topics: Vec<&TopicImage> = topics.collect();
     // Internal topics come last, because a coordinator must reload its state when it moves.
     topics.cold_sort_by_key(|topic| is_internal(&topic.name));
+
     for topic in topics {
         eligible.values_mut().for_each(|counts| counts.in_topic = 0);
         for partition in topic.partitions() {
@@ -79,6 +83,7 @@ pub(super) fn balance_leaders(layout: &mut PlannedLayout<'_>) {
                 counts.in_topic += 1;
             }
         }
+
         for partition in topic.partitions() {
             if !layout.has_free_slot() {
                 return;
@@ -91,6 +96,7 @@ pub(super) fn balance_leaders(layout: &mut PlannedLayout<'_>) {
             let Some(from) = eligible.get(&first.node).copied() else {
                 continue;
             };
+
             let candidates = others
                 .iter()
                 .filter(|member| observed.is_in_sync(partition.group, member.node))
@@ -103,12 +109,14 @@ pub(super) fn balance_leaders(layout: &mut PlannedLayout<'_>) {
             }) else {
                 continue;
             };
+
             let mut nodes = partition.target_nodes();
             nodes.retain(|other| *other != node);
             nodes.insert(0, node);
             if !layout.try_move(topic.id, partition, &nodes, MoveReason::Balance) {
                 continue;
             }
+
             for (node, delta) in [(first.node, -1), (node, 1)] {
                 let counts = eligible.get_mut(&node).expect("both nodes are eligible");
                 counts.total = counts.total.saturating_add_signed(delta);

@@ -26,6 +26,7 @@ pub(super) fn plan_metadata_members(
         .collect();
     members.cold_sort_by_key(|member| member.node);
     members.dedup();
+
     let chosen = choose_voters(image, observed, &members);
     let removed: Vec<NodeId> = image
         .nodes()
@@ -38,6 +39,7 @@ pub(super) fn plan_metadata_members(
         .iter()
         .filter(|m| !chosen.contains(m) && !removed.contains(&m.node));
     let learners: Vec<RaftMember> = learners.copied().collect();
+
     let mut records = Vec::new();
     if !has_same_members(&chosen, image.voters()) {
         records.push(MetadataRecord::Voters(chosen));
@@ -58,6 +60,7 @@ fn is_removable(image: &MetadataImage, node: &NodeRegistration, voters: &[RaftMe
             .moves()
             .flat_map(|(_, partition, _)| partition.members())
     };
+
     node.state == NodeState::Leaving
         && !is_among(voters)
         && !is_among(image.voters())
@@ -77,6 +80,7 @@ pub fn plan_node_state(
 ) -> Result<Vec<MetadataRecord>, Error> {
     check_moves_supported(image)?;
     let refuse = |message: String| Err(Error::new(ErrorKind::InvalidRequest, message));
+
     if state == NodeState::Leaving && image.admitted().any(|admitted| admitted.node == id) {
         return Ok(revoke_admission(image, id));
     }
@@ -86,6 +90,7 @@ pub fn plan_node_state(
     if node.state == state {
         return Ok(Vec::new());
     }
+
     let others: Vec<&NodeRegistration> = image.nodes().filter(|other| other.id != id).collect();
     let active = others.iter().filter(|o| o.state == NodeState::Active);
     let active_count = active.count();
@@ -99,6 +104,7 @@ pub fn plan_node_state(
             "node {id} is the only one that takes partitions: {undrain_hint}add another one first"
         ));
     }
+
     if state == NodeState::Leaving {
         let factor = |topic: &&crate::TopicImage| {
             let partitions = topic.partitions().iter();
@@ -106,6 +112,7 @@ pub fn plan_node_state(
         };
         let too_wide = image.topics().filter(|topic| factor(topic) > active_count);
         let too_wide: Vec<&crate::TopicImage> = too_wide.collect();
+
         if let Some(topic) = too_wide.first() {
             let names: Vec<&str> = too_wide
                 .iter()
@@ -126,8 +133,10 @@ pub fn plan_node_state(
                 names.join(" ")
             ));
         }
+
         check_quorum_without(image, observed, id)?;
     }
+
     Ok(state_change_records(image, observed, node, state))
 }
 
@@ -144,6 +153,7 @@ fn check_quorum_without(
     if unreachable.is_empty() || reachable.len() > unreachable.len() {
         return Ok(());
     }
+
     let unreachable: Vec<String> = unreachable.iter().map(ToString::to_string).collect();
     let message = format!(
         "the controller quorum needs node {id} while node {} can't be reached",

@@ -10,10 +10,12 @@ fn image_of(racks: &[&str], voter_count: usize) -> MetadataImage {
     let (voters, learners) = members.split_at(voter_count);
     let _ = image.apply(&MetadataRecord::Voters(voters.to_vec()));
     let _ = image.apply(&MetadataRecord::Learners(learners.to_vec()));
+
     for (n, rack) in (0..).zip(racks) {
         let rack = Some((*rack).to_owned()).filter(|rack| !rack.is_empty());
         let _ = image.apply(&MetadataRecord::Node(NodeRegistration { rack, ..node(n) }));
     }
+
     image
 }
 
@@ -26,6 +28,7 @@ fn set_state(image: &mut MetadataImage, n: i32, state: NodeState) {
 fn check(image: &mut MetadataImage, observed: &ObservedState, voters: &[i32]) {
     let records = plan_metadata_members(image, observed);
     let _ = apply(image, &records);
+
     let actual: Vec<i32> = image.voters().iter().map(|voter| voter.node.0).collect();
     assert_eq!(actual, voters);
     assert_eq!(
@@ -84,8 +87,10 @@ fn a_voter_that_is_lost_gives_its_vote_to_a_node_that_is_there() {
     check(&mut image, &outage(&[1], &[]), &[0, 1, 2]);
     check(&mut image, &outage(&[1, 3], &[1]), &[0, 1, 2]);
     check(&mut image, &outage(&[1], &[1]), &[0, 2, 3]);
+
     // Node 1 returns, and stays a learner.
     check(&mut image, &outage(&[], &[]), &[0, 2, 3]);
+
     // A lost voter stays if no node can replace it.
     check(&mut image_of(&[""; 3], 3), &outage(&[1], &[1]), &[0, 1, 2]);
 }
@@ -95,14 +100,17 @@ fn a_node_leaves_once_it_has_nothing_any_more() {
     let healthy = outage(&[], &[]);
     let mut image = image_of(&[""; 4], 3);
     let _ = create(&mut image, id(1), &spec("t", 8));
+
     let records = plan_node_state(&image, &healthy, NodeId(1), NodeState::Leaving).unwrap();
     let _ = apply(&mut image, &records);
     check(&mut image, &healthy, &[0, 2, 3]);
     assert!(image.node(NodeId(1)).is_some(), "it has partitions");
+
     while image.node(NodeId(1)).is_some() {
         let records = super::super::plan_maintenance(&image, &healthy);
         assert!(!records.is_empty());
         let _ = apply(&mut image, &records);
+
         let moves = image
             .moves()
             .map(|(t, p, m)| (t.id, p.index, m.target.clone()));
@@ -115,6 +123,7 @@ fn a_node_leaves_once_it_has_nothing_any_more() {
         }
     }
     assert!(image.learners().is_empty());
+
     // The removed node can't register again.
     let error = crate::plan_register_node(&image, &node(1)).unwrap_err();
     assert!(error.message.contains("has left it"), "{error}");
@@ -126,12 +135,15 @@ fn the_only_voter_of_two_nodes_may_leave() {
     set_state(&mut image, 0, NodeState::Leaving);
     let mut observed = outage(&[], &[]);
     observed.needed_voters.insert(NodeId(0));
+
     // Its vote is being taken away, but the group still needs it.
     check(&mut image, &observed, &[1]);
     assert!(image.node(NodeId(0)).is_some());
+
     observed.needed_voters = [NodeId(1)].into();
     check(&mut image, &observed, &[1]);
     assert!(image.node(NodeId(0)).is_none());
+
     // The vote stays if the other node is unreachable, because there would be no quorum.
     let mut image = image_of(&[""; 2], 1);
     set_state(&mut image, 0, NodeState::Leaving);
@@ -164,11 +176,13 @@ fn a_node_that_is_needed_stays() {
         NodeState::Leaving,
         "topic t has 3 replicas",
     );
+
     new_topic.name = "u".into();
     let _ = create(&mut image, id(2), &new_topic);
     let advice = "`corelog topic alter --replicas 2 t u`";
     assert_refused(&image, &healthy, 1, NodeState::Leaving, advice);
     assert_refused(&image, &healthy, 7, NodeState::Draining, "has no node 7");
+
     let _ = image.apply(&MetadataRecord::TopicDeleted(id(1)));
     let _ = image.apply(&MetadataRecord::TopicDeleted(id(2)));
     let one_lost = outage(&[2], &[]);
@@ -179,6 +193,7 @@ fn a_node_that_is_needed_stays() {
         NodeState::Leaving,
         "node 2 can't be reached",
     );
+
     // A drained node takes no replicas.
     set_state(&mut image, 0, NodeState::Draining);
     new_topic.name = "u".into();
@@ -192,8 +207,10 @@ fn a_node_that_is_needed_stays() {
         "undrain node 0 or add a node",
     );
     set_state(&mut image, 0, NodeState::Active);
+
     // The unreachable node itself may be removed.
     assert!(plan_node_state(&image, &one_lost, NodeId(2), NodeState::Leaving).is_ok());
+
     set_state(&mut image, 0, NodeState::Draining);
     set_state(&mut image, 1, NodeState::Draining);
     assert_refused(&image, &healthy, 2, NodeState::Draining, "the only one");

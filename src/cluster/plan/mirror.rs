@@ -88,17 +88,20 @@ fn plan_create_mirror(
             "a new topic can only have the role mirror".into(),
         ));
     }
+
     let current = image.topic_named(&spec.name).and_then(TopicImage::mirror);
     if current
         .is_some_and(|target| (target.role, target.source) == (requested.role, requested.source))
     {
         return Ok(Vec::new());
     }
+
     let mut records = plan_create_topic(image, observed, spec, id)?;
     let Some(MetadataRecord::TopicCreated(created)) = records.first_mut() else {
         unreachable!("a topic's first record creates it")
     };
     require_disk_durability(&spec.name, &mut created.configs)?;
+
     let initial = MirrorTarget {
         revision: 1,
         generation: 1,
@@ -119,6 +122,7 @@ fn plan_set_target(
     let name = &topic.name;
     let current = topic.mirror();
     check_mirror_target(name, requested)?;
+
     let (revision, role, generation) = current.map_or((0, MirrorRole::Writable, 0), |target| {
         (target.revision, target.role, target.generation)
     });
@@ -127,6 +131,7 @@ fn plan_set_target(
         generation: generation + u32::from(role != requested.role),
         ..requested.clone()
     };
+
     // Check for a repeated request first, because its revision is outdated by now.
     if current == Some(&next) {
         return Ok(Vec::new());
@@ -136,6 +141,7 @@ fn plan_set_target(
             format!("another command has changed the mirroring of topic {name}: try again");
         return Err(Error::new(ErrorKind::Conflict, message));
     }
+
     if !is_valid_role_change(role, next.role) {
         let from = role.name();
         let to = next.role.name();
@@ -150,6 +156,7 @@ fn plan_set_target(
             "topic {name} mirrors another topic: promote it, or delete it"
         )));
     }
+
     let mut records = Vec::new();
     if current.is_none() {
         // Set the durability on the topic itself, so that no broker default can change it.
@@ -164,12 +171,14 @@ fn plan_set_target(
         }));
         records.extend(end_exclusion(image, name));
     }
+
     if (role, next.role) == (MirrorRole::Mirror, MirrorRole::Writable) {
         records.extend(restore_retention(topic));
     }
     if (role, next.role) == (MirrorRole::Fenced, MirrorRole::Mirror) {
         records.extend(pin_cleanup_policy(topic));
     }
+
     records.push(MetadataRecord::Mirror(topic.id, next));
     Ok(records)
 }
@@ -214,6 +223,7 @@ fn check_mirror_target(name: &str, requested: &MirrorTarget) -> Result<(), Error
         let message = format!("topic {name} is internal, and can't be mirrored");
         return Err(Error::new(ErrorKind::InvalidTopic, message));
     }
+
     let bytes = requested.note.len();
     let bytes_max = MirrorTarget::NOTE_BYTES_MAX;
     if bytes > bytes_max {
@@ -221,6 +231,7 @@ fn check_mirror_target(name: &str, requested: &MirrorTarget) -> Result<(), Error
             "the note of a mirrored topic has at most {bytes_max} bytes, not {bytes}"
         )));
     }
+
     Ok(())
 }
 

@@ -25,12 +25,14 @@ fn submit(image: &mut MetadataImage, request: MirrorRequest) -> Result<(u32, u32
     let records =
         plan_mirror(image, &ObservedState::default(), &request, new_id).map_err(|e| e.kind)?;
     let _ = apply(image, &records);
+
     let mut restored = MetadataImage::default();
     let _ = apply(
         &mut restored,
         &decode(&encode(&[image.snapshot()])).unwrap(),
     );
     assert_eq!(restored.topic(id(1)), image.topic(id(1)));
+
     let current = image.topic(id(1)).unwrap().mirror().unwrap();
     Ok((current.revision, current.generation))
 }
@@ -39,6 +41,7 @@ fn submit(image: &mut MetadataImage, request: MirrorRequest) -> Result<(u32, u32
 fn roles_follow_each_other_by_compare_and_set() {
     let mut image = cluster(1);
     let _ = create(&mut image, id(1), &spec("t", 1));
+
     for (revision, role, expected) in [
         (0, Mirror, Err(ErrorKind::InvalidRequest)),
         (1, Fenced, Err(ErrorKind::Conflict)),
@@ -66,6 +69,7 @@ fn a_mirror_is_created_once_and_keeps_its_source() {
     let mut long = target(1, Mirror);
     other.source = id(8);
     long.note = vec![0; MirrorTarget::NOTE_BYTES_MAX + 1].into();
+
     for (request, expected) in [
         (new("t", Fenced), Err(ErrorKind::InvalidRequest)),
         (
@@ -101,6 +105,7 @@ fn a_topic_with_a_role_stays_on_disk() {
         submit(&mut image, Create(weak.clone(), target(0, Mirror))),
         refused
     );
+
     let _ = create(&mut image, id(1), &weak);
     let topic = ConfigResource::Topic("t".into());
     assert_eq!(
@@ -108,6 +113,7 @@ fn a_topic_with_a_role_stays_on_disk() {
         Ok((1, 1))
     );
     assert_eq!(image.topic(id(1)).unwrap().configs()["durability"], "disk");
+
     assert_eq!(plan_configs(&image, &topic, &[], true), Ok(Vec::new()));
     let weaker = plan_configs(&image, &topic, &[set("durability", "memory")], false);
     assert_eq!(weaker.unwrap_err().kind, ErrorKind::InvalidConfig);

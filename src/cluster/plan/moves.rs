@@ -58,6 +58,7 @@ pub fn plan_reassign(
         let message = format!("topic {name} has no partition {}", request.partition.0);
         return Err(Error::new(ErrorKind::UnknownTopic, message));
     };
+
     let current: Vec<NodeId> = partition.replica_nodes();
     // A cancellation is a move back to the current replicas.
     let nodes = match (&request.nodes, &partition.moving) {
@@ -71,6 +72,7 @@ pub fn plan_reassign(
             return Err(Error::new(ErrorKind::NoReassignmentInProgress, message));
         }
     };
+
     if request.nodes.is_some() {
         check_assignments(image, std::slice::from_ref(nodes), nodes.len())?;
         image.check_cordons(
@@ -80,6 +82,7 @@ pub fn plan_reassign(
         )?;
     }
     check_not_drained(image, nodes, &current)?;
+
     if keep_factor && nodes.len() != current.len() {
         let current_count = current.len();
         let requested_count = nodes.len();
@@ -88,6 +91,7 @@ pub fn plan_reassign(
         );
         return Err(Error::new(ErrorKind::InvalidReplicationFactor, message));
     }
+
     let unreachable = nodes
         .iter()
         .find(|node| observed.unreachable.contains(node));
@@ -98,17 +102,20 @@ pub fn plan_reassign(
             format!("broker {node} can't be reached, and the others would be no quorum without it");
         return Err(Error::new(ErrorKind::InvalidReplicaAssignment, message));
     }
+
     let mut next_id = image.next_replica();
     let moving = build_move(partition, nodes, MoveReason::Requested, &mut next_id);
     let record = moving.map(|moving| move_record(topic.id, partition, moving));
     if record.is_some() {
         check_moves_supported(image)?;
     }
+
     // Without a pin, the planner could undo the assignment, or repeat the cancelled move.
     let is_balancing = |moving: &PartitionMove| moving.reason == MoveReason::Balance;
     let should_pin =
         request.nodes.is_some() || partition.moving.as_deref().is_some_and(is_balancing);
     let pinned = plan_pin(image, topic).filter(|_| should_pin);
+
     Ok(record.into_iter().chain(pinned).collect())
 }
 
@@ -161,6 +168,7 @@ pub(super) fn build_move(
     if partition.target_nodes() == nodes {
         return None;
     }
+
     let mut member = |node: &NodeId| {
         let existing = partition.members().find(|member| member.node == *node);
         existing.copied().unwrap_or_else(|| {
@@ -170,9 +178,11 @@ pub(super) fn build_move(
         })
     };
     let target: Vec<RaftMember> = nodes.iter().map(&mut member).collect();
+
     // Remember the replicas of earlier targets, which may have become members already.
     let others = partition.members();
     let others = others.filter(|m| !target.contains(m) && !partition.replicas.contains(m));
+
     Some(PartitionMove {
         leftover_members: others.copied().collect(),
         target,
@@ -197,6 +207,7 @@ pub fn plan_move_completion(
     let Some(moving) = stored.and_then(|partition| partition.moving.as_ref()) else {
         return Vec::new();
     };
+
     let is_reported = |member: &RaftMember| replicas.contains(member);
     if moving.epoch != epoch
         || moving.target.len() != replicas.len()
@@ -204,6 +215,7 @@ pub fn plan_move_completion(
     {
         return Vec::new();
     }
+
     vec![MetadataRecord::MoveCompleted {
         topic,
         partition,

@@ -32,6 +32,7 @@ fn a_move_ends_once_its_group_has_the_members_that_are_wanted_now() {
     let index = PartitionIndex(1);
     let first = image.topic(topic).unwrap().partitions()[1].replicas.clone();
     assert_eq!(plan_move_completion(&image, topic, index, &first, 1), []);
+
     let target = vec![member(2, 70), member(0, 71)];
     let moving = PartitionMove {
         target: target.clone(),
@@ -50,6 +51,7 @@ fn a_move_ends_once_its_group_has_the_members_that_are_wanted_now() {
     };
     assert_eq!(change, moved);
     assert_eq!((image.moves().count(), image.next_replica()), (1, 72));
+
     // A report of an earlier target is ignored.
     assert_eq!(plan_move_completion(&image, topic, index, &first, 1), []);
     assert_eq!(
@@ -62,10 +64,12 @@ fn a_move_ends_once_its_group_has_the_members_that_are_wanted_now() {
         [],
         "of an earlier move"
     );
+
     let records = plan_move_completion(&image, topic, index, &other, 1);
     assert_eq!(apply(&mut image, &records), moved);
     assert_eq!(image.moves().count(), 0);
     assert_eq!(image.topic(topic).unwrap().partitions()[1].replicas, target);
+
     assert_eq!(plan_move_completion(&image, topic, index, &other, 1), []);
     assert_eq!(plan_move_completion(&image, id(9), index, &other, 1), []);
 }
@@ -97,18 +101,23 @@ fn a_node_keeps_its_replica_and_none_is_dropped_before_the_group_confirms() {
     let a = first[0].node.0;
     let [b, c, d] = [(a + 1) % 4, (a + 2) % 4, (a + 3) % 4];
     let next = image.next_replica();
+
     let moving = reassign(&mut image, Some(&[b, a]));
     assert_eq!(moving.target, [member(b, next), first[0]]);
     assert_eq!(moving.leftover_members, []);
+
     // The target changes during the move. The first target may have added a member already.
     let moving = reassign(&mut image, Some(&[c, d]));
     assert_eq!(moving.target, [member(c, next + 1), member(d, next + 2)]);
     assert_eq!(moving.leftover_members, [member(b, next)]);
+
     let moving = reassign(&mut image, Some(&[b]));
     assert_eq!(moving.target, [member(b, next)]);
     assert_eq!(moving.leftover_members.len(), 2);
+
     let moving = reassign(&mut image, None);
     assert_eq!((moving.target, moving.leftover_members.len()), (first, 3));
+
     // A second cancellation changes nothing.
     assert_eq!(
         plan_reassign(&image, &HEALTHY, &reassignment(None), false),
@@ -124,6 +133,7 @@ fn an_impossible_reassignment_is_refused() {
         let error = plan_reassign(&image, &HEALTHY, request, keep_factor).unwrap_err();
         assert_eq!(error.kind, kind, "{error}");
     };
+
     assert_refused(
         &reassignment(None),
         false,
@@ -149,11 +159,13 @@ fn an_impossible_reassignment_is_refused() {
         true,
         ErrorKind::InvalidReplicationFactor,
     );
+
     let mut unknown = reassignment(None);
     unknown.partition = PartitionIndex(1);
     assert_refused(&unknown, false, ErrorKind::UnknownTopic);
     unknown.topic = "u".into();
     assert_refused(&unknown, false, ErrorKind::UnknownTopic);
+
     assert_eq!(
         plan_replication_factor(&image, &HEALTHY, "t", 4)
             .unwrap_err()
@@ -174,9 +186,11 @@ fn a_topic_gets_more_replicas_and_fewer() {
             .collect::<Vec<_>>()
     };
     let before = leaders(&image);
+
     for factor in [3, 4, 2, 2, 1] {
         let records = plan_replication_factor(&image, &HEALTHY, "t", factor).unwrap();
         let _ = apply(&mut image, &records);
+
         let partitions = image.topic(id(1)).unwrap().partitions();
         assert!(
             partitions
@@ -184,6 +198,7 @@ fn a_topic_gets_more_replicas_and_fewer() {
                 .all(|p| p.target().len() == usize::from(factor))
         );
         assert_eq!(leaders(&image), before);
+
         let counts = image
             .nodes()
             .map(|node| image.load().node_counts(node.id).replicas);
@@ -204,14 +219,17 @@ fn a_partition_keeps_a_majority_that_is_there() {
         unreachable: [NodeId(2)].into(),
         ..HEALTHY
     };
+
     let error = plan_reassign(&image, &lost, &reassignment(Some(&[2, 1])), false).unwrap_err();
     assert!(error.message.contains("2 can't be reached"), "{error}");
     assert!(plan_reassign(&image, &lost, &reassignment(Some(&[2, 0, 1])), false).is_ok());
+
     // The replicas on the unreachable node are the ones that are dropped.
     let records = plan_replication_factor(&image, &lost, "t", 2).unwrap();
     let _ = apply(&mut image, &records);
     let mut partitions = image.topic(id(1)).unwrap().partitions().iter();
     assert!(partitions.all(|p| p.target().iter().all(|m| m.node != NodeId(2))));
+
     let two_lost = ObservedState {
         unreachable: [NodeId(0), NodeId(1)].into(),
         ..HEALTHY
@@ -226,6 +244,7 @@ fn partitions_that_are_added_while_a_topic_gets_more_replicas_have_as_many() {
     let _ = create(&mut image, id(1), &spec("t", 1));
     let records = plan_replication_factor(&image, &HEALTHY, "t", 3).unwrap();
     let _ = apply(&mut image, &records);
+
     let more = crate::NewPartitions {
         topic: "t".into(),
         total: 2,
@@ -233,6 +252,7 @@ fn partitions_that_are_added_while_a_topic_gets_more_replicas_have_as_many() {
     };
     let records = crate::plan_add_partitions(&image, &HEALTHY, &more).unwrap();
     let _ = apply(&mut image, &records);
+
     let added = &image.topic(id(1)).unwrap().partitions()[1];
     assert_eq!(added.replicas.len(), 3);
 }
@@ -245,6 +265,7 @@ fn a_move_that_the_planner_would_repeat_is_not_cancelled() {
     let current = image.topic(id(1)).unwrap().partitions()[0].replicas.clone();
     let node = current[0].node;
     let other = NodeId((current[0].node.0 + 1) % 3);
+
     let moves = |reason| PartitionMove {
         target: vec![member(other.0, 70)],
         leftover_members: Vec::new(),
@@ -262,11 +283,13 @@ fn a_move_that_the_planner_would_repeat_is_not_cancelled() {
             ..known
         }));
     };
+
     state(&mut image, NodeState::Draining);
     begin(&mut image, MoveReason::Drain);
     let error = plan_reassign(&image, &HEALTHY, &reassignment(None), false).unwrap_err();
     let advice = format!("corelog cluster undrain {node}");
     assert!(error.message.contains(&advice), "{error}");
+
     state(&mut image, NodeState::Active);
     assert_eq!(
         plan_reassign(&image, &HEALTHY, &reassignment(None), false)
@@ -274,6 +297,7 @@ fn a_move_that_the_planner_would_repeat_is_not_cancelled() {
             .len(),
         1
     );
+
     // Cancelling a balancing move also pins the topic.
     begin(&mut image, MoveReason::Balance);
     assert_eq!(

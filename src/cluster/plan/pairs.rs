@@ -56,6 +56,7 @@ pub(super) fn plan_pair_change(
         PairChange::Include(topic) => image.mirror_exclusions().contains_key(topic),
         PairChange::FollowSettings(update) => return plan_follow_settings(image, update),
     };
+
     Ok(Vec::from_iter(
         is_new.then(|| MetadataRecord::Pair(change.clone())),
     ))
@@ -74,6 +75,7 @@ pub(super) fn exclude_deleted_topic(
         MirrorRole::Writable => MirrorExclusion::PromotedDeleted(target.source),
         _ => MirrorExclusion::MirrorDeleted(target.source),
     };
+
     let fits = image.mirror_exclusions().len() < EXCLUSIONS_MAX;
     (fits && image.feature_level() >= LEVEL_OF_MIRROR_FACTS)
         .then(|| MetadataRecord::Pair(PairChange::Exclude(topic.name.clone(), exclusion)))
@@ -105,6 +107,7 @@ pub(super) fn record_chosen_settings(
         topic.configs().get(key) != desired.get(key)
             || explicit.iter().any(|change| change.name == key)
     };
+
     let mut settings = topic.source_settings().clone();
     if topic.is_mirror() {
         for key in SourceSetting::RETENTION_KEYS {
@@ -118,6 +121,7 @@ pub(super) fn record_chosen_settings(
             *source = followed_setting(&desired[key]);
         }
     }
+
     source_settings_record(topic, settings)
 }
 
@@ -130,6 +134,7 @@ pub(super) fn check_mirror_compaction(
     const POLICY: &str = "cleanup.policy";
     // No topic has this id, so it gets the defaults.
     let compacts_by_default = image.topic_settings(TopicId::ZERO).cleanup.compact;
+
     for record in records {
         if let MetadataRecord::ConfigsChanged(changed) = record
             && let ConfigScope::Topic(id) = changed.scope
@@ -152,6 +157,7 @@ pub(super) fn check_mirror_compaction(
             return Err(Error::new(ErrorKind::InvalidConfig, message));
         }
     }
+
     Ok(())
 }
 
@@ -167,6 +173,7 @@ pub(super) fn restore_retention(topic: &TopicImage) -> Vec<MetadataRecord> {
     let Some(stored) = source_settings_record(topic, settings) else {
         return Vec::new();
     };
+
     let restored = MetadataRecord::ConfigsChanged(ConfigsChanged {
         scope: ConfigScope::Topic(topic.id),
         changes: (topic.shortened_retention())
@@ -198,10 +205,12 @@ fn plan_follow_settings(
         );
         return Err(Error::new(ErrorKind::Conflict, message));
     };
+
     let stays_overridden = |key: &str| {
         let stored = topic.source_settings().get(key);
         !update.replaces_overrides && stored.is_some_and(|stored| stored.is_overridden)
     };
+
     let mut settings = SourceSettings::new();
     for (key, source) in &update.source_settings {
         let value = parse_topic_config(key, Some(&source.value))?.1;
@@ -212,6 +221,7 @@ fn plan_follow_settings(
         };
         settings.insert(key.clone(), setting);
     }
+
     let followed = update
         .values
         .iter()
@@ -225,6 +235,7 @@ fn plan_follow_settings(
     let mut records = plan_config_records(image, &resource, &changes, false)?;
     // Drop the record that would mark these values as chosen by a client.
     records.retain(|record| !matches!(record, MetadataRecord::Pair(_)));
+
     records.extend(source_settings_record(topic, settings));
     Ok(records)
 }
@@ -269,6 +280,7 @@ fn check_pattern_fits(
     if others_bytes + pattern_bytes(pattern, unmirrored) <= PAIR_PATTERNS_BYTES_MAX {
         return Ok(());
     }
+
     let message = format!(
         "the patterns of all mirrors may take {PAIR_PATTERNS_BYTES_MAX} bytes: remove unused ones \
          with `corelog mirror exclude`"

@@ -27,6 +27,7 @@ fn commit(
 ) -> Result<(), ErrorKind> {
     let records = records.map_err(|error| error.kind)?;
     let _ = apply(image, &decode(&encode(&records)).unwrap());
+
     let mut restored = MetadataImage::default();
     let _ = apply(
         &mut restored,
@@ -124,9 +125,11 @@ fn a_deletion_is_recorded_from_level_7_on() {
             follow(&mut image, "1").err(),
             (level == 6).then_some(ErrorKind::FeatureLevelTooLow)
         );
+
         let records = plan_delete_topic(&image, id(1));
         commit(&mut image, records).unwrap();
         assert_eq!(image.mirror_exclusions().get("t"), expected.as_ref());
+
         create_mirror(&mut image);
         assert!(image.mirror_exclusions().is_empty());
     }
@@ -146,13 +149,16 @@ fn findings_are_bounded_and_end_with_a_mirror() {
         };
         MirrorRequest::Pair(PairChange::SetPattern(pattern, vec![finding]))
     };
+
     let mut image = cluster(1);
     assert_eq!(
         submit(&mut image, report(PAIR_PATTERNS_BYTES_MAX)),
         Err(ErrorKind::InvalidRequest)
     );
+
     submit(&mut image, report(1)).unwrap();
     assert_eq!(image.unmirrored_topics().count(), 1);
+
     create_mirror(&mut image);
     assert_eq!(image.unmirrored_topics().count(), 0);
 }

@@ -46,6 +46,7 @@ pub fn plan_add_partitions(
         );
         return Err(Error::new(ErrorKind::InvalidTopic, message));
     }
+
     let current = topic.partition_count();
     let total = u32::try_from(request.total).unwrap_or(0);
     if total <= current {
@@ -56,6 +57,7 @@ pub fn plan_add_partitions(
         return Err(Error::new(ErrorKind::InvalidPartitions, message));
     }
     check_partition_limits(image, name, current, total - current)?;
+
     let mut placer = PartitionPlacer::new(image, observed, name, topic.partitions());
     let placed = if request.assignments.is_empty() {
         placer.place_partitions(total, total - current, topic.replication_factor())?
@@ -66,12 +68,15 @@ pub fn plan_add_partitions(
             let message = format!("{new} new partitions need as many assignments, not {given}");
             return Err(Error::new(ErrorKind::InvalidReplicaAssignment, message));
         }
+
         check_assignments(image, &request.assignments, topic.replication_factor())?;
         image.check_cordons(request.assignments.iter().flatten())?;
         check_reachable(observed, &request.assignments)?;
+
         let assignments = request.assignments.iter();
         assignments.map(|nodes| placer.assign(nodes)).collect()
     };
+
     let (partitions, moves) = build_partitions(
         image,
         observed,

@@ -45,6 +45,7 @@ pub(super) fn plan_unpin(
         .find(|change| change.name == BALANCE_ENABLE)?;
     let stored = topic.configs().get(BALANCE_ENABLE);
     let repeats = change.operation == ConfigOperation::Set && change.value.as_ref() == stored;
+
     (topic.is_pinned() && !(replaces && repeats)).then_some(MetadataRecord::TopicPinned {
         topic: topic.id,
         is_pinned: false,

@@ -74,6 +74,7 @@ fn a_topic_takes_the_brokers_defaults() {
 fn names_that_are_illegal_taken_or_collide_are_refused() {
     let mut image = cluster(1);
     let _ = create(&mut image, id(1), &spec("a.b", 1));
+
     for (name, kind, fragment) in [
         ("", ErrorKind::InvalidTopic, "empty"),
         ("a b", ErrorKind::InvalidTopic, "' '"),
@@ -99,8 +100,10 @@ fn counts_are_positive_and_bounded() {
         let plan = plan_create_topic(&image, &spec("t", count), id(1));
         assert_refused(plan, ErrorKind::InvalidPartitions, "partitions");
     }
+
     let most = plan_create_topic(&image, &spec("t", 50_000), id(1)).unwrap();
     assert_eq!(placed(&most).len(), 50_000);
+
     for (replication, fragment) in [(0, "positive"), (-2, "positive"), (3, "there are 2")] {
         let mut new_topic = spec("t", 1);
         new_topic.replication = replication;
@@ -116,8 +119,10 @@ fn the_cluster_has_a_bound_too() {
         let _ = create(&mut image, id(n), &spec(&format!("t{n}"), 50_000));
     }
     assert_eq!(image.partition_count(), PARTITIONS_MAX);
+
     let plan = plan_create_topic(&image, &spec("one", 1), id(99));
     assert_refused(plan, ErrorKind::PolicyViolation, "500000");
+
     let _ = image.apply(&MetadataRecord::TopicDeleted(id(0)));
     let request = NewPartitions {
         topic: "t1".into(),
@@ -129,6 +134,7 @@ fn the_cluster_has_a_bound_too() {
         ErrorKind::InvalidPartitions,
         "50000",
     );
+
     let _ = create(&mut image, id(99), &spec("one", 50_000));
 }
 
@@ -148,10 +154,13 @@ fn assignments_are_taken_as_they_are_or_refused() {
         };
         plan_create_topic(&image, &new_topic, id(1))
     };
+
     let records = plan(-1, -1, &[(1, &[2, 0]), (0, &[1, 2])]).unwrap();
     assert_eq!(placed(&records), [(0, vec![1, 2]), (1, vec![2, 0])]);
+
     assert_refused(plan(1, -1, &[(0, &[0])]), ErrorKind::InvalidRequest, "-1");
     assert_refused(plan(-1, 1, &[(0, &[0])]), ErrorKind::InvalidRequest, "-1");
+
     type Assigned<'a> = &'a [(i32, &'a [i32])];
     let bad: [(Assigned<'_>, &str); 6] = [
         (&[(1, &[0])], "without a gap"),
@@ -180,11 +189,13 @@ fn configurations_of_a_new_topic_are_checked() {
         new_topic.configs = configs.iter().map(owned).collect();
         plan_create_topic(&image, &new_topic, id(1))
     };
+
     let good = plan(&[("cleanup.policy", Some(" compact , delete "))]).unwrap();
     let [MetadataRecord::TopicCreated(created)] = &good[..] else {
         panic!("{good:?}");
     };
     assert_eq!(created.configs["cleanup.policy"], "compact,delete");
+
     for (configs, kind, fragment) in [
         (
             &[("retention.mss", Some("1"))][..],
@@ -217,6 +228,7 @@ fn partitions_are_added_where_the_topic_ends() {
     let mut new_topic = spec("t", 2);
     new_topic.replication = 2;
     let _ = create(&mut image, id(1), &new_topic);
+
     let plan = |topic: &str, total, assignments: &[&[i32]]| {
         let request = NewPartitions {
             topic: topic.into(),
@@ -225,10 +237,12 @@ fn partitions_are_added_where_the_topic_ends() {
         };
         plan_add_partitions(&image, &request)
     };
+
     let added = placed(&plan("t", 5, &[]).unwrap());
     let indexes: Vec<i32> = added.iter().map(|(index, _)| *index).collect();
     assert_eq!(indexes, [2, 3, 4]);
     assert!(added.iter().all(|(_, replicas)| replicas.len() == 2));
+
     let given = plan("t", 3, &[&[2, 1]]).unwrap();
     assert_eq!(placed(&given), [(2, vec![2, 1])]);
     // An explicit assignment pins the topic.
@@ -245,6 +259,7 @@ fn partitions_are_added_where_the_topic_ends() {
         ),
         "{given:?}"
     );
+
     assert_refused(plan("none", 5, &[]), ErrorKind::UnknownTopic, "none");
     for total in [2, 1, 0, -1] {
         assert_refused(
@@ -292,6 +307,7 @@ fn the_brokers_own_topics_keep_their_partitions() {
 fn deletion_needs_the_topic_and_the_permission() {
     let mut image = cluster(1);
     let _ = create(&mut image, id(1), &spec("t", 1));
+
     assert_refused(
         plan_delete_topic(&image, id(2)),
         ErrorKind::UnknownTopicId,
@@ -301,6 +317,7 @@ fn deletion_needs_the_topic_and_the_permission() {
         plan_delete_topic(&image, id(1)),
         Ok(vec![MetadataRecord::TopicDeleted(id(1))])
     );
+
     let mut image = with_file(&[("delete.topic.enable", "false")]);
     let _ = create(&mut image, id(1), &spec("t", 1));
     assert_refused(
@@ -338,12 +355,14 @@ fn replacing_all_configs_keeps_the_balance_setting() {
         .configs
         .push((balance.into(), Some("false".into())));
     let _ = create(&mut image, id(1), &new_topic);
+
     let topic = ConfigResource::Topic("t".into());
     let plan = |name: &str, value: &str| {
         let changes = [change(name, Set, Some(value))];
         changed(&plan_configs(&image, &topic, &changes, true).unwrap())
     };
     let some = |name: &str, value: &str| [(name.to_owned(), Some(value.to_owned()))];
+
     assert_eq!(plan("retention.ms", "5"), some("retention.ms", "5"));
     assert_eq!(plan(balance, "true"), some(balance, "true"));
 }
@@ -351,18 +370,21 @@ fn replacing_all_configs_keeps_the_balance_setting() {
 #[test]
 fn configurations_change_and_only_what_differs_is_written() {
     use ConfigOperation::{Append, Delete, Set, Subtract};
+
     let mut image = cluster(1);
     let mut new_topic = spec("t", 1);
     new_topic
         .configs
         .push(("retention.ms".into(), Some("5".into())));
     let _ = create(&mut image, id(1), &new_topic);
+
     let topic = ConfigResource::Topic("t".into());
     let plan = |changes: &[ConfigChange], replace| {
         changed(&plan_configs(&image, &topic, changes, replace).unwrap())
     };
     let some = |name: &str, value: &str| (name.to_owned(), Some(value.to_owned()));
     let none = |name: &str| (name.to_owned(), None);
+
     assert_eq!(plan(&[change("retention.ms", Set, Some("5"))], false), []);
     assert_eq!(
         plan(&[change("retention.ms", Set, Some(" 6 "))], false),
@@ -372,6 +394,7 @@ fn configurations_change_and_only_what_differs_is_written() {
         plan(&[change("retention.ms", Delete, None)], false),
         [none("retention.ms")]
     );
+
     // Deleting an unset key changes nothing, and a list starts from its default.
     assert_eq!(plan(&[change("segment.ms", Delete, None)], false), []);
     assert_eq!(
@@ -382,13 +405,16 @@ fn configurations_change_and_only_what_differs_is_written() {
         plan(&[change("cleanup.policy", Subtract, Some("delete"))], false),
         [some("cleanup.policy", "")]
     );
+
     // Tools delete keys that only another cluster has.
     assert_eq!(plan(&[change("no.such.name", Delete, None)], false), []);
+
     // With `replace`, all other keys are removed.
     assert_eq!(
         plan(&[change("segment.ms", Set, Some("9"))], true),
         [none("retention.ms"), some("segment.ms", "9")]
     );
+
     let refuse = |changes: &[ConfigChange], kind, fragment| {
         assert_refused(plan_configs(&image, &topic, changes, false), kind, fragment);
     };
@@ -409,6 +435,7 @@ fn configurations_of_groups_stay_within_what_brokers_permit() {
     let plan = |image: &MetadataImage, changes: &[ConfigChange]| {
         plan_configs(image, &group, changes, false)
     };
+
     let start = plan(&image, &[set("share.auto.offset.reset", "earliest")]).unwrap();
     let _ = image.apply(&start[0]);
     assert_eq!(
@@ -420,6 +447,7 @@ fn configurations_of_groups_stay_within_what_brokers_permit() {
         ShareOffsetReset::Latest
     );
     assert_eq!(image.configured_groups().collect::<Vec<_>>(), ["billing"]);
+
     let short = plan(&image, &[set("consumer.session.timeout.ms", "10000")]);
     assert_refused(
         short,
@@ -428,6 +456,7 @@ fn configurations_of_groups_stay_within_what_brokers_permit() {
     );
     let unknown = plan(&image, &[set("retention.ms", "1")]);
     assert_refused(unknown, ErrorKind::InvalidConfig, "no group configuration");
+
     let gone = plan(
         &image,
         &[change(
@@ -448,11 +477,13 @@ fn a_refused_broker_config_explains_how_to_change_it() {
     let plan = |resource: &ConfigResource, name: &str, value: &str| {
         plan_configs(&image, resource, &[set(name, value)], false)
     };
+
     let records = plan(&broker, "log.retention.ms", "5").unwrap();
     let [MetadataRecord::ConfigsChanged(changed)] = &records[..] else {
         panic!("{records:?}");
     };
     assert_eq!(changed.scope, ConfigScope::Broker(NodeId(0)));
+
     // The section is that of the configuration file.
     assert_refused(
         plan(&broker, "socket.request.max.bytes", "5000000"),
@@ -505,6 +536,7 @@ fn configurations_that_contradict_each_other_are_refused() {
             "at least 1, or -1",
         );
     }
+
     let least = "min.compaction.lag.ms";
     let most = "max.compaction.lag.ms";
     let mut new_topic = spec("t", 1);
@@ -513,6 +545,7 @@ fn configurations_that_contradict_each_other_are_refused() {
         .to_vec();
     let plan = plan_create_topic(&image, &new_topic, id(1));
     assert_refused(plan, ErrorKind::InvalidConfig, most);
+
     new_topic.configs[1].1 = Some("10".into());
     let _ = create(&mut image, id(1), &new_topic);
     let topic = ConfigResource::Topic("t".into());
@@ -524,20 +557,24 @@ fn configurations_that_contradict_each_other_are_refused() {
 fn a_cluster_begins_once_and_nodes_are_written_when_they_differ() {
     let mut image = MetadataImage::default();
     let voters = [voter(1), voter(2)];
+
     let records = plan_bootstrap(&image, ClusterId([5; 16]), &voters);
     assert_eq!(records[0], MetadataRecord::Cluster(ClusterId([5; 16])));
     let _ = apply(&mut image, &records);
     assert_eq!(image.voters(), voters);
     assert_eq!(plan_bootstrap(&image, ClusterId([6; 16]), &[voter(3)]), []);
+
     let records = plan_register_node(&image, &node(1)).unwrap();
     let _ = apply(&mut image, &records);
     assert_eq!(plan_register_node(&image, &node(1)), Ok(Vec::new()));
+
     let mut moved = node(1);
     moved.port = 1;
     assert_eq!(
         plan_register_node(&image, &moved),
         Ok(vec![MetadataRecord::Node(moved.clone())])
     );
+
     let bad = [
         (
             "id",
@@ -585,11 +622,13 @@ fn a_cluster_of_the_first_release_gets_what_it_lacks() {
         MetadataRecord::Node(old),
     ];
     let _ = apply(&mut image, &first);
+
     let records = plan_bootstrap(&image, ClusterId([5; 16]), &[voter(1)]);
     assert_eq!(
         records,
         [level_record(2), MetadataRecord::Voters(vec![voter(1)])]
     );
+
     let new = crate::NodeRegistration {
         incarnation: 7,
         ..node(1)
@@ -597,6 +636,7 @@ fn a_cluster_of_the_first_release_gets_what_it_lacks() {
     let records = plan_register_node(&image, &new).unwrap();
     assert_eq!(records, [MetadataRecord::Node(new.clone())]);
     let _ = apply(&mut image, &records);
+
     let emptied = crate::NodeRegistration {
         incarnation: 8,
         ..new
@@ -617,9 +657,11 @@ fn a_data_directory_takes_the_place_of_a_lost_one_and_not_the_other_way_round() 
     };
     let mut image = MetadataImage::default();
     let _ = apply(&mut image, &[MetadataRecord::Node(lost.clone())]);
+
     let records = plan_register_node(&image, &new).unwrap();
     assert_eq!(records, [MetadataRecord::Node(new)]);
     let _ = apply(&mut image, &records);
+
     let plan = plan_register_node(&image, &lost);
     assert_refused(plan, ErrorKind::InvalidRequest, "another data directory");
 }
@@ -634,15 +676,18 @@ fn topics_have_three_replicas_once_there_were_three_members() {
         );
         (broker.replication_default, internal.0, internal.1)
     };
+
     assert_eq!(factors(&cluster(2)), (1, 1, 1));
     let mut image = cluster(3);
     assert_eq!(factors(&image), (3, 3, 3));
     let records = plan_create_topic(&image, &spec("t", 2), id(1)).unwrap();
     assert!(placed(&records).iter().all(|(_, nodes)| nodes.len() == 3));
+
     // DescribeConfigs reports the default under Kafka's name.
     let described = image.describe_broker(NodeId(0)).into_iter();
     let mut named = described.filter(|c| c.name == "default.replication.factor");
     assert_eq!(named.next().unwrap().value.as_deref(), Some("3"));
+
     // The default stays after the cluster has shrunk, because a snapshot keeps it.
     let MetadataRecord::Snapshot(mut snapshot) = image.snapshot() else {
         panic!("a snapshot");
@@ -650,14 +695,17 @@ fn topics_have_three_replicas_once_there_were_three_members() {
     snapshot.nodes.truncate(1);
     let _ = image.apply(&MetadataRecord::Snapshot(snapshot));
     assert_eq!(factors(&image), (3, 3, 3));
+
     // New topics get as many as there are nodes.
     let records = plan_create_topic(&image, &spec("u", 2), id(2)).unwrap();
     assert!(placed(&records).iter().all(|(_, nodes)| nodes.len() == 1));
+
     // Initial members count although they have not registered yet.
     let mut image = MetadataImage::default();
     let _ = image.apply(&MetadataRecord::Voters(vec![voter(1), voter(2), voter(3)]));
     assert_eq!(factors(&image), (3, 3, 3));
     assert_eq!((image.replicas_max(), cluster(2).replicas_max()), (3, 2));
+
     // A configured value wins.
     let mut image = with_file(&[
         ("default.replication.factor", "2"),
@@ -676,11 +724,14 @@ fn a_cluster_that_was_made_smaller_makes_topics_with_fewer_replicas() {
         for node in [1, 2].map(NodeId) {
             let _ = image.apply(&MetadataRecord::NodeRemoved(node));
         }
+
         let planned = plan_create_topic(&image, &spec("t", 1), id(1));
         let factors = planned.map(|records| placed(&records)[0].1.len());
         assert_eq!(factors.ok(), expected);
     };
+
     check(cluster(3), Some(1));
+
     let mut image = with_file(&[("default.replication.factor", "3")]);
     let _ = apply(
         &mut image,

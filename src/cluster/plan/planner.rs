@@ -52,6 +52,7 @@ pub fn plan_maintenance(image: &MetadataImage, observed: &ObservedState) -> Vec<
     if !upgrade.is_empty() || image.feature_level() < LEVEL_OF_MOVES {
         return upgrade;
     }
+
     let mut records = membership::plan_metadata_members(image, observed);
     records.extend(plan_moves(image, observed));
     records.extend(image.plan_acl_scope());
@@ -68,6 +69,7 @@ fn plan_moves(image: &MetadataImage, observed: &ObservedState) -> Vec<MetadataRe
             break;
         }
     }
+
     layout.into_records()
 }
 
@@ -79,10 +81,12 @@ fn free_slots(image: &MetadataImage, observed: &ObservedState) -> usize {
         observed.reaches_majority(&partition.replica_nodes())
             && target.all(|node| partition.has_replica_on(node) || observed.is_reachable(node))
     };
+
     let in_progress = image.moves().filter(|(_, partition, m)| {
         m.reason != MoveReason::Requested && can_progress(partition, m)
     });
     let epochs: Vec<u32> = in_progress.map(|(_, _, moving)| moving.epoch).collect();
+
     let are_all_slow = epochs.iter().all(|e| observed.slow_moves.contains(e));
     // If all moves are slow, allow one more, so that moves which never end don't block the rest.
     CONCURRENT_MOVES_MAX

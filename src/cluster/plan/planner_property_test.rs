@@ -43,6 +43,7 @@ fn the_planner_ends_keeps_higher_goals_and_reaches_what_it_can() {
                 case.world.report_disks();
             }
         }
+
         case.finish();
         case.check_voters();
         for partition in case.world.partitions() {
@@ -50,6 +51,7 @@ fn the_planner_ends_keeps_higher_goals_and_reaches_what_it_can() {
         }
         balanced += case.balancing_moves;
     }
+
     assert!(balanced > 5 * SEEDS as usize, "{balanced} moves");
 }
 
@@ -63,6 +65,7 @@ impl RandomHistory {
             &["a", "a", "b", "c", ""],
         ];
         let racks = racks[random.below(4) as usize];
+
         let mut case = Self {
             seed,
             random,
@@ -74,6 +77,7 @@ impl RandomHistory {
         for _ in 0..1 + case.random.below(4) {
             case.add_node();
         }
+
         case
     }
 
@@ -89,6 +93,7 @@ impl RandomHistory {
         let node = NodeId(self.random.below(nodes as u64) as i32);
         let topic = format!("t{}", self.random.below(4));
         let factor = [1, 2, 3, 3, 4][self.random.below(5) as usize];
+
         let observed = &mut self.world.observed;
         match self.random.below(12) {
             0 if nodes < NODES_MAX => self.add_node(),
@@ -135,6 +140,7 @@ impl RandomHistory {
                 *self.world.bytes.entry(partition.group).or_default() += extra_bytes;
             }
         }
+
         self.world.report_disks();
     }
 
@@ -173,6 +179,7 @@ impl RandomHistory {
     fn goal_distances(&self) -> [f64; 4] {
         let world = &self.world;
         let mean = self.mean_usage();
+
         let pairs = world
             .partitions()
             .map(|p| world.rack_pairs(&p.target_nodes()));
@@ -184,6 +191,7 @@ impl RandomHistory {
             distance[2] += (usage - mean - 0.05).max(0.0).powi(2) * capacity;
             distance[3] += f64::from(world.image.load().node_counts(node).replicas).powi(2);
         }
+
         distance
     }
 
@@ -199,6 +207,7 @@ impl RandomHistory {
         let peaks: Vec<(NodeId, f64)> = peaks.collect();
         let distance = self.goal_distances();
         let voters = self.world.voters();
+
         let records = plan_maintenance(&self.world.image, &self.world.observed);
         // Other moves serve the quorum or an operator, which come before racks.
         let balances = records.iter().filter(|record| match record {
@@ -215,8 +224,10 @@ impl RandomHistory {
         });
         let balances = balances.count();
         self.balancing_moves += balances;
+
         self.world.apply(&records);
         self.check_quorums(&before);
+
         for (node, peak_before) in peaks {
             let peak = self.peak_usage(node, 0);
             assert!(
@@ -224,6 +235,7 @@ impl RandomHistory {
                 "seed {seed}: node {node} at {peak}"
             );
         }
+
         if self.world.voters() != voters {
             let observed = &self.world.observed;
             assert!(
@@ -231,6 +243,7 @@ impl RandomHistory {
                 "seed {seed}"
             );
         }
+
         if balances > 0 {
             let after = self.goal_distances();
             let mut goals = distance.iter().zip(after);
@@ -238,6 +251,7 @@ impl RandomHistory {
             let is_better = first.is_none_or(|(before, after)| after < *before);
             assert!(is_better, "seed {seed}: from {distance:?} to {after:?}");
         }
+
         !records.is_empty()
     }
 
@@ -261,10 +275,12 @@ impl RandomHistory {
             self.world.report_disks();
             let stuck = self.world.image.moves().map(|(.., moving)| moving.epoch);
             self.world.observed.slow_moves = stuck.collect();
+
             if !self.run_round() && !has_arrived {
                 return;
             }
         }
+
         panic!("seed {}: the planner never ends", self.seed);
     }
 
@@ -280,6 +296,7 @@ impl RandomHistory {
                 2 * voters.iter().filter(is_left).count() > voters.len()
             })
         };
+
         let mut choices = subsets(&living, 3).chain(subsets(&living, 5));
         let is_possible = choices.any(|c| survives(&c));
         let voters = self.world.voters();
@@ -297,6 +314,7 @@ impl RandomHistory {
         if partition.moving.is_some() || !world.has_quorum(partition, &nodes) {
             return;
         }
+
         let live = self.live_nodes();
         let bytes = world.bytes_of(partition);
         let mut recipients = live.clone();
@@ -304,12 +322,15 @@ impl RandomHistory {
         let check = |is_reached: bool, goal: &str| {
             assert!(is_reached, "seed {}: {goal}: {partition:?}", self.seed);
         };
+
         let is_drained = nodes.iter().any(|node| world.image.is_drained(*node));
         check(!is_drained || recipients.is_empty(), "drain");
+
         let pairs = world.rack_pairs(&nodes);
         let candidates = [nodes.clone(), recipients.clone()].concat();
         let mut choices = subsets(&candidates, nodes.len());
         check(choices.all(|c| world.rack_pairs(&c) >= pairs), "racks");
+
         let mut members = nodes.iter();
         let is_in_sync = members.all(|node| world.observed.is_in_sync(partition.group, *node));
         for (index, from) in nodes.iter().enumerate() {
@@ -320,18 +341,21 @@ impl RandomHistory {
                     continue;
                 }
                 check(bytes == 0 || self.usage(*from, 0) <= 0.8, "free space");
+
                 let replicas =
                     |node: NodeId| u64::from(world.image.load().node_counts(node).replicas);
                 let is_large = bytes > 0 && bytes * replicas(*from) >= world.target_bytes(*from);
                 let band = self.mean_usage() + 0.05;
                 let evens = self.usage(*from, 0) > band && self.usage(*to, bytes) <= band;
                 check(!(is_in_sync && is_large && evens), "bytes");
+
                 let is_idle = replicas(*to) == 0 && replicas(*from) >= 2 * live.len() as u64;
                 let has_space = self.usage(*to, bytes) <= self.mean_usage()
                     && world.capacities[to] >= world.capacities.values().sum::<u64>() / 4;
                 check(!(is_in_sync && is_idle && has_space), "replicas");
             }
         }
+
         check(!self.has_better_leader(partition), "leaders");
     }
 
@@ -341,10 +365,12 @@ impl RandomHistory {
         let image = &self.world.image;
         let live = self.live_nodes();
         let leads = |node: NodeId| image.load().node_counts(node).leaders as usize;
+
         let mut topics = image.topics();
         let topic = topics.find(|t| t.partitions().contains(partition)).unwrap();
         let led = topic.partitions().iter().map(|p| p.target()[0].node);
         let in_topic = |node: NodeId| led.clone().filter(|leader| *leader == node).count();
+
         let total: usize = live.iter().map(|node| leads(*node)).sum();
         let nodes = partition.target_nodes();
         let from = nodes[0];
@@ -355,6 +381,7 @@ impl RandomHistory {
                 && leads(*to) + 2 <= leads(from)
                 && in_topic(*to) < in_topic(from)
         };
+
         let is_busy = live.contains(&from) && leads(from) * live.len() * 10 > total * 11;
         is_busy && nodes.iter().any(is_better)
     }

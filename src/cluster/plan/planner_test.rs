@@ -38,6 +38,7 @@ fn complete_moves(image: &mut MetadataImage) -> usize {
         moving.target.iter().filter(is_new).count()
     });
     let copied = new.sum();
+
     let moves = image.moves();
     let moves = moves.map(|(t, p, m)| (t.id, p.index, m.target.clone(), m.epoch));
     let moves: Vec<_> = moves.collect();
@@ -45,6 +46,7 @@ fn complete_moves(image: &mut MetadataImage) -> usize {
         let records = plan_move_completion(image, *topic, *partition, members, *epoch);
         let _ = apply(image, &records);
     }
+
     copied
 }
 
@@ -58,10 +60,12 @@ fn run_until_idle(image: &mut MetadataImage, observed: &ObservedState) -> usize 
         if records.is_empty() {
             return moved;
         }
+
         let _ = apply(image, &records);
         assert!(image.moves().count() <= CONCURRENT_MOVES_MAX);
         moved += complete_moves(image);
     }
+
     panic!("the planner never ends");
 }
 
@@ -81,11 +85,13 @@ fn cluster_with_topics(nodes: i32, replication: i16) -> MetadataImage {
     }
     let records = plan_automatic_upgrade(&image);
     let _ = apply(&mut image, &records);
+
     for n in 0..30 {
         let mut new_topic = spec(&format!("t{n}"), [1, 4, 12][usize::from(n % 3)]);
         new_topic.replication = replication;
         let _ = create(&mut image, id(n), &new_topic);
     }
+
     image
 }
 
@@ -111,6 +117,7 @@ fn undrain(image: &mut MetadataImage, drained: &[i32], unreachable: &[i32]) {
     let records = plan_moves(image, &ObservedState::default());
     let _ = apply(image, &records);
     assert!(moves_off_node(image, 2) > 0);
+
     let observed = ObservedState {
         unreachable: unreachable.iter().copied().map(NodeId).collect(),
         ..ObservedState::default()
@@ -132,15 +139,18 @@ fn an_undrained_node_keeps_what_was_on_its_way() {
     for replication in 1..=3 {
         let mut image = cluster_with_topics(4, replication);
         let before = node_loads(&image);
+
         undrain(&mut image, &[2], &[]);
         assert_eq!(complete_moves(&mut image), 0, "nothing is copied");
         assert_eq!(node_loads(&image), before);
     }
+
     // The drain of another node goes on.
     let mut image = cluster_with_topics(5, 3);
     undrain(&mut image, &[1, 2], &[]);
     assert_eq!(moves_off_node(&image, 2), 0);
     assert!(moves_off_node(&image, 1) > 0);
+
     // The partitions of an unreachable node need their new replicas.
     let mut image = cluster_with_topics(4, 3);
     undrain(&mut image, &[2], &[2]);
@@ -152,10 +162,12 @@ fn a_drained_node_gives_everything_away_and_gets_its_share_back() {
     for replication in 1..=3 {
         let mut image = cluster_with_topics(4, replication);
         let before = node_loads(&image)[&2].1;
+
         set_state(&mut image, 2, NodeState::Draining);
         let moved = run_until_idle(&mut image, &ObservedState::default());
         assert_eq!(moved, before as usize, "each partition moves once");
         assert_eq!(node_loads(&image)[&2], (0, 0));
+
         set_state(&mut image, 2, NodeState::Active);
         run_until_idle(&mut image, &ObservedState::default());
         let after = node_loads(&image);
@@ -180,13 +192,16 @@ fn each_node_leads_its_share_whatever_came_before() {
         let is_fair = |count: u32| count * 100 >= share * 75 && count * 100 <= share * 115;
         assert!(leads.clone().all(is_fair), "{case}: {loads:?}");
     };
+
     let mut image = cluster_with_topics(3, 3);
     set_state(&mut image, 1, NodeState::Draining);
     run_until_idle(&mut image, &ObservedState::default());
     assert_eq!(node_loads(&image)[&1].0, 0);
+
     set_state(&mut image, 1, NodeState::Active);
     run_until_idle(&mut image, &ObservedState::default());
     check(&image, "a node that was drained");
+
     // One node becomes three.
     let mut image = cluster_with_topics(1, 1);
     add_node(&mut image, 1);
@@ -197,8 +212,10 @@ fn each_node_leads_its_share_whatever_came_before() {
         let _ = apply(&mut image, &records);
     }
     complete_moves(&mut image);
+
     run_until_idle(&mut image, &ObservedState::default());
     check(&image, "a node that has grown");
+
     for topic in image.topics().filter(|topic| topic.partition_count() == 12) {
         let mut first = BTreeMap::new();
         for partition in topic.partitions() {
@@ -209,6 +226,7 @@ fn each_node_leads_its_share_whatever_came_before() {
             "{first:?}"
         );
     }
+
     // A node that is briefly down keeps its leaderships.
     let away = ObservedState {
         unreachable: [NodeId(2)].into(),
@@ -225,6 +243,7 @@ fn a_replica_without_another_node_stays_and_stops_leading() {
     let (leads, replicas) = node_loads(&image)[&1];
     assert_eq!(leads, 0);
     assert_eq!(u64::from(replicas), image.partition_count());
+
     // The replicas move once there is another node.
     add_node(&mut image, 3);
     run_until_idle(&mut image, &ObservedState::default());
@@ -235,8 +254,10 @@ fn a_replica_without_another_node_stays_and_stops_leading() {
 fn a_new_node_takes_its_share_of_each_topic() {
     for replication in 1..=3 {
         let mut image = cluster_with_topics(3, replication);
+
         add_node(&mut image, 3);
         let moved = run_until_idle(&mut image, &ObservedState::default());
+
         let (_, replicas) = node_loads(&image)[&3];
         assert_eq!(
             moved, replicas as usize,
@@ -247,6 +268,7 @@ fn a_new_node_takes_its_share_of_each_topic() {
             replicas * 4 * 100 >= total * 85 && replicas * 4 <= total + 4,
             "{replicas} of {total}"
         );
+
         for topic in image.topics() {
             let on_new_node = topic
                 .partitions()
@@ -297,12 +319,15 @@ fn what_was_placed_by_hand_stays_there() {
             }
         }
     }
+
     for request in &emptied {
         let records = plan_reassign(&image, &ObservedState::default(), request, true).unwrap();
         let _ = apply(&mut image, &records);
     }
     complete_moves(&mut image);
+
     run_until_idle(&mut image, &ObservedState::default());
+
     assert!(image.topics().any(|topic| topic.is_pinned()));
     let topics = image.topics().filter(|topic| topic.is_pinned());
     let mut by_hand = topics.flat_map(|topic| topic.partitions());
@@ -317,10 +342,12 @@ fn internal_topics_get_their_replicas() {
         let _ = create(&mut image, id(n), &spec(name, 50));
     }
     let _ = create(&mut image, id(9), &spec("t", 1));
+
     for n in 1..5 {
         add_node(&mut image, n);
     }
     run_until_idle(&mut image, &ObservedState::default());
+
     for topic in image.topics() {
         let replicas = if topic.id == id(9) { 1 } else { 3 };
         assert!(
@@ -338,6 +365,7 @@ fn a_move_to_a_node_that_is_lost_goes_elsewhere() {
     set_state(&mut image, 2, NodeState::Draining);
     let records = plan_maintenance(&image, &ObservedState::default());
     let _ = apply(&mut image, &records);
+
     let lost = ObservedState {
         unreachable: [NodeId(3)].into(),
         lost: [NodeId(3)].into(),
@@ -350,14 +378,17 @@ fn a_move_to_a_node_that_is_lost_goes_elsewhere() {
         moves.map(|member| member.node.0).collect::<BTreeSet<_>>()
     };
     assert!(targets(&image).contains(&3));
+
     let records = plan_maintenance(&image, &lost);
     let _ = apply(&mut image, &records);
     assert!(!targets(&image).contains(&3));
+
     // The lost node stays recorded, because it may have become a member.
     let others = image
         .moves()
         .flat_map(|(_, _, moving)| moving.leftover_members.clone());
     assert!(others.into_iter().any(|member| member.node == NodeId(3)));
+
     // A partition waits for a lost node that a client has assigned.
     complete_moves(&mut image);
     let request = Reassignment {
@@ -367,6 +398,7 @@ fn a_move_to_a_node_that_is_lost_goes_elsewhere() {
     };
     let records = plan_reassign(&image, &ObservedState::default(), &request, false).unwrap();
     let _ = apply(&mut image, &records);
+
     let records = plan_maintenance(&image, &lost);
     let mut moved = records.iter().filter_map(|record| match record {
         MetadataRecord::MoveStarted { topic, .. } => Some(*topic),
@@ -384,10 +416,12 @@ fn new_partitions_wait_for_nodes_that_somebody_has_named() {
         ..ObservedState::default()
     };
     let mut image = cluster_with_topics(4, 2);
+
     let mut new_topic = spec("named", -1);
     new_topic.assignments = vec![(PartitionIndex(0), vec![NodeId(1), NodeId(3)])];
     let records = plan_create_topic(&image, &lost, &new_topic, id(99)).unwrap();
     let _ = apply(&mut image, &records);
+
     let more = NewPartitions {
         topic: "named".into(),
         total: 2,
@@ -395,10 +429,12 @@ fn new_partitions_wait_for_nodes_that_somebody_has_named() {
     };
     let records = plan_add_partitions(&image, &lost, &more).unwrap();
     let _ = apply(&mut image, &records);
+
     for _ in 0..10 {
         let records = plan_maintenance(&image, &lost);
         let _ = apply(&mut image, &records);
     }
+
     let topic = image.topic(id(99)).unwrap();
     let targets: Vec<Vec<NodeId>> = topic
         .partitions()
@@ -414,6 +450,7 @@ fn partitions_that_nobody_can_move_keep_no_others_waiting() {
     let mut new_topic = spec("a", 4 * 2 * CONCURRENT_MOVES_MAX as i32);
     new_topic.replication = 1;
     let _ = create(&mut image, id(99), &new_topic);
+
     let is_on = |partition: &PartitionRegistration| partition.target_nodes().contains(&NodeId(3));
     let left = |image: &MetadataImage| {
         let topics = image.topics().filter(|topic| topic.id != id(99));
@@ -425,11 +462,13 @@ fn partitions_that_nobody_can_move_keep_no_others_waiting() {
         partitions.filter(|p| is_on(p)).count()
     };
     assert!(left(&image) > 0 && stuck(&image) > CONCURRENT_MOVES_MAX);
+
     // These were planned before the node was lost.
     set_state(&mut image, 3, NodeState::Leaving);
     let records = plan_maintenance(&image, &ObservedState::default());
     let _ = apply(&mut image, &records);
     assert_eq!(image.moves().count(), CONCURRENT_MOVES_MAX);
+
     let lost = ObservedState {
         unreachable: [NodeId(3)].into(),
         ..ObservedState::default()
@@ -438,6 +477,7 @@ fn partitions_that_nobody_can_move_keep_no_others_waiting() {
     for _ in 0..100 {
         let records = plan_maintenance(&image, &lost);
         let _ = apply(&mut image, &records);
+
         let moves = image.moves().filter(|(topic, ..)| topic.id != id(99));
         let moves = moves.map(|(t, p, m)| (t.id, p.index, m.target.clone(), m.epoch));
         for (topic, partition, members, epoch) in moves.collect::<Vec<_>>() {
@@ -445,6 +485,7 @@ fn partitions_that_nobody_can_move_keep_no_others_waiting() {
             let _ = apply(&mut image, &records);
         }
     }
+
     assert_eq!((left(&image), stuck(&image)), (0, before));
 }
 
@@ -453,11 +494,13 @@ fn partitions_that_nobody_can_move_keep_no_others_waiting() {
 fn moves_that_never_end_keep_others_waiting_for_a_while_only() {
     let mut image = cluster_with_topics(4, 1);
     set_state(&mut image, 3, NodeState::Draining);
+
     let mut observed = ObservedState::default();
     let records = plan_maintenance(&image, &observed);
     let _ = apply(&mut image, &records);
     assert_eq!(image.moves().count(), CONCURRENT_MOVES_MAX);
     assert!(plan_maintenance(&image, &observed).is_empty());
+
     observed.slow_moves = image.moves().map(|(_, _, moving)| moving.epoch).collect();
     let records = plan_maintenance(&image, &observed);
     assert!(!records.is_empty());
@@ -470,11 +513,13 @@ fn a_drain_waits_for_no_newcomer_that_is_away() {
     add_node(&mut image, 4);
     let records = plan_maintenance(&image, &ObservedState::default());
     let _ = apply(&mut image, &records);
+
     let incoming = |image: &MetadataImage| {
         let targets = image.moves().flat_map(|(_, _, moving)| &moving.target);
         targets.filter(|member| member.node == NodeId(4)).count()
     };
     assert!(incoming(&image) > 0);
+
     let away = ObservedState {
         unreachable: [NodeId(4)].into(),
         ..ObservedState::default()
@@ -483,6 +528,7 @@ fn a_drain_waits_for_no_newcomer_that_is_away() {
     for _ in 0..100 {
         let records = plan_maintenance(&image, &away);
         let _ = apply(&mut image, &records);
+
         let moves = image.moves();
         let reachable = moves.filter(|(_, _, m)| m.target.iter().all(|m| m.node != NodeId(4)));
         let reachable = reachable.map(|(t, p, m)| (t.id, p.index, m.target.clone(), m.epoch));
@@ -491,5 +537,6 @@ fn a_drain_waits_for_no_newcomer_that_is_away() {
             let _ = apply(&mut image, &records);
         }
     }
+
     assert_eq!(node_loads(&image)[&0].1, 0, "{:?}", node_loads(&image));
 }

@@ -60,6 +60,7 @@ fn quota(names: [&str; 2], kind: QuotaKind, value: Option<f64>) -> PolicyRequest
         "*" => Some(QuotaName::Default),
         _ => Some(QuotaName::Named(name.into())),
     });
+
     PolicyRequest::AlterQuotas {
         changes: vec![QuotaChange {
             entity: QuotaEntity {
@@ -87,9 +88,11 @@ fn a_lower_level_is_refused_with_what_to_do() {
 #[test]
 fn a_user_exists_while_it_has_a_credential() {
     use ScramMechanism::{Sha256, Sha512};
+
     let image = &mut cluster(1);
     let short = [credential(Sha256, 4096)];
     let long = [credential(Sha512, 16384)];
+
     for refused in [
         user("", &short, &[]),
         user(&"n".repeat(256), &short, &[]),
@@ -107,15 +110,20 @@ fn a_user_exists_while_it_has_a_credential() {
         );
     }
     assert!(!image.users().has_ever_had_user());
+
     assert_eq!(submit(image, user("ann", &long, &[])), Ok(1));
     assert_eq!(submit(image, user("ann", &long, &[])), Ok(0));
+
     let missing = submit(image, user("ann", &short, &[Sha256]));
     assert_eq!(missing, Err(ErrorKind::UnknownCredential));
+
     assert_eq!(submit(image, user("ann", &short, &[])), Ok(1));
     assert_eq!(submit(image, user("ann", &[], &[Sha512])), Ok(1));
     assert_eq!(image.users().credentials_of("ann"), short);
+
     assert_eq!(submit(image, user("ann", &[], &[Sha256])), Ok(1));
     assert_eq!(image.users().iter().len(), 0);
+
     // Neither the deletion nor a snapshot brings the first administrator back.
     let mut restored = MetadataImage::default();
     let _ = apply(
@@ -130,6 +138,7 @@ fn acls_are_created_and_deleted_once() {
     let image = &mut cluster(1);
     let create = |acl| PolicyRequest::CreateAcls(vec![acl]);
     let delete = |acl| PolicyRequest::DeleteAcls(vec![acl]);
+
     let from = |host: &str| Acl {
         host: host.into(),
         ..acl("a")
@@ -141,6 +150,7 @@ fn acls_are_created_and_deleted_once() {
             Err(ErrorKind::InvalidRequest)
         );
     }
+
     for (request, records, revision) in [
         (create(acl("a")), 1, 1),
         (create(acl("a")), 0, 1),
@@ -158,23 +168,27 @@ fn the_most_specific_quota_of_each_kind_applies() {
     let image = &mut cluster(1);
     let entities = ["ann", "*", "-"].map(|user| ["app", "*", "-"].map(|client| [user, client]));
     let entities = || entities.as_flattened()[..8].iter().zip(1..);
+
     for (names, limit) in entities() {
         let set = quota(*names, QuotaKind::Fetch, Some(f64::from(limit)));
         assert_eq!(submit(image, set), Ok(1));
     }
     let other_kind = quota(["-", "*"], QuotaKind::Request, Some(0.5));
     assert_eq!(submit(image, other_kind), Ok(1));
+
     for (names, limit) in entities() {
         let [None, Some(fetch), Some(request), None, None] = image.quotas().resolve("ann", "app")
         else {
             panic!("two kinds are set");
         };
+
         assert_eq!((fetch.limit, request.limit), (f64::from(limit), 0.5));
         let shared = [fetch.is_per_user, fetch.is_per_client_id];
         assert_eq!(shared, names.map(|name| name != "-"));
         assert_eq!(submit(image, quota(*names, QuotaKind::Fetch, None)), Ok(1));
     }
     assert_eq!(image.quotas().iter().count(), 1);
+
     for wrong in [0.0, -1.0, 1.5, 1e19, f64::NAN, f64::INFINITY] {
         let set = quota(["ann", "-"], QuotaKind::Produce, Some(wrong));
         assert_eq!(submit(image, set), Err(ErrorKind::InvalidRequest));
@@ -187,10 +201,12 @@ fn an_entry_is_compared_and_set() {
     let set = |expected: Option<u8>, value: Option<u8>| {
         PolicyRequest::set_entry("k", expected.map(|b| vec![b]), value.map(|b| vec![b]))
     };
+
     assert_eq!(submit(image, set(None, Some(1))), Ok(1));
     assert_eq!(submit(image, set(None, Some(1))), Ok(0));
     assert_eq!(submit(image, set(None, Some(2))), Err(ErrorKind::Conflict));
     assert_eq!(submit(image, set(Some(1), None)), Ok(1));
+
     let large = PolicyRequest::set_entry("k", None, Some(vec![0; 64 << 10]));
     assert_eq!(submit(image, large), Err(ErrorKind::PolicyViolation));
 }
@@ -200,12 +216,14 @@ fn users_and_quotas_are_bounded() {
     let credentials = [credential(ScramMechanism::Sha256, 4096)];
     let users = |name: &str| user(name, &credentials, &[]);
     let quotas = |name: &str| quota([name, "-"], QuotaKind::Fetch, Some(1.0));
+
     for request in [&users as &dyn Fn(&str) -> PolicyRequest, &quotas] {
         let mut image = cluster(1);
         for n in 0..10_000 {
             let records = plan_policy(&image, &request(&n.to_string()), 0);
             let _ = apply(&mut image, &records.unwrap());
         }
+
         assert_eq!(
             submit(&mut image, request("more")),
             Err(ErrorKind::PolicyViolation)
@@ -228,6 +246,7 @@ fn all_survives_a_snapshot_and_a_recovery_and_no_secret_prints() {
         assert!(!text.contains("171"), "{text}");
         assert!(submit(&mut image, request).unwrap() > 0);
     }
+
     let recovered =
         image.single_node_snapshot(ClusterId([6; 16]), voter(0), 0, Vec::new(), |_| None);
     for record in [image.snapshot(), recovered] {
@@ -236,6 +255,7 @@ fn all_survives_a_snapshot_and_a_recovery_and_no_secret_prints() {
         assert_eq!(restored.policy(), image.policy());
         assert_eq!(restored.acls().revision(), 3);
     }
+
     let text = format!("{:?}", image.policy());
     assert!(["171", "205", "239"].iter().all(|b| !text.contains(b)));
 }
@@ -253,12 +273,14 @@ fn an_address_has_its_own_rate_or_the_default_from_level_6_on() {
             change.check_level(5).unwrap_err().kind,
             ErrorKind::FeatureLevelTooLow
         );
+
         let request = PolicyRequest::AlterQuotas {
             changes: vec![change],
             validate_only: false,
         };
         assert_eq!(submit(image, request), Ok(1));
     }
+
     let mut restored = MetadataImage::default();
     let _ = apply(
         &mut restored,
@@ -267,6 +289,7 @@ fn an_address_has_its_own_rate_or_the_default_from_level_6_on() {
     let rates = ["::ffff:192.0.2.1", "192.0.2.2"]
         .map(|text| restored.quotas().connection_rate(address(text)));
     assert_eq!(rates, [Some(7.0), Some(2.0)]);
+
     let for_user = quota(["ann", "-"], QuotaKind::Connection, Some(1.0));
     assert_eq!(submit(image, for_user), Err(ErrorKind::InvalidRequest));
 }

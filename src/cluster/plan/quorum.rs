@@ -28,10 +28,12 @@ pub(super) fn choose_voters(
             && (current.contains(member) || observed.is_reachable(member.node))
     };
     let candidates: Vec<RaftMember> = members.iter().copied().filter(may_vote).collect();
+
     let lenient_choice = best_quorum(image, &candidates, &|node| !observed.lost.contains(&node));
     if has_same_members(&lenient_choice, current) {
         return lenient_choice;
     }
+
     let is_in_sync = |node| observed.is_in_sync(GroupId::METADATA, node);
     let chosen = best_quorum(image, &candidates, &is_in_sync);
     if observed.reaches_majority(&nodes_of(&chosen)) {
@@ -63,6 +65,7 @@ fn best_quorum(
     let quorums = sizes.map(|size| pick_voters(image, candidates, size, is_alive));
     // On a tie the last quorum wins, which is the larger one.
     let best = quorums.max_by_key(|voters| fault_tolerance(image, voters, is_alive));
+
     best.unwrap_or_else(|| {
         // A quorum of two needs both voters. So a cluster of two keeps its voters, unless its only
         // voter leaves.
@@ -115,6 +118,7 @@ fn pick_voters(
         });
         chosen.push(*next.expect("there are at least `size` candidates"));
     }
+
     chosen.cold_sort_by_key(|member| member.node);
     chosen
 }

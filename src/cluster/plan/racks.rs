@@ -17,6 +17,7 @@ pub(super) fn spread_over_racks(layout: &mut PlannedLayout<'_>) {
     if image.nodes().all(|node| node.rack.is_none()) {
         return;
     }
+
     for topic in image.topics().filter(|topic| topic.allows_balancing()) {
         for partition in topic.partitions() {
             if !layout.has_free_slot() {
@@ -39,6 +40,7 @@ fn improve_rack_spread(
 ) -> Option<Vec<NodeId>> {
     let image = layout.image();
     let nodes = partition.target_nodes();
+
     let changes = nodes.iter().enumerate().filter_map(|(position, from)| {
         let in_same_rack =
             Some(image.rack_mates(*from, &nodes)).filter(|in_same_rack| *in_same_rack > 0)?;
@@ -48,6 +50,7 @@ fn improve_rack_spread(
             .ok()?;
         let gain = in_same_rack.saturating_sub(image.rack_mates(to, &rest));
         let after = with_node_at(&nodes, position, to);
+
         // Among the replicas in one rack, move the one whose removal helps the other goals most.
         let rank = (
             gain,
@@ -58,5 +61,6 @@ fn improve_rack_spread(
         );
         (gain > 0 && layout.keeps_quorum(partition, &after)).then_some((rank, after))
     });
+
     changes.max().map(|(_, after)| after)
 }

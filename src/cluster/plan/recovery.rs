@@ -59,6 +59,7 @@ pub fn plan_force_reconfigure(
         );
         return Err(Error::new(ErrorKind::InvalidRequest, message));
     }
+
     let SurvivingReplica {
         topic,
         partition,
@@ -72,6 +73,7 @@ pub fn plan_force_reconfigure(
         let message = "the partition has changed: list its remaining replicas again";
         return Err(Error::new(ErrorKind::UnknownTopic, message));
     };
+
     let is_lost = |node: &NodeId| observed.unreachable.contains(node);
     let is_offline = observed.leaderless.contains(&partition.group);
     let lacks_node = !is_empty && partition.members().any(|member| is_lost(&member.node));
@@ -79,6 +81,7 @@ pub fn plan_force_reconfigure(
         let message = "the replicas of this partition are available: it gets a leader by itself";
         return Err(Error::new(ErrorKind::InvalidRequest, message));
     }
+
     let nodes = nodes_after_recovery(image, observed, partition, replica.node);
     // An empty replica takes the same steps, so that its term exceeds those of the lost replicas.
     let mut ids = image.next_replica()..;
@@ -90,6 +93,7 @@ pub fn plan_force_reconfigure(
     } else {
         replica
     };
+
     let members = nodes.into_iter().zip(ids);
     let moving = PartitionMove {
         target: members.map(|(node, id)| RaftMember { node, id }).collect(),
@@ -143,12 +147,14 @@ fn nodes_after_recovery(
     let layout = PlannedLayout::new(image, observed, PlanOrigin::Request);
     let previous = partition.target().iter().map(|member| member.node);
     let factor = previous.len();
+
     let mut nodes = vec![survivor];
     while nodes.len() < factor
         && let Ok(node) = layout.best_node(partition, &nodes, ReplicaRole::Follower)
     {
         nodes.push(node);
     }
+
     // If too few nodes are eligible, fill up with the previous ones, which may return.
     for node in previous {
         let registered = image.node(node);
@@ -157,6 +163,7 @@ fn nodes_after_recovery(
             nodes.push(node);
         }
     }
+
     nodes
 }
 
@@ -180,6 +187,7 @@ mod tests {
         let mut new_topic = spec("t", 1);
         new_topic.replication = 3;
         let _ = create(&mut image, id(1), &new_topic);
+
         let partition = &image.topic(id(1)).unwrap().partitions()[0];
         let survivor = SurvivingReplica {
             log_end: None,
@@ -202,17 +210,21 @@ mod tests {
                 .collect()
         };
         let observed = lost(&[nodes[1].0, nodes[2].0]);
+
         let records = plan_force_reconfigure(&image, &observed, &survivor).unwrap();
         let _ = apply(&mut image, &records);
+
         let partition = image.topic(id(1)).unwrap().partitions()[0].clone();
         assert_eq!(partition.replicas, [survivor.replica]);
         let heir = *partition.forced_successor(nodes[0]).unwrap();
         assert!(heir.node == nodes[0] && heir.id > survivor.replica.id);
+
         // There is one replica per node, and none on the lost nodes.
         let members: Vec<NodeId> = partition.members().map(|member| member.node).collect();
         assert_eq!((members.len(), members[0]), (3, nodes[0]));
         assert!(!members.contains(&nodes[1]) && !members.contains(&nodes[2]));
         assert!(image.next_replica() > heir.id);
+
         // A repeated request fails, because the replica has a new id.
         let again = plan_force_reconfigure(&image, &observed, &survivor).unwrap_err();
         assert!(again.message.contains("has changed"), "{again}");
@@ -234,10 +246,12 @@ mod tests {
         let (mut image, survivor) = three_replicas(3);
         let others = (0..3).filter(|node| *node != survivor.replica.node.0);
         let mut observed = lost(&others.collect::<Vec<_>>());
+
         let records = plan_force_reconfigure(&image, &observed, &survivor).unwrap();
         let _ = apply(&mut image, &records);
         observed.lost = observed.unreachable.clone();
         assert_eq!(plan_maintenance(&image, &observed), []);
+
         for node in [3, 4] {
             let _ = image.apply(&MetadataRecord::Node(crate::testing::node(node)));
         }
@@ -245,11 +259,13 @@ mod tests {
             let records = plan_maintenance(&image, &observed);
             let _ = apply(&mut image, &records);
         }
+
         let partition = &image.topic(id(1)).unwrap().partitions()[0];
         let target = partition.target().iter().map(|member| member.node.0);
         let mut target: Vec<i32> = target.collect();
         target.sort_unstable();
         assert_eq!(target, [survivor.replica.node.0, 3, 4]);
+
         // The survivor is still part of the target.
         let heir = partition.forced_successor(survivor.replica.node).unwrap();
         assert!(partition.target().contains(heir));
@@ -266,8 +282,10 @@ mod tests {
             ..crate::testing::node(others[0])
         };
         let _ = image.apply(&MetadataRecord::Node(old));
+
         let error = plan_force_reconfigure(&image, &lost(&others[1..]), &survivor).unwrap_err();
         assert!(error.message.contains("older version"), "{error}");
+
         // An older release on a lost node does no harm.
         assert!(plan_force_reconfigure(&image, &lost(&others), &survivor).is_ok());
     }
@@ -282,12 +300,14 @@ mod tests {
                 image.topic(survivor.topic).unwrap().partitions()[0].clone()
             };
             assert!(plan_force_reconfigure(&image, &lost(&[]), &survivor).is_err());
+
             let observed = ObservedState {
                 leaderless: [partition(&image).group].into(),
                 ..ObservedState::default()
             };
             let records = plan_force_reconfigure(&image, &observed, &survivor).unwrap();
             let _ = apply(&mut image, &records);
+
             let partition = partition(&image);
             assert_eq!(partition.replicas[0].id >= before, id.is_some());
             assert!(

@@ -11,6 +11,7 @@ pub(super) fn redirect_stuck_moves(layout: &mut PlannedLayout<'_>) {
         if moving.reason == MoveReason::Requested && !topic.allows_balancing() {
             continue;
         }
+
         let nodes = partition.target_nodes();
         let stuck = nodes.iter().position(|node| {
             let is_lost = layout.observed().lost.contains(node);
@@ -19,6 +20,7 @@ pub(super) fn redirect_stuck_moves(layout: &mut PlannedLayout<'_>) {
         let Some(position) = stuck else {
             continue;
         };
+
         let adds_replicas =
             moving.reason == MoveReason::MissingReplicas || nodes.len() > partition.replicas.len();
         let nodes = match layout.best_node(

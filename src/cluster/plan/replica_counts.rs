@@ -34,6 +34,7 @@ pub(super) fn balance_replica_counts(layout: &mut PlannedLayout<'_>) {
             .sum(),
         replicas: layout.eligible_nodes().map(replicas).sum(),
     };
+
     for to in layout.eligible_nodes() {
         for topic in layout
             .image()
@@ -89,6 +90,7 @@ fn move_topic_share(
         if !layout.is_movable(partition) || !layout.is_in_sync(partition) {
             continue;
         }
+
         let nodes = partition.target_nodes();
         let bytes = layout.space().replica_bytes(partition.group, to.id);
         if !nodes.contains(&to.id)
@@ -144,6 +146,7 @@ fn choose_donor(
 ) -> Option<usize> {
     let image = layout.image();
     let recipient = layout.load_of(to.id);
+
     let can_give = |(position, from): &(usize, &NodeId)| {
         let rest = without_position(nodes, *position);
         let cores = image.node(**from).map_or(1, |node| node.cores.max(1));
@@ -151,6 +154,7 @@ fn choose_donor(
         remaining * u64::from(to.cores) >= (u64::from(recipient.replicas) + 1) * u64::from(cores)
             && image.rack_mates(to.id, &rest) <= image.rack_mates(**from, &rest)
     };
+
     let donors = nodes.iter().enumerate().filter(can_give);
     let (position, _) = donors.max_by_key(|(position, from)| {
         let donor = layout.load_of(**from);

@@ -29,6 +29,7 @@ pub fn plan_replication_factor(
 ) -> Result<Vec<MetadataRecord>, Error> {
     check_moves_supported(image)?;
     let topic = require_topic(image, name)?;
+
     let refuse = |message: String| Err(Error::new(ErrorKind::InvalidReplicationFactor, message));
     let factor = usize::from(factor);
     let nodes = image.replicas_max();
@@ -37,6 +38,7 @@ pub fn plan_replication_factor(
             "{factor} replicas need as many brokers, and there are {nodes}"
         ));
     }
+
     let mut layout = PlannedLayout::new(image, observed, PlanOrigin::Request);
     let mut blocked = Vec::new();
     for partition in topic.partitions() {
@@ -45,9 +47,11 @@ pub fn plan_replication_factor(
             .and_then(|()| layout.move_to(topic.id, partition, &nodes, MoveReason::Requested));
         blocked.extend(planned.err());
     }
+
     let Some(first) = blocked.first() else {
         return Ok(layout.into_records());
     };
+
     let count = blocked.iter().filter(|other| *other == first).count();
     refuse(match first {
         MoveBlocked::TooFewNodes => {
@@ -98,6 +102,7 @@ fn avoid_fragile_factor(factor: usize) -> usize {
 pub(super) fn grow_internal_topics(layout: &mut PlannedLayout<'_>) {
     let image = layout.image();
     let default = usize::from(image.broker_settings().replication_default);
+
     for topic in INTERNAL_TOPICS
         .iter()
         .filter_map(|name| image.topic_named(name))
@@ -109,12 +114,14 @@ pub(super) fn grow_internal_topics(layout: &mut PlannedLayout<'_>) {
             if !layout.has_free_slot() || partition.target().len() >= factor {
                 continue;
             }
+
             let mut nodes = partition.target_nodes();
             // A drain comes first. The added node may be the only one that could take the drained
             // replica, whose node could then never leave.
             if nodes.iter().any(|node| image.is_drained(*node)) {
                 continue;
             }
+
             let is_short = add_best_nodes(layout, partition, &mut nodes, factor).is_err();
             // Adding only some replicas is better than adding none, unless the result is two.
             if !is_short || nodes.len() != FRAGILE_FACTOR || requested == FRAGILE_FACTOR {
@@ -147,6 +154,7 @@ fn shrunk_target(
 ) -> Vec<NodeId> {
     let image = layout.image();
     let observed = layout.observed();
+
     let mut nodes = partition.target_nodes();
     while nodes.len() > factor {
         let ranked = nodes.iter().enumerate().map(|(position, node)| {
@@ -165,8 +173,10 @@ fn shrunk_target(
                 position,
             )
         });
+
         let (.., position) = ranked.max().expect("there are more nodes than the factor");
         nodes.remove(position);
     }
+
     nodes
 }

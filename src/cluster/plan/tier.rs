@@ -32,6 +32,7 @@ pub fn plan_tier(
     request: &TierRequest,
 ) -> Result<Vec<MetadataRecord>, Error> {
     check_tier_level(image)?;
+
     let is_in_effect = match &request.change {
         TierChange::SetLocation(location) => image.tier_location() == Some(location),
         TierChange::AddOwnerToken(token) => image.owner_tokens().contains(token),
@@ -40,6 +41,7 @@ pub fn plan_tier(
     if is_in_effect {
         return Ok(Vec::new());
     }
+
     if image.tier_location() != request.expected_location.as_ref() {
         let message = "another command has changed the cluster's bucket: see `corelog tier status`";
         return Err(Error::new(ErrorKind::Conflict, message));

@@ -200,6 +200,7 @@ fn check_local_retention(
     let [local, total] = [keys.local, keys.total]
         .map(|name| format!("{name}={}", numeric_value(name, configs, &layers)));
     let remedy = format!("{}=-2 makes them equal", keys.local);
+
     if local_limit > total_limit {
         return refuse(format!("{local} must not keep more than {total}: {remedy}"));
     }
@@ -209,6 +210,7 @@ fn check_local_retention(
              {total}: {remedy}"
         ));
     }
+
     Ok(())
 }
 

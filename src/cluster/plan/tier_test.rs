@@ -26,6 +26,7 @@ fn location(prefix: &str) -> BucketLocation {
 fn commit(image: &mut MetadataImage, records: &[MetadataRecord]) {
     assert_eq!(decode(&encode(records)).unwrap(), records);
     let _ = apply(image, records);
+
     let mut restored = MetadataImage::default();
     let _ = apply(
         &mut restored,
@@ -85,6 +86,7 @@ fn create(image: &mut MetadataImage, name: &str, text: &str) -> Result<(), Error
         configs: configs.collect(),
         ..spec(name, 1)
     };
+
     commit(
         image,
         &plan_create_topic(image, &ObservedState::default(), &spec, id(1))?,
@@ -160,6 +162,7 @@ fn configs_are_accepted_and_refused_as_by_kafka_4_4() {
     ] {
         assert_eq!(run_steps(steps).err(), None, "{steps}");
     }
+
     for (steps, text) in [
         ("ON cleanup.policy=compact", "compacted"),
         ("ON cleanup.policy=delete,compact", "compacted"),
@@ -188,6 +191,7 @@ fn tiering_needs_a_bucket_and_a_durable_uncompacted_user_topic() {
     assert_refused(run_steps("durability=written | ON"), "durability=disk");
     assert_refused(run_steps("ON | durability=memory"), "durability=disk");
     assert_refused(run_steps("ON | cleanup.policy=compact"), "compacted");
+
     let resource = ConfigResource::Topic("orders".into());
     let replaced = plan_configs(&run_steps("ON DELETE").unwrap(), &resource, &[], true);
     assert_refused(replaced, "loses the records");
@@ -210,9 +214,11 @@ fn enabling_never_replaces_an_inherited_policy_by_delete() {
     let mut image = run_steps("").unwrap();
     alter_brokers(&mut image, "log.cleanup.policy=compact");
     assert_refused(alter(&mut image, "ON"), "compacted");
+
     alter_brokers(&mut image, "log.cleanup.policy=");
     alter(&mut image, "ON").unwrap();
     assert!(!image.topic_settings(id(1)).cleanup.delete);
+
     alter(&mut image, "cleanup.policy").unwrap();
     assert!(!image.topic_settings(id(1)).cleanup.delete);
 }
@@ -225,6 +231,7 @@ fn values_from_before_tiering_delete_nothing() {
         Some(Duration::from_millis(9))
     );
     assert_eq!(tiering(&image).local_retention_bytes, None);
+
     assert!(run_steps("PAUSE local.retention.ms=-1 | retention.ms=9").is_ok());
     assert_refused(run_steps("DELETE | ON | OFF"), "loses the records");
     assert_refused(run_steps("ON | OFF DELETE | ON | OFF"), "loses the records");
@@ -239,6 +246,7 @@ fn local_limits_take_units_and_broker_defaults_and_stay_within_the_total() {
         Some(Duration::from_secs(6 * 3600))
     );
     assert_eq!(tiering(&image).local_retention_bytes, Some(900));
+
     alter_brokers(
         &mut image,
         "log.local.retention.bytes=70 log.retention.ms=5000",
@@ -263,6 +271,7 @@ fn a_mirror_can_follow_a_retention_below_its_local_one() {
         note: Default::default(),
     };
     commit(&mut image, &[MetadataRecord::Mirror(id(1), target)]);
+
     alter(&mut image, "retention.ms=5000").unwrap();
     assert_eq!(
         tiering(&image).local_retention_age,
@@ -295,9 +304,11 @@ fn the_last_16_tokens_are_kept() {
 fn a_recovery_keeps_the_bucket_but_no_token_and_no_request_to_delete() {
     let mut image = run_steps("ON | OFF DELETE").unwrap();
     change_tier(&mut image, TierChange::AddOwnerToken(OwnerToken(1)));
+
     let recovered =
         image.single_node_snapshot(ClusterId([6; 16]), voter(0), 0, Vec::new(), |_| None);
     commit(&mut image, &[recovered]);
+
     assert_eq!(image.tier_location(), Some(&location("a")));
     assert_eq!(image.owner_tokens(), []);
     assert!(image.was_ever_tiered(id(1)) && !tiering(&image).requests_deletion());
@@ -310,6 +321,7 @@ fn a_deleted_topic_leaves_its_id_if_it_was_ever_tiered() {
         let records = plan_delete_topic(&image, id(1)).unwrap();
         commit(&mut image, &records);
         assert_eq!(image.is_deleted_tiered_topic(id(1)), is_left, "{steps}");
+
         change_tier(&mut image, TierChange::ForgetDeletedTopic(id(1)));
         assert_eq!(image.deleted_tiered_topics().count(), 0);
     }

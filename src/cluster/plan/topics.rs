@@ -58,6 +58,7 @@ impl TopicSpec {
         if !is_internal(&self.name) {
             return self;
         }
+
         let settings = image.broker_settings();
         if self.assignments.is_empty() && self.partitions == -1 {
             let count = match self.name.as_str() {
@@ -70,6 +71,7 @@ impl TopicSpec {
             self.replication =
                 i16::try_from(image.internal_topic_replication(&self.name)).unwrap_or(1);
         }
+
         self.configs.retain(|(name, _)| name != "cleanup.policy");
         for (name, value) in [
             ("cleanup.policy", "compact"),
@@ -81,6 +83,7 @@ impl TopicSpec {
                 self.configs.push((name.to_owned(), Some(value.to_owned())));
             }
         }
+
         self
     }
 
@@ -122,6 +125,7 @@ pub fn plan_create_topic(
 ) -> Result<Vec<MetadataRecord>, Error> {
     assert!(image.topic(id).is_none(), "the topic id is already in use");
     check_topic_name(&spec.name)?;
+
     let spec = &spec.clone().with_internal_defaults(image);
     let name = &spec.name;
     if image.topic_named(name).is_some() {
@@ -135,6 +139,7 @@ pub fn plan_create_topic(
         );
         return Err(Error::new(ErrorKind::InvalidTopic, message));
     }
+
     let replicas = if spec.assignments.is_empty() {
         place_automatically(image, observed, spec)?
     } else {
@@ -142,6 +147,7 @@ pub fn plan_create_topic(
     };
     let count = u32::try_from(replicas.len()).unwrap_or(u32::MAX);
     check_partition_limits(image, name, 0, count)?;
+
     let mut configs = std::collections::BTreeMap::new();
     for (name, value) in &spec.configs {
         let (definition, value) = parse_topic_config(name, value.as_deref())?;
@@ -152,6 +158,7 @@ pub fn plan_create_topic(
     }
     prepare_new_tiering(image, name, &mut configs)?;
     check_contradictions(image.layers().topic_contradictions(&configs), &configs)?;
+
     // Explicit assignments pin the topic, unless the request sets the balancing itself.
     let is_pinned = !spec.assignments.is_empty() && !configs.contains_key(BALANCE_ENABLE);
     if is_pinned && !supports_pin_records(image) {
@@ -162,6 +169,7 @@ pub fn plan_create_topic(
         is_pinned,
     };
     let pin = (is_pinned && supports_pin_records(image)).then_some(pin);
+
     let (partitions, moves) = build_partitions(
         image,
         observed,
@@ -195,6 +203,7 @@ pub(super) fn check_partition_limits(
         let message = format!("the cluster would exceed {PARTITIONS_MAX} partitions");
         return Err(Error::new(ErrorKind::PolicyViolation, message));
     }
+
     Ok(())
 }
 
@@ -216,6 +225,7 @@ pub(super) fn build_partitions(
         node,
         id: ids.next().expect("2^64 ids are enough"),
     };
+
     let mut moves = Vec::new();
     let placed = placed.into_iter().zip(first_index..);
     let partitions = placed.map(|(placement, index)| {
@@ -239,6 +249,7 @@ pub(super) fn build_partitions(
         }
         partition
     });
+
     (partitions.collect(), moves)
 }
 
@@ -262,6 +273,7 @@ fn default_replication(image: &MetadataImage) -> usize {
     let is_built_in = values
         .next()
         .is_none_or(|(source, _)| source == ConfigSource::Default);
+
     let default = usize::from(image.broker_settings().replication_default);
     if is_built_in {
         default.min(image.replicas_max()).max(1)
@@ -285,6 +297,7 @@ fn place_automatically(
         return Err(Error::new(ErrorKind::InvalidPartitions, message));
     }
     check_partition_limits(image, &spec.name, 0, count)?;
+
     let replication = match spec.replication {
         -1 => default_replication(image),
         count => usize::try_from(count).unwrap_or(0),
@@ -293,6 +306,7 @@ fn place_automatically(
         let message = "the replication factor must be positive, or -1 for the default";
         return Err(Error::new(ErrorKind::InvalidReplicationFactor, message));
     }
+
     PartitionPlacer::new(image, observed, &spec.name, &[]).place_partitions(
         count,
         count,
@@ -311,6 +325,7 @@ fn place_as_assigned(
             "with assignments, the number of partitions and the replication factor must be -1";
         return Err(Error::new(ErrorKind::InvalidRequest, message));
     }
+
     let mut assignments = spec.assignments.clone();
     assignments.cold_sort_by_key(|(index, _)| *index);
     for ((index, _), expected) in assignments.iter().zip(0..) {
@@ -319,11 +334,13 @@ fn place_as_assigned(
             return Err(Error::new(ErrorKind::InvalidReplicaAssignment, message));
         }
     }
+
     let replicas: Vec<Vec<NodeId>> = assignments.into_iter().map(|(_, nodes)| nodes).collect();
     let replication = replicas.first().map_or(0, Vec::len);
     check_assignments(image, &replicas, replication)?;
     image.check_cordons(replicas.iter().flatten())?;
     check_reachable(observed, &replicas)?;
+
     let mut placer = PartitionPlacer::new(image, observed, &spec.name, &[]);
     Ok(replicas.iter().map(|nodes| placer.assign(nodes)).collect())
 }
@@ -343,6 +360,7 @@ pub(super) fn check_assignments(
             let actual = nodes.len();
             return refuse(format!("{replication} replicas are expected, not {actual}"));
         }
+
         let mut seen = BTreeSet::new();
         for node in nodes {
             if image.node(*node).is_none() {
@@ -353,6 +371,7 @@ pub(super) fn check_assignments(
             }
         }
     }
+
     Ok(())
 }
 
@@ -382,6 +401,7 @@ pub fn plan_delete_topic(image: &MetadataImage, id: TopicId) -> Result<Vec<Metad
         let message = "deleting topics is switched off (delete.topic.enable)";
         return Err(Error::new(ErrorKind::DeletionDisabled, message));
     }
+
     let mut records = vec![MetadataRecord::TopicDeleted(id)];
     records.extend(exclude_deleted_topic(
         image,

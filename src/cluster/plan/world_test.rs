@@ -42,6 +42,7 @@ impl ModelCluster {
         for rack in racks {
             world.add_node(rack, LARGE_DISK_BYTES);
         }
+
         world.apply(&plan_automatic_upgrade(&world.image));
         world.run_until_idle();
         world
@@ -59,10 +60,12 @@ impl ModelCluster {
             let learners = learners.chain([RaftMember { id, ..voter(n) }]);
             self.apply(&[MetadataRecord::Learners(learners.collect())]);
         }
+
         let rack = Some(rack.to_owned()).filter(|rack| !rack.is_empty());
         self.apply(&[MetadataRecord::Node(NodeRegistration { rack, ..node(n) })]);
         self.capacities.insert(NodeId(n), capacity_bytes);
         self.report_disks();
+
         NodeId(n)
     }
 
@@ -76,6 +79,7 @@ impl ModelCluster {
                 is_complete: true,
             });
             let sizes: Vec<ReplicaSize> = sizes.collect();
+
             let used: u64 = sizes.iter().map(|size| size.bytes).sum();
             let usage = DiskUsage::new(capacity_bytes.saturating_sub(used), &sizes);
             self.observed.disks.insert(node, usage);
@@ -117,6 +121,7 @@ impl ModelCluster {
             ..spec(name, partitions)
         };
         let id = self.create(&spec).unwrap();
+
         for partition in self.image.topic(id).unwrap().partitions() {
             self.bytes.insert(partition.group, bytes);
         }
@@ -161,6 +166,7 @@ impl ModelCluster {
             let can_end = nodes.iter().all(is_available)
                 && self.has_quorum(partition, &nodes)
                 && self.has_quorum(partition, &partition.replica_nodes());
+
             if can_end && is_due() {
                 let index = partition.index;
                 let target = &moving.target;
@@ -173,6 +179,7 @@ impl ModelCluster {
                 ));
             }
         }
+
         self.apply(&records);
         !records.is_empty()
     }
@@ -189,6 +196,7 @@ impl ModelCluster {
                 return;
             }
         }
+
         panic!("the planner never ends");
     }
 

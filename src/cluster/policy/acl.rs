@@ -81,6 +81,7 @@ impl Acl {
         let name = &self.name;
         let principal = &self.principal;
         let host = &self.host;
+
         if name.len().max(principal.len()).max(host.len()) > FIELD_BYTES_MAX {
             return refuse(format!(
                 "the name, principal and host of an ACL have at most {FIELD_BYTES_MAX} bytes each"
@@ -107,6 +108,7 @@ impl Acl {
                 "the host {host:?} is not an address range: write it like 192.0.2.0/24 or 2001:db8::/32"
             ));
         }
+
         Ok(())
     }
 
@@ -136,6 +138,7 @@ impl fmt::Display for Acl {
             PatternType::Literal => "",
             PatternType::Prefixed => "*",
         };
+
         let principal = &self.principal;
         let host = &self.host;
         let name = &self.name;
@@ -157,6 +160,7 @@ impl AclFilter<'_> {
             PatternFilter::Match => self.name.is_none_or(|name| acl.matches_resource_name(name)),
             PatternFilter::Only(only) => only == acl.pattern_type && has_name(),
         };
+
         has_pattern
             && self.resource_type.is_none_or(|t| t == acl.resource_type)
             && self.principal.is_none_or(|p| p == acl.principal)
@@ -175,6 +179,7 @@ impl HostMatcher {
         if let Ok(address) = host.parse::<IpAddr>() {
             return Self::Range(address.to_canonical().into());
         }
+
         // IPv4 clients are compared by their IPv4 addresses, so a range of IPv4-mapped addresses
         // would match none.
         match host.parse::<IpNet>() {

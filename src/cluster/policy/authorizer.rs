@@ -107,6 +107,7 @@ impl Acls {
     ) -> AclDecision<'_> {
         let allowing = self.rules_for(requester, resource_type).flatten().flatten();
         let allowing = allowing.filter(|rule| rule.acl.permission == Permission::Allow);
+
         let mut decision = AclDecision::NoAcl;
         for rule in allowing.filter(|rule| rule.applies(requester, operation)) {
             let name = rule.acl.name.as_str();
@@ -125,11 +126,13 @@ impl Acls {
                             .chain(rules_with_name(literal, WILDCARD));
                         literal.chain(rules_with_prefix_of(prefixed, prefix))
                     });
+
             match decide(covering, requester, operation) {
                 denied @ AclDecision::Denied(_) => decision = denied,
                 _ => return AclDecision::Allowed(&rule.acl),
             }
         }
+
         decision
     }
 
@@ -202,6 +205,7 @@ impl Acls {
         let Some(rules) = self.by_principal.get_mut(acl.principal.as_str()) else {
             return;
         };
+
         if let Ok(index) = search_rules(rules, acl) {
             Arc::make_mut(rules).remove(index);
             self.count -= 1;
@@ -231,6 +235,7 @@ impl Acls {
             let literals = rules.partition_point(|r| r.acl.pattern_type == PatternType::Literal);
             [&rules[..literals], &rules[literals..]]
         };
+
         [
             split(requester.principal.as_str()),
             split(WILDCARD_PRINCIPAL),
@@ -294,6 +299,7 @@ fn rules_with_prefix_of<'a>(
             let end = rules.partition_point(|rule| rule.acl.name.as_bytes() <= name);
             let (last, before) = rules[..end].split_last()?;
             rules = before;
+
             let rule_name = last.acl.name.as_bytes();
             let common = rule_name
                 .iter()

@@ -9,6 +9,7 @@ use AclOperation::{All, Alter, AlterConfigs, Delete, Describe, DescribeConfigs, 
 fn acl(text: &str) -> Acl {
     let words: Vec<&str> = text.split(' ').collect();
     let prefix = words[7].strip_suffix('*').filter(|name| !name.is_empty());
+
     let acl = Acl {
         resource_type: *ResourceType::ALL
             .iter()
@@ -27,6 +28,7 @@ fn acl(text: &str) -> Acl {
             _ => Permission::Deny,
         },
     };
+
     assert_eq!(acl.to_string(), text);
     acl
 }
@@ -65,6 +67,7 @@ fn a_deny_wins_and_the_decision_names_its_acl() {
     let ann = Principal::user("ann");
     let authorize =
         |op, name| index.authorize(client_at(&ann, "::1"), op, ResourceType::Topic, name);
+
     assert_eq!(
         authorize(Write, "orders-us"),
         AclDecision::Allowed(&acl(texts[0]))
@@ -87,6 +90,7 @@ fn only_an_allow_implies_other_operations() {
         let allowed = acls(&[&allow]);
         let deny = allow.replace("allow", "deny");
         let denied = acls(&[&deny, "allow User:ann from * to All Topic *"]);
+
         for requested in AclOperation::ALL.iter().copied() {
             let is_named = listed == requested || listed == All;
             let is_implied = requested == Describe
@@ -153,6 +157,7 @@ fn the_index_decides_as_a_search_through_all_acls() {
     let names = [
         "a", "aa", "aab", "ab", "aba", "abb", "b", "ba", "ä", "äb", "ö",
     ];
+
     let mut index = Acls::default();
     let mut allowed = 0;
     for _ in 0..1000 {
@@ -170,6 +175,7 @@ fn the_index_decides_as_a_search_through_all_acls() {
             let removed: Vec<Acl> = index.iter().step_by(3).cloned().collect();
             removed.iter().for_each(|acl| index.remove(acl));
         }
+
         assert_eq!(index.len(), index.iter().count());
         for name in names {
             let has = |permission| {
@@ -185,6 +191,7 @@ fn the_index_decides_as_a_search_through_all_acls() {
             allowed += u32::from(expected);
         }
     }
+
     assert!(allowed > 1000, "{allowed}");
 }
 
@@ -192,14 +199,17 @@ fn the_index_decides_as_a_search_through_all_acls() {
 fn a_decision_among_the_most_acls_allocates_nothing() {
     let mut index = Acls::default();
     let mut rule = acl("allow User:ann from * to Read Topic t*");
+
     while index.check_capacity(&rule).is_ok() {
         rule.name = format!("t{:05}-", index.len());
         index.insert(&rule);
     }
     assert_eq!(index.len(), ACLS_MAX);
+
     let ann = Principal::user("ann");
     let requester = client_at(&ann, "::1");
     let authorize = |name| index.authorize(requester, Read, ResourceType::Topic, name);
+
     let (decisions, usage) =
         corelog_fuzz::measure(|| [authorize("t31234-eu"), authorize("t31234")]);
     assert_eq!(decisions.map(AclDecision::is_allowed), [true, false]);

@@ -62,6 +62,7 @@ impl CallerIdentity {
                 action.operation.name()
             )
         };
+
         Err(Error::new(
             ErrorKind::Forbidden(action.resource_type),
             message,
@@ -91,6 +92,7 @@ impl CallerIdentity {
             acls.authorize(requester, action.operation, kind, name)
                 .is_allowed()
         };
+
         let is_enough_on_cluster = matches!(
             action.operation,
             AclOperation::Create | AclOperation::Delete

@@ -53,6 +53,7 @@ impl SecurityEntries {
         let Some(value) = &entry.value else {
             return Ok(());
         };
+
         let others = self.by_key.iter().filter(|(key, _)| **key != entry.key);
         let others = others.map(|(key, value)| key.len() + value.len());
         let entry_bytes = entry.key.len() + value.len();
@@ -63,6 +64,7 @@ impl SecurityEntries {
         {
             return Ok(());
         }
+
         let message = format!(
             "the metadata holds at most {ENTRIES_MAX} security entries of {ENTRY_BYTES_MAX} bytes each, and \
              {TOTAL_BYTES_MAX} bytes in all"

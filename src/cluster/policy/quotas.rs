@@ -119,6 +119,7 @@ impl QuotaKind {
     fn check_limit(self, value: f64) -> Result<(), String> {
         let key = self.key();
         let is_bytes = matches!(self, Self::Produce | Self::Fetch);
+
         if !value.is_finite() || value <= 0.0 {
             return Err(format!("{key} must be a finite number above 0"));
         }
@@ -128,6 +129,7 @@ impl QuotaKind {
         if is_bytes && (value.fract() != 0.0 || value > i64::MAX as f64) {
             return Err(format!("{key} must be a whole number below 2^63"));
         }
+
         Ok(())
     }
 }
@@ -218,6 +220,7 @@ impl QuotaChange {
         if !is_ip_quota || level >= LEVEL_OF_IP_QUOTAS {
             return Ok(());
         }
+
         let message = format!(
             "quotas for addresses need feature level {LEVEL_OF_IP_QUOTAS}: start this version of corelog on all \
              nodes, then run `corelog cluster upgrade finalize`"
@@ -231,6 +234,7 @@ impl QuotaChange {
     /// `InvalidRequest` if the entity or a value can't be stored.
     pub fn check(&self) -> Result<(), Error> {
         let refuse = |message: String| Error::new(ErrorKind::InvalidRequest, message);
+
         if self.entity.parts().next().is_none() {
             return Err(refuse(
                 "name a user, a client id, both, or an address".into(),
@@ -246,12 +250,14 @@ impl QuotaChange {
                 ));
             }
         }
+
         let fits = |name: &str| (1..=NAME_BYTES_MAX).contains(&name.len());
         if !self.entity.names().all(fits) {
             return Err(refuse(format!(
                 "a user or a client id has 1 to {NAME_BYTES_MAX} bytes"
             )));
         }
+
         for (index, (kind, value)) in self.values.iter().enumerate() {
             if self.values[..index].iter().any(|(other, _)| other == kind) {
                 return Err(refuse(format!("{} is named twice", kind.key())));
@@ -266,6 +272,7 @@ impl QuotaChange {
                 .map_or(Ok(()), |v| kind.check_limit(v))
                 .map_err(refuse)?;
         }
+
         Ok(())
     }
 }
@@ -281,6 +288,7 @@ impl Quotas {
         client_id: &str,
     ) -> [Option<ResolvedQuota>; QuotaKind::ALL.len()] {
         let order = |name: &str| [Some(Some(name).into()), Some(QuotaName::Default), None];
+
         let mut resolved = [None; QuotaKind::ALL.len()];
         let mut entity = QuotaEntity::default();
         for user in order(user) {
@@ -296,6 +304,7 @@ impl Quotas {
                 }
             }
         }
+
         resolved
     }
 
@@ -336,6 +345,7 @@ impl Quotas {
     /// Validates `change`, and returns the limits that its entity would have afterwards.
     pub(super) fn limits_after(&self, change: &QuotaChange) -> Result<QuotaLimits, Error> {
         change.check()?;
+
         let before = self.get(&change.entity);
         let mut limits = before.cloned().unwrap_or_default();
         for (kind, value) in &change.values {
@@ -344,6 +354,7 @@ impl Quotas {
                 None => limits.remove(kind),
             };
         }
+
         let is_full = self.by_entity.len() >= ENTITIES_MAX
             || self.names_bytes + change.entity.names_bytes() > TOTAL_NAME_BYTES_MAX;
         if is_full && before.is_none() && !limits.is_empty() {
@@ -354,6 +365,7 @@ impl Quotas {
             );
             return Err(Error::new(ErrorKind::PolicyViolation, message));
         }
+
         Ok(limits)
     }
 

@@ -86,6 +86,7 @@ impl PolicyRequest {
             Self::AlterQuotas { changes, .. } => plan_alter_quotas(policy, &changes[part])?,
             Self::SetEntry { expected, new } => plan_set_entry(policy, expected, new)?,
         };
+
         Ok(change.into_iter().collect())
     }
 }
@@ -112,6 +113,7 @@ fn plan_first_user(
         set: credentials.to_vec(),
         delete: Vec::new(),
     };
+
     let mut changes = Vec::from_iter(plan_alter_user(policy, &user)?);
     for acl in acls {
         changes.extend(plan_create_acl(policy, acl)?);
@@ -158,6 +160,7 @@ fn plan_set_entry(
         let message = format!("{} has changed meanwhile: try again", expected.key);
         return Err(Error::new(ErrorKind::Conflict, message));
     }
+
     policy.entries.check_capacity(new)?;
     Ok(Some(PolicyChange::Entry(new.clone())))
 }

@@ -76,6 +76,7 @@ impl SecurityPolicy {
             let value = Some(value.to_vec());
             PolicyChange::Entry(SecurityEntry { key, value })
         });
+
         users.chain(acls).chain(quotas).chain(entries)
     }
 
@@ -91,11 +92,13 @@ impl SecurityPolicy {
     pub(crate) fn restore(changes: &[PolicyChange], revisions: [u64; 4]) -> Self {
         let mut policy = Self::default();
         changes.iter().for_each(|change| policy.apply(change));
+
         let [users, acls, quotas, entries] = revisions;
         Arc::make_mut(&mut policy.users).revision = users;
         Arc::make_mut(&mut policy.acls).revision = acls;
         Arc::make_mut(&mut policy.quotas).revision = quotas;
         Arc::make_mut(&mut policy.entries).revision = entries;
+
         policy
     }
 }

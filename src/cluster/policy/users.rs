@@ -169,6 +169,7 @@ impl UserCredential {
         } else {
             return Ok(());
         };
+
         Err(Error::new(ErrorKind::UnacceptableCredential, message))
     }
 }
@@ -254,6 +255,7 @@ impl Users {
             let message = format!("a cluster has at most {USERS_MAX} users: delete some");
             return Err(Error::new(ErrorKind::PolicyViolation, message));
         }
+
         let before = self.credentials_of(name);
         let new_for = |mechanism| change.set.iter().find(|new| new.mechanism() == mechanism);
         // Replacing a credential also removes its twin. A deletion affects only its own mechanism,
@@ -267,6 +269,7 @@ impl Users {
                 .iter()
                 .any(|other| other.is_twin_of(old) && is_replaced(other)),
         });
+
         let added = ScramMechanism::ALL.into_iter().filter_map(new_for);
         Ok(added
             .filter(|new| !before.contains(new))

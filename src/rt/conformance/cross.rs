@@ -34,6 +34,7 @@ impl<M: Send + 'static> MeshEndpoints<M> {
 pub(crate) fn a_narrow_mesh_keeps_order_and_loses_nothing<H: Harness>(harness: &H) {
     const CORES: u16 = 3;
     const MESSAGES: u32 = 20_000;
+
     let ends = MeshEndpoints::<u32>::new(CORES, 1);
     let complete = SharedCounter::new();
     harness.run(CORES, move |rt| {
@@ -57,6 +58,7 @@ pub(crate) fn a_narrow_mesh_keeps_order_and_loses_nothing<H: Harness>(harness: &
                 }
                 handler_arrived.notify();
             });
+
             let local_core = usize::from(rt.core().0);
             assert_eq!(mesh.core_count(), CORES);
             for message in 0..MESSAGES {
@@ -67,6 +69,7 @@ pub(crate) fn a_narrow_mesh_keeps_order_and_loses_nothing<H: Harness>(harness: &
                     rt.yield_now().await;
                 }
             }
+
             with_timeout(&rt, async {
                 loop {
                     let seen = *next.borrow();
@@ -80,6 +83,7 @@ pub(crate) fn a_narrow_mesh_keeps_order_and_loses_nothing<H: Harness>(harness: &
                 }
             })
             .await;
+
             complete.increment();
             wait_until(&rt, || complete.count() == usize::from(CORES)).await;
         }
@@ -88,6 +92,7 @@ pub(crate) fn a_narrow_mesh_keeps_order_and_loses_nothing<H: Harness>(harness: &
 
 pub(crate) fn cores_wake_each_other<H: Harness>(harness: &H) {
     const TRIPS: u32 = 2000;
+
     let ends = MeshEndpoints::<u32>::new(2, 1);
     let complete = SharedCounter::new();
     harness.run(2, move |rt| {
@@ -103,6 +108,7 @@ pub(crate) fn cores_wake_each_other<H: Harness>(harness: &H) {
                 handler_last.replace(messages.into_iter().max().unwrap_or(0));
                 handler_arrived.notify();
             });
+
             if rt.core().0 == 0 {
                 mesh.post(other, 1);
             }
@@ -121,6 +127,7 @@ pub(crate) fn cores_wake_each_other<H: Harness>(harness: &H) {
                 }
             })
             .await;
+
             complete.increment();
             wait_until(&rt, || complete.count() == 2).await;
         }
@@ -133,6 +140,7 @@ pub(crate) fn messages_to_a_core_that_is_gone_are_dropped<H: Harness>(harness: &
     let dropped = SharedCounter::new();
     let core_posted = posted.clone();
     let core_dropped = dropped.clone();
+
     harness.run(2, move |rt| {
         let end = ends.take(rt.core());
         let posted = core_posted.clone();
@@ -142,6 +150,7 @@ pub(crate) fn messages_to_a_core_that_is_gone_are_dropped<H: Harness>(harness: &
                 // This core exits, and drops its endpoint.
                 return;
             }
+
             let mesh = end.attach(&rt, |_, _| ());
             with_timeout(&rt, async {
                 while dropped.count() < 10 {
@@ -153,6 +162,7 @@ pub(crate) fn messages_to_a_core_that_is_gone_are_dropped<H: Harness>(harness: &
             .await;
         }
     });
+
     assert_eq!(dropped.count(), posted.count());
 }
 

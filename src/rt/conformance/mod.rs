@@ -138,6 +138,7 @@ fn spawn_joinable<T: 'static>(
         // The case may have ended for another reason.
         let _ = tx.send(outcome);
     });
+
     async move {
         match rx.await {
             Some(Ok(output)) => output,

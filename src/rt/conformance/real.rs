@@ -13,6 +13,7 @@ use corelog_rt::Stream;
 pub(crate) fn threads_wake_a_core<H: Harness>(harness: &H) {
     const THREADS: usize = 3;
     const MESSAGES: usize = 5000;
+
     let done = SharedCounter::new();
     let counter = done.clone();
     harness.run(1, move |rt| {
@@ -33,6 +34,7 @@ pub(crate) fn threads_wake_a_core<H: Harness>(harness: &H) {
                 })
                 .collect();
             drop(tx);
+
             let count = with_timeout(&rt, async {
                 let mut count = 0;
                 while rx.recv_async().await.is_ok() {
@@ -42,12 +44,14 @@ pub(crate) fn threads_wake_a_core<H: Harness>(harness: &H) {
             })
             .await;
             assert_eq!(count, THREADS * MESSAGES);
+
             for sender in senders {
                 sender.join().unwrap();
             }
             counter.increment();
         }
     });
+
     assert_eq!(done.count(), 1);
 }
 
@@ -59,6 +63,7 @@ pub(crate) fn wakers_outlive_their_core<H: Harness>(harness: &H) {
             // Fails once the core is gone.
             while tx.send(1).is_ok() {}
         });
+
         harness.run(1, move |rt| {
             let rx = rx.clone();
             async move {
@@ -72,6 +77,7 @@ pub(crate) fn wakers_outlive_their_core<H: Harness>(harness: &H) {
                 rt.sleep(Duration::from_millis(2)).await;
             }
         });
+
         sender.join().unwrap();
     }
 }
@@ -89,12 +95,14 @@ pub(crate) fn exhausted_descriptors_are_an_error<H: Harness>(harness: &H) {
                 let address = listener.local_addr().unwrap();
                 // The connection waits in the kernel's backlog.
                 let client = with_timeout(&rt, rt.connect(address)).await.unwrap();
+
                 let exhausted = H::exhaust_descriptors(&rt);
                 for _ in 0..3 {
                     assert!(with_timeout(&rt, listener.accept()).await.is_err());
                     assert!(rt.connect(address).await.is_err());
                     rt.sleep(Duration::from_millis(1)).await;
                 }
+
                 drop(exhausted);
                 let server = with_timeout(&rt, listener.accept()).await.unwrap();
                 with_timeout(&rt, client.send(vec![seeded_bytes(1, 100)]))
@@ -105,5 +113,6 @@ pub(crate) fn exhausted_descriptors_are_an_error<H: Harness>(harness: &H) {
             counter.increment();
         }
     });
+
     assert_eq!(done.count(), 1);
 }

@@ -17,6 +17,7 @@ pub(crate) fn bytes_come_back_in_order<H: Harness>(harness: &H) {
     harness.run(1, |rt| async move {
         let (client, server) = connected_pair(&rt).await;
         assert!(server.peer_addr().ip().is_loopback());
+
         let echo = spawn_joinable(&rt, async move {
             loop {
                 let (result, buf) = server.recv(BytesMut::with_capacity(1000)).await;
@@ -26,6 +27,7 @@ pub(crate) fn bytes_come_back_in_order<H: Harness>(harness: &H) {
                 server.send(vec![buf.freeze()]).await.unwrap();
             }
         });
+
         for round in 0..200 {
             let bytes = seeded_bytes(round, 1 + round as usize * 7);
             with_timeout(&rt, client.send(vec![bytes.clone()]))
@@ -33,10 +35,12 @@ pub(crate) fn bytes_come_back_in_order<H: Harness>(harness: &H) {
                 .unwrap();
             assert!(with_timeout(&rt, receive(&client, bytes.len())).await == bytes);
         }
+
         with_timeout(&rt, client.send(vec![])).await.unwrap();
         with_timeout(&rt, client.send(vec![Bytes::new(), Bytes::new()]))
             .await
             .unwrap();
+
         client.close();
         with_timeout(&rt, echo).await;
     });
@@ -48,6 +52,7 @@ pub(crate) fn a_receive_appends<H: Harness>(harness: &H) {
         with_timeout(&rt, client.send(vec![Bytes::from_static(b"defgh")]))
             .await
             .unwrap();
+
         let mut buf = BytesMut::with_capacity(4);
         buf.extend_from_slice(b"abc");
         let spare_bytes = buf.capacity() - buf.len();
@@ -58,6 +63,7 @@ pub(crate) fn a_receive_appends<H: Harness>(harness: &H) {
             "no more than the spare capacity"
         );
         assert_eq!(&buf[..], &b"abcdefgh"[..3 + count]);
+
         let rest = with_timeout(&rt, receive(&server, 5 - count)).await;
         assert_eq!(&rest[..], &b"defgh"[count..]);
     });
@@ -70,12 +76,14 @@ pub(crate) fn a_peer_that_closes_ends_the_stream<H: Harness>(harness: &H) {
         with_timeout(&rt, client.send(vec![bytes.clone()]))
             .await
             .unwrap();
+
         // The bytes sent earlier arrive, whether the last handle is dropped or `close` is called.
         drop(client);
         assert!(with_timeout(&rt, receive(&server, bytes.len())).await == bytes);
         let (result, buf) = with_timeout(&rt, server.recv(BytesMut::with_capacity(10))).await;
         assert_eq!(result.unwrap(), 0);
         assert!(buf.is_empty());
+
         let (client, server) = connected_pair(&rt).await;
         with_timeout(&rt, client.send(vec![bytes.clone()]))
             .await
@@ -97,6 +105,7 @@ pub(crate) fn close_ends_what_is_pending<H: Harness>(harness: &H) {
         for _ in 0..10 {
             rt.yield_now().await;
         }
+
         client.close();
         let (result, _) = with_timeout(&rt, receiving).await;
         assert!(matches!(result, Ok(0) | Err(_)));
@@ -108,6 +117,7 @@ pub(crate) fn close_ends_what_is_pending<H: Harness>(harness: &H) {
 pub(crate) fn a_slow_reader_gets_every_part<H: Harness>(harness: &H) {
     // More parts than one gathered send takes, and more bytes than a socket buffers.
     const PARTS: usize = 3000;
+
     harness.run(1, |rt| async move {
         let (client, server) = connected_pair(&rt).await;
         let parts: Vec<Bytes> = (0..PARTS)
@@ -115,6 +125,7 @@ pub(crate) fn a_slow_reader_gets_every_part<H: Harness>(harness: &H) {
             .collect();
         let sent: Vec<u8> = parts.concat();
         let expected = sent.len();
+
         let task_rt = rt.clone();
         let reader = spawn_joinable(&rt, async move {
             let mut received = Vec::new();
@@ -130,6 +141,7 @@ pub(crate) fn a_slow_reader_gets_every_part<H: Harness>(harness: &H) {
             }
             received
         });
+
         with_timeout(&rt, client.send(parts)).await.unwrap();
         assert!(with_timeout(&rt, reader).await == sent);
     });
@@ -140,6 +152,7 @@ pub(crate) fn a_refused_connection_is_an_error<H: Harness>(harness: &H) {
         let listener = rt.listen(loopback()).await.unwrap();
         let address = listener.local_addr().unwrap();
         drop(listener);
+
         // A connection may still succeed until the kernel has released the socket.
         with_timeout(&rt, async {
             while rt.connect(address).await.is_ok() {
@@ -147,6 +160,7 @@ pub(crate) fn a_refused_connection_is_an_error<H: Harness>(harness: &H) {
             }
         })
         .await;
+
         let (client, _server) = connected_pair(&rt).await;
         assert!(
             rt.listen(client.peer_addr()).await.is_ok(),
@@ -157,6 +171,7 @@ pub(crate) fn a_refused_connection_is_an_error<H: Harness>(harness: &H) {
 
 pub(crate) fn many_connections_at_once<H: Harness>(harness: &H) {
     const CONNECTIONS: u64 = 200;
+
     harness.run(1, |rt| async move {
         let listener = rt.listen(loopback()).await.unwrap();
         let address = listener.local_addr().unwrap();
@@ -170,6 +185,7 @@ pub(crate) fn many_connections_at_once<H: Harness>(harness: &H) {
                 });
             }
         });
+
         let clients: Vec<_> = (0..CONNECTIONS)
             .map(|n| {
                 let task_rt = rt.clone();
@@ -183,6 +199,7 @@ pub(crate) fn many_connections_at_once<H: Harness>(harness: &H) {
                 })
             })
             .collect();
+
         for client in clients {
             with_timeout(&rt, client).await;
         }
@@ -192,6 +209,7 @@ pub(crate) fn many_connections_at_once<H: Harness>(harness: &H) {
 
 pub(crate) fn cores_share_a_port<H: Harness>(harness: &H) {
     const CONNECTIONS: usize = 50;
+
     let port = Arc::new(Mutex::new(None));
     let listening = SharedCounter::new();
     let served = SharedCounter::new();
@@ -209,6 +227,7 @@ pub(crate) fn cores_share_a_port<H: Harness>(harness: &H) {
             let address = listener.local_addr().unwrap();
             *port.lock().unwrap() = Some(address);
             listening.increment();
+
             let counter = served.clone();
             let task_rt = rt.clone();
             rt.spawn(async move {
@@ -222,6 +241,7 @@ pub(crate) fn cores_share_a_port<H: Harness>(harness: &H) {
                     });
                 }
             });
+
             wait_until(&rt, || listening.count() == 2).await;
             if rt.core().0 == 0 {
                 let completed = Rc::new(Cell::new(0));
@@ -232,6 +252,7 @@ pub(crate) fn cores_share_a_port<H: Harness>(harness: &H) {
                 }
                 assert_eq!(completed.get(), CONNECTIONS);
             }
+
             wait_until(&rt, || served.count() == CONNECTIONS).await;
         }
     });

@@ -16,6 +16,7 @@ use corelog_rt::{AlignedBuf, Elapsed, OpenMode, Runtime, Stream, oneshot, timeou
 
 pub(crate) fn yielding_lets_every_other_task_run<H: Harness>(harness: &H) {
     const TASKS: usize = 100;
+
     harness.run(1, |rt| async move {
         let started = Rc::new(Cell::new(0));
         let tasks: Vec<_> = (0..TASKS)
@@ -29,6 +30,7 @@ pub(crate) fn yielding_lets_every_other_task_run<H: Harness>(harness: &H) {
                 })
             })
             .collect();
+
         for task in tasks {
             with_timeout(&rt, task).await;
         }
@@ -39,12 +41,14 @@ pub(crate) fn what_is_computed_comes_back_and_others_run_meanwhile<H: Harness>(h
     harness.run(1, |rt| async move {
         let (sender, receiver) = std::sync::mpsc::channel();
         rt.spawn(async move { sender.send(()).unwrap() });
+
         // The work finishes only after another task of the core has run.
         let work = move || receiver.recv_timeout(WAIT_TIMEOUT).map(|()| 500_500);
         assert_eq!(
             with_timeout(&rt, rt.compute(work)).await.unwrap(),
             Ok(500_500)
         );
+
         // Dropping the future of a computation is harmless.
         drop(rt.compute(|| ()));
     });
@@ -78,6 +82,7 @@ pub(crate) fn sleeps_end_in_order_and_never_early<H: Harness>(harness: &H) {
                 })
             })
             .collect();
+
         for task in tasks {
             with_timeout(&rt, task).await;
         }
@@ -97,6 +102,7 @@ pub(crate) fn dropped_sleeps_leave_nothing<H: Harness>(harness: &H) {
             drop(sleeps);
             with_timeout(&rt, rt.sleep(Duration::from_micros(100))).await;
         }
+
         // A sleep of the maximum duration, and one that is never polled.
         let mut eternal = Box::pin(rt.sleep(Duration::MAX));
         assert!(poll_once(&mut eternal).await.is_none());
@@ -110,6 +116,7 @@ pub(crate) fn a_busy_core_starves_neither_timers_nor_sockets_nor_files<H: Harnes
         let dir = dir.clone();
         async move {
             rt.create_dir_all(&dir).await.unwrap();
+
             let stop = Rc::new(Cell::new(false));
             let busy: Vec<_> = (0..100)
                 .map(|_| {
@@ -122,6 +129,7 @@ pub(crate) fn a_busy_core_starves_neither_timers_nor_sockets_nor_files<H: Harnes
                     })
                 })
                 .collect();
+
             let (client, server) = connected_pair(&rt).await;
             let path = dir.join("busy");
             let file = with_timeout(&rt, rt.open(&path, OpenMode::CreateNew))
@@ -129,6 +137,7 @@ pub(crate) fn a_busy_core_starves_neither_timers_nor_sockets_nor_files<H: Harnes
                 .unwrap();
             let mut buf = AlignedBuf::with_capacity(file.alignment() as usize);
             buf.set_len(file.alignment() as usize);
+
             for _ in 0..20 {
                 with_timeout(&rt, rt.sleep(Duration::from_millis(1))).await;
                 with_timeout(&rt, client.send(vec![Bytes::from_static(b"ping")]))
@@ -139,6 +148,7 @@ pub(crate) fn a_busy_core_starves_neither_timers_nor_sockets_nor_files<H: Harnes
                 (result, buf) = with_timeout(&rt, file.commit(buf, 0)).await;
                 result.unwrap();
             }
+
             stop.set(true);
             for task in busy {
                 with_timeout(&rt, task).await;
@@ -160,12 +170,14 @@ pub(crate) fn shutdown_drops_every_task<H: Harness>(harness: &H) {
                     pending::<()>().await;
                     drop(guard);
                 });
+
                 let guard = counter.guard();
                 let sleep = rt.sleep(Duration::from_secs(3600));
                 rt.spawn(async move {
                     sleep.await;
                     drop(guard);
                 });
+
                 let guard = counter.guard();
                 let task_rt = rt.clone();
                 rt.spawn(async move {
@@ -176,11 +188,13 @@ pub(crate) fn shutdown_drops_every_task<H: Harness>(harness: &H) {
                 });
             }
             rt.yield_now().await;
+
             // This task is spawned last, so it is never polled.
             let guard = counter.guard();
             rt.spawn(async move { drop(guard) });
         }
     });
+
     assert_eq!(dropped.count(), 2 * 151);
 }
 
@@ -197,6 +211,7 @@ impl Drop for SpawnsOnDrop {
             // The other task may be gone already.
             let _ = wake.send(1);
         }
+
         let guard = self.counter.guard();
         self.rt.spawn(async move {
             let _guard = guard;
@@ -220,6 +235,7 @@ pub(crate) fn shutdown_outlives_destructors_that_spawn_and_wake<H: Harness>(harn
                     counter: counter.clone(),
                 };
                 let guard = counter.guard();
+
                 rt.spawn(async move {
                     let _guard = guard;
                     rx.await;
@@ -233,6 +249,7 @@ pub(crate) fn shutdown_outlives_destructors_that_spawn_and_wake<H: Harness>(harn
             rt.yield_now().await;
         }
     });
+
     assert_eq!(dropped.count(), 3 * 20);
 }
 
@@ -249,6 +266,7 @@ pub(crate) fn shutdown_ends_operations_in_flight<H: Harness>(harness: &H) {
             let file = rt.open(&path, OpenMode::CreateNew).await.unwrap();
             let listener = rt.listen(loopback()).await.unwrap();
             let (client, server) = connected_pair(&rt).await;
+
             let guards: Vec<_> = (0..5).map(|_| counter.guard()).collect();
             let mut guards = guards.into_iter();
             let mut spawn_pending = |operation: std::pin::Pin<Box<dyn Future<Output = ()>>>| {
@@ -259,21 +277,25 @@ pub(crate) fn shutdown_ends_operations_in_flight<H: Harness>(harness: &H) {
                     drop(guard);
                 });
             };
+
             let receiving = client.recv(BytesMut::with_capacity(1000));
             spawn_pending(Box::pin(async move { drop(receiving.await) }));
             spawn_pending(Box::pin(async move { drop(listener.accept().await) }));
             let sending = server.send(vec![Bytes::from(vec![7; 32 << 20])]);
             spawn_pending(Box::pin(async move { drop(sending.await) }));
+
             let mut buf = AlignedBuf::with_capacity(1 << 20);
             buf.set_len(1 << 20);
             let committing = file.commit(buf, 0);
             spawn_pending(Box::pin(async move { drop(committing.await) }));
             let removing = rt.remove_dir_all(&dir.join("nothing"));
             spawn_pending(Box::pin(async move { drop(removing.await) }));
+
             rt.yield_now().await;
             // Ends with all of them pending, and with handles on this future's own frame.
         }
     });
+
     assert_eq!(dropped.count(), 5);
 }
 
@@ -285,9 +307,11 @@ pub(crate) fn a_timeout_drops_what_it_waited_for<H: Harness>(harness: &H) {
             let _guard = guard;
             pending::<()>().await;
         };
+
         let result = timeout(&rt, Duration::from_millis(5), never).await;
         assert_eq!(result, Err(Elapsed));
         assert_eq!(counter.count(), 1);
+
         let result = timeout(&rt, Duration::from_secs(3600), async { 5 }).await;
         assert_eq!(result, Ok(5));
     });

@@ -99,23 +99,28 @@ fn a_disk_that_hangs_stops_neither_sockets_nor_timers() {
                 block_all_threads(&disk.reads),
                 block_all_threads(&disk.writes),
             );
+
             // Commits have threads of their own.
             file.commit(zeroed_block(&file), 0).await.0.unwrap();
+
             let commits = block_all_threads(&disk.commits);
             let mut reading = Box::pin(file.read(zeroed_block(&file), 0));
             let mut committing = Box::pin(file.commit(zeroed_block(&file), 0));
             let mut flushing = Box::pin(file.sync_data());
             let (mut peer, stream) = connection(&rt).await;
+
             for _ in 0..10 {
                 assert!(poll_once(&mut reading).await.is_none());
                 assert!(poll_once(&mut committing).await.is_none());
                 assert!(poll_once(&mut flushing).await.is_none());
+
                 rt.sleep(Duration::from_millis(1)).await;
                 peer.write_all(b"x").unwrap();
                 let (received, buf) = stream.recv(BytesMut::with_capacity(10)).await;
                 assert_eq!(received.unwrap(), 1);
                 stream.send(vec![buf.freeze()]).await.unwrap();
             }
+
             drop((others, commits));
             assert_eq!(reading.await.0.unwrap(), file.alignment());
             committing.await.0.unwrap();
@@ -135,9 +140,11 @@ fn a_removed_file_is_closed_by_a_disk_thread() {
             // The file is locked for as long as it is open for writing.
             let lock_probe = std::fs::File::open(&path).unwrap();
             rt.remove_file(&path).await.unwrap();
+
             let writes = block_all_threads(&backend(&rt).0.reactor().disk.writes);
             drop(file);
             assert!(lock_probe.try_lock().is_err());
+
             drop(writes);
             lock_probe.lock().unwrap();
         }
@@ -147,9 +154,11 @@ fn a_removed_file_is_closed_by_a_disk_thread() {
 #[test]
 fn a_socket_that_is_always_ready_lets_other_tasks_run() {
     const CALLS: usize = 100;
+
     parked().run(1, |rt| async move {
         let (mut peer, stream) = connection(&rt).await;
         peer.write_all(&[1; CALLS]).unwrap();
+
         let turns = Rc::new(Cell::new(0));
         let counted = Rc::clone(&turns);
         let task_rt = rt.clone();
@@ -159,10 +168,12 @@ fn a_socket_that_is_always_ready_lets_other_tasks_run() {
                 task_rt.yield_now().await;
             }
         });
+
         for _ in 0..CALLS {
             assert_eq!(stream.recv(BytesMut::with_capacity(1)).await.0.unwrap(), 1);
         }
         assert!(turns.take() >= CALLS - 2);
+
         for _ in 0..CALLS {
             stream.send(vec![Bytes::from_static(b"x")]).await.unwrap();
         }
@@ -178,10 +189,12 @@ fn an_end_that_came_with_the_last_bytes_is_seen() {
         peer.write_all(b"last").unwrap();
         drop(peer);
         rt.sleep(Duration::from_millis(5)).await;
+
         for expected in [4, 0, 0] {
             let (received, _) = stream.recv(BytesMut::with_capacity(100)).await;
             assert_eq!(received.unwrap(), expected);
         }
+
         drop(stream);
         assert_eq!(backend(&rt).0.reactor().poller.socket_count(), 0);
     });
@@ -199,6 +212,7 @@ fn a_sleep_is_not_rounded_up_to_a_millisecond() {
                 return;
             }
         }
+
         panic!("every sleep took a millisecond");
     });
 }

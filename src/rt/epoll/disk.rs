@@ -84,6 +84,7 @@ impl PooledFile {
             WriteDurability::Written => &self.pools.writes,
             WriteDurability::Durable(_) => &self.pools.commits,
         };
+
         pool.run(buf, move |buf| {
             write_blocking(
                 &file,
@@ -138,6 +139,7 @@ fn write_blocking(
             written => return written.map(WriteProgress::Durable),
         }
     }
+
     let count = retry_interrupted(|| file.write_at(bytes, position))?;
     match durability {
         WriteDurability::Written => Ok(WriteProgress::Written(count)),

@@ -70,9 +70,11 @@ impl Poller {
         let epoll = syscalls::create_epoll()?;
         let timer = syscalls::create_timer()?;
         let unparker = sys::create_eventfd()?;
+
         // Neither is ever read: each expiry and each signal is an edge of its own.
         syscalls::register(&epoll, &timer, libc::EPOLLIN, TIMER_TOKEN)?;
         syscalls::register(&epoll, &unparker, libc::EPOLLIN, UNPARK_TOKEN)?;
+
         let poller = Self {
             epoll,
             timer,
@@ -132,6 +134,7 @@ impl Poller {
             }
             self.timer_deadline.set(Some(deadline));
         }
+
         self.fetch_events(EpollTimeout::Infinite);
     }
 
@@ -152,6 +155,7 @@ impl Poller {
     /// Wakes the tasks that wait for the fetched events. Returns the number of events.
     pub(super) fn dispatch(&self) -> usize {
         self.turn.set(self.turn.get() + 1);
+
         let count = self.pending_events.take();
         for event in &self.events.borrow()[..count] {
             match event.u64 {
@@ -166,6 +170,7 @@ impl Poller {
                 }
             }
         }
+
         count
     }
 
@@ -213,12 +218,14 @@ impl DirectionReadiness {
                 .set(registered.or_else(|| Some(cx.waker().clone())));
             return Poll::Pending;
         }
+
         let (last_turn, calls) = self.calls_in_turn.get();
         let calls = if last_turn == turn { calls } else { 0 };
         if calls >= calls_max {
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
+
         self.calls_in_turn.set((turn, calls + 1));
         Poll::Ready(())
     }

@@ -85,6 +85,7 @@ impl ThreadPool {
             };
             self.enqueue(queue, Box::new(job));
         }
+
         async move {
             let outcome = outcome.into_recv_async().await;
             outcome.expect("the threads run every job, and no job panics")
@@ -105,6 +106,7 @@ impl ThreadPool {
         queue.jobs.push_back(job);
         let has_idle_thread = queue.idle_threads >= queue.jobs.len();
         drop(queue);
+
         if has_idle_thread {
             self.shared.job_available.notify_one();
         } else if self.threads.borrow().len() < THREADS_MAX
@@ -193,6 +195,7 @@ mod tests {
             })
         });
         let jobs = jobs.collect();
+
         assert_eq!(starts.iter().take(THREADS_MAX).count(), THREADS_MAX);
         (release, jobs)
     }
@@ -202,8 +205,10 @@ mod tests {
         let pool = ThreadPool::start("test").unwrap();
         let buffer = Arc::new(());
         let (release, jobs) = block_all_threads(&pool, &buffer);
+
         drop(jobs);
         assert_eq!(Arc::strong_count(&buffer), 1 + THREADS_MAX);
+
         drop(release);
         pool.shutdown();
         assert_eq!(Arc::strong_count(&buffer), 1);
@@ -213,13 +218,16 @@ mod tests {
     fn jobs_wait_for_a_thread_and_one_that_is_dropped_meanwhile_is_not_run() {
         let pool = ThreadPool::start("test").unwrap();
         let (release, _jobs) = block_all_threads(&pool, &Arc::new(()));
+
         let (ran, runs) = flume::unbounded();
         let job = |number: u8| pool.run(ran.clone(), move |ran| Ok(ran.send(number).is_ok()));
         let dropped = job(1);
         let kept = job(2);
         assert_eq!(pool.threads.borrow().len(), THREADS_MAX);
+
         drop((dropped, release));
         assert!(block_on(kept).0.unwrap());
+
         pool.shutdown();
         assert_eq!(runs.try_iter().collect::<Vec<_>>(), [2]);
     }

@@ -101,6 +101,7 @@ impl EpollConnection {
                 count => parts.advance(count),
             }
         }
+
         Poll::Ready(Ok(()))
     }
 }

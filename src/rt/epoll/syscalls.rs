@@ -50,6 +50,7 @@ pub(super) fn register(
     };
     let epoll = epoll.as_raw_fd();
     let fd = fd.as_raw_fd();
+
     // SAFETY: the pointer is to a live local.
     check_errno(unsafe { libc::epoll_ctl(epoll, libc::EPOLL_CTL_ADD, fd, &raw mut event) })
         .map(drop)
@@ -106,6 +107,7 @@ pub(super) fn set_timer(timer: &OwnedFd, delay: Duration) -> io::Result<()> {
             tv_nsec: delay.subsec_nanos().into(),
         },
     };
+
     // SAFETY: the pointer is to a live local, and the previous setting is not requested.
     check_errno(unsafe { libc::timerfd_settime(timer.as_raw_fd(), 0, &raw const time, null_mut()) })
         .map(drop)
@@ -127,6 +129,7 @@ pub(super) fn try_receive(socket: &impl AsRawFd, buf: &mut BytesMut) -> io::Resu
     let spare = buf.spare_capacity_mut();
     let start = spare.as_mut_ptr().cast();
     let spare_bytes = spare.len();
+
     // SAFETY: `start` has `spare_bytes` writable bytes, and the kernel has written as many as it
     // returns.
     unsafe {
@@ -147,6 +150,7 @@ pub(super) fn read(file: &File, buf: &mut AlignedBuf, cursor: IoCursor) -> io::R
     assert!(cursor.buffer_start <= buf.len() && cursor.buffer_start < buf.capacity());
     let position = cursor.file_position.try_into().map_err(io::Error::other)?;
     let spare_bytes = buf.capacity() - cursor.buffer_start;
+
     // SAFETY: the range is inside the buffer's allocation, as asserted. The bytes before the cursor
     // were read earlier, and the kernel has written as many as it returns.
     unsafe {
@@ -164,6 +168,7 @@ pub(super) fn write_dsync(file: &File, bytes: &[u8], position: u64) -> io::Resul
         iov_base: bytes.as_ptr().cast_mut().cast(),
         iov_len: bytes.len(),
     };
+
     // SAFETY: the iovec points to bytes that outlive the call, and a write only reads them.
     check_count(unsafe {
         libc::pwritev2(

@@ -85,6 +85,7 @@ fn schedule<R: Reactor>(remote: &Arc<RemoteQueue<R>>, task: Runnable) {
             core.run_queue.borrow_mut().push_back(task);
         }
     });
+
     if let Some(task) = task {
         remote.push(task);
     }
@@ -113,6 +114,7 @@ impl<R: Reactor> ExecutorCore<R> {
             is_closing: Cell::new(false),
             busy_clock: Cell::default(),
         });
+
         R::current().with(|current| {
             let previous = current.replace(Some(Rc::clone(&core)));
             assert!(previous.is_none(), "a thread runs only one core");
@@ -173,6 +175,7 @@ impl<R: Reactor> ExecutorCore<R> {
         if self.is_closing.get() {
             return;
         }
+
         let key = self.live_tasks.borrow().vacant_key();
         let registration = TaskRegistration {
             core: Rc::clone(self),
@@ -183,6 +186,7 @@ impl<R: Reactor> ExecutorCore<R> {
             let _registration = registration;
             task.await;
         };
+
         let remote = Arc::clone(&self.remote);
         let schedule = move |task| schedule(&remote, task);
         // SAFETY: the runnable is used and dropped only on this thread. It is in this core's run
@@ -193,6 +197,7 @@ impl<R: Reactor> ExecutorCore<R> {
                 .propagate_panic(false)
                 .spawn_unchecked(move |()| task, schedule)
         };
+
         let inserted_key = self.live_tasks.borrow_mut().insert(runnable.waker());
         assert_eq!(inserted_key, key);
         handle.detach();
@@ -212,6 +217,7 @@ impl<R: Reactor> ExecutorCore<R> {
             main.await;
             ended_flag.set(true);
         }));
+
         loop {
             heartbeat.record_turn();
             self.run_ready_tasks();
@@ -221,6 +227,7 @@ impl<R: Reactor> ExecutorCore<R> {
             self.poll_or_park();
             self.timers.fire_due(sys::monotonic);
         }
+
         self.shutdown();
     }
 
@@ -231,10 +238,12 @@ impl<R: Reactor> ExecutorCore<R> {
             let Some(task) = self.remote.pop() else { break };
             self.run_queue.borrow_mut().push_back(task);
         }
+
         let count = self.run_queue.borrow().len().min(TASKS_PER_TURN_MAX);
         if self.options.spin {
             self.track_busy_time(count);
         }
+
         for _ in 0..count {
             let task = self.run_queue.borrow_mut().pop_front();
             if let Some(task) = task {
@@ -252,6 +261,7 @@ impl<R: Reactor> ExecutorCore<R> {
         } else {
             self.park_timeout()
         };
+
         if timeout.is_zero() || self.options.spin {
             self.reactor.poll();
             let is_idle = self.reactor.reap() == 0 && !timeout.is_zero();
@@ -261,6 +271,7 @@ impl<R: Reactor> ExecutorCore<R> {
             }
             return;
         }
+
         if self.remote.try_mark_parked() {
             self.reactor.park(timeout);
             self.remote.mark_running();
@@ -280,6 +291,7 @@ impl<R: Reactor> ExecutorCore<R> {
     /// Drops all tasks, shuts the reactor down, and detaches the core from its thread.
     fn shutdown(&self) {
         self.is_closing.set(true);
+
         // A task is deregistered when its future is dropped, which happens with its runnable.
         // Another thread may have marked a task as scheduled and not pushed it yet. That task
         // arrives a moment later, and the loop waits for it.
@@ -298,6 +310,7 @@ impl<R: Reactor> ExecutorCore<R> {
                 sys::yield_cpu();
             }
         }
+
         self.reactor.shutdown();
         let current = R::current().with(|current| current.borrow_mut().take());
         drop(current);
@@ -355,6 +368,7 @@ impl<R: Reactor> Future for Sleep<R> {
         if sys::monotonic() >= self.deadline {
             return Poll::Ready(());
         }
+
         if !self
             .waker
             .as_ref()

@@ -42,11 +42,13 @@ fn dropped_operations_leave_the_slab_empty() {
         let address = listener.local_addr().unwrap();
         let stream = rt.connect(address).await.unwrap();
         let _peer = accepting.await.unwrap();
+
         // More than the submission queue takes at once.
         for _ in 0..2000 {
             let mut receiving = Box::pin(stream.recv(BytesMut::with_capacity(1000)));
             assert!(poll_once(&mut receiving).await.is_none());
         }
+
         drop((listener, stream));
         // The read of the eventfd stays in flight as long as the core runs.
         while rt.0.reactor.in_flight() > 1 {
@@ -61,6 +63,7 @@ fn dropped_operations_leave_the_slab_empty() {
 #[ignore = "needs an idle machine: `just test-timed` runs it"]
 fn work_counts_as_busy_and_neither_parking_nor_spinning_does() {
     const SPAN: Duration = Duration::from_millis(20);
+
     let kinds = [RuntimeKind::Ring, RuntimeKind::Epoll];
     for (kind, spin) in kinds
         .into_iter()
@@ -74,6 +77,7 @@ fn work_counts_as_busy_and_neither_parking_nor_spinning_does() {
             spin,
             ..RuntimeOptions::default()
         };
+
         let main = |rt: Runtime| async move {
             let mut least_idle = Duration::MAX;
             let mut most_working = Duration::ZERO;
@@ -83,12 +87,14 @@ fn work_counts_as_busy_and_neither_parking_nor_spinning_does() {
                 let between = rt.busy_time();
                 let until = rt.now() + SPAN;
                 while rt.now() < until {}
+
                 least_idle = least_idle.min(between - before);
                 most_working = most_working.max(rt.busy_time() - between);
                 if least_idle < SPAN / 10 && most_working > SPAN / 4 {
                     return;
                 }
             }
+
             panic!("idle {least_idle:?}, working {most_working:?}");
         };
         crate::start(kind, vec![plan], options, main)

@@ -77,6 +77,7 @@ impl<R: Reactor> DirectFile<R> {
     ) -> (io::Result<()>, AlignedBuf) {
         self.assert_aligned(position);
         self.assert_aligned(buf.len() as u64);
+
         let mut written_bytes = 0;
         let mut is_durable = true;
         while written_bytes < buf.len() {
@@ -97,6 +98,7 @@ impl<R: Reactor> DirectFile<R> {
                 }
                 Err(error) => return (Err(error), buf),
             };
+
             // Direct I/O cannot resume inside a block, so a partly written block is written again.
             let aligned_count = count - count % self.alignment;
             if aligned_count == 0 {
@@ -104,6 +106,7 @@ impl<R: Reactor> DirectFile<R> {
             }
             written_bytes += aligned_count as usize;
         }
+
         if durability == WriteDurability::Written || is_durable {
             return (Ok(()), buf);
         }
@@ -115,6 +118,7 @@ impl<R: Reactor> DirectFile<R> {
     async fn read_all(self, mut buf: AlignedBuf, position: u64) -> (io::Result<u32>, AlignedBuf) {
         self.assert_aligned(position);
         buf.set_len(0);
+
         while buf.len() < buf.capacity() {
             let cursor = IoCursor {
                 buffer_start: buf.len(),
@@ -130,11 +134,13 @@ impl<R: Reactor> DirectFile<R> {
                     return (Err(error), buf);
                 }
             }
+
             // A read that ends inside a block has reached the end of the file.
             if !buf.len().is_multiple_of(self.alignment as usize) {
                 break;
             }
         }
+
         (u32::try_from(buf.len()).map_err(io::Error::other), buf)
     }
 }

@@ -51,6 +51,7 @@ where
             cores::pin_current_thread(plan);
             ExecutorCore::new(plan.core, options, blocking, opener)
         });
+
         match core {
             Err(error) => barrier.report_failure(error),
             Ok(core) => {
@@ -140,6 +141,7 @@ impl<R: Reactor> RuntimeBackend for Executor<R> {
             core.opener_thread()
         };
         let opened = thread.run(move || blocking_fs::open_direct(&path, mode));
+
         async move {
             let (file, alignment) = opened.await?;
             Ok(DirectFile::new(core, file, alignment))

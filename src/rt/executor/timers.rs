@@ -85,10 +85,12 @@ mod tests {
         for n in (0..1000).filter(|n| n % 10 != 0) {
             timers.cancel(Monotonic(n), n);
         }
+
         timers.fire_due(|| Monotonic(500));
         assert_eq!(timers.waiting.borrow().len(), 49);
         let next = timers.until_next(|| Monotonic(500));
         assert_eq!(next, Some(Duration::from_nanos(10)));
+
         timers.fire_due(|| Monotonic(990));
         assert_eq!(timers.until_next(|| Monotonic(0)), None);
     }

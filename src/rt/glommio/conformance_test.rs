@@ -43,6 +43,7 @@ fn idle_cpu_ppm(spin: bool) -> u64 {
         spin,
         ..RuntimeOptions::default()
     };
+
     let (sender, receiver) = mpsc::channel();
     let cores = start(RuntimeKind::Glommio, vec![plan], options, move |rt| {
         let sender = sender.clone();
@@ -56,6 +57,7 @@ fn idle_cpu_ppm(spin: bool) -> u64 {
                 .unwrap();
         }
     });
+
     cores.unwrap().join();
     receiver.recv().unwrap()
 }

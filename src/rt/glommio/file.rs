@@ -46,6 +46,7 @@ pub(super) fn open(
         let device = std_file.metadata()?.dev();
         Ok((std_file, alignment, device))
     });
+
     async move {
         let (std_file, alignment, device) = opened.await?;
         probe_polling(&core, &path, device).await?;
@@ -73,14 +74,17 @@ async fn probe_polling(core: &Rc<GlommioCore>, path: &Path, device: u64) -> io::
     if core.probed_devices.borrow().contains(&device) {
         return Ok(());
     }
+
     let dir = path.parent().unwrap_or(Path::new("/")).to_path_buf();
     let sample = core
         .run_blocking(move || blocking_fs::create_anonymous(&dir, &[0; AlignedBuf::ALIGNMENT]))
         .await?;
+
     let proc_path = format!("/proc/self/fd/{}", sample.as_raw_fd());
     let opened = OpenOptions::new().read(true).dma_open(proc_path).await;
     let opened = opened.map_err(io::Error::from)?;
     opened.close().await.map_err(io::Error::from)?;
+
     core.probed_devices.borrow_mut().insert(device);
     Ok(())
 }
@@ -110,17 +114,20 @@ impl GlommioFile {
     ) -> BufResult<()> {
         self.assert_aligned(position);
         self.assert_aligned(buf.len() as u64);
+
         let mut written_bytes = 0;
         while written_bytes < buf.len() {
             let rest = &buf[written_bytes..];
             let mut copy = self.dma_file.alloc_dma_buffer(rest.len());
             copy.as_bytes_mut()[..rest.len()].copy_from_slice(rest);
             copy.trim_to_size(rest.len());
+
             let file_position = position + written_bytes as u64;
             let written = match self.dma_file.write_at(copy, file_position).await {
                 Ok(count) => count,
                 Err(error) => return (Err(error.into()), buf),
             };
+
             // Direct I/O cannot resume inside a block, so a partly written block is written again.
             let aligned_count = written - written % self.alignment as usize;
             if aligned_count == 0 {
@@ -128,6 +135,7 @@ impl GlommioFile {
             }
             written_bytes += aligned_count;
         }
+
         if durability == WriteDurability::Written || buf.is_empty() {
             return (Ok(()), buf);
         }
@@ -139,6 +147,7 @@ impl GlommioFile {
     async fn read_all(self, mut buf: AlignedBuf, position: u64) -> BufResult<u32> {
         self.assert_aligned(position);
         buf.set_len(0);
+
         while buf.len() < buf.capacity() {
             let spare_bytes = buf.capacity() - buf.len();
             let file_position = position + buf.len() as u64;
@@ -160,6 +169,7 @@ impl GlommioFile {
                 }
             }
         }
+
         (u32::try_from(buf.len()).map_err(io::Error::other), buf)
     }
 

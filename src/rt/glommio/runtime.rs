@@ -72,11 +72,13 @@ where
 {
     // Probe first, because glommio panics on a host that doesn't support it.
     probe(RuntimeKind::Glommio).map_err(io::Error::other)?;
+
     cores::launch(plans, move |plan, barrier, heartbeat| {
         let setup = BlockingThread::start().and_then(|blocking_thread| {
             cores::pin_current_thread(plan);
             Ok((build_executor(plan, options)?, blocking_thread))
         });
+
         match setup {
             Err(error) => barrier.report_failure(error),
             Ok((executor, blocking_thread)) => {
@@ -111,6 +113,7 @@ fn build_executor(plan: CorePlan, options: RuntimeOptions) -> io::Result<LocalEx
             }
         }
     }
+
     // The thread is already pinned if that is allowed. Glommio's own pinning would fail if it is
     // not.
     let builder = LocalExecutorBuilder::new(Placement::Unbound);
@@ -130,6 +133,7 @@ where
             ticker_rt.sleep(TICK_INTERVAL).await;
         }
     }));
+
     main(rt.clone()).await;
     rt.0.shutdown().await;
 }
@@ -150,6 +154,7 @@ impl GlommioCore {
             }
             futures_lite::future::yield_now().await;
         }
+
         self.operations.close().await;
         // Give the reactor two turns to process the cancellations.
         for _ in 0..2 {
@@ -179,6 +184,7 @@ impl GlommioCore {
             })
             .detach();
         }
+
         rx
     }
 
@@ -210,12 +216,14 @@ impl GlommioRuntime {
         if self.0.is_closing.get() {
             return;
         }
+
         let mut running = Some((task, self.0.register_task()));
         let mut was_polled = false;
         let task = poll_fn(move |cx| {
             let Some((task, registration)) = &mut running else {
                 return Poll::Ready(());
             };
+
             // Glommio polls a task for the first time inside of the call that spawns it, where
             // the caller may be in the middle of a change.
             if !std::mem::replace(&mut was_polled, true) {
@@ -223,12 +231,14 @@ impl GlommioRuntime {
                 cx.waker().wake_by_ref();
                 return Poll::Pending;
             }
+
             if !registration.core.is_closing.get() {
                 registration.update_waker(cx);
                 if task.as_mut().poll(cx).is_pending() && !registration.core.is_closing.get() {
                     return Poll::Pending;
                 }
             }
+
             // Drop the task first, so that it stays registered until its destructors have run.
             if let Some((task, registration)) = running.take() {
                 drop(task);
@@ -236,6 +246,7 @@ impl GlommioRuntime {
             }
             Poll::Ready(())
         });
+
         ::glommio::spawn_local(task).detach();
     }
 }

@@ -69,8 +69,10 @@ impl GlommioStream {
         let old_len = buf.len();
         let spare_bytes = (buf.capacity() - old_len).min(RECEIVE_BYTES_MAX);
         buf.resize(old_len + spare_bytes, 0);
+
         let socket = &mut *self.socket.borrow_mut();
         let polled = Pin::new(socket).poll_read(cx, &mut buf[old_len..]);
+
         let count = match &polled {
             Poll::Ready(Ok(count)) => *count,
             _ => 0,
@@ -91,6 +93,7 @@ impl GlommioStream {
             let Some(first) = parts.remaining().next() else {
                 return Poll::Ready(Ok(()));
             };
+
             let count = match sys::try_send(socket, &slices) {
                 // Glommio's write tries once more, and registers the waker with the ring.
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
@@ -156,6 +159,7 @@ impl GlommioListener {
         let duplicate_fd = listener.try_clone()?;
         // SAFETY: the descriptor is given away here and owned by nobody else.
         let socket = unsafe { TcpListener::from_raw_fd(listener.into_raw_fd()) };
+
         Ok(Self(Rc::new(ListenerState {
             core,
             local_addr: socket.local_addr().map_err(io::Error::from)?,
@@ -174,6 +178,7 @@ impl ListenerState {
             let socket = Rc::clone(&self.socket);
             Box::pin(async move { socket.shared_accept().await })
         });
+
         let accepted = ready!(accepting.as_mut().poll(cx));
         *in_flight = None;
         Poll::Ready(accepted.map_err(io::Error::from))

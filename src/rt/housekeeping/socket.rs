@@ -30,6 +30,7 @@ pub(super) fn listen(address: SocketAddr) -> io::Result<TokioListener> {
         SocketAddr::V4(_) => TcpSocket::new_v4()?,
         SocketAddr::V6(_) => TcpSocket::new_v6()?,
     };
+
     socket.set_reuseaddr(true)?;
     socket.set_reuseport(true)?;
     socket.bind(address)?;
@@ -127,6 +128,7 @@ mod tests {
         let listener = listen(([127, 0, 0, 1], 0).into()).unwrap();
         let client = connect(listener.local_addr().unwrap()).await.unwrap();
         let server = listener.accept().await.unwrap();
+
         // More than the kernel's buffers hold.
         let parts: Vec<Bytes> = (0..3).map(|n| vec![n; 4 << 20].into()).collect();
         let expected = parts.concat();
@@ -138,8 +140,10 @@ mod tests {
                 received = buf;
             }
         };
+
         tokio::join!(client.send(parts), receiving).0.unwrap();
         assert!(received == expected);
+
         let closing = async { server.close() };
         let ((count, _), ()) = tokio::join!(server.recv(BytesMut::with_capacity(1)), closing);
         assert_eq!(count.unwrap(), 0);

@@ -66,6 +66,7 @@ impl RingDriver {
         // SAFETY: the ring is open for as long as the borrow.
         let ring = unsafe { BorrowedFd::borrow_raw(ring.as_raw_fd()) }.try_clone_to_owned()?;
         drop(state);
+
         let eventfd = sys::create_eventfd()?;
         self.watch_eventfd(&Rc::new(eventfd.try_clone()?));
         Ok(Unparker { ring, eventfd })
@@ -105,6 +106,7 @@ impl RingDriver {
             OpState::Submitted(op_id)
         };
         drop(state);
+
         RingOp {
             driver: Rc::clone(self),
             state: op_state,
@@ -128,6 +130,7 @@ impl RingDriver {
         if state.refuses_operations() {
             return false;
         }
+
         let op_id = state.insert(OpKind::Wake(Arc::clone(target)), None);
         let ring = types::Fd(target.unparker().ring.as_raw_fd());
         let entry = opcode::MsgRingData::new(ring, 0, WAKE_USER_DATA, None).build();
@@ -164,6 +167,7 @@ impl RingDriver {
             state.push_eventfd_read(op_id);
         }
         drop(state);
+
         // A wake-up that failed as a message between rings is repeated through the eventfd.
         for remote in reaped.failed_wakes {
             remote.unparker().signal();
@@ -172,6 +176,7 @@ impl RingDriver {
         for waker in reaped.wakers.drain(..) {
             waker.wake();
         }
+
         // Wakers never reap, so the buffer was not used meanwhile.
         self.waker_buffer.replace(reaped.wakers);
         reaped.count
@@ -187,6 +192,7 @@ impl RingDriver {
             state.cancel(op_id, entry_count);
         }
         drop(state);
+
         loop {
             self.reap_completions();
             let mut state = self.state.borrow_mut();
@@ -209,12 +215,14 @@ impl RingDriver {
         let OpKind::OneShot(single) = &mut slot.kind else {
             unreachable!("the id belongs to a single operation")
         };
+
         if single.pending_completions > 0 {
             let old_waker = register_waker(&mut single.waker, cx);
             drop(state);
             drop(old_waker);
             return Poll::Pending;
         }
+
         let slot = state.slots.remove(op_id.key as usize);
         drop(state);
         let OpKind::OneShot(single) = slot.kind else {
@@ -234,6 +242,7 @@ impl RingDriver {
         let OpKind::OneShot(single) = &mut state.slot(op_id).kind else {
             unreachable!("the id belongs to a single operation")
         };
+
         let waker = single.waker.take();
         single.is_abandoned = true;
         let entry_count = single.entry_count;
@@ -244,6 +253,7 @@ impl RingDriver {
             state.cancel(op_id, entry_count);
             None
         };
+
         drop(state);
         drop((waker, finished_slot));
     }
@@ -255,6 +265,7 @@ impl RingDriver {
         if state.refuses_operations() {
             return None;
         }
+
         let kind = OpKind::Accept(MultishotAccept {
             waker: None,
             accepted: VecDeque::new(),
@@ -263,6 +274,7 @@ impl RingDriver {
             is_abandoned: false,
         });
         let op_id = state.insert(kind, Some(Rc::clone(listener)));
+
         let entry = opcode::AcceptMulti::new(types::Fd(listener.as_raw_fd()))
             .flags(libc::SOCK_CLOEXEC)
             .build();
@@ -282,6 +294,7 @@ impl RingDriver {
         let OpKind::Accept(accept) = &mut state.slot(op_id).kind else {
             unreachable!("the id belongs to an accept")
         };
+
         if let Some(connection) = accept.accepted.pop_front() {
             return Poll::Ready(Some(connection));
         }
@@ -291,6 +304,7 @@ impl RingDriver {
             drop(slot);
             return Poll::Ready(None);
         }
+
         let old_waker = register_waker(&mut accept.waker, cx);
         drop(state);
         drop(old_waker);
@@ -303,6 +317,7 @@ impl RingDriver {
         let OpKind::Accept(accept) = &mut state.slot(op_id).kind else {
             unreachable!("the ticket was given for an accept")
         };
+
         accept.is_abandoned = true;
         let waker = accept.waker.take();
         let accepted = std::mem::take(&mut accept.accepted);
@@ -312,6 +327,7 @@ impl RingDriver {
             state.cancel(op_id, 1);
             None
         };
+
         drop(state);
         drop((waker, accepted, slot));
     }

@@ -58,6 +58,7 @@ impl ListenerState {
                 },
             };
             self.accept_op.set(Some(op_id));
+
             match driver.poll_accept(op_id, cx) {
                 Poll::Pending => return Poll::Pending,
                 Poll::Ready(Some(connection)) => return Poll::Ready(connection),
@@ -90,6 +91,7 @@ impl ListenerBackend for RingListener {
             loop {
                 let fd = poll_fn(|cx| listening.poll_accept(cx)).await?;
                 let connection = TcpStream::from(fd);
+
                 // Skip a connection that the peer has already closed.
                 let Ok(peer) = connection.peer_addr() else {
                     continue;

@@ -55,6 +55,7 @@ pub(super) async fn read(
     let entry = opcode::Read::new(types::Fd(file.as_raw_fd()), start, spare_bytes as u32)
         .offset(cursor.file_position)
         .build();
+
     // SAFETY: `start` has `spare_bytes` inside the buffer's heap memory, which the slot owns.
     let op = unsafe {
         driver.submit(
@@ -64,6 +65,7 @@ pub(super) async fn read(
         )
     };
     let completion = op.await;
+
     let result = to_io_result(completion.results[0]);
     let mut buf = into_aligned_buf(completion.memory);
     if let Ok(count) = result {
@@ -85,6 +87,7 @@ fn write_entry(
     let count = (buf.len() - cursor.buffer_start).min(OPERATION_BYTES_MAX);
     // SAFETY: inside the buffer's allocation, as asserted.
     let start = unsafe { buf.as_mut_ptr().add(cursor.buffer_start) };
+
     opcode::Write::new(types::Fd(file.as_raw_fd()), start, count as u32)
         .offset(cursor.file_position)
         .rw_flags(flags)
@@ -111,6 +114,7 @@ pub(super) async fn write(
         WriteMode::Dsync => libc::RWF_DSYNC,
     };
     let entry = write_entry(file, &mut buf, cursor, flags);
+
     // SAFETY: the entry points into the buffer's heap memory, which the slot owns.
     let op = unsafe {
         driver.submit(
@@ -120,6 +124,7 @@ pub(super) async fn write(
         )
     };
     let completion = op.await;
+
     (
         to_io_result(completion.results[0]),
         into_aligned_buf(completion.memory),
@@ -146,6 +151,7 @@ pub(super) async fn write_and_flush(
     let flush = opcode::Fsync::new(types::Fd(file.as_raw_fd()))
         .flags(types::FsyncFlags::DATASYNC)
         .build();
+
     // SAFETY: the write points into the buffer's heap memory, which the slot owns. The flush has no
     // pointers.
     let op = unsafe {
@@ -156,6 +162,7 @@ pub(super) async fn write_and_flush(
         )
     };
     let completion = op.await;
+
     let outcomes = LinkedWriteResults {
         written: to_io_result(completion.results[0]),
         flushed: to_io_result(completion.results[1]),
@@ -176,6 +183,7 @@ pub(super) async fn flush(
     let entry = opcode::Fsync::new(types::Fd(file.as_raw_fd()))
         .flags(flags)
         .build();
+
     let completion = submit_without_memory(driver, file, entry).await;
     to_io_result(completion.results[0]).map(|_| ())
 }
@@ -209,6 +217,7 @@ pub(super) async fn receive(
     let spare = buf.spare_capacity_mut();
     assert!(!spare.is_empty(), "a receive needs spare capacity");
     let spare_bytes = spare.len().min(OPERATION_BYTES_MAX);
+
     let flags = match hint {
         ReceiveHint::MoreData => 0,
         ReceiveHint::Drained => POLL_FIRST,
@@ -217,6 +226,7 @@ pub(super) async fn receive(
     let entry = opcode::Recv::new(types::Fd(socket.as_raw_fd()), start, spare_bytes as u32)
         .ioprio(flags)
         .build();
+
     // SAFETY: `start` has `spare_bytes` of the buffer's heap memory. BytesMut doesn't move that
     // memory unless it is accessed, and the slot owns it.
     let op = unsafe {
@@ -230,6 +240,7 @@ pub(super) async fn receive(
     let OpMemory::ReceiveBuffer(mut buf) = completion.memory else {
         unreachable!("the driver returns the memory that was submitted")
     };
+
     let hint = if cqueue::sock_nonempty(completion.flags) {
         ReceiveHint::MoreData
     } else {
@@ -242,6 +253,7 @@ pub(super) async fn receive(
         unsafe { buf.advance_mut(count) };
         count
     });
+
     (result, buf, hint)
 }
 
@@ -271,6 +283,7 @@ impl VectoredSend {
             iov_base: slice.as_ptr().cast_mut().cast(),
             iov_len: slice.len(),
         }));
+
         self.header.msg_iov = self.slices.as_mut_ptr();
         self.header.msg_iovlen = self.slices.len();
         !self.slices.is_empty()
@@ -289,6 +302,7 @@ pub(super) async fn send(
         let entry = opcode::SendMsg::new(types::Fd(socket.as_raw_fd()), &raw const message.header)
             .flags((libc::MSG_NOSIGNAL | libc::MSG_WAITALL) as u32)
             .build();
+
         // SAFETY: the header, the slices and their bytes are on the heap, and the box owns them.
         let op = unsafe {
             driver.submit(
@@ -302,6 +316,7 @@ pub(super) async fn send(
             unreachable!("the driver returns the memory that was submitted")
         };
         message = returned;
+
         match to_io_result(completion.results[0]) {
             Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
             Ok(count) => message.parts.advance(count as usize),
@@ -309,6 +324,7 @@ pub(super) async fn send(
             Err(error) => return Err(error),
         }
     }
+
     Ok(())
 }
 
@@ -321,6 +337,7 @@ pub(super) async fn connect(
     let raw = Box::new(RawSocketAddr::new(address));
     let entry =
         opcode::Connect::new(types::Fd(socket.as_raw_fd()), raw.as_ptr(), raw.len()).build();
+
     // SAFETY: the address is on the heap, owned by the box.
     let op = unsafe {
         driver.submit(
@@ -341,9 +358,11 @@ mod tests {
         let mut message = VectoredSend::new(vec![Bytes::from_static(b"x"); SLICES_MAX + 1]);
         assert!(message.prepare_next());
         assert_eq!(message.slices.len(), SLICES_MAX);
+
         message.parts.advance(SLICES_MAX);
         assert!(message.prepare_next());
         assert_eq!(message.slices.len(), 1);
+
         message.parts.advance(1);
         assert!(!message.prepare_next());
     }

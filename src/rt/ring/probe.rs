@@ -31,6 +31,7 @@ pub fn probe_commit_mode(dir: &Path) -> io::Result<CommitMode> {
         cpu: None,
     };
     let path = dir.join(PROBE_FILE_NAME);
+
     let result_slot = Arc::clone(&result);
     let cores = start(vec![plan], RuntimeOptions::default(), move |rt| {
         let path = path.clone();
@@ -43,6 +44,7 @@ pub fn probe_commit_mode(dir: &Path) -> io::Result<CommitMode> {
         }
     })?;
     cores.join();
+
     let mut result = result.lock().unwrap_or_else(PoisonError::into_inner);
     std::mem::replace(&mut result, Err(io::ErrorKind::Interrupted.into()))
 }
@@ -56,12 +58,14 @@ async fn measure_commit_modes(rt: &RingRuntime, path: &Path) -> io::Result<Commi
     zeros.set_len(PROBE_FILE_BYTES);
     file.write(zeros, 0).await.0?;
     file.sync_all().await?;
+
     let mut buf = AlignedBuf::with_capacity(file.alignment() as usize);
     buf.set_len(file.alignment() as usize);
     let mut linked = Vec::new();
     let mut dsync = Vec::new();
     let started_at = rt.now();
     let mut position = 0;
+
     // Alternate the modes, so that other load on the machine affects both. Each is measured at
     // least once.
     while linked.is_empty() || rt.now().since(started_at) < PROBE_DURATION {
@@ -75,6 +79,7 @@ async fn measure_commit_modes(rt: &RingRuntime, path: &Path) -> io::Result<Commi
         }
         position = (position + buf.len() as u64) % PROBE_FILE_BYTES as u64;
     }
+
     let linked = median(linked);
     let dsync = median(dsync);
     tracing::debug!(?linked, ?dsync, "measured the commit modes");

@@ -62,6 +62,7 @@ impl Reactor for RingDriver {
             ),
             _ => error,
         })?;
+
         let unparker = driver.unparker()?;
         Ok((driver, unparker))
     }

@@ -67,6 +67,7 @@ pub(crate) fn build_ring() -> io::Result<IoUring> {
         if attempt < 1 {
             builder.setup_single_issuer().setup_defer_taskrun();
         }
+
         match builder.build(SUBMISSION_QUEUE_ENTRIES) {
             Ok(ring) => {
                 // The default is four workers per CPU. A kernel before 5.15 refuses the call, and
@@ -81,6 +82,7 @@ pub(crate) fn build_ring() -> io::Result<IoUring> {
             Err(e) => return Err(e),
         }
     }
+
     Err(last_error.unwrap_or_else(|| io::ErrorKind::Unsupported.into()))
 }
 
@@ -138,6 +140,7 @@ impl RingState {
                 "the kernel's io_uring is too old: Linux 5.19 or later is needed",
             ));
         }
+
         Ok(Self {
             ring: Some(ring),
             slots: Slab::new(),
@@ -161,6 +164,7 @@ impl RingState {
             kind,
             _descriptor: descriptor,
         });
+
         // The key fits, because the slab holds at most OPERATIONS_MAX and a few permanent
         // operations.
         OpId {
@@ -185,6 +189,7 @@ impl RingState {
                 OpKind::OneShot(single) => single.entry_count,
                 OpKind::Accept(_) | OpKind::EventfdRead(_) | OpKind::Wake(_) => 1,
             };
+
             let op_id = OpId {
                 key: key as u32,
                 generation: slot.generation,
@@ -202,6 +207,7 @@ impl RingState {
         let OpKind::EventfdRead(counter) = &mut slot.kind else {
             unreachable!("the id belongs to the read of the eventfd")
         };
+
         let entry = opcode::Read::new(
             types::Fd(eventfd.as_raw_fd()),
             counter.as_mut_ptr(),
@@ -232,16 +238,19 @@ impl RingState {
             let queue = ring.submission();
             queue.capacity() - queue.len()
         };
+
         let Some(ring) = &mut self.ring else { return };
         if self.backlog.is_empty() && free_entries(ring) < chain.queue_slots() {
             self.enter(None);
         }
+
         let Some(ring) = &mut self.ring else { return };
         // A chain never overtakes the backlog, so the order of submission is kept.
         if !self.backlog.is_empty() || free_entries(ring) < chain.queue_slots() {
             self.backlog.push_back(chain);
             return;
         }
+
         // SAFETY: promised by the caller.
         unsafe { Self::push_to_queue(ring, &chain) };
     }
@@ -290,6 +299,7 @@ impl RingState {
                 unsafe { Self::push_to_queue(ring, chain) };
                 self.backlog.pop_front();
             }
+
             let queued = ring.submission().len();
             let has_completions = !ring.completion().is_empty();
             let outcome = match wait {
@@ -304,6 +314,7 @@ impl RingState {
                     submitter.enter::<libc::sigset_t>(queued as u32, 0, ENTER_GETEVENTS, None)
                 },
             };
+
             let submitted = match outcome {
                 Ok(submitted) => submitted,
                 Err(error) => match error.raw_os_error() {
@@ -312,6 +323,7 @@ impl RingState {
                     _ => panic!("the ring of a core failed: {error}"),
                 },
             };
+
             if self.backlog.is_empty() || submitted == 0 {
                 return;
             }
@@ -327,12 +339,14 @@ impl RingState {
             if data == IGNORED_USER_DATA || data == WAKE_USER_DATA {
                 continue;
             }
+
             let (op_id, entry_index) = OpId::from_user_data(data);
             let slot = &mut self.slots[op_id.key as usize];
             assert_eq!(
                 slot.generation, op_id.generation,
                 "a completion belongs to the slot's current operation"
             );
+
             let can_free_slot = match &mut slot.kind {
                 OpKind::OneShot(single) => {
                     single.results[entry_index] = cqe.result();
@@ -357,6 +371,7 @@ impl RingState {
                     true
                 }
             };
+
             if can_free_slot {
                 reaped
                     .finished_slots
@@ -383,10 +398,12 @@ fn handle_accept_completion(
     } else {
         Some(Err(io::Error::from_raw_os_error(-result)))
     };
+
     if accept.is_abandoned {
         drop(connection);
         return accept.is_finished;
     }
+
     accept.accepted.extend(connection);
     if accept.accepted.len() >= QUEUED_CONNECTIONS_MAX
         && !accept.is_finished
@@ -395,6 +412,7 @@ fn handle_accept_completion(
         accept.is_cancelled = true;
         reaped.accepts_to_cancel.push(op_id);
     }
+
     reaped.wakers.extend(accept.waker.take());
     false
 }

@@ -40,6 +40,7 @@ fn only_a_valid_certificate_of_this_authority_makes_a_node() {
         let key = issuer.issue(&spec_for(subject), issued_at).unwrap();
         trusted.anchor().verified_holder(key.identity.chain())
     };
+
     for issued in [
         CertificateHolder::Other,
         CertificateHolder::UnjoinedNode,
@@ -54,6 +55,7 @@ fn only_a_valid_certificate_of_this_authority_makes_a_node() {
             CertificateHolder::Other
         );
     }
+
     assert_eq!(
         trusted.anchor().verified_holder(&[]),
         CertificateHolder::Other
@@ -67,6 +69,7 @@ fn a_certificate_is_kept_until_it_lacks_something_or_half_its_life_is_over() {
     let identity = authority.issue(&spec, now()).unwrap().identity;
     assert_eq!(identity.certificate().dns_names, ["a.example"]);
     assert_eq!(identity.certificate().ip_addresses.len(), 2);
+
     assert!(spec.is_met_by(&identity, now()));
     assert!(!spec.is_met_by(&identity, seconds_from_now(1010)));
     assert!(!spec_for(CertificateHolder::UnjoinedNode).is_met_by(&identity, now()));
@@ -75,6 +78,7 @@ fn a_certificate_is_kept_until_it_lacks_something_or_half_its_life_is_over() {
         extended.hosts.push(host.into());
         assert!(!extended.is_met_by(&identity, now()), "{host}");
     }
+
     assert!(!spec.is_renewal_due(&identity, seconds_from_now(300)));
     assert!(spec.is_renewal_due(&identity, seconds_from_now(510)));
     let shorter = CertificateSpec {
@@ -91,9 +95,11 @@ fn a_token_works_on_every_node_until_it_expires() {
     let expires = seconds_from_now(60);
     let text = first.issue_token(expires, None).encode();
     let token: JoinToken = format!("{}\n", text.expose_secret()).parse().unwrap();
+
     assert_eq!(second.verify_token(&token, now()), Ok(()));
     let late = second.verify_token(&token, expires);
     assert_eq!(late, Err(JoinTokenError::Expired(expires)));
+
     let foreign = CertificateAuthority::generate(now()).unwrap();
     assert_eq!(
         foreign.verify_token(&token, now()),
@@ -109,6 +115,7 @@ fn no_altered_token_is_accepted() {
         .issue_token(seconds_from_now(60), 2.try_into().ok())
         .encode();
     let text = text.expose_secret();
+
     for position in 0..text.len() {
         let replacement = if &text[position..=position] == "A" {
             "B"
@@ -127,6 +134,7 @@ fn no_altered_token_is_accepted() {
             );
         }
     }
+
     // The fingerprint is public, and the checksum needs no key.
     let key = aws_lc_rs::hmac::Key::new(aws_lc_rs::hmac::HMAC_SHA256, b"a guess");
     let forged = JoinToken::sign(
@@ -149,6 +157,7 @@ fn secrets_are_for_the_owner_and_are_never_replaced() {
     let _lock = dir.lock().unwrap();
     assert!(dir.lock().unwrap_err().to_string().contains("in use"));
     assert!(dir.load_authority().unwrap().is_none() && !dir.has_authority());
+
     // Simulate the temporary file that a killed process leaves.
     fs::write(dir.path().join("authority.key.new"), "half").unwrap();
     dir.create_admin().unwrap();
@@ -157,10 +166,12 @@ fn secrets_are_for_the_owner_and_are_never_replaced() {
     let properties = fs::read_to_string(dir.client_properties_path()).unwrap();
     assert!(properties.contains(&format!("password=\"{}\";", password.trim())));
     assert!(properties.contains("z\\u00fcrich/authority.pem\n"));
+
     let authority = CertificateAuthority::generate(now()).unwrap();
     let key = authority.issue(&spec_for(MEMBER), now()).unwrap();
     dir.store_authority(&authority.into()).unwrap();
     dir.store_node_key(&key).unwrap();
+
     for path in [
         dir.authority_key_path(),
         dir.node_key_store_path(),
@@ -176,6 +187,7 @@ fn secrets_are_for_the_owner_and_are_never_replaced() {
         anchor.verified_holder(dir.load_node_key().unwrap().chain()),
         MEMBER
     );
+
     fs::write(dir.client_properties_path(), "mine").unwrap();
     assert!(
         dir.create_admin()
@@ -183,6 +195,7 @@ fn secrets_are_for_the_owner_and_are_never_replaced() {
             .to_string()
             .contains("exists already")
     );
+
     dir.delete_keys().unwrap();
     assert!(dir.load_authority().unwrap().is_none() && dir.has_authority());
 }
@@ -194,6 +207,7 @@ fn a_corrupt_authority_is_an_error_and_not_a_missing_one() {
     let first = CertificateAuthority::generate(now()).unwrap();
     let second = CertificateAuthority::generate(now()).unwrap();
     let mixed = second.anchor().to_pem() + first.to_pem().expose_secret();
+
     for (text, expected) in [
         (String::new(), "no certificate"),
         (first.anchor().to_pem(), "no key"),
@@ -210,15 +224,18 @@ fn nodes_that_are_one_step_apart_trust_each_other_and_no_step_is_skipped() {
     let round_trip = |keys: Result<AuthorityKeyRing, crate::Error>| {
         AuthorityKeyRing::from_pem(keys.unwrap().to_pem().expose_secret().as_bytes()).unwrap()
     };
+
     let first = AuthorityKeyRing::from(CertificateAuthority::generate(now()).unwrap());
     let successor = || first.signer().generate_successor(now()).unwrap();
     let added = round_trip(first.add_successor(successor()));
     let new = added.next().unwrap().anchor().fingerprint().to_string();
     let reissued = round_trip(round_trip(added.add_successor(successor())).promote_successor(&new));
     let dropped = round_trip(reissued.drop_previous(&new));
+
     assert!(first.promote_successor(&new).is_err() && added.drop_previous(&new).is_err());
     assert!(reissued.add_successor(successor()).is_err());
     assert!(dropped.recognizes(first.signer().anchor().fingerprint()));
+
     let steps = [&first, &added, &reissued, &dropped];
     let trusts = steps.map(|keys| {
         let trusted = TrustList::new(keys.signer().anchor());
@@ -238,12 +255,14 @@ fn a_move_reads_all_files_first_and_leaves_those_of_an_operator() {
     let dir = SecurityDir::new(source.path());
     let keys = AuthorityKeyRing::from(CertificateAuthority::generate(now()).unwrap());
     dir.store_authority(&keys).unwrap();
+
     let operator_file = dir.client_properties_path();
     let unreadable = dir.node_address_path();
     fs::write(&operator_file, "mine").unwrap();
     fs::create_dir(&unreadable).unwrap();
     assert!(dir.move_files(destination.path()).is_err());
     assert_eq!(fs::read_dir(destination.path()).unwrap().count(), 0);
+
     fs::remove_dir(unreadable).unwrap();
     for _ in 0..2 {
         dir.move_files(destination.path()).unwrap();

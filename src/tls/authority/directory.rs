@@ -146,6 +146,7 @@ impl SecurityDir {
                 (dir.files_dir().join(TOKENS_FILE), PRIVATE_MODE),
             ]
         };
+
         // If the `state` symlink exists, an earlier call has already copied the files.
         if self.files_dir() == self.0 {
             let target_authority = target
@@ -157,6 +158,7 @@ impl SecurityDir {
             }) {
                 return Err(SecurityDirError::OtherAuthority(destination.to_owned()));
             }
+
             // Read everything first, so that an unreadable file leaves no second copy of a key.
             let mut links = Vec::new();
             let mut copies = Vec::new();
@@ -171,6 +173,7 @@ impl SecurityDir {
                     copies.push((new, bytes, mode));
                 }
             }
+
             for (new, file) in links {
                 let link_target = std::path::absolute(&file);
                 target.replace_with_symlink(
@@ -181,8 +184,10 @@ impl SecurityDir {
             for (new, bytes, mode) in copies {
                 target.write_file(&new, bytes.expose_secret(), mode)?;
             }
+
             self.replace_with_symlink(&self.0.join(STATE_LINK), destination)?;
         }
+
         for name in files(self).iter().filter_map(|(path, _)| path.file_name()) {
             let old = self.0.join(name);
             // The destination links back to an operator's file, so that file must not become a
@@ -192,6 +197,7 @@ impl SecurityDir {
                 self.replace_with_symlink(&old, &Path::new(STATE_LINK).join(name))?;
             }
         }
+
         self.delete_file(&self.0.join("LOCK"))
     }
 
@@ -202,6 +208,7 @@ impl SecurityDir {
         let (Ok(file), Ok(dir)) = (path.metadata(), self.0.metadata()) else {
             return false;
         };
+
         let password_path = self.admin_password_path();
         let is_generated = password_path.exists()
             && file.uid() == dir.uid()
@@ -262,6 +269,7 @@ impl SecurityDir {
         let mut builder = DirBuilder::new();
         let created = builder.recursive(true).mode(DIRECTORY_MODE).create(&self.0);
         created.map_err(|error| self.io_error("create", &self.0, error))?;
+
         let path = self.files_dir().join("LOCK");
         let mut options = File::options();
         let file = options
@@ -270,6 +278,7 @@ impl SecurityDir {
             .mode(PRIVATE_MODE)
             .open(&path);
         let file = file.map_err(|error| self.io_error("open", &path, error))?;
+
         match file.try_lock() {
             Ok(()) => Ok(file),
             Err(TryLockError::Error(error)) => Err(self.io_error("lock", &path, error)),
@@ -307,8 +316,10 @@ impl SecurityDir {
                 PRIVATE_MODE,
             )?;
         }
+
         let pem: String = keys.anchors().iter().map(TrustAnchor::to_pem).collect();
         self.write_file(&self.authority_certificate_path(), &pem, PUBLIC_MODE)?;
+
         self.delete_file(&self.files_dir().join(JOIN_SECRET_FILE))
     }
 
@@ -381,12 +392,14 @@ impl SecurityDir {
         let stored = self.read_file(&self.admin_password_path())?;
         let password = stored_or_random_secret(stored.as_ref());
         let properties = self.admin_properties(&password)?;
+
         let path = self.client_properties_path();
         let properties = properties.expose_secret();
         let existing = self.read_file(&path)?;
         if existing.is_some_and(|existing| existing.expose_secret() != properties.as_bytes()) {
             return Err(SecurityDirError::FileExists(path));
         }
+
         if stored.is_none() {
             let line = format!("{}\n", password.expose_secret());
             self.write_file(&self.admin_password_path(), &line, PRIVATE_MODE)?;
@@ -398,6 +411,7 @@ impl SecurityDir {
     fn admin_properties(&self, password: &SecretString) -> Result<SecretString, SecurityDirError> {
         let trust_store = std::path::absolute(self.authority_certificate_path());
         let trust_store = trust_store.map_err(|error| self.io_error("find", &self.0, error))?;
+
         // The password is escaped twice: for the quoted JAAS string, and then for the properties
         // file.
         let password = password.expose_secret().replace('\\', "\\\\");
@@ -422,6 +436,7 @@ impl SecurityDir {
             let value = text.lines().find_map(|line| line.strip_prefix(key));
             value.map(str::to_owned)
         };
+
         NodeAddress {
             kafka: value("bootstrap.servers="),
             has_tls: value("tls=").is_some_and(|value| value == "true"),
@@ -471,10 +486,12 @@ impl SecurityDir {
         if existing.is_some_and(|existing| existing.expose_secret() == contents.as_ref()) {
             return Ok(());
         }
+
         let temp_path = path.with_added_extension("new");
         // A temporary file left by a crash may have another mode. If it can't be removed,
         // `create_new` fails below.
         drop(fs::remove_file(&temp_path));
+
         let replace = || {
             let mut options = File::options();
             let mut file = options

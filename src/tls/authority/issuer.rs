@@ -108,9 +108,11 @@ impl CertificateAuthority {
                 format!("generate the certificate authority: {error}"),
             )
         };
+
         let mut params = certificate_params(name, now, AUTHORITY_LIFETIME);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+
         let key = KeyPair::generate_for(algorithm).map_err(failed)?;
         let certificate = params.self_signed(&key).map_err(failed)?;
         Self::from_pem((key.serialize_pem() + &certificate.pem()).as_bytes())
@@ -127,12 +129,14 @@ impl CertificateAuthority {
             .map_err(|_| Error::invalid_format("holds no key in PEM"))?;
         let key_pair = KeyPair::try_from(&key)
             .map_err(|error| Error::invalid_format(format!("holds no usable key ({error})")))?;
+
         KeyWithChain::from_der(vec![anchor.certificate().clone()], key).map_err(|_| {
             Error::new(
                 ErrorKind::KeyMismatch,
                 "holds a key that doesn't belong to its certificate",
             )
         })?;
+
         let issuer = Issuer::from_ca_cert_der(anchor.certificate(), key_pair);
         let issuer = issuer
             .map_err(|error| Error::invalid_format(format!("holds no authority ({error})")))?;
@@ -160,6 +164,7 @@ impl CertificateAuthority {
                 format!("issue a certificate: {error}"),
             )
         };
+
         let mut params = certificate_params(spec.holder.common_name(), now, spec.lifetime);
         params.is_ca = IsCa::ExplicitNoCa;
         params.use_authority_key_identifier_extension = true;
@@ -168,13 +173,16 @@ impl CertificateAuthority {
             ExtendedKeyUsagePurpose::ServerAuth,
             ExtendedKeyUsagePurpose::ClientAuth,
         ];
+
         params.subject_alt_names = spec.subject_alt_names().collect();
         for uri in spec.holder.uris() {
             let uri = SanType::URI(uri.try_into().map_err(failed)?);
             params.subject_alt_names.push(uri);
         }
+
         let key = KeyPair::generate_for(self.issuer.key().algorithm()).map_err(failed)?;
         let certificate = params.signed_by(&key, &self.issuer).map_err(failed)?;
+
         let pem = key.serialize_pem() + &certificate.pem() + &self.anchor.to_pem();
         let identity = KeyWithChain::from_pem(pem.as_bytes(), None)?;
         let pem = pem.into();
@@ -226,6 +234,7 @@ impl CertificateSpec {
             .chain()
             .first()
             .map(|leaf| CertificateHolder::from_certificate(leaf));
+
         holder == Some(self.holder)
             && self.subject_alt_names().all(is_named)
             && certificate.check_valid(now).is_ok()
@@ -245,6 +254,7 @@ impl CertificateSpec {
             if let Ok(address) = host.parse::<IpAddr>() {
                 return Some(SanType::IpAddress(address));
             }
+
             let name = host.trim_end_matches('.').to_ascii_lowercase();
             DnsName::try_from(name.as_str()).ok()?;
             name.try_into().ok().map(SanType::DnsName)
@@ -266,6 +276,7 @@ fn certificate_params(
 ) -> CertificateParams {
     let epoch = date_time_ymd(1970, 1, 1);
     let now = since_epoch(now);
+
     let mut params = CertificateParams::default();
     params.not_before = epoch + now.saturating_sub(BACKDATE_PERIOD);
     params.not_after = epoch + now + lifetime;

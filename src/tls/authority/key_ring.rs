@@ -69,6 +69,7 @@ impl AuthorityKeyRing {
     /// name.
     pub fn from_pem(pem: &[u8]) -> Result<Self, Error> {
         let signer = Arc::new(CertificateAuthority::from_pem(pem)?);
+
         let text = String::from_utf8_lossy(pem);
         let rest = text.split_once(CERTIFICATE_END).unwrap_or_default().1;
         let replaced = rest.lines().filter_map(|line| line.strip_prefix(REPLACED));
@@ -83,6 +84,7 @@ impl AuthorityKeyRing {
             // In a file that was assembled by hand, the authority's own chain may follow.
             _ => SecondaryAuthority::None,
         };
+
         Ok(Self {
             signer,
             secondary,
@@ -98,6 +100,7 @@ impl AuthorityKeyRing {
             SecondaryAuthority::Next(next) => text += next.to_pem().expose_secret(),
             SecondaryAuthority::Previous(anchor) => text += &anchor.to_pem(),
         }
+
         text.extend(
             self.replaced
                 .iter()

@@ -36,6 +36,7 @@ pub fn peer_server_config(trusted: &TrustList, identity: &KeyWithChain) -> Serve
         .expect("the provider has TLS 1.3")
         .with_client_cert_verifier(Arc::new(InboundPeerVerifier(trusted.clone())))
         .with_cert_resolver(Arc::new(SingleCertAndKey::from(identity.certified_key())));
+
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     config
@@ -66,10 +67,12 @@ fn build_client_config(
         .expect("the provider has TLS 1.3")
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier));
+
     let mut config = match identity.map(KeyWithChain::certified_key) {
         Some(key) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key))),
         None => builder.with_no_client_auth(),
     };
+
     config.resumption = Resumption::disabled();
     config.enable_sni = false;
     config
@@ -167,6 +170,7 @@ impl ServerCertVerifier for OutboundPeerVerifier {
                 }
             }
         }
+
         Ok(ServerCertVerified::assertion())
     }
 

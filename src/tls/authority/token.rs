@@ -87,9 +87,11 @@ impl JoinToken {
         if self.authority != authority {
             return Err(JoinTokenError::WrongAuthority);
         }
+
         let signed = signed_payload(self.authority, self.expires, self.uses_max);
         hmac::verify(key, &signed, self.signature.expose_secret())
             .map_err(|_| JoinTokenError::Altered)?;
+
         if now < self.expires {
             Ok(())
         } else {
@@ -138,6 +140,7 @@ impl JoinToken {
             [] => None,
             bytes => Some(NonZeroU16::new(u16::from_le_bytes(bytes.try_into().ok()?))?),
         };
+
         let is_intact = crc32c(body).to_le_bytes().starts_with(checksum);
         is_intact.then(|| Self {
             authority: Fingerprint(*authority),

@@ -19,6 +19,7 @@ pub(super) fn parse_store(bytes: &[u8], request: StoreRequest<'_>) -> Result<Sto
     let (body, digest) = bytes
         .split_last_chunk::<SHA1_OUTPUT_LEN>()
         .ok_or_else(corrupt)?;
+
     // The library trusts the lengths in a file, so the digest is checked first. As in Java,
     // certificates are also read without a password.
     let may_read = match request.store_password() {
@@ -28,6 +29,7 @@ pub(super) fn parse_store(bytes: &[u8], request: StoreRequest<'_>) -> Result<Sto
     if !may_read {
         return Err(request.store_password_error());
     }
+
     let mut contents = StoreContents::default();
     for entry in decode_entries(body).map_err(|_| corrupt())? {
         let certificates = match entry {
@@ -46,6 +48,7 @@ pub(super) fn parse_store(bytes: &[u8], request: StoreRequest<'_>) -> Result<Sto
             .map(|certificate| certificate.content.into());
         contents.certificates.extend(certificates);
     }
+
     Ok(contents)
 }
 
@@ -54,6 +57,7 @@ fn decode_entries(mut body: &[u8]) -> jks::Result<Vec<Entry>> {
     let mut decoder = Decoder::new(&mut body);
     let _magic = decoder.read_u32()?;
     let version = decoder.read_u32()?;
+
     let mut entries = Vec::new();
     for _ in 0..decoder.read_u32()? {
         let (_alias, entry) = decoder.read_entry(version)?;

@@ -22,6 +22,7 @@ pub(super) fn parse_store(text: &str, request: StoreRequest<'_>) -> Result<Store
         let (label, rest) = section.split_once("-----").ok_or_else(truncated)?;
         let end_line = format!("-----END {label}-----");
         let (body, _) = rest.split_once(&end_line).ok_or_else(truncated)?;
+
         let key = match label {
             "CERTIFICATE" => {
                 contents.certificates.push(decode_body(body)?.into());
@@ -40,6 +41,7 @@ pub(super) fn parse_store(text: &str, request: StoreRequest<'_>) -> Result<Store
         };
         contents.keys.push(key);
     }
+
     Ok(contents)
 }
 
@@ -59,6 +61,7 @@ fn decrypt_key(der: &[u8], request: StoreRequest<'_>) -> Result<PrivateKeyDer<'s
     if encrypted.encryption_algorithm.pbes2().is_none() {
         return Err(legacy_cipher_error());
     }
+
     let password = request.key_password();
     let key = password.and_then(|password| encrypted.decrypt(password.expose_secret()).ok());
     let key = key.ok_or_else(|| request.key_password_error())?;

@@ -20,6 +20,7 @@ pub(super) fn parse_store(bytes: &[u8], request: StoreRequest<'_>) -> Result<Sto
              `openssl pkcs12 -in OLD.p12 -out NEW.pem -noenc`"
         )),
     })?;
+
     let keys = archive.keys.iter().filter(|_| request.wants_keys());
     // Java trusts the certificate of a key, and not its authorities. openssl marks nothing as
     // trusted, so all certificates count in a store without keys.
@@ -28,6 +29,7 @@ pub(super) fn parse_store(bytes: &[u8], request: StoreRequest<'_>) -> Result<Sto
         .certs
         .iter()
         .filter(|bag| keeps_all_certificates || bag.trusted || bag.local_key_id.is_some());
+
     Ok(StoreContents {
         keys: keys
             .map(|bag| PrivateKeyDer::Pkcs8(bag.key.as_der().to_vec().into()))

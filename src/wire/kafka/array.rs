@@ -184,6 +184,7 @@ impl<'a, T: Value<'a> + Clone> Nullable<'a> for Array<'a, T> {
         let Some(count) = decoder.count(version.flexible)? else {
             return Ok(None);
         };
+
         let view = EncodedElements {
             count,
             decoder: *decoder,
@@ -198,6 +199,7 @@ impl<'a, T: Value<'a> + Clone> Nullable<'a> for Array<'a, T> {
                 T::read(decoder, version)?;
             }
         }
+
         Ok(Some(Array(ArrayRepr::Encoded(view))))
     }
 

@@ -122,6 +122,7 @@ impl<'a> Decoder<'a> {
                 return Ok(value);
             }
         }
+
         Err(self.error(ErrorKind::Varint))
     }
 
@@ -133,6 +134,7 @@ impl<'a> Decoder<'a> {
             let plus_one = self.varint()?;
             return Ok(plus_one.checked_sub(1).map(|n| n as usize));
         }
+
         match self.i32()? {
             -1 => Ok(None),
             n => match usize::try_from(n) {
@@ -186,12 +188,14 @@ impl<'a> Decoder<'a> {
                 },
             }
         };
+
         let Some(length) = length else {
             return Ok(None);
         };
         if length > STRING_BYTES_MAX {
             return Err(self.error(ErrorKind::Length));
         }
+
         match str::from_utf8(self.take(length)?) {
             Ok(text) => Ok(Some(text)),
             Err(_) => Err(self.error(ErrorKind::Utf8)),
@@ -226,6 +230,7 @@ impl<'a> Decoder<'a> {
                 return Err(field.error(ErrorKind::Tag));
             }
         }
+
         Ok(())
     }
 }

@@ -137,6 +137,7 @@ impl Encoder {
             }
             _ => code,
         };
+
         self.put(&code.0.to_be_bytes());
     }
 
@@ -191,10 +192,12 @@ impl Encoder {
             gathered,
             "a tagged field holds records"
         );
+
         let end = self.buffer.len();
         let Ok(length) = u32::try_from(end - start) else {
             return self.fail(ErrorKind::Length);
         };
+
         // The length is known only now. Grow the buffer by its width, shift the field to the right,
         // and write the length in front.
         let (bytes, width) = encode_varint(length);
@@ -233,9 +236,11 @@ impl Encoder {
                 Err(_) => self.fail(ErrorKind::Length),
             }
         }
+
         if let Some(error) = self.error {
             return Err(error);
         }
+
         let mut parts = Vec::with_capacity(self.gathered.len() * 2 + 1);
         let mut split = 0;
         for (position, bytes) in self.gathered {
@@ -248,6 +253,7 @@ impl Encoder {
         if !self.buffer.is_empty() {
             parts.push(self.buffer.freeze());
         }
+
         Ok(parts)
     }
 }
@@ -262,6 +268,7 @@ fn encode_varint(mut value: u32) -> ([u8; 5], usize) {
         value >>= 7;
         length += 1;
     }
+
     bytes[length] = value as u8;
     (bytes, length + 1)
 }

@@ -137,6 +137,7 @@ fn headers() {
     fuzz.run("RequestHeader", &seeds, |input| {
         if let Ok((header, body)) = RequestHeader::decode(input) {
             assert!(body.len() <= input.len());
+
             let mut encoder = Encoder::body();
             header.encode(&mut encoder);
             let written = encoder
@@ -148,6 +149,7 @@ fn headers() {
             assert_eq!(again, header);
         }
     });
+
     let seeds = corpus("ResponseHeader");
     assert!(!seeds.is_empty());
     fuzz.run("ResponseHeader", &seeds, |input| {

@@ -75,6 +75,7 @@ fn api_versions_response_3_has_a_header_without_tags() {
     let expected = b"\x00\x00\x00\x1d\x00\x00\x00\x03\x00\x23\x02\x00\x12\x00\x00\x00\x04\x00\
         \x00\x00\x00\x09\x01\x01\x08\x00\x00\x00\x00\x00\x00\x00\x05";
     assert_eq!(concat(encoder), expected);
+
     let (header, body) =
         ResponseHeader::decode(ApiKey::ApiVersions, 3, &expected[4..]).expect("it is a header");
     assert_eq!(header.correlation_id, 3);
@@ -107,6 +108,7 @@ fn list_offsets_11_is_10_with_another_special_timestamp() {
         timeout_ms: 4,
         ..Default::default()
     };
+
     let golden = b"\xff\xff\xff\xff\x01\x02\x02t\x02\x00\x00\x00\x02\x00\x00\x00\x03\
         \xff\xff\xff\xff\xff\xff\xff\xfa\x00\x00\x00\x00\x00\x04\x00";
     assert_eq!(encode(&request, 11), golden);
@@ -180,6 +182,7 @@ fn null_and_empty_records_differ() {
         let null = encode(&produce(Records::Null), version);
         let empty = encode(&produce(Records::EMPTY), version);
         assert_ne!(null, empty);
+
         let records = |body| {
             let request = ProduceRequest::decode(version, body).expect("it is a request");
             let topic = request.topic_data.first().expect("it has a topic");
@@ -190,6 +193,7 @@ fn null_and_empty_records_differ() {
                 .records
                 .is_null()
         };
+
         assert_eq!((records(&null[..]), records(&empty[..])), (true, false));
     }
 }
@@ -215,6 +219,7 @@ fn decode_error(version: i16, body: &[u8]) -> ErrorKind {
 fn refusals() {
     assert_eq!(decode_error(14, b""), ErrorKind::Version);
     assert_eq!(decode_error(-1, b""), ErrorKind::Version);
+
     assert_eq!(decode_error(1, b"\x00\x00"), ErrorKind::Truncated);
     assert_eq!(decode_error(1, b"\x7f\xff\xff\xff\x00"), ErrorKind::Count);
     assert_eq!(decode_error(1, b"\xff\xff\xff\xfe"), ErrorKind::Length);
@@ -231,6 +236,7 @@ fn refusals() {
         decode_error(1, b"\x00\x00\x00\x01\xff\xfe"),
         ErrorKind::Length
     );
+
     assert_eq!(decode_error(9, b"\xff\xff\xff\xff\x1f"), ErrorKind::Varint);
     assert_eq!(decode_error(9, b"\xff\xff\xff\xff\x0f"), ErrorKind::Count);
     assert_eq!(decode_error(9, b"\x02\x81\x80\x02"), ErrorKind::Length);
@@ -244,6 +250,7 @@ fn a_known_tag_fills_its_length() {
     body.extend_from_slice(b"\x01\x00\x03\x03ab");
     let decoded = FetchRequest::decode(12, &body).expect("it is a request");
     assert_eq!(decoded.cluster_id, Some("ab"));
+
     body.truncate(body.len() - 4);
     body.extend_from_slice(b"\x05\x04abc!");
     let error = FetchRequest::decode(12, &body).expect_err("it is refused");
@@ -266,6 +273,7 @@ fn encoding_errors_are_returned_by_finish() {
             (ErrorKind::Length, "FindCoordinatorRequest")
         );
     }
+
     let mut encoder = Encoder::body();
     ProduceRequest::default().encode(2, &mut encoder);
     assert_eq!(
@@ -286,6 +294,7 @@ fn an_unknown_header_is_decoded_up_to_its_fixed_part() {
         (header.api(), header.client_id, body.len()),
         (None, None, 0)
     );
+
     assert!(RequestHeader::decode(b"\x00\x12\x00\x63\x00\x00\x00").is_err());
     assert!(frame_bytes([0, 0, 1, 1], 256).is_err());
     assert!(frame_bytes([0xff; 4], 256).is_err());
@@ -299,6 +308,7 @@ fn apis_ascend() {
 #[test]
 fn decoding_takes_no_memory() {
     let body = encode(&produce(Records::Part(vec![1; 1000].into())), 13);
+
     let (bytes, usage) = corelog_fuzz::measure(|| {
         let request = ProduceRequest::decode(13, &body).expect("it is a request");
         let partitions = request.topic_data.iter().map(|topic| {
@@ -310,5 +320,6 @@ fn decoding_takes_no_memory() {
         });
         partitions.sum::<usize>()
     });
+
     assert_eq!((bytes, usage.allocations), (1000, 0));
 }

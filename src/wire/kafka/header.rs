@@ -59,6 +59,7 @@ impl<'a> RequestHeader<'a> {
             correlation_id: decoder.i32()?,
             client_id: None,
         };
+
         match header.api() {
             None => *decoder = Decoder::new(&[]),
             Some(key) => {
@@ -68,6 +69,7 @@ impl<'a> RequestHeader<'a> {
                 }
             }
         }
+
         Ok(header)
     }
 

@@ -39,6 +39,7 @@ fn txn_offset_commit_6() {
         \x00\x02\x01\x01\x01\x01\x01\x01\x01\x01\x02\x02\x02\x02\x02\x02\x02\x02\x01\x00\
         \x00";
     check(6, &request, java);
+
     let topic = TxnOffsetCommitResponseTopic {
         topic_id: ID,
         ..Default::default()
@@ -65,6 +66,7 @@ fn describe_log_dirs_5() {
         results: vec![result].into(),
         ..Default::default()
     };
+
     let java = b"\x00\x00\x00\x00\x00\x00\x02\x00\x00\x02\x64\x01\x00\x00\x00\x00\x00\x00\x00\x02\
         \x00\x00\x00\x00\x00\x00\x00\x01\x01\x00\x00";
     check(5, &response, java);
@@ -112,10 +114,12 @@ fn streams_group_topology_description_update_0() {
             global_stores: vec![store].into(),
         },
     };
+
     let java = b"\x02\x67\x02\x6d\x00\x00\x00\x01\x02\x02\x30\x02\x02\x6e\x01\x02\x02\x69\x02\x6f\
         \x02\x02\x73\x02\x02\x70\x00\x00\x02\x02\x6e\x01\x02\x02\x69\x02\x6f\x02\x02\x73\
         \x02\x02\x70\x00\x01\x00\x01\x00\x01\x01\x00\x00\x00\x00";
     check(0, &request, java);
+
     let response = StreamsGroupTopologyDescriptionUpdateResponse {
         throttle_time_ms: 1,
         error_code: ErrorCode::UNSUPPORTED_VERSION,

@@ -80,6 +80,7 @@ fn streams_group_heartbeat_request() {
         task_end_offsets: Some(offsets(10)),
         shutdown_application: true,
     };
+
     let java =
         b"\x02g\x02m\x00\x00\x00\x01\x00\x00\x00\x02\x02i\x02r\x00\x00\x00\x03\x01\x00\x00\x00\
             \x04\x02\x02s\x02\x02a\x02\x02b\x02\x02n\x00\x00\x00\x01\x00\x02\x02\x02k\x02v\x00\
@@ -101,6 +102,7 @@ fn streams_group_heartbeat_response() {
         };
         vec![topic].into()
     };
+
     let response = StreamsGroupHeartbeatResponse {
         throttle_time_ms: 1,
         error_code: ErrorCode(2),
@@ -130,6 +132,7 @@ fn streams_group_heartbeat_response() {
         ),
         ..Default::default()
     };
+
     let first = StreamsGroupHeartbeatResponse {
         acceptable_recovery_lag_legacy: 5,
         ..response.clone()
@@ -142,6 +145,7 @@ fn streams_group_heartbeat_response() {
             \x00\x00\x0a\x00\x02\x02s\x02\x00\x00\x00\x0b\x00\x00\x00\x00\x0c\x02\x02h\x00\x0d\
             \x00\x02\x02t\x02\x00\x00\x00\x0e\x00\x02\x02t\x02\x00\x00\x00\x0f\x00\x00\x00",
     );
+
     let second = StreamsGroupHeartbeatResponse {
         acceptable_recovery_lag: 7,
         topology_description_required: true,
@@ -164,6 +168,7 @@ fn member() -> StreamsGroupDescribeMember<'static> {
         standby_tasks: tasks(partition + 1),
         warmup_tasks: tasks(partition + 2),
     };
+
     StreamsGroupDescribeMember {
         member_id: "m",
         member_epoch: 6,
@@ -202,6 +207,7 @@ fn streams_group_describe() {
         include_topology_description: true,
     };
     check(1, &request, b"\x02\x02g\x01\x01\x00");
+
     let part = DescribedStreamsSubtopology {
         subtopology_id: "s",
         source_topics: vec!["a"].into(),
@@ -241,6 +247,7 @@ fn streams_group_describe() {
         throttle_time_ms: 1,
         groups: vec![group].into(),
     };
+
     check(
         1,
         &response,

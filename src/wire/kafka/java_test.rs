@@ -47,6 +47,7 @@ fn offset_commit_10() {
             \x02\x02\x02\x02\x00\x00\x00\x01\x00\x00\x00\x00\x00\x00\x00\x02\x00\x00\x00\x03\x02x\
             \x00\x00\x00";
     check(10, &request, java);
+
     let response = OffsetCommitResponse {
         throttle_time_ms: 4,
         topics: vec![OffsetCommitResponseTopic {
@@ -95,6 +96,7 @@ fn offset_fetch_10() {
             \x02\x02\x02\x03\x00\x00\x00\x01\x00\x00\x00\x02\x00\x00\x02h\x00\xff\xff\xff\xff\x00\
             \x00\x01\x00";
     check(10, &request, java);
+
     let response = OffsetFetchResponse {
         throttle_time_ms: 4,
         groups: vec![OffsetFetchResponseGroup {
@@ -145,6 +147,7 @@ fn write_txn_markers_2() {
         b"\x02\x00\x00\x00\x00\x00\x00\x00\x01\x00\x02\x01\x02\x02t\x02\x00\x00\x00\x03\x00\x00\
             \x00\x00\x04\x02\x00\x00";
     check(2, &request, java);
+
     let response = WriteTxnMarkersResponse {
         markers: vec![WritableTxnMarkerResult {
             producer_id: 1,
@@ -207,6 +210,7 @@ fn share_fetch_2_request() {
         }]
         .into(),
     };
+
     let java =
         b"\x02g\x02m\x00\x00\x00\x05\x00\x00\x00\x06\x00\x00\x00\x07\x00\x00\x00\x08\x00\x00\x00\
             \x09\x00\x00\x00\x03\x01\x01\x02\x01\x01\x01\x01\x01\x01\x01\x01\x02\x02\x02\x02\x02\
@@ -250,6 +254,7 @@ fn share_fetch_2_response() {
         .into(),
         ..Default::default()
     };
+
     let java =
         b"\x00\x00\x00\x04\x00\x00\x00\x00\x00u0\x02\x01\x01\x01\x01\x01\x01\x01\x01\x02\x02\x02\
             \x02\x02\x02\x02\x02\x02\x00\x00\x00\x01\x00\x06\x02e\x00y\x00\x00\x00\x00\x02\x00\x00\
@@ -280,6 +285,7 @@ fn share_acknowledge_2() {
             \x02\x02\x02\x02\x00\x00\x00\x01\x02\x00\x00\x00\x00\x00\x00\x00\x0a\x00\x00\x00\x00\
             \x00\x00\x00\x0b\x02\x02\x00\x00\x00\x00";
     check(2, &request, java);
+
     let response = ShareAcknowledgeResponse {
         throttle_time_ms: 4,
         error_code: ErrorCode::SHARE_SESSION_NOT_FOUND,
@@ -326,6 +332,7 @@ fn describe_share_group_offsets_1() {
     };
     let java = b"\x03\x02g\x02\x02t\x02\x00\x00\x00\x01\x00\x00\x02h\x00\x00\x00";
     check(1, &request, java);
+
     let response = DescribeShareGroupOffsetsResponse {
         throttle_time_ms: 4,
         groups: vec![DescribeShareGroupOffsetsResponseGroup {

@@ -42,6 +42,7 @@ pub(crate) fn fields(message: &impl Debug) -> Vec<(String, String)> {
     ] {
         text = remove_field(&text, field);
     }
+
     let mut rest = text.as_str();
     let mut name = "";
     let mut scalars = Vec::new();
@@ -54,6 +55,7 @@ pub(crate) fn fields(message: &impl Debug) -> Vec<(String, String)> {
         };
         let (token, after) = rest.split_at(length);
         rest = after;
+
         if is_word_char(first) && after.starts_with(": ") {
             name = token;
         } else if name == "records" {
@@ -70,6 +72,7 @@ pub(crate) fn fields(message: &impl Debug) -> Vec<(String, String)> {
             scalars.push((name.to_owned(), token.to_owned()));
         }
     }
+
     scalars.sort();
     scalars
 }
@@ -97,6 +100,7 @@ fn remove_field(text: &str, field: &str) -> String {
         }
         kept.push_str(rest);
     }
+
     kept
 }
 
@@ -141,6 +145,7 @@ fn unescape(text: &str) -> Vec<u8> {
             Some(other) => other,
         });
     }
+
     bytes
 }
 
@@ -152,6 +157,7 @@ fn fields_of_bytes() {
         data: T,
         next: i32,
     }
+
     let data: &[u8] = b"a\"\\\n\0\xff\"";
     let theirs = bytes::Bytes::from_static(data);
     let ours = fields(&Holds { data, next: 1 });
@@ -173,6 +179,7 @@ fn fields_of_a_message() {
         port: i32,
         rack: Option<Option<&'a str>>,
     }
+
     #[derive(Debug)]
     #[expect(dead_code, reason = "printed")]
     struct Outer<'a> {
@@ -181,6 +188,7 @@ fn fields_of_a_message() {
         last: Option<i8>,
         is_last: bool,
     }
+
     let outer = Outer {
         nodes: vec![7, 8],
         inner: vec![Inner {
@@ -190,6 +198,7 @@ fn fields_of_a_message() {
         last: None,
         is_last: true,
     };
+
     let expected = [
         ("is_last", "true"),
         ("nodes", "7"),

@@ -157,6 +157,7 @@ fn headers(api: ApiKey, key: oracle::ApiKey, version: i16) {
         header
             .encode(&mut bytes, header_version)
             .expect("the message can be encoded");
+
         let mut ours = Encoder::body();
         let (decoded, body) = RequestHeader::decode(&bytes).expect("it is a header");
         decoded.encode(&mut ours);
@@ -164,6 +165,7 @@ fn headers(api: ApiKey, key: oracle::ApiKey, version: i16) {
         assert_eq!((decoded.client_id, decoded.correlation_id), (client_id, 7));
         assert_eq!((decoded.api(), body.len()), (Some(api), 0));
     }
+
     let mut bytes = BytesMut::new();
     let header = oracle::ResponseHeader::default().with_correlation_id(-2);
     let header_version = key.response_header_version(version);
@@ -172,6 +174,7 @@ fn headers(api: ApiKey, key: oracle::ApiKey, version: i16) {
         .expect("the message can be encoded");
     let (decoded, body) = ResponseHeader::decode(api, version, &bytes).expect("it is a header");
     assert_eq!((decoded.correlation_id, body.len()), (-2, 0));
+
     let mut ours = Encoder::body();
     decoded.encode(api, version, &mut ours);
     assert_eq!(super::testing::concat(ours), bytes, "{api} {version}");
@@ -180,6 +183,7 @@ fn headers(api: ApiKey, key: oracle::ApiKey, version: i16) {
 #[test]
 fn error_codes() {
     use kafka_protocol::error::ResponseError;
+
     for code in -1..=200 {
         let theirs = match code {
             0 => None,
@@ -192,9 +196,11 @@ fn error_codes() {
             code == 0 || theirs.is_some(),
             "{code}"
         );
+
         let Some(theirs) = theirs else { continue };
         let name = ours.name().unwrap_or_default().replace('_', "");
         assert_eq!(name.to_lowercase(), format!("{theirs:?}").to_lowercase());
+
         // Retriable since Kafka 2.8, which the oracle has missed.
         let retriable = theirs.is_retriable() || ours == ErrorCode::CONCURRENT_TRANSACTIONS;
         assert_eq!(ours.is_retriable(), retriable, "{ours}");

@@ -106,16 +106,19 @@ mod tests {
                 .map(|version| substitute(key, version, E(code)).0);
             assert_eq!(given.collect::<Vec<_>>(), expected, "{key} {code}");
         };
+
         check(Heartbeat, 14, &[0; 5]);
         check(Heartbeat, 16, &[16; 5]);
         check(JoinGroup, 14, &[14; 10]);
         check(OffsetCommit, 69, &[22, 22, 22, 22, 22, 22, 22, 69, 69]);
         check(OffsetCommit, 113, &[35, 35, 35, 35, 35, 35, 35, 113, 113]);
+
         check(TxnOffsetCommit, 90, &[47; 7]);
         check(TxnOffsetCommit, 120, &[48, 48, 48, 48, 120, 120, 120]);
         check(TxnOffsetCommit, 113, &[22, 22, 22, 22, 22, 22, 113]);
         check(TxnOffsetCommit, 51, &[15, 15, 14, 14, 14, 51, 51]);
         check(EndTxn, 90, &[47, 47, 90, 90, 90, 90]);
+
         check(
             Produce,
             120,
@@ -152,6 +155,7 @@ mod tests {
             response.encode(0, &mut encoder);
             concat(encoder).last().copied()
         };
+
         assert_eq!(code(Encoder::broker_response(Heartbeat, 0, 1)), Some(0));
         assert_eq!(code(Encoder::response(Heartbeat, 0, 1)), Some(14));
     }

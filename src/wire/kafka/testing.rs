@@ -128,6 +128,7 @@ impl Arbitrary<'_> for Records<'_> {
             Bytes::from(bytes)
         };
         let parts = vec![part(), part()];
+
         match random.below(5) {
             0 => Records::Null,
             1 => Records::EMPTY,

@@ -88,6 +88,7 @@ where
     head.extend_from_slice(&[0; HEADER_BYTES]);
     let head = rkyv::api::high::to_bytes_in::<_, rancor::Error>(message, head);
     let mut head = head.map_err(|_| frame_error(ErrorKind::Length))?;
+
     let payload_bytes = payload.iter().map(|part| part.len() as u64).sum::<u64>();
     let payload_bytes = u32::try_from(payload_bytes).map_err(|_| frame_error(ErrorKind::Length))?;
     let (header, meta) = head
@@ -96,6 +97,7 @@ where
     if meta.len() > META_BYTES_MAX as usize {
         return Err(frame_error(ErrorKind::Length));
     }
+
     let root = rkyv::api::root_position::<M::Archived>(meta.len());
     let root = u32::try_from(root).map_err(|_| frame_error(ErrorKind::Length))?;
     let flags = M::FLAGS | flags;
@@ -108,6 +110,7 @@ where
         root,
         payload_bytes,
     );
+
     head.resize(head.len().next_multiple_of(ALIGN), 0);
     let mut parts = Vec::with_capacity(1 + payload.len());
     parts.push(Bytes::from_owner(head));
@@ -135,6 +138,7 @@ impl FrameMeta {
             .get(HEADER_BYTES..end)
             .ok_or(frame_error(ErrorKind::Truncated))?;
         header.verify_checksum(meta)?;
+
         let mut bytes = AlignedVec::with_capacity(meta.len());
         bytes.extend_from_slice(meta);
         Ok(Self { header, bytes })

@@ -31,6 +31,7 @@ fn sealed<M: Message>(input: &[u8]) -> Result<(NativeHeader, Vec<u8>), crate::Er
     let short = frame_error(ErrorKind::Truncated);
     let (root, meta) = input.split_first_chunk::<4>().ok_or(short)?;
     let root = u32::from_le_bytes(*root);
+
     let head =
         NativeHeader::encode_with_checksum(M::FLAGS, M::API.number(), M::VERSION, 7, meta, root, 0);
     Ok((
@@ -117,6 +118,7 @@ fn mutated_requests_are_refused_or_harmless() {
         min: 1,
         max: 2,
     });
+
     read_and_write!(fuzz, v1::HelloRequest, {
         vec![v1::HelloRequest {
             client: name(),
@@ -129,6 +131,7 @@ fn mutated_requests_are_refused_or_harmless() {
         let token = name().into_bytes();
         vec![v2::LoginRequest { mechanism, token }]
     });
+
     read_and_write!(fuzz, v1::MetadataRequest, {
         let some = |topics| v1::MetadataRequest {
             topics,
@@ -136,6 +139,7 @@ fn mutated_requests_are_refused_or_harmless() {
         };
         vec![some(None), some(Some(vec![name(), "t".into()]))]
     });
+
     read_and_write!(fuzz, v1::CreateTopicRequest, {
         let config = v1::Config {
             name: name(),
@@ -149,6 +153,7 @@ fn mutated_requests_are_refused_or_harmless() {
             dry: false,
         }]
     });
+
     read_and_write!(fuzz, v1::DeleteTopicRequest, {
         vec![v1::DeleteTopicRequest { name: name() }]
     });
@@ -191,6 +196,7 @@ fn mutated_requests_on_records_are_refused_or_harmless() {
     let list = v1::ListOffsetsRequest {
         parts: list_parts(),
     };
+
     read_and_write!(fuzz, v2::ProduceRequest, vec![produce.clone().into()]);
     read_and_write!(fuzz, v1::ProduceRequest, vec![produce]);
     read_and_write!(fuzz, v2::FetchRequest, vec![fetch.clone().into()]);
@@ -216,6 +222,7 @@ fn mutated_frames_are_refused_or_intact() {
         label: "frame".into(),
         bytes: good.clone(),
     }];
+
     let runs = fuzz.run("frame", &seeds, |input| {
         let Ok(header) = NativeHeader::parse(input, LIMITS) else {
             return;
@@ -228,6 +235,7 @@ fn mutated_frames_are_refused_or_intact() {
             assert_eq!(request.parts.len(), produce.parts.len());
         }
     });
+
     assert!(runs > 1, "{runs} runs");
 }
 
@@ -242,7 +250,9 @@ fn mutated_metadata_is_refused_or_harmless() {
 #[test]
 fn mutated_messages_of_coordinators_are_refused_or_harmless() {
     use super::golden_coordinators_test::*;
+
     let fuzz = Fuzz::from_env(16);
+
     read_and_write!(fuzz, groups::FindCoordinatorRequest, vec![find().0]);
     read_and_write!(fuzz, groups::FindCoordinatorResponse, vec![find().1]);
     read_and_write!(fuzz, groups::GroupHeartbeatRequest, vec![heartbeat().0]);
@@ -251,6 +261,7 @@ fn mutated_messages_of_coordinators_are_refused_or_harmless() {
     read_and_write!(fuzz, groups::OffsetCommitResponse, vec![commit().1]);
     read_and_write!(fuzz, groups::OffsetFetchRequest, vec![fetch().0]);
     read_and_write!(fuzz, groups::OffsetFetchResponse, vec![fetch().1]);
+
     read_and_write!(fuzz, transactions::InitTransactionsRequest, vec![init().0]);
     read_and_write!(fuzz, transactions::InitTransactionsResponse, vec![init().1]);
     read_and_write!(fuzz, transactions::ProduceRequest, vec![produce().0]);

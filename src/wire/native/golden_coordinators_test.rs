@@ -46,6 +46,7 @@ fn find_is_frozen() {
             "612d7472616e73616374696f6e616c2d696400000100000092000000e8ffffff"
         )
     );
+
     check!(
         FindCoordinatorResponse,
         find().1,
@@ -95,6 +96,7 @@ fn heartbeat_is_frozen() {
             "65ffffffa8ffffff0100000001000000"
         )
     );
+
     check!(
         GroupHeartbeatResponse,
         heartbeat().1,
@@ -135,6 +137,7 @@ fn commit_is_frozen() {
             "0300000001000000737461746963ffffc0ffffff010000000000000000000000"
         )
     );
+
     check!(
         OffsetCommitResponse,
         commit().1,
@@ -171,6 +174,7 @@ fn fetch_is_frozen() {
             "62696c6c696e67ffe0ffffff01000000"
         )
     );
+
     check!(
         OffsetFetchResponse,
         fetch().1,
@@ -205,6 +209,7 @@ fn init_is_frozen() {
             "60ea00000000000001000000000000004d000000000000000400000000000000"
         )
     );
+
     check!(
         InitTransactionsResponse,
         init().1,
@@ -250,6 +255,7 @@ fn produce_is_frozen() {
             "d4ffffff010000000000000000000000"
         )
     );
+
     check!(
         ProduceResponse,
         produce().1,
@@ -287,6 +293,7 @@ fn txn_commit_is_frozen() {
             "a8ffffff010000000000000000000000"
         )
     );
+
     check!(
         TxnOffsetCommitResponse,
         txn_commit().1,
@@ -321,6 +328,7 @@ fn end_is_frozen() {
             "4d00000000000000040000000000000001000000000000000000000000000000"
         )
     );
+
     check!(
         EndTransactionResponse,
         end().1,

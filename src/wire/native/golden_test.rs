@@ -92,6 +92,7 @@ fn requests_for_topics_and_producers_are_frozen() {
             "ffffffff94000000dcffffffe8ffffff01000000000000000000000000000000"
         )
     );
+
     check!(
         MetadataRequest {
             topics: Some(vec!["orders".into()]),
@@ -102,6 +103,7 @@ fn requests_for_topics_and_producers_are_frozen() {
             "6f7264657273ffff01000000f4ffffff01000000010000000000000000000000"
         )
     );
+
     check!(
         CreateTopicRequest {
             name: "orders".into(),
@@ -119,6 +121,7 @@ fn requests_for_topics_and_producers_are_frozen() {
             "7273ffff0300000001000000e0ffffff01000000000000000000000000000000"
         )
     );
+
     check!(
         DeleteTopicRequest {
             name: "orders".into()
@@ -128,6 +131,7 @@ fn requests_for_topics_and_producers_are_frozen() {
             "6f7264657273ffff0000000000000000"
         )
     );
+
     check!(
         InitProducerRequest { flags: 0 },
         concat!(
@@ -151,6 +155,7 @@ fn requests_to_produce_are_frozen() {
         parts: vec![part],
     };
     let payload = || vec![Bytes::from_static(b"batch")];
+
     check!(
         produce.clone(),
         payload(),
@@ -186,6 +191,7 @@ fn requests_to_fetch_are_frozen() {
             "0000010000000000f40100000100000000001000ccffffff0100000000000000"
         )
     );
+
     check!(
         SubscribeRequest {
             credit_bytes: 1 << 20,
@@ -198,6 +204,7 @@ fn requests_to_fetch_are_frozen() {
             "0000010000000000000010000000000000000400ccffffff0100000000000000"
         )
     );
+
     check!(
         CreditRequest {
             subscription: 5,
@@ -208,6 +215,7 @@ fn requests_to_fetch_are_frozen() {
             "05000000000000000000010000000000"
         )
     );
+
     check!(
         UnsubscribeRequest { subscription: 5 },
         concat!(
@@ -215,6 +223,7 @@ fn requests_to_fetch_are_frozen() {
             "05000000000000000000000000000000"
         )
     );
+
     let part = ListOffsetsPart {
         topic: [9; 16],
         partition: 1,
@@ -255,6 +264,7 @@ fn responses_on_topics_and_producers_are_frozen() {
             "000040069cffffff0100000000000000"
         )
     );
+
     check!(
         MetadataResponse {
             error: 0,
@@ -268,6 +278,7 @@ fn responses_on_topics_and_producers_are_frozen() {
             "d0ffffff010000000000000000000000"
         )
     );
+
     check!(
         CreateTopicResponse {
             error: 36,
@@ -278,6 +289,7 @@ fn responses_on_topics_and_producers_are_frozen() {
             "6974206578697374730000002400000089000000f0ffffff0000000000000000"
         )
     );
+
     check!(
         DeleteTopicResponse {
             error: 3,
@@ -288,6 +300,7 @@ fn responses_on_topics_and_producers_are_frozen() {
             "6e6f207375636820746f706963000000030000008d000000ecffffff00000000"
         )
     );
+
     check!(
         InitProducerResponse {
             error: 0,
@@ -312,6 +325,7 @@ fn a_topic_s_settings_are_frozen() {
             "6f7264657273ffff0000000000000000"
         )
     );
+
     check!(
         DescribeTopicResponse {
             error: 0,
@@ -354,6 +368,7 @@ fn responses_on_records_are_frozen() {
             "e0ffffff010000000000000000000000"
         )
     );
+
     let payload = || vec![Bytes::from_static(b"batch")];
     check!(
         FetchResponse {
@@ -366,6 +381,7 @@ fn responses_on_records_are_frozen() {
             "e0ffffff0100000000000000000000006261746368"
         )
     );
+
     let sent = PushedPart {
         part: 0,
         fetched: fetched(),
@@ -383,6 +399,7 @@ fn responses_on_records_are_frozen() {
             "6261746368"
         )
     );
+
     let listed = ListedPart {
         error: 0,
         offset: 42,

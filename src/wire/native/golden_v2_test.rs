@@ -71,6 +71,7 @@ fn requests_are_frozen() {
             "000000"
         )
     );
+
     check!(
         SubscribeRequest,
         SubscribeRequest {
@@ -89,6 +90,7 @@ fn requests_are_frozen() {
             "000000"
         )
     );
+
     check!(
         ListOffsetsRequest,
         ListOffsetsRequest {
@@ -125,6 +127,7 @@ fn responses_are_frozen() {
             "000000d0ffffff010000000000000000000000"
         )
     );
+
     check!(
         SubscribeResponse,
         SubscribeResponse {
@@ -142,6 +145,7 @@ fn responses_are_frozen() {
             "00000000"
         )
     );
+
     check!(
         ListOffsetsResponse,
         v1::ListOffsetsResponse {
@@ -175,6 +179,7 @@ fn the_login_is_frozen() {
             "ffff05000000000000000000000000000000"
         )
     );
+
     check!(
         LoginResponse,
         LoginResponse {
@@ -199,6 +204,7 @@ pub(super) fn metadata() -> (MetadataRequest, MetadataResponse) {
         create: false,
         watch: true,
     };
+
     let response = MetadataResponse {
         error: 0,
         message: String::new(),
@@ -260,6 +266,7 @@ fn sizes_and_alignments_are_frozen() {
             align_of::<<$type as rkyv::Archive>::Archived>()
         )),*]};
     }
+
     let layouts = sizes!(
         FetchRequest,
         FetchedPart,

@@ -75,6 +75,7 @@ impl NativeHeader {
         if !is_native || fields[3] & !KNOWN_FLAGS != 0 {
             return Err(frame_error(ErrorKind::Version));
         }
+
         let header = Self {
             flags: fields[3],
             api: u16_at(fields, 4),

@@ -27,6 +27,7 @@ fn sizes_and_alignments_are_frozen() {
     macro_rules! sizes {
         ($($type:ty),*) => {[$((size_of::<<$type as Archive>::Archived>(), align_of::<<$type as Archive>::Archived>())),*]};
     }
+
     let layouts = sizes!(
         HelloRequest,
         HelloResponse,
@@ -107,6 +108,7 @@ fn lengths_beyond_the_limits_are_refused_by_the_header_alone() {
             ErrorKind::Length
         );
     }
+
     let kind = |bytes: &[u8]| NativeHeader::parse(bytes, LIMITS).unwrap_err().kind;
     assert_eq!(kind(&frame[..31]), ErrorKind::Truncated);
     for (index, byte) in [(0, 0), (2, 2), (3, 4)] {
@@ -125,6 +127,7 @@ fn an_archive_of_garbage_is_refused_or_harmless() {
     let frame = produce_frame();
     let header = NativeHeader::parse(&frame, LIMITS).unwrap();
     let meta = &frame[HEADER_BYTES..HEADER_BYTES + header.meta_bytes as usize];
+
     for _ in 0..200_000 {
         let mut bad = meta.to_vec();
         for _ in 0..=random.below(4) {
@@ -136,11 +139,13 @@ fn an_archive_of_garbage_is_refused_or_harmless() {
         } else {
             header.root
         };
+
         let sealed =
             NativeHeader::encode_with_checksum(0, Api::Produce.number(), 1, 7, &bad, root, 0);
         let sealed = NativeHeader::parse(&sealed, LIMITS).unwrap();
         let mutant = [&[0; HEADER_BYTES][..], &bad].concat();
         let meta = FrameMeta::from_frame(sealed, &mutant).unwrap();
+
         match meta.read::<ProduceRequest>() {
             Ok(request) => {
                 read += 1;
@@ -157,5 +162,6 @@ fn an_archive_of_garbage_is_refused_or_harmless() {
             }
         }
     }
+
     assert!(refused > 1000 && read > 1000, "{refused} {read}");
 }

@@ -35,6 +35,7 @@ impl<'f> FrameView<'f> {
             .get(HEADER_BYTES..end)
             .ok_or(frame_error(ErrorKind::Truncated))?;
         header.verify_checksum(meta)?;
+
         let meta = match meta.as_ptr().align_offset(ALIGN) {
             0 => ArchiveBytes::Borrowed(meta),
             _ => {
@@ -62,6 +63,7 @@ impl<'f> FrameView<'f> {
     {
         debug_assert_eq!(self.header.api, M::API.number());
         debug_assert_eq!(self.header.version, M::VERSION);
+
         let meta = match &self.meta {
             ArchiveBytes::Borrowed(meta) => meta,
             ArchiveBytes::Copied(copy) => copy.as_slice(),
@@ -91,11 +93,13 @@ mod tests {
             meta_bytes_max: META_BYTES_MAX,
             payload_bytes_max: 0,
         };
+
         for shift in 0..ALIGN {
             let mut buffer = AlignedVec::<ALIGN>::new();
             buffer.resize(shift, 0);
             buffer.extend_from_slice(&frame);
             let frame = &buffer[shift..];
+
             let header = NativeHeader::parse(frame, limits).unwrap();
             let view = FrameView::from_frame(header, frame).unwrap();
             assert_eq!(matches!(view.meta, ArchiveBytes::Borrowed(_)), shift == 0);
@@ -116,6 +120,7 @@ mod tests {
             payload_bytes_max: 0,
         };
         let header = NativeHeader::parse(&frame, limits).unwrap();
+
         let short = &frame[..HEADER_BYTES + header.meta_bytes as usize - 1];
         let refused = FrameView::from_frame(header, short).err().unwrap();
         assert_eq!(refused.kind, ErrorKind::Truncated);

@@ -67,9 +67,11 @@ impl TestCluster {
             state: state.clone(),
             monitor: monitor.clone(),
         });
+
         self.rt(node).spawn(async move {
             rt.create_dir_all(Path::new(DIR)).await.unwrap();
             rt.sync_dir(Path::new("/")).await.unwrap();
+
             let quorum = AgeQuorum {
                 voter_count: 3,
                 is_voter: true,
@@ -78,12 +80,14 @@ impl TestCluster {
                 DataDirAgeMonitor::check_at_startup(&core.peers, Path::new(DIR), quorum).await;
             let checked = checked.unwrap();
             monitor.with(|monitor| *monitor = Some(checked.clone()));
+
             let verdict = if checked.was_outdated() {
                 AgeStatus::Outdated
             } else {
                 AgeStatus::Current
             };
             state.with(|state| *state = verdict);
+
             core.attach();
             rt.spawn(keep_sending(rt.clone(), core, node));
             assert!(checked.run().await);
@@ -152,6 +156,7 @@ fn no_loss_of_power_makes_a_directory_outdated() {
             let longest = [20, 6_000][random.below(2) as usize];
             cluster.world.sim.run_for(random.below(longest) as u32 * MS);
         }
+
         cluster.check([CURRENT; 3]);
     }
 }
@@ -161,22 +166,27 @@ fn a_backup_is_outdated_until_its_logs_record_that() {
     let mut cluster = TestCluster::new(1);
     let backup = cluster.backup(0);
     cluster.check([CURRENT; 3]);
+
     // The peers have stored the counter, and startup waits for one of them.
     (1..3).for_each(|node| cluster.kill(node));
     cluster.restore(0, &backup);
     cluster.check([Some(AgeStatus::Comparing), None, None]);
     assert_eq!(cluster.backup(0), backup, "it doesn't count on");
+
     cluster.start(1);
     cluster.check([OUTDATED, CURRENT, None]);
+
     cluster.kill(0);
     cluster.start(0);
     cluster.check([OUTDATED, CURRENT, None]);
+
     let monitor = cluster.monitor(0);
     cluster.block_on(0, async move { monitor.clear_outdated().await });
     cluster.kill(0);
     cluster.start(0);
     cluster.start(2);
     cluster.check([CURRENT; 3]);
+
     cluster.restore(0, &backup);
     cluster.check([OUTDATED, CURRENT, CURRENT]);
 }
@@ -187,13 +197,16 @@ fn a_peer_that_returns_late_still_shows_a_backup_outdated() {
     cluster.kill(1);
     let backup = cluster.backup(0);
     cluster.check([CURRENT, None, CURRENT]);
+
     cluster.kill(2);
     cluster.restore(0, &backup);
     cluster.start(1);
     // Node 0 counts past the value that node 2 has seen.
     (0..3).for_each(|_| cluster.check([CURRENT, CURRENT, None]));
+
     cluster.start(2);
     cluster.check([Some(AgeStatus::NeedsRestart), CURRENT, CURRENT]);
+
     cluster.kill(2);
     cluster.kill(0);
     cluster.start(0);
@@ -205,10 +218,12 @@ fn backups_that_never_served_leave_the_real_directories_current() {
     let mut cluster = TestCluster::new(6);
     let backups = [0, 1].map(|node| cluster.backup(node));
     cluster.check([CURRENT; 3]);
+
     (0..2).for_each(|node| cluster.kill(node));
     let real = [0, 1].map(|node| cluster.backup(node));
     (0..2).for_each(|node| cluster.restore(node, &backups[node]));
     cluster.check([OUTDATED, OUTDATED, CURRENT]);
+
     (0..2).for_each(|node| cluster.kill(node));
     (0..2).for_each(|node| cluster.restore(node, &real[node]));
     cluster.check([CURRENT; 3]);
@@ -240,6 +255,7 @@ fn a_peer_without_a_counter_counts_for_the_quorum_and_is_sent_none() {
     (0..3).for_each(|node| cluster.kill(node));
     let older = cluster.open(1);
     older.attach();
+
     cluster.start(0);
     cluster.check([CURRENT, None, None]);
     assert_eq!(older.log.with(|log| log.reachabilities.len()), 1);

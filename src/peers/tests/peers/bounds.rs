@@ -27,6 +27,7 @@ fn urgent_frames_overtake_bulk_ones_on_a_slow_link() {
     world
         .sim
         .links(|links| links.limit_bandwidth(0, 1, 1 << 20));
+
     for round in 0..100 {
         // Far more than the link takes.
         for _ in 0..4 {
@@ -34,6 +35,7 @@ fn urgent_frames_overtake_bulk_ones_on_a_slow_link() {
         }
         world.sim.run_for(MS * 10);
         receiver.take_frames();
+
         assert_eq!(
             send(&sender, (1, 0), TrafficClass::Urgent, round, 100),
             SendOutcome::Queued
@@ -45,6 +47,7 @@ fn urgent_frames_overtake_bulk_ones_on_a_slow_link() {
             receiver.take_frames().iter().any(urgent)
         });
     }
+
     assert!(sender.peers.traffic()[0].1.dropped_frames > 100);
 }
 
@@ -59,6 +62,7 @@ fn a_receiver_holds_no_more_than_its_bound() {
     let sibling = world.start(local_node(0, 1));
     let third = world.start(local_node(1, 0));
     let receiver = world.start(local_node(2, 0));
+
     let mut held: Vec<ReceivedFrame> = Vec::new();
     for _ in 0..200 {
         // Two cores of one node share that node's budget.
@@ -74,6 +78,7 @@ fn a_receiver_holds_no_more_than_its_bound() {
         send(&sender, (2, 0), TrafficClass::Bulk, 1, 100 * KIB),
         SendOutcome::Dropped(DropReason::Full)
     );
+
     // Neither its urgent frames nor other nodes are affected.
     assert_eq!(
         send(&sender, (2, 0), TrafficClass::Urgent, 2, 500 * KIB),
@@ -88,9 +93,11 @@ fn a_receiver_holds_no_more_than_its_bound() {
         arrived.extend(receiver.take_frames());
         arrived.len() == 2
     });
+
     // A connection that waits for memory doesn't count as dead, however long it waits.
     world.sim.run_for(SECOND * 20);
     assert!(receiver.take_frames().is_empty());
+
     held.clear();
     let mut count = 0;
     world.run_until(SECOND, || {
@@ -105,6 +112,7 @@ fn lengths_have_a_bound() {
     world.options = small_limits();
     let sender = world.start(local_node(0, 0));
     let receiver = world.start(local_node(1, 0));
+
     let too_long = SendOutcome::Dropped(DropReason::TooLong);
     assert_eq!(
         send(&sender, (1, 0), TrafficClass::Bulk, 1, 512 * KIB),
@@ -115,6 +123,7 @@ fn lengths_have_a_bound() {
         SendOutcome::Queued
     );
     world.run_until(SECOND, || receiver.take_frames().len() == 1);
+
     let empty = sender
         .peers
         .send(NodeId(1), CoreId(0), TrafficClass::Urgent, Vec::new());
@@ -132,16 +141,19 @@ fn connections_have_a_bound() {
     let receiver = world.start(local_node(2, 0));
     let cores =
         [(0, 0), (0, 1), (1, 0), (1, 1)].map(|(node, core)| world.start(local_node(node, core)));
+
     for core in &cores {
         let _ = send(core, (2, 0), TrafficClass::Urgent, 1, 10);
     }
     world.sim.run_for(SECOND);
     assert_eq!(receiver.take_frames().len(), 3);
+
     world.hosts[0].kill();
     for core in &cores[2..] {
         let _ = send(core, (2, 0), TrafficClass::Urgent, 1, 10);
     }
     world.sim.run_for(SECOND);
+
     for core in &cores[2..] {
         assert_eq!(
             send(core, (2, 0), TrafficClass::Urgent, 1, 10),
@@ -156,9 +168,11 @@ fn connections_have_a_bound() {
 fn frames_for_unknown_or_unreachable_cores_are_dropped() {
     let world = World::new(7, 2);
     let sender = world.start(local_node(0, 0));
+
     let unknown = SendOutcome::Dropped(DropReason::Unknown);
     assert_eq!(send(&sender, (7, 0), TrafficClass::Urgent, 1, 10), unknown);
     assert_eq!(send(&sender, (1, 2), TrafficClass::Urgent, 1, 10), unknown);
+
     // Nothing listens there. The first frame waits for an attempt, and later ones are dropped.
     assert_eq!(
         send(&sender, (1, 0), TrafficClass::Urgent, 1, 10),
@@ -183,6 +197,7 @@ fn a_long_frame_goes_only_to_a_node_that_can_take_it() {
     let sender = world.start(newer(0));
     let receiver = world.start(newer(1));
     let _older = world.start(local_node(2, 0));
+
     for node in [1, 2] {
         assert_eq!(
             send(&sender, (node, 0), TrafficClass::Urgent, 0, 1),
@@ -190,6 +205,7 @@ fn a_long_frame_goes_only_to_a_node_that_can_take_it() {
         );
         world.run_until(SECOND, || sender.reachability(node).is_some());
     }
+
     let too_long = SendOutcome::Dropped(DropReason::TooLong);
     assert_eq!(
         send(&sender, (2, 0), TrafficClass::Bulk, 1, 3000 * KIB),
@@ -199,6 +215,7 @@ fn a_long_frame_goes_only_to_a_node_that_can_take_it() {
         send(&sender, (1, 0), TrafficClass::Urgent, 1, 3000 * KIB),
         too_long
     );
+
     assert_eq!(
         send(&sender, (1, 0), TrafficClass::Bulk, 1, 3000 * KIB),
         SendOutcome::Queued

@@ -45,6 +45,7 @@ impl FaultRun {
                 .map(|node| authority.tls(&world, member(node), stage))
                 .collect()
         });
+
         let random = world.sim.fork_random();
         let mut run = Self {
             world,
@@ -71,6 +72,7 @@ impl FaultRun {
             }
             self.cores.insert((node, core), started);
         }
+
         self.seen
             .retain(|(from, to, _), _| from.0 != node && to.0 != node);
     }
@@ -86,6 +88,7 @@ impl FaultRun {
         if from.0 == to.0 {
             return;
         }
+
         let class = if self.random.chance(500) {
             TrafficClass::Urgent
         } else {
@@ -96,6 +99,7 @@ impl FaultRun {
             5..100 => self.random.below(200_000),
             _ => self.random.below(2000),
         };
+
         self.last_number += 1;
         // A dropped frame doesn't arrive, which the checks allow.
         let _ = send(
@@ -112,6 +116,7 @@ impl FaultRun {
         let other = self.random_core().0;
         let a = victim as usize;
         let b = other as usize;
+
         match self.random.below(8) {
             0 => self.world.sim.links(|links| links.cut(a, b)),
             1 => self
@@ -147,6 +152,7 @@ impl FaultRun {
                 tls.stage() >= stage && (stage < PeerTlsStage::Dial || tls.plain_links() == 0)
             })
         };
+
         let mut stages = [
             PeerTlsStage::Accept,
             PeerTlsStage::Dial,
@@ -178,6 +184,7 @@ impl FaultRun {
     fn check_recovery(&mut self) {
         self.world.sim.links(|links| links.heal());
         let began = self.world.sim.now();
+
         let mut silent: Vec<_> = Vec::new();
         for from in self.cores.keys() {
             let others = self.cores.keys().filter(|to| to.0 != from.0);
@@ -185,6 +192,7 @@ impl FaultRun {
                 others.flat_map(|to| [(*to, TrafficClass::Urgent), (*to, TrafficClass::Bulk)]);
             silent.extend(targets.map(|(to, class)| (*from, to, class)));
         }
+
         let first = self.last_number + 1;
         while !silent.is_empty() {
             let took = self.world.sim.now().since(began);
@@ -192,11 +200,13 @@ impl FaultRun {
                 took < RECOVERY_TIME_MAX,
                 "no way after {took:?}: {silent:?}"
             );
+
             for (from, to, class) in &silent {
                 self.last_number += 1;
                 let _ = send(&self.cores[from], *to, *class, self.last_number, 100);
             }
             self.world.sim.run_for(MS * 10);
+
             self.check();
             let seen = &self.seen;
             silent.retain(|route| seen.get(route).is_none_or(|number| *number < first));
@@ -222,9 +232,11 @@ fn what_arrives_is_what_was_sent_and_in_order() {
             }
             run.check_recovery();
         }
+
         arrived += run.arrived;
         run.world.sim.shut_down();
     }
+
     assert!(arrived > SEEDS * 400, "{arrived}");
 }
 
@@ -233,6 +245,7 @@ fn tls_is_turned_on_whatever_the_network_and_the_machines_do() {
     for seed in 0..4 {
         println!("seed {seed}");
         let mut run = FaultRun::new(seed, Some(PeerTlsStage::Off));
+
         let mut rounds = 0;
         // The last round has TLS from its start.
         let mut is_last = false;
@@ -253,10 +266,12 @@ fn tls_is_turned_on_whatever_the_network_and_the_machines_do() {
                 run.world.sim.run_for(Duration::from_micros(pause));
                 run.check();
             }
+
             run.check_recovery();
             rounds += 1;
             assert!(rounds < 20, "the stages don't end: {:?}", run.tls);
         }
+
         assert!(run.tls.iter().all(|tls| tls.plain_links() == 0));
         run.world.sim.shut_down();
     }
@@ -268,6 +283,7 @@ fn a_killed_process_is_known_within_ten_milliseconds() {
         let world = World::new(seed, 2);
         let local = world.start(local_node(0, 0));
         let other = world.start(local_node(1, 0));
+
         assert_eq!(
             send(&local, (1, 0), TrafficClass::Urgent, 1, 10),
             SendOutcome::Queued
@@ -276,6 +292,7 @@ fn a_killed_process_is_known_within_ten_milliseconds() {
         assert_eq!(local.reachability(1), Some(PeerReachability::Connected));
         assert_eq!(other.reachability(0), Some(PeerReachability::Connected));
         world.sim.run_for(SECOND * 3);
+
         // A node that has only received notices it as fast as one that has sent.
         let (killed, survivor) = match seed % 2 {
             0 => (1, &local),
@@ -292,6 +309,7 @@ fn a_killed_process_is_known_within_ten_milliseconds() {
             reported,
             [PeerReachability::Connected, PeerReachability::Lost]
         );
+
         // The node is back, and connects by itself.
         let restarted = world.start(local_node(killed, 0));
         assert_eq!(
@@ -301,6 +319,7 @@ fn a_killed_process_is_known_within_ten_milliseconds() {
         world.run_until(MS * 10, || {
             survivor.reachability(killed) == Some(PeerReachability::Connected)
         });
+
         assert_eq!(
             send(survivor, (killed, 0), TrafficClass::Bulk, 3, 10),
             SendOutcome::Queued
@@ -315,16 +334,19 @@ fn a_core_that_is_gone_is_no_end_of_its_node() {
     let local = world.start(local_node(0, 0));
     let first = world.start(local_node(1, 0));
     let second = world.start(local_node(1, 1));
+
     assert_eq!(
         send(&local, (1, 1), TrafficClass::Urgent, 1, 10),
         SendOutcome::Queued
     );
     world.run_until(SECOND, || !second.take_frames().is_empty());
+
     let peers = second.peers.clone();
     world
         .sim
         .block_on(&world.hosts[1], async move { peers.close().await });
     world.sim.run_for(MS * 100);
+
     let reported = |core: &TestCore| {
         core.log
             .with(|log| log.reachabilities.iter().map(|r| r.2).collect())
@@ -339,11 +361,13 @@ fn a_core_that_is_gone_is_no_end_of_its_node() {
         ]
     );
     assert_eq!(first.reachability(0), Some(PeerReachability::Connected));
+
     // The node returns with one core, and is found although frames go only to the other core.
     world.hosts[1].kill();
     world.run_until(MS * 10, || {
         local.reachability(1) == Some(PeerReachability::Lost)
     });
+
     let _first = world.start(local_node(1, 0));
     world.run_until(SECOND, || {
         let _ = send(&local, (1, 1), TrafficClass::Urgent, 2, 10);
@@ -356,25 +380,30 @@ fn silence_is_noticed_on_both_sides() {
     let world = World::new(1, 2);
     let local = world.start(local_node(0, 0));
     let other = world.start(local_node(1, 1));
+
     assert_eq!(
         send(&local, (1, 1), TrafficClass::Bulk, 1, 10),
         SendOutcome::Queued
     );
     world.run_until(SECOND, || !other.take_frames().is_empty());
+
     // An idle connection lives on.
     world.sim.run_for(SECOND * 60);
     assert_eq!(local.reachability(1), Some(PeerReachability::Connected));
     assert_eq!(local.log.with(|log| log.reachabilities.len()), 1);
+
     world.hosts[1].power_loss();
     world.run_until(SECOND * 3, || {
         local.reachability(1) == Some(PeerReachability::Lost)
     });
+
     let other = world.start(local_node(1, 1));
     assert_eq!(
         send(&other, (0, 0), TrafficClass::Bulk, 2, 10),
         SendOutcome::Queued
     );
     world.run_until(SECOND * 2, || !local.take_frames().is_empty());
+
     world.hosts[0].power_loss();
     world.run_until(SECOND * 3, || {
         other.reachability(0) == Some(PeerReachability::Lost)
@@ -386,6 +415,7 @@ fn a_closed_endpoint_reports_nothing_more() {
     let world = World::new(1, 2);
     let local = world.start(local_node(0, 0));
     let other = world.start(local_node(1, 0));
+
     assert_eq!(
         send(&local, (1, 0), TrafficClass::Urgent, 1, 10),
         SendOutcome::Queued
@@ -395,6 +425,7 @@ fn a_closed_endpoint_reports_nothing_more() {
         SendOutcome::Queued
     );
     world.run_until(SECOND, || !other.take_frames().is_empty());
+
     let peers = local.peers.clone();
     let began = world.sim.now();
     world
@@ -402,11 +433,13 @@ fn a_closed_endpoint_reports_nothing_more() {
         .block_on(&world.hosts[0], async move { peers.close().await });
     assert!(world.sim.now().since(began) < MS * 10);
     assert_eq!(local.reachability(1), Some(PeerReachability::Connected));
+
     let closed = SendOutcome::Dropped(corelog_peers::DropReason::Closed);
     assert_eq!(send(&local, (1, 0), TrafficClass::Urgent, 1, 10), closed);
     world.run_until(MS * 10, || {
         other.reachability(0) == Some(PeerReachability::Lost)
     });
+
     let counts = local.peers.traffic();
     assert_eq!(counts[0].0, NodeId(1));
     assert_eq!(
@@ -421,6 +454,7 @@ fn a_sender_learns_what_is_lost_although_the_node_is_there() {
     let local = world.start(local_node(0, 0));
     let first = world.start(local_node(1, 0));
     let second = world.start(local_node(1, 1));
+
     for core in [0, 1] {
         assert_eq!(
             send(&local, (1, core), TrafficClass::Urgent, 1, 10),
@@ -430,6 +464,7 @@ fn a_sender_learns_what_is_lost_although_the_node_is_there() {
     world.run_until(SECOND, || {
         !first.take_frames().is_empty() && !second.take_frames().is_empty()
     });
+
     let peers = second.peers.clone();
     world
         .sim
@@ -442,6 +477,7 @@ fn a_sender_learns_what_is_lost_although_the_node_is_there() {
 fn a_node_that_was_never_there_is_no_node_that_can_be_reached() {
     let world = World::new(4, 3);
     let local = world.start(local_node(0, 0));
+
     // One machine refuses connections, and the other one doesn't respond.
     world.sim.links(|links| links.cut(0, 2));
     for node in [1, 2] {
@@ -451,6 +487,7 @@ fn a_node_that_was_never_there_is_no_node_that_can_be_reached() {
         );
         assert_eq!(local.reachability(node), None);
     }
+
     world.run_until(MS * 10, || {
         local.reachability(1) == Some(PeerReachability::Lost)
     });
@@ -468,11 +505,13 @@ fn a_restart_is_noticed_although_the_node_was_always_there() {
     };
     let local = world.start(local_node(0, 0));
     let other = world.start(with_process(1));
+
     assert_eq!(
         send(&other, (0, 0), TrafficClass::Urgent, 1, 10),
         SendOutcome::Queued
     );
     world.run_until(SECOND, || !local.take_frames().is_empty());
+
     // The power loss closes no connection, and the machine is back before its silence is noticed.
     world.hosts[1].power_loss();
     let other = world.start(with_process(2));
@@ -481,6 +520,7 @@ fn a_restart_is_noticed_although_the_node_was_always_there() {
         SendOutcome::Queued
     );
     world.run_until(SECOND, || !local.take_frames().is_empty());
+
     let reported: Vec<PeerReachability> = local
         .log
         .with(|log| log.reachabilities.iter().map(|r| r.2).collect());
@@ -499,6 +539,7 @@ fn each_address_of_a_node_is_tried_and_the_right_one_is_kept() {
     let world = World::new(11, 4);
     let local = world.start(local_node(0, 0));
     let other = world.start(local_node(3, 0));
+
     // Another node is at the first address, and nobody listens at the second one.
     let _wrong = world.start(local_node(1, 0));
     let address = |node| crate::world::location_of(NodeId(node)).address;
@@ -509,6 +550,7 @@ fn each_address_of_a_node_is_tried_and_the_right_one_is_kept() {
     local
         .peers
         .set_location_with_alternatives(NodeId(3), first, vec![address(2), address(3)]);
+
     assert_eq!(
         send(&local, (3, 0), TrafficClass::Urgent, 1, 10),
         SendOutcome::Queued
@@ -516,6 +558,7 @@ fn each_address_of_a_node_is_tried_and_the_right_one_is_kept() {
     world.run_until(SECOND, || {
         local.reachability(3) == Some(PeerReachability::Connected)
     });
+
     assert_eq!(
         send(&local, (3, 0), TrafficClass::Bulk, 2, 10),
         SendOutcome::Queued

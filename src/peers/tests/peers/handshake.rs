@@ -39,6 +39,7 @@ fn capture_warnings(run: impl FnOnce()) -> Vec<String> {
         .without_time()
         .with_writer(move || writer.clone())
         .finish();
+
     tracing::subscriber::with_default(subscriber, run);
     let bytes = lines.0.lock().unwrap().clone();
     let text = String::from_utf8(bytes).unwrap();
@@ -50,6 +51,7 @@ fn check(change: impl Fn(&mut LocalNode), refusal: PeerRefusal) {
     let world = World::new(1, 2);
     let mut peer = local_node(1, 0);
     change(&mut peer);
+
     let logged = capture_warnings(|| {
         let local = world.start(local_node(0, 0));
         let other = world.start(peer);
@@ -58,10 +60,12 @@ fn check(change: impl Fn(&mut LocalNode), refusal: PeerRefusal) {
             let _ = send(&other, (0, 0), TrafficClass::Bulk, round, 10);
             world.sim.run_for(MS * 50);
         }
+
         assert!(local.take_frames().is_empty() && other.take_frames().is_empty());
         let lost = Some(PeerReachability::Lost);
         assert_eq!((local.reachability(1), other.reachability(0)), (lost, lost));
     });
+
     let message = refusal.to_string();
     assert!(
         logged.iter().all(|line| line.contains(&message)),
@@ -102,6 +106,7 @@ fn versions_that_overlap_will_do() {
     };
     let local = world.start(with(0, 1..=3));
     let other = world.start(with(1, 3..=4));
+
     assert_eq!(
         send(&local, (1, 0), TrafficClass::Urgent, 1, 10),
         SendOutcome::Queued
@@ -119,12 +124,14 @@ fn another_node_at_the_address_gets_nothing() {
         ..location_of(NodeId(1))
     };
     local.peers.set_location(NodeId(1), wrong);
+
     let logged = capture_warnings(|| {
         for round in 0..20 {
             let _ = send(&local, (1, 0), TrafficClass::Urgent, round, 10);
             world.sim.run_for(MS * 50);
         }
     });
+
     assert_eq!(logged.len(), 2, "{logged:#?}");
     assert!(
         logged
@@ -139,6 +146,7 @@ fn a_new_data_directory_is_let_in_once_the_cluster_knows_it() {
     let world = World::new(4, 2);
     let local = world.start(local_node(0, 0));
     let other = world.start(local_node(1, 0));
+
     assert_eq!(
         send(&local, (1, 0), TrafficClass::Bulk, 1, 10),
         SendOutcome::Queued
@@ -152,6 +160,7 @@ fn a_new_data_directory_is_let_in_once_the_cluster_knows_it() {
         arrived += local.take_frames().len() + other.take_frames().len();
         arrived == 2
     });
+
     world.hosts[1].kill();
     let renewed = LocalNode {
         incarnation: 999,
@@ -162,10 +171,12 @@ fn a_new_data_directory_is_let_in_once_the_cluster_knows_it() {
     world.run_until(SECOND, || {
         local.reachability(1) != Some(PeerReachability::Connected)
     });
+
     let _ = send(&renewed, (0, 0), TrafficClass::Urgent, 2, 10);
     let _ = send(&local, (1, 0), TrafficClass::Urgent, 2, 10);
     world.sim.run_for(SECOND);
     assert!(local.take_frames().is_empty() && renewed.take_frames().is_empty());
+
     let location = PeerLocation {
         incarnation: 999,
         ..location_of(NodeId(1))
@@ -177,6 +188,7 @@ fn a_new_data_directory_is_let_in_once_the_cluster_knows_it() {
         SendOutcome::Queued
     );
     world.run_until(SECOND, || renewed.take_frames().len() == 1);
+
     // The directory is refused again, while it is connected.
     local.peers.set_location(NodeId(1), location_of(NodeId(1)));
     world.run_until(MS * 100, || {
@@ -213,11 +225,13 @@ fn query_node(
         Some(name) => query.encode_announcement(name),
         None => query.encode().to_vec(),
     };
+
     let response = world.sim.block_on(&world.hosts[1], async move {
         let stream = connect(&rt).await;
         stream.send(vec![encoded.into()]).await.unwrap();
         read_to_end(&stream).await
     });
+
     let (head, json) = response.split_first_chunk().expect("an answer has a head");
     query.decode_response(head, json)
 }
@@ -231,11 +245,13 @@ fn a_node_that_announces_itself_learns_why_it_is_not_a_member() {
     let registry = MemberRegistry::default();
     registry.set_introduction(serde_json::from_str(introduction).unwrap());
     local.peers.set_registry(&registry);
+
     let announce = |secret| {
         let response = query_node(&world, secret, Some("d:9292"))?;
         Ok(response.join_refusal)
     };
     assert_eq!(announce("between us"), Ok(Some("it is starting".into())));
+
     registry.set_join_handler(|name| Some(format!("{name} has to wait")));
     assert_eq!(
         announce("between us"),
@@ -254,6 +270,7 @@ fn a_running_node_answers_questions() {
     let local = world.start(local_node(0, 0));
     let query = |secret| query_node(&world, secret, None);
     assert_eq!(query("between us"), Err(PeerRefusal::Starting));
+
     let introduction =
         r#"{"incarnation":100,"name":"a","join":["a"],"cores":2,"versions":{"start":1,"end":1}}"#;
     let introduction: Introduction = serde_json::from_str(introduction).unwrap();
@@ -268,12 +285,14 @@ fn send_unauthenticated(bytes: &[u8], time: Range<Duration>) -> Vec<u8> {
     let local = world.start(local_node(0, 0));
     let rt = world.hosts[1].runtime(CoreId(0));
     let bytes = Bytes::copy_from_slice(bytes);
+
     let began = world.sim.now();
     let received = world.sim.block_on(&world.hosts[1], async move {
         let stream = connect(&rt).await;
         stream.send(vec![bytes]).await.unwrap();
         read_to_end(&stream).await
     });
+
     let took = world.sim.now().since(began);
     assert!(time.contains(&took), "{took:?}");
     assert!(local.take_frames().is_empty());
@@ -288,8 +307,10 @@ fn a_stranger_gets_64_bytes_and_two_seconds() {
         send_unauthenticated(&[b'x'; HEAD_BYTES - 1], two_seconds.clone()),
         b""
     );
+
     let response = send_unauthenticated(&[b'x'; 100_000], Duration::ZERO..MS * 100);
     assert_eq!(response, PeerRefusal::Malformed.encode());
+
     // A client that follows the protocol, but lacks the secret.
     let mut hello = [0; HEAD_BYTES];
     hello[..8].copy_from_slice(b"corelog>");
@@ -298,9 +319,11 @@ fn a_stranger_gets_64_bytes_and_two_seconds() {
     hello[38] = 1;
     let received = send_unauthenticated(&hello, two_seconds);
     assert_eq!(&received[..8], b"corelog>");
+
     let response =
         send_unauthenticated(&[hello, [0; HEAD_BYTES]].concat(), Duration::ZERO..MS * 100);
     assert_eq!(response[HEAD_BYTES..], PeerRefusal::Malformed.encode());
+
     let mut proof = [0; HEAD_BYTES];
     proof[..8].copy_from_slice(b"corelog#");
     let response = send_unauthenticated(&[hello, proof].concat(), Duration::ZERO..MS * 100);
@@ -312,6 +335,7 @@ fn no_peer_is_accepted_before_a_receiver_is_attached() {
     let world = World::new(8, 2);
     let local = world.start(local_node(0, 0));
     let other = world.open(local_node(1, 0));
+
     let logged = capture_warnings(|| {
         assert_eq!(
             send(&local, (1, 0), TrafficClass::Urgent, 1, 10),
@@ -327,6 +351,7 @@ fn no_peer_is_accepted_before_a_receiver_is_attached() {
     });
     assert_eq!(logged, [""; 0], "every start has such a moment");
     assert_eq!(other.reachability(0), None);
+
     other.attach();
     assert_eq!(other.reachability(0), Some(PeerReachability::Connected));
     world.run_until(SECOND, || {
@@ -339,12 +364,14 @@ fn no_peer_is_accepted_before_a_receiver_is_attached() {
 fn silent_connections_of_one_address_keep_no_node_out() {
     let world = World::new(6, 3);
     let local = world.start(local_node(0, 0));
+
     let rt = world.hosts[2].runtime(CoreId(0));
     for _ in 0..600 {
         let dialing = rt.clone();
         rt.spawn(async move { drop(read_to_end(&connect(&dialing).await).await) });
     }
     world.sim.run_for(MS * 100);
+
     let other = world.start(local_node(1, 0));
     assert_eq!(
         send(&other, (0, 0), TrafficClass::Urgent, 1, 10),

@@ -77,6 +77,7 @@ async fn run_node(rt: Runtime, exchange: Arc<AddressExchange>) {
         seen: Shared::new(Observed::default()),
         updated: Notify::new(),
     };
+
     let local = LocalNode {
         core: CoreId(0),
         ..local_node(i32::from(local_id), 0)
@@ -85,9 +86,11 @@ async fn run_node(rt: Runtime, exchange: Arc<AddressExchange>) {
     let peers = PeerEndpoint::open(rt.clone(), local, listen, TransportOptions::default());
     let peers = peers.await.unwrap();
     peers.attach(watcher.clone());
+
     exchange.addresses.lock().unwrap()[usize::from(local_id)] = Some(peers.address());
     exchange.barrier.wait();
     let address = exchange.addresses.lock().unwrap()[usize::from(other)].unwrap();
+
     let to = NodeId(i32::from(other));
     let core = CoreId(0);
     let location = PeerLocation {
@@ -96,6 +99,7 @@ async fn run_node(rt: Runtime, exchange: Arc<AddressExchange>) {
         incarnation: 100 + u64::from(other),
     };
     peers.set_location(to, location);
+
     if local_id == 0 {
         for round in 1..=FRAMES {
             let bytes = if round % 500 == 0 {
@@ -107,11 +111,13 @@ async fn run_node(rt: Runtime, exchange: Arc<AddressExchange>) {
             let urgent = peers.send(to, core, TrafficClass::Urgent, payload(round, 100));
             assert_eq!((bulk, urgent), (SendOutcome::Queued, SendOutcome::Queued));
         }
+
         watcher.until(&rt, |seen| seen.urgent == 1).await;
         peers.close().await;
     } else {
         let has_all = |seen: &mut Observed| seen.urgent == FRAMES && seen.bulk == FRAMES;
         watcher.until(&rt, has_all).await;
+
         let ack: Vec<Bytes> = payload(1, 10);
         assert_eq!(
             peers.send(to, core, TrafficClass::Urgent, ack),
@@ -133,6 +139,7 @@ fn check(kind: RuntimeKind) {
         core: CoreId(core),
         cpu: None,
     });
+
     let main = move |rt| run_node(rt, Arc::clone(&exchange));
     let cores = corelog_rt::start(
         kind,

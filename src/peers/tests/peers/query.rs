@@ -19,6 +19,7 @@ fn a_blank_node_answers_questions_and_notes_who_expects_a_member() {
         r#"{"incarnation":1,"name":"b:1","join":[],"cores":1,"versions":{"start":1,"end":1}}"#;
     let introduction: Introduction = serde_json::from_str(introduction).unwrap();
     let contacts = Shared::new(Vec::new());
+
     let rt = world.hosts[1].runtime(CoreId(0));
     let listener = world
         .sim
@@ -39,6 +40,7 @@ fn a_blank_node_answers_questions_and_notes_who_expects_a_member() {
                 .unwrap();
         }
     });
+
     let query = |secret: &ClusterSecret, local_name: Option<&'static str>| {
         let connecting = world.hosts[0].runtime(CoreId(0)).connect(address);
         let request = IdentityQuery::new([3; 16], secret.clone());
@@ -52,6 +54,7 @@ fn a_blank_node_answers_questions_and_notes_who_expects_a_member() {
         };
         world.sim.block_on(&world.hosts[0], sending).unwrap()
     };
+
     assert_eq!(query(&secret, None), Ok(introduction));
     assert_eq!(
         query(&ClusterSecret::default(), None),
@@ -62,6 +65,7 @@ fn a_blank_node_answers_questions_and_notes_who_expects_a_member() {
         Err(PeerRefusal::Starting)
     );
     assert_eq!(query(&secret, Some("a:1")), Err(PeerRefusal::Starting));
+
     let member = world.start(local_node(0, 0));
     let _ = send(&member, (1, 0), TrafficClass::Urgent, 0, 1);
     world.run_until(SECOND, || contacts.with(|contacts| contacts.len() > 1));

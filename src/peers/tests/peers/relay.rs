@@ -17,6 +17,7 @@ fn start(world: &World, node: i32) -> Vec<TestCore> {
     let cores = CORES[node as usize];
     let other = 1 - node;
     let relays = RelayMailboxes::new(cores);
+
     let core = |core| {
         let started = world.start(LocalNode {
             cores,
@@ -32,6 +33,7 @@ fn start(world: &World, node: i32) -> Vec<TestCore> {
         }
         started
     };
+
     (0..cores).map(core).collect()
 }
 
@@ -40,6 +42,7 @@ fn all_cores_reach_all_cores_in_order_over_few_connections() {
     let world = World::new(1, 2);
     let senders = start(&world, 0);
     let receivers = start(&world, 1);
+
     for round in 0..20 {
         for (from, sender) in (0..).zip(&senders) {
             for to in 0..CORES[1] {
@@ -52,6 +55,7 @@ fn all_cores_reach_all_cores_in_order_over_few_connections() {
         world.sim.run_for(MS);
     }
     world.sim.run_for(SECOND);
+
     let mut connections = BTreeSet::new();
     for (to, receiver) in receivers.iter().enumerate() {
         let frames = receiver.take_frames();
@@ -64,6 +68,7 @@ fn all_cores_reach_all_cores_in_order_over_few_connections() {
             }
         }
     }
+
     // Only one node has sent. Without carriers there would be 84.
     assert_eq!(connections.len(), 24);
     assert_eq!(connections_between_max(CORES[0], CORES[1]), 2 * 24);
@@ -75,6 +80,7 @@ fn a_core_that_only_sends_by_a_carrier_learns_of_losses_and_of_a_dead_node() {
     let senders = start(&world, 0);
     let receivers = start(&world, 1);
     let sender = &senders[5];
+
     assert_eq!(
         send(sender, (1, 2), TrafficClass::Bulk, 1, 10),
         SendOutcome::Queued
@@ -83,18 +89,21 @@ fn a_core_that_only_sends_by_a_carrier_learns_of_losses_and_of_a_dead_node() {
         sender.reachability(1) == Some(PeerReachability::Connected)
     });
     world.run_until(SECOND, || !receivers[2].take_frames().is_empty());
+
     // Only the carrier's connection ends.
     let closing = receivers[2].peers.clone();
     let closing = async move { closing.close().await };
     world.sim.block_on(&world.hosts[1], closing);
     world.run_until(SECOND, || sender.log.with(|log| log.lost == [NodeId(1)]));
     assert_eq!(sender.reachability(1), Some(PeerReachability::Connected));
+
     // The carrier drops this one.
     assert_eq!(
         send(sender, (1, 2), TrafficClass::Bulk, 2, 10),
         SendOutcome::Queued
     );
     world.run_until(SECOND, || sender.log.with(|log| log.lost.len() == 2));
+
     world.hosts[1].kill();
     world.run_until(SECOND, || {
         sender.reachability(1) == Some(PeerReachability::Lost)
@@ -110,9 +119,11 @@ fn a_core_connects_by_itself_once_its_carrier_has_stopped() {
     let world = World::new(3, 2);
     let senders = start(&world, 0);
     let receivers = start(&world, 1);
+
     let carrier = senders[2].peers.clone();
     let closing = async move { carrier.close().await };
     world.sim.block_on(&world.hosts[0], closing);
+
     assert_eq!(
         send(&senders[5], (1, 2), TrafficClass::Bulk, 7, 10),
         SendOutcome::Queued
@@ -129,6 +140,7 @@ fn each_sender_has_its_share_of_a_carriers_queue() {
     world.options.queue_bytes_max = 100_000;
     let senders = start(&world, 0);
     let receivers = start(&world, 1);
+
     for sender in &senders {
         for number in 0..3 {
             assert_eq!(
@@ -137,9 +149,11 @@ fn each_sender_has_its_share_of_a_carriers_queue() {
             );
         }
     }
+
     // The carrier doesn't run meanwhile, as if it hung.
     let more = (0..100).map(|_| send(&senders[0], (1, 3), TrafficClass::Bulk, 0, 30_000));
     assert_eq!(more.filter(|sent| *sent == SendOutcome::Queued).count(), 23);
+
     world.sim.run_for(SECOND);
     assert_eq!(receivers[2].take_frames().len(), 3 * senders.len());
 }
@@ -151,6 +165,7 @@ fn the_first_frame_for_a_node_that_is_back_arrives_although_its_carrier_failed_b
     let world = World::new(5, 2);
     let senders = start(&world, 0);
     let sender = &senders[5];
+
     assert_eq!(
         send(sender, (1, 2), TrafficClass::Urgent, 1, 10),
         SendOutcome::Queued
@@ -159,6 +174,7 @@ fn the_first_frame_for_a_node_that_is_back_arrives_although_its_carrier_failed_b
         senders[2].peers.has_connect_failed(NodeId(1))
     });
     world.sim.run_for(10 * SECOND);
+
     let receivers = start(&world, 1);
     assert_eq!(
         send(&receivers[0], (0, 5), TrafficClass::Urgent, 2, 10),
@@ -167,6 +183,7 @@ fn the_first_frame_for_a_node_that_is_back_arrives_although_its_carrier_failed_b
     world.run_until(SECOND, || {
         sender.reachability(1) == Some(PeerReachability::Connected)
     });
+
     assert_eq!(
         send(sender, (1, 2), TrafficClass::Urgent, 3, 10),
         SendOutcome::Queued

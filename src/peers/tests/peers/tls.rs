@@ -69,6 +69,7 @@ fn introduction(members: &[i32]) -> Introduction {
         )
     };
     let members: Vec<String> = members.iter().map(member).collect();
+
     let text = format!(
         r#"{{"incarnation":100,"name":"a","join":[],"cores":1,"versions":{{"start":1,"end":1}},
         "founded":{{"cluster":{:?},"members":[{}],"next_replica":3}}}}"#,
@@ -132,12 +133,14 @@ fn only_the_certificate_of_this_very_member_gets_frames_through() {
             Some(&issuer.tls(&world, member(0), PeerTlsStage::Require)),
         );
         first.peers.set_introduction(introduction(&[0, 1, 2]));
+
         // Node 1 always trusts the cluster, so any refusal is node 0's.
         let presented = holder.map(|holder| {
             let identity = if is_trusted { &issuer } else { &foreign }.issue(&world, holder, HOUR);
             MutualTls::new(issuer.0.anchor(), &identity, PeerTlsStage::Require)
         });
         let second = start(&world, 1, presented.as_ref());
+
         let case = format!("{holder:?} {is_trusted}");
         assert_eq!(
             exchange_frames(&world, [&first, &second]),
@@ -159,10 +162,12 @@ fn without_a_certificate_only_a_request_is_answered() {
     });
     let first = start(&world, 0, Some(&tls));
     first.peers.set_introduction(introduction(&[0, 1]));
+
     assert_eq!(
         query_node(&world, None),
         Some(Err(PeerRefusal::TlsRequired))
     );
+
     let rt = world.hosts[1].runtime(CoreId(0));
     let connector = Connector::from_config(key_holder_client_config(
         vec![issuer.0.anchor().fingerprint()],
@@ -171,12 +176,16 @@ fn without_a_certificate_only_a_request_is_answered() {
     world.sim.block_on(&world.hosts[1], async move {
         let plain = async || rt.connect(location_of(NodeId(0)).address).await.unwrap();
         let secure = async || dial_tls(&rt, &connector, plain().await).await.unwrap();
+
         let reply = request(&secure().await, b"abc").await.unwrap();
         assert_eq!(reply, Ok(b"Other 3".to_vec()));
+
         let reply = request(&plain().await, b"").await.unwrap();
         assert_eq!(reply, Err(PeerRefusal::TlsRequired));
+
         let long = request(&secure().await, &[0; 2000]).await;
         assert!(!matches!(long, Ok(Ok(_))));
+
         let query = IdentityQuery::new([3; 16], local_node(1, 0).secret);
         let response = send_identity_query(&secure().await, &query, None)
             .await
@@ -195,6 +204,7 @@ fn a_node_cannot_answer_as_another_member() {
         Some(&issuer.tls(&world, member(2), PeerTlsStage::Require)),
     );
     first.peers.set_introduction(introduction(&[0, 1]));
+
     let requester = issuer.tls(&world, member(1), PeerTlsStage::Require);
     assert_eq!(
         query_node(&world, Some(requester)),
@@ -214,10 +224,13 @@ fn a_removed_node_is_cut_off_and_can_still_learn_why() {
     let registry = MemberRegistry::default();
     cores[0].peers.set_registry(&registry);
     registry.set_introduction(introduction(&[0, 1]));
+
     assert_eq!(exchange_frames(&world, cores.each_ref()), [true; 2]);
+
     registry.set_introduction(introduction(&[0]));
     world.run_until(SECOND, || !registry.is_connected(NodeId(1)));
     assert_eq!(exchange_frames(&world, cores.each_ref()), [false; 2]);
+
     let response = query_node(&world, Some(tls[1].clone())).unwrap().unwrap();
     assert_eq!(response.membership.unwrap().members.len(), 1);
 }
@@ -267,6 +280,7 @@ fn tls_is_turned_on_without_a_lost_node_or_frame() {
             start(&world, 0, Some(&tls[0])),
             start(&world, 1, Some(&tls[1])),
         ];
+
         let mut sent = 0;
         for stage in [
             PeerTlsStage::Accept,
@@ -283,6 +297,7 @@ fn tls_is_turned_on_without_a_lost_node_or_frame() {
                 );
             }
         }
+
         check_undisturbed(&world, &cores, sent);
     }
 }
@@ -293,9 +308,11 @@ fn a_node_with_a_certificate_talks_to_one_without_until_it_requires_tls() {
     let tls = TestIssuer::new(&world).tls(&world, member(0), PeerTlsStage::Accept);
     let cores = [start(&world, 0, Some(&tls)), start(&world, 1, None)];
     assert_eq!(exchange_frames(&world, cores.each_ref()), [true; 2]);
+
     tls.advance(PeerTlsStage::Dial);
     assert_eq!(exchange_frames(&world, cores.each_ref()), [true; 2]);
     assert_eq!(tls.plain_links(), 1, "so it doesn't confirm the stage");
+
     tls.advance(PeerTlsStage::Require);
     world.run_until(SECOND, || {
         cores[0].reachability(1) == Some(PeerReachability::Lost)
@@ -319,12 +336,15 @@ fn connections_outlive_their_certificates_and_new_ones_need_renewed_ones() {
         start(&world, 0, Some(&tls[0])),
         start(&world, 1, Some(&tls[1])),
     ];
+
     let sent = keep_sending(&world, &cores, 0, SECOND);
     tls[0].set_identity(&issue(0, HOUR));
     let sent = keep_sending(&world, &cores, sent, SECOND * 3);
     check_undisturbed(&world, &cores, sent);
+
     world.sim.reset_streams(0, 1);
     assert_eq!(exchange_frames(&world, cores.each_ref()), [false; 2]);
+
     tls[1].set_identity(&issue(1, HOUR));
     assert_eq!(exchange_frames(&world, cores.each_ref()), [true; 2]);
 }

@@ -107,6 +107,7 @@ impl World {
             rt: rt.clone(),
             log: log.clone(),
         };
+
         let mut listen = address(local.node);
         listen.set_port(listen.port() + local.core.0);
         let node = local.node;
@@ -115,11 +116,13 @@ impl World {
             .sim
             .block_on(&self.hosts[index(node)], opening)
             .unwrap();
+
         for other in (0..self.hosts.len() as i32).map(NodeId) {
             if other != node {
                 peers.set_location(other, location_of(other));
             }
         }
+
         TestCore {
             peers,
             log,

@@ -57,6 +57,7 @@ fn golden_builder() -> BatchBuilder {
 #[test]
 fn golden_bytes() {
     assert_eq!(golden_builder().finish()[..], GOLDEN);
+
     let header = verify_batch(&GOLDEN).expect("the golden batch is valid");
     assert_eq!(header.batch_bytes as usize, GOLDEN.len());
     assert_eq!(header.producer_id, ProducerId(7));
@@ -82,6 +83,7 @@ fn assert_refused(kind: ErrorKind, policy: &ValidationPolicy, change: impl FnOnc
         let crc = crc32c(&batch[21..]);
         batch[17..21].copy_from_slice(&crc.to_be_bytes());
     }
+
     assert_eq!(
         validate_produced_batch(&batch, policy).map_err(|error| error.kind),
         Err(kind)
@@ -92,6 +94,7 @@ fn assert_refused(kind: ErrorKind, policy: &ValidationPolicy, change: impl FnOnc
 fn each_rule_has_its_refusal() {
     let policy = ValidationPolicy::default();
     assert!(validate_produced_batch(&GOLDEN, &policy).is_ok());
+
     assert_refused(ErrorKind::Truncated, &policy, |batch| batch.truncate(60));
     assert_refused(ErrorKind::Truncated, &policy, |batch| batch.truncate(76));
     assert_refused(ErrorKind::Length, &policy, |batch| batch.push(0));
@@ -99,10 +102,12 @@ fn each_rule_has_its_refusal() {
         batch[8..12].copy_from_slice(&48i32.to_be_bytes())
     });
     assert_refused(ErrorKind::Length, &policy, |batch| batch[8] = 0xff);
+
     assert_refused(ErrorKind::Magic, &policy, |batch| batch[16] = 1);
     assert_refused(ErrorKind::Codec, &policy, |batch| batch[22] = 5);
     assert_refused(ErrorKind::Timestamp, &policy, |batch| batch[22] = 8);
     assert_refused(ErrorKind::Producer, &policy, |batch| batch[22] = 0x20);
+
     assert_refused(ErrorKind::Count, &policy, |batch| batch[26] = 1);
     assert_refused(ErrorKind::Count, &policy, |batch| batch[60] = 2);
     assert_refused(ErrorKind::Count, &policy, |batch| batch[60] = 0);
@@ -112,11 +117,14 @@ fn each_rule_has_its_refusal() {
     assert_refused(ErrorKind::Count, &policy, |batch| {
         batch[..8].copy_from_slice(&i64::MAX.to_be_bytes())
     });
+
     assert_refused(ErrorKind::Producer, &policy, |batch| batch[51] = 0xff);
     assert_refused(ErrorKind::Producer, &policy, |batch| batch[53] = 0xff);
+
     assert_refused(ErrorKind::Length, &policy, |batch| batch[61] = 32);
     assert_refused(ErrorKind::Length, &policy, |batch| batch[65] = 100);
     assert_refused(ErrorKind::Count, &policy, |batch| batch[64] = 2);
+
     let mut flipped = GOLDEN;
     flipped[70] ^= 1;
     assert_eq!(
@@ -149,6 +157,7 @@ fn keys_are_required_inside_compressed_batches_too() {
             .push(timestamp, None, Some(b"v"), &[])
             .expect("fits");
         let batch = builder.finish();
+
         assert!(validate_produced_batch(&batch, &ValidationPolicy::default()).is_ok());
         let error = validate_produced_batch(&batch, &policy).expect_err("a key is missing");
         assert_eq!((error.kind, error.record), (ErrorKind::NullKey, Some(1)));
@@ -176,6 +185,7 @@ fn the_largest_timestamp_is_that_of_the_records() {
             added.expect("fits");
         }
         let good = builder.finish();
+
         let policy = ValidationPolicy {
             check_compressed_records: true,
             ..ValidationPolicy::default()
@@ -185,8 +195,10 @@ fn the_largest_timestamp_is_that_of_the_records() {
             batch[35..43].copy_from_slice(&wrong.to_be_bytes());
             let crc = crc32c(&batch[21..]);
             batch[17..21].copy_from_slice(&crc.to_be_bytes());
+
             let header = validate_produced_batch(&batch, &policy).expect("the records are valid");
             assert_eq!(Some(&header.max_timestamp.0), times.iter().max());
+
             stamp_max_timestamp(&mut batch, header.max_timestamp);
             assert_eq!(batch, good, "{codec}: {wrong}");
         }
@@ -201,6 +213,7 @@ fn stamping_keeps_the_crc_and_append_time_makes_a_new_one() {
     assert_eq!(header.base_offset, Offset(1 << 40));
     assert_eq!(header.next_offset(), Offset((1 << 40) + 1));
     assert_eq!(header.leader_epoch, LeaderEpoch(9));
+
     stamp_append_time(&mut batch, TimestampMs(1234));
     let header = verify_batch(&batch).expect("the CRC is new");
     assert!(header.attributes.is_append_time());
@@ -228,14 +241,17 @@ fn concatenated_batches_end_at_a_partial_one() {
         ));
     }
     let first = BatchHeader::parse(&bytes).expect("valid").batch_bytes as usize;
+
     for cut in [0, 1, 60, first - 1] {
         assert_eq!(iter_batches(&bytes[..cut]).count(), 0);
     }
+
     let cut = bytes.len() - 1;
     let parsed: Result<Vec<_>, _> = iter_batches(&bytes[..cut]).collect();
     let parsed = parsed.expect("no error at a cut");
     assert_eq!(parsed.len(), 2);
     assert_eq!(parsed[0].1, &bytes[..first]);
+
     bytes[first + 16] = 0;
     let kinds: Vec<_> = iter_batches(&bytes)
         .map(|item| item.map_err(|error| error.kind))
@@ -255,12 +271,14 @@ fn lookup_by_time() {
         }
         builder.stamp(Offset(100), LeaderEpoch(0));
         let batch = builder.finish();
+
         let find = |timestamp| {
             first_record_at_or_after(&batch, TimestampMs(timestamp), 1 << 20).expect("valid")
         };
         assert_eq!(find(5), Some((Offset(100), TimestampMs(10))));
         assert_eq!(find(11), Some((Offset(101), TimestampMs(30))));
         assert_eq!(find(31), None);
+
         let highest = max_timestamp_record(&batch, 1 << 20).expect("valid");
         assert_eq!(highest, (Offset(101), TimestampMs(30)));
     }
@@ -273,8 +291,10 @@ fn a_batch_without_records_is_valid_but_no_producer_may_send_it() {
     batch[60] = 0;
     let crc = crc32c(&batch[21..]);
     batch[17..21].copy_from_slice(&crc.to_be_bytes());
+
     assert!(verify_batch(&batch).is_ok());
     assert_eq!(decode_batch(&batch), []);
+
     let refused =
         validate_produced_batch(&batch, &ValidationPolicy::default()).map_err(|error| error.kind);
     assert_eq!(refused, Err(ErrorKind::Count));
@@ -285,6 +305,7 @@ fn a_filler_takes_its_offsets_and_no_producer_may_send_it() {
     for count in [1, 1 << 31] {
         let base = Offset(1_000_000_000_000);
         let batch = corelog_record::filler_batch(base, count);
+
         let header = verify_batch(&batch).unwrap();
         assert!(header.is_filler());
         assert_eq!(batch.len(), BatchHeader::BYTES);

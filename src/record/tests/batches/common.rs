@@ -33,6 +33,7 @@ pub(crate) fn random_records(random: &mut Random) -> Vec<PlainRecord> {
     let count = 1 + random.below(40) as i64;
     let value_bytes_max = [10, 300, 40_000][random.below(3) as usize];
     let base = 1_700_000_000_000 + random.below(1 << 30) as i64;
+
     let record = |offset| PlainRecord {
         offset,
         timestamp: base
@@ -52,6 +53,7 @@ pub(crate) fn random_records(random: &mut Random) -> Vec<PlainRecord> {
             })
             .collect(),
     };
+
     (0..count).map(record).collect()
 }
 
@@ -75,6 +77,7 @@ pub(crate) fn build_batch(records: &[PlainRecord], codec: Codec) -> BytesMut {
             )
             .expect("the record fits");
     }
+
     builder.finish()
 }
 
@@ -91,6 +94,7 @@ pub(crate) fn decode_batch(batch: &[u8]) -> Vec<PlainRecord> {
             .map(|header| (header.key.to_vec(), header.value.map(<[u8]>::to_vec)))
             .collect(),
     };
+
     records
         .iter()
         .map(|record| plain(record.expect("the record is valid")))

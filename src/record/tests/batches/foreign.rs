@@ -39,6 +39,7 @@ fn snappy_of_many_blocks_in_xerials_framing() {
 #[test]
 fn lz4_frames_of_every_kind() {
     use lz4::{BlockMode, BlockSize, ContentChecksum, EncoderBuilder};
+
     let plain = compressible_text(700_000);
     for block_mode in [BlockMode::Linked, BlockMode::Independent] {
         for size in [
@@ -61,6 +62,7 @@ fn lz4_frames_of_every_kind() {
                 std::io::Write::write_all(&mut encoder, &plain).expect("writes");
                 let (compressed, result) = encoder.finish();
                 result.expect("finishes");
+
                 check(Codec::Lz4, &compressed, &plain);
             }
         }
@@ -76,6 +78,7 @@ fn lz4_corruption_is_detected_by_its_checksums() {
         .expect("builds");
     std::io::Write::write_all(&mut encoder, &plain).expect("writes");
     let compressed = encoder.finish().0;
+
     for position in [4, 5, 6, compressed.len() - 1] {
         let mut corrupt = compressed.clone();
         corrupt[position] ^= 0x10;
@@ -102,6 +105,7 @@ fn zstd_with_a_window_of_128_mib_and_no_size() {
         .expect("a window that a stream would allocate");
     std::io::Write::write_all(&mut encoder, &plain).expect("writes");
     let compressed = encoder.finish().expect("finishes");
+
     check(Codec::Zstd, &compressed, &plain);
 }
 

@@ -36,6 +36,7 @@ fn mutate(random: &mut Random, batch: &mut Vec<u8>) {
             _ => batch[position] ^= 1 << random.below(8),
         }
     }
+
     if batch.len() >= BatchHeader::BYTES && random.chance(900) {
         if random.chance(700) {
             let length = i32::try_from(batch.len() - 12).expect("small");
@@ -58,6 +59,7 @@ fn random_batch(random: &mut Random, codec: Codec) -> Vec<u8> {
             }
         }
     }
+
     build_batch(&records, codec).to_vec()
 }
 
@@ -70,6 +72,7 @@ fn mutants(codec: Codec) -> impl FnMut(&mut Random) -> Vec<u8> {
             batch = random_batch(random, codec);
         }
         made += 1;
+
         let mut mutant = batch.clone();
         mutate(random, &mut mutant);
         mutant
@@ -86,6 +89,7 @@ fn run_decoders(batch: &[u8]) {
         decompressed_bytes_max: cap,
         ..ValidationPolicy::default()
     };
+
     let _ = validate_produced_batch(batch, &policy);
     let _ = iter_batches(batch).filter(Result::is_ok).count();
     if let Ok(records) = read_records(batch, cap) {
@@ -109,6 +113,7 @@ fn mutations_neither_panic_nor_take_memory() {
             accepted +=
                 u64::from(validate_produced_batch(batch, &ValidationPolicy::default()).is_ok());
         });
+
         assert!(
             accepted > 0 && accepted < runs,
             "the mutations are of both kinds"
@@ -139,6 +144,7 @@ fn random_bytes_decompress_to_nothing_large() {
             let mut input = compress(codec, &bytes);
             input.truncate(1 + random.below(30) as usize);
             input.append(&mut bytes.clone());
+
             let bound = 4 * input.len() + (64 << 10) + OUTPUT_BYTES_MAX;
             let peak = peak_bytes(|| drop(decompress_capped(codec, &input, OUTPUT_BYTES_MAX)));
             assert!(peak <= bound, "seed {seed}, {codec}: {peak} above {bound}");
@@ -163,6 +169,7 @@ fn bombs_are_refused_before_memory_grows() {
             "{codec}: {} bytes",
             bomb.len()
         );
+
         let cap = 1 << 20;
         let bound = (64 << 10) + cap;
         let peak = peak_bytes(|| {
@@ -183,6 +190,7 @@ fn a_zstd_bomb_without_a_content_size_is_refused() {
         bomb.extend_from_slice(&header.to_le_bytes()[..3]);
         bomb.push(0);
     }
+
     let peak = peak_bytes(|| {
         let refused =
             decompress_capped(Codec::Zstd, &bomb, OUTPUT_BYTES_MAX).map_err(|error| error.kind);
@@ -203,6 +211,7 @@ fn the_cap_is_inclusive() {
             decompress_capped(codec, &compressed, plain.len()),
             Ok(plain.clone())
         );
+
         let refused = decompress_capped(codec, &compressed, plain.len() - 1);
         assert_eq!(
             refused.map_err(|error| error.kind),

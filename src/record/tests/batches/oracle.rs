@@ -45,6 +45,7 @@ fn oracle_encode(records: &[PlainRecord], codec: Codec) -> BytesMut {
             .collect::<IndexMap<_, _>>(),
     };
     let records: Vec<Record> = records.iter().map(convert).collect();
+
     let options = RecordEncodeOptions {
         version: 2,
         compression: compression(codec),
@@ -58,6 +59,7 @@ fn oracle_decode(batch: &[u8]) -> (Compression, Vec<PlainRecord>) {
     let mut bytes = Bytes::copy_from_slice(batch);
     let set = RecordBatchDecoder::decode(&mut bytes).expect("the oracle decodes");
     assert!(bytes.is_empty(), "exactly one batch");
+
     let convert = |record: Record| PlainRecord {
         offset: record.offset,
         timestamp: record.timestamp,
@@ -102,6 +104,7 @@ fn we_read_what_the_oracle_builds() {
             check_compressed_records: true,
             ..ValidationPolicy::default()
         };
+
         let header = validate_produced_batch(&batch, &policy).expect("the batch is valid");
         assert_eq!(header.attributes.codec(), Ok(codec));
         assert_eq!(header.record_count as usize, records.len());
@@ -125,12 +128,14 @@ fn recompression_keeps_the_records() {
     for_each_batch(|codec, records| {
         let mut batch = build_batch(records, Codec::Lz4);
         stamp(&mut batch, Offset(1000), LeaderEpoch(7));
+
         let recompressed = recompress(&batch, codec, 64 << 20).expect("the batch recompresses");
         let header = validate_produced_batch(&recompressed, &ValidationPolicy::default())
             .expect("the result is valid");
         assert_eq!(header.attributes.codec(), Ok(codec));
         assert_eq!(header.base_offset, Offset(1000));
         assert_eq!(header.leader_epoch, LeaderEpoch(7));
+
         let (_, mut read) = oracle_decode(&recompressed);
         read.iter_mut().for_each(|record| record.offset -= 1000);
         assert_eq!(read, records);

@@ -28,6 +28,7 @@ fn consumer_group_partition_metadata() {
         &ConsumerGroupPartitionMetadataKey { group_id: "a" },
         b"\x00\x04\x00\x01a",
     );
+
     check(
         0,
         &ConsumerGroupPartitionMetadataValue {
@@ -58,6 +59,7 @@ fn consumer_group_member_metadata() {
         },
         b"\x00\x05\x00\x01a\x00\x01b",
     );
+
     check(
         0,
         &ConsumerGroupMemberMetadataValue {
@@ -109,6 +111,7 @@ fn consumer_group_target_assignment_member() {
         },
         b"\x00\x07\x00\x01a\x00\x01b",
     );
+
     check(
         0,
         &ConsumerGroupTargetAssignmentMemberValue {
@@ -133,6 +136,7 @@ fn consumer_group_current_member_assignment() {
         },
         b"\x00\x08\x00\x01a\x00\x01b",
     );
+
     check(
         0,
         &ConsumerGroupCurrentMemberAssignmentValue {
@@ -172,6 +176,7 @@ fn consumer_group_assignment_epochs() {
         .into(),
         ..Default::default()
     };
+
     check(
         0,
         &assignment(Some(vec![9])),
@@ -197,6 +202,7 @@ fn consumer_group_regular_expression() {
         },
         b"\x00\x10\x00\x01a\x00\x01b",
     );
+
     check(
         0,
         &ConsumerGroupRegularExpressionValue {

@@ -13,6 +13,7 @@ fn share_group_member_metadata() {
         },
         b"\x00\x0a\x00\x01a\x00\x01b",
     );
+
     check(
         0,
         &ShareGroupMemberMetadataValue {
@@ -68,6 +69,7 @@ fn share_group_target_assignment_member() {
         },
         b"\x00\x0d\x00\x01a\x00\x01b",
     );
+
     check(
         0,
         &ShareGroupTargetAssignmentMemberValue {
@@ -92,6 +94,7 @@ fn share_group_current_member_assignment() {
         },
         b"\x00\x0e\x00\x01a\x00\x01b",
     );
+
     check(
         0,
         &ShareGroupCurrentMemberAssignmentValue {
@@ -116,6 +119,7 @@ fn share_group_state_partition_metadata() {
         &ShareGroupStatePartitionMetadataKey { group_id: "a" },
         b"\x00\x0f\x00\x01a",
     );
+
     check(
         0,
         &ShareGroupStatePartitionMetadataValue {
@@ -157,6 +161,7 @@ fn share_snapshot() {
         b"\x00\x00\x00\x01a\x01\x01\x01\x01\x01\x01\x01\x01\x02\x02\x02\x02\x02\x02\x02\
               \x02\x00\x00\x00\x03",
     );
+
     check(
         0,
         &ShareSnapshotValue {
@@ -194,6 +199,7 @@ fn share_update() {
         b"\x00\x01\x00\x01a\x01\x01\x01\x01\x01\x01\x01\x01\x02\x02\x02\x02\x02\x02\x02\
               \x02\x00\x00\x00\x03",
     );
+
     check(
         0,
         &ShareUpdateValue {

@@ -12,6 +12,7 @@ fn streams_group_metadata() {
         &StreamsGroupMetadataKey { group_id: "a" },
         b"\x00\x11\x00\x01a",
     );
+
     let value = StreamsGroupMetadataValue {
         epoch: 1,
         metadata_hash: 2,
@@ -35,6 +36,7 @@ fn streams_group_member_metadata() {
         member_id: "b",
     };
     check(19, &key, b"\x00\x13\x00\x01a\x00\x01b");
+
     let value = StreamsGroupMemberMetadataValue {
         instance_id: Some("i"),
         rack_id: Some("r"),
@@ -58,6 +60,7 @@ fn streams_group_member_metadata() {
 fn streams_group_target_assignment() {
     let key = StreamsGroupTargetAssignmentMetadataKey { group_id: "a" };
     check(20, &key, b"\x00\x14\x00\x01a");
+
     let value = StreamsGroupTargetAssignmentMetadataValue {
         assignment_epoch: 1,
         assignment_timestamp: 2,
@@ -67,11 +70,13 @@ fn streams_group_target_assignment() {
         &value,
         b"\x00\x00\x00\x00\x00\x01\x01\x00\x08\x00\x00\x00\x00\x00\x00\x00\x02",
     );
+
     let key = StreamsGroupTargetAssignmentMemberKey {
         group_id: "a",
         member_id: "b",
     };
     check(21, &key, b"\x00\x15\x00\x01a\x00\x01b");
+
     let tasks = |partition: i32| -> Array<'static, StreamsTaskIds<'static>> {
         let ids = StreamsTaskIds {
             subtopology_id: "s",
@@ -99,6 +104,7 @@ fn streams_group_current_member_assignment() {
         member_id: "b",
     };
     check(22, &key, b"\x00\x16\x00\x01a\x00\x01b");
+
     let tasks = |partition: i32, epochs: &[i32]| -> Array<'static, HeldStreamsTaskIds<'static>> {
         let ids = HeldStreamsTaskIds {
             subtopology_id: "s",
@@ -135,6 +141,7 @@ fn streams_group_topology() {
         &StreamsGroupTopologyKey { group_id: "a" },
         b"\x00\x17\x00\x01a",
     );
+
     let value = StreamsGroupTopologyValue {
         epoch: 4,
         subtopologies: vec![subtopology()].into(),

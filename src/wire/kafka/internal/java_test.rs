@@ -31,6 +31,7 @@ fn offset_commit() {
         },
         b"\x00\x01\x00\x01a\x00\x01b\x00\x00\x00\x03",
     );
+
     check(
         1,
         &OffsetCommitValue {
@@ -43,6 +44,7 @@ fn offset_commit() {
         b"\x00\x01\x00\x00\x00\x00\x00\x00\x00\x01\x00\x01b\x00\x00\x00\x00\x00\x00\x00\
               \x03\x00\x00\x00\x00\x00\x00\x00\x04",
     );
+
     check(
         3,
         &OffsetCommitValue {
@@ -55,6 +57,7 @@ fn offset_commit() {
         b"\x00\x03\x00\x00\x00\x00\x00\x00\x00\x01\x00\x00\x00\x02\x00\x01c\x00\x00\x00\
               \x00\x00\x00\x00\x04",
     );
+
     check(
         4,
         &OffsetCommitValue {
@@ -74,6 +77,7 @@ fn offset_commit() {
 #[test]
 fn group_metadata_1() {
     check(2, &GroupMetadataKey { group: "a" }, b"\x00\x02\x00\x01a");
+
     check(
         1,
         &GroupMetadataValue {
@@ -120,6 +124,7 @@ fn group_metadata_3_and_4() {
         }]
         .into(),
     };
+
     check(
         3,
         &value,
@@ -144,6 +149,7 @@ fn transaction_log() {
         },
         b"\x00\x00\x00\x01a",
     );
+
     check(
         0,
         &TransactionLogValue {
@@ -166,6 +172,7 @@ fn transaction_log() {
               \x01\x00\x01e\x00\x00\x00\x02\x00\x00\x00\x06\x00\x00\x00\x07\x00\x00\x00\x00\
               \x00\x00\x00\x08\x00\x00\x00\x00\x00\x00\x00\x09",
     );
+
     check(
         1,
         &TransactionLogValue {
@@ -202,6 +209,7 @@ fn keys_by_their_type() {
         topic: "b",
         partition: 3,
     };
+
     // Type 0 is what old brokers wrote, in the same layout.
     for prefix in [0, 1] {
         let bytes = [&[0, prefix][..], b"\x00\x01a\x00\x01b\x00\x00\x00\x03"].concat();
@@ -212,6 +220,7 @@ fn keys_by_their_type() {
         key.encode().expect("the message can be encoded")[..2],
         [0, 1]
     );
+
     assert_eq!(
         OffsetsKey::decode(b"\x00\x02\x00\x01g"),
         Ok(OffsetsKey::GroupMetadata(GroupMetadataKey { group: "g" }))
@@ -220,6 +229,7 @@ fn keys_by_their_type() {
         OffsetsKey::decode(b"\x00\x12\x00\x01g"),
         Ok(OffsetsKey::Unknown(18))
     );
+
     let error = |bytes| OffsetsKey::decode(bytes).expect_err("it is refused");
     assert_eq!(error(b"\x00").kind, ErrorKind::Truncated);
     let truncated = error(b"\x00\x02\x00\x02g");
@@ -236,12 +246,14 @@ fn versions() {
         (newer.kind, newer.message),
         (ErrorKind::Version, "OffsetCommitValue")
     );
+
     let value = OffsetCommitValue::default();
     assert!(value.encode(4).is_ok());
     assert_eq!(
         value.encode(5).expect_err("it is refused").kind,
         ErrorKind::Version
     );
+
     // A member may send a newer version, of which the known fields are decoded.
     let version_7 = b"\x00\x07\x00\x00\x00\x01\x00\x01t\xff\xff\xff\xff\x00\x00\x00\x00\
         \x00\x00\x00\x05\xff\xff and more";

@@ -41,6 +41,7 @@ pub(super) fn encode<'a, T: Stored<'a>>(value: &T, prefix: i16) -> Result<Bytes,
         _ => encoder.fail(ErrorKind::Version),
     }
     encoder.name_error(T::NAME);
+
     let mut parts = encoder.finish()?;
     assert_eq!(parts.len(), 1, "keys and values have no records field");
     Ok(parts.swap_remove(0))

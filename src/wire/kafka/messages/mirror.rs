@@ -319,6 +319,7 @@ impl<'a> MirrorPartitionResult<'a> {
     pub fn from_status(status: &'a MirrorPartitionStatus) -> Self {
         let report = status.report.as_ref();
         let detail = status.detail.as_ref();
+
         Self {
             error_code: ErrorCode::NONE,
             error_message: None,
@@ -352,6 +353,7 @@ impl<'a> MirrorPartitionResult<'a> {
             None => None,
         };
         let detail = self.detail.map(Bytes::copy_from_slice);
+
         Some(MirrorPartitionStatus {
             role: MirrorRole::from_number(self.role.cast_unsigned())?,
             generation: self.generation,

@@ -125,6 +125,7 @@ impl<'a> PairChangeData<'a> {
             topic,
             ..Default::default()
         };
+
         match change {
             PairChange::SetPattern(pattern, unmirrored) => pattern_change(
                 KIND_SET_PATTERN,
@@ -153,6 +154,7 @@ impl<'a> PairChangeData<'a> {
     pub fn to_change(&self) -> Option<PairChange> {
         let topic = self.topic.to_owned();
         let (pattern, unmirrored) = self.pattern.to_pattern();
+
         Some(match self.kind {
             KIND_SET_PATTERN => PairChange::SetPattern(pattern, unmirrored),
             KIND_REMOVE_PATTERN => PairChange::RemovePattern(pattern),
