@@ -412,6 +412,7 @@ fn what_a_newer_version_wrote_is_refused_with_what_to_do() {
     let refused = |bytes: &[u8]| decode(bytes).unwrap_err().message;
     for record in samples() {
         let mut bytes = encode(&[record]).to_vec();
+        // Byte 10 is the low byte of the first record's version.
         bytes[10] = 99;
         let message = refused(&bytes);
         assert!(message.contains("newer version of corelog"), "{message}");

@@ -313,6 +313,8 @@ impl TryFrom<AclV1> for Acl {
 impl From<&QuotaEntity> for QuotaEntityV1 {
     fn from(entity: &QuotaEntity) -> Self {
         let name = |name: &QuotaName| name.as_str().map(str::to_owned);
+        // The stored format has no field for an address. An empty user name marks an entity whose
+        // `client_id` holds one.
         if let Some(ip) = &entity.ip {
             return Self {
                 user: Some(Some(String::new())),

@@ -297,6 +297,7 @@ async fn reserve_memory(
         return FrameReservation::new(credit);
     }
 
+    // Nothing is read during the wait, so the peer's silence must not close the connection.
     liveness.set_paused(true);
     let credit = memory.take(bytes).await;
     liveness.set_paused(false);

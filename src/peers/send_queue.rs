@@ -112,6 +112,7 @@ impl SendQueue {
                 .iter()
                 .for_each(|part| self.scratch.put_slice(part));
         } else {
+            // The header is in the scratch buffer, and must precede the payload's parts.
             self.flush_scratch(parts);
             parts.extend(frame.parts.into_parts());
         }

@@ -41,6 +41,7 @@ impl AbortedFilter {
             self.upcoming.pop();
         }
 
+        // The key of a control record has two bytes of version, and then two bytes of type.
         if control_key.and_then(|key| key.get(2..4)) == Some(&ABORT_TYPE) {
             self.aborting_producers.remove(&header.producer_id);
         }

@@ -56,6 +56,7 @@ pub(crate) fn decompress(bytes: &[u8], bytes_max: usize) -> Result<Vec<u8>, Erro
                 ));
             }
             Err(_) if capacity >= bytes_max => return Err(too_large()),
+            // The output didn't fit, so decompress again from the start into a larger buffer.
             Err(_) => capacity = next_capacity(capacity, bytes_max),
         }
     }

@@ -181,6 +181,7 @@ where
         start_senders.push(start_sender);
     }
 
+    // The reports end only when all senders are dropped, including this one.
     drop(report);
     let outcome: io::Result<Vec<()>> = reports.iter().collect();
     match outcome {
@@ -194,6 +195,7 @@ where
             })
         }
         Err(error) => {
+            // Without their start signal, the waiting cores exit.
             drop(start_senders);
             CoreThreads {
                 threads,

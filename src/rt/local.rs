@@ -193,6 +193,7 @@ impl Notify {
     pub fn notified(&self) -> impl Future<Output = ()> + 'static {
         let state = self.0.clone();
         poll_fn(move |cx| {
+            // The old waker is dropped outside the borrow, because that may run code.
             let mut old_waker = None;
             state.with(|state| {
                 if std::mem::take(&mut state.is_notified) {

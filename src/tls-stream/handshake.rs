@@ -38,6 +38,7 @@ pub(crate) async fn server_handshake<H: HandshakeHost, S: Stream>(
         // Wait for a record before creating the TLS state, so that a silent client stays cheap.
         receive_record(&stream, &mut incoming).await?;
         if let Err(error) = complete_record_bytes(&incoming) {
+            // The connection fails whether or not the alert arrives.
             drop(stream.send(vec![Bytes::from_static(NOT_TLS_ALERT)]).await);
             return Err(to_io_error(error));
         }

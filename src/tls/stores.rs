@@ -175,6 +175,7 @@ fn read_file(path: &Path) -> Result<Vec<u8>, Error> {
     }
 
     let mut bytes = Vec::new();
+    // Read one byte beyond the limit, to detect a file that exceeds it.
     let read =
         File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
     read.map_err(|error| Error::unreadable(path, error))?;

@@ -80,6 +80,7 @@ impl MetadataImage {
     pub(super) fn recompute_settings(&mut self) {
         self.settings = BrokerSettings::resolve(&self.layers());
 
+        // The topics are taken out for the loop, because `layers` borrows the whole image.
         let mut topics = std::mem::take(&mut self.topics);
         for topic in topics.values_mut() {
             let settings = TopicSettings::resolve(&topic.configs, &self.layers());

@@ -92,6 +92,7 @@ impl MetadataImage {
         for topic in &snapshot.topics {
             image.insert_topic(topic);
         }
+        // The returned changes are ignored, because a snapshot counts as a change of everything.
         for (topic, target) in &snapshot.mirrors {
             let _ = image.set_mirror(*topic, target);
         }

@@ -212,6 +212,7 @@ pub fn plan_register_node(
         ));
     }
 
+    // A registration that predates incarnations has 0, and matches any data directory.
     let has_other_dir = |registered: &NodeRegistration| {
         let old = registered.incarnation;
         let new = node.incarnation;

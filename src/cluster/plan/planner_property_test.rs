@@ -52,6 +52,7 @@ fn the_planner_ends_keeps_higher_goals_and_reaches_what_it_can() {
         balanced += case.balancing_moves;
     }
 
+    // The histories must cause enough balancing, or the checks above would prove little.
     assert!(balanced > 5 * SEEDS as usize, "{balanced} moves");
 }
 

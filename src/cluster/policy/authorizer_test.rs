@@ -192,6 +192,7 @@ fn the_index_decides_as_a_search_through_all_acls() {
         }
     }
 
+    // The random ACLs must allow enough requests, or the comparison would only cover denials.
     assert!(allowed > 1000, "{allowed}");
 }
 

@@ -93,6 +93,7 @@ impl SecurityPolicy {
         let mut policy = Self::default();
         changes.iter().for_each(|change| policy.apply(change));
 
+        // Applying the changes has counted the revisions from 0, so put the stored ones back.
         let [users, acls, quotas, entries] = revisions;
         Arc::make_mut(&mut policy.users).revision = users;
         Arc::make_mut(&mut policy.acls).revision = acls;

@@ -195,6 +195,7 @@ pub(crate) fn shutdown_drops_every_task<H: Harness>(harness: &H) {
         }
     });
 
+    // Each of the two cores has spawned 50 times three tasks, and the last one.
     assert_eq!(dropped.count(), 2 * 151);
 }
 
@@ -250,6 +251,7 @@ pub(crate) fn shutdown_outlives_destructors_that_spawn_and_wake<H: Harness>(harn
         }
     });
 
+    // Each round counts the waiting task, the destructor, and the task that the destructor spawns.
     assert_eq!(dropped.count(), 3 * 20);
 }
 

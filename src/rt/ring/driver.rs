@@ -218,6 +218,7 @@ impl RingDriver {
 
         if single.pending_completions > 0 {
             let old_waker = register_waker(&mut single.waker, cx);
+            // Release the state first, because dropping a waker may run code.
             drop(state);
             drop(old_waker);
             return Poll::Pending;
@@ -254,6 +255,7 @@ impl RingDriver {
             None
         };
 
+        // Release the state first, because dropping a waker or a slot may run code.
         drop(state);
         drop((waker, finished_slot));
     }

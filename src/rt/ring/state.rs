@@ -240,6 +240,7 @@ impl RingState {
         };
 
         let Some(ring) = &mut self.ring else { return };
+        // Submit the queued entries, to make space for this chain.
         if self.backlog.is_empty() && free_entries(ring) < chain.queue_slots() {
             self.enter(None);
         }

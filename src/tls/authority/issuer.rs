@@ -130,6 +130,7 @@ impl CertificateAuthority {
         let key_pair = KeyPair::try_from(&key)
             .map_err(|error| Error::invalid_format(format!("holds no usable key ({error})")))?;
 
+        // The result is dropped: building it checks that the key belongs to the certificate.
         KeyWithChain::from_der(vec![anchor.certificate().clone()], key).map_err(|_| {
             Error::new(
                 ErrorKind::KeyMismatch,
