@@ -41,9 +41,11 @@ impl CatchUpReads {
             }
             return false;
         }
+
         if self.0.len() == READS_MAX {
             return false;
         }
+
         let waiters = vec![waiter];
         self.0.push(CatchUpRead { from, waiters });
         true
@@ -69,6 +71,7 @@ impl GroupEngine {
     pub(crate) fn are_in_flight(&self, entries: &Range<LogIndex>) -> bool {
         let first = entries.start.0;
         let end = entries.end.0;
+
         // A follower with a full disk may never get the entries, and its metadata must not wait
         // behind them.
         let mut reachable = self

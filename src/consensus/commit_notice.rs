@@ -28,6 +28,7 @@ impl GroupEngine {
         if self.commit_notice.0.is_some() || self.members.is_sole_member() || !self.is_leader() {
             return;
         }
+
         let committed = self.raw_node.raft.raft_log.committed;
         if self
             .members
@@ -47,22 +48,26 @@ impl GroupEngine {
         if !self.is_leader() {
             return;
         }
+
         let outdated = self
             .members
             .others()
             .filter(|peer| peer.commit_sent < committed);
         let outdated: Vec<u64> = outdated.map(|peer| peer.member.id).collect();
+
         for id in outdated {
             let raft = &mut self.raw_node.raft;
             let progress = raft.prs().get(id);
             if progress.is_some_and(|progress| progress.state == ProgressState::Replicate) {
                 raft.send_append(id);
             }
+
             let latest_commit = raft.raft_log.committed;
             if let Some(peer) = self.members.get_mut(id) {
                 peer.commit_sent = latest_commit;
             }
         }
+
         // The commit index may have advanced again for the followers that were skipped.
         self.schedule_commit_notice(now);
     }

@@ -58,6 +58,7 @@ impl Configuration {
                 members.push(*member);
             }
         }
+
         members
     }
 
@@ -110,6 +111,7 @@ impl Configuration {
                 voter.id == id && loss_of(voter).is_some_and(|loss| !loss.includes_votes())
             })
         };
+
         voters().all(|voter| loss_of(voter).is_some()) && self.intersects_every_quorum(has_state)
     }
 
@@ -129,16 +131,19 @@ impl Configuration {
         let lists = [&self.voters, &self.outgoing_voters, &self.learners];
         let count: usize = lists.iter().map(|list| list.len()).sum();
         let mut bytes = BytesMut::with_capacity(HEADER_BYTES + MEMBER_BYTES * count);
+
         bytes.put_u8(VERSION);
         for list in lists {
             bytes.put_u8(u8::try_from(list.len()).expect("the size of a target is checked"));
         }
         bytes.put_u32_le(self.epoch);
         bytes.put_u32_le(u32::from(self.is_final));
+
         for member in lists.into_iter().flatten() {
             bytes.put_u64_le(member.id);
             bytes.put_i32_le(member.node.0);
         }
+
         bytes.freeze()
     }
 
@@ -154,11 +159,13 @@ impl Configuration {
         };
         let (epoch, mut final_bytes) = numbers.split_at(size_of::<u32>());
         let is_final = final_bytes.get_u32_le();
+
         let counts = [*voters, *outgoing, *learners].map(usize::from);
         let members_bytes = counts.iter().sum::<usize>() * MEMBER_BYTES;
         if *version != VERSION || rest.len() != members_bytes || *voters == 0 || is_final > 1 {
             return Err(malformed());
         }
+
         let mut read_members = |count| -> Vec<RaftMember> {
             let member = |_| RaftMember {
                 id: rest.get_u64_le(),
@@ -173,6 +180,7 @@ impl Configuration {
             epoch: u32::from_le_bytes(epoch.try_into().map_err(|_| malformed())?),
             is_final: is_final == 1,
         };
+
         configuration.validate()?;
         Ok(configuration)
     }
@@ -188,6 +196,7 @@ impl Configuration {
             };
             list.iter().enumerate().any(is_duplicate)
         };
+
         let members = self.members();
         let lists = [
             &self.voters,
@@ -199,6 +208,7 @@ impl Configuration {
             .learners
             .iter()
             .any(|other| self.voters.contains(other));
+
         if self.voters.is_empty()
             || learns_and_votes
             || members.iter().any(|member| member.id == 0)
@@ -206,6 +216,7 @@ impl Configuration {
         {
             return Err(format!("invalid Raft configuration: {self:?}"));
         }
+
         Ok(())
     }
 }
@@ -231,14 +242,17 @@ mod tests {
             epoch: 7,
             is_final: true,
         };
+
         let bytes = configuration.encode();
         assert_eq!(bytes[..12], [1, 3, 3, 2, 7, 0, 0, 0, 1, 0, 0, 0]);
         assert_eq!(bytes[12..24], [3, 0, 0, 0, 0, 0, 0, 0, 30, 0, 0, 0]);
         assert_eq!(Configuration::decode(&bytes), Ok(configuration.clone()));
         assert_eq!(configuration.members(), members(&[3, 1, 4, 2, 9]));
+
         for end in 0..bytes.len() {
             assert!(Configuration::decode(&bytes[..end]).is_err());
         }
+
         let invalid = |voters: &[u64], learners: &[u64]| Configuration {
             voters: members(voters),
             learners: members(learners),
@@ -276,6 +290,7 @@ mod tests {
             };
             assert_eq!(configuration.can_elect(loss_of), expected, "{states}");
         };
+
         let ids = [1, 2, 3, 4, 5];
         for states in ["s", "sl", "ul", "ss-", "ssl", "uuu", "uul", "ssll", "sssll"] {
             check(&ids[..states.len()], &[], states, true);
@@ -285,6 +300,7 @@ mod tests {
         ] {
             check(&ids[..states.len()], &[], states, false);
         }
+
         check(&[3, 4, 5], &[1, 2, 3], "-sss-", true);
         check(&[3, 4, 5], &[1, 2, 3], "--sss", false);
         check(&[3, 4, 5], &[1, 2, 3], "llsss", false);

@@ -89,9 +89,11 @@ impl GroupEngine {
         // A running candidacy keeps its term, because its votes count only for that term.
         let is_new_candidate =
             raft.state == raft::StateRole::Candidate && raft.term != previous_term;
+
         if self.contradiction.may_be_outdated && is_new_candidate {
             raft.term = TERM_MAX.min(raft.term + random.below(SKIPPED_TERMS_MAX));
             let term = raft.term;
+
             // raft-rs has already queued the vote requests, with the term from before the skip.
             let requests = raft
                 .msgs
@@ -115,13 +117,16 @@ impl GroupEngine {
         if !self.raw_node.raft.promotable() {
             return self.start_recovery(StateLoss::Everything, reason, out);
         }
+
         let guard = &mut self.contradiction;
         if guard.refused_leaders.len() == REFUSED_LEADERS_MAX {
             guard.refused_leaders.remove(0);
         }
         guard.refused_leaders.push(leader);
+
         let raft = &mut self.raw_node.raft;
         raft.become_follower(raft.term.max(term), raft::INVALID_ID);
+
         let group = self.group;
         out.push(ConsensusOutput::Contradicted { group, reason });
     }

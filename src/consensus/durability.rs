@@ -95,14 +95,17 @@ impl GroupEngine {
                 awaits_only_entries = is_state_durable;
                 break;
             }
+
             if let Some(first) = self.durable.unflushed.pop_front() {
                 last_completed = Some(first.ready_number);
                 self.send(first.messages, out);
             }
         }
+
         if let Some(number) = last_completed {
             self.raw_node.on_persist_ready(number);
         }
+
         // Report partial progress too. The entries of one `Ready` may become durable one by one,
         // and the log may hold back the later ones until the earlier ones commit.
         if awaits_only_entries && let Some(term) = self.raw_node.store().term_at(self.durable.index)

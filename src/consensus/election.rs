@@ -128,11 +128,13 @@ impl GroupEngine {
         let Some(mut campaign) = self.election.early_campaign.take() else {
             return Ok(());
         };
+
         if self.raw_node.raft.leader_id != INVALID_ID
             || campaign.backoff > campaign.allow_for_votes(CAMPAIGN_BACKOFF_MAX)
         {
             return Ok(());
         }
+
         if campaign.yields_to_preferred
             && !self.is_flushed()
             && campaign.flush_backoff <= CANDIDATE_GRACE
@@ -144,6 +146,7 @@ impl GroupEngine {
             self.election.early_campaign = Some(campaign);
             return Ok(());
         }
+
         // A pre-candidate can simply retry, but a candidate waits, because votes may be in flight.
         // The exception is a split vote: two candidates have voted for themselves and reject each
         // other, so one of them must start over.
@@ -156,6 +159,7 @@ impl GroupEngine {
                 .campaign()
                 .map_err(|error| error.to_string())?;
         }
+
         if !self.is_leader() {
             // Stagger the retries by preference, so that candidates don't collide again.
             campaign.next_attempt_at =
@@ -163,6 +167,7 @@ impl GroupEngine {
             campaign.backoff *= 2;
             self.election.early_campaign = Some(campaign);
         }
+
         Ok(())
     }
 
@@ -200,9 +205,11 @@ impl GroupEngine {
         if !self.raw_node.raft.promotable() {
             return Ok(());
         }
+
         let rank = self.preference_rank(Some(node));
         let round = VOTE_ROUND_PER_GROUP.saturating_mul(group_count);
         let round = round.clamp(VOTE_ROUND_MIN, VOTE_ROUND_MAX);
+
         // Two remaining voters cannot split the vote: see `yield_to`. So the second one doesn't
         // wait for a round of many groups. It may have ignored the first one's request, if that
         // arrived before the loss of the leader was detected.
@@ -213,6 +220,7 @@ impl GroupEngine {
         } else {
             round
         };
+
         self.election.early_campaign = Some(EarlyCampaign {
             yields_to_preferred: true,
             ..EarlyCampaign::new(now + delay * rank, round)
@@ -268,6 +276,7 @@ impl GroupEngine {
         let is_preferred = ids
             .take_while(|id| *id != raft.id)
             .any(|id| id == candidate);
+
         if is_preferred && raft.state == StateRole::PreCandidate {
             raft.become_follower(raft.term, INVALID_ID);
         }
@@ -284,11 +293,13 @@ impl GroupEngine {
                 }
             }
         }
+
         let tracker = self.raw_node.raft.mut_prs();
         for id in self.members.ids_on_node(node) {
             let Some(progress) = tracker.get_mut(id) else {
                 continue;
             };
+
             progress.recent_active = false;
             if progress.state == ProgressState::Replicate {
                 progress.become_probe();
@@ -303,14 +314,17 @@ impl GroupEngine {
         for peer in &mut self.members.peers {
             peer.has_reconnected |= peer.member.node == node;
         }
+
         for id in self.members.ids_on_node(node).collect::<Vec<u64>>() {
             let Some(progress) = self.raw_node.raft.mut_prs().get_mut(id) else {
                 continue;
             };
+
             // Appends that were in flight may have been lost with the connection.
             if progress.state == ProgressState::Replicate {
                 progress.become_probe();
             }
+
             progress.resume();
             self.raw_node.raft.send_append(id);
         }
@@ -363,6 +377,7 @@ impl GroupEngine {
         let committed = self.raw_node.raft.raft_log.committed;
         let is_bottleneck = is_slow && committed > self.durable.index.0
             || self.members.has_healthier_successor(&self.raw_node);
+
         if self.election.has_resigned || self.is_outgoing_voter() || is_bottleneck {
             self.transfer_to_best_successor(now);
         }

@@ -155,17 +155,21 @@ impl GroupEngine {
         };
         let conf_state = to_conf_state(&configuration);
         let members = GroupMembers::new(spec.replica_id, configuration)?;
+
         // Entries before the log start were applied before the start advanced past them.
         let last_deleted = LogIndex(restored.start.index.0.saturating_sub(1));
         let applied = restored.settled_index.max(last_deleted);
         let config = raft_config(spec, applied);
+
         let mut recovery = LocalRecovery::new(restored.state_loss, recovery_id);
         recovery.is_forked = restored.is_forked && restored.state_loss == StateLoss::Votes;
         let contradiction = ContradictionGuard::new(restored.may_be_outdated);
+
         let store = RaftStore::new(conf_state, restored)?;
         let durable = DurableProgress::new(store.last_entry().0, store.initial_hard_state());
         let logger = slog::Logger::root(slog::Discard, slog::o!());
         let raw_node = RawNode::new(&config, store, &logger).map_err(|error| error.to_string())?;
+
         Ok(Self {
             group: spec.group,
             members,
@@ -222,8 +226,10 @@ impl GroupEngine {
         if self.fast_path.is_some() {
             return;
         }
+
         let previous = self.election_timeout.drawn_for;
         self.skip_terms(previous.term, random);
+
         let current = self.leadership();
         if current != previous {
             self.schedule.needs_reclassifying = true;
@@ -232,11 +238,13 @@ impl GroupEngine {
                 drawn_for: current,
                 ticks: ELECTION_TICKS + jitter,
             };
+
             let has_known_leader =
                 current.leader_id != raft::INVALID_ID || previous.role == StateRole::Leader;
             if !self.is_leader() && has_known_leader {
                 self.election_reason = ElectionReason::Timeout;
             }
+
             if self.is_leader() && (previous.term, previous.role) != (current.term, current.role) {
                 self.members
                     .reset_for_new_leader(now, self.raw_node.raft.raft_log.committed);
@@ -246,9 +254,11 @@ impl GroupEngine {
                 self.recover_as_leader(out);
             }
         }
+
         // raft-rs draws timeouts from its own generator. Override its draw, so that a seed replays.
         let ticks = self.election_timeout.ticks;
         self.raw_node.raft.set_randomized_election_timeout(ticks);
+
         self.unquiesce_if_busy(now, out);
     }
 
@@ -261,11 +271,13 @@ impl GroupEngine {
             // expire, and this replica would ignore vote requests.
             self.raw_node.raft.election_elapsed += 1;
         }
+
         self.start_heartbeat_round(now);
         self.recovery
             .pending_discard
             .take_if(|discard| discard.count_down());
         self.force_if_flushed();
+
         if self.is_leader() {
             self.members.update_caught_up_times(&self.raw_node, now);
             self.members.replicated_to_all = self.replicated_to_all();
@@ -344,9 +356,11 @@ impl GroupEngine {
         if self.contradiction.refuses(from) {
             return;
         }
+
         self.abandon_forked_log(&message.raft, out);
         self.recovery.restrict_leader_message(&mut message);
         self.record_append_response(&message.raft);
+
         match self.validate(&message.raft) {
             MessageVerdict::Valid => {}
             MessageVerdict::Invalid => return,
@@ -357,6 +371,7 @@ impl GroupEngine {
                 return self.handle_contradiction(from, message.raft.term, reason, out);
             }
         }
+
         self.handle_valid_message(now, message, out);
     }
 
@@ -371,10 +386,12 @@ impl GroupEngine {
         let kind = message.raft.get_msg_type();
         let term = message.raft.term;
         let is_current_term = term == self.raw_node.raft.term;
+
         if is_current_term && let Some(peer) = self.members.get_mut(from) {
             peer.last_contact = now;
             peer.is_silent = false;
         }
+
         use MessageType::*;
         match kind {
             MsgAppendResponse | MsgHeartbeatResponse if self.is_leader() && is_current_term => {
@@ -382,9 +399,11 @@ impl GroupEngine {
                 // A heartbeat response carries the follower's last index: see `send`.
                 let last_index = is_heartbeat.then_some(message.raft.index);
                 let is_rejection = message.raft.reject;
+
                 if self.record_follower_status(&message) {
                     self.step_follower_response(*message.raft);
                 }
+
                 if is_heartbeat || is_rejection {
                     self.check_snapshot_needed(now, from, last_index, out);
                 }
@@ -412,10 +431,12 @@ impl GroupEngine {
                 if !is_stale {
                     self.members.replicated_to_all = leader.replicated_to_all;
                 }
+
                 self.step_raft(*message.raft);
                 if !is_stale {
                     self.quiesce_if_requested(now, leader.requests_quiesce, out);
                 }
+
                 self.discard_if_replicated(
                     leader.replicated_without_receiver().filter(|_| !is_stale),
                     out,
@@ -435,6 +456,7 @@ impl GroupEngine {
         if self.members.get(from).is_some() {
             return true;
         }
+
         let is_request = matches!(
             message.raft.get_msg_type(),
             MsgAppend | MsgHeartbeat | MsgSnapshot | MsgRequestVote | MsgRequestPreVote
@@ -484,6 +506,7 @@ impl GroupEngine {
                 start.index
             ));
         }
+
         self.raw_node.mut_store().set_start(start)
     }
 
@@ -516,11 +539,13 @@ impl GroupEngine {
                 }
                 _ => {}
             }
+
             let Some(to) = self.members.locate(message.to).map(|to| to.node) else {
                 continue;
             };
             let mut message = PeerMessage::new(self.group, message);
             self.add_piggyback(&mut message);
+
             // One flush often covers several appends. Send only the last acknowledgement.
             out.pop_if(
                 |last| matches!(last, ConsensusOutput::Send { message: last, .. } if message.supersedes(last)),
@@ -543,11 +568,13 @@ impl GroupEngine {
                 let is_heartbeat = raft.get_msg_type() == MessageType::MsgHeartbeat;
                 leader.requests_quiesce = is_heartbeat && self.requests_quiesce();
                 leader.replicated_to_all = self.members.replicated_to_all;
+
                 let last_index = LogIndex(self.raw_node.raft.raft_log.last_index());
                 if is_heartbeat && self.members.is_corrupt(raft.to) {
                     leader.recover_through =
                         self.members.replicated_to_intact_quorum(&self.raw_node);
                 }
+
                 if let Some(peer) = self.members.get_mut(raft.to) {
                     peer.commit_sent = peer.commit_sent.max(raft.commit);
                     peer.recovery.confirm_loss(leader, last_index);
@@ -598,6 +625,7 @@ fn to_conf_state(configuration: &Configuration) -> ConfState {
         .learners
         .iter()
         .partition(|member| configuration.outgoing_voters.contains(member));
+
     ConfState {
         voters: ids(&configuration.voters),
         voters_outgoing: ids(&configuration.outgoing_voters),

@@ -46,6 +46,7 @@ impl GroupEngine {
         let from = response.from;
         let has_responded =
             self.replace_delivery_check(from, DeliveryCheck::None) == DeliveryCheck::Responded;
+
         if response.get_msg_type() == MessageType::MsgHeartbeatResponse {
             let Some(check) = self.build_delivery_check(from).filter(|_| !has_responded) else {
                 return self.step_raft(response);
@@ -53,6 +54,7 @@ impl GroupEngine {
             self.replace_delivery_check(from, DeliveryCheck::Sent);
             return self.raw_node.raft.msgs.push(check);
         }
+
         let progress = self.raw_node.raft.prs().get(from);
         // raft-rs ignores a response that acknowledges nothing new. But such a response shows that
         // the follower has not appended the probe.
@@ -61,6 +63,7 @@ impl GroupEngine {
                 && !response.reject
                 && response.index <= progress.matched
         });
+
         self.step_raft(response);
         if has_responded
             && is_probe_lost
@@ -84,12 +87,14 @@ impl GroupEngine {
     fn build_delivery_check(&self, to: u64) -> Option<Message> {
         let raft = &self.raw_node.raft;
         let progress = raft.prs().get(to).filter(|progress| progress.is_paused())?;
+
         let mut append = Message::default();
         append.set_msg_type(MessageType::MsgAppend);
         append.from = raft.id;
         append.to = to;
         append.term = raft.term;
         append.index = progress.next_idx.checked_sub(1)?;
+
         // The term is unknown before the start of the log: then the follower needs a snapshot.
         let term = raft.raft_log.term(append.index).ok();
         append.log_term = term.filter(|term| *term > 0 || append.index == 0)?;
@@ -116,6 +121,7 @@ mod tests {
         let mut out = Vec::new();
         consensus.step(NOW, input, &mut out);
         consensus.flush(NOW, &mut out);
+
         let messages = out.iter().filter_map(|output| match output {
             ConsensusOutput::Send { message, .. } => Some(&message.raft),
             _ => None,
@@ -147,6 +153,7 @@ mod tests {
         let consensus = &mut with_full_window();
         let mut receive =
             |kind, index| sent_appends(consensus, 12, response(12, kind, index, false));
+
         assert_eq!(receive(MsgHeartbeatResponse, 4), [(68, 0)]);
         assert_eq!(receive(MsgHeartbeatResponse, 4), [(68, 0)]);
         assert_eq!(receive(MsgAppendResponse, 5), [(68, 1)]);
@@ -157,6 +164,7 @@ mod tests {
         let consensus = &mut with_full_window();
         let mut receive =
             |kind, index, reject| sent_appends(consensus, 12, response(12, kind, index, reject));
+
         assert_eq!(receive(MsgHeartbeatResponse, 4, false), [(68, 0)]);
         assert_eq!(receive(MsgAppendResponse, 68, true), [(4, 65)]);
         assert_eq!(receive(MsgHeartbeatResponse, 4, false), [(4, 0)]);

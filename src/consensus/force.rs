@@ -32,12 +32,14 @@ impl GroupEngine {
         {
             return;
         }
+
         self.unquiesce(now, out);
         if index_before_force(&self.raw_node.store().to_restored(), survivor).is_none() {
             // This log is now authoritative, although producers may have written more.
             self.recover_as_leader(out);
             out.push(ConsensusOutput::TailMayBeLost { group: self.group });
         }
+
         self.pending_force = Some((survivor, term));
         if self.is_leader() {
             // The leader has not detected the loss of its quorum yet. Step down and accept no more
@@ -45,6 +47,7 @@ impl GroupEngine {
             let raft = &mut self.raw_node.raft;
             raft.become_follower(raft.term, raft::INVALID_ID);
         }
+
         self.force_if_flushed();
     }
 
@@ -55,6 +58,7 @@ impl GroupEngine {
         let is_stored =
             self.raw_node.raft.raft_log.last_index() == self.raw_node.store().last_entry().0.0;
         let is_flushed = is_stored && self.durable.unflushed.is_empty();
+
         self.schedule.needs_restart |= self.pending_force.is_some() && is_flushed;
     }
 
@@ -70,12 +74,14 @@ impl GroupEngine {
             voters: vec![survivor],
             learners: Vec::new(),
         };
+
         // The log has no entry for this configuration yet. The next target produces one.
         let configuration = Configuration {
             voters: spec.voters.clone(),
             epoch: self.members.configuration().epoch,
             ..Configuration::default()
         };
+
         let raft = &self.raw_node.raft;
         let restored = self.raw_node.store().to_restored();
         let (configuration_index, hard_state, state_loss) =
@@ -103,6 +109,7 @@ impl GroupEngine {
                     )
                 }
             };
+
         let restored = RestoredRaftState {
             hard_state,
             configuration_entry: Some((configuration_index, configuration.encode())),

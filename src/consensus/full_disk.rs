@@ -33,11 +33,13 @@ impl Consensus {
         if heartbeat.get_msg_type() != MessageType::MsgHeartbeat || heartbeat.index == 0 {
             return None;
         }
+
         let engine = self.groups.get(&message.group())?;
         let raft = &engine.raw_node.raft;
         let is_from_leader =
             (heartbeat.from, heartbeat.to, heartbeat.term) == (raft.leader_id, raft.id, raft.term);
         let start = Offset(i64::try_from(heartbeat.index).ok()?);
+
         // A replica that has lost its state may hold a different history, until its log has been
         // matched with the leader's.
         let log = &raft.raft_log;
@@ -98,6 +100,7 @@ impl GroupEngine {
         let Some(latest_contact) = full_voters.map(|peer| peer.last_contact).max() else {
             return false;
         };
+
         let can_store = |peer: &PeerState| {
             let is_unreachable =
                 peer.is_silent && latest_contact.since(peer.last_contact) > SILENCE_MAX;

@@ -23,6 +23,7 @@ impl GroupEngine {
         if self.raw_node.raft.lead_transferee.is_some() {
             return None;
         }
+
         let acked_round = |voter: &RaftMember| {
             if voter.id == self.raw_node.raft.id {
                 return now.0;
@@ -34,11 +35,13 @@ impl GroupEngine {
                 .filter(|peer| peer.recovery.is_intact());
             peer.map_or(0, |peer| peer.recovery.acked_round().min(now.0))
         };
+
         let quorum_round = |voters: &[RaftMember]| {
             let mut rounds: Vec<u64> = voters.iter().map(acked_round).collect();
             rounds.sort_unstable_by(|a, b| b.cmp(a));
             rounds.get(voters.len() / 2).copied()
         };
+
         // Outside joint consensus there are no outgoing voters, and that list yields no round.
         let configuration = self.members.configuration();
         let round = [&configuration.voters, &configuration.outgoing_voters]
@@ -64,12 +67,14 @@ mod tests {
     fn a_lease_counts_from_when_the_heartbeat_was_sent() {
         let mut consensus = leader_of_three();
         assert_eq!(consensus.lease_start(GROUP, NOW), None);
+
         let sent_at = NOW + Duration::from_secs(1);
         let mut out = Vec::new();
         for _ in 0..2 {
             consensus.step(sent_at, ConsensusInput::Tick, &mut out);
             consensus.flush(sent_at, &mut out);
         }
+
         let heartbeat = out.iter().find_map(|output| match output {
             ConsensusOutput::Send { message, .. }
                 if message.raft.get_msg_type() == MessageType::MsgHeartbeat =>
@@ -79,12 +84,14 @@ mod tests {
             _ => None,
         });
         let context = heartbeat.unwrap().context.clone();
+
         let resumed_at = sent_at + Duration::from_secs(5);
         let response = from_peer(MessageType::MsgHeartbeatResponse, 2, |m| {
             m.index = 4;
             m.context = context;
         });
         consensus.step(resumed_at, response, &mut out);
+
         let lease_start = consensus.lease_start(GROUP, resumed_at).unwrap();
         assert!(lease_start >= sent_at && lease_start.since(sent_at) < Duration::from_micros(1));
     }

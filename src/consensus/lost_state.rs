@@ -101,6 +101,7 @@ impl LocalRecovery {
             // 0 and `STATE_LOST` have their own meanings on the wire.
             _ => recovery_id.clamp(1, STATE_LOST - 1),
         };
+
         Self {
             state_loss,
             recovery_id,
@@ -129,6 +130,7 @@ impl LocalRecovery {
         if is_intact || !matches!(kind, MessageType::MsgAppend | MessageType::MsgHeartbeat) {
             return;
         }
+
         if leader.confirmed_recovery_id == self.recovery_id
             && self.state_loss != StateLoss::Everything
         {
@@ -138,6 +140,7 @@ impl LocalRecovery {
             }
             return;
         }
+
         raft.set_msg_type(MessageType::MsgHeartbeat);
         raft.entries.clear();
         raft.commit = 0;
@@ -225,6 +228,7 @@ impl GroupEngine {
         let group = self.group;
         self.recovery_id = self.recovery_id.wrapping_add(1);
         self.recovery = LocalRecovery::new(state_loss, self.recovery_id);
+
         out.push(ConsensusOutput::StateLost {
             group,
             state_loss,
@@ -281,11 +285,13 @@ impl GroupEngine {
         let Some(MemberPiggyback { status, loss }) = message.member_piggyback() else {
             return false;
         };
+
         peer.status = status;
         let is_stuck = peer.status.is_disk_stuck && !is_needed;
         if let Some(acked_round) = decode_heartbeat_round(&message.raft.context) {
             peer.recovery.acked_round = acked_round;
         }
+
         let (recovery_id, lost_votes) = match loss {
             ReportedLoss::Nothing => (0, false),
             ReportedLoss::Records { recovery_id } => (recovery_id, false),
@@ -298,31 +304,37 @@ impl GroupEngine {
             peer.recovery.distrusted_since = lost_votes.then_some(round);
             peer.recovery.fence_index = None;
         }
+
         // Send entries only to a member that is trusted and has a usable log.
         let is_distrusted = peer.recovery.distrusted_since.is_some();
         let must_wait = is_distrusted || peer.status.needs_snapshot;
         let Some(progress) = self.raw_node.raft.mut_prs().get_mut(from) else {
             return false;
         };
+
         // A distrusted member must not count for check-quorum.
         progress.recent_active |= !is_distrusted;
+
         // Each response makes raft-rs send entries, which this member's disk would not accept.
         let is_heartbeat = message.raft.get_msg_type() == MessageType::MsgHeartbeatResponse;
         if is_heartbeat && is_stuck {
             return false;
         }
+
         if recovery_id == 0 && has_changed {
             progress.resume();
         }
         if recovery_id == 0 || !has_changed && !must_wait {
             return true;
         }
+
         if has_changed {
             // The member's earlier acknowledgements no longer count.
             progress.matched = 0;
             progress.become_probe();
             progress.next_idx = message.raft.index.min(last_index) + 1;
         }
+
         if must_wait {
             progress.pause()
         } else {
@@ -395,6 +407,7 @@ impl GroupEngine {
         {
             return None;
         }
+
         let previous_last = raft.raft_log.last_index();
         self.propose_configuration(&configuration);
         Some(self.raw_node.raft.raft_log.last_index()).filter(|last| *last > previous_last)
@@ -425,6 +438,7 @@ impl GroupEngine {
         else {
             return Vec::new();
         };
+
         let election = (self.raw_node.raft.term, self.raw_node.raft.state);
         let ballot = &mut self.recovery.ballot;
         if ballot.election != election {
@@ -433,6 +447,7 @@ impl GroupEngine {
                 ..Ballot::default()
             };
         }
+
         let voters = self.members.others().filter(|peer| peer.is_voter);
         let voters: Vec<u64> = voters.map(|peer| peer.member.id).collect();
         let are_both_intact =
@@ -444,6 +459,7 @@ impl GroupEngine {
         if voters.contains(&vote.from) {
             ballot.granted.push((vote.clone(), loss));
         }
+
         let granted = &ballot.granted;
         let loss_of = |voter: &RaftMember| {
             if voter.id == self.raw_node.raft.id {
@@ -459,6 +475,7 @@ impl GroupEngine {
         if self.members.configuration().can_elect_unanimously(loss_of) {
             return granted.iter().map(|(vote, _)| vote.clone()).collect();
         }
+
         if are_both_intact {
             vec![vote]
         } else {
@@ -478,6 +495,7 @@ pub(crate) fn report_lost_state(
         StateLoss::Records => "it stopped before its last records were flushed",
         StateLoss::Votes | StateLoss::Everything => "it has lost its state",
     };
+
     let reason = reason.to_owned();
     out.push(ConsensusOutput::StateLost {
         group,

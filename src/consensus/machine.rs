@@ -264,10 +264,12 @@ impl Consensus {
     /// not flush the disk.
     pub fn flush(&mut self, now: Monotonic, out: &mut Vec<ConsensusOutput>) {
         self.fire_timers(now, out);
+
         // The groups with followers share the core's memory for entries equally.
         let group_count = self.replicated.len().max(1) as u64;
         let share = self.limits.window_bytes_max / group_count;
         let window_bytes_max = share.min(self.limits.group_window_bytes_max);
+
         for slot in std::mem::take(&mut self.touched) {
             if self
                 .groups
@@ -277,6 +279,7 @@ impl Consensus {
                 // The empty call passes the buffered proposals to raft-rs.
                 self.with_engine(now, slot, out, |_, _| Ok(()));
             }
+
             while let Some((_, engine)) = self.groups.by_slot(slot)
                 && engine.has_ready()
             {
@@ -284,11 +287,13 @@ impl Consensus {
                     engine.collect_outputs(now, window_bytes_max, out)
                 });
             }
+
             let Some((group, engine)) = self.groups.by_slot_mut(slot) else {
                 continue;
             };
             engine.schedule.is_touched = false;
             engine.schedule_commit_notice(now);
+
             if let Some(due) = engine.next_deadline()
                 && engine
                     .schedule
@@ -339,6 +344,7 @@ impl Consensus {
         if !engine.still_needs_snapshot(leader_term, last_index, last_term) {
             return None;
         }
+
         let retained = engine.state_after_snapshot(last_index.0);
         self.remove_group(group);
         Some(retained)
@@ -371,10 +377,12 @@ impl Consensus {
             .groups
             .get_mut(&group)
             .filter(|engine| engine.is_leader())?;
+
         if engine.schedule_heartbeat_now(now) {
             engine.schedule.timer = Some(now);
             self.timers.insert((now, group));
         }
+
         engine.lease_start(now)
     }
 
@@ -402,9 +410,11 @@ impl Consensus {
             !self.groups.contains_key(&group),
             "group {group} already exists: creating it again would lose its vote"
         );
+
         match GroupEngine::new(&spec, restored, self.random.next_u64()) {
             Ok(mut engine) => {
                 engine.finish_step(now, &mut self.random, out);
+
                 if engine.needs_ticks() {
                     self.ticking.insert(group);
                     report_lost_state(group, engine.recovery.state_loss, out);
@@ -412,6 +422,7 @@ impl Consensus {
                 if !engine.members.is_sole_member() {
                     self.replicated.insert(group);
                 }
+
                 engine.schedule.is_touched = true;
                 let slot = self.groups.insert(group, Box::new(engine));
                 self.touched.push(slot);
@@ -442,6 +453,7 @@ impl Consensus {
             let Some(engine) = self.groups.get_mut(&group) else {
                 continue;
             };
+
             if engine.is_leader() {
                 engine.pause_replication_to(now, node);
                 if engine.members.has_responsive_majority() {
@@ -451,6 +463,7 @@ impl Consensus {
                     // step down.
                     engine.unquiesce(now, out)
                 }
+
                 if std::mem::take(&mut engine.schedule.needs_reclassifying) && engine.needs_ticks()
                 {
                     self.ticking.insert(group);
@@ -459,6 +472,7 @@ impl Consensus {
                 leaderless.push(group);
             }
         }
+
         let count = u32::try_from(leaderless.len()).unwrap_or(u32::MAX);
         for group in leaderless {
             self.with_engine(now, group, out, |engine, _| {
@@ -545,8 +559,10 @@ impl Consensus {
         let Some((group, engine)) = self.groups.by_slot_mut(slot) else {
             return;
         };
+
         engine.members.is_low_on_space = self.limits.is_low_on_space;
         engine.members.is_disk_stuck = self.limits.is_disk_stuck;
+
         let output_count = out.len();
         if let Err(reason) = work(engine, out) {
             out.truncate(output_count);
@@ -555,6 +571,7 @@ impl Consensus {
             out.push(ConsensusOutput::Quarantined { group, reason });
             return;
         }
+
         if std::mem::take(&mut engine.schedule.needs_restart)
             && let Err(reason) = engine.restart(now, self.random.next_u64())
         {
@@ -562,7 +579,9 @@ impl Consensus {
             out.push(ConsensusOutput::Quarantined { group, reason });
             return;
         }
+
         engine.finish_step(now, &mut self.random, out);
+
         if std::mem::take(&mut engine.schedule.needs_reclassifying) {
             if engine.needs_ticks() {
                 self.ticking.insert(group);
@@ -575,6 +594,7 @@ impl Consensus {
                 self.replicated.insert(group);
             }
         }
+
         if !std::mem::replace(&mut engine.schedule.is_touched, true) {
             self.touched.push(slot);
         }

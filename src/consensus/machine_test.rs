@@ -48,6 +48,7 @@ pub(crate) fn describe_output(output: &ConsensusOutput) -> String {
                     entry.kind, entry.index, entry.term
                 )
             });
+
             let state = hard_state.map(|s| format!("state {} {} {}", s.term, s.vote, s.commit));
             let parts: Vec<String> = entries.chain(state).collect();
             format!("append {}", parts.join(", "))
@@ -77,6 +78,7 @@ pub(crate) fn describe_output(output: &ConsensusOutput) -> String {
                 let ids = list.iter().map(|member| member.id.to_string());
                 ids.collect::<Vec<_>>().join(" ")
             };
+
             let mut text = format!("members {}", ids(&configuration.voters));
             if configuration.is_joint() {
                 text += &format!(", with {}", ids(&configuration.outgoing_voters));
@@ -151,6 +153,7 @@ fn elected_single_voter() -> Consensus {
         restored: RestoredRaftState::default(),
     };
     assert_eq!(run_turn(&mut consensus, create), ["Follower 0 end 0"]);
+
     let campaign = ConsensusInput::Campaign { group: GROUP };
     assert_eq!(
         run_turn(&mut consensus, campaign),
@@ -175,13 +178,16 @@ fn commit_follows_durability_and_proposals_share_an_append() {
     let mut consensus = elected_single_voter();
     run_turn(&mut consensus, persisted(1, 1));
     run_turn(&mut consensus, state_persisted(1, 0));
+
     let mut out = Vec::new();
     consensus.step(NOW, propose(0, 3), &mut out);
     consensus.step(NOW, propose(3, 1), &mut out);
     assert!(out.is_empty());
+
     consensus.flush(NOW, &mut out);
     let outputs: Vec<String> = out.iter().map(describe_output).collect();
     assert_eq!(outputs, ["append Batch 2@1 0..3, Batch 3@1 3..4"]);
+
     assert_eq!(
         run_turn(&mut consensus, persisted(2, 1)),
         ["committed 1 to 2"],
@@ -208,11 +214,13 @@ fn a_restart_keeps_offsets_and_raises_the_term() {
         term_starts: vec![(LogIndex(1), Term(4))],
         ..RestoredRaftState::default()
     };
+
     let create = ConsensusInput::Create {
         spec: single_voter_spec(),
         restored,
     };
     assert_eq!(run_turn(&mut consensus, create), ["Follower 4 end 100"]);
+
     let campaign = run_turn(&mut consensus, ConsensusInput::Campaign { group: GROUP });
     assert_eq!(campaign[0], "Leader 5 end 100");
     assert_eq!(campaign[1], "append Opening 10@5 100..100, state 5 11 9");
@@ -240,13 +248,16 @@ fn check_restart_before_start(settled: u64) {
         term_starts: vec![(LogIndex(1), Term(4))],
         ..RestoredRaftState::default()
     };
+
     let create = ConsensusInput::Create {
         spec: single_voter_spec(),
         restored,
     };
     assert_eq!(run_turn(&mut consensus, create), ["Follower 4 end 4"]);
+
     let campaign = run_turn(&mut consensus, ConsensusInput::Campaign { group: GROUP });
     assert_eq!(campaign[0], "Leader 5 end 4");
+
     run_turn(&mut consensus, state_persisted(5, 11));
     let outputs = run_turn(&mut consensus, persisted(5, 5));
     assert_eq!(outputs, ["committed 3 to 5", "ready"]);
@@ -267,7 +278,9 @@ fn a_follower_refuses_and_unknown_groups_are_ignored() {
         restored: RestoredRaftState::default(),
     };
     run_turn(&mut consensus, create);
+
     assert_eq!(run_turn(&mut consensus, propose(0, 1)), ["refused"]);
+
     let other = ConsensusInput::Campaign { group: GroupId(9) };
     assert!(run_turn(&mut consensus, other).is_empty());
 }
@@ -290,6 +303,7 @@ fn a_compacted_log_keeps_the_terms_that_it_needs() {
     run_turn(&mut consensus, state_persisted(1, 0));
     run_turn(&mut consensus, propose(0, 3));
     run_turn(&mut consensus, persisted(2, 1));
+
     let compact = |index, offset| ConsensusInput::Compact {
         group: GROUP,
         start: LogStart {
@@ -300,6 +314,7 @@ fn a_compacted_log_keeps_the_terms_that_it_needs() {
     };
     let none: [&str; 0] = [];
     assert_eq!(run_turn(&mut consensus, compact(3, 3)), none);
+
     assert_eq!(
         run_turn(&mut consensus, propose(3, 1)),
         ["append Batch 3@1 3..4"]
@@ -308,6 +323,7 @@ fn a_compacted_log_keeps_the_terms_that_it_needs() {
         run_turn(&mut consensus, persisted(3, 1)),
         ["committed 1 to 3"]
     );
+
     let beyond = run_turn(&mut consensus, compact(9, 9));
     assert!(
         beyond[0].starts_with("quarantined: log start 9 is beyond"),
@@ -341,6 +357,7 @@ fn restored_entries_with_a_hole_quarantine_the_group() {
         entries: vec![entry],
         ..RestoredRaftState::default()
     };
+
     let create = ConsensusInput::Create {
         spec: single_voter_spec(),
         restored,
@@ -356,6 +373,7 @@ fn a_lone_replica_keeps_no_data_of_what_is_done() {
     let mut consensus = elected_single_voter();
     run_turn(&mut consensus, persisted(1, 1));
     run_turn(&mut consensus, state_persisted(1, 0));
+
     let data = batch(0, 1);
     let proposal = ConsensusInput::Propose {
         group: GROUP,
@@ -365,6 +383,7 @@ fn a_lone_replica_keeps_no_data_of_what_is_done() {
     };
     run_turn(&mut consensus, proposal);
     assert!(!data.is_unique());
+
     run_turn(&mut consensus, persisted(2, 1));
     assert!(data.is_unique());
 }

@@ -132,6 +132,7 @@ impl GroupMembers {
         if local_id == 0 {
             return Err("the local replica has the invalid id 0".to_owned());
         }
+
         let mut members = Self {
             local_id,
             configuration: Configuration::default(),
@@ -166,10 +167,12 @@ impl GroupMembers {
             peer.is_voter = peer.stays_voter || configuration.outgoing_voters.contains(&member);
             self.peers.push(peer);
         }
+
         // Removed members may keep sending messages until they receive the new configuration.
         for peer in previous {
             self.record_non_member(peer.member);
         }
+
         self.configuration = configuration;
     }
 
@@ -178,6 +181,7 @@ impl GroupMembers {
         if self.get(member.id).is_some() {
             return;
         }
+
         self.non_members.retain(|other| other.id != member.id);
         self.non_members.push(member);
         if self.non_members.len() > NON_MEMBERS_MAX {
@@ -250,6 +254,7 @@ impl GroupMembers {
     pub(crate) fn reset_for_new_leader(&mut self, now: Monotonic, committed: u64) {
         self.leader_since = now;
         self.last_tick = (now, committed);
+
         for peer in &mut self.peers {
             peer.last_contact = now;
             peer.is_silent = true;
@@ -279,6 +284,7 @@ impl GroupMembers {
     fn caught_up_at(&self, peer: &PeerState, raw_node: &RawNode<RaftStore>) -> Option<Monotonic> {
         let matched = match_index(raw_node, peer);
         let (tick_time, committed_at_tick) = self.last_tick;
+
         if matched >= raw_node.raft.raft_log.committed {
             peer.caught_up_at.max(Some(peer.last_contact))
         } else if matched >= committed_at_tick && peer.last_contact >= tick_time {
@@ -296,12 +302,14 @@ impl GroupMembers {
         raw_node: &RawNode<RaftStore>,
     ) -> Option<(u64, Monotonic)> {
         let progress = raw_node.raft.prs().get(peer.member.id)?;
+
         // If the member has acknowledged nothing to this leader, assume that it has all entries
         // before the next probe.
         let last_index = match progress.matched {
             0 => progress.next_idx.saturating_sub(1),
             matched => matched,
         };
+
         let missing = raw_node.raft.raft_log.committed.saturating_sub(last_index);
         let since = || {
             self.caught_up_at(peer, raw_node)
@@ -360,6 +368,7 @@ impl GroupMembers {
             let is_responsive = now.since(peer.last_contact) <= peer.time_allowed(silence_max);
             peer.stays_voter && peer.recovery.is_intact() && is_responsive
         });
+
         let fitness = |peer: &&PeerState| {
             let status = peer.status;
             let is_caught_up = self.is_caught_up(raw_node, peer.member.id);
@@ -385,6 +394,7 @@ impl GroupMembers {
             let last_index = last_index_of(peer);
             last_index + 1 < start && (last_index > 0 || !peer.recovery.is_intact())
         };
+
         let waited_for = self
             .others()
             .filter(|peer| peer.recovery.may_recover() && !needs_snapshot(peer));
@@ -400,6 +410,7 @@ impl GroupMembers {
                 .filter(|peer| peer.recovery.is_intact() && !self.is_corrupt(id));
             intact.map_or(0, |peer| match_index(raw_node, peer))
         };
+
         let is_on_quorum = |index: &u64| {
             self.configuration()
                 .has_quorum(|voter| intact_index(voter.id) >= *index)
@@ -433,6 +444,7 @@ impl GroupMembers {
             let is_in_sync = peer.member.id == self.local_id
                 || peer.recovery.is_intact()
                     && caught_up.is_some_and(|time| now.since(time) <= lag_max);
+
             RaftStatus {
                 member: peer.member,
                 out_of_sync_since: (!is_in_sync).then(|| caught_up.unwrap_or(self.leader_since)),

@@ -221,6 +221,7 @@ impl PeerMessage {
         let is_batch = entry.get_entry_type() == EntryType::EntryNormal && entry.context.is_empty();
         self.proposed_from
             .filter(|from| is_batch && from.0 <= entry.index)?;
+
         let (head, covered) = entry.data.split_at_checked(BATCH_CRC_END)?;
         let crc = u32::from_be_bytes(*head.last_chunk()?);
         Some(crc32c_combine(crc32c(head), crc, covered.len() as u64))
@@ -247,10 +248,12 @@ impl PeerMessage {
             .map(|entry| ENTRY_HEADER_BYTES + entry.context.len() + copied_bytes(entry));
         let capacity =
             prefix.len() + HEADER_BYTES + raft.context.len() + entry_sizes.sum::<usize>();
+
         let mut buffer = BytesMut::with_capacity(capacity);
         let mut parts = GatheredBytes::default();
         buffer.put_slice(prefix);
         self.encode_header(&mut buffer);
+
         for entry in raft.entries.iter() {
             buffer.put_u8(u8::from(entry.get_entry_type() != EntryType::EntryNormal));
             buffer.put_u8(narrow_length(entry.context.len()));
@@ -259,16 +262,19 @@ impl PeerMessage {
             buffer.put_u64_le(entry.term);
             buffer.put_u64_le(entry.index);
             buffer.put_slice(&entry.context);
+
             if is_copied(entry) {
                 buffer.put_slice(&entry.data);
                 continue;
             }
+
             parts.push(buffer.split().freeze());
             match self.precomputed_crc(entry) {
                 Some(crc) => parts.push_with_crc(entry.data.clone(), crc),
                 None => parts.push(entry.data.clone()),
             }
         }
+
         if !buffer.is_empty() {
             parts.push(buffer.freeze());
         }
@@ -282,11 +288,13 @@ impl PeerMessage {
             .iter()
             .position(|known_kind| *known_kind == raft.get_msg_type());
         let kind = kind.expect("only message types with a wire number are sent");
+
         buffer.put_u8(VERSION);
         buffer.put_u8(narrow_length(kind));
         buffer.put_u8(u8::from(raft.reject));
         buffer.put_u8(0);
         buffer.put_u32_le(narrow_length(raft.entries.len()));
+
         let [reject_hint, word_1, word_2, word_3] = self.piggyback.encode(raft);
         for word in [
             self.group.0,
@@ -304,6 +312,7 @@ impl PeerMessage {
         ] {
             buffer.put_u64_le(word);
         }
+
         buffer.put_u32_le(u32::try_from(raft.priority).unwrap_or(0));
         buffer.put_u64_le(0);
         buffer.put_u32_le(narrow_length(raft.context.len()));
@@ -319,17 +328,20 @@ impl PeerMessage {
         if bytes.len() < HEADER_BYTES || bytes.get_u8() != VERSION {
             return Err(MessageDecodeError);
         }
+
         let mut raft = Message::default();
         let kind = WIRE_MESSAGE_TYPES
             .get(usize::from(bytes.get_u8()))
             .ok_or(MessageDecodeError)?;
         raft.set_msg_type(*kind);
+
         let flags = bytes.get_u8();
         let reserved = bytes.get_u8();
         if flags > 1 || reserved != 0 {
             return Err(MessageDecodeError);
         }
         raft.reject = flags == 1;
+
         let entry_count = bytes.get_u32_le();
         let group = GroupId(bytes.get_u64_le());
         raft.from = bytes.get_u64_le();
@@ -340,14 +352,17 @@ impl PeerMessage {
         raft.commit = bytes.get_u64_le();
         raft.commit_term = bytes.get_u64_le();
         raft.reject_hint = bytes.get_u64_le();
+
         let words = [(); 3].map(|()| bytes.get_u64_le());
         let piggyback = Piggyback::decode(words, &mut raft);
         raft.priority = i64::from(bytes.get_u32_le());
         if bytes.get_u64_le() != 0 {
             return Err(MessageDecodeError);
         }
+
         let context_bytes = bytes.get_u32_le();
         raft.context = take_bytes(&mut bytes, context_bytes)?;
+
         raft.entries =
             Vec::with_capacity((entry_count as usize).min(bytes.len() / ENTRY_HEADER_BYTES)).into();
         let mut previous_index = raft.index;
@@ -358,13 +373,16 @@ impl PeerMessage {
             if !follows || entry.term < previous_term.max(1) || entry.term > raft.term {
                 return Err(MessageDecodeError);
             }
+
             previous_index = entry.index;
             previous_term = entry.term;
             raft.entries.push(entry);
         }
+
         if !bytes.is_empty() {
             return Err(MessageDecodeError);
         }
+
         Ok(Self {
             group,
             raft: Box::new(raft),
@@ -380,16 +398,19 @@ fn decode_entry(bytes: &mut Bytes) -> Result<RaftEntry, MessageDecodeError> {
     if bytes.len() < ENTRY_HEADER_BYTES {
         return Err(MessageDecodeError);
     }
+
     let mut entry = RaftEntry::default();
     entry.set_entry_type(match bytes.get_u8() {
         0 => EntryType::EntryNormal,
         1 => EntryType::EntryConfChangeV2,
         _ => return Err(MessageDecodeError),
     });
+
     let context_bytes = bytes.get_u8();
     if bytes.get_u16_le() != 0 {
         return Err(MessageDecodeError);
     }
+
     let data_bytes = bytes.get_u32_le();
     entry.term = bytes.get_u64_le();
     entry.index = bytes.get_u64_le();

@@ -32,11 +32,13 @@ fn sample_append() -> PeerMessage {
     raft.commit = 39;
     raft.commit_term = 4;
     raft.context = Bytes::from_static(b"ctx");
+
     for i in 0..3u8 {
         let data = vec![i; 100 * usize::from(i)];
         raft.entries
             .push(entry(6, 41 + u64::from(i), b"123456789", data));
     }
+
     PeerMessage::new(GroupId(9), raft).with_piggyback_words([38, 77, 43])
 }
 
@@ -58,11 +60,13 @@ fn golden_bytes() {
     raft.reject_hint = 8;
     raft.reject = true;
     raft.context = Bytes::from_static(b"c");
+
     let mut change = entry(3, 6, b"k", b"data".to_vec());
     change.set_entry_type(EntryType::EntryConfChangeV2);
     raft.entries.push(change);
     raft.priority = 12;
     let message = PeerMessage::new(GroupId(0x0102), raft).with_piggyback_words([9, 10, 11]);
+
     let mut golden = vec![2, 1, 1, 0, 1, 0, 0, 0];
     for word in [0x0102u64, 1, 2, 4, 3, 5, 6, 7, 8, 9, 10, 11] {
         golden.extend(word.to_le_bytes());
@@ -74,6 +78,7 @@ fn golden_bytes() {
     golden.extend(3u64.to_le_bytes());
     golden.extend(6u64.to_le_bytes());
     golden.extend(b"kdata");
+
     assert_eq!(encode_to_bytes(&message), golden);
     assert_eq!(PeerMessage::decode(Bytes::from(golden)), Ok(message));
 }
@@ -93,12 +98,14 @@ fn the_numbers_of_kinds_are_frozen() {
         MsgTimeoutNow,
         MsgSnapshot,
     ];
+
     for (number, kind) in kinds.into_iter().enumerate() {
         let mut raft = Message::default();
         raft.set_msg_type(kind);
         let bytes = encode_to_bytes(&PeerMessage::new(GroupId(1), raft));
         assert_eq!(usize::from(bytes[1]), number);
     }
+
     let mut unknown = encode_to_bytes(&sample_append()).to_vec();
     unknown[1] = 10;
     assert!(PeerMessage::decode(Bytes::from(unknown)).is_err());
@@ -112,8 +119,10 @@ fn data_is_a_slice_of_what_came_in_and_leaves_as_it_is() {
         let buffer = buffer.as_ptr_range();
         buffer.start <= part.start && part.end <= buffer.end
     };
+
     let message = PeerMessage::decode(bytes.clone()).unwrap();
     assert_eq!(message, sample_append());
+
     let parts = message.encode(&[]);
     assert_eq!(parts.concat(), bytes);
     assert!(inside(&message.raft.entries[2].data, &bytes));
@@ -144,12 +153,15 @@ fn long_entries_are_not_copied_and_only_new_batches_lend_their_checksum() {
         message.raft.entries.push(entry(7, index, context, data));
     }
     message.mark_newly_proposed(LogIndex(45));
+
     let parts = message.encode(b"prefix");
     let encoded = parts.concat();
     assert_eq!(parts.crc(), crc32c(&encoded));
+
     let is_part = |e: &&RaftEntry| parts.iter().any(|part| part.as_ptr() == e.data.as_ptr());
     let gathered = message.raft.entries.iter().filter(is_part).map(|e| e.index);
     assert_eq!(gathered.collect::<Vec<_>>(), [44, 46, 47, 48]);
+
     let decoded = PeerMessage::decode(Bytes::from(encoded).slice(6..)).unwrap();
     assert_eq!(decoded.raft, message.raft);
 }
@@ -163,6 +175,7 @@ fn every_cut_and_every_tail_is_refused() {
             "cut at {cut}"
         );
     }
+
     let longer = [&bytes[..], &[0]].concat();
     assert!(PeerMessage::decode(Bytes::from(longer)).is_err());
 }
@@ -175,6 +188,7 @@ fn entries_must_follow_each_other() {
         |raft| raft.entries[1].term -= 1,
         |raft| raft.term = 5,
     ];
+
     for (number, break_it) in breaks.into_iter().enumerate() {
         let mut message = sample_append();
         break_it(&mut message.raft);
@@ -191,18 +205,21 @@ fn mutations_never_panic_and_never_alias() {
     let bytes = encode_to_bytes(&sample_append());
     let mut random = Random::new(1);
     let mut accepted = 0;
+
     for _ in 0..50_000 {
         let mut mutated = bytes.to_vec();
         for _ in 0..=random.below(4) {
             let position = random.below(mutated.len() as u64) as usize;
             mutated[position] = random.next_u64() as u8;
         }
+
         let mutated = Bytes::from(mutated);
         if let Ok(message) = PeerMessage::decode(mutated.clone()) {
             assert_eq!(encode_to_bytes(&message), mutated);
             accepted += 1;
         }
     }
+
     assert!(accepted > 1_000, "{accepted} mutations were messages");
 }
 
@@ -215,6 +232,7 @@ fn random_bytes_never_panic() {
         if let Some(first) = bytes.first_mut() {
             *first = 2;
         }
+
         let bytes = Bytes::from(bytes);
         if let Ok(message) = PeerMessage::decode(bytes.clone()) {
             assert_eq!(encode_to_bytes(&message), bytes);
@@ -230,11 +248,13 @@ fn mutations() {
     for entry in change.raft.entries.iter_mut() {
         entry.set_entry_type(EntryType::EntryConfChangeV2);
     }
+
     let messages = [sample_append(), change, PeerMessage::new(GroupId(1), empty)];
     let seeds = messages.map(|message| Seed {
         label: "message".into(),
         bytes: encode_to_bytes(&message).to_vec(),
     });
+
     let mut accepted = 0;
     Fuzz::from_env(1).run("peer message", &seeds, |bytes| {
         if let Ok(message) = PeerMessage::decode(Bytes::copy_from_slice(bytes)) {

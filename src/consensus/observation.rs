@@ -51,6 +51,7 @@ impl Consensus {
         engine.into_iter().flat_map(move |engine| {
             let store = engine.raw_node.store();
             let total_entries = (store.last_entry().0.0 + 1).saturating_sub(store.start_index().0);
+
             // The members of a quiesced group rarely respond, so the idle time is not lag.
             let was_quiesced = !engine.quiescence_grace(now).is_zero();
             engine.members.others().filter_map(move |peer| {
@@ -60,6 +61,7 @@ impl Consensus {
                 } else {
                     now.since(since)
                 };
+
                 Some(FollowerLag {
                     node: peer.member.node,
                     missing_entries: missing.min(total_entries),

@@ -39,6 +39,7 @@ fn one_of_three() -> Consensus {
         entries: entries.collect(),
         ..RestoredRaftState::default()
     };
+
     let create = ConsensusInput::Create { spec, restored };
     assert_eq!(run_turn(&mut consensus, create), ["Follower 1 end 3"]);
     consensus
@@ -84,6 +85,7 @@ fn a_follower_answers_once_what_it_took_is_durable() {
         "append Batch 4@2 3..4, Batch 5@2 4..5, state 2 0 0",
     ];
     assert_eq!(outputs, expected);
+
     assert!(run_turn(&mut consensus, persisted(5, 2)).is_empty());
     let state = ConsensusInput::HardStatePersisted {
         group: GROUP,
@@ -117,6 +119,7 @@ fn what_replaces_other_entries_waits_for_its_own_flush() {
         },
     };
     run_turn(&mut consensus, state(2));
+
     let truncating = append(3, (3, 1), &[1]);
     let none: [&str; 0] = [];
     assert_eq!(
@@ -124,6 +127,7 @@ fn what_replaces_other_entries_waits_for_its_own_flush() {
         none,
         "it waits for the flush"
     );
+
     assert_eq!(
         run_turn(&mut consensus, persisted(6, 2)),
         [
@@ -132,6 +136,7 @@ fn what_replaces_other_entries_waits_for_its_own_flush() {
             "append Batch 4@1 3..4, state 3 0 0"
         ]
     );
+
     run_turn(&mut consensus, state(3));
     assert_eq!(run_turn(&mut consensus, persisted(6, 2)), none, "stale");
     assert_eq!(run_turn(&mut consensus, persisted(4, 2)), none, "cut off");
@@ -152,10 +157,13 @@ fn a_follower_that_knows_its_leader_refuses_proposals() {
 fn a_message_for_an_earlier_assignment_is_ignored() {
     let mut consensus = one_of_three();
     let none: [&str; 0] = [];
+
     let to_another = from_peer(MessageType::MsgHeartbeat, 5, |m| m.to = 7);
     assert_eq!(run_turn(&mut consensus, to_another), none);
+
     let from_another = from_peer(MessageType::MsgHeartbeat, 5, |m| m.from = 7);
     assert_eq!(run_turn(&mut consensus, from_another), none);
+
     let right = from_peer(MessageType::MsgHeartbeat, 5, |_| {});
     let expected = ["send", "Follower 5 end 3", "append state 5 0 0"];
     assert_eq!(run_turn(&mut consensus, right), expected);
@@ -166,6 +174,7 @@ pub(crate) fn leader_of_three() -> Consensus {
     let mut consensus = one_of_three();
     let campaign = run_turn(&mut consensus, ConsensusInput::Campaign { group: GROUP });
     assert_eq!(campaign, ["Candidate 1 end 3", "send", "send"]);
+
     let granted = from_peer(MessageType::MsgRequestPreVoteResponse, 2, |_| {});
     let candidate = ["Candidate 2 end 3", "append state 2 11 0"];
     assert_eq!(run_turn(&mut consensus, granted), candidate);
@@ -173,10 +182,12 @@ pub(crate) fn leader_of_three() -> Consensus {
         run_turn(&mut consensus, state_persisted(2, 0)),
         ["send", "send"]
     );
+
     let granted = from_peer(MessageType::MsgRequestVoteResponse, 2, |_| {});
     let led = run_turn(&mut consensus, granted);
     assert_eq!(led[0], "Leader 2 end 3");
     assert_eq!(led[3], "append Opening 4@2 3..3");
+
     let ack = from_peer(MessageType::MsgAppendResponse, 2, |m| m.index = 4);
     run_turn(&mut consensus, ack);
     let committed = run_turn(&mut consensus, persisted(4, 2));
@@ -197,8 +208,10 @@ fn a_new_leader_counts_on_nobody_that_has_not_answered_it() {
             epoch,
         },
     };
+
     let none: [&str; 0] = [];
     assert_eq!(run_turn(&mut consensus, target(13, 1)), none);
+
     let changed = run_turn(&mut consensus, target(12, 2));
     assert!(
         changed.contains(&"append Members 5@2 3..3".to_owned()),
@@ -219,6 +232,7 @@ fn a_handover_that_fails_gives_the_leadership_back() {
         none,
         "it has not kept up"
     );
+
     let ack = from_peer(MessageType::MsgAppendResponse, 2, |m| {
         m.from = 13;
         m.index = 4;
@@ -226,6 +240,7 @@ fn a_handover_that_fails_gives_the_leadership_back() {
     run_turn(&mut consensus, ack);
     assert_eq!(run_turn(&mut consensus, transfer()), ["send"]);
     assert_eq!(run_turn(&mut consensus, propose(3, 1)), ["refused"]);
+
     let mut again = Vec::new();
     for _ in 0..2 * 10 {
         let active = from_peer(MessageType::MsgHeartbeatResponse, 2, |_| {});
@@ -234,6 +249,7 @@ fn a_handover_that_fails_gives_the_leadership_back() {
     }
     again.retain(|output| output != "send");
     assert_eq!(again, ["Leader 2 end 3", "ready"]);
+
     let taken = run_turn(&mut consensus, propose(3, 1));
     assert!(
         taken.contains(&"append Batch 5@2 3..4".to_owned()),
@@ -261,6 +277,7 @@ fn after_a_refusal_nothing_is_accepted_until_the_leadership_is_reported_again() 
     };
     run_turn(&mut consensus, transfer);
     assert_eq!(run_turn(&mut consensus, propose(3, 1)), ["refused"]);
+
     let mut out = Vec::new();
     // Tick until the leader transfer has timed out.
     for _ in 0..10 {
@@ -268,6 +285,7 @@ fn after_a_refusal_nothing_is_accepted_until_the_leadership_is_reported_again() 
         consensus.step(NOW, active, &mut out);
         consensus.step(NOW, ConsensusInput::Tick, &mut out);
     }
+
     consensus.step(NOW, propose(4, 1), &mut out);
     consensus.flush(NOW, &mut out);
     let mut outputs: Vec<String> = out.iter().map(describe_output).collect();
@@ -281,10 +299,12 @@ fn a_follower_that_is_always_a_little_behind_is_in_sync() {
     let mut consensus = leader_of_three();
     let mut out = Vec::new();
     let mut now = NOW;
+
     for index in 5..100 {
         now = now + Duration::from_millis(50);
         consensus.step(now, propose(index as i64 - 2, 1), &mut out);
         consensus.flush(now, &mut out);
+
         for (from, index) in [(12, index), (13, index - 1)] {
             let ack = from_peer(MessageType::MsgAppendResponse, 2, |m| {
                 m.from = from;
@@ -292,10 +312,12 @@ fn a_follower_that_is_always_a_little_behind_is_in_sync() {
             });
             consensus.step(now, ack, &mut out);
         }
+
         consensus.step(now, persisted(index, 2), &mut out);
         consensus.step(now, ConsensusInput::Tick, &mut out);
         consensus.flush(now, &mut out);
     }
+
     let mut in_sync = consensus.voter_statuses(GROUP, now, Duration::from_secs(1));
     in_sync.retain(|status| status.out_of_sync_since.is_none());
     assert_eq!(in_sync.len(), 3, "{in_sync:?}");
@@ -306,10 +328,12 @@ fn a_leader_knows_how_many_hold_an_entry() {
     let mut consensus = leader_of_three();
     run_turn(&mut consensus, propose(3, 1));
     run_turn(&mut consensus, persisted(5, 2));
+
     let all_hold = |consensus: &Consensus| {
         [1, 2, 3, 4].map(|count| consensus.replicated_to(GROUP, count).0 == 5)
     };
     assert_eq!(all_hold(&consensus), [true, false, false, false]);
+
     for (from, expected) in [(12, [true, true, false, false]), (13, [true; 4])] {
         let ack = from_peer(MessageType::MsgAppendResponse, 2, |m| {
             m.from = from;
@@ -336,6 +360,7 @@ fn a_leader_whose_disk_hangs_hands_over() {
         });
         run_turn(&mut consensus, ack);
     }
+
     let mut out = Vec::new();
     let later = NOW + Duration::from_millis(1_100);
     for from in [12, 13] {
@@ -344,6 +369,7 @@ fn a_leader_whose_disk_hangs_hands_over() {
     }
     consensus.step(later, ConsensusInput::Tick, &mut out);
     consensus.flush(later, &mut out);
+
     let is_handed_over = out.iter().any(|output| match output {
         ConsensusOutput::Send { message, .. } => {
             message.raft.get_msg_type() == MessageType::MsgTimeoutNow
@@ -361,6 +387,7 @@ fn a_follower_that_lags_is_read_for_once_and_sent_what_was_read() {
     };
     let mut consensus = leader_of_three();
     consensus.set_limits(limits);
+
     // Replicas 11 and 12 commit the entry. Replica 13 has nothing, and nothing stays in memory for
     // it.
     run_turn(&mut consensus, propose(3, 2));
@@ -370,6 +397,7 @@ fn a_follower_that_lags_is_read_for_once_and_sent_what_was_read() {
         run_turn(&mut consensus, persisted(5, 2)),
         ["committed 1 to 5"]
     );
+
     let behind = || {
         from_peer(MessageType::MsgAppendResponse, 2, |m| {
             m.from = 13;
@@ -379,6 +407,7 @@ fn a_follower_that_lags_is_read_for_once_and_sent_what_was_read() {
         })
     };
     assert_eq!(run_turn(&mut consensus, behind()), ["read from 1"]);
+
     let none: [&str; 0] = [];
     let heartbeat = from_peer(MessageType::MsgHeartbeatResponse, 2, |m| m.from = 13);
     assert_eq!(
@@ -389,6 +418,7 @@ fn a_follower_that_lags_is_read_for_once_and_sent_what_was_read() {
     let read = LogIndex(1)..LogIndex(4);
     assert_eq!(consensus.nodes_waiting_for(GROUP, read.start), [NodeId(13)]);
     assert_eq!(consensus.nodes_waiting_for(GROUP, LogIndex(2)), []);
+
     let entries = (1..=3).map(|index| entry(index, 1));
     let fetched = ConsensusInput::EntriesRead {
         group: GROUP,
@@ -398,12 +428,14 @@ fn a_follower_that_lags_is_read_for_once_and_sent_what_was_read() {
     let mut out = Vec::new();
     consensus.step(NOW, fetched, &mut out);
     consensus.flush(NOW, &mut out);
+
     let Some(ConsensusOutput::Send { message, .. }) = out.first() else {
         panic!("{:?}", out.iter().map(describe_output).collect::<Vec<_>>());
     };
     let indexes: Vec<u64> = message.raft.entries.iter().map(|e| e.index).collect();
     assert_eq!((message.to(), indexes), (13, vec![1, 2, 3]));
     assert!(consensus.are_in_flight(GROUP, &read));
+
     let ack = from_peer(MessageType::MsgAppendResponse, 2, |m| {
         m.from = 13;
         m.index = 3;
@@ -422,6 +454,7 @@ fn a_replica_that_has_lost_records_does_not_panic() {
         outputs[0].starts_with("state lost: index 99"),
         "{outputs:?}"
     );
+
     let none: [&str; 0] = [];
     assert_eq!(run_turn(&mut consensus, ConsensusInput::Tick), none);
 }
@@ -455,6 +488,7 @@ fn a_voter_that_lost_its_disk_between_two_pre_vote_rounds_counts() {
         ..RestoredRaftState::default()
     };
     run_turn(&mut consensus, ConsensusInput::Create { spec, restored });
+
     let vote = |from: u64, recovery_id: u64| {
         let mut m = Message::default();
         m.set_msg_type(MessageType::MsgRequestPreVoteResponse);
@@ -463,6 +497,7 @@ fn a_voter_that_lost_its_disk_between_two_pre_vote_rounds_counts() {
         m.term = 2;
         ConsensusInput::Peer(PeerMessage::new(GROUP, m).with_piggyback_words([0, recovery_id, 0]))
     };
+
     let campaign = ConsensusInput::Campaign { group: GROUP };
     assert_eq!(
         run_turn(&mut consensus, campaign),
@@ -470,10 +505,12 @@ fn a_voter_that_lost_its_disk_between_two_pre_vote_rounds_counts() {
     );
     let none: [&str; 0] = [];
     assert_eq!(run_turn(&mut consensus, vote(12, 0)), none);
+
     // Replica 13 is unreachable, so the requests are sent to all voters again.
     let campaign = ConsensusInput::Campaign { group: GROUP };
     assert_eq!(run_turn(&mut consensus, campaign), ["send", "send"]);
     assert_eq!(run_turn(&mut consensus, vote(12, 7)), none);
+
     let outputs = run_turn(&mut consensus, vote(13, 0));
     assert_eq!(outputs[0], "Candidate 2 end 3", "{outputs:?}");
 }
@@ -493,6 +530,7 @@ fn a_member_votes_until_its_new_log_is_there() {
             m.context = vec![0; 16].into();
         })
     };
+
     assert_eq!(
         run_turn(&mut consensus, snapshot_at(8)),
         ["installs a snapshot at 9"]
@@ -515,6 +553,7 @@ fn a_member_votes_until_its_new_log_is_there() {
         voted.iter().any(|out| out.starts_with("append state 2 12")),
         "{voted:?}"
     );
+
     // The old leader's node doesn't respond.
     let install_id = consensus
         .pending_snapshot_install(GROUP)
@@ -526,6 +565,7 @@ fn a_member_votes_until_its_new_log_is_there() {
     );
     consensus.retry_snapshot(GROUP, install_id);
     assert_eq!(consensus.pending_snapshot_install(GROUP), None);
+
     run_turn(
         &mut consensus,
         from_peer(MessageType::MsgHeartbeat, 2, |_| {}),
@@ -539,6 +579,7 @@ fn a_member_votes_until_its_new_log_is_there() {
         run_turn(&mut consensus, again),
         ["installs a snapshot at 9"]
     );
+
     // A late failure of the first install must not cancel the second.
     consensus.retry_snapshot(GROUP, install_id);
     assert!(
@@ -546,6 +587,7 @@ fn a_member_votes_until_its_new_log_is_there() {
             .pending_snapshot_install(GROUP)
             .is_some_and(|next| next != install_id)
     );
+
     let stopped = consensus.stop_for_snapshot(GROUP, Term(2), LogIndex(8), Term(1));
     let (hard_state, state_loss) = stopped.expect("its leader is the same");
     assert_eq!((hard_state.term, hard_state.vote), (Term(2), 12));

@@ -150,6 +150,7 @@ impl MemberFlags {
             self.load == ProducerLoad::Overloaded,
             self.is_disk_full,
         ];
+
         let bits = (0..)
             .zip(flags)
             .map(|(bit, is_set): (u32, bool)| u64::from(is_set) << bit);
@@ -174,6 +175,7 @@ impl Piggyback {
     pub(crate) fn decode(words: [u64; 3], message: &mut Message) -> Self {
         let [word_1, word_2, word_3] = words;
         let kind = message.get_msg_type();
+
         let loss = match (Self::empty(kind), word_2, word_3) {
             (Self::Member(_), 0, 0) => ReportedLoss::Nothing,
             (Self::Member(_), STATE_LOST, recovery_id) => ReportedLoss::State { recovery_id },
@@ -194,6 +196,7 @@ impl Piggyback {
                 });
             }
         };
+
         let status = MemberFlags::decode(word_1);
         Self::Member(MemberPiggyback { status, loss })
     }
@@ -236,6 +239,7 @@ mod tests {
         message.set_msg_type(kind);
         let [hint, piggyback_words @ ..] = words;
         message.reject_hint = hint;
+
         assert_eq!(Piggyback::decode(piggyback_words, &mut message), expected);
         assert_eq!(expected.encode(&message), words);
     }
@@ -250,6 +254,7 @@ mod tests {
                 recover_through: LogIndex(9),
             })
         };
+
         check(MessageType::MsgHeartbeat, [1, 7, 8, 9], leader(true));
         check(MessageType::MsgHeartbeat, [0, 7, 8, 9], leader(false));
         check(MessageType::MsgAppend, [1, 7, 8, 9], leader(false));
@@ -265,6 +270,7 @@ mod tests {
         let kind = MessageType::MsgAppendResponse;
         let member = |status, loss| Piggyback::Member(MemberPiggyback { status, loss });
         let none = MemberFlags::default();
+
         check(
             kind,
             [1, 0, 5, 0],
@@ -275,6 +281,7 @@ mod tests {
             [0, 0, u64::MAX, 5],
             member(none, ReportedLoss::State { recovery_id: 5 }),
         );
+
         let flags: [fn(&mut MemberFlags); 9] = [
             |s| s.is_low_on_space = true,
             |s| s.accepts_snapshot = true,
@@ -295,6 +302,7 @@ mod tests {
                 member(status, ReportedLoss::Nothing),
             );
         }
+
         let load = ProducerLoad::Overloaded;
         let overloaded = member(MemberFlags { load, ..none }, ReportedLoss::Nothing);
         check(kind, [0, 192, 0, 0], overloaded);

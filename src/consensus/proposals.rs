@@ -57,6 +57,7 @@ impl GroupEngine {
             self.has_refused_proposal = true;
             return Ok(false);
         }
+
         if !self.raft_accepts_proposals()
             || self.has_refused_proposal
             || self.reported_leadership != Some(self.leadership())
@@ -64,10 +65,12 @@ impl GroupEngine {
             self.has_refused_proposal = self.is_leader();
             return Ok(false);
         }
+
         let bytes = ENTRY_OVERHEAD_BYTES_MAX + data.len();
         if self.proposals.bytes + bytes > STEP_BYTES_MAX {
             self.step_proposals()?;
         }
+
         self.proposals.bytes += bytes;
         self.proposals.entries.push(RaftEntry {
             context: encode_entry_context(kind, base_offset),
@@ -91,10 +94,12 @@ impl GroupEngine {
         if self.proposals.is_empty() {
             return Ok(());
         }
+
         let mut message = Message::default();
         message.set_msg_type(MessageType::MsgPropose);
         message.from = self.raw_node.raft.id;
         message.entries = std::mem::take(&mut self.proposals).entries.into();
+
         let stepped = self.raw_node.step(message);
         stepped
             .map_err(|error| format!("Raft refused proposals that were already accepted: {error}"))

@@ -19,6 +19,7 @@ fn append_sizes(
         consensus.step(NOW, input, &mut out);
     }
     consensus.flush(NOW, &mut out);
+
     let mut sent = Vec::new();
     let mut appended = Vec::new();
     for output in out {
@@ -35,6 +36,7 @@ fn append_sizes(
             _ => {}
         }
     }
+
     [sent, appended]
 }
 
@@ -59,6 +61,7 @@ fn large_proposals_are_all_sent_without_waiting_for_an_answer() {
             data: Bytes::from(data),
         }
     };
+
     let [sent, appended] = append_sizes(&mut leader_of_three(), (3..33).map(large));
     assert_eq!((sent, appended), (vec![2; 15], vec![30]));
 }

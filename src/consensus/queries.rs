@@ -90,6 +90,7 @@ impl Consensus {
     pub fn last_entry(&self, group: GroupId) -> Option<(Term, LogIndex)> {
         let engine = self.groups.get(&group);
         let engine = engine.filter(|engine| engine.recovery.state_loss != StateLoss::Everything)?;
+
         let (index, term) = engine.raw_node.store().last_entry();
         // The terms of a forked log are meaningless, so any other log must rank higher.
         Some((

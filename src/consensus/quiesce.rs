@@ -106,6 +106,7 @@ impl GroupEngine {
         } else {
             0
         };
+
         if self.is_idle_long_enough()
             && self.others_are_quiesced()
             && self.others_responded_within(now, RESPONSE_TIME_MAX)
@@ -132,6 +133,7 @@ impl GroupEngine {
         if !is_requested || self.is_leader() || !self.is_idle() {
             return self.unquiesce(now, out);
         }
+
         self.schedule.needs_reclassifying |= !self.is_quiesced();
         self.quiescence
             .quiesce_until(now + QUIESCED_FOLLOWER_TIMEOUT);
@@ -152,6 +154,7 @@ impl GroupEngine {
         if self.quiescence.deadline.take().is_none() {
             return;
         }
+
         self.quiescence.idle_ticks = 0;
         self.quiescence.woken_at = Some(now);
         self.schedule.needs_reclassifying = true;
@@ -159,6 +162,7 @@ impl GroupEngine {
         if self.is_leader() {
             return;
         }
+
         // The leader must resume its heartbeats before this follower's election timeout expires. An
         // unsolicited response without the quiesced flag wakes it.
         let raft = &self.raw_node.raft;
@@ -176,8 +180,10 @@ impl GroupEngine {
         if !self.is_leader() {
             return;
         }
+
         self.quiescence.idle_ticks = 0;
         self.quiescence.deadline = None;
+
         let raft = &self.raw_node.raft;
         let heartbeat = |peer: &PeerState| {
             let mut message = Message::default();
@@ -204,10 +210,12 @@ impl GroupEngine {
         if !self.others_responded_within(now, QUIESCED_HEARTBEAT_INTERVAL * 2) {
             return self.unquiesce(now, out);
         }
+
         self.start_heartbeat_round(now);
         self.members.update_caught_up_times(&self.raw_node, now);
         self.members.replicated_to_all = self.replicated_to_all();
         self.raw_node.ping();
+
         self.quiescence
             .quiesce_until(now + QUIESCED_HEARTBEAT_INTERVAL);
     }
@@ -243,6 +251,7 @@ impl GroupEngine {
         let last_index = raft.raft_log.last_index();
         let is_fully_applied =
             raft.raft_log.committed == last_index && self.applied.0 == last_index;
+
         self.group != GroupId::METADATA
             && is_fully_applied
             && self.is_flushed()

@@ -85,6 +85,7 @@ impl RandomDriver {
         raft.from = 1 + self.random.below(5);
         raft.to = 1 + self.random.below(9) / 8;
         raft.term = self.number_near(self.term + 1);
+
         let last = self.log.len() as u64;
         raft.index = self.number_near(last);
         raft.log_term = if self.random.chance(800) {
@@ -98,6 +99,7 @@ impl RandomDriver {
         } else {
             self.number_near(self.term)
         };
+
         raft.reject = match raft.get_msg_type() {
             MessageType::MsgSnapshot => self.random.chance(50),
             _ => self.random.chance(300),
@@ -109,6 +111,7 @@ impl RandomDriver {
         } else if self.random.chance(300) {
             raft.context = Bytes::from(vec![0; self.random.below(20) as usize]);
         }
+
         let mut previous = (raft.index, raft.log_term);
         let next = self
             .log
@@ -120,6 +123,7 @@ impl RandomDriver {
             let term = previous.1.saturating_add(self.random.below(8) / 7);
             entry.index = previous.0.wrapping_add(1);
             entry.term = term.min(raft.term);
+
             if self.random.chance(10) {
                 entry.set_entry_type(EntryType::EntryConfChangeV2);
                 entry.data = self.random_configuration().encode();
@@ -130,11 +134,13 @@ impl RandomDriver {
             previous = (entry.index, entry.term);
             raft.entries.push(entry);
         }
+
         let mut words = [self.number_near(last), 0, 0];
         if self.random.chance(200) {
             words[1] = self.number_near(1);
             words[2] = self.number_near(last);
         }
+
         let message = PeerMessage::new(GROUP, raft).with_piggyback_words(words);
         let bytes = Bytes::from(message.encode(&[]).concat());
         let node = NodeId(1 + self.random.below(5) as i32);
@@ -218,6 +224,7 @@ impl RandomDriver {
             let ids = (1..6).filter(|_| random.below(2) == 0);
             ids.map(member).collect::<Vec<RaftMember>>()
         };
+
         Configuration {
             voters: list(&mut self.random),
             outgoing_voters: list(&mut self.random),
@@ -232,6 +239,7 @@ impl RandomDriver {
             node: NodeId(id as i32),
             id,
         };
+
         let from = self.random.below(3);
         let target = TargetConfiguration {
             voters: (from..=from + self.random.below(3)).map(member).collect(),
@@ -270,6 +278,7 @@ impl RandomDriver {
         };
         let voters = 1 + self.random.below(3);
         let learners = voters + self.random.below(2);
+
         let settled = self.random.below(self.log.len() as u64 + 1);
         let last_settled = self.log[..settled as usize].last();
         let mut terms: Vec<(LogIndex, Term)> = Vec::new();
@@ -278,6 +287,7 @@ impl RandomDriver {
                 terms.push((entry.index, entry.term));
             }
         }
+
         self.applied = settled;
         self.next_offset = self.log.last().map_or(Offset(0), |e| e.next_offset);
         let losses = [
@@ -300,6 +310,7 @@ impl RandomDriver {
             state_loss: losses[self.random.below(7).saturating_sub(3) as usize],
             ..RestoredRaftState::default()
         };
+
         let spec = GroupSpec {
             group: GROUP,
             replica_id: 1,
@@ -372,6 +383,7 @@ impl RandomDriver {
                 | ConsensusOutput::TailMayBeLost { .. } => {}
             }
         }
+
         group_exists
     }
 
@@ -381,17 +393,20 @@ impl RandomDriver {
         for _ in 0..400 {
             self.now = Monotonic(self.now.0 + self.random.below(20_000_000));
             let mut out = Vec::new();
+
             if !group_exists || self.random.chance(5) {
                 let remove = ConsensusInput::Remove { group: GROUP };
                 self.consensus.step(self.now, remove, &mut out);
                 let create = self.random_create();
                 self.consensus.step(self.now, create, &mut out);
             }
+
             for _ in 0..=self.random.below(3) {
                 if let Some(input) = self.random_input() {
                     self.consensus.step(self.now, input, &mut out);
                 }
             }
+
             self.consensus.flush(self.now, &mut out);
             group_exists = self.handle_outputs(out);
         }
@@ -414,6 +429,7 @@ fn nothing_that_is_decoded_panics_the_engine() {
         total.snapshots += coverage.snapshots;
         total.reconfigurations += coverage.reconfigurations;
     }
+
     println!("{total:?}");
     let reached = [
         total.leaders,

@@ -22,6 +22,7 @@ impl GroupEngine {
         if self.truncation_awaits_flush() {
             return false;
         }
+
         self.raw_node.has_ready()
             || self.raw_node.store().has_read_requests()
             || self.reported_leadership != Some(self.leadership())
@@ -64,15 +65,18 @@ impl GroupEngine {
         if self.fast_path.is_some() {
             return self.collect_fast_path_outputs(out);
         }
+
         self.request_catch_up_reads(out);
         if !self.raw_node.has_ready() {
             self.report_leadership(now, out);
             return self.apply_ahead_of_flush(now, out);
         }
+
         let mut ready = self.raw_node.ready();
         let committed = ready.take_committed_entries();
         let entries = self.append_to_store(ready.take_entries())?;
         self.report_leadership(now, out);
+
         let first_send = out.len();
         // A leader's messages need not wait for its own flush.
         self.send(ready.take_messages(), out);
@@ -86,6 +90,7 @@ impl GroupEngine {
                 }
             }
         }
+
         let hard_state = ready
             .hs()
             .and_then(|state| self.hard_state_to_persist(state));
@@ -104,8 +109,10 @@ impl GroupEngine {
             });
         }
         self.raw_node.advance_append_async(ready);
+
         self.apply_committed(now, &committed, out)?;
         self.apply_ahead_of_flush(now, out)?;
+
         // A `Ready` that writes nothing gets no event from the log, so release it here.
         self.release_durable(out);
         self.shrink_window(window_bytes_max);
@@ -119,6 +126,7 @@ impl GroupEngine {
             let last_kept = LogIndex(first.index.saturating_sub(1));
             self.durable.index = self.durable.index.min(last_kept);
         }
+
         self.raw_node.mut_store().append(entries)
     }
 
@@ -134,6 +142,7 @@ impl GroupEngine {
         if (submitted.term, submitted.vote) == (state.term, state.vote) {
             return None;
         }
+
         self.durable.submitted_hard_state = state;
         Some(state)
     }
@@ -149,6 +158,7 @@ impl GroupEngine {
         let Some(last) = committed.last().map(|entry| LogIndex(entry.index)) else {
             return Ok(());
         };
+
         let previously_applied = self.applied;
         if last > previously_applied {
             self.deliver_committed(last, true, out)?;
@@ -161,6 +171,7 @@ impl GroupEngine {
                 through: last,
             });
         }
+
         self.raw_node.advance_apply_to(last.0);
         self.report_leader_ready(now, out);
         self.advance_reconfiguration(now);
@@ -180,6 +191,7 @@ impl GroupEngine {
         if !self.is_leader() || committed <= self.applied || self.group == GroupId::METADATA {
             return self.applied;
         }
+
         let store = self.raw_node.store();
         let is_plain = |index: &u64| {
             let entry = store.get(*index);
@@ -214,6 +226,7 @@ impl GroupEngine {
         let indexes = self.applied.0 + 1..=last.0;
         let entries: Option<Vec<LogEntry>> =
             indexes.map(|index| store.get(index).cloned()).collect();
+
         out.push(ConsensusOutput::Committed {
             group: self.group,
             entries: entries.ok_or("a committed entry is no longer in memory")?,
@@ -242,6 +255,7 @@ impl GroupEngine {
         // raft-rs still has to read the entries that were delivered ahead of the local flush.
         let applied_by_raft = LogIndex(self.raw_node.raft.raft_log.applied);
         let evictable = applied_by_raft.min(self.applied).min(self.durable.index);
+
         let mut unneeded = evictable;
         let mut needed_only_by_lagging = evictable;
         for (_, progress) in self.followers() {
@@ -252,6 +266,7 @@ impl GroupEngine {
                 needed_only_by_lagging = needed_only_by_lagging.min(match_index);
             }
         }
+
         let store = self.raw_node.mut_store();
         store.evict_through(unneeded);
         store.evict_to_fit(
@@ -269,6 +284,7 @@ impl GroupEngine {
         if self.reported_leadership == Some(current) && !is_resumed {
             return;
         }
+
         let LeadershipView {
             term,
             leader_id,
@@ -281,6 +297,7 @@ impl GroupEngine {
         };
         let last = self.raw_node.store().last_entry().0;
         let log_end = self.raw_node.store().end_offset();
+
         let previous = self.reported_leadership.replace(current);
         let is_new_leader =
             previous.is_none_or(|view| view.term != term || view.role != StateRole::Leader);
@@ -291,6 +308,7 @@ impl GroupEngine {
             self.opening_index = Some(last);
         }
         self.has_refused_proposal = false;
+
         out.push(ConsensusOutput::Leadership {
             group: self.group,
             term: Term(term),
@@ -318,6 +336,7 @@ impl GroupEngine {
     /// empty if the read failed, and each follower is then retried on its next response.
     pub(crate) fn handle_entries_read(&mut self, from: LogIndex, mut entries: Vec<LogEntry>) {
         let waiters = self.catch_up_reads.finish(from);
+
         // A read may finish after an election or two. Entries that were truncated meanwhile must
         // not be sent.
         let is_current =
@@ -327,6 +346,7 @@ impl GroupEngine {
         if entries.is_empty() {
             return;
         }
+
         // raft-rs takes the entries from the store, so they stay there for just these calls.
         self.raw_node.mut_store().set_catch_up_entries(entries);
         for waiter in waiters {

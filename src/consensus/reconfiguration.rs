@@ -66,6 +66,7 @@ impl TargetConfiguration {
                 ..current.clone()
             }));
         }
+
         let is_same = |a: &[RaftMember], b: &[RaftMember]| {
             a.len() == b.len() && a.iter().all(|member| b.contains(member))
         };
@@ -74,6 +75,7 @@ impl TargetConfiguration {
         if is_final && current.is_final && current.epoch == self.epoch {
             return None;
         }
+
         let mut next = Configuration {
             voters: self.voters.clone(),
             outgoing_voters: Vec::new(),
@@ -84,6 +86,7 @@ impl TargetConfiguration {
         if has_target_voters {
             return Some(ReconfigurationStep::Propose(next));
         }
+
         let new_voters = self
             .voters
             .iter()
@@ -95,11 +98,13 @@ impl TargetConfiguration {
             next.outgoing_voters = current.voters.clone();
             return Some(ReconfigurationStep::Propose(next));
         }
+
         next.voters = current.voters.clone();
         // A voter that is to become a learner keeps its vote until joint consensus ends.
         next.learners
             .retain(|member| !current.voters.contains(member));
         next.learners.extend(new_voters);
+
         // Other learners still join and leave meanwhile, because a failed new voter may never be
         // ready.
         Some(if is_same(&next.learners, &current.learners) {
@@ -139,6 +144,7 @@ impl TargetConfiguration {
         if self.voters.len().max(self.learners.len()) >= MEMBERS_MAX / 2 {
             return Err("a group has at most 126 members".to_owned());
         }
+
         let configuration = Configuration {
             voters: self.voters.clone(),
             learners: self.learners.clone(),
@@ -169,6 +175,7 @@ impl GroupEngine {
         target: TargetConfiguration,
     ) -> Result<(), String> {
         target.validate()?;
+
         self.members.sort_by_preference(&target.voters);
         self.target = Some(target);
         self.compare_with_target();
@@ -200,9 +207,11 @@ impl GroupEngine {
         if self.fast_path.is_some() {
             return self.leave_fast_path_if_drained();
         }
+
         self.stragglers_since = self
             .stragglers_since
             .filter(|_| self.is_leader() && self.opening_index.is_none());
+
         let raft = &self.raw_node.raft;
         let is_busy = raft.has_pending_conf() || raft.lead_transferee.is_some();
         if !self.is_leader()
@@ -212,6 +221,7 @@ impl GroupEngine {
         {
             return;
         }
+
         let Some(target) = self.target.as_ref().filter(|_| !self.is_outgoing_voter()) else {
             return;
         };
@@ -220,11 +230,13 @@ impl GroupEngine {
         if target.epoch < configuration.epoch && !configuration.is_joint() {
             return;
         }
+
         let silence_max = self.peer_timeout(SILENCE_MAX, now);
         let is_responsive = |id| self.members.is_responsive(id, now, silence_max);
         let is_ready = |member: &RaftMember| {
             is_responsive(member.id) && self.members.is_caught_up(&self.raw_node, member.id)
         };
+
         let interim = target.without_stragglers(configuration, is_ready);
         self.stragglers_since = interim
             .as_ref()
@@ -239,10 +251,12 @@ impl GroupEngine {
         else {
             return;
         };
+
         // If all new voters are corrupt, records that only the outgoing voters hold would be lost.
         let is_corrupt = |member: &RaftMember| self.members.is_corrupt(member.id);
         let loses_records =
             next.voters.iter().all(is_corrupt) && !next.outgoing_voters.iter().all(is_corrupt);
+
         // The new voters must be able to commit at once. One that is still catching up would hold
         // up producers, so the outgoing voters keep their votes until then.
         let ready_count = next.voters.iter().filter(|member| is_ready(member)).count();
@@ -258,6 +272,7 @@ impl GroupEngine {
             ..RaftEntry::default()
         };
         entry.set_entry_type(EntryType::EntryConfChangeV2);
+
         let raft = &mut self.raw_node.raft;
         if raft.append_entry(&mut [entry]) {
             raft.pending_conf_index = raft.raft_log.last_index();
@@ -279,6 +294,7 @@ impl GroupEngine {
             (after.0 + 1..=self.applied.0).filter_map(|index| self.raw_node.store().get(index));
         let changes = entries.filter(|entry| entry.kind == EntryKind::Members);
         let changes: Vec<LogEntry> = changes.cloned().collect();
+
         for entry in changes {
             // A restart or a snapshot may already have supplied this configuration, or a later one.
             if self
@@ -288,12 +304,14 @@ impl GroupEngine {
             {
                 continue;
             }
+
             let configuration = Configuration::decode(&entry.data)?;
             self.step_down_if_removed(now, &configuration);
             for step in raft_conf_changes(self.members.configuration(), &configuration) {
                 let result = self.raw_node.apply_conf_change(&step);
                 result.map_err(|error| error.to_string())?;
             }
+
             self.members.set_configuration(now, configuration.clone());
             self.contradiction.retain_members(&configuration.members());
             if let Some(target) = &self.target {
@@ -301,6 +319,7 @@ impl GroupEngine {
             }
             self.configuration_entry = Some((entry.index, entry.data));
             self.compare_with_target();
+
             out.push(ConsensusOutput::ConfigurationChanged {
                 group: self.group,
                 configuration,
@@ -335,10 +354,12 @@ impl GroupEngine {
         {
             return;
         }
+
         let silence_max = self.peer_timeout(SILENCE_MAX, now);
         let successor = self
             .members
             .best_successor(&self.raw_node, now, silence_max);
+
         let raft = &mut self.raw_node.raft;
         if let Some(successor) = successor {
             raft.send_timeout_now(successor);
@@ -362,10 +383,12 @@ impl GroupEngine {
             Some((survivor, term)) => self.forced_restart_state(survivor, term),
             None => self.restart_state(),
         };
+
         let mut engine = Self::new(&spec, restored, recovery_id)?;
         engine.target = self.target.take();
         engine.schedule = std::mem::take(&mut self.schedule);
         engine.compare_with_target();
+
         *self = engine;
         self.campaign(now)
     }
@@ -380,6 +403,7 @@ impl GroupEngine {
             voters: configuration.voters.clone(),
             learners: configuration.learners.clone(),
         };
+
         let restored = RestoredRaftState {
             hard_state: HardState {
                 term: Term(raft.term),
@@ -396,6 +420,7 @@ impl GroupEngine {
 /// Returns the raft-rs changes that lead from the `old` configuration to the `new` one.
 fn raft_conf_changes(old: &Configuration, new: &Configuration) -> Vec<ConfChangeV2> {
     use ConfChangeType::{AddLearnerNode, AddNode, RemoveNode};
+
     let mut steps = Vec::new();
     if old.is_joint() {
         // An empty change leaves joint consensus.
@@ -496,6 +521,7 @@ mod tests {
             message.index = index;
             ConsensusInput::Peer(PeerMessage::new(GROUP, message))
         };
+
         let mut consensus = crate::peers_test::leader_of_three();
         let mut changes = |inputs: Vec<ConsensusInput>| {
             let outputs = inputs
@@ -505,11 +531,13 @@ mod tests {
                 .filter(|output| output.contains("append Members"))
                 .count()
         };
+
         let target = TargetConfiguration {
             voters: members(&[11, 13]),
             learners: Vec::new(),
             epoch: 1,
         };
+
         // Replica 13 responds, but holds no entries.
         let lags = from_13(MessageType::MsgHeartbeatResponse, 0);
         let shrinks = ConsensusInput::TargetConfiguration {
@@ -525,6 +553,7 @@ mod tests {
             ]),
             0
         );
+
         let holds_all = from_13(MessageType::MsgAppendResponse, 4);
         assert_eq!(changes(vec![holds_all, ConsensusInput::Tick]), 1);
     }
@@ -543,11 +572,13 @@ mod tests {
             epoch: 1,
         };
         let is_ready = |member: &RaftMember| member.id != 3;
+
         let Some(ReconfigurationStep::Propose(next)) = target.next_step(&current, is_ready) else {
             panic!("node 4 waits for the metadata");
         };
         assert_eq!(next.voters, current.voters);
         assert_eq!(next.learners, members(&[4, 2, 3]));
+
         current = next;
         assert_eq!(
             target.next_step(&current, is_ready),

@@ -78,6 +78,7 @@ impl Simulation {
         if !self.metadata.reconfigures {
             return;
         }
+
         let are_all_intact = self
             .nodes
             .iter()
@@ -91,6 +92,7 @@ impl Simulation {
         if faults && are_all_intact && self.random.chance(per_mille) {
             self.start_random_move();
         }
+
         if self.random.chance(100) {
             self.deliver_target();
         }
@@ -100,6 +102,7 @@ impl Simulation {
     /// Sets a random target, and creates the replicas that it needs.
     fn start_random_move(&mut self) {
         let assigned = self.metadata.assigned_replicas();
+
         let mut nodes: Vec<u64> = (1..=self.nodes.len() as u64).collect();
         let count = 1 + self.random.below(nodes.len() as u64);
         let mut voters = Vec::new();
@@ -112,6 +115,7 @@ impl Simulation {
                     .unwrap_or_else(|| self.create_replica(node)),
             );
         }
+
         let learners = match self.random.below(4) {
             0 if !nodes.is_empty() => {
                 let existing = assigned.iter().find(|m| m.id % 100 == nodes[0]);
@@ -123,6 +127,7 @@ impl Simulation {
             }
             _ => Vec::new(),
         };
+
         self.metadata.epoch += 1;
         let others = assigned.into_iter();
         let others = others.filter(|m| !voters.contains(m) && !learners.contains(m));
@@ -153,6 +158,7 @@ impl Simulation {
         };
         let moving = self.metadata.pending_move.as_ref();
         let target = moving.map_or(current, |(target, _)| target.clone());
+
         self.nodes[node_index].target = Some(target.clone());
         if self.nodes[node_index].is_up {
             self.step(
@@ -171,6 +177,7 @@ impl Simulation {
         let Some((target, others)) = &self.metadata.pending_move else {
             return;
         };
+
         let removes_early = self.bug == PlantedBug::RemoveReplicasEarly;
         let is_done = |node: &SimulatedNode| {
             let configuration = node.configuration.as_ref();
@@ -189,6 +196,7 @@ impl Simulation {
         if !self.nodes.iter().any(is_done) {
             return;
         }
+
         let removed: Vec<u64> = others.iter().map(|member| member.id).collect();
         let replicas = target.voters.clone();
         let learners = target.learners.clone();
@@ -197,6 +205,7 @@ impl Simulation {
                 *node = SimulatedNode::new(node.id);
             }
         }
+
         self.metadata.moves += 1;
         self.metadata.replicas = replicas;
         self.metadata.learners = learners;
@@ -210,6 +219,7 @@ fn members_change_and_nothing_is_lost() {
     let seed_count = seeds.clone().count();
     let mut moves = 0;
     let mut replaced = 0;
+
     for seed in seeds {
         let count = [1, 3, 2, 4][seed as usize % 4];
         let outcome = run(seed, count, PlantedBug::None, true);
@@ -218,6 +228,7 @@ fn members_change_and_nothing_is_lost() {
         moves += outcome.moves as usize;
         replaced += outcome.disks_replaced;
     }
+
     println!("{seed_count} seeds: {moves} moves, {replaced} disks were lost");
     assert!(moves > seed_count, "{moves} moves in {seed_count} seeds");
     assert!(replaced > 0, "no disk was lost");

@@ -38,6 +38,7 @@ fn messages_are_as_recorded() {
         .into_iter();
     let messages = messages.map(|(name, message)| FrameSample::new(name, message, encode, decode));
     let mut samples: Vec<_> = messages.collect();
+
     for (name, entries) in append_samples() {
         samples.push(FrameSample::new(
             name,
@@ -46,6 +47,7 @@ fn messages_are_as_recorded() {
             decode_append,
         ));
     }
+
     let members = Some((LogIndex(5), configuration().encode()));
     for (name, members) in [("snapshot", None), ("snapshot/members", members)] {
         let read = |bytes: &[u8]| snapshot::decode_snapshot(&decode(bytes)?.raft);
@@ -56,6 +58,7 @@ fn messages_are_as_recorded() {
             read,
         ));
     }
+
     let read = |bytes: &[u8]| decode_heartbeat_round(&decode(bytes)?.raft.context);
     samples.push(FrameSample::new(
         "heartbeat/round",
@@ -63,6 +66,7 @@ fn messages_are_as_recorded() {
         |round| encode_round(*round),
         read,
     ));
+
     for (name, is_final) in [("members", false), ("members/final", true)] {
         let members = Configuration {
             is_final,
@@ -75,6 +79,7 @@ fn messages_are_as_recorded() {
             Configuration::from_entry_data,
         ));
     }
+
     check_recorded("raft.txt", &samples);
 }
 
@@ -83,6 +88,7 @@ fn each_variant_has_a_sample() {
     let sampled = message_type_samples().into_iter();
     let sampled: Vec<_> = sampled.map(|(_, sent)| sent.raft.get_msg_type()).collect();
     assert_eq!(sampled, WIRE_MESSAGE_TYPES);
+
     let members = member_samples().into_iter();
     let members: Vec<_> = members
         .filter_map(|(_, sent)| sent.member_piggyback())
@@ -96,6 +102,7 @@ fn each_variant_has_a_sample() {
             ReportedLoss::State { .. }
         ]
     );
+
     let loads = members.iter().map(|member| member.status.load);
     assert_each_variant!(
         loads,
@@ -105,6 +112,7 @@ fn each_variant_has_a_sample() {
             ProducerLoad::Overloaded
         ]
     );
+
     let entries = append_samples()
         .into_iter()
         .flat_map(|(_, entries)| entries);
@@ -129,6 +137,7 @@ fn each_bit_of_the_status_has_a_sample() {
     let sampled = member_samples()
         .iter()
         .fold(0, |bits, (_, sent)| bits | bits_of(sent));
+
     let all_bits_set =
         message(MessageType::MsgAppendResponse).with_piggyback_words([u64::MAX, 0, 0]);
     assert_eq!(
@@ -192,6 +201,7 @@ fn leader_samples() -> NamedSamples<PeerMessage> {
         });
         sent
     };
+
     let mut to_candidate = leader(MessageType::MsgRequestPreVoteResponse, false);
     to_candidate.raft.reject = true;
     vec![
@@ -216,6 +226,7 @@ fn member_samples() -> NamedSamples<PeerMessage> {
         set(&mut status);
         member(status, ReportedLoss::Nothing)
     };
+
     let mut rejection = lost(ReportedLoss::Nothing);
     rejection.raft.reject = true;
     vec![
@@ -282,6 +293,7 @@ fn append_samples() -> NamedSamples<Vec<LogEntry>> {
         next_offset: BASE_OFFSET.plus(offsets),
         data: Bytes::copy_from_slice(data),
     };
+
     // A record batch, up to the delta of its last offset.
     let batch = [&BASE_OFFSET.0.to_be_bytes()[..], &[0xbb; 15], &[0, 0, 0, 2]].concat();
     let batch = LogEntry {
@@ -291,6 +303,7 @@ fn append_samples() -> NamedSamples<Vec<LogEntry>> {
     };
     let members = entry(EntryKind::Members, 0, &configuration().encode());
     let log_start = entry(EntryKind::LogStart, 0, &0x6f_i64.to_le_bytes());
+
     vec![
         (
             "append/opening-and-batch",
@@ -330,6 +343,7 @@ fn leader() -> GroupEngine {
         voters: vec![member(1), member(2)],
         learners: Vec::new(),
     };
+
     let mut engine = GroupEngine::new(&spec, RestoredRaftState::default(), 1).unwrap();
     engine.raw_node.raft.term = TERM;
     engine.raw_node.raft.state = StateRole::Leader;
@@ -354,6 +368,7 @@ fn encode_snapshot(snapshot: &LogSnapshot) -> Vec<u8> {
     leader
         .configuration_entry
         .clone_from(&snapshot.configuration_entry);
+
     let mut out = Vec::new();
     leader.send_snapshot(2, snapshot, &mut out);
     let [ConsensusOutput::Send { message, .. }] = &out[..] else {

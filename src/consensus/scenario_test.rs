@@ -98,6 +98,7 @@ impl Scenario {
             {
                 self.nodes[node_index].applied = last.index;
             }
+
             match output {
                 ConsensusOutput::Send { message, .. } => {
                     self.messages_sent += 1;
@@ -115,6 +116,7 @@ impl Scenario {
                 if (0..self.nodes.len()).any(|node_index| self.complete_read(node_index)) {
                     continue;
                 }
+
                 let ready = |node_index: usize| {
                     let node = &self.nodes[node_index];
                     let slow = self.slow.contains(&node_index);
@@ -125,14 +127,17 @@ impl Scenario {
                 let Some((node_index, flushed)) = (0..self.nodes.len()).find_map(ready) else {
                     return;
                 };
+
                 let events = self.nodes[node_index].flush(flushed);
                 self.step(node_index, events);
                 continue;
             };
+
             let to = node_index_of(message.to());
             if self.cut_links.contains(&[from.min(to), from.max(to)]) {
                 continue;
             }
+
             if self.shows_messages {
                 let lost = if self.nodes[to].is_up { "" } else { "  (lost)" };
                 self.print(&format!(
@@ -142,6 +147,7 @@ impl Scenario {
                     describe_message(&message)
                 ));
             }
+
             let message = message.with_sender(NodeId(from as i32 + 1));
             self.step(to, vec![ConsensusInput::Peer(message)]);
         }
@@ -153,6 +159,7 @@ impl Scenario {
         let Some(from) = self.nodes[node_index].reads.pop() else {
             return false;
         };
+
         let entries = self.nodes[node_index].disk.entries.iter();
         let entries = entries.filter(|entry| entry.index >= from);
         let fetched = ConsensusInput::EntriesRead {
@@ -169,6 +176,7 @@ impl Scenario {
     fn run(&mut self, time: Duration, proposer: Option<usize>) {
         let shown = std::mem::replace(&mut self.shows_messages, false);
         let end = self.now + time;
+
         while self.now < end {
             self.now = self.now + Duration::from_millis(1);
             let is_tick = self
@@ -186,11 +194,13 @@ impl Scenario {
                     },
                 );
             }
+
             if let Some(node_index) = proposer {
                 self.propose(node_index, 1);
             }
             self.run_until_idle();
         }
+
         self.shows_messages = shown;
     }
 
@@ -215,6 +225,7 @@ impl Scenario {
                 data: batch(base_offset.0, 1),
             });
         }
+
         self.step(node_index, inputs);
     }
 
@@ -232,6 +243,7 @@ impl Scenario {
         let group = GROUP;
         let transcript_len = self.transcript.len();
         let mut step = |input| self.step(node_index, vec![input]);
+
         match words[0] {
             "members" => {
                 self.initial_voters = number(1);
@@ -356,12 +368,15 @@ impl Scenario {
     /// Forms a new group of `count` voters and elects the first, without any output.
     fn bootstrap(&mut self, count: u64) {
         let transcript_len = self.transcript.len();
+
         self.cut_links.clear();
         self.initial_voters = count;
         self.nodes = (1..=count).map(SimulatedNode::new).collect();
+
         (0..self.nodes.len()).for_each(|node_index| self.start(node_index));
         self.step(0, vec![ConsensusInput::Campaign { group: GROUP }]);
         self.run(Duration::from_millis(100), None);
+
         self.start = self.now;
         self.transcript.truncate(transcript_len);
     }
@@ -375,6 +390,7 @@ impl Scenario {
             learners: Vec::new(),
             epoch: self.target_epoch,
         };
+
         for node_index in 0..self.nodes.len() {
             self.nodes[node_index].target = Some(target.clone());
             let group = GROUP;
@@ -420,6 +436,7 @@ impl Scenario {
         let consensus = &self.nodes[node_index].consensus;
         let log_start_max = consensus.log_start_max_for_all(GROUP);
         let statuses = consensus.voter_statuses(GROUP, self.now, LAG_MAX);
+
         for status in statuses {
             let state = match status.out_of_sync_since {
                 None => "in sync".to_owned(),
@@ -432,6 +449,7 @@ impl Scenario {
             };
             self.print(&format!("{}: {state}{loss}", status.member.id));
         }
+
         self.print(&format!("the log may begin at {log_start_max}"));
     }
 }
@@ -469,6 +487,7 @@ fn describe_message(message: &PeerMessage) -> String {
         }
         other => format!("{other:?}"),
     };
+
     let is_from_leader = matches!(
         raft.get_msg_type(),
         MessageType::MsgAppend | MessageType::MsgHeartbeat
@@ -490,12 +509,14 @@ fn describe_message(message: &PeerMessage) -> String {
 fn play(file: &Path) -> Option<String> {
     let text = std::fs::read_to_string(file).expect("the scenario is read");
     let mut scenario = Scenario::new();
+
     for line in text.lines().filter(|line| !line.starts_with('>')) {
         writeln!(scenario.transcript, "{line}").expect("writing to a String cannot fail");
         if !line.is_empty() && !line.starts_with('#') {
             scenario.run_command(line);
         }
     }
+
     if std::env::var_os("CORELOG_REWRITE").is_some() {
         std::fs::write(file, &scenario.transcript).expect("the scenario is written");
     }
@@ -511,6 +532,7 @@ fn scenarios() {
         .collect();
     files.sort();
     assert!(files.len() > 5, "{files:?}");
+
     let mismatches = files.iter().filter_map(|file| play(file));
     let mismatches: Vec<String> = mismatches.collect();
     assert!(

@@ -54,6 +54,7 @@ impl SimulatedDisk {
             term_before: previous.term,
             offset: previous.next_offset,
         };
+
         self.entries.retain(|entry| entry.index >= index);
         self.start = start;
         Some(start)
@@ -81,12 +82,14 @@ impl SimulatedDisk {
         let before_start = (self.start.term_before, self.start.offset);
         let (settled_term, settled_offset) =
             settled.map_or(before_start, |entry| (entry.term, entry.next_offset));
+
         let mut terms: Vec<(LogIndex, Term)> = Vec::new();
         for entry in &self.entries {
             if terms.last().is_none_or(|(_, term)| *term < entry.term) {
                 terms.push((entry.index, entry.term));
             }
         }
+
         let unsettled = self.entries.iter().filter(|e| e.index > self.settled);
         RestoredRaftState {
             hard_state: self.hard_state,
@@ -193,11 +196,13 @@ impl SimulatedNode {
             window_bytes_max: random.below(3) * 200,
             ..ConsensusLimits::default()
         });
+
         self.is_up = true;
         self.voters = voters.to_vec();
         self.pending.clear();
         self.new_disk = None;
         self.reads.clear();
+
         let mut inputs = vec![self.create()];
         let target = self.target.clone();
         inputs.extend(target.map(|target| ConsensusInput::TargetConfiguration {
@@ -224,6 +229,7 @@ impl SimulatedNode {
         self.role = RaftRole::Follower;
         self.is_leader_ready = false;
         self.applied = self.disk.settled;
+
         let spec = GroupSpec {
             group: GROUP,
             replica_id: self.id,
@@ -246,6 +252,7 @@ impl SimulatedNode {
             self.consensus.step(now, input, &mut out);
         }
         self.consensus.flush(now, &mut out);
+
         let mut unhandled = Vec::new();
         for output in out {
             match output {
@@ -294,6 +301,7 @@ impl SimulatedNode {
                 other => unhandled.push(other),
             }
         }
+
         unhandled
     }
 
@@ -311,6 +319,7 @@ impl SimulatedNode {
         {
             return self.install_snapshot(disk);
         }
+
         let count = count.min(self.pending.len());
         let frame: Vec<PendingAppend> = self.pending.drain(..count).collect();
         frame.iter().for_each(|append| self.write(append));
@@ -333,11 +342,13 @@ impl SimulatedNode {
             }
             return Vec::new();
         };
+
         self.disk = SimulatedDisk {
             hard_state,
             state_loss,
             ..disk
         };
+
         let target = self.target.clone();
         let target = target.map(|target| ConsensusInput::TargetConfiguration {
             group: GROUP,
@@ -368,6 +379,7 @@ impl SimulatedNode {
             .filter_map(|append| append.entries.first());
         let truncation = truncation.map(|e| LogIndex(e.index.0 - 1)).min();
         let stable = durable.min(truncation.unwrap_or(durable));
+
         if self.new_disk.is_none() {
             self.disk.settled = self.disk.settled.max(stable.min(self.applied));
             let mut settled = self
@@ -393,6 +405,7 @@ fn persisted_inputs(frame: &[PendingAppend]) -> Vec<ConsensusInput> {
             term: last.term,
         });
     }
+
     if let Some(hard_state) = frame.iter().rev().find_map(|append| append.hard_state) {
         events.push(ConsensusInput::HardStatePersisted {
             group: GROUP,

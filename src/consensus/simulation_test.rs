@@ -78,9 +78,11 @@ impl Simulation {
     fn new(seed: u64, count: u64, bug: PlantedBug, reconfigures: bool) -> Self {
         let mut random = Random::new(seed);
         let drop_per_mille = [0, 10, 100][random.below(3) as usize];
+
         let mut metadata = SimulatedMetadata::new((1..=count).map(member).collect());
         let spare = if reconfigures { 2 } else { 0 };
         metadata.reconfigures = reconfigures;
+
         let mut sim = Self {
             random,
             bug,
@@ -98,6 +100,7 @@ impl Simulation {
             disks_replaced: 0,
             violation: None,
         };
+
         (0..count as usize).for_each(|node_index| sim.start(node_index));
         sim
     }
@@ -189,9 +192,11 @@ impl Simulation {
             let index = entry.index;
             self.trace = crc32c_append(self.trace, &index.0.to_le_bytes());
             self.trace = crc32c_append(self.trace, &entry.data);
+
             let follows = index == self.nodes[node_index].applied.next();
             self.check_property(follows, || format!("index {index} is applied out of order"));
             self.nodes[node_index].applied = index;
+
             let first_committed = self.committed.entry(index).or_insert(entry.clone());
             let same = *first_committed == entry;
             self.check_property(same, || format!("two entries at index {index}"));
@@ -203,9 +208,11 @@ impl Simulation {
         if self.random.chance(self.drop_per_mille) {
             return;
         }
+
         let to = node_index_of(message.to());
         let bytes = Bytes::from(message.encode(&[]).concat());
         self.trace = crc32c_append(self.trace, &bytes);
+
         if self.random.chance(10) {
             self.network.push((to, bytes.clone()));
         }
@@ -228,6 +235,7 @@ impl Simulation {
         {
             return;
         }
+
         let mut inputs = Vec::new();
         for _ in 0..=self.random.below(3) {
             let node = &mut self.nodes[node_index];
@@ -246,6 +254,7 @@ impl Simulation {
                     (EntryKind::Batch, data)
                 }
             };
+
             inputs.push(ConsensusInput::Propose {
                 group: GROUP,
                 kind,
@@ -253,6 +262,7 @@ impl Simulation {
                 data: Bytes::from(data),
             });
         }
+
         self.step(node_index, inputs);
     }
 
@@ -261,11 +271,13 @@ impl Simulation {
         let Some(from) = self.nodes[node_index].reads.pop() else {
             return;
         };
+
         self.reads += 1;
         let failed = self.random.below(5) == 0;
         let entries = self.nodes[node_index].disk.entries.iter();
         let entries = entries.filter(|entry| !failed && entry.index >= from);
         let entries = entries.take(4).cloned().collect();
+
         let group = GROUP;
         self.step(
             node_index,
@@ -289,6 +301,7 @@ impl Simulation {
     /// are intact.
     fn crash(&mut self, node_index: usize) {
         self.nodes[node_index].is_up = false;
+
         let mut others = (0..self.nodes.len()).filter(|other| *other != node_index);
         let may_lose_data = others
             .all(|other| self.nodes[other].disk.state_loss == StateLoss::Nothing)
@@ -321,11 +334,13 @@ impl Simulation {
     /// it compacts further, so that others need a snapshot.
     fn settle_and_compact(&mut self, node_index: usize) {
         self.nodes[node_index].settle();
+
         let hosts = self
             .nodes
             .iter()
             .filter(|node| self.metadata.is_assigned(node.id));
         let settled_everywhere = hosts.map(|node| node.disk.settled).min();
+
         let ignores_others = self.random.chance(50);
         let node = &mut self.nodes[node_index];
         let new_start = if ignores_others {
@@ -333,6 +348,7 @@ impl Simulation {
         } else {
             settled_everywhere
         };
+
         if let Some(index) = new_start
             && index > node.disk.start.index
             && node.is_up
@@ -347,6 +363,7 @@ impl Simulation {
     fn turn(&mut self, faults: bool) {
         self.now_ns += 1_000_000;
         self.step_metadata(faults);
+
         let node_index = self.random.below(self.nodes.len() as u64) as usize;
         let up = self.nodes[node_index].is_up;
         match self.random.below(200) {
@@ -377,14 +394,17 @@ impl Simulation {
         if self.network.is_empty() {
             return;
         }
+
         // Usually take the oldest message. Taking a random one delays and reorders.
         let any = self.random.below(self.network.len() as u64) as usize;
         let position = if self.random.chance(900) { 0 } else { any };
         let (to, bytes) = self.network.remove(position);
+
         let message = PeerMessage::decode(bytes).expect("we encoded it");
         let from = node_index_of(message.raft.from);
         let sender = node_of(message.raft.from);
         let message = message.with_sender(sender);
+
         let is_partitioned = (self.partition_mask >> to & 1) != (self.partition_mask >> from & 1);
         if self.nodes[to].is_up && !is_partitioned {
             self.step(to, vec![ConsensusInput::Peer(message)]);
@@ -421,6 +441,7 @@ impl Simulation {
             if !self.metadata.is_assigned(self.nodes[node_index].id) {
                 continue;
             }
+
             for (index, entry) in self.committed.clone().range(..=goal) {
                 let disk = &self.nodes[node_index].disk;
                 let kept = *index < disk.start.index || disk.entry(*index) == Some(entry);
@@ -457,9 +478,11 @@ pub(crate) fn run(
             return Err(violation);
         }
     }
+
     sim.heal();
     let last = sim.committed.keys().last().map_or(0, |index| index.0);
     let goal = LogIndex(last + 5);
+
     let mut turns = 0;
     while !sim.has_converged(goal) && sim.violation.is_none() {
         sim.turn(false);
@@ -468,10 +491,12 @@ pub(crate) fn run(
             return Err("the replicas do not converge after healing".into());
         }
     }
+
     sim.check_disks(goal);
     if let Some(violation) = sim.violation {
         return Err(violation);
     }
+
     Ok(RunStats {
         trace: sim.trace,
         committed: sim.committed.len(),
@@ -488,6 +513,7 @@ pub(crate) fn seeds(default: u64) -> std::ops::Range<u64> {
     let Ok(requested) = std::env::var("CORELOG_SEEDS") else {
         return 0..default;
     };
+
     let range = requested.split_once("..").and_then(|(first, end)| {
         let first = first.parse().ok()?;
         let end = end.parse().ok()?;
@@ -503,8 +529,10 @@ fn check(count: u64, default_seeds: u64) {
     let mut reads = 0;
     let mut recoveries = 0;
     let mut replaced = 0;
+
     let seeds = seeds(default_seeds);
     let seed_count = seeds.clone().count();
+
     for seed in seeds {
         let outcome = run(seed, count, PlantedBug::None, false);
         let outcome =
@@ -515,10 +543,12 @@ fn check(count: u64, default_seeds: u64) {
         recoveries += outcome.recoveries;
         replaced += outcome.disks_replaced;
     }
+
     println!(
         "{seed_count} seeds: {committed} entries, {elections} terms with a leader, {reads} reads"
     );
     println!("{recoveries} replicas recovered lost records; {replaced} disks were lost");
+
     assert!(
         replaced > seed_count as u64 / 2,
         "{replaced} lost disks in {seed_count} seeds"

@@ -28,6 +28,7 @@ impl GroupEngine {
         {
             self.fast_path = Some(Vec::new());
         }
+
         self.fast_path.is_some()
     }
 
@@ -67,10 +68,12 @@ impl GroupEngine {
                 hard_state: None,
             });
         }
+
         if self.durable.index > self.applied {
             self.deliver_committed(self.durable.index, true, out)?;
             self.raw_node.mut_store().evict_through(self.applied);
         }
+
         self.leave_fast_path_if_drained();
         Ok(())
     }

@@ -64,12 +64,14 @@ impl GroupEngine {
         if self.is_leader() || self.recovery.state_loss != StateLoss::Nothing {
             return;
         }
+
         self.unquiesce(now, out);
         self.recovery.pending_discard = Some(PendingDiscard {
             last_index: self.raw_node.raft.raft_log.last_index(),
             ticks_left: DISCARD_TICKS,
             reason,
         });
+
         self.discard_if_replicated(None, out);
     }
 
@@ -85,6 +87,7 @@ impl GroupEngine {
             .replicated_to_all
             .0
             .max(quorum_index.map_or(0, |index| index.0));
+
         let discard = &mut self.recovery.pending_discard;
         if let Some(discard) = discard.take_if(|discard| discard.last_index <= replicated) {
             self.start_recovery(StateLoss::Everything, discard.reason, out);
@@ -111,6 +114,7 @@ impl GroupEngine {
             .0
             .max(1 + u64::from(self.prefers_snapshot));
         let last_index = self.raw_node.raft.raft_log.last_index();
+
         let Some(peer) = self.members.get_mut(from) else {
             return;
         };
@@ -120,6 +124,7 @@ impl GroupEngine {
         if progress.next_idx >= start && !peer.status.needs_snapshot {
             return;
         }
+
         if let Some(follower_last) = follower_last
             && follower_last + 1 >= start
             && !peer.status.needs_snapshot
@@ -129,6 +134,7 @@ impl GroupEngine {
             progress.next_idx = follower_last.min(last_index) + 1;
             return;
         }
+
         let may_send = peer
             .snapshot_sent_at
             .is_none_or(|sent_at| now.since(sent_at) >= SNAPSHOT_RETRY_INTERVAL);
@@ -152,6 +158,7 @@ impl GroupEngine {
         let Some(member) = self.members.locate(to).filter(|_| self.is_leader()) else {
             return;
         };
+
         let mut message = Message::default();
         message.set_msg_type(MessageType::MsgSnapshot);
         message.from = self.raw_node.raft.id;
@@ -159,6 +166,7 @@ impl GroupEngine {
         message.term = self.raw_node.raft.term;
         message.index = snapshot.start.index.0.saturating_sub(1);
         message.log_term = snapshot.start.term_before.0;
+
         let mut context = BytesMut::with_capacity(OFFSETS_BYTES + snapshot.state.len());
         context.put_i64_le(snapshot.start.offset.0);
         context.put_i64_le(snapshot.next_offset.0);
@@ -172,12 +180,14 @@ impl GroupEngine {
         }
         context.put_slice(&snapshot.state);
         message.context = context.freeze();
+
         if let Some(peer) = self.members.get_mut(to) {
             // The member has yet to fetch the sealed segments, so retain the log from its current
             // start.
             peer.snapshot_index =
                 Some(message.index.min(self.raw_node.store().start_index().0 - 1));
         }
+
         out.push(ConsensusOutput::Send {
             to: member.node,
             message: PeerMessage::new(self.group, message),
@@ -195,16 +205,19 @@ impl GroupEngine {
         {
             return;
         }
+
         let leader = self.members.locate(message.from);
         let (Some(leader), Some(snapshot)) = (leader, decode_snapshot(message)) else {
             return;
         };
+
         let (hard_state, state_loss) = self.state_after_snapshot(message.index);
         self.snapshots_accepted += 1;
         // The sum is unique: neither number ever decreases, and no other engine had this recovery
         // id.
         let install_id = self.recovery_id.wrapping_add(self.snapshots_accepted);
         self.recovery.pending_install = Some(install_id);
+
         out.push(ConsensusOutput::InstallSnapshot {
             group: self.group,
             install_id,
@@ -248,6 +261,7 @@ impl GroupEngine {
             vote: raft.vote,
             commit: LogIndex(index),
         };
+
         let state_loss = match self.recovery.state_loss {
             // The snapshot provides a valid log, but cannot bring back lost votes.
             StateLoss::Everything => StateLoss::Votes,
@@ -264,6 +278,7 @@ pub(crate) fn decode_snapshot(message: &Message) -> Option<LogSnapshot> {
     if state.len() < OFFSETS_BYTES {
         return None;
     }
+
     let offset = Offset(state.get_i64_le());
     let next_offset = Offset(state.get_i64_le());
     let configuration_entry = if message.reject {
@@ -271,6 +286,7 @@ pub(crate) fn decode_snapshot(message: &Message) -> Option<LogSnapshot> {
     } else {
         None
     };
+
     let start = LogStart {
         index: LogIndex(message.index.checked_add(1)?),
         term_before: Term(message.log_term),
@@ -291,11 +307,13 @@ fn take_configuration_entry(context: &mut Bytes) -> Option<(LogIndex, Bytes)> {
     if context.len() < CONFIGURATION_PREFIX_BYTES {
         return None;
     }
+
     let index = LogIndex(context.get_u64_le());
     let length = context.get_u32_le();
     let length = usize::try_from(length)
         .ok()
         .filter(|length| *length <= context.len())?;
+
     let data = context.split_to(length);
     Configuration::decode(&data)
         .is_ok()

@@ -71,6 +71,7 @@ impl RaftStore {
             read_requests: RefCell::default(),
             catch_up_entries: Vec::new(),
         };
+
         // `push` adds the terms that start inside the window again.
         store.term_starts.retain(|(index, _)| *index <= base.index);
         for entry in restored.entries {
@@ -83,11 +84,13 @@ impl RaftStore {
             }
             store.push(entry);
         }
+
         let (last, term) = store.last_entry();
         if store.start.index.0 == 0 || store.start.index > last.next() {
             let start = store.start.index;
             return Err(format!("the log starts at {start}, but ends at {last}"));
         }
+
         // The current term is never below the term of an entry.
         if store.hard_state.term < term {
             store.hard_state = HardState {
@@ -96,6 +99,7 @@ impl RaftStore {
                 ..store.hard_state
             };
         }
+
         Ok(store)
     }
 
@@ -127,6 +131,7 @@ impl RaftStore {
         {
             self.term_starts.push((entry.index, entry.term));
         }
+
         self.window_bytes += entry.data.len() as u64;
         self.entries.push_back(entry);
     }
@@ -161,6 +166,7 @@ impl RaftStore {
             self.start.offset = self.start.offset.max(start.offset);
             return Ok(());
         }
+
         if start.index > self.last_entry().0.next() {
             let last = self.last_entry().0;
             return Err(format!(
@@ -168,6 +174,7 @@ impl RaftStore {
                 start.index
             ));
         }
+
         self.start = start;
         let after = self
             .term_starts
@@ -198,6 +205,7 @@ impl RaftStore {
         let Some(first) = entries.first() else {
             return Ok(Vec::new());
         };
+
         let kept_count = self
             .window_position(first.index)
             .ok_or("an append starts before the entries in memory")?;
@@ -207,12 +215,14 @@ impl RaftStore {
                 first.index
             ));
         }
+
         let truncated = self.entries.drain(kept_count..);
         self.window_bytes -= truncated
             .map(|removed| removed.data.len() as u64)
             .sum::<u64>();
         let first = first.index;
         self.term_starts.retain(|(index, _)| index.0 < first);
+
         entries
             .into_iter()
             .map(|entry| self.push_raft_entry(entry))
@@ -298,6 +308,7 @@ impl RaftStore {
         if index < self.start.index || index > self.last_entry().0 {
             return None;
         }
+
         let after = self
             .term_starts
             .partition_point(|(first, _)| *first <= index);
@@ -352,6 +363,7 @@ pub(crate) fn encode_entry_context(kind: EntryKind, base_offset: Offset) -> Byte
     ) {
         return Bytes::new();
     }
+
     let mut context = [0u8; CONTEXT_BYTES];
     context[0] = kind as u8;
     context[1..].copy_from_slice(&base_offset.0.to_le_bytes());
@@ -370,6 +382,7 @@ pub(crate) fn from_raft_entry(raft: RaftEntry, log_end: Offset) -> Result<LogEnt
             raft.index
         ));
     }
+
     Ok(LogEntry {
         index: LogIndex(raft.index),
         term: Term(raft.term),
@@ -389,6 +402,7 @@ fn decode_kind_and_offsets(
     if raft.get_entry_type() != EntryType::EntryNormal {
         return Ok((EntryKind::Members, log_end, log_end));
     }
+
     if let Some((kind, base)) = raft.context.split_first() {
         let kind = EntryKind::from_u8(*kind).ok_or("an entry has an unknown kind")?;
         let base = base
@@ -398,9 +412,11 @@ fn decode_kind_and_offsets(
         let offset_count = i64::from(kind == EntryKind::Metadata);
         return Ok((kind, base, base.plus(offset_count)));
     }
+
     if raft.data.is_empty() {
         return Ok((EntryKind::Opening, log_end, log_end));
     }
+
     let base = raft
         .data
         .first_chunk::<8>()
@@ -411,6 +427,7 @@ fn decode_kind_and_offsets(
     let delta = delta
         .and_then(|bytes| bytes.first_chunk::<4>())
         .ok_or("a batch has an incomplete header")?;
+
     let base = Offset(i64::from_be_bytes(*base));
     let count = i64::from(i32::from_be_bytes(*delta)) + 1;
     let next = base
@@ -432,6 +449,7 @@ fn to_raft_entries<'a>(
         if bytes > bytes_left && !entries.is_empty() {
             break;
         }
+
         bytes_left = bytes_left.saturating_sub(bytes);
         entries.push(to_raft_entry(entry));
     }
@@ -443,6 +461,7 @@ impl Storage for RaftStore {
         let mut hard_state = raft::prelude::HardState::default();
         hard_state.term = self.hard_state.term.0;
         hard_state.vote = self.hard_state.vote;
+
         // The stored commit index may lag. Settled entries were committed, and so were all entries
         // before the log start.
         let last_deleted = LogIndex(self.start.index.0.saturating_sub(1));
@@ -451,6 +470,7 @@ impl Storage for RaftStore {
             .commit
             .max(self.base.index)
             .max(last_deleted);
+
         // A configuration is proposed only after the previous one has committed. So the last but
         // one is committed.
         let changes = self
@@ -461,9 +481,11 @@ impl Storage for RaftStore {
             .rev()
             .nth(1)
             .map_or(commit, |entry| commit.max(entry.index));
+
         // A commit index beyond the end of the log would leave a gap.
         let committed = commit.min(self.last_entry().0);
         hard_state.commit = committed.0;
+
         Ok(RaftState {
             hard_state,
             conf_state: self.conf_state.clone(),
@@ -480,6 +502,7 @@ impl Storage for RaftStore {
         if low < self.start.index.0 {
             return Err(Error::Store(StorageError::Compacted));
         }
+
         let bytes_max = max_size.into().unwrap_or(u64::MAX);
         if let Some(from) = self.window_position(low) {
             let to =
@@ -490,6 +513,7 @@ impl Storage for RaftStore {
                 bytes_max,
             ));
         }
+
         let fetched = self
             .catch_up_entries
             .iter()
@@ -498,6 +522,7 @@ impl Storage for RaftStore {
         if fetched.peek().is_some_and(|entry| entry.index.0 == low) {
             return Ok(to_raft_entries(fetched, bytes_max));
         }
+
         if !context.can_async() {
             return Err(Error::Store(StorageError::Unavailable));
         }

@@ -19,12 +19,15 @@ fn transfers_of_stuck_leader(flags_12: u64, flags_13: u64, last_index_13: u64) -
         m.index = index;
         ConsensusInput::Peer(PeerMessage::new(GROUP, m).with_piggyback_words([flags, 0, 0]))
     };
+
     run_turn(&mut consensus, response(12, flags_12, 4));
     run_turn(&mut consensus, response(13, flags_13, last_index_13));
     run_turn(&mut consensus, ConsensusInput::DiskStuck(true));
+
     let mut out = Vec::new();
     consensus.step(NOW, ConsensusInput::Tick, &mut out);
     consensus.flush(NOW, &mut out);
+
     let transfers = out.iter().filter_map(|output| match output {
         ConsensusOutput::Send { message, .. }
             if message.raft.get_msg_type() == MessageType::MsgTimeoutNow =>
@@ -40,6 +43,7 @@ fn transfers_of_stuck_leader(flags_12: u64, flags_13: u64, last_index_13: u64) -
 fn a_leader_whose_disk_takes_nothing_gives_way_to_one_that_can_take_over() {
     const STUCK: u64 = 1 << 5;
     assert_eq!(transfers_of_stuck_leader(STUCK, 0, 4), ["13 campaigns"]);
+
     let none: [&str; 0] = [];
     assert_eq!(
         transfers_of_stuck_leader(STUCK, STUCK, 4),

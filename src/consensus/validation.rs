@@ -33,15 +33,18 @@ impl GroupEngine {
     /// Checks a received message against the local term, role and log.
     pub(crate) fn validate(&self, message: &Message) -> MessageVerdict {
         use MessageType::*;
+
         let raft = &self.raw_node.raft;
         if message.term == 0 || message.term > TERM_MAX {
             return MessageVerdict::Invalid;
         }
+
         // raft-rs at most responds to an earlier term with the current one, and ignores the
         // content.
         if message.term < raft.term {
             return MessageVerdict::Valid;
         }
+
         let is_valid = match message.get_msg_type() {
             // There is only one leader per term.
             MsgAppend | MsgHeartbeat if self.is_leader() && message.term == raft.term => false,
@@ -62,6 +65,7 @@ impl GroupEngine {
             }
             _ => true,
         };
+
         if is_valid {
             MessageVerdict::Valid
         } else {
@@ -83,6 +87,7 @@ impl GroupEngine {
         if message.log_term == 0 && message.index != 0 {
             return MessageVerdict::Invalid;
         }
+
         let committed = self.raw_node.raft.raft_log.committed;
         let previous = std::iter::once((message.index, message.log_term));
         let entries = message
@@ -111,6 +116,7 @@ impl GroupEngine {
         if message.commit <= log.committed || has_entry {
             return MessageVerdict::Valid;
         }
+
         let reason = format!(
             "index {} of term {} was acknowledged here, but the log ends at index {} of term {}",
             message.commit,

@@ -81,6 +81,7 @@ impl AbortedIndex {
         if newest_file.is_some_and(|file| aborted.marker_offset <= file.last_marker) {
             return;
         }
+
         debug_assert!(
             self.in_memory
                 .back()
@@ -100,6 +101,7 @@ impl AbortedIndex {
         if count < IN_MEMORY_MIN {
             return None;
         }
+
         let mut bytes = Vec::with_capacity(count * ROW_BYTES);
         let mut first = Offset(i64::MAX);
         for entry in self.in_memory.range(..count) {
@@ -112,6 +114,7 @@ impl AbortedIndex {
                 bytes.extend_from_slice(&field.to_le_bytes());
             }
         }
+
         let last = self.in_memory.get(count - 1)?.marker_offset;
         Some((
             AbortedSpillFile {
@@ -180,6 +183,7 @@ impl AbortedIndex {
         let later = self.in_memory.range(skipped..);
         let overlapping = later.filter(|entry| entry.overlaps(from, end));
         let mut transactions: Vec<AbortedTransaction> = overlapping.copied().collect();
+
         transactions.sort_unstable_by_key(|entry| entry.first_offset);
         transactions
     }
@@ -190,6 +194,7 @@ impl AbortedIndex {
             .in_memory
             .partition_point(|entry| entry.marker_offset < start);
         self.in_memory.drain(..count);
+
         while let Some(file) = self
             .spill_files
             .pop_front_if(|file| file.last_marker < start)
@@ -280,6 +285,7 @@ mod tests {
                 marker_offset: Offset(3 * n + 2),
             })
             .collect();
+
         for aborted in &transactions {
             index.push(*aborted);
             // Markers that a crash could lose must stay in memory.
@@ -292,6 +298,7 @@ mod tests {
             assert!(index.len() <= 2 * IN_MEMORY_MIN + 200);
         }
         assert!(files.len() >= 5);
+
         for from in (0..210_000).step_by(7_919) {
             let from = Offset(from);
             let end = from.plus(3_000);
@@ -303,10 +310,12 @@ mod tests {
                     .unwrap();
                 actual.extend(AbortedTransaction::decode_overlapping(bytes, from, end));
             }
+
             actual.sort_unstable_by_key(|aborted| aborted.marker_offset);
             let within = transactions.iter().filter(|a| a.overlaps(from, end));
             assert!(actual.iter().eq(within), "from {from}");
         }
+
         index.trim(Offset(files[1].0.0 + 1));
         assert_eq!(index.take_obsolete_through(), Some(files[1].0));
         assert_eq!(index.take_obsolete_through(), None);
@@ -339,11 +348,13 @@ mod tests {
                 marker_offset: Offset(3 * n + 2),
             })
             .collect();
+
         let mut leader = ProducerStates::default();
         let mut files = BTreeMap::new();
         push_and_spill(leader.aborted_mut(), &transactions, &mut files);
         let end = Offset(45_000);
         assert!(!files.contains_key(&Offset(end.0 - 1)));
+
         for start in [Offset(0), end] {
             let state = leader.checkpoint_at(start, end);
             let mut replica = ProducerStates::restore(&state, TimestampMs(0)).unwrap();
@@ -352,12 +363,14 @@ mod tests {
             } else {
                 BTreeMap::new()
             };
+
             let replay_from = transactions.partition_point(|aborted| aborted.marker_offset < end);
             push_and_spill(
                 replica.aborted_mut(),
                 &transactions[replay_from..],
                 &mut files,
             );
+
             let from = start;
             let log_end = Offset(i64::MAX);
             let mut actual = Vec::new();
@@ -369,6 +382,7 @@ mod tests {
                 ));
             }
             actual.extend(replica.aborted().overlapping(from, log_end));
+
             let expected = transactions
                 .iter()
                 .filter(|aborted| aborted.marker_offset >= start);
@@ -381,6 +395,7 @@ mod tests {
         let mut index = sample_index();
         index.trim(Offset(12));
         check(&index, 0, 100, &[2, 13]);
+
         index.trim(Offset(21));
         assert!(index.is_empty());
     }

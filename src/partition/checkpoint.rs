@@ -45,33 +45,39 @@ impl ProducerStates {
             tier: self.tier.as_deref().cloned(),
         };
         let sections = sections.encode();
+
         out.put_u8(if sections.is_empty() {
             VERSION
         } else {
             VERSION_WITH_SECTIONS
         });
+
         out.put_u8(self.forgotten.ranges().len() as u8);
         for ids in self.forgotten.ranges() {
             out.put_i64_le(ids.start);
             out.put_i64_le(ids.end);
         }
         out.put_i64_le(self.torn_offset.0);
+
         out.put_u32_le(self.committed.len() as u32);
         for (id, producer) in &self.committed {
             out.put_i64_le(id.0);
             put_producer(&mut out, producer);
         }
+
         out.put_u32_le(self.aborted().len() as u32);
         for aborted in self.aborted().iter() {
             out.put_i64_le(aborted.producer.0);
             out.put_i64_le(aborted.first_offset.0);
             out.put_i64_le(aborted.marker_offset.0);
         }
+
         out.put_u32_le(self.aborted().spill_files().len() as u32);
         for file in self.aborted().spill_files() {
             out.put_i64_le(file.first_offset.0);
             out.put_i64_le(file.last_marker.0);
         }
+
         out.put_slice(&sections);
         out.freeze()
     }
@@ -89,15 +95,18 @@ impl ProducerStates {
         if !(1..=VERSION_WITH_SECTIONS).contains(&stored_version) {
             return Err(RestoreError);
         }
+
         let (forgotten, torn) = match version {
             VERSION => (read_forgotten_ids(&mut input)?, Offset(input.i64()?)),
             _ => (ForgottenProducerIds::all_ids(), Offset(0)),
         };
+
         let mut committed = BTreeMap::new();
         for _ in 0..input.u32()? {
             let id = ProducerId(input.i64()?);
             committed.insert(id, read_producer(&mut input, version, now)?);
         }
+
         let mut aborted = AbortedIndex::default();
         if version >= TRANSACTIONS_VERSION_MIN {
             for _ in 0..input.u32()? {
@@ -117,6 +126,7 @@ impl ProducerStates {
                 aborted.push(transaction);
             }
         }
+
         if version == VERSION {
             for _ in 0..input.u32()? {
                 aborted.restore_spill_file(AbortedSpillFile {
@@ -125,11 +135,13 @@ impl ProducerStates {
                 });
             }
         }
+
         let sections = match stored_version {
             VERSION_WITH_SECTIONS => ControlSections::parse(input.0)?,
             _ if input.0.is_empty() => ControlSections::default(),
             _ => return Err(RestoreError),
         };
+
         let mut producers = Self::from_committed(committed, aborted, forgotten);
         producers.torn_offset = torn;
         producers.role = sections.role.unwrap_or_default();
@@ -149,6 +161,7 @@ fn read_forgotten_ids(
     if usize::from(count) > RANGES_MAX {
         return Err(RestoreError);
     }
+
     for _ in 0..count {
         forgotten.add(input.i64()?..input.i64()?);
     }
@@ -165,6 +178,7 @@ fn put_producer(out: &mut BytesMut, committed: &CommittedProducer) {
     out.put_i64_le(producer.transaction_start.map_or(-1, |offset| offset.0));
     out.put_i64_le(producer.last_marker.map_or(-1, |offset| offset.0));
     out.put_u32_le(producer.evicted_records);
+
     out.put_u8(producer.recent_batches.len() as u8);
     for batch in &producer.recent_batches {
         out.put_i32_le(batch.base_sequence);
@@ -186,6 +200,7 @@ fn read_producer(
         VERSION => TimestampMs(input.i64()?),
         _ => now,
     };
+
     if version >= TRANSACTIONS_VERSION_MIN {
         producer.coordinator_epoch = input.i32()?;
         producer.transaction_start = input.optional_offset()?;
@@ -194,14 +209,17 @@ fn read_producer(
     if version == VERSION {
         producer.evicted_records = input.u32()?.min(SEQUENCE_DISTANCE_MAX);
     }
+
     let batch_count = usize::from(input.u8()?);
     if batch_count > RECENT_BATCHES_MAX {
         return Err(RestoreError);
     }
+
     // Older versions don't count evicted records. Any number may precede a full window.
     if version != VERSION && batch_count == RECENT_BATCHES_MAX {
         producer.evicted_records = SEQUENCE_DISTANCE_MAX;
     }
+
     for _ in 0..batch_count {
         producer.recent_batches.push_back(RecentBatch {
             base_sequence: input.i32()?,
@@ -210,6 +228,7 @@ fn read_producer(
             last_offset: Offset(input.i64()?),
         });
     }
+
     Ok(CommittedProducer {
         state: producer,
         last_timestamp,

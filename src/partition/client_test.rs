@@ -98,6 +98,7 @@ impl Client {
         if self.kind != ClientKind::Idempotent {
             builder.transactional();
         }
+
         // Records may be years old.
         builder.push(TimestampMs(7), None, None, &[]).unwrap();
         let mut header = BatchHeader::parse(&builder.finish()).unwrap();
@@ -110,11 +111,13 @@ impl Client {
         if self.needs_epoch_bump {
             return None;
         }
+
         let refused = |batch: &&mut PendingBatch| batch.status == BatchStatus::Refused;
         if let Some(batch) = self.batches.iter_mut().find(refused) {
             batch.status = BatchStatus::Sent;
             return Some(*batch);
         }
+
         if self.batches.len() == IN_FLIGHT_MAX {
             return None;
         }
@@ -125,6 +128,7 @@ impl Client {
             records,
             status: BatchStatus::Sent,
         };
+
         self.next_sequence += records;
         self.records += records as u64;
         self.batches.push_back(batch);
@@ -140,6 +144,7 @@ impl Client {
         else {
             return;
         };
+
         match outcome {
             Ok(()) => {
                 let batch = self.batches.remove(index).unwrap();
@@ -214,6 +219,7 @@ impl World {
             ClientKind::Epochs,
         ];
         let clients = (0..4).map(|id| Client::new(id, kinds[(seed as usize + id as usize) % 3]));
+
         let mut world = Self {
             context: format!("seed {seed}"),
             random: Random::new(seed),
@@ -265,6 +271,7 @@ impl World {
         let accepted = self.partition.accept(&header, origin);
         header.base_offset = accepted.base;
         header.leader_epoch = accepted.epoch;
+
         let marker = match origin {
             AppendOrigin::Marker(marker, _) => Some(marker),
             _ => None,
@@ -298,6 +305,7 @@ impl World {
         let Some((client_index, batch)) = self.requests.pop_front() else {
             return;
         };
+
         let client = &self.clients[client_index];
         let header = client.header(&batch);
         let origin = AppendOrigin::Client(self.verify(client));
@@ -307,11 +315,13 @@ impl World {
             high_watermark_min: Offset(0),
             outcome: Ok(()),
         };
+
         // A transient refusal: no memory, no disk space, or a temporary size limit.
         if self.random.chance(150) {
             response.outcome = Err(BatchRefusal::NotReady);
             return self.responses.push(response);
         }
+
         match self.partition.admit(&header, origin) {
             Ok(BatchAdmission::Append { base }) => {
                 response.high_watermark_min = base.plus(i64::from(batch.records));
@@ -340,6 +350,7 @@ impl World {
                 response.outcome = Err(refusal);
             }
         }
+
         self.responses.push(response);
     }
 
@@ -380,12 +391,15 @@ impl World {
     fn restart(&mut self) {
         self.disconnect();
         self.log.truncate(self.committed);
+
         let (checkpoint, covered) = &self.checkpoint;
         let producers = ProducerStates::restore(checkpoint, TimestampMs(self.now)).unwrap();
+
         self.committed = *covered;
         let before = covered.checked_sub(1).and_then(|last| self.log.get(last));
         let end = before.map_or(Offset(0), |logged| logged.header.next_offset());
         self.partition = Partition::restore(Offset(0), end, LeaderEpochCache::default(), producers);
+
         self.lead();
     }
 
@@ -394,9 +408,11 @@ impl World {
         if !self.clients.iter().all(Client::is_idle) {
             return;
         }
+
         self.now += 2 * DAY_MS;
         let before = TimestampMs(self.now - DAY_MS);
         self.partition.producers_mut().expire(before);
+
         for client in &mut self.clients {
             client.was_forgotten |= self.partition.producers().get(client.id).is_none();
         }
@@ -409,6 +425,7 @@ impl World {
         if client.needs_epoch_bump && !in_flight {
             client.bump_epoch();
         }
+
         if !client.is_idle() {
             return;
         }
@@ -418,11 +435,13 @@ impl World {
         if !std::mem::take(&mut client.in_transaction) {
             return;
         }
+
         let mut rule = MarkerEpochRule::AtLeast;
         if client.kind == ClientKind::Epochs {
             client.bump_epoch();
             rule = MarkerEpochRule::Above;
         }
+
         let marker = EndMarker {
             committed: self.random.chance(500),
             coordinator_epoch: 1,
@@ -435,10 +454,12 @@ impl World {
         );
         let header = BatchHeader::parse(&batch).unwrap();
         let origin = AppendOrigin::Marker(marker, rule);
+
         let admitted = self.partition.admit(&header, origin);
         let is_new = matches!(admitted, Ok(BatchAdmission::Append { .. }));
         assert!(is_new, "{}: {admitted:?}", self.context);
         self.append(header, origin, None);
+
         // The client continues only once the marker is committed.
         while self.committed < self.log.len() {
             self.commit_next();
@@ -476,6 +497,7 @@ impl World {
             if self.clients.iter().all(Client::is_idle) {
                 return;
             }
+
             for client_index in 0..self.clients.len() {
                 let client = &mut self.clients[client_index];
                 if client.needs_epoch_bump
@@ -496,6 +518,7 @@ impl World {
                 }
                 self.handle_request();
             }
+
             self.commit_next();
             self.deliver_responses();
         }
@@ -513,6 +536,7 @@ impl World {
             if client.was_forgotten {
                 written.sort_unstable();
             }
+
             let mut expected: Vec<u64> = client.acknowledged.iter().map(|(v, _)| *v).collect();
             expected.sort_unstable();
             assert_eq!(written, expected, "{}: {:?}", self.context, client.kind);
@@ -530,8 +554,10 @@ fn what_is_acknowledged_is_in_the_log_once_and_in_order() {
         }
         world.finish();
         world.check();
+
         let clients = world.clients.iter();
         acknowledged += clients.map(|c| c.acknowledged.len()).sum::<usize>();
     }
+
     assert!(acknowledged > 100_000, "{acknowledged}");
 }

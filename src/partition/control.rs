@@ -47,6 +47,7 @@ impl ControlSections {
             put_section_header(&mut out, ROLE_SECTION);
             put_role(&mut out, role);
         }
+
         if let Some(facts) = &self.facts {
             put_section_header(&mut out, FACTS_SECTION);
             put_facts(&mut out, facts);
@@ -55,15 +56,18 @@ impl ControlSections {
                 out.put_u64_le(facts.skipped_offsets);
             }
         }
+
         if let Some(offset) = self.hidden_below {
             put_section_header(&mut out, HIDDEN_BELOW_SECTION);
             out.put_i64_le(offset.0);
         }
+
         if let Some(state) = &self.tier {
             let fields = state.encode();
             put_section_header(&mut out, (TIER_TAG, fields.len() as u32));
             out.put_slice(&fields);
         }
+
         out.freeze()
     }
 
@@ -89,6 +93,7 @@ impl ControlSections {
                 }
                 _ => return Err(RestoreError),
             }
+
             if input.0.is_empty() {
                 return Ok(sections);
             }
@@ -134,6 +139,7 @@ fn put_facts(out: &mut BytesMut, facts: &MirrorFacts) {
         CaughtUpTime::Never => NEVER_CAUGHT_UP,
         CaughtUpTime::At(time) => time.0,
     });
+
     for time in [facts.promoted_at, facts.stalled_since] {
         out.put_i64_le(time.map_or(UNKNOWN, |time| time.0));
     }
@@ -181,6 +187,7 @@ mod tests {
             hidden_below: Some(Offset(8)),
             tier: Some(TierState::new(Offset(9))),
         };
+
         let mut bytes = vec![2, 56, 0, 0, 0];
         bytes.extend([1, -2, 3, -1, 5, 6, 7].map(i64::to_le_bytes).concat());
         bytes.extend([5, 8, 0, 0, 0, 10, 0, 0, 0, 0, 0, 0, 0]);
@@ -188,8 +195,10 @@ mod tests {
         bytes.extend([4, 28, 0, 0, 0]);
         bytes.extend([9, 9, 9].map(i64::to_le_bytes).concat());
         bytes.extend([0; 4]);
+
         assert_eq!(sections.encode(), bytes);
         assert_eq!(ControlSections::parse(&bytes), Ok(sections));
+
         for bad in [&bytes[..0], &bytes[..62], &bytes[..100], &bytes[1..]] {
             assert_eq!(ControlSections::parse(bad), Err(RestoreError));
         }

@@ -65,6 +65,7 @@ impl LeaderEpochCache {
         if requested > current || requested.0 < 0 {
             return None;
         }
+
         let after = self
             .starts
             .partition_point(|(epoch, _)| *epoch <= requested);
@@ -132,6 +133,7 @@ mod tests {
         let mut epochs = sample_epochs();
         epochs.truncate(Offset(20));
         assert_eq!(epochs.latest_epoch(), Some(LeaderEpoch(3)));
+
         epochs.trim(Offset(11));
         assert_eq!(epoch_end(&epochs, 1), Some((1, 11)));
         assert_eq!(epochs.epoch_at(Offset(11)), Some(LeaderEpoch(3)));

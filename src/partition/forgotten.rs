@@ -42,6 +42,7 @@ impl ForgottenProducerIds {
         if ids.is_empty() {
             return;
         }
+
         // The ranges at `from..to` touch or overlap the new one, and are merged with it.
         let from = self.ranges.partition_point(|range| range.end < ids.start);
         let to = self.ranges.partition_point(|range| range.start <= ids.end);
@@ -52,6 +53,7 @@ impl ForgottenProducerIds {
         let end = last.map_or(ids.end, |range| range.end.max(ids.end));
         self.ranges.drain(from..to);
         self.ranges.insert(from, start..end);
+
         if self.ranges.len() > RANGES_MAX {
             self.merge_closest();
         }
@@ -107,6 +109,7 @@ mod tests {
             let mut random = Random::new(seed);
             let mut forgotten = ForgottenProducerIds::default();
             let mut expired = BTreeSet::new();
+
             // Ten cores assign ids from their own blocks.
             let ids = 1 + random.below(900);
             for _ in 0..random.below(400) {
@@ -116,6 +119,7 @@ mod tests {
                 forgotten.add(id..id + 1);
                 assert_invariants(&forgotten);
             }
+
             assert!(expired.iter().all(|id| forgotten.contains(ProducerId(*id))));
             for block in 0..10 {
                 let new = ProducerId(block * 1000 + 999);
@@ -131,6 +135,7 @@ mod tests {
             forgotten.add(ids);
         }
         assert_eq!(forgotten.ranges(), [1..6, 8..9]);
+
         forgotten.add(0..7);
         assert_eq!(forgotten.ranges(), [0..7, 8..9]);
     }
@@ -139,9 +144,11 @@ mod tests {
     fn ids_that_were_never_given_out_are_not_forgotten() {
         let mut forgotten = ForgottenProducerIds::all_ids();
         assert!(forgotten.contains(ProducerId(7)));
+
         forgotten.truncate(ProducerId(7));
         assert!(!forgotten.contains(ProducerId(7)));
         assert!(forgotten.contains(ProducerId(6)));
+
         forgotten.truncate(ProducerId(0));
         assert_eq!(forgotten, ForgottenProducerIds::default());
     }

@@ -50,6 +50,7 @@ impl MirrorFacts {
             end,
             ..Self::default()
         };
+
         match next.role {
             MirrorRole::Mirror if end == Offset(0) => empty,
             MirrorRole::Mirror => Self {

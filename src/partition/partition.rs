@@ -114,6 +114,7 @@ impl Partition {
         mut producers: ProducerStates,
     ) -> Self {
         assert!(local_start <= committed_end);
+
         producers.trim(local_start);
         Self {
             local_start,
@@ -222,11 +223,14 @@ impl Partition {
     /// an earlier leadership.
     pub fn become_leader(&mut self, epoch: LeaderEpoch, log_end: Offset) {
         assert!(log_end >= self.high_watermark);
+
         self.producers.discard_proposed();
         self.producers.limit_torn_offset(log_end);
+
         // The checkpoint of a corrupt log may reach beyond its end.
         let state = self.producers.tier.take();
         self.producers.tier = state.and_then(|state| tier::truncated(state, log_end));
+
         self.next_offset = log_end;
         self.leadership = Some(PartitionLeadership {
             epoch,
@@ -261,11 +265,13 @@ impl Partition {
         if self.role().role == MirrorRole::Promoting && self.producers.first_unstable().is_some() {
             return None;
         }
+
         let next = self.role().next_towards(target, self.next_offset)?;
         let leading = self
             .leadership
             .as_mut()
             .filter(|leader| leader.is_ready && !leader.is_changing_role)?;
+
         leading.is_changing_role = true;
         Some(next)
     }
@@ -290,10 +296,12 @@ impl Partition {
                 leading.is_changing_role = false;
             }
         }
+
         if let Some(facts) = sections.facts {
             self.producers.facts = facts;
         }
         self.producers.hidden_below = self.producers.hidden_below.max(sections.hidden_below);
+
         if let Some(entry) = &sections.tier {
             let current = self.producers.tier.take();
             self.producers.tier = Some(tier::after_entry(current, entry, self.local_start));
@@ -327,6 +335,7 @@ impl Partition {
             }
             Some(_) => {}
         }
+
         let admission = self.check_batch(header, origin);
         let role_permits = match (self.role().role, origin) {
             (role, AppendOrigin::Mirror { generation }) => {
@@ -344,6 +353,7 @@ impl Partition {
             (MirrorRole::Fenced, _) => matches!(admission, Ok(BatchAdmission::Duplicate { .. })),
             (MirrorRole::Mirror | MirrorRole::Promoting, _) => false,
         };
+
         if role_permits {
             admission
         } else {
@@ -376,6 +386,7 @@ impl Partition {
                 self.producers.check_batch(&batch, verified)
             }
         };
+
         match verdict {
             ProducerVerdict::Append => Ok(BatchAdmission::Append {
                 base: self.next_offset,
@@ -400,6 +411,7 @@ impl Partition {
     pub fn accept(&mut self, header: &BatchHeader, origin: AppendOrigin) -> AcceptedBatch {
         let leading = self.leadership.expect("only a leader admits batches");
         let base = self.next_offset;
+
         if let AppendOrigin::Marker(marker, _) | AppendOrigin::Abort(marker) = origin {
             self.producers
                 .propose_marker(&transaction_end(header, marker), base);
@@ -408,6 +420,7 @@ impl Partition {
         {
             self.producers.propose(&batch, base);
         }
+
         self.next_offset = base.plus(i64::from(header.last_offset_delta) + 1);
         AcceptedBatch {
             base,
@@ -428,11 +441,13 @@ impl Partition {
         if self.is_below_local_start(header) {
             return self.apply_to_producer(header, marker, now);
         }
+
         self.assert_contiguous(header);
         if self.leadership.is_none() {
             // The batch comes from the leader's log, so any loss lies before it.
             self.producers.limit_torn_offset(header.base_offset);
         }
+
         self.epochs
             .record_batch(header.leader_epoch, header.base_offset);
         self.apply_to_producer(header, marker, now);
@@ -445,6 +460,7 @@ impl Partition {
         if self.is_below_local_start(header) {
             return;
         }
+
         self.assert_contiguous(header);
         self.epochs
             .record_batch(header.leader_epoch, header.base_offset);
@@ -482,6 +498,7 @@ impl Partition {
     fn assert_contiguous(&self, header: &BatchHeader) {
         let base = header.base_offset;
         let end = self.high_watermark;
+
         // After a restart, everything below the local start counts as committed. The start may
         // lie inside the first replayed batch, which then begins below the high watermark.
         let spans_local_start = end == self.local_start && base < end && header.next_offset() > end;
@@ -494,6 +511,7 @@ impl Partition {
     /// Moves the high watermark forward, and the log end with it if that is behind.
     fn advance_high_watermark(&mut self, offset: Offset) {
         assert!(offset >= self.high_watermark);
+
         self.high_watermark = offset;
         self.next_offset = self.next_offset.max(offset);
     }
@@ -507,6 +525,7 @@ impl Partition {
         if start <= self.local_start || start > self.high_watermark {
             return false;
         }
+
         self.local_start = start;
         self.epochs.trim(start);
         true
@@ -569,6 +588,7 @@ mod tests {
         let mut partition = empty_partition_at(6);
         partition.commit(&batch(4, 3), None, NOW);
         assert_eq!(partition.high_watermark(), Offset(7));
+
         partition.commit(&batch(7, 1), None, NOW);
         assert_eq!(partition.high_watermark(), Offset(8));
     }
@@ -578,6 +598,7 @@ mod tests {
         let mut partition = empty_partition_at(6);
         partition.commit(&batch(4, 2), None, NOW);
         assert_eq!(partition.high_watermark(), Offset(6));
+
         partition.commit(&batch(6, 1), None, NOW);
         assert_eq!(partition.high_watermark(), Offset(7));
     }

@@ -250,6 +250,7 @@ impl ProducerEntry {
         if marker.epoch < self.epoch {
             return ProducerVerdict::Fenced;
         }
+
         if rule == MarkerEpochRule::Above && marker.epoch == self.epoch {
             // If an earlier marker raised the epoch, its response was lost and this is a retry.
             // A transaction that is open in this epoch needs a marker with a higher one.
@@ -262,6 +263,7 @@ impl ProducerEntry {
                 (Some(_), _) => ProducerVerdict::Fenced,
             };
         }
+
         ProducerVerdict::Append
     }
 
@@ -284,6 +286,7 @@ impl ProducerEntry {
         if !batch.has_sequence() {
             return ProducerVerdict::Append;
         }
+
         let (Some(first), Some(last), false) = (
             self.recent_batches.front(),
             self.recent_batches.back(),
@@ -302,6 +305,7 @@ impl ProducerEntry {
                 ProducerVerdict::SequenceGap
             };
         };
+
         if let Some(duplicate) = self
             .recent_batches
             .iter()
@@ -309,6 +313,7 @@ impl ProducerEntry {
         {
             return duplicate;
         }
+
         // A gap is allowed only if a crash may have lost the batches in it.
         let skipped =
             sequence_distance(advance_sequence(last.last_sequence, 1), batch.base_sequence);
@@ -317,6 +322,7 @@ impl ProducerEntry {
         {
             return ProducerVerdict::Append;
         }
+
         // An older batch is a duplicate only if all of its records are among the evicted ones.
         let distance_back = sequence_distance(batch.base_sequence, first.base_sequence);
         let ends_before_first = batch.last_offset_delta.unsigned_abs() < distance_back;
@@ -336,9 +342,11 @@ impl ProducerEntry {
         if batch.transactional && self.transaction_start.is_none() {
             self.transaction_start = Some(base);
         }
+
         if !batch.has_sequence() {
             return;
         }
+
         if self.recent_batches.len() == RECENT_BATCHES_MAX {
             self.evict_oldest_batch();
         }
@@ -363,6 +371,7 @@ impl ProducerEntry {
         let Some(evicted) = self.recent_batches.pop_front() else {
             return;
         };
+
         let next = advance_sequence(evicted.last_sequence, 1);
         let follows = |first: &RecentBatch| first.base_sequence == next;
         self.evicted_records = if self.recent_batches.front().is_some_and(follows) {
@@ -383,6 +392,7 @@ impl ProducerEntry {
         if marker.epoch > self.epoch {
             self.start_epoch(marker.epoch);
         }
+
         self.coordinator_epoch = marker.coordinator_epoch;
         self.last_marker = Some(offset);
         self.transaction_start.take()
@@ -394,6 +404,7 @@ impl ProducerEntry {
         self.transaction_start = self.transaction_start.filter(is_retained);
         self.last_marker = self.last_marker.filter(is_retained);
         self.recent_batches.retain(|batch| batch.base_offset < end);
+
         if self.recent_batches.is_empty() {
             // The next batch need not be contiguous with the evicted records.
             self.evicted_records = 0;

@@ -106,6 +106,7 @@ impl ProducerStates {
             forgotten,
             ..Self::default()
         };
+
         for (id, producer) in &committed {
             producers.add_to_index(
                 *id,
@@ -113,6 +114,7 @@ impl ProducerStates {
                 producer.last_append_time,
             );
         }
+
         producers.committed = committed;
         producers
     }
@@ -136,6 +138,7 @@ impl ProducerStates {
             verification != TransactionVerification::ByEpoch
                 && self.forgotten.contains(batch.producer)
         };
+
         let verdict = match state {
             Some(producer) => {
                 let torn = self.torn_offset;
@@ -152,6 +155,7 @@ impl ProducerStates {
             // The new producer's first batch was refused, and must be retried before this one.
             None => ProducerVerdict::SequenceGap,
         };
+
         let opens_transaction =
             batch.transactional && state.is_none_or(|p| p.transaction_start.is_none());
         let is_full = self.open_transactions.len() >= OPEN_TRANSACTIONS_MAX;
@@ -240,6 +244,7 @@ impl ProducerStates {
                 entry.last_timestamp = marker.timestamp;
                 entry.state.end_transaction(marker, offset)
             });
+
         if let Some(first) = transaction_start
             && !marker.committed
         {
@@ -264,6 +269,7 @@ impl ProducerStates {
                 self.forgotten.add(id.0..id.0.saturating_add(1));
             }
         }
+
         // These two offsets are equal in the entry that completes a promotion.
         if role.producers_from == Some(role.offset) {
             let previous = std::mem::take(self);
@@ -271,6 +277,7 @@ impl ProducerStates {
             self.facts = previous.facts;
             self.hidden_below = previous.hidden_below;
             self.tier = previous.tier;
+
             // A restart may already have detected a loss after this entry.
             if previous.torn_offset >= role.offset {
                 self.forgotten = previous.forgotten;
@@ -279,6 +286,7 @@ impl ProducerStates {
                 self.forgotten = previous.forgotten;
             }
         }
+
         self.role = role;
     }
 
@@ -302,16 +310,19 @@ impl ProducerStates {
         if !self.committed.contains_key(&id) && self.committed.len() >= PRODUCERS_MAX {
             self.forget_oldest();
         }
+
         let entry = self.committed.entry(id);
         let entry = entry.or_insert_with(|| CommittedProducer::new(epoch));
         let before = (entry.state.transaction_start, entry.last_append_time);
         let result = change(entry);
         entry.last_append_time = round_up_append_time(now);
         let after = (entry.state.transaction_start, entry.last_append_time);
+
         // All of the producer's proposals are committed, so its proposed state is redundant.
         if self.proposed.get(&id) == Some(&entry.state) {
             self.proposed.remove(&id);
         }
+
         if before != after {
             match before {
                 (Some(first), _) => _ = self.open_transactions.remove(&first),
@@ -319,6 +330,7 @@ impl ProducerStates {
             }
             self.add_to_index(id, after.0, after.1);
         }
+
         result
     }
 
@@ -369,6 +381,7 @@ impl ProducerStates {
         if let Some(entry) = self.committed.remove(&id) {
             self.idle.remove(&(entry.last_append_time, id));
         }
+
         // In a mirror, the id belongs to the other cluster.
         if !self.role.uses_source_ids() {
             self.forgotten.add(id.0..id.0.saturating_add(1));
@@ -389,6 +402,7 @@ impl ProducerStates {
             .take(EXPIRED_PER_CALL_MAX)
             .map(|(_, id)| *id)
             .collect();
+
         for id in expired {
             self.forget(id);
         }
@@ -431,6 +445,7 @@ impl ProducerStates {
         for entry in committed.values_mut() {
             entry.state.truncate(end);
         }
+
         let mut aborted = std::mem::take(&mut self.aborted);
         let lost_aborts = aborted.truncate(end);
         for lost in lost_aborts.iter().filter(|lost| lost.first_offset < end) {
@@ -438,6 +453,7 @@ impl ProducerStates {
             let entry = entry.or_insert_with(|| CommittedProducer::new(ProducerEpoch(0)));
             entry.state.transaction_start = Some(lost.first_offset);
         }
+
         let forgotten = std::mem::take(&mut self.forgotten);
         let torn = self.torn_offset;
         *self = Self {
@@ -462,11 +478,13 @@ impl ProducerStates {
     pub fn checkpoint_at(&self, start: Offset, end: Offset) -> bytes::Bytes {
         let producers = Self::restore(&self.checkpoint(), TimestampMs(0));
         let mut producers = producers.expect("a checkpoint can be restored");
+
         // The receiver's log never starts above its end.
         producers.truncate(end, start.min(end));
         if start >= end {
             producers.aborted_mut().clear_spill_files();
         }
+
         producers.checkpoint()
     }
 

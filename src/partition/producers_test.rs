@@ -49,6 +49,7 @@ fn the_window_of_five() {
             expected
         );
     }
+
     assert_eq!(
         producers.check_batch(&batch(0, 2, 1), TransactionVerification::Unverified),
         ProducerVerdict::OldDuplicate
@@ -70,11 +71,13 @@ fn epochs_fence_and_start_at_zero() {
         producers.check_batch(&batch(1, 2, 1), TransactionVerification::Unverified),
         ProducerVerdict::SequenceGap
     );
+
     let renewed = batch(1, 0, 4);
     assert_eq!(
         producers.check_batch(&renewed, TransactionVerification::Unverified),
         ProducerVerdict::Append
     );
+
     producers.propose(&renewed, Offset(2));
     assert_eq!(
         producers.check_batch(&batch(0, 2, 1), TransactionVerification::Unverified),
@@ -99,6 +102,7 @@ fn proposed_state_is_discarded() {
         producers.check_batch(&batch(0, 1, 1), TransactionVerification::Unverified),
         joined
     );
+
     producers.discard_proposed();
     assert_eq!(
         producers.check_batch(&batch(0, 1, 1), TransactionVerification::Unverified),
@@ -111,6 +115,7 @@ fn sequences_wrap() {
     let mut producers = ProducerStates::default();
     let first = batch(0, i32::MAX - 1, 3);
     producers.commit(&first, Offset(0), NOW);
+
     assert_eq!(
         producers.check_batch(&batch(0, 1, 1), TransactionVerification::Unverified),
         ProducerVerdict::Append
@@ -135,14 +140,17 @@ fn a_new_producer_begins_at_0() {
     let check = |producers: &ProducerStates, batch| {
         producers.check_batch(&batch, TransactionVerification::Unverified)
     };
+
     assert_eq!(
         check(&producers, batch(3, 10, 1)),
         ProducerVerdict::SequenceGap
     );
     assert_eq!(check(&producers, batch(3, 0, 10)), ProducerVerdict::Append);
+
     // A forgotten producer may continue. The sequences that it skips don't count as written.
     producers.assume_forgotten(ProducerId(7)..ProducerId(8));
     assert_eq!(check(&producers, batch(3, 10, 1)), ProducerVerdict::Append);
+
     producers.commit(&batch(3, 10, 1), Offset(0), NOW);
     for sequence in 11..20 {
         let offset = Offset(i64::from(sequence));
@@ -152,6 +160,7 @@ fn a_new_producer_begins_at_0() {
             ProducerVerdict::SequenceGap
         );
     }
+
     assert_eq!(
         check(&producers, batch(3, 10, 1)),
         ProducerVerdict::OldDuplicate
@@ -170,6 +179,7 @@ fn a_part_of_a_batch_is_where_the_batch_is() {
         base: Offset(base),
         last: Offset(last),
     };
+
     for (base_sequence, records, expected) in [
         (0, 10, duplicate(20, 29)),
         (0, 4, duplicate(20, 23)),
@@ -192,6 +202,7 @@ fn a_torn_log_lets_producers_go_on() {
         producers.check_batch(&batch(0, 9, 1), TransactionVerification::Unverified),
         ProducerVerdict::SequenceGap
     );
+
     producers.assume_torn();
     // The journal still has this batch, and later ones are lost.
     producers.commit(&batch(0, 2, 1), Offset(2), NOW);
@@ -199,6 +210,7 @@ fn a_torn_log_lets_producers_go_on() {
     let check = |producers: &ProducerStates, sequence| {
         producers.check_batch(&batch(0, sequence, 1), TransactionVerification::Unverified)
     };
+
     // The permission to skip survives another restart.
     let restored = ProducerStates::restore(&producers.checkpoint(), NOW).unwrap();
     assert_eq!(check(&restored, 9), ProducerVerdict::Append);
@@ -207,6 +219,7 @@ fn a_torn_log_lets_producers_go_on() {
         ProducerVerdict::Duplicate { .. }
     ));
     assert_eq!(check(&producers, 9), ProducerVerdict::Append);
+
     producers.commit(&batch(0, 9, 1), Offset(3), NOW);
     // The skipped sequences are lost, and must never be reported as written.
     for sequence in 10..17 {
@@ -233,15 +246,18 @@ fn of_too_many_the_one_that_wrote_longest_ago_is_forgotten() {
         producer: ProducerId(id),
         ..batch(0, 0, 1)
     };
+
     let limit = i64::try_from(PRODUCERS_MAX).unwrap();
     for id in 0..limit {
         producers.commit(&first_batch(id), Offset(id), TimestampMs(id * 1000));
     }
+
     producers.propose(&batch(0, 1, 1), Offset(limit));
     for id in [0, 1, 2, 3] {
         let now = TimestampMs((limit + id) * 1000);
         producers.commit(&batch_of(id, 1), Offset(limit + id), now);
     }
+
     // This loop finishes quickly only if an eviction doesn't scan all producers.
     for id in limit..3 * limit {
         producers.commit(
@@ -251,6 +267,7 @@ fn of_too_many_the_one_that_wrote_longest_ago_is_forgotten() {
         );
         assert_eq!(producers.len(), PRODUCERS_MAX);
     }
+
     let lowest_id = producers.list().map(|p| p.producer.0).next();
     assert_eq!(lowest_id, Some(7), "it has an uncommitted batch");
     let later = |id| producers.check_batch(&batch_of(id, 5), TransactionVerification::Unverified);
@@ -277,6 +294,7 @@ fn checkpoint_round_trip_and_refusals() {
         restored.check_batch(&batch(0, 7, 1), TransactionVerification::Unverified),
         ProducerVerdict::Append
     );
+
     for cut in 0..bytes.len() {
         assert_eq!(
             ProducerStates::restore(&bytes[..cut], NOW).err(),
@@ -284,6 +302,7 @@ fn checkpoint_round_trip_and_refusals() {
             "cut at {cut}"
         );
     }
+
     let mut longer = bytes.to_vec();
     longer.push(0);
     assert!(ProducerStates::restore(&longer, NOW).is_err());
@@ -296,9 +315,11 @@ fn expiry_spares_what_is_on_its_way() {
     producers.propose(&batch(0, 1, 1), Offset(1));
     producers.expire(later);
     assert_eq!(producers.len(), 1);
+
     producers.discard_proposed();
     producers.expire(later);
     assert!(producers.is_empty());
+
     // The expired producer may continue its sequence, even after a restart.
     let restored = ProducerStates::restore(&producers.checkpoint(), NOW).unwrap();
     let next = batch(0, 1, 1);

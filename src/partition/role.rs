@@ -36,6 +36,7 @@ impl RoleState {
             offset: end,
             ..*self
         };
+
         let needs_promotion = match (self.role, target.role) {
             (MirrorRole::Promoting, _) => {
                 next.producers_from = Some(end);
@@ -49,6 +50,7 @@ impl RoleState {
             (MirrorRole::Fenced, target_role) => target_role == MirrorRole::Writable && steps == 2,
             (MirrorRole::Writable, _) => self.generation == 0 && steps > 1 && end == Offset(0),
         };
+
         if needs_promotion {
             next.role = MirrorRole::Promoting;
             next.promotion_offset = Some(end);
@@ -63,11 +65,13 @@ impl RoleState {
     pub(crate) fn truncated(mut self, end: Offset) -> Self {
         self.offset = self.offset.min(end);
         self.promotion_offset = self.promotion_offset.map(|offset| offset.min(end));
+
         if self.producers_from.take_if(|from| *from > end).is_some()
             && self.role != MirrorRole::Mirror
         {
             self.role = MirrorRole::Promoting;
         }
+
         self
     }
 }
@@ -97,6 +101,7 @@ mod tests {
             generation,
             ..RoleState::default()
         };
+
         let steps =
             std::iter::successors(Some(first), |last| last.next_towards(&target, Offset(end)));
         let roles: Vec<MirrorRole> = steps.skip(1).take(5).map(|step| step.role).collect();

@@ -16,10 +16,12 @@ pub(crate) fn after_entry(
     let Some(mut state) = current else {
         return Box::new(entry.clone());
     };
+
     let topic_start = state.topic_start().max(entry.topic_start());
     if entry.uploaded_end() >= local_start.min(state.uploaded_end()) {
         *state = entry.clone();
     }
+
     state.advance_topic_start(topic_start);
     state
 }
@@ -33,6 +35,7 @@ pub(crate) fn truncated(mut state: Box<TierState>, end: Offset) -> Option<Box<Ti
         *state = TierState::new(state.origin());
         state.advance_topic_start(end);
     }
+
     state.cut(end);
     (state.origin() <= end).then_some(state)
 }

@@ -67,6 +67,7 @@ mod tests {
         waiters.insert(Offset(5), 'a');
         waiters.insert(Offset(9), 'b');
         waiters.insert(Offset(5), 'c');
+
         assert_eq!(waiters.take_committed(Offset(4)).count(), 0);
         assert_eq!(waiters.take_committed(Offset(8)).collect::<String>(), "ac");
         assert_eq!(waiters.drain().collect::<String>(), "b");
@@ -79,6 +80,7 @@ mod tests {
         for (until, token) in [(3, 'a'), (5, 'B'), (5, 'c'), (9, 'D')] {
             waiters.insert(Offset(until), token);
         }
+
         assert_eq!(waiters.take_if(|t| t.is_uppercase()), ['B', 'D']);
         assert_eq!(waiters.len(), 2);
         assert_eq!(waiters.take_committed(Offset(9)).collect::<String>(), "ac");

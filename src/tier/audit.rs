@@ -64,6 +64,7 @@ impl StoredPartition<'_> {
             unnamed: self.listing.clone(),
             ..AuditReport::default()
         };
+
         let mut unexplored = Vec::new();
         let mut walk = DataRowWalk::new(self.prefix, &self.state.patched_rows(), offsets);
         while let Some(step) = walk.next_recovering(self.bucket, self.listing).await? {

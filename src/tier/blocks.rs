@@ -42,6 +42,7 @@ impl DataFooter {
                 visit(batches.map_err(|error| LostRange { offsets, error }));
             }
         }
+
         Ok(())
     }
 }

@@ -120,6 +120,7 @@ impl DataObjectBuilder {
         while added_bytes < batches.len() && !self.is_full {
             let (header, batch) = self.next_batch(&batches[added_bytes..])?;
             let object_bytes = self.bytes() + u64::from(header.batch_bytes);
+
             if header.is_filler()
                 && !(self.kind == ObjectKind::Patch && loss_start(&header).is_some())
             {
@@ -129,6 +130,7 @@ impl DataObjectBuilder {
                 added_bytes = 0;
                 continue;
             }
+
             self.is_full = object_bytes >= self.object_bytes_max;
             if object_bytes <= self.object_bytes_max || self.blocks.is_empty() {
                 self.advance_past(&header);
@@ -136,6 +138,7 @@ impl DataObjectBuilder {
                 added_bytes += batch.len();
             }
         }
+
         self.add_part(batches.split_to(added_bytes));
         Ok(batches)
     }
@@ -160,6 +163,7 @@ impl DataObjectBuilder {
             level: 0,
         };
         assert!(row.is_valid(), "{row:?}");
+
         facts
             .aborted
             .retain(|span| span.overlaps(&(row.start..row.end)));
@@ -174,6 +178,7 @@ impl DataObjectBuilder {
             topic: facts.topic,
             state: facts.state,
         };
+
         self.parts.push(footer.encode());
         DataObject {
             row,
@@ -211,6 +216,7 @@ impl DataObjectBuilder {
                 start: header.base_offset,
             });
         }
+
         self.end = header.next_offset();
     }
 
@@ -242,6 +248,7 @@ impl DataObjectBuilder {
         if part.is_empty() {
             return;
         }
+
         let mut unsummed = &part[..];
         for block in self.blocks.iter_mut().rev() {
             let (older, own) =
@@ -252,6 +259,7 @@ impl DataObjectBuilder {
             }
             unsummed = older;
         }
+
         self.parts.push(part);
     }
 }

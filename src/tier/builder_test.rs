@@ -22,6 +22,7 @@ fn batch(base: i64, epoch: i32, value_bytes: u64) -> Bytes {
             )
             .unwrap();
     }
+
     builder.finish().freeze()
 }
 
@@ -41,6 +42,7 @@ fn store(
         topic: TopicSummary::default(),
         state: TierState::new(Offset(0)),
     });
+
     block_on(bucket.put(&PREFIX.key(object.row.name), object.parts.clone())).unwrap();
     let footer = block_on(read_footer(bucket, PREFIX, object.row.name)).unwrap();
     assert_eq!(footer.row, object.row);
@@ -60,6 +62,7 @@ fn verified_batches(footer: &DataFooter, mut object: Vec<u8>) -> Vec<u8> {
             );
             batches.extend(bytes);
         }
+
         assert!(
             footer
                 .verify_block(block, block.position, &object[range.clone()])
@@ -70,6 +73,7 @@ fn verified_batches(footer: &DataFooter, mut object: Vec<u8>) -> Vec<u8> {
                 .verify_block(block, 0, &object[..range.end - 1])
                 .is_err()
         );
+
         object[range.start] ^= 1;
         assert!(footer.verify_block(block, 0, &object).is_err());
     }
@@ -88,6 +92,7 @@ fn objects_have_each_batch_once_and_no_filler() {
             assert!(batches.len() <= 4000 || iter_batches(&batches).count() == 1);
             stored.extend(batches);
         };
+
         let mut builder = DataObjectBuilder::new(Offset(1), 4000);
         let mut read = Vec::new();
         for base in (0..=400).step_by(2) {
@@ -102,6 +107,7 @@ fn objects_have_each_batch_once_and_no_filler() {
                 read.extend(batch(base, 1, value_bytes));
                 expected.extend(batch(base, 1, value_bytes));
             }
+
             if base == 400 || random.chance(200) {
                 let mut rest = builder.push(std::mem::take(&mut read).into()).unwrap();
                 while !rest.is_empty() {
@@ -112,6 +118,7 @@ fn objects_have_each_batch_once_and_no_filler() {
                 }
             }
         }
+
         assert_eq!(builder.end(), Offset(402));
         store_and_verify(builder);
         assert_eq!(stored, expected, "seed {seed}");
@@ -125,6 +132,7 @@ fn the_epoch_is_unknown_in_a_gap_across_which_it_changes() {
         builder.push(batch(base, epoch, 1)).unwrap();
     }
     let (footer, _) = store(&MemoryBucket::default(), builder, Vec::new());
+
     let epochs =
         [0, 3, 5, 6, 9, 10, 12].map(|offset| footer.epoch_at(Offset(offset)).map(|epoch| epoch.0));
     assert_eq!(

@@ -27,6 +27,7 @@ pub(crate) fn encode_footer(
     out.put_i32_le(prefix.partition.0);
     row.encode_into(&mut out);
     put_content(&mut out);
+
     let footer_bytes = out.len() + TRAILER_BYTES;
     put_count(&mut out, footer_bytes);
     out.put_u32_le(crc32c(&out));
@@ -44,6 +45,7 @@ pub(crate) fn parse_footer<T>(
     let corrupt = |cause| corrupt_object(prefix, name, cause);
     let mut input =
         verified_fields(tail).ok_or_else(|| corrupt("its footer fails its checksum"))?;
+
     let format = match input.u8() {
         Some(1) => FooterFormat::Unchecked,
         Some(2) if name.kind != ObjectKind::Index => FooterFormat::Checked,

@@ -91,6 +91,7 @@ impl BucketFindings {
             out.put_u8((lost.error.kind == ErrorKind::Corrupt).into());
             put_string(out, &lost.error.message);
         }
+
         out.put_u64_le(self.leftover_bytes);
         put_rows(out, &self.patches);
     }
@@ -106,6 +107,7 @@ impl BucketFindings {
             leftover_bytes: input.u64()?,
             patches: read_rows(input)?,
         };
+
         let is_patch = |row: &ObjectRow| row.name.kind == ObjectKind::Patch;
         let is_valid = findings != Self::default() && findings.patches.iter().all(is_patch);
         is_valid.then_some(findings)

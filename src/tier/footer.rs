@@ -168,6 +168,7 @@ impl DataFooter {
             .iter()
             .map(|(name, value)| name.len() + value.len())
             .sum();
+
         size_of::<Self>()
             + size_of_val(self.blocks.as_slice())
             + size_of_val(self.aborted.as_slice())
@@ -191,6 +192,7 @@ pub async fn read_footer(
 ) -> Result<DataFooter> {
     let tail = download_tail(bucket, &prefix.key(name)).await?;
     let footer = DataFooter::parse(prefix, name, &tail.bytes)?;
+
     if tail.object_bytes.checked_sub(footer.row.bytes) != footer_bytes(&tail.bytes) {
         return Err(corrupt_object(
             prefix,

@@ -39,6 +39,7 @@ impl DataFooter {
             if self.format == FooterFormat::Checked {
                 out.put_u8(self.may_have_transactions.into());
             }
+
             put_count(out, self.blocks.len());
             for block in &self.blocks {
                 out.put_i64_le(block.start.0);
@@ -47,17 +48,20 @@ impl DataFooter {
                 out.put_i64_le(block.timestamp_max.0);
                 out.put_u32_le(block.crc);
             }
+
             put_count(out, self.aborted.len());
             for span in &self.aborted {
                 out.put_i64_le(span.producer.0);
                 out.put_i64_le(span.first_offset.0);
                 out.put_i64_le(span.marker_offset.0);
             }
+
             put_count(out, self.epochs.len());
             for epoch in &self.epochs {
                 out.put_i32_le(epoch.epoch.0);
                 out.put_i64_le(epoch.start.0);
             }
+
             put_string(out, &self.topic.name);
             out.put_u32_le(self.topic.partition_count);
             put_count(out, self.topic.settings.len());
@@ -65,6 +69,7 @@ impl DataFooter {
                 put_string(out, name);
                 put_string(out, value);
             }
+
             self.state.encode_into(out);
         })
     }
@@ -85,6 +90,7 @@ fn read_blocks(input: &mut FieldReader<'_>, row: &ObjectRow) -> Option<Vec<DataB
         position = block.positions().end;
         (block.bytes > 0 && block.start < block.end && block.end <= row.end).then_some(block)
     })?;
+
     let is_ascending = blocks.is_sorted_by(|older, newer| older.end <= newer.start);
     (is_ascending && position == row.bytes).then_some(blocks)
 }

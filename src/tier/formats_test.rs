@@ -50,6 +50,7 @@ fn sample_footer() -> DataFooter {
     let mut state = TierState::new(Offset(5));
     state.push_row(data_row(5, 10)).unwrap();
     state.advance_topic_start(Offset(6));
+
     DataFooter {
         format: crate::FooterFormat::Unchecked,
         may_have_transactions: true,
@@ -96,6 +97,7 @@ fn each_format_has_its_golden_bytes() {
     assert_eq!(footer.state.encode(), golden("state").bytes);
     assert_eq!(footer.encode(), golden("footer").bytes);
     assert_eq!(index.encode(), golden("index").bytes);
+
     assert_eq!(
         TierState::parse(&golden("state").bytes).unwrap(),
         footer.state
@@ -140,6 +142,7 @@ fn a_key_has_one_spelling() {
         PREFIX.parse_key(&format!("{key}.index")),
         Some(sample_index().row.name)
     );
+
     for (part, other) in [
         ("/2/", "/02/"),
         ("/2/", "/3/"),
@@ -152,8 +155,10 @@ fn a_key_has_one_spelling() {
     ] {
         assert_eq!(PREFIX.parse_key(&key.replace(part, other)), None, "{other}");
     }
+
     assert_eq!(parse_topic_directory(&key[..37]), Some(PREFIX.topic_id));
     assert_eq!(parse_topic_directory(OWNER_DIRECTORY), None);
+
     let token_key = "owner/00000000000000ab";
     assert_eq!(owner_key(parse_owner_key(token_key).unwrap()), token_key);
     assert_eq!(parse_owner_key("owner/ab"), None);
@@ -169,12 +174,14 @@ fn any_flipped_bit_truncation_or_other_key_is_corrupt() {
             ErrorKind::Corrupt
         );
     };
+
     for bit in 0..bytes.len() * 8 {
         let mut flipped = bytes.clone();
         flipped[bit / 8] ^= 1 << (bit % 8);
         check(PREFIX, name, &flipped);
         check(PREFIX, name, &bytes[..bit / 8]);
     }
+
     check(PREFIX, ObjectName { random: 1, ..name }, &bytes);
     check(
         PartitionPrefix {
@@ -206,11 +213,13 @@ fn fuzz_decoders_accept_only_what_they_encode() {
     fuzz.run("state", &[golden("state")], |input| {
         assert!(TierState::parse(input).is_none_or(|state| state.encode() == input));
     });
+
     fuzz.run("index", &[golden("index")], |input| {
         let input = reseal(input);
         let index = IndexObject::parse(PREFIX, sample_index().row.name, &input);
         assert!(index.ok().is_none_or(|index| index.encode() == input));
     });
+
     fuzz.run(
         "footer",
         &[golden("footer"), golden("checked-footer")],

@@ -68,6 +68,7 @@ impl IndexRecovery<'_> {
                 rows.push(self.find_parent(group).await?);
             }
         }
+
         let Some(rows) = rows.last_chunk::<ROWS_PER_INDEX>() else {
             return Ok(None);
         };
@@ -92,6 +93,7 @@ impl IndexRecovery<'_> {
                 _ => {}
             }
         }
+
         Ok(derived)
     }
 
@@ -105,6 +107,7 @@ impl IndexRecovery<'_> {
             kind,
         };
         let bounds = bound(LeaderEpoch(0), 0)..=bound(self.lost.name.epoch, u64::MAX);
+
         let names = self.listing.range(bounds).rev().map(|(name, _)| *name);
         names.filter(|name| name.kind == kind).collect()
     }

@@ -47,6 +47,7 @@ fn recover(bucket: &MemoryBucket, lost: &IndexObject) -> Option<IndexObject> {
         .keys()
         .map(|key| (PREFIX.parse_key(key).unwrap(), 0))
         .collect();
+
     block_on(
         IndexRecovery {
             bucket,

@@ -29,6 +29,7 @@ pub fn parse_location(
     addressing: Option<BucketAddressing>,
 ) -> Result<BucketLocation> {
     let (bucket, prefix) = split_bucket_url(url.trim())?;
+
     let region = region.map(str::trim);
     let region = region.or(endpoint.map(|_| DEFAULT_REGION)).ok_or_else(|| {
         invalid_location("Amazon S3 needs the bucket's region, such as `--region eu-west-1`; another server needs `--endpoint`")
@@ -38,6 +39,7 @@ pub fn parse_location(
             "a region has letters, digits and hyphens, such as eu-west-1",
         ));
     }
+
     // Amazon's wildcard certificate doesn't cover a bucket with a dot in its name.
     let addressing = addressing.unwrap_or(if endpoint.is_some() || bucket.contains('.') {
         BucketAddressing::Path
@@ -69,6 +71,7 @@ fn split_bucket_url(url: &str) -> Result<(&str, &str)> {
         )
     })?;
     refuse_credentials(path)?;
+
     let path = path.trim_end_matches('/');
     let (bucket, prefix) = path.split_once('/').unwrap_or((path, ""));
     if !is_bucket_name(bucket) {
@@ -81,6 +84,7 @@ fn split_bucket_url(url: &str) -> Result<(&str, &str)> {
             "a directory bucket doesn't list its keys in order: use a general purpose bucket",
         ));
     }
+
     let is_segment = |segment| is_word(segment, "-._=") && segment != "." && segment != "..";
     if prefix.len() > PREFIX_BYTES_MAX || !(prefix.is_empty() || prefix.split('/').all(is_segment))
     {
@@ -88,6 +92,7 @@ fn split_bucket_url(url: &str) -> Result<(&str, &str)> {
             "a prefix has at most 512 characters: names of letters, digits and `-._=`, with one slash between them",
         ));
     }
+
     Ok((bucket, prefix))
 }
 
@@ -111,16 +116,19 @@ fn parse_endpoint(url: &str, addressing: BucketAddressing) -> Result<String> {
             "an endpoint has the form https://HOST or https://HOST:PORT, or http:// for no TLS, without the bucket or a path",
         )
     };
+
     let url = url.trim().trim_end_matches('/').to_ascii_lowercase();
     let authority = url
         .strip_prefix("https://")
         .or(url.strip_prefix("http://"))
         .ok_or_else(malformed)?;
+
     let is_port = |text: &str| is_word(text, "") && text.parse::<u16>().is_ok_and(|port| port > 0);
     let host = match authority.rsplit_once(':') {
         Some((host, port)) if is_port(port) => host,
         _ => authority,
     };
+
     let bracketed = host
         .strip_prefix('[')
         .and_then(|rest| rest.strip_suffix(']'));
@@ -134,6 +142,7 @@ fn parse_endpoint(url: &str, addressing: BucketAddressing) -> Result<String> {
             "virtual addressing needs a host name in the endpoint: use `--addressing path` with an IP address",
         ));
     }
+
     Ok(url)
 }
 

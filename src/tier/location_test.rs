@@ -11,8 +11,10 @@ fn a_location_is_normalized_and_gets_its_defaults() {
         (amazon.prefix.as_str(), amazon.addressing),
         ("a/b", Virtual)
     );
+
     let dotted = parse_location("s3://my.logs", Some("eu-west-1"), None, None).unwrap();
     assert_eq!((dotted.prefix.as_str(), dotted.addressing), ("", Path));
+
     for endpoint in [
         "http://127.0.0.1:9000",
         "https://[::1]",
@@ -37,6 +39,7 @@ fn a_location_is_read_as_people_type_it() {
         None,
     )
     .unwrap();
+
     assert_eq!(
         (&*typed.bucket, &*typed.prefix, &*typed.region),
         ("team_a:logs", "P", "r")

@@ -15,6 +15,7 @@ pub fn loss_start(header: &BatchHeader) -> Option<Offset> {
     if !has_no_data || header.base_sequence > START_SEQUENCE {
         return None;
     }
+
     Some(
         header
             .base_offset

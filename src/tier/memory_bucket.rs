@@ -46,12 +46,14 @@ impl Bucket for MemoryBucket {
                 format!("object {key} is missing"),
             )));
         };
+
         let object_bytes = object.len() as u64;
         let to_index = |position: u64| position.min(object_bytes) as usize;
         let bytes = match range {
             ByteRange::Positions(range) => object.slice(to_index(range.start)..to_index(range.end)),
             ByteRange::Suffix(bytes) => object.slice(object.len() - to_index(bytes)..),
         };
+
         self.respond(Ok(ObjectPart {
             bytes,
             object_bytes,

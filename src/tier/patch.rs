@@ -114,6 +114,7 @@ impl StoredPartition<'_> {
                 }
             }
         }
+
         planner.patch_pending_loss(local.batch_start);
         Ok(planner.plan)
     }
@@ -140,6 +141,7 @@ impl StoredPartition<'_> {
             let batches = self.read_without_footer(&original).await?;
             offsets.start = planner.save_batches(&batches, row, &self.prefix.key(original.name))?;
         }
+
         planner.lose(&LostRange { offsets, error });
         Ok(())
     }
@@ -155,6 +157,7 @@ impl StoredPartition<'_> {
                 Some(WalkStep::Lost { .. }) | None => return Ok(None),
             }
         }
+
         Ok(self
             .listing
             .contains_key(&original.name)
@@ -245,6 +248,7 @@ impl PatchPlanner {
                 aborted.push(open.span(*producer, builder.end()));
             }
         }
+
         if self.open.values().any(|open| open.is_committed.is_none()) {
             self.refuse(format!(
                 "object {key} still has {count} intact offsets, but only its corrupt footer had the \
@@ -252,6 +256,7 @@ impl PatchPlanner {
                  repeat the command"
             ));
         }
+
         let saved_bytes: u64 = self
             .plan
             .patches
@@ -278,6 +283,7 @@ impl PatchPlanner {
         if lost.offsets.start >= self.wanted.end {
             return;
         }
+
         if lost.offsets.end > self.wanted.end {
             return self.refuse(format!("the loss at offset {} reaches further: give up all of it, as 'corelog tier verify' shows it", lost.offsets.start));
         }
@@ -332,6 +338,7 @@ impl PatchPlanner {
             if !committed {
                 aborted.push(open.span(producer, builder.end()));
             }
+
             let marker = EndMarker {
                 committed,
                 coordinator_epoch: 0,

@@ -119,6 +119,7 @@ impl TierState {
     /// If the row is inconsistent in itself, or names an index object.
     pub fn push_row(&mut self, row: ObjectRow) -> Result<(), RowRefusal> {
         assert!(row.is_valid() && !row.is_index(), "{row:?}");
+
         let overlaps = self.rows.last().is_some_and(|last| row.start < last.end);
         if overlaps || row.end <= self.uploaded_end {
             return Err(RowRefusal::Outdated);
@@ -126,6 +127,7 @@ impl TierState {
         if self.rows.len() >= STATE_ROWS_MAX {
             return Err(RowRefusal::Full);
         }
+
         self.uploaded_end = row.end;
         self.rows.push(row);
         Ok(())
@@ -148,6 +150,7 @@ impl TierState {
             .rows
             .partition_point(|row| row.end <= self.topic_start);
         let replaced = &index.rows[trimmed..];
+
         let first = self
             .rows
             .partition_point(|row| row.level >= index.row.level);
@@ -157,6 +160,7 @@ impl TierState {
         if replaced.is_empty() || overlaps || !self.rows[first..].starts_with(replaced) {
             return Err(RowRefusal::Outdated);
         }
+
         self.rows.splice(first..first + replaced.len(), [index.row]);
         Ok(())
     }
@@ -226,6 +230,7 @@ impl TierState {
             rows: read_rows(input)?,
             findings: BucketFindings::read(input)?,
         };
+
         let is_within =
             |row: &ObjectRow| state.topic_start < row.end && row.end <= state.uploaded_end;
         let is_valid = (state.origin..=state.uploaded_end).contains(&state.topic_start)

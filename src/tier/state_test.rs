@@ -38,6 +38,7 @@ fn walk_offsets(state: &TierState, bucket: &MemoryBucket) -> Vec<Option<ObjectNa
     let start = state.topic_start();
     let mut walk = DataRowWalk::new(PREFIX, state.rows(), start..state.uploaded_end());
     let mut objects = Vec::new();
+
     while let Some(step) = block_on(walk.next(bucket)).unwrap() {
         let (end, name) = match step {
             WalkStep::Data(row) => (row.end, Some(row.name)),
@@ -55,6 +56,7 @@ fn a_hundred_terabytes_take_at_most_90_rows() {
     let object_count = 100_000_000_000_000 / (32 << 20);
     let mut state = TierState::new(Offset(0));
     let mut largest = state.clone();
+
     for index in 0..object_count {
         state.push_row(data_row(index, index + 1)).unwrap();
         while index % 16 == 15
@@ -66,6 +68,7 @@ fn a_hundred_terabytes_take_at_most_90_rows() {
             largest = state.clone();
         }
     }
+
     assert!(largest.rows().len() <= 90 && largest.encode().len() < 6000);
     assert_eq!(state.retained_bytes(), object_count as u64 * 100);
 }
@@ -79,6 +82,7 @@ fn trims_cuts_and_gaps_keep_the_state_small_and_exact() {
         let mut state = TierState::new(Offset(0));
         let mut model = Vec::new();
         let mut start = 0;
+
         for step in 0..1500 {
             let reach = if random.chance(10) { 400 } else { 8 };
             let distance = random.below(reach) as usize;
@@ -99,12 +103,15 @@ fn trims_cuts_and_gaps_keep_the_state_small_and_exact() {
                 model.extend([Some(row.name); 4]);
                 state.push_row(row).unwrap();
             }
+
             assert_eq!(TierState::parse(&state.encode()).as_ref(), Some(&state));
+
             // Some seeds let many rows pile up between two merges.
             if step % (1 + seed % 3 * 25) == 0 {
                 merge_all(&mut state, &bucket, &mut random);
                 assert!(state.rows().len() <= 3 * 15, "seed {seed}");
             }
+
             has_cut_second_level |= state
                 .rows()
                 .iter()
@@ -114,6 +121,7 @@ fn trims_cuts_and_gaps_keep_the_state_small_and_exact() {
             }
         }
     }
+
     assert!(has_cut_second_level);
 }
 
@@ -125,8 +133,10 @@ fn an_index_survives_a_trim_of_its_rows_but_not_a_cut() {
         change(&mut state);
         state.replace_rows(&index).map(|()| state.rows().len())
     };
+
     assert_eq!(check(|state| state.advance_topic_start(Offset(159))), Ok(5));
     assert_eq!(check(|state| state.cut(Offset(160))), Ok(1));
+
     let outdated = Err(RowRefusal::Outdated);
     assert_eq!(
         check(|state| state.advance_topic_start(Offset(160))),
@@ -143,9 +153,11 @@ fn an_index_survives_a_trim_of_its_rows_but_not_a_cut() {
 fn a_row_must_continue_the_state() {
     let mut state = unmerged_state(2);
     assert_eq!(state.push_row(data_row(19, 30)), Err(RowRefusal::Outdated));
+
     state.cut(Offset(19));
     assert_eq!(state.push_row(data_row(19, 30)), Ok(()));
     assert_eq!(state.retained_bytes(), 200, "the cut row counts nothing");
+
     state.drop_all_rows(Offset(25));
     assert_eq!(
         state.topic_start()..state.uploaded_end(),
@@ -157,6 +169,7 @@ fn a_row_must_continue_the_state() {
         [24, 25, 26].map(|offset| state.row_at(Offset(offset)).is_some()),
         [false, true, false]
     );
+
     let mut full = unmerged_state(STATE_ROWS_MAX as i64);
     assert_eq!(full.push_row(data_row(9000, 9001)), Err(RowRefusal::Full));
 }

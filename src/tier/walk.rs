@@ -70,6 +70,7 @@ impl DataRowWalk {
             let Some(&row) = self.pending.last() else {
                 return Ok(Some(self.pass_gap(self.remaining.end)));
             };
+
             if row.end <= self.remaining.start {
                 self.pending.pop();
             } else if row.start > self.remaining.start {
@@ -85,6 +86,7 @@ impl DataRowWalk {
                 return Ok(Some(WalkStep::Lost { offsets, error }));
             }
         }
+
         Ok(None)
     }
 
@@ -107,6 +109,7 @@ impl DataRowWalk {
                 let Some(index) = recovery.run().await? else {
                     return Err(error);
                 };
+
                 let offsets = parent.start..parent.end;
                 self.recovered_indexes
                     .push((index.clone(), LostRange { offsets, error }));
@@ -123,6 +126,7 @@ impl DataRowWalk {
                 "it does not match its row",
             ));
         }
+
         self.pending.pop();
         self.pending.extend(index.rows_within(&parent).iter().rev());
         Ok(())
