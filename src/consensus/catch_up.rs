@@ -53,17 +53,20 @@ impl CatchUpReads {
 
     /// Removes the read that starts at `from`, and returns the followers that waited for it.
     pub(crate) fn finish(&mut self, from: LogIndex) -> Vec<GetEntriesContext> {
-        let position = self.0.iter().position(|read| read.from == from);
-        position.map_or_else(Vec::new, |position| self.0.swap_remove(position).waiters)
+        match self.0.iter().position(|read| read.from == from) {
+            Some(position) => self.0.swap_remove(position).waiters,
+            None => Vec::new(),
+        }
     }
 }
 
 impl GroupEngine {
     /// Returns the nodes of the followers whose next entry is `index`, voters first.
     pub(crate) fn nodes_waiting_for(&self, index: LogIndex) -> Vec<NodeId> {
-        let followers = self.followers();
-        let waiting = followers.filter(|(_, progress)| progress.next_idx == index.0);
-        waiting.map(|(peer, _)| peer.member.node).collect()
+        self.followers()
+            .filter(|(_, progress)| progress.next_idx == index.0)
+            .map(|(peer, _)| peer.member.node)
+            .collect()
     }
 
     /// Returns whether `entries` were sent to a reachable follower that has neither acknowledged
@@ -80,14 +83,17 @@ impl GroupEngine {
         reachable.any(|(_, progress)| match progress.state {
             ProgressState::Replicate => progress.matched + 1 < end && end <= progress.next_idx,
             // A probe is repeated until it gets a response, so `next_idx` stays at its first entry.
-            _ => progress.next_idx == first,
+            ProgressState::Probe | ProgressState::Snapshot => progress.next_idx == first,
         })
     }
 
     /// Returns each other member with its replication progress. Empty unless this replica leads.
     pub(crate) fn followers(&self) -> impl Iterator<Item = (&PeerState, &Progress)> {
-        let others = self.members.others().filter(|_| self.is_leader());
-        others.filter_map(|peer| {
+        self.members.others().filter_map(|peer| {
+            if !self.is_leader() {
+                return None;
+            }
+
             let progress = self.raw_node.raft.prs().get(peer.member.id)?;
             Some((peer, progress))
         })

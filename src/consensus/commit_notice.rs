@@ -30,11 +30,11 @@ impl GroupEngine {
         }
 
         let committed = self.raw_node.raft.raft_log.committed;
-        if self
+        let is_any_outdated = self
             .members
             .others()
-            .any(|peer| peer.commit_sent < committed)
-        {
+            .any(|peer| peer.commit_sent < committed);
+        if is_any_outdated {
             self.commit_notice.0 = Some((now + COMMIT_NOTICE_DELAY, committed));
         }
     }
@@ -49,16 +49,18 @@ impl GroupEngine {
             return;
         }
 
-        let outdated = self
+        let outdated: Vec<u64> = self
             .members
             .others()
-            .filter(|peer| peer.commit_sent < committed);
-        let outdated: Vec<u64> = outdated.map(|peer| peer.member.id).collect();
+            .filter(|peer| peer.commit_sent < committed)
+            .map(|peer| peer.member.id)
+            .collect();
 
         for id in outdated {
             let raft = &mut self.raw_node.raft;
-            let progress = raft.prs().get(id);
-            if progress.is_some_and(|progress| progress.state == ProgressState::Replicate) {
+            if let Some(progress) = raft.prs().get(id)
+                && progress.state == ProgressState::Replicate
+            {
                 raft.send_append(id);
             }
 

@@ -48,12 +48,8 @@ impl Configuration {
     pub fn members(&self) -> Vec<RaftMember> {
         let mut members: Vec<RaftMember> =
             Vec::with_capacity(self.voters.len() + self.learners.len());
-        for member in self
-            .voters
-            .iter()
-            .chain(&self.outgoing_voters)
-            .chain(&self.learners)
-        {
+        let all_voters = self.voters.iter().chain(&self.outgoing_voters);
+        for member in all_voters.chain(&self.learners) {
             if !members.contains(member) {
                 members.push(*member);
             }
@@ -112,7 +108,8 @@ impl Configuration {
             })
         };
 
-        voters().all(|voter| loss_of(voter).is_some()) && self.intersects_every_quorum(has_state)
+        let do_all_respond = voters().all(|voter| loss_of(voter).is_some());
+        do_all_respond && self.intersects_every_quorum(has_state)
     }
 
     /// Returns whether every quorum contains a voter whose id satisfies `is_included`. If so, these
@@ -167,11 +164,12 @@ impl Configuration {
         }
 
         let mut read_members = |count| -> Vec<RaftMember> {
-            let member = |_| RaftMember {
-                id: rest.get_u64_le(),
-                node: NodeId(rest.get_i32_le()),
-            };
-            (0..count).map(member).collect()
+            (0..count)
+                .map(|_| RaftMember {
+                    id: rest.get_u64_le(),
+                    node: NodeId(rest.get_i32_le()),
+                })
+                .collect()
         };
         let configuration = Self {
             voters: read_members(counts[0]),
@@ -190,13 +188,6 @@ impl Configuration {
     /// # Errors
     /// If there are no voters, a voter is also a learner, or a replica id is 0 or duplicated.
     pub(crate) fn validate(&self) -> Result<(), String> {
-        let has_duplicate = |list: &[RaftMember]| {
-            let is_duplicate = |(position, member): (usize, &RaftMember)| {
-                list[..position].iter().any(|other| other.id == member.id)
-            };
-            list.iter().enumerate().any(is_duplicate)
-        };
-
         let members = self.members();
         let lists = [
             &self.voters,
@@ -204,21 +195,28 @@ impl Configuration {
             &self.learners,
             &members,
         ];
-        let learns_and_votes = self
+
+        let has_voting_learner = self
             .learners
             .iter()
-            .any(|other| self.voters.contains(other));
-
-        if self.voters.is_empty()
-            || learns_and_votes
-            || members.iter().any(|member| member.id == 0)
-            || lists.into_iter().any(|list| has_duplicate(list))
-        {
+            .any(|learner| self.voters.contains(learner));
+        let has_zero_id = members.iter().any(|member| member.id == 0);
+        let has_duplicate = lists.into_iter().any(|list| has_duplicate_id(list));
+        if self.voters.is_empty() || has_voting_learner || has_zero_id || has_duplicate {
             return Err(format!("invalid Raft configuration: {self:?}"));
         }
 
         Ok(())
     }
+}
+
+/// Returns whether two of `members` have the same replica id.
+fn has_duplicate_id(members: &[RaftMember]) -> bool {
+    members.iter().enumerate().any(|(position, member)| {
+        members[..position]
+            .iter()
+            .any(|other| other.id == member.id)
+    })
 }
 
 #[cfg(test)]

@@ -68,8 +68,8 @@ impl ContradictionGuard {
 
     /// Stops refusing the replicas that are no longer among `members`.
     pub(crate) fn retain_members(&mut self, members: &[RaftMember]) {
-        let is_member = |id: &u64| members.iter().any(|member| member.id == *id);
-        self.refused_leaders.retain(is_member);
+        self.refused_leaders
+            .retain(|id| members.iter().any(|member| member.id == *id));
     }
 }
 
@@ -92,17 +92,19 @@ impl GroupEngine {
 
         if self.contradiction.may_be_outdated && is_new_candidate {
             raft.term = TERM_MAX.min(raft.term + random.below(SKIPPED_TERMS_MAX));
-            let term = raft.term;
 
             // raft-rs has already queued the vote requests, with the term from before the skip.
-            let requests = raft
-                .msgs
-                .iter_mut()
-                .filter(|message| message.get_msg_type() == MessageType::MsgRequestVote);
-            requests.for_each(|request| request.term = term);
+            let term = raft.term;
+            for message in &mut raft.msgs {
+                if message.get_msg_type() == MessageType::MsgRequestVote {
+                    message.term = term;
+                }
+            }
         }
-        self.contradiction.may_be_outdated &=
-            !is_new_candidate && raft.leader_id == raft::INVALID_ID;
+
+        if is_new_candidate || raft.leader_id != raft::INVALID_ID {
+            self.contradiction.may_be_outdated = false;
+        }
     }
 
     /// Handles a `leader` of `term` whose entries conflict with locally committed ones. A voter
@@ -114,7 +116,8 @@ impl GroupEngine {
         reason: String,
         out: &mut Vec<ConsensusOutput>,
     ) {
-        if !self.raw_node.raft.promotable() {
+        let is_voter = self.raw_node.raft.promotable();
+        if !is_voter {
             return self.start_recovery(StateLoss::Everything, reason, out);
         }
 

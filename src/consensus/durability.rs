@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use corelog_base::{HardState, LogIndex, Monotonic, Term};
+use raft::INVALID_ID;
 use raft::prelude::Message;
 
 use crate::api::ConsensusOutput;
@@ -47,11 +48,10 @@ impl DurableProgress {
 
     /// Returns when the oldest unflushed entries were submitted, or `None` if all are durable.
     pub(crate) fn oldest_unflushed_at(&self) -> Option<Monotonic> {
-        let oldest = self
-            .unflushed
+        self.unflushed
             .iter()
-            .find(|write| write.last_index.is_some());
-        oldest.map(|write| write.submitted_at)
+            .find(|write| write.last_index.is_some())
+            .map(|write| write.submitted_at)
     }
 }
 
@@ -88,9 +88,9 @@ impl GroupEngine {
             let are_entries_durable = first
                 .last_index
                 .is_none_or(|last| last <= self.durable.index);
-            let required = first.hard_state;
-            let is_state_durable =
-                required.is_none_or(|required| covers(self.durable.hard_state, required));
+            let is_state_durable = first
+                .hard_state
+                .is_none_or(|required| covers(self.durable.hard_state, required));
             if !are_entries_durable || !is_state_durable {
                 awaits_only_entries = is_state_durable;
                 break;
@@ -119,6 +119,6 @@ impl GroupEngine {
 /// Returns whether the `durable` hard state includes or supersedes the `required` one. The term
 /// only grows, and a replica votes once per term.
 fn covers(durable: HardState, required: HardState) -> bool {
-    durable.term > required.term
-        || (durable.term == required.term && (durable.vote == required.vote || required.vote == 0))
+    let covers_vote = durable.vote == required.vote || required.vote == INVALID_ID;
+    durable.term > required.term || (durable.term == required.term && covers_vote)
 }

@@ -129,9 +129,8 @@ impl GroupEngine {
             return Ok(());
         };
 
-        if self.raw_node.raft.leader_id != INVALID_ID
-            || campaign.backoff > campaign.allow_for_votes(CAMPAIGN_BACKOFF_MAX)
-        {
+        let has_leader = self.raw_node.raft.leader_id != INVALID_ID;
+        if has_leader || campaign.backoff > campaign.allow_for_votes(CAMPAIGN_BACKOFF_MAX) {
             return Ok(());
         }
 
@@ -183,10 +182,12 @@ impl GroupEngine {
     /// The timeout may expire before that node is reported unreachable. A candidate that lost this
     /// round would otherwise wait for another timeout.
     pub(crate) fn awaits_vote_from(&self, node: NodeId) -> bool {
-        matches!(
+        let is_campaigning = matches!(
             self.raw_node.raft.state,
             StateRole::PreCandidate | StateRole::Candidate
-        ) && self.election.early_campaign.is_none()
+        );
+        is_campaigning
+            && self.election.early_campaign.is_none()
             && self.members.ids_on_node(node).next().is_some()
     }
 
@@ -207,36 +208,45 @@ impl GroupEngine {
         }
 
         let rank = self.preference_rank(Some(node));
-        let round = VOTE_ROUND_PER_GROUP.saturating_mul(group_count);
-        let round = round.clamp(VOTE_ROUND_MIN, VOTE_ROUND_MAX);
+        let vote_round = VOTE_ROUND_PER_GROUP
+            .saturating_mul(group_count)
+            .clamp(VOTE_ROUND_MIN, VOTE_ROUND_MAX);
 
         // Two remaining voters cannot split the vote: see `yield_to`. So the second one doesn't
         // wait for a round of many groups. It may have ignored the first one's request, if that
         // arrived before the loss of the leader was detected.
-        let voters = self.members.peers.iter();
-        let remaining = voters.filter(|peer| peer.is_voter && peer.member.node != node);
-        let delay = if remaining.count() <= 2 {
+        let remaining_voters = self
+            .members
+            .peers
+            .iter()
+            .filter(|peer| peer.is_voter && peer.member.node != node)
+            .count();
+        let delay = if remaining_voters <= 2 {
             VOTE_ROUND_MIN
         } else {
-            round
+            vote_round
         };
 
         self.election.early_campaign = Some(EarlyCampaign {
             yields_to_preferred: true,
-            ..EarlyCampaign::new(now + delay * rank, round)
+            ..EarlyCampaign::new(now + delay * rank, vote_round)
         });
-        match rank {
-            0 => self.attempt_campaign(now),
-            _ => Ok(()),
+        if rank == 0 {
+            self.attempt_campaign(now)?;
         }
+
+        Ok(())
     }
 
     /// Returns how many voters are preferred to this one as leader, not counting those on the
     /// `excluded` node.
     fn preference_rank(&self, excluded: Option<NodeId>) -> u32 {
-        let others = self.members.peers.iter();
-        let others = others.take_while(|peer| peer.member.id != self.raw_node.raft.id);
-        let preferred = others.filter(|peer| peer.is_voter && Some(peer.member.node) != excluded);
+        let preferred = self
+            .members
+            .peers
+            .iter()
+            .take_while(|peer| peer.member.id != self.raw_node.raft.id)
+            .filter(|peer| peer.is_voter && Some(peer.member.node) != excluded);
         u32::try_from(preferred.count()).unwrap_or(u32::MAX)
     }
 
@@ -245,23 +255,26 @@ impl GroupEngine {
     /// replica campaigns at once.
     pub(crate) fn reschedule_after_vote(&mut self, now: Monotonic, candidate: u64) {
         use MessageType::{MsgRequestPreVoteResponse, MsgRequestVoteResponse};
-        let is_response = |message: &&Message| {
+
+        // raft-rs has queued its response, which shows whether the vote was granted.
+        let response = self.raw_node.raft.msgs.iter().rev().find(|message| {
             let kind = message.get_msg_type();
             message.to == candidate
                 && matches!(kind, MsgRequestPreVoteResponse | MsgRequestVoteResponse)
+        });
+        let Some(response) = response else { return };
+        let Some(campaign) = &mut self.election.early_campaign else {
+            return;
         };
-        let response = self.raw_node.raft.msgs.iter().rev().find(is_response);
-        if let Some(is_rejected) = response.map(|response| response.reject)
-            && let Some(campaign) = &mut self.election.early_campaign
-        {
-            campaign.next_attempt_at = if is_rejected {
-                now
-            } else {
-                now + campaign.allow_for_votes(CANDIDATE_GRACE)
-            };
-            if !is_rejected && campaign.yields_to_preferred {
-                self.yield_to(candidate);
-            }
+
+        if response.reject {
+            campaign.next_attempt_at = now;
+            return;
+        }
+
+        campaign.next_attempt_at = now + campaign.allow_for_votes(CANDIDATE_GRACE);
+        if campaign.yields_to_preferred {
+            self.yield_to(candidate);
         }
     }
 
@@ -272,10 +285,12 @@ impl GroupEngine {
     /// request before the other's grant.
     fn yield_to(&mut self, candidate: u64) {
         let raft = &mut self.raw_node.raft;
-        let ids = self.members.peers.iter().map(|peer| peer.member.id);
-        let is_preferred = ids
-            .take_while(|id| *id != raft.id)
-            .any(|id| id == candidate);
+        let is_preferred = self
+            .members
+            .peers
+            .iter()
+            .take_while(|peer| peer.member.id != raft.id)
+            .any(|peer| peer.member.id == candidate);
 
         if is_preferred && raft.state == StateRole::PreCandidate {
             raft.become_follower(raft.term, INVALID_ID);
@@ -312,7 +327,9 @@ impl GroupEngine {
     /// its replicas acknowledged.
     pub(crate) fn resume_replication_to(&mut self, node: NodeId) {
         for peer in &mut self.members.peers {
-            peer.has_reconnected |= peer.member.node == node;
+            if peer.member.node == node {
+                peer.has_reconnected = true;
+            }
         }
 
         for id in self.members.ids_on_node(node).collect::<Vec<u64>>() {
@@ -357,13 +374,15 @@ impl GroupEngine {
     /// Starts a leader transfer to the most suitable voter, if this replica leads and no transfer
     /// is in progress.
     pub(crate) fn transfer_to_best_successor(&mut self, now: Monotonic) {
+        if !self.is_leader() || self.raw_node.raft.lead_transferee.is_some() {
+            return;
+        }
+
         let silence_max = self.peer_timeout(SUCCESSOR_SILENCE_MAX, now);
-        if self.is_leader()
-            && self.raw_node.raft.lead_transferee.is_none()
-            && let Some(to) = self
-                .members
-                .best_successor(&self.raw_node, now, silence_max)
-        {
+        let successor = self
+            .members
+            .best_successor(&self.raw_node, now, silence_max);
+        if let Some(to) = successor {
             self.raw_node.transfer_leader(to);
         }
     }
@@ -374,9 +393,9 @@ impl GroupEngine {
         let oldest_unflushed = self.durable.oldest_unflushed_at();
         let is_slow =
             oldest_unflushed.is_some_and(|since| now.since(since) > LEADER_FLUSH_TIME_MAX);
-        let committed = self.raw_node.raft.raft_log.committed;
-        let is_bottleneck = is_slow && committed > self.durable.index.0
-            || self.members.has_healthier_successor(&self.raw_node);
+        let is_behind_quorum = self.raw_node.raft.raft_log.committed > self.durable.index.0;
+        let is_bottleneck =
+            (is_slow && is_behind_quorum) || self.members.has_healthier_successor(&self.raw_node);
 
         if self.election.has_resigned || self.is_outgoing_voter() || is_bottleneck {
             self.transfer_to_best_successor(now);

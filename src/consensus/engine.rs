@@ -153,7 +153,7 @@ impl GroupEngine {
                 ..Configuration::default()
             },
         };
-        let conf_state = to_conf_state(&configuration);
+        let conf_state = configuration.to_conf_state();
         let members = GroupMembers::new(spec.replica_id, configuration)?;
 
         // Entries before the log start were applied before the start advanced past them.
@@ -245,7 +245,9 @@ impl GroupEngine {
                 self.election_reason = ElectionReason::Timeout;
             }
 
-            if self.is_leader() && (previous.term, previous.role) != (current.term, current.role) {
+            let is_newly_elected =
+                self.is_leader() && (previous.term, previous.role) != (current.term, current.role);
+            if is_newly_elected {
                 self.members
                     .reset_for_new_leader(now, self.raw_node.raft.raft_log.committed);
                 if self.may_have_lost_tail() {
@@ -273,9 +275,12 @@ impl GroupEngine {
         }
 
         self.start_heartbeat_round(now);
-        self.recovery
-            .pending_discard
-            .take_if(|discard| discard.count_down());
+        if let Some(discard) = &mut self.recovery.pending_discard {
+            let has_expired = discard.count_down();
+            if has_expired {
+                self.recovery.pending_discard = None;
+            }
+        }
         self.force_if_flushed();
 
         if self.is_leader() {
@@ -350,10 +355,12 @@ impl GroupEngine {
         let local_id = self.raw_node.raft.id;
         // Replica ids are fresh for every assignment. So a message for an earlier assignment of
         // this node does not concern this replica (raft-rs issue 571).
-        if from == local_id || message.raft.to != local_id || !self.admit_sender(&message) {
+        if from == local_id || message.raft.to != local_id {
             return;
         }
-        if self.contradiction.refuses(from) {
+
+        let is_admitted = self.admit_sender(&message);
+        if !is_admitted || self.contradiction.refuses(from) {
             return;
         }
 
@@ -396,19 +403,20 @@ impl GroupEngine {
         match kind {
             MsgAppendResponse | MsgHeartbeatResponse if self.is_leader() && is_current_term => {
                 let is_heartbeat = kind == MsgHeartbeatResponse;
-                // A heartbeat response carries the follower's last index: see `send`.
-                let last_index = is_heartbeat.then_some(message.raft.index);
                 let is_rejection = message.raft.reject;
+                let index = message.raft.index;
 
-                if self.record_follower_status(&message) {
+                let is_for_raft = self.record_follower_status(&message);
+                if is_for_raft {
                     self.step_follower_response(*message.raft);
                 }
 
-                if is_heartbeat || is_rejection {
-                    self.check_snapshot_needed(now, from, last_index, out);
-                }
                 if is_heartbeat {
+                    // A heartbeat response carries the follower's last index: see `send`.
+                    self.check_snapshot_needed(now, from, Some(index), out);
                     self.restore_trust();
+                } else if is_rejection {
+                    self.check_snapshot_needed(now, from, None, out);
                 }
             }
             MsgTimeoutNow if is_current_term => self.handle_timeout_now(*message.raft),
@@ -425,22 +433,19 @@ impl GroupEngine {
                 // A vote request shows that a member has lost contact with the leader.
                 self.unquiesce(now, out);
             }
-            MsgHeartbeat => {
-                let is_stale = term < self.raw_node.raft.term;
-                let leader = message.leader_piggyback();
-                if !is_stale {
-                    self.members.replicated_to_all = leader.replicated_to_all;
-                }
-
+            // The piggyback of an earlier term's leader no longer applies.
+            MsgHeartbeat if term < self.raw_node.raft.term => {
                 self.step_raft(*message.raft);
-                if !is_stale {
-                    self.quiesce_if_requested(now, leader.requests_quiesce, out);
-                }
+                self.discard_if_replicated(None, out);
+                self.send_heartbeat_responses(out);
+            }
+            MsgHeartbeat => {
+                let leader = message.leader_piggyback();
+                self.members.replicated_to_all = leader.replicated_to_all;
+                self.step_raft(*message.raft);
 
-                self.discard_if_replicated(
-                    leader.replicated_without_receiver().filter(|_| !is_stale),
-                    out,
-                );
+                self.quiesce_if_requested(now, leader.requests_quiesce, out);
+                self.discard_if_replicated(leader.replicated_without_receiver(), out);
                 self.send_heartbeat_responses(out);
             }
             _ => self.step_raft(*message.raft),
@@ -461,17 +466,25 @@ impl GroupEngine {
             message.raft.get_msg_type(),
             MsgAppend | MsgHeartbeat | MsgSnapshot | MsgRequestVote | MsgRequestPreVote
         );
-        match message.sender.filter(|_| is_request && from != 0) {
-            Some(node) => self
-                .members
-                .record_non_member(RaftMember { node, id: from }),
-            None => return false,
+        if !is_request || from == raft::INVALID_ID {
+            return false;
         }
+        let Some(node) = message.sender else {
+            return false;
+        };
+
+        self.members
+            .record_non_member(RaftMember { node, id: from });
         true
     }
 
     /// Passes a message to raft-rs, and ignores any error.
     pub(crate) fn step_raft(&mut self, message: Message) {
+        debug_assert!(
+            self.proposals.is_empty(),
+            "no other input reaches raft-rs while proposals are buffered"
+        );
+
         // The network may deliver a message that no longer applies. Raft retransmits as needed.
         drop(self.raw_node.step(message));
     }
@@ -479,13 +492,11 @@ impl GroupEngine {
     /// Sends the queued heartbeat responses at once. If they waited for a flush as append responses
     /// do, a slow disk would look like a dead member.
     fn send_heartbeat_responses(&mut self, out: &mut Vec<ConsensusOutput>) {
-        let is_response =
-            |message: &mut Message| message.get_msg_type() == MessageType::MsgHeartbeatResponse;
-        let responses = self
-            .raw_node
-            .raft
-            .msgs
-            .extract_if(.., is_response)
+        let queue = &mut self.raw_node.raft.msgs;
+        let responses = queue
+            .extract_if(.., |message| {
+                message.get_msg_type() == MessageType::MsgHeartbeatResponse
+            })
             .collect();
         self.send(responses, out);
     }
@@ -495,11 +506,12 @@ impl GroupEngine {
     /// # Errors
     /// If the log ends before the new start, or earlier entries have not been applied.
     pub(crate) fn compact(&mut self, start: LogStart) -> Result<(), String> {
-        // The engine of a corrupt log has none of its entries, so there is nothing to drop.
-        if self.recovery.state_loss == StateLoss::Everything && start.index > self.applied.next() {
-            return Ok(());
-        }
         if start.index > self.applied.next() {
+            // The engine of a corrupt log has none of its entries, so there is nothing to drop.
+            if self.recovery.state_loss == StateLoss::Everything {
+                return Ok(());
+            }
+
             let applied = self.applied;
             return Err(format!(
                 "log start {} is beyond the applied index {applied}",
@@ -547,9 +559,11 @@ impl GroupEngine {
             self.add_piggyback(&mut message);
 
             // One flush often covers several appends. Send only the last acknowledgement.
-            out.pop_if(
-                |last| matches!(last, ConsensusOutput::Send { message: last, .. } if message.supersedes(last)),
-            );
+            if let Some(ConsensusOutput::Send { message: last, .. }) = out.last()
+                && message.supersedes(last)
+            {
+                out.pop();
+            }
             out.push(ConsensusOutput::Send { to, message });
         }
     }
@@ -617,20 +631,22 @@ fn raft_config(spec: &GroupSpec, applied: LogIndex) -> Config {
     }
 }
 
-/// Converts a configuration to its raft-rs form.
-fn to_conf_state(configuration: &Configuration) -> ConfState {
-    let ids = |members: &[RaftMember]| members.iter().map(|member| member.id).collect();
-    // In raft-rs, an outgoing voter becomes a learner only when joint consensus ends.
-    let (demoted, learners): (Vec<RaftMember>, Vec<RaftMember>) = configuration
-        .learners
-        .iter()
-        .partition(|member| configuration.outgoing_voters.contains(member));
+impl Configuration {
+    /// Converts the configuration to its raft-rs form.
+    fn to_conf_state(&self) -> ConfState {
+        let ids = |members: &[RaftMember]| members.iter().map(|member| member.id).collect();
+        // In raft-rs, an outgoing voter becomes a learner only when joint consensus ends.
+        let (demoted, learners): (Vec<RaftMember>, Vec<RaftMember>) = self
+            .learners
+            .iter()
+            .partition(|member| self.outgoing_voters.contains(member));
 
-    ConfState {
-        voters: ids(&configuration.voters),
-        voters_outgoing: ids(&configuration.outgoing_voters),
-        learners: ids(&learners),
-        learners_next: ids(&demoted),
-        ..ConfState::default()
+        ConfState {
+            voters: ids(&self.voters),
+            voters_outgoing: ids(&self.outgoing_voters),
+            learners: ids(&learners),
+            learners_next: ids(&demoted),
+            ..ConfState::default()
+        }
     }
 }

@@ -44,15 +44,17 @@ impl GroupEngine {
     /// heartbeat response triggers a delivery check instead.
     pub(crate) fn step_follower_response(&mut self, response: Message) {
         let from = response.from;
-        let has_responded =
-            self.replace_delivery_check(from, DeliveryCheck::None) == DeliveryCheck::Responded;
+        let previous_check = self.replace_delivery_check(from, DeliveryCheck::None);
+        let has_responded = previous_check == DeliveryCheck::Responded;
 
         if response.get_msg_type() == MessageType::MsgHeartbeatResponse {
-            let Some(check) = self.build_delivery_check(from).filter(|_| !has_responded) else {
-                return self.step_raft(response);
-            };
-            self.replace_delivery_check(from, DeliveryCheck::Sent);
-            return self.raw_node.raft.msgs.push(check);
+            if !has_responded && let Some(check) = self.build_delivery_check(from) {
+                self.replace_delivery_check(from, DeliveryCheck::Sent);
+                self.raw_node.raft.msgs.push(check);
+            } else {
+                self.step_raft(response);
+            }
+            return;
         }
 
         let progress = self.raw_node.raft.prs().get(from);
@@ -76,28 +78,35 @@ impl GroupEngine {
 
     /// Sets the state of the delivery check for replica `id`, and returns the previous state.
     fn replace_delivery_check(&mut self, id: u64, state: DeliveryCheck) -> DeliveryCheck {
-        let peer = self.members.get_mut(id);
-        peer.map_or(DeliveryCheck::None, |peer| {
-            std::mem::replace(&mut peer.delivery_check, state)
-        })
+        match self.members.get_mut(id) {
+            Some(peer) => std::mem::replace(&mut peer.delivery_check, state),
+            None => DeliveryCheck::None,
+        }
     }
 
     /// Builds an empty append for follower `to`. Returns `None` unless replication to it is paused
     /// until it responds.
     fn build_delivery_check(&self, to: u64) -> Option<Message> {
         let raft = &self.raw_node.raft;
-        let progress = raft.prs().get(to).filter(|progress| progress.is_paused())?;
+        let progress = raft.prs().get(to)?;
+        if !progress.is_paused() {
+            return None;
+        }
+
+        // The term is unknown before the start of the log: then the follower needs a snapshot.
+        let index = progress.next_idx.checked_sub(1)?;
+        let log_term = raft.raft_log.term(index).ok()?;
+        if log_term == 0 && index > 0 {
+            return None;
+        }
 
         let mut append = Message::default();
         append.set_msg_type(MessageType::MsgAppend);
         append.from = raft.id;
         append.to = to;
         append.term = raft.term;
-        append.index = progress.next_idx.checked_sub(1)?;
-
-        // The term is unknown before the start of the log: then the follower needs a snapshot.
-        let term = raft.raft_log.term(append.index).ok();
-        append.log_term = term.filter(|term| *term > 0 || append.index == 0)?;
+        append.index = index;
+        append.log_term = log_term;
         append.commit = raft.raft_log.committed;
         Some(append)
     }

@@ -27,14 +27,20 @@ impl GroupEngine {
         term: Term,
         out: &mut Vec<ConsensusOutput>,
     ) {
-        if is_after_force(self.members.configuration(), survivor)
+        if self.members.configuration().is_after_force(survivor)
             || self.recovery.state_loss == StateLoss::Everything
         {
             return;
         }
 
         self.unquiesce(now, out);
-        if index_before_force(&self.raw_node.store().to_restored(), survivor).is_none() {
+        let is_repeat = self
+            .raw_node
+            .store()
+            .to_restored()
+            .index_before_force(survivor)
+            .is_some();
+        if !is_repeat {
             // This log is now authoritative, although producers may have written more.
             self.recover_as_leader(out);
             out.push(ConsensusOutput::TailMayBeLost { group: self.group });
@@ -55,11 +61,13 @@ impl GroupEngine {
     /// durable. The new engine treats all entries as durable. Also called on each tick.
     pub(crate) fn force_if_flushed(&mut self) {
         // The latest proposals may not have reached the store yet.
-        let is_stored =
-            self.raw_node.raft.raft_log.last_index() == self.raw_node.store().last_entry().0.0;
+        let (last_stored, _) = self.raw_node.store().last_entry();
+        let is_stored = self.raw_node.raft.raft_log.last_index() == last_stored.0;
         let is_flushed = is_stored && self.durable.unflushed.is_empty();
 
-        self.schedule.needs_restart |= self.pending_force.is_some() && is_flushed;
+        if self.pending_force.is_some() && is_flushed {
+            self.schedule.needs_restart = true;
+        }
     }
 
     /// Returns the state from which a new engine starts with `survivor` as the only member.
@@ -85,7 +93,7 @@ impl GroupEngine {
         let raft = &self.raw_node.raft;
         let restored = self.raw_node.store().to_restored();
         let (configuration_index, hard_state, state_loss) =
-            match index_before_force(&restored, survivor) {
+            match restored.index_before_force(survivor) {
                 // The request is a repeat, so keep the term, vote and loss. Members that joined
                 // since may have voted for others, and may hold more entries.
                 Some(index) => {
@@ -102,11 +110,8 @@ impl GroupEngine {
                         vote: 0,
                         commit: self.applied,
                     };
-                    (
-                        self.raw_node.store().last_entry().0,
-                        hard_state,
-                        StateLoss::Nothing,
-                    )
+                    let (last_index, _) = self.raw_node.store().last_entry();
+                    (last_index, hard_state, StateLoss::Nothing)
                 }
             };
 
@@ -120,24 +125,27 @@ impl GroupEngine {
     }
 }
 
-/// Returns whether `configuration` dates from the forced reconfiguration to `survivor` or later.
-/// Replica ids are assigned in ascending order.
-fn is_after_force(configuration: &Configuration, survivor: RaftMember) -> bool {
-    configuration
-        .members()
-        .iter()
-        .any(|member| member.id >= survivor.id)
+impl Configuration {
+    /// Returns whether this configuration dates from the forced reconfiguration to `survivor` or
+    /// later. Replica ids are assigned in ascending order.
+    fn is_after_force(&self, survivor: RaftMember) -> bool {
+        self.members().iter().any(|member| member.id >= survivor.id)
+    }
 }
 
-/// Returns the index before the first configuration entry that `survivor` wrote, or `None` if the
-/// log has no such entry yet.
-fn index_before_force(restored: &RestoredRaftState, survivor: RaftMember) -> Option<LogIndex> {
-    let mut entries = restored.entries.iter();
-    let first = entries.find(|entry| {
-        let is_change = entry.kind == EntryKind::Members;
-        is_change
-            && Configuration::from_entry_data(&entry.data)
-                .is_some_and(|configuration| is_after_force(&configuration, survivor))
-    })?;
-    Some(LogIndex(first.index.0 - 1))
+impl RestoredRaftState {
+    /// Returns the index before the first configuration entry that `survivor` wrote, or `None` if
+    /// the log has no such entry yet.
+    fn index_before_force(&self, survivor: RaftMember) -> Option<LogIndex> {
+        for entry in &self.entries {
+            if entry.kind == EntryKind::Members
+                && let Some(configuration) = Configuration::from_entry_data(&entry.data)
+                && configuration.is_after_force(survivor)
+            {
+                return Some(LogIndex(entry.index.0 - 1));
+            }
+        }
+
+        None
+    }
 }

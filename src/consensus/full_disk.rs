@@ -13,10 +13,9 @@
 use std::time::Duration;
 
 use corelog_base::{GroupId, Offset};
-use raft::prelude::{Entry, EntryType, Message, MessageType};
+use raft::prelude::{EntryType, Message, MessageType};
 
 use crate::engine::GroupEngine;
-use crate::members::PeerState;
 use crate::piggyback::Piggyback;
 use crate::{Consensus, PeerMessage};
 
@@ -38,18 +37,25 @@ impl Consensus {
         let raft = &engine.raw_node.raft;
         let is_from_leader =
             (heartbeat.from, heartbeat.to, heartbeat.term) == (raft.leader_id, raft.id, raft.term);
-        let start = Offset(i64::try_from(heartbeat.index).ok()?);
+        if !is_from_leader || engine.contradiction.refuses(heartbeat.from) {
+            return None;
+        }
 
         // A replica that has lost its state may hold a different history, until its log has been
         // matched with the leader's.
-        let log = &raft.raft_log;
-        let is_matched = heartbeat.commit >= log.committed
-            && log.match_term(heartbeat.commit, heartbeat.commit_term);
         let recovery = &engine.recovery;
-        let may_match = !recovery.is_forked && recovery.state_loss != crate::StateLoss::Everything;
-        let has_same_history = is_matched && may_match || !recovery.state_loss.includes_votes();
-        (is_from_leader && has_same_history && !engine.contradiction.refuses(heartbeat.from))
-            .then_some(start)
+        if recovery.state_loss.includes_votes() {
+            let log = &raft.raft_log;
+            let may_match =
+                !recovery.is_forked && recovery.state_loss != crate::StateLoss::Everything;
+            let is_matched = heartbeat.commit >= log.committed
+                && log.match_term(heartbeat.commit, heartbeat.commit_term);
+            if !may_match || !is_matched {
+                return None;
+            }
+        }
+
+        i64::try_from(heartbeat.index).ok().map(Offset)
     }
 
     /// Returns whether this replica leads, and has no quorum without a follower whose disk is full.
@@ -72,20 +78,23 @@ impl GroupEngine {
     /// pending entries cannot commit without them.
     pub(crate) fn needs_full_followers(&self) -> bool {
         let log = &self.raw_node.raft.raft_log;
-        self.group == GroupId::METADATA
-            || log.committed < log.last_index() && self.quorum_lacks_space()
+        let has_uncommitted = log.committed < log.last_index();
+        self.group == GroupId::METADATA || (has_uncommitted && self.quorum_lacks_space())
     }
 
     /// Cuts `append` off at its first batch, if the receiver's disk is full and no quorum needs the
     /// receiver. raft-rs treats the batches as lost in transit, and resends them once there is
     /// space.
     pub(crate) fn withhold_batches(&self, append: &mut Message) {
-        let may_be_needed = || {
-            self.members
-                .get(append.to)
-                .is_some_and(|peer| peer.is_voter)
+        let Some(peer) = self.members.get(append.to) else {
+            return;
         };
-        if self.has_full_disk(append.to) && !(may_be_needed() && self.needs_full_followers()) {
+        if !peer.status.is_disk_full {
+            return;
+        }
+
+        let is_needed = peer.is_voter && self.needs_full_followers();
+        if !is_needed {
             limit_batches(append, 0);
         }
     }
@@ -101,14 +110,19 @@ impl GroupEngine {
             return false;
         };
 
-        let can_store = |peer: &PeerState| {
+        let has_writable_quorum = self.members.configuration().has_quorum(|voter| {
+            if voter.id == self.raw_node.raft.id {
+                return true;
+            }
+            let Some(peer) = self.members.get(voter.id) else {
+                return false;
+            };
+
             let is_unreachable =
                 peer.is_silent && latest_contact.since(peer.last_contact) > SILENCE_MAX;
             !is_unreachable && !peer.status.is_disk_full && !peer.status.is_disk_stuck
-        };
-        !self.members.configuration().has_quorum(|voter| {
-            voter.id == self.raw_node.raft.id || self.members.get(voter.id).is_some_and(can_store)
-        })
+        });
+        !has_writable_quorum
     }
 }
 
@@ -139,17 +153,15 @@ impl PeerMessage {
 /// Truncates `append` at the first batch that is preceded by at least `bytes_left` bytes of
 /// entries.
 fn limit_batches(append: &mut Message, mut bytes_left: u64) {
-    let is_batch = |entry: &Entry| {
-        entry.get_entry_type() == EntryType::EntryNormal
+    for (position, entry) in append.entries.iter().enumerate() {
+        let is_batch = entry.get_entry_type() == EntryType::EntryNormal
             && entry.context.is_empty()
-            && !entry.data.is_empty()
-    };
-    let is_beyond = |entry: &Entry| {
-        let is_reached = bytes_left == 0;
+            && !entry.data.is_empty();
+        if bytes_left == 0 && is_batch {
+            append.entries.truncate(position);
+            return;
+        }
+
         bytes_left = bytes_left.saturating_sub(entry.data.len() as u64);
-        is_reached && is_batch(entry)
-    };
-    if let Some(first) = append.entries.iter().position(is_beyond) {
-        append.entries.truncate(first);
     }
 }

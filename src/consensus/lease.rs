@@ -24,31 +24,41 @@ impl GroupEngine {
             return None;
         }
 
-        let acked_round = |voter: &RaftMember| {
-            if voter.id == self.raw_node.raft.id {
-                return now.0;
-            }
-            // A replica that has lost its state may have voted for another leader before.
-            let peer = self
-                .members
-                .get(voter.id)
-                .filter(|peer| peer.recovery.is_intact());
-            peer.map_or(0, |peer| peer.recovery.acked_round().min(now.0))
-        };
-
-        let quorum_round = |voters: &[RaftMember]| {
-            let mut rounds: Vec<u64> = voters.iter().map(acked_round).collect();
-            rounds.sort_unstable_by(|a, b| b.cmp(a));
-            rounds.get(voters.len() / 2).copied()
-        };
-
         // Outside joint consensus there are no outgoing voters, and that list yields no round.
         let configuration = self.members.configuration();
         let round = [&configuration.voters, &configuration.outgoing_voters]
             .into_iter()
-            .filter_map(|voters| quorum_round(voters))
-            .min();
-        round.filter(|round| *round > 0).map(Monotonic)
+            .filter_map(|voters| self.round_acked_by_majority(voters, now))
+            .min()?;
+        if round == 0 {
+            return None;
+        }
+
+        Some(Monotonic(round))
+    }
+
+    /// Returns the last heartbeat round that a majority of `voters` has acknowledged, or `None` if
+    /// the list is empty.
+    fn round_acked_by_majority(&self, voters: &[RaftMember], now: Monotonic) -> Option<u64> {
+        let mut rounds: Vec<u64> = voters
+            .iter()
+            .map(|voter| self.round_acked_by(voter, now))
+            .collect();
+        rounds.sort_unstable_by(|a, b| b.cmp(a));
+        rounds.get(voters.len() / 2).copied()
+    }
+
+    /// Returns the last heartbeat round of `voter` that counts for the lease, or 0 if none does.
+    fn round_acked_by(&self, voter: &RaftMember, now: Monotonic) -> u64 {
+        if voter.id == self.raw_node.raft.id {
+            return now.0;
+        }
+
+        // A replica that has lost its state may have voted for another leader before.
+        match self.members.get(voter.id) {
+            Some(peer) if peer.recovery.is_intact() => peer.recovery.acked_round().min(now.0),
+            _ => 0,
+        }
     }
 }
 

@@ -46,7 +46,7 @@
 //! A replica whose log is corrupt or missing gets a new log first: see `snapshot.rs`.
 
 use bytes::Bytes;
-use corelog_base::{GroupId, LogIndex, RaftMember};
+use corelog_base::{GroupId, LogIndex};
 use raft::StateRole;
 use raft::prelude::{Message, MessageType};
 
@@ -99,7 +99,9 @@ impl LocalRecovery {
         let recovery_id = match state_loss {
             StateLoss::Nothing => 0,
             // 0 and `STATE_LOST` have their own meanings on the wire.
-            _ => recovery_id.clamp(1, STATE_LOST - 1),
+            StateLoss::Records | StateLoss::Votes | StateLoss::Everything => {
+                recovery_id.clamp(1, STATE_LOST - 1)
+            }
         };
 
         Self {
@@ -131,9 +133,8 @@ impl LocalRecovery {
             return;
         }
 
-        if leader.confirmed_recovery_id == self.recovery_id
-            && self.state_loss != StateLoss::Everything
-        {
+        let is_loss_confirmed = leader.confirmed_recovery_id == self.recovery_id;
+        if is_loss_confirmed && self.state_loss != StateLoss::Everything {
             // Keep the first index of each leader. Under load, its last index keeps moving.
             if self.goal.is_none_or(|(term, _)| term != raft.term) {
                 self.goal = Some((raft.term, leader.recover_through));
@@ -161,9 +162,12 @@ impl LocalRecovery {
     /// Ends the recovery if the outgoing append `response` acknowledges all entries that were lost.
     /// Returns whether it did.
     pub(crate) fn complete_if_caught_up(&mut self, response: &Message) -> bool {
-        let is_recovered = self.goal.is_some_and(|(term, index)| {
-            response.term == term && !response.reject && response.index >= index.0.max(1)
-        });
+        let Some((term, index)) = self.goal else {
+            return false;
+        };
+
+        let is_recovered =
+            response.term == term && !response.reject && response.index >= index.0.max(1);
         if is_recovered {
             *self = Self::default();
         }
@@ -254,14 +258,21 @@ impl GroupEngine {
     pub(crate) fn may_have_lost_tail(&self) -> bool {
         let ballot = &self.recovery.ballot;
         let is_current = ballot.election == (self.raw_node.raft.term, StateRole::Candidate);
-        let lost = ballot
-            .granted
-            .iter()
-            .filter(|(_, loss)| *loss != ReportedLoss::Nothing);
-        let others = if is_current { lost.count() } else { 0 };
-        let lost = others + usize::from(self.recovery.state_loss != StateLoss::Nothing);
-        let voters = self.members.others().filter(|peer| peer.is_voter).count() + 1;
-        lost > voters / 2
+
+        let mut voters_with_loss = 0;
+        if self.recovery.state_loss != StateLoss::Nothing {
+            voters_with_loss += 1;
+        }
+        if is_current {
+            voters_with_loss += ballot
+                .granted
+                .iter()
+                .filter(|(_, loss)| *loss != ReportedLoss::Nothing)
+                .count();
+        }
+
+        let voter_count = self.members.others().filter(|peer| peer.is_voter).count() + 1;
+        voters_with_loss > voter_count / 2
     }
 
     /// Ends any recovery, because this replica becomes the leader and its log is now authoritative.
@@ -298,10 +309,10 @@ impl GroupEngine {
             ReportedLoss::State { recovery_id: 0 } => (STATE_LOST, true),
             ReportedLoss::State { recovery_id } => (recovery_id, true),
         };
-        let has_changed =
-            std::mem::replace(&mut peer.recovery.recovery_id, recovery_id) != recovery_id;
+        let has_changed = peer.recovery.recovery_id != recovery_id;
         if has_changed {
-            peer.recovery.distrusted_since = lost_votes.then_some(round);
+            peer.recovery.recovery_id = recovery_id;
+            peer.recovery.distrusted_since = if lost_votes { Some(round) } else { None };
             peer.recovery.fence_index = None;
         }
 
@@ -313,7 +324,9 @@ impl GroupEngine {
         };
 
         // A distrusted member must not count for check-quorum.
-        progress.recent_active |= !is_distrusted;
+        if !is_distrusted {
+            progress.recent_active = true;
+        }
 
         // Each response makes raft-rs send entries, which this member's disk would not accept.
         let is_heartbeat = message.raft.get_msg_type() == MessageType::MsgHeartbeatResponse;
@@ -321,10 +334,14 @@ impl GroupEngine {
             return false;
         }
 
-        if recovery_id == 0 && has_changed {
-            progress.resume();
+        let is_intact = recovery_id == 0;
+        if is_intact {
+            if has_changed {
+                progress.resume();
+            }
+            return true;
         }
-        if recovery_id == 0 || !has_changed && !must_wait {
+        if !has_changed && !must_wait {
             return true;
         }
 
@@ -350,49 +367,66 @@ impl GroupEngine {
             let peer = &self.members.peers[position];
             let id = peer.member.id;
             let recovery = peer.recovery;
-            let Some(round) = recovery.distrusted_since.filter(|_| recovery.may_recover()) else {
+            let Some(round) = recovery.distrusted_since else {
                 continue;
             };
-            let has_responded = |peer: &PeerState| peer.recovery.acked_round > round;
-            let is_awaited = |peer: &PeerState| {
-                peer.is_voter && peer.recovery.distrusted_since.is_none() && !has_responded(peer)
-            };
-            let holds_fence = |peer: &PeerState| {
-                let progress = self.raw_node.raft.prs().get(peer.member.id);
-                progress
-                    .zip(recovery.fence_index)
-                    .is_some_and(|(progress, fence)| progress.matched >= fence)
-            };
-            if !peer.is_voter
-                || !self.members.others().any(is_awaited)
-                || self.every_quorum_has(holds_fence)
-            {
+            if !recovery.may_recover() {
+                continue;
+            }
+
+            let is_trusted = !peer.is_voter
+                || self.have_trusted_voters_responded(round)
+                || recovery
+                    .fence_index
+                    .is_some_and(|index| self.is_fence_effective(index));
+            if is_trusted {
                 self.members.peers[position].recovery.distrusted_since = None;
                 if let Some(progress) = self.raw_node.raft.mut_prs().get_mut(id) {
                     progress.resume();
                     self.raw_node.raft.send_append(id);
                 }
-            } else if recovery.fence_index.is_none()
-                && self.members.heartbeat_round.saturating_sub(round) >= FENCE_AFTER_NS
-                && self.every_quorum_has(|peer| {
-                    peer.member.id == self.raw_node.raft.id || has_responded(peer)
-                })
-            {
+            } else if recovery.fence_index.is_none() && self.is_fence_due(round) {
                 self.members.peers[position].recovery.fence_index = self.append_fence();
             }
         }
     }
 
+    /// Returns whether all other trusted voters have responded to a heartbeat after `round`.
+    fn have_trusted_voters_responded(&self, round: u64) -> bool {
+        self.members
+            .others()
+            .filter(|peer| peer.is_voter && peer.recovery.distrusted_since.is_none())
+            .all(|peer| peer.recovery.acked_round > round)
+    }
+
+    /// Returns whether every quorum contains an intact voter that holds the fence at `fence_index`.
+    fn is_fence_effective(&self, fence_index: u64) -> bool {
+        self.every_quorum_has(|peer| {
+            let progress = self.raw_node.raft.prs().get(peer.member.id);
+            progress.is_some_and(|progress| progress.matched >= fence_index)
+        })
+    }
+
+    /// Returns whether the leader has waited long enough since `round`, and enough voters respond
+    /// for a fence to take effect.
+    fn is_fence_due(&self, round: u64) -> bool {
+        let waited_ns = self.members.heartbeat_round.saturating_sub(round);
+        if waited_ns < FENCE_AFTER_NS {
+            return false;
+        }
+
+        self.every_quorum_has(|peer| {
+            peer.member.id == self.raw_node.raft.id || peer.recovery.acked_round > round
+        })
+    }
+
     /// Returns whether every quorum contains an intact voter that satisfies `predicate`.
     fn every_quorum_has(&self, predicate: impl Fn(&PeerState) -> bool) -> bool {
-        let is_included = |id| {
+        self.members.configuration().intersects_every_quorum(|id| {
             self.members
                 .get(id)
                 .is_some_and(|peer| peer.recovery.is_intact() && predicate(peer))
-        };
-        self.members
-            .configuration()
-            .intersects_every_quorum(is_included)
+        })
     }
 
     /// Appends the current configuration again as a fence, and returns its index. Returns `None`
@@ -410,7 +444,14 @@ impl GroupEngine {
 
         let previous_last = raft.raft_log.last_index();
         self.propose_configuration(&configuration);
-        Some(self.raw_node.raft.raft_log.last_index()).filter(|last| *last > previous_last)
+
+        // The log grows only if raft-rs has accepted the proposal.
+        let last_index = self.raw_node.raft.raft_log.last_index();
+        if last_index > previous_last {
+            Some(last_index)
+        } else {
+            None
+        }
     }
 
     /// Encodes the current round number as the context of a heartbeat.
@@ -434,8 +475,10 @@ impl GroupEngine {
             _ => raft.state == StateRole::Candidate && vote.term == raft.term,
         };
         // A vote from an earlier ballot must not replace a later response.
-        let Some(MemberPiggyback { loss, .. }) = message.member_piggyback().filter(|_| is_current)
-        else {
+        if !is_current {
+            return Vec::new();
+        }
+        let Some(MemberPiggyback { loss, .. }) = message.member_piggyback() else {
             return Vec::new();
         };
 
@@ -448,10 +491,12 @@ impl GroupEngine {
             };
         }
 
-        let voters = self.members.others().filter(|peer| peer.is_voter);
-        let voters: Vec<u64> = voters.map(|peer| peer.member.id).collect();
-        let are_both_intact =
-            self.recovery.state_loss == StateLoss::Nothing && loss == ReportedLoss::Nothing;
+        let voters: Vec<u64> = self
+            .members
+            .others()
+            .filter(|peer| peer.is_voter)
+            .map(|peer| peer.member.id)
+            .collect();
         let vote = *message.raft;
         ballot
             .granted
@@ -461,7 +506,7 @@ impl GroupEngine {
         }
 
         let granted = &ballot.granted;
-        let loss_of = |voter: &RaftMember| {
+        let is_unanimous = self.members.configuration().can_elect_unanimously(|voter| {
             if voter.id == self.raw_node.raft.id {
                 return Some(self.recovery.state_loss);
             }
@@ -471,11 +516,13 @@ impl GroupEngine {
                 ReportedLoss::State { .. } => StateLoss::Votes,
                 ReportedLoss::Records { .. } => StateLoss::Records,
             })
-        };
-        if self.members.configuration().can_elect_unanimously(loss_of) {
+        });
+        if is_unanimous {
             return granted.iter().map(|(vote, _)| vote.clone()).collect();
         }
 
+        let are_both_intact =
+            self.recovery.state_loss == StateLoss::Nothing && loss == ReportedLoss::Nothing;
         if are_both_intact {
             vec![vote]
         } else {

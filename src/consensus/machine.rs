@@ -70,14 +70,14 @@ impl Consensus {
 
     /// Records whether the disk accepts no writes, and passes a change on to the local leaders.
     fn set_disk_stuck(&mut self, now: Monotonic, is_stuck: bool, out: &mut Vec<ConsensusOutput>) {
-        if std::mem::replace(&mut self.limits.is_disk_stuck, is_stuck) == is_stuck {
+        if self.limits.is_disk_stuck == is_stuck {
             return;
         }
+        self.limits.is_disk_stuck = is_stuck;
+
         for group in self.replicated_groups() {
-            if self
-                .groups
-                .get(&group)
-                .is_some_and(|engine| engine.is_leader())
+            if let Some(engine) = self.groups.get(&group)
+                && engine.is_leader()
             {
                 // The empty call copies the flag to the engine, and wakes it if it should transfer
                 // its leadership.
@@ -93,6 +93,7 @@ impl Consensus {
 
     /// Handles one input. Urgent outputs are added to `out` at once, and the rest by the next
     /// [`Consensus::flush`].
+    #[expect(clippy::too_many_lines, reason = "one exhaustive match")]
     pub fn step(&mut self, now: Monotonic, input: ConsensusInput, out: &mut Vec<ConsensusOutput>) {
         match input {
             ConsensusInput::Tick => self.tick(now, out),
@@ -106,24 +107,16 @@ impl Consensus {
                 self.create_group(now, spec, restored, out)
             }
             ConsensusInput::Remove { group } => self.remove_group(group),
-            ConsensusInput::Campaign { .. }
-            | ConsensusInput::TargetConfiguration { .. }
-            | ConsensusInput::ForceConfiguration { .. }
-            | ConsensusInput::TransferLeadership { .. }
-            | ConsensusInput::Resign { .. }
-            | ConsensusInput::ResignAll => self.step_control(now, input, out),
-            ConsensusInput::DiskStuck(is_stuck) => self.set_disk_stuck(now, is_stuck, out),
-            ConsensusInput::Unreachable { node } => self.handle_unreachable(now, node, out),
-            ConsensusInput::Reachable { node } => self.handle_reachable(now, node, out),
-            ConsensusInput::DirectoryReplaced { node } => self.end_refusals_of(now, node, out),
-            ConsensusInput::Suspected { node } => self.handle_suspected(now, node, out),
+
+            // Proposals, and the results of the log's writes and reads.
             ConsensusInput::Propose {
                 group,
                 kind,
                 base_offset,
                 data,
             } => self.run_or_quarantine(now, group, out, |engine, out| {
-                if !engine.propose(kind, base_offset, data)? {
+                let is_accepted = engine.propose(kind, base_offset, data)?;
+                if !is_accepted {
                     out.push(ConsensusOutput::ProposalRefused { group, base_offset });
                 }
                 Ok(())
@@ -148,22 +141,8 @@ impl Consensus {
                 engine.handle_entries_read(from, entries);
                 Ok(())
             }),
-            ConsensusInput::Compact { .. }
-            | ConsensusInput::Corrupt { .. }
-            | ConsensusInput::DiscardLog { .. }
-            | ConsensusInput::PreferSnapshot { .. }
-            | ConsensusInput::SendSnapshot { .. } => self.step_repair(now, input, out),
-        }
-    }
 
-    /// Handles the inputs that change a group's leader or members.
-    fn step_control(
-        &mut self,
-        now: Monotonic,
-        input: ConsensusInput,
-        out: &mut Vec<ConsensusOutput>,
-    ) {
-        match input {
+            // Changes of a group's leader or members.
             ConsensusInput::Campaign { group } => {
                 self.with_engine(now, group, out, |engine, _| engine.campaign(now));
             }
@@ -190,18 +169,15 @@ impl Consensus {
                     self.resign(now, group, out);
                 }
             }
-            _ => unreachable!("`step` handles all other inputs"),
-        }
-    }
 
-    /// Handles the inputs about deleted or corrupt entries, and about snapshots.
-    fn step_repair(
-        &mut self,
-        now: Monotonic,
-        input: ConsensusInput,
-        out: &mut Vec<ConsensusOutput>,
-    ) {
-        match input {
+            // The health of the local disk and of other nodes.
+            ConsensusInput::DiskStuck(is_stuck) => self.set_disk_stuck(now, is_stuck, out),
+            ConsensusInput::Unreachable { node } => self.handle_unreachable(now, node, out),
+            ConsensusInput::Reachable { node } => self.handle_reachable(now, node, out),
+            ConsensusInput::DirectoryReplaced { node } => self.end_refusals_of(now, node, out),
+            ConsensusInput::Suspected { node } => self.handle_suspected(now, node, out),
+
+            // Deleted or corrupt entries, and snapshots.
             ConsensusInput::Corrupt { group, is_corrupt } => {
                 self.with_engine(now, group, out, |engine, out| {
                     engine.members.is_corrupt = is_corrupt;
@@ -232,7 +208,6 @@ impl Consensus {
                 engine.send_snapshot(to, &snapshot, out);
                 Ok(())
             }),
-            _ => unreachable!("`step` handles all other inputs"),
         }
     }
 
@@ -271,10 +246,8 @@ impl Consensus {
         let window_bytes_max = share.min(self.limits.group_window_bytes_max);
 
         for slot in std::mem::take(&mut self.touched) {
-            if self
-                .groups
-                .by_slot(slot)
-                .is_some_and(|(_, engine)| !engine.proposals.is_empty())
+            if let Some((_, engine)) = self.groups.by_slot(slot)
+                && !engine.proposals.is_empty()
             {
                 // The empty call passes the buffered proposals to raft-rs.
                 self.with_engine(now, slot, out, |_, _| Ok(()));
@@ -288,6 +261,7 @@ impl Consensus {
                 });
             }
 
+            // The group is gone if it was removed or quarantined since its input.
             let Some((group, engine)) = self.groups.by_slot_mut(slot) else {
                 continue;
             };
@@ -308,19 +282,16 @@ impl Consensus {
 
     /// Runs the timers whose deadlines have passed.
     fn fire_timers(&mut self, now: Monotonic, out: &mut Vec<ConsensusOutput>) {
-        while let Some((deadline, group)) =
-            self.timers.first().copied().filter(|timer| timer.0 <= now)
+        while let Some(&(deadline, group)) = self.timers.first()
+            && deadline <= now
         {
             self.timers.remove(&(deadline, group));
-            let engine = self.groups.get_mut(&group);
+
             // Skip a stale deadline that the group has since replaced.
-            if engine.is_some_and(|engine| {
-                engine
-                    .schedule
-                    .timer
-                    .take_if(|scheduled| *scheduled == deadline)
-                    .is_some()
-            }) {
+            if let Some(engine) = self.groups.get_mut(&group)
+                && engine.schedule.timer == Some(deadline)
+            {
+                engine.schedule.timer = None;
                 self.with_engine(now, group, out, |engine, out| engine.fire_timers(now, out));
             }
         }
@@ -353,18 +324,16 @@ impl Consensus {
     /// Returns the id of the group's [`ConsensusOutput::InstallSnapshot`] that is in progress, if
     /// any.
     pub fn pending_snapshot_install(&self, group: GroupId) -> Option<u64> {
-        let engine = self.groups.get(&group);
-        engine.and_then(|engine| engine.recovery.pending_install)
+        self.groups.get(&group)?.recovery.pending_install
     }
 
     /// Abandons the [`ConsensusOutput::InstallSnapshot`] with this id, so that the replica accepts
     /// another snapshot.
     pub fn retry_snapshot(&mut self, group: GroupId, install_id: u64) {
-        if let Some(engine) = self.groups.get_mut(&group) {
-            engine
-                .recovery
-                .pending_install
-                .take_if(|pending| *pending == install_id);
+        if let Some(engine) = self.groups.get_mut(&group)
+            && engine.recovery.pending_install == Some(install_id)
+        {
+            engine.recovery.pending_install = None;
         }
     }
 
@@ -373,12 +342,13 @@ impl Consensus {
     ///
     /// A quiesced leader sends a heartbeat in the next turn, for the caller's next attempt.
     pub fn lease_start(&mut self, group: GroupId, now: Monotonic) -> Option<Monotonic> {
-        let engine = self
-            .groups
-            .get_mut(&group)
-            .filter(|engine| engine.is_leader())?;
+        let engine = self.groups.get_mut(&group)?;
+        if !engine.is_leader() {
+            return None;
+        }
 
-        if engine.schedule_heartbeat_now(now) {
+        let is_scheduled = engine.schedule_heartbeat_now(now);
+        if is_scheduled {
             engine.schedule.timer = Some(now);
             self.timers.insert((now, group));
         }
@@ -411,24 +381,26 @@ impl Consensus {
             "group {group} already exists: creating it again would lose its vote"
         );
 
-        match GroupEngine::new(&spec, restored, self.random.next_u64()) {
-            Ok(mut engine) => {
-                engine.finish_step(now, &mut self.random, out);
-
-                if engine.needs_ticks() {
-                    self.ticking.insert(group);
-                    report_lost_state(group, engine.recovery.state_loss, out);
-                }
-                if !engine.members.is_sole_member() {
-                    self.replicated.insert(group);
-                }
-
-                engine.schedule.is_touched = true;
-                let slot = self.groups.insert(group, Box::new(engine));
-                self.touched.push(slot);
+        let mut engine = match GroupEngine::new(&spec, restored, self.random.next_u64()) {
+            Ok(engine) => engine,
+            Err(reason) => {
+                out.push(ConsensusOutput::Quarantined { group, reason });
+                return;
             }
-            Err(reason) => out.push(ConsensusOutput::Quarantined { group, reason }),
+        };
+        engine.finish_step(now, &mut self.random, out);
+
+        if engine.needs_ticks() {
+            self.ticking.insert(group);
+            report_lost_state(group, engine.recovery.state_loss, out);
         }
+        if !engine.members.is_sole_member() {
+            self.replicated.insert(group);
+        }
+
+        engine.schedule.is_touched = true;
+        let slot = self.groups.insert(group, Box::new(engine));
+        self.touched.push(slot);
     }
 
     fn remove_group(&mut self, group: GroupId) {
@@ -464,8 +436,8 @@ impl Consensus {
                     engine.unquiesce(now, out)
                 }
 
-                if std::mem::take(&mut engine.schedule.needs_reclassifying) && engine.needs_ticks()
-                {
+                let needs_reclassifying = std::mem::take(&mut engine.schedule.needs_reclassifying);
+                if needs_reclassifying && engine.needs_ticks() {
                     self.ticking.insert(group);
                 }
             } else if engine.is_led_by(node) || engine.awaits_vote_from(node) {
@@ -473,10 +445,11 @@ impl Consensus {
             }
         }
 
-        let count = u32::try_from(leaderless.len()).unwrap_or(u32::MAX);
+        // The campaigns start last, because their timing depends on how many groups elect.
+        let group_count = u32::try_from(leaderless.len()).unwrap_or(u32::MAX);
         for group in leaderless {
             self.with_engine(now, group, out, |engine, _| {
-                engine.handle_leader_lost(now, node, count)
+                engine.handle_leader_lost(now, node, group_count)
             });
         }
     }
@@ -485,10 +458,11 @@ impl Consensus {
     /// or an election follows.
     fn handle_suspected(&mut self, now: Monotonic, node: NodeId, out: &mut Vec<ConsensusOutput>) {
         for group in self.replicated_groups() {
-            let engine = self.groups.get(&group);
-            if engine.is_some_and(|engine| {
-                engine.is_quiesced() && !engine.is_leader() && engine.is_led_by(node)
-            }) {
+            let Some(engine) = self.groups.get(&group) else {
+                continue;
+            };
+
+            if engine.is_quiesced() && !engine.is_leader() && engine.is_led_by(node) {
                 self.with_engine(now, group, out, |engine, out| {
                     engine.unquiesce(now, out);
                     Ok(())
@@ -500,14 +474,19 @@ impl Consensus {
     /// Makes local leaders resume replication to `node`, and leaderless replicas skip terms.
     fn handle_reachable(&mut self, now: Monotonic, node: NodeId, out: &mut Vec<ConsensusOutput>) {
         for group in self.replicated_groups() {
-            let engine = self.groups.get(&group);
-            let engine = engine.filter(|engine| engine.members.ids_on_node(node).next().is_some());
-            if engine.is_some_and(|engine| engine.is_leader()) {
+            let Some(engine) = self.groups.get(&group) else {
+                continue;
+            };
+            if engine.members.ids_on_node(node).next().is_none() {
+                continue;
+            }
+
+            if engine.is_leader() {
                 self.with_engine(now, group, out, |engine, _| {
                     engine.resume_replication_to(node);
                     Ok(())
                 });
-            } else if engine.is_some_and(|engine| engine.may_have_missed_an_election()) {
+            } else if engine.may_have_missed_an_election() {
                 self.with_engine(now, group, out, |engine, _| {
                     engine.contradiction.suspect_restored_member();
                     Ok(())
@@ -572,17 +551,19 @@ impl Consensus {
             return;
         }
 
-        if std::mem::take(&mut engine.schedule.needs_restart)
-            && let Err(reason) = engine.restart(now, self.random.next_u64())
-        {
-            self.remove_group(group);
-            out.push(ConsensusOutput::Quarantined { group, reason });
-            return;
+        if engine.schedule.needs_restart {
+            engine.schedule.needs_restart = false;
+            if let Err(reason) = engine.restart(now, self.random.next_u64()) {
+                self.remove_group(group);
+                out.push(ConsensusOutput::Quarantined { group, reason });
+                return;
+            }
         }
 
         engine.finish_step(now, &mut self.random, out);
 
-        if std::mem::take(&mut engine.schedule.needs_reclassifying) {
+        if engine.schedule.needs_reclassifying {
+            engine.schedule.needs_reclassifying = false;
             if engine.needs_ticks() {
                 self.ticking.insert(group);
             } else {
@@ -595,7 +576,8 @@ impl Consensus {
             }
         }
 
-        if !std::mem::replace(&mut engine.schedule.is_touched, true) {
+        if !engine.schedule.is_touched {
+            engine.schedule.is_touched = true;
             self.touched.push(slot);
         }
     }

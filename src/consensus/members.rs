@@ -158,11 +158,10 @@ impl GroupMembers {
     pub(crate) fn set_configuration(&mut self, now: Monotonic, configuration: Configuration) {
         let mut previous = std::mem::take(&mut self.peers);
         for member in configuration.members() {
-            let position = previous.iter().position(|peer| peer.member == member);
-            let mut peer = position.map_or_else(
-                || PeerState::new(member, now),
-                |position| previous.swap_remove(position),
-            );
+            let mut peer = match previous.iter().position(|peer| peer.member == member) {
+                Some(position) => previous.swap_remove(position),
+                None => PeerState::new(member, now),
+            };
             peer.stays_voter = configuration.voters.contains(&member);
             peer.is_voter = peer.stays_voter || configuration.outgoing_voters.contains(&member);
             self.peers.push(peer);
@@ -192,9 +191,10 @@ impl GroupMembers {
     /// Sorts the members by leader preference, which is the order of the target's `voters`.
     /// Learners come last.
     pub(crate) fn sort_by_preference(&mut self, voters: &[RaftMember]) {
-        let rank = |peer: &PeerState| voters.iter().position(|voter| *voter == peer.member);
-        self.peers
-            .cold_sort_by_key(|peer| (!peer.is_voter, rank(peer).unwrap_or(usize::MAX)));
+        self.peers.cold_sort_by_key(|peer| {
+            let rank = voters.iter().position(|voter| *voter == peer.member);
+            (!peer.is_voter, rank.unwrap_or(usize::MAX))
+        });
     }
 
     /// Returns whether the local replica is the group's only member.
@@ -214,19 +214,27 @@ impl GroupMembers {
 
     /// Returns replica `id` with its node, if it is a member or a recorded non-member.
     pub(crate) fn locate(&self, id: u64) -> Option<RaftMember> {
-        let non_member = || self.non_members.iter().find(|member| member.id == id);
-        let configured = self.get(id).map(|peer| peer.member);
-        configured.or_else(|| non_member().copied())
+        if let Some(peer) = self.get(id) {
+            return Some(peer.member);
+        }
+
+        self.non_members
+            .iter()
+            .find(|member| member.id == id)
+            .copied()
     }
 
     /// Returns whether replica `id` has sent a message within `silence_max`. Always true for the
     /// local replica.
     pub(crate) fn is_responsive(&self, id: u64, now: Monotonic, silence_max: PeerTimeout) -> bool {
-        let peer = self.get(id);
-        let is_responsive = |peer: &PeerState| {
-            !peer.is_silent && now.since(peer.last_contact) <= peer.time_allowed(silence_max)
+        if id == self.local_id {
+            return true;
+        }
+        let Some(peer) = self.get(id) else {
+            return false;
         };
-        id == self.local_id || peer.is_some_and(is_responsive)
+
+        !peer.is_silent && now.since(peer.last_contact) <= peer.time_allowed(silence_max)
     }
 
     /// Returns whether this leader and the voters that are not silent form a majority.
@@ -239,8 +247,9 @@ impl GroupMembers {
 
     /// Returns the replica ids of the other members on `node`.
     pub(crate) fn ids_on_node(&self, node: NodeId) -> impl Iterator<Item = u64> {
-        let others = self.others().filter(move |peer| peer.member.node == node);
-        others.map(|peer| peer.member.id)
+        self.others()
+            .filter(move |peer| peer.member.node == node)
+            .map(|peer| peer.member.id)
     }
 
     /// Returns all members except the local replica, voters first.
@@ -311,11 +320,12 @@ impl GroupMembers {
         };
 
         let missing = raw_node.raft.raft_log.committed.saturating_sub(last_index);
-        let since = || {
-            self.caught_up_at(peer, raw_node)
-                .unwrap_or(self.leader_since)
-        };
-        (missing > 0).then(|| (missing, since()))
+        if missing == 0 {
+            return None;
+        }
+
+        let caught_up_at = self.caught_up_at(peer, raw_node);
+        Some((missing, caught_up_at.unwrap_or(self.leader_since)))
     }
 
     /// Returns whether member `id` is intact and holds all that was committed at the last tick.
@@ -348,11 +358,14 @@ impl GroupMembers {
     /// Returns whether the local disk is stuck, and a voter with a working disk could take over
     /// now.
     pub(crate) fn has_healthier_successor(&self, raw_node: &RawNode<RaftStore>) -> bool {
-        let can_take_over = |peer: &PeerState| {
+        if !self.is_disk_stuck {
+            return false;
+        }
+
+        self.others().any(|peer| {
             let is_healthy = peer.stays_voter && !peer.is_silent && !peer.status.is_disk_stuck;
             is_healthy && self.is_caught_up(raw_node, peer.member.id)
-        };
-        self.is_disk_stuck && self.others().any(can_take_over)
+        })
     }
 
     /// Returns the id of the best next leader among the intact voters that responded within
@@ -369,54 +382,60 @@ impl GroupMembers {
             peer.stays_voter && peer.recovery.is_intact() && is_responsive
         });
 
-        let fitness = |peer: &&PeerState| {
+        // `max_by_key` returns the last of equals, so the reversal picks the preferred voter.
+        let best = eligible.rev().max_by_key(|peer| {
             let status = peer.status;
             let is_caught_up = self.is_caught_up(raw_node, peer.member.id);
             let health = (!status.is_disk_stuck, !status.is_corrupt);
             (is_caught_up, health, match_index(raw_node, peer))
-        };
-        // `max_by_key` returns the last of equals, so the reversal picks the preferred voter.
-        let best = eligible.rev().max_by_key(fitness);
+        });
         best.map(|peer| peer.member.id)
     }
 
     /// Returns the last entry that all other members hold, ignoring those that need a snapshot
     /// anyway. Returns `u64::MAX` if no member is left.
     pub(crate) fn replicated_to_others(&self, raw_node: &RawNode<RaftStore>) -> LogIndex {
-        // A member whose log ends before our start needs a snapshot wherever the start moves,
-        // unless it was already sent one. The log of a member that has not responded to this leader
-        // is unknown, so entries are retained for it.
         let start = raw_node.store().start_index().0;
-        let last_index_of = |peer: &PeerState| {
-            estimated_last_index(raw_node, peer).max(peer.snapshot_index.unwrap_or(0))
-        };
-        let needs_snapshot = |peer: &PeerState| {
-            let last_index = last_index_of(peer);
-            last_index + 1 < start && (last_index > 0 || !peer.recovery.is_intact())
-        };
 
-        let waited_for = self
-            .others()
-            .filter(|peer| peer.recovery.may_recover() && !needs_snapshot(peer));
-        LogIndex(waited_for.map(last_index_of).min().unwrap_or(u64::MAX))
+        let mut replicated = u64::MAX;
+        for peer in self.others().filter(|peer| peer.recovery.may_recover()) {
+            // A member whose log ends before our start needs a snapshot wherever the start moves,
+            // unless it was already sent one. The log of a member that has not responded to this
+            // leader is unknown, so entries are retained for it.
+            let snapshot_index = peer.snapshot_index.unwrap_or(0);
+            let last_index = estimated_last_index(raw_node, peer).max(snapshot_index);
+            let is_log_known = last_index > 0 || !peer.recovery.is_intact();
+            let needs_snapshot = is_log_known && last_index + 1 < start;
+            if !needs_snapshot {
+                replicated = replicated.min(last_index);
+            }
+        }
+
+        LogIndex(replicated)
     }
 
     /// Returns the last entry that is durable on a quorum of voters that are not corrupt and have
     /// lost nothing.
     pub(crate) fn replicated_to_intact_quorum(&self, raw_node: &RawNode<RaftStore>) -> LogIndex {
-        let intact_index = |id| {
-            let intact = self
-                .get(id)
-                .filter(|peer| peer.recovery.is_intact() && !self.is_corrupt(id));
-            intact.map_or(0, |peer| match_index(raw_node, peer))
+        let intact_index = |id| match self.get(id) {
+            Some(peer) if peer.recovery.is_intact() && !self.is_corrupt(id) => {
+                match_index(raw_node, peer)
+            }
+            _ => 0,
         };
 
-        let is_on_quorum = |index: &u64| {
-            self.configuration()
-                .has_quorum(|voter| intact_index(voter.id) >= *index)
-        };
-        let indexes = self.peers.iter().map(|peer| intact_index(peer.member.id));
-        LogIndex(indexes.filter(is_on_quorum).max().unwrap_or(0))
+        let mut replicated = 0;
+        for peer in &self.peers {
+            let index = intact_index(peer.member.id);
+            let is_on_quorum = self
+                .configuration
+                .has_quorum(|voter| intact_index(voter.id) >= index);
+            if is_on_quorum {
+                replicated = replicated.max(index);
+            }
+        }
+
+        LogIndex(replicated)
     }
 
     /// Returns the last entry that is durable on `count` voters, or on all voters if there are
@@ -439,19 +458,27 @@ impl GroupMembers {
     ) -> impl Iterator<Item = RaftStatus> {
         let voters = self.peers.iter().filter(|peer| peer.is_voter);
         voters.map(move |peer| {
-            let caught_up = self.caught_up_at(peer, raw_node);
-            let lag_max = peer.time_allowed(lag_max);
-            let is_in_sync = peer.member.id == self.local_id
-                || peer.recovery.is_intact()
-                    && caught_up.is_some_and(|time| now.since(time) <= lag_max);
+            let is_local = peer.member.id == self.local_id;
+            let caught_up_at = self.caught_up_at(peer, raw_node);
+
+            let is_recent =
+                caught_up_at.is_some_and(|time| now.since(time) <= peer.time_allowed(lag_max));
+            let is_in_sync = is_local || (peer.recovery.is_intact() && is_recent);
+            let out_of_sync_since = if is_in_sync {
+                None
+            } else {
+                Some(caught_up_at.unwrap_or(self.leader_since))
+            };
+
+            let rejoining_since = peer.disconnected_at.filter(|disconnected_at| {
+                peer.is_reachable() && caught_up_at.is_none_or(|time| time <= *disconnected_at)
+            });
 
             RaftStatus {
                 member: peer.member,
-                out_of_sync_since: (!is_in_sync).then(|| caught_up.unwrap_or(self.leader_since)),
-                rejoining_since: peer.disconnected_at.filter(|lost_at| {
-                    peer.is_reachable() && caught_up.is_none_or(|time| time <= *lost_at)
-                }),
-                is_unreachable: peer.member.id != self.local_id && !peer.is_reachable(),
+                out_of_sync_since,
+                rejoining_since,
+                is_unreachable: !is_local && !peer.is_reachable(),
                 is_recovering: !peer.recovery.is_intact(),
                 is_corrupt: self.is_corrupt(peer.member.id),
                 is_disk_stuck: self.health(peer.member.id).is_disk_stuck,
@@ -463,11 +490,15 @@ impl GroupMembers {
 /// Returns the last entry of the leader's log that `peer` is taken to have. After a loss, its
 /// acknowledgements no longer count, so this is the end of the log that it reported.
 fn estimated_last_index(raw_node: &RawNode<RaftStore>, peer: &PeerState) -> u64 {
-    let progress = raw_node.raft.prs().get(peer.member.id);
-    progress.map_or(0, |progress| match progress.matched {
-        0 if !peer.recovery.is_intact() => progress.next_idx.saturating_sub(1),
-        matched => matched,
-    })
+    let Some(progress) = raw_node.raft.prs().get(peer.member.id) else {
+        return 0;
+    };
+
+    if progress.matched == 0 && !peer.recovery.is_intact() {
+        progress.next_idx.saturating_sub(1)
+    } else {
+        progress.matched
+    }
 }
 
 /// Returns Raft's match index: the last entry of the leader's log that is durable on `peer`.

@@ -152,8 +152,11 @@ impl PeerMessage {
     /// entries.
     pub fn appends_after(&self) -> Option<LogIndex> {
         let is_append = self.raft.get_msg_type() == MessageType::MsgAppend;
-        let has_entries = is_append && !self.raft.entries.is_empty();
-        has_entries.then_some(LogIndex(self.raft.index))
+        if !is_append || self.raft.entries.is_empty() {
+            return None;
+        }
+
+        Some(LogIndex(self.raft.index))
     }
 
     /// Returns whether the message has entries that were all committed before it was sent, so that
@@ -183,8 +186,11 @@ impl PeerMessage {
 
     /// Returns the total size of the entries' data.
     pub fn entry_bytes(&self) -> u64 {
-        let entries = self.raft.entries.iter();
-        entries.map(|entry| entry.data.len() as u64).sum()
+        self.raft
+            .entries
+            .iter()
+            .map(|entry| entry.data.len() as u64)
+            .sum()
     }
 
     /// Returns the replica id of the receiver.
@@ -195,15 +201,21 @@ impl PeerMessage {
     /// Returns whether this acknowledgement makes `earlier` redundant: both go to the same leader
     /// with the same status, and this one covers at least the same entries.
     pub(crate) fn supersedes(&self, earlier: &Self) -> bool {
-        let ack_target = |message: &Self| {
-            let raft = &message.raft;
-            let is_ack = raft.get_msg_type() == MessageType::MsgAppendResponse && !raft.reject;
-            is_ack.then_some((message.group, raft.to, raft.term))
-        };
-        ack_target(self).is_some()
-            && ack_target(self) == ack_target(earlier)
+        if !self.is_acknowledgement() || !earlier.is_acknowledgement() {
+            return false;
+        }
+
+        let has_same_leader = self.group == earlier.group
+            && self.raft.to == earlier.raft.to
+            && self.raft.term == earlier.raft.term;
+        has_same_leader
             && self.piggyback == earlier.piggyback
             && self.raft.index >= earlier.raft.index
+    }
+
+    /// Returns whether the message is a follower's response that accepts an append.
+    fn is_acknowledgement(&self) -> bool {
+        self.raft.get_msg_type() == MessageType::MsgAppendResponse && !self.raft.reject
     }
 
     /// Marks the batches from index `from` on as just verified, so that encoding reuses their
@@ -219,8 +231,10 @@ impl PeerMessage {
     /// Returns `None` for other entries.
     fn precomputed_crc(&self, entry: &RaftEntry) -> Option<u32> {
         let is_batch = entry.get_entry_type() == EntryType::EntryNormal && entry.context.is_empty();
-        self.proposed_from
-            .filter(|from| is_batch && from.0 <= entry.index)?;
+        let is_newly_proposed = self.proposed_from.is_some_and(|from| from.0 <= entry.index);
+        if !is_batch || !is_newly_proposed {
+            return None;
+        }
 
         let (head, covered) = entry.data.split_at_checked(BATCH_CRC_END)?;
         let crc = u32::from_be_bytes(*head.last_chunk()?);
@@ -235,19 +249,14 @@ impl PeerMessage {
     pub fn encode(&self, prefix: &[u8]) -> GatheredBytes {
         let raft = &self.raft;
         let is_copied = |entry: &RaftEntry| entry.data.len() < GATHERED_BYTES_MIN;
-        let copied_bytes = |entry| {
+
+        let mut capacity = prefix.len() + HEADER_BYTES + raft.context.len();
+        for entry in raft.entries.iter() {
+            capacity += ENTRY_HEADER_BYTES + entry.context.len();
             if is_copied(entry) {
-                entry.data.len()
-            } else {
-                0
+                capacity += entry.data.len();
             }
-        };
-        let entry_sizes = raft
-            .entries
-            .iter()
-            .map(|entry| ENTRY_HEADER_BYTES + entry.context.len() + copied_bytes(entry));
-        let capacity =
-            prefix.len() + HEADER_BYTES + raft.context.len() + entry_sizes.sum::<usize>();
+        }
 
         let mut buffer = BytesMut::with_capacity(capacity);
         let mut parts = GatheredBytes::default();
@@ -286,8 +295,8 @@ impl PeerMessage {
         let raft = &self.raft;
         let kind = WIRE_MESSAGE_TYPES
             .iter()
-            .position(|known_kind| *known_kind == raft.get_msg_type());
-        let kind = kind.expect("only message types with a wire number are sent");
+            .position(|known_kind| *known_kind == raft.get_msg_type())
+            .expect("only message types with a wire number are sent");
 
         buffer.put_u8(VERSION);
         buffer.put_u8(narrow_length(kind));
@@ -363,8 +372,9 @@ impl PeerMessage {
         let context_bytes = bytes.get_u32_le();
         raft.context = take_bytes(&mut bytes, context_bytes)?;
 
-        raft.entries =
-            Vec::with_capacity((entry_count as usize).min(bytes.len() / ENTRY_HEADER_BYTES)).into();
+        // The count comes from the network, so the remaining bytes bound the allocation.
+        let capacity = (entry_count as usize).min(bytes.len() / ENTRY_HEADER_BYTES);
+        raft.entries = Vec::with_capacity(capacity).into();
         let mut previous_index = raft.index;
         let mut previous_term = raft.log_term;
         for _ in 0..entry_count {

@@ -36,8 +36,10 @@ pub struct FollowerLag {
 impl Consensus {
     /// Returns the reason for the last campaign of the group's local replica.
     pub fn election_reason(&self, group: GroupId) -> ElectionReason {
-        let engine = self.groups.get(&group);
-        engine.map_or_else(ElectionReason::default, |engine| engine.election_reason)
+        match self.groups.get(&group) {
+            Some(engine) => engine.election_reason,
+            None => ElectionReason::default(),
+        }
     }
 
     /// Returns the lag of each voter and learner that lacks committed entries. Empty unless this
@@ -47,10 +49,11 @@ impl Consensus {
         group: GroupId,
         now: Monotonic,
     ) -> impl Iterator<Item = FollowerLag> {
-        let engine = self.groups.get(&group).filter(|engine| engine.is_leader());
+        let engine = self.leading_engine(group);
         engine.into_iter().flat_map(move |engine| {
             let store = engine.raw_node.store();
-            let total_entries = (store.last_entry().0.0 + 1).saturating_sub(store.start_index().0);
+            let (last_index, _) = store.last_entry();
+            let total_entries = (last_index.0 + 1).saturating_sub(store.start_index().0);
 
             // The members of a quiesced group rarely respond, so the idle time is not lag.
             let was_quiesced = !engine.quiescence_grace(now).is_zero();

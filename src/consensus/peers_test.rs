@@ -86,6 +86,7 @@ fn a_follower_answers_once_what_it_took_is_durable() {
     ];
     assert_eq!(outputs, expected);
 
+    // The entries alone are not enough: the response also waits for the new term.
     assert!(run_turn(&mut consensus, persisted(5, 2)).is_empty());
     let state = ConsensusInput::HardStatePersisted {
         group: GROUP,
@@ -241,6 +242,7 @@ fn a_handover_that_fails_gives_the_leadership_back() {
     assert_eq!(run_turn(&mut consensus, transfer()), ["send"]);
     assert_eq!(run_turn(&mut consensus, propose(3, 1)), ["refused"]);
 
+    // Replica 13 never campaigns, so the transfer times out.
     let mut again = Vec::new();
     for _ in 0..2 * 10 {
         let active = from_peer(MessageType::MsgHeartbeatResponse, 2, |_| {});

@@ -51,7 +51,11 @@ impl LeaderPiggyback {
     /// Returns the last entry that a quorum of intact voters holds, from a heartbeat to a corrupt
     /// member. Older leaders send 0. Returns `None` if the receiver is recovering from a loss.
     pub(crate) fn replicated_without_receiver(&self) -> Option<LogIndex> {
-        (self.confirmed_recovery_id == 0).then_some(self.recover_through)
+        if self.confirmed_recovery_id != 0 {
+            return None;
+        }
+
+        Some(self.recover_through)
     }
 }
 
@@ -151,10 +155,11 @@ impl MemberFlags {
             self.is_disk_full,
         ];
 
-        let bits = (0..)
-            .zip(flags)
-            .map(|(bit, is_set): (u32, bool)| u64::from(is_set) << bit);
-        bits.sum::<u64>() | self.unknown_bits
+        let mut bits = self.unknown_bits;
+        for (bit, is_set) in flags.into_iter().enumerate() {
+            bits |= u64::from(is_set) << bit;
+        }
+        bits
     }
 }
 

@@ -48,20 +48,19 @@ impl GroupEngine {
         base_offset: Offset,
         data: Bytes,
     ) -> Result<bool, String> {
-        if self.try_enter_fast_path() && !self.needs_reconfiguration {
+        let is_on_fast_path = self.try_enter_fast_path();
+        if is_on_fast_path && !self.needs_reconfiguration {
             self.propose_on_fast_path(kind, base_offset, data)?;
             return Ok(true);
         }
-        if self.fast_path.is_some() {
+        if is_on_fast_path {
             // The fast path is draining, so that a new engine can change the members.
             self.has_refused_proposal = true;
             return Ok(false);
         }
 
-        if !self.raft_accepts_proposals()
-            || self.has_refused_proposal
-            || self.reported_leadership != Some(self.leadership())
-        {
+        let is_leadership_reported = self.reported_leadership == Some(self.leadership());
+        if !self.raft_accepts_proposals() || self.has_refused_proposal || !is_leadership_reported {
             self.has_refused_proposal = self.is_leader();
             return Ok(false);
         }
@@ -100,8 +99,8 @@ impl GroupEngine {
         message.from = self.raw_node.raft.id;
         message.entries = std::mem::take(&mut self.proposals).entries.into();
 
-        let stepped = self.raw_node.step(message);
-        stepped
+        self.raw_node
+            .step(message)
             .map_err(|error| format!("Raft refused proposals that were already accepted: {error}"))
     }
 }

@@ -17,7 +17,7 @@ use raft::prelude::{Message, MessageType};
 
 use crate::api::{ConsensusOutput, StateLoss};
 use crate::engine::GroupEngine;
-use crate::members::{PeerState, PeerTimeout};
+use crate::members::PeerTimeout;
 
 /// The time between two heartbeats of a quiesced leader.
 const QUIESCED_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
@@ -72,8 +72,11 @@ impl GroupEngine {
     /// Returns how much older than usual a member's last response may be because the group is
     /// quiesced or has just woken. Otherwise returns zero.
     pub(crate) fn quiescence_grace(&self, now: Monotonic) -> Duration {
-        let woken_at = self.quiescence.woken_at;
-        if self.is_quiesced() || woken_at.is_some_and(|time| now.since(time) <= RESPONSE_TIME_MAX) {
+        let has_just_woken = self
+            .quiescence
+            .woken_at
+            .is_some_and(|time| now.since(time) <= RESPONSE_TIME_MAX);
+        if self.is_quiesced() || has_just_woken {
             QUIESCED_HEARTBEAT_INTERVAL * 2
         } else {
             Duration::ZERO
@@ -134,7 +137,9 @@ impl GroupEngine {
             return self.unquiesce(now, out);
         }
 
-        self.schedule.needs_reclassifying |= !self.is_quiesced();
+        if !self.is_quiesced() {
+            self.schedule.needs_reclassifying = true;
+        }
         self.quiescence
             .quiesce_until(now + QUIESCED_FOLLOWER_TIMEOUT);
     }
@@ -142,19 +147,23 @@ impl GroupEngine {
     /// Wakes a quiesced replica that is no longer idle, or a leader whose follower has woken.
     /// Called after each input.
     pub(crate) fn unquiesce_if_busy(&mut self, now: Monotonic, out: &mut Vec<ConsensusOutput>) {
-        if self.is_quiesced()
-            && !(self.is_idle() && (!self.is_leader() || self.others_are_quiesced()))
-        {
+        if !self.is_quiesced() {
+            return;
+        }
+
+        let has_awake_follower = self.is_leader() && !self.others_are_quiesced();
+        if has_awake_follower || !self.is_idle() {
             self.unquiesce(now, out);
         }
     }
 
     /// Wakes a quiesced replica, so that it receives ticks again. A follower also wakes its leader.
     pub(crate) fn unquiesce(&mut self, now: Monotonic, out: &mut Vec<ConsensusOutput>) {
-        if self.quiescence.deadline.take().is_none() {
+        if !self.is_quiesced() {
             return;
         }
 
+        self.quiescence.deadline = None;
         self.quiescence.idle_ticks = 0;
         self.quiescence.woken_at = Some(now);
         self.schedule.needs_reclassifying = true;
@@ -185,15 +194,15 @@ impl GroupEngine {
         self.quiescence.deadline = None;
 
         let raft = &self.raw_node.raft;
-        let heartbeat = |peer: &PeerState| {
+        let mut heartbeats = Vec::new();
+        for peer in self.members.others() {
             let mut message = Message::default();
             message.set_msg_type(MessageType::MsgHeartbeat);
             message.from = raft.id;
             message.to = peer.member.id;
             message.term = raft.term;
-            message
-        };
-        let heartbeats = self.members.others().map(heartbeat).collect();
+            heartbeats.push(message);
+        }
         self.send(heartbeats, out);
     }
 
@@ -233,64 +242,79 @@ impl GroupEngine {
 
     /// Returns whether every other member has quiesced or is marked as silent.
     fn others_are_quiesced(&self) -> bool {
-        let mut others = self.members.others();
-        others.all(|peer| peer.is_silent || peer.status.is_quiesced)
+        self.members
+            .others()
+            .all(|peer| peer.is_silent || peer.status.is_quiesced)
     }
 
     /// Returns whether every other member has responded within `timeout` or is marked as silent.
     fn others_responded_within(&self, now: Monotonic, timeout: Duration) -> bool {
-        let mut others = self.members.others();
-        others.all(|peer| peer.is_silent || now.since(peer.last_contact) <= timeout)
+        self.members
+            .others()
+            .all(|peer| peer.is_silent || now.since(peer.last_contact) <= timeout)
     }
 
     /// Returns whether the replica may quiesce: its log is durable and applied, and no election,
     /// reconfiguration or recovery is pending. The metadata group and groups with one member never
     /// quiesce.
     fn is_idle(&self) -> bool {
+        if self.group == GroupId::METADATA || self.members.is_sole_member() {
+            return false;
+        }
+
         let raft = &self.raw_node.raft;
         let last_index = raft.raft_log.last_index();
         let is_fully_applied =
             raft.raft_log.committed == last_index && self.applied.0 == last_index;
+        if !is_fully_applied || !self.is_flushed() {
+            return false;
+        }
 
-        self.group != GroupId::METADATA
-            && is_fully_applied
-            && self.is_flushed()
-            && raft.leader_id != INVALID_ID
-            && !self.members.is_sole_member()
-            && !self.needs_reconfiguration
-            && !self.election.is_pending()
-            && !(self.is_leader() && self.members.has_healthier_successor(&self.raw_node))
-            && self.recovery.state_loss == StateLoss::Nothing
-            && self.recovery.pending_discard.is_none()
-            && (!self.is_leader() || self.is_idle_leader())
+        let awaits_election = raft.leader_id == INVALID_ID || self.election.is_pending();
+        let is_recovering = self.recovery.state_loss != StateLoss::Nothing
+            || self.recovery.pending_discard.is_some();
+        if awaits_election || self.needs_reconfiguration || is_recovering {
+            return false;
+        }
+
+        if !self.is_leader() {
+            return true;
+        }
+        !self.members.has_healthier_successor(&self.raw_node) && self.is_idle_leader()
     }
 
     /// Returns whether a leader's further conditions for quiescence hold: it is ready, a majority
     /// responds, and each responding member has all entries and the commit index.
     fn is_idle_leader(&self) -> bool {
         let raft = &self.raw_node.raft;
+        let is_ready = self.opening_index.is_none()
+            && !self.has_refused_proposal
+            && raft.lead_transferee.is_none();
+        if self.quiescence.is_disabled || !is_ready {
+            return false;
+        }
+
+        // Both counts start at 1, for the leader itself.
+        let mut voter_count = 1;
+        let mut responsive_count = 1;
+        for peer in self.members.others().filter(|peer| peer.is_voter) {
+            voter_count += 1;
+            if !peer.is_silent {
+                responsive_count += 1;
+            }
+        }
+        if responsive_count * 2 <= voter_count {
+            return false;
+        }
+
         let log = &raft.raft_log;
-        let is_up_to_date = |peer: &PeerState| {
+        let mut responsive = self.members.others().filter(|peer| !peer.is_silent);
+        responsive.all(|peer| {
             let progress = raft.prs().get(peer.member.id);
             progress.is_some_and(|progress| progress.matched == log.last_index())
                 && peer.commit_sent >= log.committed
                 && peer.recovery.is_intact()
                 && !peer.status.needs_snapshot
-        };
-        let is_ready = !self.quiescence.is_disabled
-            && self.opening_index.is_none()
-            && !self.has_refused_proposal
-            && raft.lead_transferee.is_none();
-        let voters = self.members.others().filter(|peer| peer.is_voter);
-        // Both counts start at 1, for the leader itself.
-        let (responsive, total) = voters.fold((1, 1), |(responsive, total), peer| {
-            (responsive + usize::from(!peer.is_silent), total + 1)
-        });
-        is_ready
-            && responsive * 2 > total
-            && self
-                .members
-                .others()
-                .all(|peer| peer.is_silent || is_up_to_date(peer))
+        })
     }
 }

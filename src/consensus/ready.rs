@@ -37,9 +37,12 @@ impl GroupEngine {
     /// back, and terms may go backwards: the leader of term 3 may replace an entry of term 2 that
     /// no other replica has with one of term 1.
     fn truncation_awaits_flush(&self) -> bool {
-        let first = self.raw_node.raft.raft_log.unstable_entries().first();
-        let truncates =
-            first.is_some_and(|first| first.index <= self.raw_node.store().last_entry().0.0);
+        let Some(first) = self.raw_node.raft.raft_log.unstable_entries().first() else {
+            return false;
+        };
+
+        let (last_stored, _) = self.raw_node.store().last_entry();
+        let truncates = first.index <= last_stored.0;
         truncates && !self.durable.unflushed.is_empty()
     }
 
@@ -72,17 +75,20 @@ impl GroupEngine {
             return self.apply_ahead_of_flush(now, out);
         }
 
+        debug_assert!(
+            !self.truncation_awaits_flush(),
+            "the log is truncated only while no write is in flight"
+        );
         let mut ready = self.raw_node.ready();
         let committed = ready.take_committed_entries();
         let entries = self.append_to_store(ready.take_entries())?;
         self.report_leadership(now, out);
 
-        let first_send = out.len();
         // A leader's messages need not wait for its own flush.
+        let first_send = out.len();
         self.send(ready.take_messages(), out);
-        if let Some(first) = entries
-            .first()
-            .filter(|first| first.term.0 == self.raw_node.raft.term)
+        if let Some(first) = entries.first()
+            && first.term.0 == self.raw_node.raft.term
         {
             for output in out.iter_mut().skip(first_send) {
                 if let ConsensusOutput::Send { message, .. } = output {
@@ -91,9 +97,10 @@ impl GroupEngine {
             }
         }
 
-        let hard_state = ready
-            .hs()
-            .and_then(|state| self.hard_state_to_persist(state));
+        let hard_state = match ready.hs() {
+            Some(state) => self.hard_state_to_persist(state),
+            None => None,
+        };
         self.durable.unflushed.push_back(UnflushedReady {
             submitted_at: now,
             ready_number: ready.number(),
@@ -193,12 +200,14 @@ impl GroupEngine {
         }
 
         let store = self.raw_node.store();
-        let is_plain = |index: &u64| {
-            let entry = store.get(*index);
-            entry.is_some_and(|entry| entry.kind != EntryKind::Members)
-        };
-        let plain = (self.applied.0 + 1..=committed.0).take_while(is_plain);
-        plain.last().map_or(self.applied, LogIndex)
+        let mut last = self.applied;
+        while last < committed
+            && let Some(entry) = store.get(last.next().0)
+            && entry.kind != EntryKind::Members
+        {
+            last = last.next();
+        }
+        last
     }
 
     /// Delivers the entries that other members have committed ahead of this leader's disk.
@@ -222,14 +231,20 @@ impl GroupEngine {
         is_durable: bool,
         out: &mut Vec<ConsensusOutput>,
     ) -> Result<(), String> {
+        debug_assert!(
+            last > self.applied,
+            "each entry is delivered once, in order"
+        );
+
         let store = self.raw_node.store();
-        let indexes = self.applied.0 + 1..=last.0;
-        let entries: Option<Vec<LogEntry>> =
-            indexes.map(|index| store.get(index).cloned()).collect();
+        let entries = (self.applied.0 + 1..=last.0)
+            .map(|index| store.get(index).cloned())
+            .collect::<Option<Vec<LogEntry>>>()
+            .ok_or("a committed entry is no longer in memory")?;
 
         out.push(ConsensusOutput::Committed {
             group: self.group,
-            entries: entries.ok_or("a committed entry is no longer in memory")?,
+            entries,
             is_durable,
         });
         self.applied = last;
@@ -238,9 +253,8 @@ impl GroupEngine {
 
     /// Outputs [`ConsensusOutput::LeaderReady`] once this leader's opening entry has been applied.
     fn report_leader_ready(&mut self, now: Monotonic, out: &mut Vec<ConsensusOutput>) {
-        if self
-            .opening_index
-            .is_some_and(|opening| opening <= self.applied)
+        if let Some(opening_index) = self.opening_index
+            && opening_index <= self.applied
         {
             self.opening_index = None;
             self.members.update_caught_up_times(&self.raw_node, now);
@@ -293,7 +307,7 @@ impl GroupEngine {
         let role = match role {
             StateRole::Leader => RaftRole::Leader,
             StateRole::Follower => RaftRole::Follower,
-            _ => RaftRole::Candidate,
+            StateRole::PreCandidate | StateRole::Candidate => RaftRole::Candidate,
         };
         let last = self.raw_node.store().last_entry().0;
         let log_end = self.raw_node.store().end_offset();
@@ -322,7 +336,8 @@ impl GroupEngine {
     /// Outputs reads for the entries that followers need and that are no longer in memory.
     fn request_catch_up_reads(&mut self, out: &mut Vec<ConsensusOutput>) {
         for (from, waiter) in self.raw_node.mut_store().take_read_requests() {
-            if self.catch_up_reads.add_waiter(from, waiter) {
+            let is_new_read = self.catch_up_reads.add_waiter(from, waiter);
+            if is_new_read {
                 out.push(ConsensusOutput::ReadEntries {
                     group: self.group,
                     from,
@@ -339,10 +354,12 @@ impl GroupEngine {
 
         // A read may finish after an election or two. Entries that were truncated meanwhile must
         // not be sent.
-        let is_current =
-            |entry: &LogEntry| self.raw_node.store().term_at(entry.index) == Some(entry.term);
-        let current = entries.iter().take_while(|entry| is_current(entry));
-        entries.truncate(current.count());
+        let store = self.raw_node.store();
+        let current_count = entries
+            .iter()
+            .take_while(|entry| store.term_at(entry.index) == Some(entry.term))
+            .count();
+        entries.truncate(current_count);
         if entries.is_empty() {
             return;
         }

@@ -67,11 +67,8 @@ impl TargetConfiguration {
             }));
         }
 
-        let is_same = |a: &[RaftMember], b: &[RaftMember]| {
-            a.len() == b.len() && a.iter().all(|member| b.contains(member))
-        };
-        let has_target_voters = is_same(&current.voters, &self.voters);
-        let is_final = has_target_voters && is_same(&current.learners, &self.learners);
+        let has_target_voters = are_same_members(&current.voters, &self.voters);
+        let is_final = has_target_voters && are_same_members(&current.learners, &self.learners);
         if is_final && current.is_final && current.epoch == self.epoch {
             return None;
         }
@@ -87,10 +84,8 @@ impl TargetConfiguration {
             return Some(ReconfigurationStep::Propose(next));
         }
 
-        let new_voters = self
-            .voters
-            .iter()
-            .filter(|member| !current.voters.contains(member));
+        // Joint consensus begins only once all new voters have caught up as learners.
+        let new_voters = difference(&self.voters, &current.voters);
         let are_learners = new_voters
             .clone()
             .all(|member| current.learners.contains(member));
@@ -107,11 +102,10 @@ impl TargetConfiguration {
 
         // Other learners still join and leave meanwhile, because a failed new voter may never be
         // ready.
-        Some(if is_same(&next.learners, &current.learners) {
-            ReconfigurationStep::Wait
-        } else {
-            ReconfigurationStep::Propose(next)
-        })
+        if are_same_members(&next.learners, &current.learners) {
+            return Some(ReconfigurationStep::Wait);
+        }
+        Some(ReconfigurationStep::Propose(next))
     }
 
     /// Returns an interim target in which the new voters that have not caught up stay learners.
@@ -121,14 +115,23 @@ impl TargetConfiguration {
         current: &Configuration,
         is_ready: impl Fn(&RaftMember) -> bool,
     ) -> Option<Self> {
-        let has_caught_up =
-            |member: &RaftMember| current.learners.contains(member) && is_ready(member);
-        let can_vote =
-            |member: &&RaftMember| current.voters.contains(member) || has_caught_up(member);
-        let (voters, stragglers): (Vec<RaftMember>, Vec<RaftMember>) =
-            self.voters.iter().partition(can_vote);
-        let only_adds = current.voters.iter().all(|member| voters.contains(member));
-        (only_adds && voters.len() > current.voters.len()).then(|| Self {
+        let mut voters = Vec::new();
+        let mut stragglers = Vec::new();
+        for member in &self.voters {
+            let has_caught_up = current.learners.contains(member) && is_ready(member);
+            if current.voters.contains(member) || has_caught_up {
+                voters.push(*member);
+            } else {
+                stragglers.push(*member);
+            }
+        }
+
+        let keeps_all_voters = current.voters.iter().all(|member| voters.contains(member));
+        if !keeps_all_voters || voters.len() <= current.voters.len() {
+            return None;
+        }
+
+        Some(Self {
             voters,
             learners: self.learners.iter().copied().chain(stragglers).collect(),
             epoch: self.epoch,
@@ -208,21 +211,19 @@ impl GroupEngine {
             return self.leave_fast_path_if_drained();
         }
 
-        self.stragglers_since = self
-            .stragglers_since
-            .filter(|_| self.is_leader() && self.opening_index.is_none());
-
-        let raft = &self.raw_node.raft;
-        let is_busy = raft.has_pending_conf() || raft.lead_transferee.is_some();
-        if !self.is_leader()
-            || self.opening_index.is_some()
-            || is_busy
-            || self.reported_leadership != Some(self.leadership())
-        {
+        if !self.is_leader() || self.opening_index.is_some() {
+            self.stragglers_since = None;
             return;
         }
 
-        let Some(target) = self.target.as_ref().filter(|_| !self.is_outgoing_voter()) else {
+        let raft = &self.raw_node.raft;
+        let is_busy = raft.has_pending_conf() || raft.lead_transferee.is_some();
+        let is_leadership_reported = self.reported_leadership == Some(self.leadership());
+        if is_busy || !is_leadership_reported || self.is_outgoing_voter() {
+            return;
+        }
+
+        let Some(mut target) = self.target.as_ref() else {
             return;
         };
         let configuration = self.members.configuration();
@@ -232,21 +233,22 @@ impl GroupEngine {
         }
 
         let silence_max = self.peer_timeout(SILENCE_MAX, now);
-        let is_responsive = |id| self.members.is_responsive(id, now, silence_max);
         let is_ready = |member: &RaftMember| {
-            is_responsive(member.id) && self.members.is_caught_up(&self.raw_node, member.id)
+            self.members.is_responsive(member.id, now, silence_max)
+                && self.members.is_caught_up(&self.raw_node, member.id)
         };
 
         let interim = target.without_stragglers(configuration, is_ready);
-        self.stragglers_since = interim
-            .as_ref()
-            .map(|_| self.stragglers_since.unwrap_or(now));
-        let is_overdue = self
-            .stragglers_since
-            .is_some_and(|since| now.since(since) >= STRAGGLER_WAIT_MAX);
-        let interim = interim.filter(|_| is_overdue && self.group != GroupId::METADATA);
+        if let Some(interim) = &interim {
+            let since = *self.stragglers_since.get_or_insert(now);
+            // The metadata group keeps waiting, because with two voters either failure stops it.
+            if now.since(since) >= STRAGGLER_WAIT_MAX && self.group != GroupId::METADATA {
+                target = interim;
+            }
+        } else {
+            self.stragglers_since = None;
+        }
 
-        let target = interim.as_ref().unwrap_or(target);
         let Some(ReconfigurationStep::Propose(next)) = target.next_step(configuration, is_ready)
         else {
             return;
@@ -260,13 +262,19 @@ impl GroupEngine {
         // The new voters must be able to commit at once. One that is still catching up would hold
         // up producers, so the outgoing voters keep their votes until then.
         let ready_count = next.voters.iter().filter(|member| is_ready(member)).count();
-        if ready_count * 2 > next.voters.len() && !loses_records || !next.is_joint() {
+        let has_ready_majority = ready_count * 2 > next.voters.len();
+        if !next.is_joint() || (has_ready_majority && !loses_records) {
             self.propose_configuration(&next);
         }
     }
 
     /// Appends `configuration` to this leader's log, and sends it to the followers.
     pub(crate) fn propose_configuration(&mut self, configuration: &Configuration) {
+        assert!(
+            !self.raw_node.raft.has_pending_conf(),
+            "a configuration is proposed only after the previous one has taken effect"
+        );
+
         let mut entry = RaftEntry {
             data: configuration.encode(),
             ..RaftEntry::default()
@@ -290,17 +298,16 @@ impl GroupEngine {
         after: LogIndex,
         out: &mut Vec<ConsensusOutput>,
     ) -> Result<(), String> {
-        let entries =
-            (after.0 + 1..=self.applied.0).filter_map(|index| self.raw_node.store().get(index));
-        let changes = entries.filter(|entry| entry.kind == EntryKind::Members);
-        let changes: Vec<LogEntry> = changes.cloned().collect();
+        let changes: Vec<LogEntry> = (after.0 + 1..=self.applied.0)
+            .filter_map(|index| self.raw_node.store().get(index))
+            .filter(|entry| entry.kind == EntryKind::Members)
+            .cloned()
+            .collect();
 
         for entry in changes {
             // A restart or a snapshot may already have supplied this configuration, or a later one.
-            if self
-                .configuration_entry
-                .as_ref()
-                .is_some_and(|(current_index, _)| *current_index >= entry.index)
+            if let Some((current_index, _)) = &self.configuration_entry
+                && *current_index >= entry.index
             {
                 continue;
             }
@@ -308,8 +315,9 @@ impl GroupEngine {
             let configuration = Configuration::decode(&entry.data)?;
             self.step_down_if_removed(now, &configuration);
             for step in raft_conf_changes(self.members.configuration(), &configuration) {
-                let result = self.raw_node.apply_conf_change(&step);
-                result.map_err(|error| error.to_string())?;
+                self.raw_node
+                    .apply_conf_change(&step)
+                    .map_err(|error| error.to_string())?;
             }
 
             self.members.set_configuration(now, configuration.clone());
@@ -344,14 +352,12 @@ impl GroupEngine {
     /// campaign at once. This happens if an earlier leader proposed the removal.
     fn step_down_if_removed(&mut self, now: Monotonic, configuration: &Configuration) {
         let local_id = self.raw_node.raft.id;
-        let is_other = |member: &RaftMember| member.id != local_id;
-        if !self.is_leader()
-            || !configuration
-                .voters
-                .iter()
-                .chain(&configuration.outgoing_voters)
-                .all(is_other)
-        {
+        let has_vote = configuration
+            .voters
+            .iter()
+            .chain(&configuration.outgoing_voters)
+            .any(|member| member.id == local_id);
+        if !self.is_leader() || has_vote {
             return;
         }
 
@@ -426,19 +432,7 @@ fn raft_conf_changes(old: &Configuration, new: &Configuration) -> Vec<ConfChange
         // An empty change leaves joint consensus.
         steps.push(ConfChangeV2::default());
     }
-    let single = |id: u64, kind| {
-        let mut single = ConfChangeSingle {
-            node_id: id,
-            ..ConfChangeSingle::default()
-        };
-        single.set_change_type(kind);
-        single
-    };
-    let step = |changes: Vec<ConfChangeSingle>| {
-        let mut step = ConfChangeV2::default();
-        step.set_changes(changes.into());
-        step
-    };
+
     // First adjust the voters one by one to those that `new` starts from. For consecutive
     // configurations of one group, there is nothing to adjust.
     let base_voters = if new.is_joint() {
@@ -446,49 +440,67 @@ fn raft_conf_changes(old: &Configuration, new: &Configuration) -> Vec<ConfChange
     } else {
         &new.voters
     };
-    let missing = base_voters
-        .iter()
-        .filter(|member| !old.voters.contains(member));
-    steps.extend(missing.map(|member| step(vec![single(member.id, AddNode)])));
-    let removed = old
-        .voters
-        .iter()
-        .filter(|member| !base_voters.contains(member));
-    steps.extend(removed.map(|member| step(vec![single(member.id, RemoveNode)])));
+    for member in difference(base_voters, &old.voters) {
+        steps.push(conf_change([(AddNode, member)]));
+    }
+    for member in difference(&old.voters, base_voters) {
+        steps.push(conf_change([(RemoveNode, member)]));
+    }
+
+    let new_members = new.members();
+    let removed_learners = difference(&old.learners, &new_members);
     if new.is_joint() {
-        let mut changes = Vec::new();
-        let removed = new
-            .outgoing_voters
-            .iter()
-            .filter(|member| !new.voters.contains(member));
-        changes.extend(removed.map(|member| single(member.id, RemoveNode)));
-        changes.extend(new.voters.iter().map(|member| single(member.id, AddNode)));
-        changes.extend(
-            new.learners
-                .iter()
-                .map(|member| single(member.id, AddLearnerNode)),
-        );
-        let removed_learners = old
-            .learners
-            .iter()
-            .filter(|member| !new.members().contains(member));
-        changes.extend(removed_learners.map(|member| single(member.id, RemoveNode)));
-        let mut enter_joint = step(changes);
+        let removed_voters = difference(&new.outgoing_voters, &new.voters);
+        let changes = removed_voters
+            .map(|member| (RemoveNode, member))
+            .chain(new.voters.iter().map(|member| (AddNode, member)))
+            .chain(new.learners.iter().map(|member| (AddLearnerNode, member)))
+            .chain(removed_learners.map(|member| (RemoveNode, member)));
+
+        let mut enter_joint = conf_change(changes);
         enter_joint.set_transition(ConfChangeTransition::Explicit);
         steps.push(enter_joint);
-        return steps;
+    } else {
+        for member in removed_learners {
+            steps.push(conf_change([(RemoveNode, member)]));
+        }
+        for member in difference(&new.learners, &old.learners) {
+            steps.push(conf_change([(AddLearnerNode, member)]));
+        }
     }
-    let removed_learners = old
-        .learners
-        .iter()
-        .filter(|member| !new.members().contains(member));
-    steps.extend(removed_learners.map(|member| step(vec![single(member.id, RemoveNode)])));
-    let learners = new
-        .learners
-        .iter()
-        .filter(|member| !old.learners.contains(member));
-    steps.extend(learners.map(|member| step(vec![single(member.id, AddLearnerNode)])));
+
     steps
+}
+
+/// Returns the raft-rs change that makes all `changes` in one step.
+fn conf_change<'a>(
+    changes: impl IntoIterator<Item = (ConfChangeType, &'a RaftMember)>,
+) -> ConfChangeV2 {
+    let mut step = ConfChangeV2::default();
+    for (kind, member) in changes {
+        let mut single = ConfChangeSingle {
+            node_id: member.id,
+            ..ConfChangeSingle::default()
+        };
+        single.set_change_type(kind);
+        step.changes.push(single);
+    }
+    step
+}
+
+/// Returns the `members` that are not among `excluded`, in their order.
+fn difference<'a>(
+    members: &'a [RaftMember],
+    excluded: &[RaftMember],
+) -> impl Iterator<Item = &'a RaftMember> + Clone {
+    members
+        .iter()
+        .filter(move |member| !excluded.contains(member))
+}
+
+/// Returns whether two lists without duplicates have the same members, in any order.
+fn are_same_members(a: &[RaftMember], b: &[RaftMember]) -> bool {
+    a.len() == b.len() && a.iter().all(|member| b.contains(member))
 }
 
 #[cfg(test)]

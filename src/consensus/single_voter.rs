@@ -55,16 +55,12 @@ impl GroupEngine {
         &mut self,
         out: &mut Vec<ConsensusOutput>,
     ) -> Result<(), String> {
-        let group = self.group;
-        let entries = self
-            .fast_path
-            .as_mut()
-            .map(std::mem::take)
-            .unwrap_or_default();
-        if !entries.is_empty() {
+        if let Some(proposed) = &mut self.fast_path
+            && !proposed.is_empty()
+        {
             out.push(ConsensusOutput::Append {
-                group,
-                entries,
+                group: self.group,
+                entries: std::mem::take(proposed),
                 hard_state: None,
             });
         }

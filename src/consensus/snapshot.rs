@@ -82,14 +82,14 @@ impl GroupEngine {
         quorum_index: Option<LogIndex>,
         out: &mut Vec<ConsensusOutput>,
     ) {
-        let replicated = self
-            .members
-            .replicated_to_all
-            .0
-            .max(quorum_index.map_or(0, |index| index.0));
+        let mut replicated = self.members.replicated_to_all;
+        if let Some(quorum_index) = quorum_index {
+            replicated = replicated.max(quorum_index);
+        }
 
-        let discard = &mut self.recovery.pending_discard;
-        if let Some(discard) = discard.take_if(|discard| discard.last_index <= replicated) {
+        let pending_discard = &mut self.recovery.pending_discard;
+        if let Some(discard) = pending_discard.take_if(|discard| discard.last_index <= replicated.0)
+        {
             self.start_recovery(StateLoss::Everything, discard.reason, out);
         }
     }
@@ -107,12 +107,10 @@ impl GroupEngine {
         out: &mut Vec<ConsensusOutput>,
     ) {
         // If snapshots are preferred, treat entry 1 as deleted: an empty follower then needs one.
-        let start = self
-            .raw_node
-            .store()
-            .start_index()
-            .0
-            .max(1 + u64::from(self.prefers_snapshot));
+        let mut start = self.raw_node.store().start_index().0.max(1);
+        if self.prefers_snapshot {
+            start = start.max(2);
+        }
         let last_index = self.raw_node.raft.raft_log.last_index();
 
         let Some(peer) = self.members.get_mut(from) else {
@@ -155,7 +153,10 @@ impl GroupEngine {
         snapshot: &LogSnapshot,
         out: &mut Vec<ConsensusOutput>,
     ) {
-        let Some(member) = self.members.locate(to).filter(|_| self.is_leader()) else {
+        if !self.is_leader() {
+            return;
+        }
+        let Some(member) = self.members.locate(to) else {
             return;
         };
 
@@ -184,8 +185,8 @@ impl GroupEngine {
         if let Some(peer) = self.members.get_mut(to) {
             // The member has yet to fetch the sealed segments, so retain the log from its current
             // start.
-            peer.snapshot_index =
-                Some(message.index.min(self.raw_node.store().start_index().0 - 1));
+            let last_deleted = self.raw_node.store().start_index().0 - 1;
+            peer.snapshot_index = Some(message.index.min(last_deleted));
         }
 
         out.push(ConsensusOutput::Send {
@@ -206,8 +207,10 @@ impl GroupEngine {
             return;
         }
 
-        let leader = self.members.locate(message.from);
-        let (Some(leader), Some(snapshot)) = (leader, decode_snapshot(message)) else {
+        let Some(leader) = self.members.locate(message.from) else {
+            return;
+        };
+        let Some(snapshot) = decode_snapshot(message) else {
             return;
         };
 
@@ -265,7 +268,7 @@ impl GroupEngine {
         let state_loss = match self.recovery.state_loss {
             // The snapshot provides a valid log, but cannot bring back lost votes.
             StateLoss::Everything => StateLoss::Votes,
-            other => other,
+            kept @ (StateLoss::Nothing | StateLoss::Records | StateLoss::Votes) => kept,
         };
         (hard_state, state_loss)
     }
@@ -281,6 +284,11 @@ pub(crate) fn decode_snapshot(message: &Message) -> Option<LogSnapshot> {
 
     let offset = Offset(state.get_i64_le());
     let next_offset = Offset(state.get_i64_le());
+    if offset < Offset(0) || next_offset < Offset(0) || message.log_term > message.term {
+        return None;
+    }
+
+    // In a snapshot, the reject flag indicates that a configuration follows.
     let configuration_entry = if message.reject {
         Some(take_configuration_entry(&mut state)?)
     } else {
@@ -292,8 +300,7 @@ pub(crate) fn decode_snapshot(message: &Message) -> Option<LogSnapshot> {
         term_before: Term(message.log_term),
         offset,
     };
-    let is_valid = offset.min(next_offset) >= Offset(0) && message.log_term <= message.term;
-    is_valid.then_some(LogSnapshot {
+    Some(LogSnapshot {
         start,
         next_offset,
         state,
@@ -309,13 +316,15 @@ fn take_configuration_entry(context: &mut Bytes) -> Option<(LogIndex, Bytes)> {
     }
 
     let index = LogIndex(context.get_u64_le());
-    let length = context.get_u32_le();
-    let length = usize::try_from(length)
-        .ok()
-        .filter(|length| *length <= context.len())?;
+    let length = usize::try_from(context.get_u32_le()).ok()?;
+    if length > context.len() {
+        return None;
+    }
 
     let data = context.split_to(length);
-    Configuration::decode(&data)
-        .is_ok()
-        .then_some((index, data))
+    if Configuration::decode(&data).is_err() {
+        return None;
+    }
+
+    Some((index, data))
 }

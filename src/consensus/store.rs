@@ -75,11 +75,10 @@ impl RaftStore {
         // `push` adds the terms that start inside the window again.
         store.term_starts.retain(|(index, _)| *index <= base.index);
         for entry in restored.entries {
-            let follows =
-                entry.index == store.last_entry().0.next() && entry.term >= store.last_entry().1;
+            let (last, last_term) = store.last_entry();
+            let follows = entry.index == last.next() && entry.term >= last_term;
             if !follows || entry.base_offset != store.end_offset() {
                 let index = entry.index;
-                let last = store.last_entry().0;
                 return Err(format!("restored entry {index} does not follow {last}"));
             }
             store.push(entry);
@@ -124,11 +123,11 @@ impl RaftStore {
 
     /// Adds an entry to the end of the window, and records the start of a new term.
     fn push(&mut self, entry: LogEntry) {
-        if self
+        let starts_term = self
             .term_starts
             .last()
-            .is_none_or(|(_, term)| *term < entry.term)
-        {
+            .is_none_or(|(_, term)| *term < entry.term);
+        if starts_term {
             self.term_starts.push((entry.index, entry.term));
         }
 
@@ -167,8 +166,8 @@ impl RaftStore {
             return Ok(());
         }
 
-        if start.index > self.last_entry().0.next() {
-            let last = self.last_entry().0;
+        let (last, _) = self.last_entry();
+        if start.index > last.next() {
             return Err(format!(
                 "log start {} is beyond the last index {last}",
                 start.index
@@ -179,6 +178,7 @@ impl RaftStore {
         let after = self
             .term_starts
             .partition_point(|(first, _)| *first <= start.index);
+        // The term that contains the new start stays.
         self.term_starts.drain(..after.saturating_sub(1));
         Ok(())
     }
@@ -216,12 +216,10 @@ impl RaftStore {
             ));
         }
 
-        let truncated = self.entries.drain(kept_count..);
-        self.window_bytes -= truncated
-            .map(|removed| removed.data.len() as u64)
-            .sum::<u64>();
-        let first = first.index;
-        self.term_starts.retain(|(index, _)| index.0 < first);
+        for truncated in self.entries.drain(kept_count..) {
+            self.window_bytes -= truncated.data.len() as u64;
+        }
+        self.term_starts.retain(|(index, _)| index.0 < first.index);
 
         entries
             .into_iter()
@@ -266,10 +264,8 @@ impl RaftStore {
 
     /// Evicts all entries through `index` from memory.
     pub(crate) fn evict_through(&mut self, index: LogIndex) {
-        while self
-            .entries
-            .front()
-            .is_some_and(|entry| entry.index <= index)
+        while let Some(first) = self.entries.front()
+            && first.index <= index
         {
             self.evict_first();
         }
@@ -278,8 +274,10 @@ impl RaftStore {
     /// Evicts the oldest entries until the window fits into `bytes_max`, but none after `through`.
     /// Followers that need them are served from the log.
     pub(crate) fn evict_to_fit(&mut self, bytes_max: u64, through: LogIndex) {
-        let may_evict = |entry: &LogEntry| entry.index <= through;
-        while self.window_bytes > bytes_max && self.entries.front().is_some_and(may_evict) {
+        while self.window_bytes > bytes_max
+            && let Some(first) = self.entries.front()
+            && first.index <= through
+        {
             self.evict_first();
         }
     }
@@ -312,10 +310,8 @@ impl RaftStore {
         let after = self
             .term_starts
             .partition_point(|(first, _)| *first <= index);
-        let term = after
-            .checked_sub(1)
-            .and_then(|position| self.term_starts.get(position));
-        term.map(|(_, term)| *term)
+        let (_, term) = self.term_starts[..after].last()?;
+        Some(*term)
     }
 
     /// Returns whether raft-rs has requested entries that must be read from the log.
@@ -417,24 +413,20 @@ fn decode_kind_and_offsets(
         return Ok((EntryKind::Opening, log_end, log_end));
     }
 
-    let base = raft
+    let incomplete = "a batch has an incomplete header";
+    let base_bytes = raft.data.first_chunk().ok_or(incomplete)?;
+    let from_delta = raft
         .data
-        .first_chunk::<8>()
-        .ok_or("a batch has an incomplete header")?;
-    let delta = raft
-        .data
-        .get(LAST_OFFSET_DELTA_POSITION..LAST_OFFSET_DELTA_POSITION + size_of::<i32>());
-    let delta = delta
-        .and_then(|bytes| bytes.first_chunk::<4>())
-        .ok_or("a batch has an incomplete header")?;
+        .get(LAST_OFFSET_DELTA_POSITION..)
+        .ok_or(incomplete)?;
+    let delta_bytes = from_delta.first_chunk().ok_or(incomplete)?;
 
-    let base = Offset(i64::from_be_bytes(*base));
-    let count = i64::from(i32::from_be_bytes(*delta)) + 1;
+    let base = i64::from_be_bytes(*base_bytes);
+    let offset_count = i64::from(i32::from_be_bytes(*delta_bytes)) + 1;
     let next = base
-        .0
-        .checked_add(count)
+        .checked_add(offset_count)
         .ok_or("the offsets of a batch overflow")?;
-    Ok((EntryKind::Batch, base, Offset(next)))
+    Ok((EntryKind::Batch, Offset(base), Offset(next)))
 }
 
 /// Converts as many entries to their raft-rs form as fit into `bytes_max`, but at least one.
@@ -465,7 +457,7 @@ impl Storage for RaftStore {
         // The stored commit index may lag. Settled entries were committed, and so were all entries
         // before the log start.
         let last_deleted = LogIndex(self.start.index.0.saturating_sub(1));
-        let commit = self
+        let mut commit = self
             .hard_state
             .commit
             .max(self.base.index)
@@ -477,14 +469,13 @@ impl Storage for RaftStore {
             .entries
             .iter()
             .filter(|entry| entry.kind == EntryKind::Members);
-        let commit = changes
-            .rev()
-            .nth(1)
-            .map_or(commit, |entry| commit.max(entry.index));
+        if let Some(last_but_one) = changes.rev().nth(1) {
+            commit = commit.max(last_but_one.index);
+        }
 
         // A commit index beyond the end of the log would leave a gap.
-        let committed = commit.min(self.last_entry().0);
-        hard_state.commit = committed.0;
+        let (last_index, _) = self.last_entry();
+        hard_state.commit = commit.min(last_index).0;
 
         Ok(RaftState {
             hard_state,
@@ -505,24 +496,23 @@ impl Storage for RaftStore {
 
         let bytes_max = max_size.into().unwrap_or(u64::MAX);
         if let Some(from) = self.window_position(low) {
-            let to =
-                usize::try_from(high - low).map_or(usize::MAX, |count| from.saturating_add(count));
-            let to = to.min(self.entries.len());
-            return Ok(to_raft_entries(
-                self.entries.range(from.min(to)..to),
-                bytes_max,
-            ));
+            let count = usize::try_from(high - low).unwrap_or(usize::MAX);
+            let to = from.saturating_add(count).min(self.entries.len());
+            let in_window = self.entries.range(from.min(to)..to);
+            return Ok(to_raft_entries(in_window, bytes_max));
         }
 
-        let fetched = self
+        let mut fetched = self
             .catch_up_entries
             .iter()
-            .skip_while(|entry| entry.index.0 < low);
-        let mut fetched = fetched.take_while(|entry| entry.index.0 < high).peekable();
+            .skip_while(|entry| entry.index.0 < low)
+            .take_while(|entry| entry.index.0 < high)
+            .peekable();
         if fetched.peek().is_some_and(|entry| entry.index.0 == low) {
             return Ok(to_raft_entries(fetched, bytes_max));
         }
 
+        // The entries are only on disk. raft-rs calls again once they have been read.
         if !context.can_async() {
             return Err(Error::Store(StorageError::Unavailable));
         }
@@ -533,16 +523,11 @@ impl Storage for RaftStore {
     }
 
     fn term(&self, index: u64) -> raft::Result<u64> {
-        self.term_at(LogIndex(index))
-            .map(|term| term.0)
-            .ok_or_else(|| {
-                let compacted = index < self.start.index.0;
-                Error::Store(if compacted {
-                    StorageError::Compacted
-                } else {
-                    StorageError::Unavailable
-                })
-            })
+        match self.term_at(LogIndex(index)) {
+            Some(term) => Ok(term.0),
+            None if index < self.start.index.0 => Err(Error::Store(StorageError::Compacted)),
+            None => Err(Error::Store(StorageError::Unavailable)),
+        }
     }
 
     fn first_index(&self) -> raft::Result<u64> {

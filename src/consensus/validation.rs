@@ -94,17 +94,20 @@ impl GroupEngine {
             .entries
             .iter()
             .map(|entry| (entry.index, entry.term));
-        let mut overlap = previous
-            .chain(entries)
-            .take_while(|(entry_index, _)| *entry_index <= committed);
-        match overlap.find(|(index, term)| !self.may_have_term(*index, *term)) {
-            None => MessageVerdict::Valid,
-            Some((index, term)) => MessageVerdict::Contradiction(format!(
-                "the leader of term {} has an entry of term {term} at index {index}, \
+        for (index, term) in previous.chain(entries) {
+            if index > committed {
+                break;
+            }
+            if !self.may_have_term(index, term) {
+                return MessageVerdict::Contradiction(format!(
+                    "the leader of term {} has an entry of term {term} at index {index}, \
                      where another was committed",
-                message.term
-            )),
+                    message.term
+                ));
+            }
         }
+
+        MessageVerdict::Valid
     }
 
     /// Checks that the local log has the entry at a heartbeat's commit index. A leader sends no
@@ -129,11 +132,14 @@ impl GroupEngine {
 
     /// Returns whether an append response acknowledges or rejects an entry that this leader has.
     fn is_valid_append_response(&self, response: &Message) -> bool {
-        let last_index = self.raw_node.raft.raft_log.last_index();
-        if response.reject {
-            return response.index <= last_index && response.reject_hint <= response.index;
+        if response.index > self.raw_node.raft.raft_log.last_index() {
+            return false;
         }
-        response.index <= last_index
-            && (response.log_term == 0 || self.may_have_term(response.index, response.log_term))
+
+        if response.reject {
+            response.reject_hint <= response.index
+        } else {
+            response.log_term == 0 || self.may_have_term(response.index, response.log_term)
+        }
     }
 }
