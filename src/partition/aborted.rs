@@ -5,6 +5,7 @@
 
 use std::collections::VecDeque;
 
+use bytes::Buf;
 use corelog_base::{Offset, ProducerId};
 
 /// The number of aborted transactions that a spill leaves in memory. It is also the smallest number
@@ -34,20 +35,20 @@ impl AbortedTransaction {
     /// Each row has three little-endian i64: producer id, first offset and marker offset.
     pub fn decode_overlapping(file: &[u8], from: Offset, end: Offset) -> Vec<AbortedTransaction> {
         let (rows, _) = file.as_chunks::<ROW_BYTES>();
-        let rows = rows.iter().map(|row| {
-            let (fields, _) = row.as_chunks::<8>();
-            let field = |index: usize| {
-                fields
-                    .get(index)
-                    .map_or(0, |bytes| i64::from_le_bytes(*bytes))
-            };
-            AbortedTransaction {
-                producer: ProducerId(field(0)),
-                first_offset: Offset(field(1)),
-                marker_offset: Offset(field(2)),
-            }
-        });
-        rows.filter(|row| row.overlaps(from, end)).collect()
+        rows.iter()
+            .map(Self::decode_row)
+            .filter(|transaction| transaction.overlaps(from, end))
+            .collect()
+    }
+
+    /// Decodes one row of a spill file.
+    fn decode_row(row: &[u8; ROW_BYTES]) -> Self {
+        let mut fields = row.as_slice();
+        Self {
+            producer: ProducerId(fields.get_i64_le()),
+            first_offset: Offset(fields.get_i64_le()),
+            marker_offset: Offset(fields.get_i64_le()),
+        }
     }
 }
 
@@ -85,7 +86,8 @@ impl AbortedIndex {
         debug_assert!(
             self.in_memory
                 .back()
-                .is_none_or(|b| b.marker_offset < aborted.marker_offset)
+                .is_none_or(|last| last.marker_offset < aborted.marker_offset),
+            "abort markers arrive in log order"
         );
         self.in_memory.push_back(aborted);
     }
@@ -103,26 +105,19 @@ impl AbortedIndex {
         }
 
         let mut bytes = Vec::with_capacity(count * ROW_BYTES);
-        let mut first = Offset(i64::MAX);
+        let mut first_offset = Offset(i64::MAX);
         for entry in self.in_memory.range(..count) {
-            first = first.min(entry.first_offset);
-            for field in [
-                entry.producer.0,
-                entry.first_offset.0,
-                entry.marker_offset.0,
-            ] {
-                bytes.extend_from_slice(&field.to_le_bytes());
-            }
+            first_offset = first_offset.min(entry.first_offset);
+            bytes.extend_from_slice(&entry.producer.0.to_le_bytes());
+            bytes.extend_from_slice(&entry.first_offset.0.to_le_bytes());
+            bytes.extend_from_slice(&entry.marker_offset.0.to_le_bytes());
         }
 
-        let last = self.in_memory.get(count - 1)?.marker_offset;
-        Some((
-            AbortedSpillFile {
-                first_offset: first,
-                last_marker: last,
-            },
-            bytes,
-        ))
+        let file = AbortedSpillFile {
+            first_offset,
+            last_marker: self.in_memory.get(count - 1)?.marker_offset,
+        };
+        Some((file, bytes))
     }
 
     /// Registers a spill file that has been written, and drops its transactions from memory.
@@ -145,8 +140,10 @@ impl AbortedIndex {
         let skipped = self
             .spill_files
             .partition_point(|file| file.last_marker < from);
-        let later = self.spill_files.range(skipped..);
-        later.filter(move |file| file.first_offset < end).copied()
+        self.spill_files
+            .range(skipped..)
+            .filter(move |file| file.first_offset < end)
+            .copied()
     }
 
     /// Returns the names of the spill files that may contain transactions that overlap `from..end`.
@@ -180,9 +177,12 @@ impl AbortedIndex {
         let skipped = self
             .in_memory
             .partition_point(|entry| entry.marker_offset < from);
-        let later = self.in_memory.range(skipped..);
-        let overlapping = later.filter(|entry| entry.overlaps(from, end));
-        let mut transactions: Vec<AbortedTransaction> = overlapping.copied().collect();
+        let mut transactions: Vec<AbortedTransaction> = self
+            .in_memory
+            .range(skipped..)
+            .filter(|entry| entry.overlaps(from, end))
+            .copied()
+            .collect();
 
         transactions.sort_unstable_by_key(|entry| entry.first_offset);
         transactions

@@ -37,15 +37,8 @@ pub struct RestoreError;
 impl ProducerStates {
     /// Encodes the committed state as a checkpoint, which [`ProducerStates::restore`] decodes.
     pub fn checkpoint(&self) -> Bytes {
+        let sections = self.control_sections().encode();
         let mut out = BytesMut::new();
-        let sections = ControlSections {
-            role: Some(self.role).filter(|role| role.generation > 0),
-            facts: Some(self.facts).filter(|facts| *facts != MirrorFacts::default()),
-            hidden_below: self.hidden_below,
-            tier: self.tier.as_deref().cloned(),
-        };
-        let sections = sections.encode();
-
         out.put_u8(if sections.is_empty() {
             VERSION
         } else {
@@ -82,6 +75,23 @@ impl ProducerStates {
         out.freeze()
     }
 
+    /// Returns the state of mirroring and tiering, without the sections that were never set.
+    fn control_sections(&self) -> ControlSections {
+        let mut sections = ControlSections {
+            hidden_below: self.hidden_below,
+            tier: self.tier.as_deref().cloned(),
+            ..ControlSections::default()
+        };
+        if self.role.generation > 0 {
+            sections.role = Some(self.role);
+        }
+        if self.facts != MirrorFacts::default() {
+            sections.facts = Some(self.facts);
+        }
+
+        sections
+    }
+
     /// Decodes a checkpoint of the current or an earlier version. Where it lacks the time of a
     /// producer's last append, `now` is used.
     ///
@@ -96,7 +106,7 @@ impl ProducerStates {
             return Err(RestoreError);
         }
 
-        let (forgotten, torn) = match version {
+        let (forgotten, torn_offset) = match version {
             VERSION => (read_forgotten_ids(&mut input)?, Offset(input.i64()?)),
             _ => (ForgottenProducerIds::all_ids(), Offset(0)),
         };
@@ -116,10 +126,8 @@ impl ProducerStates {
                     marker_offset: Offset(input.i64()?),
                 };
                 // The index requires ascending marker offsets.
-                if aborted
-                    .iter()
-                    .next_back()
-                    .is_some_and(|previous| previous.marker_offset >= transaction.marker_offset)
+                if let Some(previous) = aborted.iter().next_back()
+                    && previous.marker_offset >= transaction.marker_offset
                 {
                     return Err(RestoreError);
                 }
@@ -143,7 +151,7 @@ impl ProducerStates {
         };
 
         let mut producers = Self::from_committed(committed, aborted, forgotten);
-        producers.torn_offset = torn;
+        producers.torn_offset = torn_offset;
         producers.role = sections.role.unwrap_or_default();
         producers.facts = sections.facts.unwrap_or_default();
         producers.hidden_below = sections.hidden_below;
@@ -270,6 +278,20 @@ impl CheckpointReader<'_> {
     /// Reads an offset. A negative value means `None`.
     pub(crate) fn optional_offset(&mut self) -> Result<Option<Offset>, RestoreError> {
         let offset = self.i64()?;
-        Ok((offset >= 0).then_some(Offset(offset)))
+        if offset < 0 {
+            return Ok(None);
+        }
+
+        Ok(Some(Offset(offset)))
+    }
+
+    /// Reads a timestamp. A negative value means `None`.
+    pub(crate) fn optional_timestamp(&mut self) -> Result<Option<TimestampMs>, RestoreError> {
+        let millis = self.i64()?;
+        if millis < 0 {
+            return Ok(None);
+        }
+
+        Ok(Some(TimestampMs(millis)))
     }
 }

@@ -88,8 +88,8 @@ impl ControlSections {
                 }
                 HIDDEN_BELOW_SECTION => sections.hidden_below = input.optional_offset()?,
                 (TIER_TAG, bytes) => {
-                    let fields = input.0.split_off(..bytes as usize);
-                    sections.tier = Some(fields.and_then(TierState::parse).ok_or(RestoreError)?);
+                    let fields = input.0.split_off(..bytes as usize).ok_or(RestoreError)?;
+                    sections.tier = Some(TierState::parse(fields).ok_or(RestoreError)?);
                 }
                 _ => return Err(RestoreError),
             }
@@ -150,18 +150,19 @@ fn put_facts(out: &mut BytesMut, facts: &MirrorFacts) {
 
 /// Decodes the fields of the section with the progress of mirroring.
 fn read_facts(input: &mut CheckpointReader<'_>) -> Result<MirrorFacts, RestoreError> {
-    let time = |millis: i64| (millis >= 0).then_some(TimestampMs(millis));
     Ok(MirrorFacts {
         end: Offset(input.i64()?),
         caught_up: match input.i64()? {
             NEVER_CAUGHT_UP => CaughtUpTime::Never,
-            millis => time(millis).map_or(CaughtUpTime::Unknown, CaughtUpTime::At),
+            millis if millis < 0 => CaughtUpTime::Unknown,
+            millis => CaughtUpTime::At(TimestampMs(millis)),
         },
-        promoted_at: time(input.i64()?),
-        stalled_since: time(input.i64()?),
+        promoted_at: input.optional_timestamp()?,
+        stalled_since: input.optional_timestamp()?,
         source_start: input.optional_offset()?,
         reverse_end: input.optional_offset()?,
         released_below: input.optional_offset()?,
+        // This count has a section of its own, which follows.
         skipped_offsets: 0,
     })
 }

@@ -24,9 +24,8 @@ impl LeaderEpochCache {
     /// Records `base` as the start of `epoch`, if this is the epoch's first batch. Must be called
     /// in log order.
     pub fn record_batch(&mut self, epoch: LeaderEpoch, base: Offset) {
-        match self.starts.last() {
-            Some((last, _)) if *last >= epoch => {}
-            _ => self.starts.push((epoch, base)),
+        if self.latest_epoch().is_none_or(|latest| latest < epoch) {
+            self.starts.push((epoch, base));
         }
     }
 
@@ -37,11 +36,14 @@ impl LeaderEpochCache {
 
     /// Removes the epochs that end at or before `start`, the new log start.
     pub fn trim(&mut self, start: Offset) {
-        let first_kept = self.starts.iter().rposition(|(_, s)| *s <= start);
-        if let Some(first_kept) = first_kept {
-            self.starts.drain(..first_kept);
-            self.starts[0].1 = self.starts[0].1.max(start);
-        }
+        let Some(first_kept) = self.starts.iter().rposition(|(_, first)| *first <= start) else {
+            return;
+        };
+        self.starts.drain(..first_kept);
+
+        // The oldest remaining epoch now begins at the log start.
+        let (_, first) = &mut self.starts[0];
+        *first = start;
     }
 
     /// Returns the largest known epoch at or below `requested`, and its end offset. `current` is
@@ -69,18 +71,18 @@ impl LeaderEpochCache {
         let after = self
             .starts
             .partition_point(|(epoch, _)| *epoch <= requested);
-        let preceding = after
-            .checked_sub(1)
-            .and_then(|index| self.starts.get(index));
-        let epoch = preceding.map_or(requested, |(epoch, _)| *epoch);
-        let end = self.starts.get(after).map_or(end, |(_, start)| *start);
-        Some(EpochEnd { epoch, end })
+        let (earlier, later) = self.starts.split_at(after);
+        Some(EpochEnd {
+            epoch: earlier.last().map_or(requested, |(epoch, _)| *epoch),
+            end: later.first().map_or(end, |(_, start)| *start),
+        })
     }
 
     /// Returns the epoch of the record at `offset`, if it is known.
     pub fn epoch_at(&self, offset: Offset) -> Option<LeaderEpoch> {
         let after = self.starts.partition_point(|(_, start)| *start <= offset);
-        Some(self.starts.get(after.checked_sub(1)?)?.0)
+        let (epoch, _) = self.starts[..after].last()?;
+        Some(*epoch)
     }
 
     /// Returns the epoch of the last record.

@@ -31,9 +31,7 @@ impl ForgottenProducerIds {
 
     pub(crate) fn contains(&self, id: ProducerId) -> bool {
         let after = self.ranges.partition_point(|range| range.start <= id.0);
-        let before = after
-            .checked_sub(1)
-            .and_then(|index| self.ranges.get(index));
+        let before = self.ranges[..after].last();
         before.is_some_and(|range| id.0 < range.end)
     }
 
@@ -46,13 +44,12 @@ impl ForgottenProducerIds {
         // The ranges at `from..to` touch or overlap the new one, and are merged with it.
         let from = self.ranges.partition_point(|range| range.end < ids.start);
         let to = self.ranges.partition_point(|range| range.start <= ids.end);
-        let first = self.ranges.get(from).filter(|_| from < to);
-        let start = first.map_or(ids.start, |range| range.start.min(ids.start));
-        let last = to.checked_sub(1).and_then(|index| self.ranges.get(index));
-        let last = last.filter(|_| from < to);
-        let end = last.map_or(ids.end, |range| range.end.max(ids.end));
-        self.ranges.drain(from..to);
-        self.ranges.insert(from, start..end);
+        let mut merged = ids;
+        for range in self.ranges.drain(from..to) {
+            merged.start = merged.start.min(range.start);
+            merged.end = merged.end.max(range.end);
+        }
+        self.ranges.insert(from, merged);
 
         if self.ranges.len() > RANGES_MAX {
             self.merge_closest();

@@ -113,7 +113,10 @@ impl Partition {
         epochs: LeaderEpochCache,
         mut producers: ProducerStates,
     ) -> Self {
-        assert!(local_start <= committed_end);
+        assert!(
+            local_start <= committed_end,
+            "the local start is never above the high watermark"
+        );
 
         producers.trim(local_start);
         Self {
@@ -133,9 +136,10 @@ impl Partition {
 
     /// Returns the first offset that is stored, in the bucket or in the log.
     pub fn topic_start(&self) -> Offset {
-        self.tier_state().map_or(self.local_start, |state| {
-            state.topic_start().min(self.local_start)
-        })
+        match self.tier_state() {
+            Some(state) => state.topic_start().min(self.local_start),
+            None => self.local_start,
+        }
     }
 
     /// Returns the committed tier state, if tiering was ever enabled.
@@ -146,10 +150,11 @@ impl Partition {
     /// Returns the log start offset that clients see. Records below it are kept only for reverse
     /// mirroring.
     pub fn visible_start(&self) -> Offset {
-        let start = self.topic_start();
-        self.producers
-            .hidden_below
-            .map_or(start, |offset| offset.min(self.high_watermark).max(start))
+        let topic_start = self.topic_start();
+        match self.producers.hidden_below {
+            Some(hidden_below) => hidden_below.min(self.high_watermark).max(topic_start),
+            None => topic_start,
+        }
     }
 
     pub fn high_watermark(&self) -> Offset {
@@ -161,9 +166,12 @@ impl Partition {
     /// It is the first offset of the oldest open transaction, or the high watermark if none is
     /// open. It is never below the local start.
     pub fn last_stable(&self) -> Offset {
-        let unstable = self.producers.first_unstable();
-        let unstable = unstable.map_or(self.high_watermark, |first| first.max(self.local_start));
-        unstable.min(self.high_watermark)
+        match self.producers.first_unstable() {
+            Some(first_unstable) => first_unstable
+                .max(self.local_start)
+                .min(self.high_watermark),
+            None => self.high_watermark,
+        }
     }
 
     /// Returns the aborted transactions that overlap `from..end`, sorted by first offset.
@@ -222,14 +230,18 @@ impl Partition {
     /// Makes this replica the leader of a log that ends at `log_end`, and discards the proposals of
     /// an earlier leadership.
     pub fn become_leader(&mut self, epoch: LeaderEpoch, log_end: Offset) {
-        assert!(log_end >= self.high_watermark);
+        assert!(
+            log_end >= self.high_watermark,
+            "a leader's log has all committed records"
+        );
 
         self.producers.discard_proposed();
         self.producers.limit_torn_offset(log_end);
 
         // The checkpoint of a corrupt log may reach beyond its end.
-        let state = self.producers.tier.take();
-        self.producers.tier = state.and_then(|state| tier::truncated(state, log_end));
+        if let Some(state) = self.producers.tier.take() {
+            self.producers.tier = tier::truncated(state, log_end);
+        }
 
         self.next_offset = log_end;
         self.leadership = Some(PartitionLeadership {
@@ -241,8 +253,8 @@ impl Partition {
 
     /// Records that the leader's opening entry has been committed, so that it can admit batches.
     pub fn mark_ready(&mut self) {
-        if let Some(leading) = &mut self.leadership {
-            leading.is_ready = true;
+        if let Some(leadership) = &mut self.leadership {
+            leadership.is_ready = true;
         }
     }
 
@@ -267,19 +279,19 @@ impl Partition {
         }
 
         let next = self.role().next_towards(target, self.next_offset)?;
-        let leading = self
-            .leadership
-            .as_mut()
-            .filter(|leader| leader.is_ready && !leader.is_changing_role)?;
+        let leadership = self.leadership.as_mut()?;
+        if !leadership.is_ready || leadership.is_changing_role {
+            return None;
+        }
 
-        leading.is_changing_role = true;
+        leadership.is_changing_role = true;
         Some(next)
     }
 
     /// Whether this leader has proposed a role entry that is not committed yet.
     pub fn is_changing_role(&self) -> bool {
         self.leadership
-            .is_some_and(|leading| leading.is_changing_role)
+            .is_some_and(|leadership| leadership.is_changing_role)
     }
 
     /// Returns the committed progress of mirroring.
@@ -292,8 +304,8 @@ impl Partition {
     pub fn commit_control(&mut self, sections: &ControlSections) {
         if let Some(role) = sections.role {
             self.producers.commit_role(role);
-            if let Some(leading) = &mut self.leadership {
-                leading.is_changing_role = false;
+            if let Some(leadership) = &mut self.leadership {
+                leadership.is_changing_role = false;
             }
         }
 
@@ -328,12 +340,11 @@ impl Partition {
         header: &BatchHeader,
         origin: AppendOrigin,
     ) -> Result<BatchAdmission, BatchRefusal> {
-        match self.leadership {
-            None => return Err(BatchRefusal::NotLeader),
-            Some(leader) if !leader.is_ready || leader.is_changing_role => {
-                return Err(BatchRefusal::NotReady);
-            }
-            Some(_) => {}
+        let Some(leadership) = self.leadership else {
+            return Err(BatchRefusal::NotLeader);
+        };
+        if !leadership.is_ready || leadership.is_changing_role {
+            return Err(BatchRefusal::NotReady);
         }
 
         let admission = self.check_batch(header, origin);
@@ -382,8 +393,8 @@ impl Partition {
             (AppendOrigin::Coordinator, Some(batch)) => {
                 self.producers.check_coordinator_batch(&batch)
             }
-            (AppendOrigin::Client(verified), Some(batch)) => {
-                self.producers.check_batch(&batch, verified)
+            (AppendOrigin::Client(verification), Some(batch)) => {
+                self.producers.check_batch(&batch, verification)
             }
         };
 
@@ -409,23 +420,28 @@ impl Partition {
     /// # Panics
     /// If this replica is not the leader, which [`Partition::admit`] rules out.
     pub fn accept(&mut self, header: &BatchHeader, origin: AppendOrigin) -> AcceptedBatch {
-        let leading = self.leadership.expect("only a leader admits batches");
+        let leadership = self.leadership.expect("only a leader admits batches");
         let base = self.next_offset;
 
-        if let AppendOrigin::Marker(marker, _) | AppendOrigin::Abort(marker) = origin {
-            self.producers
-                .propose_marker(&transaction_end(header, marker), base);
-        } else if let Some(batch) = producer_batch(header)
-            && !matches!(origin, AppendOrigin::Mirror { .. })
-        {
-            self.producers.propose(&batch, base);
+        match origin {
+            AppendOrigin::Marker(marker, _) | AppendOrigin::Abort(marker) => {
+                self.producers
+                    .propose_marker(&transaction_end(header, marker), base);
+            }
+            AppendOrigin::Client(_) | AppendOrigin::Coordinator => {
+                if let Some(batch) = producer_batch(header) {
+                    self.producers.propose(&batch, base);
+                }
+            }
+            // A mirrored batch is never checked against its producer's state.
+            AppendOrigin::Mirror { .. } => {}
         }
 
         self.next_offset = base.plus(i64::from(header.last_offset_delta) + 1);
         AcceptedBatch {
             base,
             next: self.next_offset,
-            epoch: leading.epoch,
+            epoch: leadership.epoch,
         }
     }
 
@@ -510,7 +526,14 @@ impl Partition {
 
     /// Moves the high watermark forward, and the log end with it if that is behind.
     fn advance_high_watermark(&mut self, offset: Offset) {
-        assert!(offset >= self.high_watermark);
+        assert!(
+            offset >= self.high_watermark,
+            "the high watermark never goes back"
+        );
+        debug_assert!(
+            offset >= self.local_start,
+            "the local start is never above the high watermark"
+        );
 
         self.high_watermark = offset;
         self.next_offset = self.next_offset.max(offset);
@@ -535,9 +558,17 @@ impl Partition {
 /// Extracts the producer's fields from a batch header. Returns `None` for a producer that is not
 /// idempotent, and for control batches, which have no sequence.
 fn producer_batch(header: &BatchHeader) -> Option<ProducerBatch> {
-    let has_producer = header.producer_id != ProducerId::NONE && !header.attributes.is_control();
+    if header.producer_id == ProducerId::NONE || header.attributes.is_control() {
+        return None;
+    }
+
+    // A coordinator's batch has no sequence, but still belongs to its transaction.
     let transactional = header.attributes.is_transactional();
-    (has_producer && (header.base_sequence >= 0 || transactional)).then_some(ProducerBatch {
+    if header.base_sequence < 0 && !transactional {
+        return None;
+    }
+
+    Some(ProducerBatch {
         producer: header.producer_id,
         epoch: header.producer_epoch,
         base_sequence: header.base_sequence,

@@ -148,8 +148,11 @@ impl RecentBatch {
     fn find_duplicate(&self, batch: &ProducerBatch) -> Option<ProducerVerdict> {
         let first_delta = sequence_distance(self.base_sequence, batch.base_sequence);
         let last_delta = first_delta + batch.last_offset_delta.unsigned_abs();
-        let is_contained = last_delta <= sequence_distance(self.base_sequence, self.last_sequence);
-        is_contained.then(|| ProducerVerdict::Duplicate {
+        if last_delta > sequence_distance(self.base_sequence, self.last_sequence) {
+            return None;
+        }
+
+        Some(ProducerVerdict::Duplicate {
             base: self.base_offset.plus(i64::from(first_delta)),
             last: self.base_offset.plus(i64::from(last_delta)),
         })
@@ -287,39 +290,25 @@ impl ProducerEntry {
             return ProducerVerdict::Append;
         }
 
-        let (Some(first), Some(last), false) = (
-            self.recent_batches.front(),
-            self.recent_batches.back(),
-            batch.epoch > self.epoch,
-        ) else {
-            // No batch of this epoch is known, and an epoch begins at sequence 0. But a marker may
-            // have introduced the epoch after the partition forgot its batches, or a crash may have
-            // lost them.
-            let is_same_epoch = batch.epoch == self.epoch;
-            let may_start = batch.base_sequence == 0
-                || self.wrote_only_below(lost.torn_offset)
-                || is_same_epoch && (lost.was_forgotten)();
-            return if may_start {
-                ProducerVerdict::Append
-            } else {
-                ProducerVerdict::SequenceGap
-            };
+        let (first, last) = match (self.recent_batches.front(), self.recent_batches.back()) {
+            (Some(first), Some(last)) if batch.epoch == self.epoch => (first, last),
+            _ => return self.check_first_sequence(batch, lost),
         };
 
-        if let Some(duplicate) = self
-            .recent_batches
-            .iter()
-            .find_map(|recent| recent.find_duplicate(batch))
-        {
-            return duplicate;
+        for recent in &self.recent_batches {
+            if let Some(duplicate) = recent.find_duplicate(batch) {
+                return duplicate;
+            }
+        }
+
+        let expected = advance_sequence(last.last_sequence, 1);
+        let skipped = sequence_distance(expected, batch.base_sequence);
+        if skipped == 0 {
+            return ProducerVerdict::Append;
         }
 
         // A gap is allowed only if a crash may have lost the batches in it.
-        let skipped =
-            sequence_distance(advance_sequence(last.last_sequence, 1), batch.base_sequence);
-        if skipped == 0
-            || skipped < SEQUENCE_DISTANCE_MAX && self.wrote_only_below(lost.torn_offset)
-        {
+        if skipped < SEQUENCE_DISTANCE_MAX && self.wrote_only_below(lost.torn_offset) {
             return ProducerVerdict::Append;
         }
 
@@ -331,6 +320,25 @@ impl ProducerEntry {
         } else {
             ProducerVerdict::SequenceGap
         }
+    }
+
+    /// Checks the sequence of a batch if no earlier batch of its epoch is known.
+    fn check_first_sequence(
+        &self,
+        batch: &ProducerBatch,
+        lost: LostHistory<impl FnOnce() -> bool>,
+    ) -> ProducerVerdict {
+        // An epoch begins at sequence 0, but a crash may have lost its first batches.
+        if batch.base_sequence == 0 || self.wrote_only_below(lost.torn_offset) {
+            return ProducerVerdict::Append;
+        }
+
+        // A marker may have introduced the epoch after the partition forgot its batches.
+        if batch.epoch == self.epoch && (lost.was_forgotten)() {
+            return ProducerVerdict::Append;
+        }
+
+        ProducerVerdict::SequenceGap
     }
 
     /// Records a batch that was appended at `base`. The batch may start an epoch or open a
@@ -372,14 +380,15 @@ impl ProducerEntry {
             return;
         };
 
-        let next = advance_sequence(evicted.last_sequence, 1);
-        let follows = |first: &RecentBatch| first.base_sequence == next;
-        self.evicted_records = if self.recent_batches.front().is_some_and(follows) {
-            (self.evicted_records + sequence_distance(evicted.base_sequence, next))
-                .min(SEQUENCE_DISTANCE_MAX)
+        let next_sequence = advance_sequence(evicted.last_sequence, 1);
+        if let Some(oldest) = self.recent_batches.front()
+            && oldest.base_sequence == next_sequence
+        {
+            let record_count = sequence_distance(evicted.base_sequence, next_sequence);
+            self.evicted_records = (self.evicted_records + record_count).min(SEQUENCE_DISTANCE_MAX);
         } else {
-            0
-        };
+            self.evicted_records = 0;
+        }
     }
 
     /// Records a marker at `offset`. Returns the first offset of the transaction that it ends, if

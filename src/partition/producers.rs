@@ -92,6 +92,19 @@ impl CommittedProducer {
             last_append_time: TimestampMs::NONE,
         }
     }
+
+    /// Summarizes the producer for DescribeProducers.
+    fn to_info(&self, producer: ProducerId) -> ProducerInfo {
+        let state = &self.state;
+        ProducerInfo {
+            producer,
+            epoch: state.epoch,
+            last_sequence: state.last_sequence().unwrap_or(-1),
+            last_timestamp: self.last_timestamp,
+            coordinator_epoch: state.coordinator_epoch,
+            transaction_start: state.transaction_start,
+        }
+    }
 }
 
 impl ProducerStates {
@@ -121,8 +134,11 @@ impl ProducerStates {
 
     /// Returns a producer's proposed state, or else its committed state.
     fn latest_state(&self, id: ProducerId) -> Option<&ProducerEntry> {
-        let committed = || self.committed.get(&id).map(|entry| &entry.state);
-        self.proposed.get(&id).or_else(committed)
+        if let Some(proposed) = self.proposed.get(&id) {
+            return Some(proposed);
+        }
+
+        self.committed.get(&id).map(|entry| &entry.state)
     }
 
     /// Checks the epoch, the sequence and the transaction of a client's batch against its
@@ -141,9 +157,8 @@ impl ProducerStates {
 
         let verdict = match state {
             Some(producer) => {
-                let torn = self.torn_offset;
                 let lost = LostHistory {
-                    torn_offset: torn,
+                    torn_offset: self.torn_offset,
                     was_forgotten,
                 };
                 producer.check_batch(batch, verification, lost)
@@ -157,14 +172,13 @@ impl ProducerStates {
         };
 
         let opens_transaction =
-            batch.transactional && state.is_none_or(|p| p.transaction_start.is_none());
+            batch.transactional && state.is_none_or(|state| state.transaction_start.is_none());
         let is_full = self.open_transactions.len() >= OPEN_TRANSACTIONS_MAX;
-        match verdict {
-            ProducerVerdict::Append if opens_transaction && is_full => {
-                ProducerVerdict::TransactionsFull
-            }
-            verdict => verdict,
+        if verdict == ProducerVerdict::Append && opens_transaction && is_full {
+            return ProducerVerdict::TransactionsFull;
         }
+
+        verdict
     }
 
     /// Checks a batch of the coordinator that stores its state in this partition. Only the epoch is
@@ -178,10 +192,10 @@ impl ProducerStates {
 
     /// Checks the epochs of a transaction marker. A marker for an unknown producer is accepted.
     pub fn check_marker(&self, marker: &TransactionEnd, rule: MarkerEpochRule) -> ProducerVerdict {
-        let state = self.latest_state(marker.producer);
-        state.map_or(ProducerVerdict::Append, |producer| {
-            producer.check_marker(marker, rule)
-        })
+        match self.latest_state(marker.producer) {
+            Some(producer) => producer.check_marker(marker, rule),
+            None => ProducerVerdict::Append,
+        }
     }
 
     /// Returns the status of the transaction of `producer` in `epoch`, including uncommitted
@@ -206,11 +220,12 @@ impl ProducerStates {
     /// Returns a producer's proposed state. On first use it is a copy of the committed state, or
     /// empty.
     fn proposed_state_mut(&mut self, id: ProducerId, epoch: ProducerEpoch) -> &mut ProducerEntry {
-        let committed = &self.committed;
-        self.proposed.entry(id).or_insert_with(|| {
-            let state = committed.get(&id).map(|entry| entry.state.clone());
-            state.unwrap_or_else(|| ProducerEntry::new(epoch))
-        })
+        self.proposed
+            .entry(id)
+            .or_insert_with(|| match self.committed.get(&id) {
+                Some(committed) => committed.state.clone(),
+                None => ProducerEntry::new(epoch),
+            })
     }
 
     /// Adds a batch that [`ProducerStates::check_batch`] has allowed to the leader's proposed
@@ -245,12 +260,12 @@ impl ProducerStates {
                 entry.state.end_transaction(marker, offset)
             });
 
-        if let Some(first) = transaction_start
+        if let Some(first_offset) = transaction_start
             && !marker.committed
         {
             self.aborted.push(AbortedTransaction {
                 producer: marker.producer,
-                first_offset: first,
+                first_offset,
                 marker_offset: offset,
             });
         }
@@ -311,24 +326,26 @@ impl ProducerStates {
             self.forget_oldest();
         }
 
-        let entry = self.committed.entry(id);
-        let entry = entry.or_insert_with(|| CommittedProducer::new(epoch));
-        let before = (entry.state.transaction_start, entry.last_append_time);
+        let entry = self
+            .committed
+            .entry(id)
+            .or_insert_with(|| CommittedProducer::new(epoch));
+        let old_start = entry.state.transaction_start;
+        let old_time = entry.last_append_time;
+
         let result = change(entry);
         entry.last_append_time = round_up_append_time(now);
-        let after = (entry.state.transaction_start, entry.last_append_time);
 
         // All of the producer's proposals are committed, so its proposed state is redundant.
         if self.proposed.get(&id) == Some(&entry.state) {
             self.proposed.remove(&id);
         }
 
-        if before != after {
-            match before {
-                (Some(first), _) => _ = self.open_transactions.remove(&first),
-                (None, append_time) => _ = self.idle.remove(&(append_time, id)),
-            }
-            self.add_to_index(id, after.0, after.1);
+        let new_start = entry.state.transaction_start;
+        let new_time = entry.last_append_time;
+        if new_start != old_start || new_time != old_time {
+            self.remove_from_index(id, old_start, old_time);
+            self.add_to_index(id, new_start, new_time);
         }
 
         result
@@ -338,12 +355,27 @@ impl ProducerStates {
     fn add_to_index(
         &mut self,
         id: ProducerId,
-        transaction: Option<Offset>,
+        transaction_start: Option<Offset>,
         append_time: TimestampMs,
     ) {
-        match transaction {
-            Some(first) => _ = self.open_transactions.insert(first, id),
-            None => _ = self.idle.insert((append_time, id)),
+        if let Some(first_offset) = transaction_start {
+            self.open_transactions.insert(first_offset, id);
+        } else {
+            self.idle.insert((append_time, id));
+        }
+    }
+
+    /// Undoes [`ProducerStates::add_to_index`] with the same arguments.
+    fn remove_from_index(
+        &mut self,
+        id: ProducerId,
+        transaction_start: Option<Offset>,
+        append_time: TimestampMs,
+    ) {
+        if let Some(first_offset) = transaction_start {
+            self.open_transactions.remove(&first_offset);
+        } else {
+            self.idle.remove(&(append_time, id));
         }
     }
 
@@ -369,9 +401,11 @@ impl ProducerStates {
 
     /// Forgets the producer that has been idle longest, among those without uncommitted batches.
     fn forget_oldest(&mut self) {
-        let proposed = &self.proposed;
-        let mut idle = self.idle.iter();
-        if let Some((_, id)) = idle.find(|(_, id)| !proposed.contains_key(id)) {
+        let oldest = self
+            .idle
+            .iter()
+            .find(|(_, id)| !self.proposed.contains_key(id));
+        if let Some((_, id)) = oldest {
             self.forget(*id);
         }
     }
@@ -396,9 +430,10 @@ impl ProducerStates {
     /// Forgets the producers that last wrote before `before`, unless they have an open transaction
     /// or uncommitted batches. One call removes only a bounded number.
     pub fn expire(&mut self, before: TimestampMs) {
-        let expired = self.idle.range(..(before, ProducerId(i64::MIN)));
-        let expired = expired.filter(|(_, id)| !self.proposed.contains_key(id));
-        let expired: Vec<ProducerId> = expired
+        let expired: Vec<ProducerId> = self
+            .idle
+            .range(..(before, ProducerId(i64::MIN)))
+            .filter(|(_, id)| !self.proposed.contains_key(id))
             .take(EXPIRED_PER_CALL_MAX)
             .map(|(_, id)| *id)
             .collect();
@@ -449,15 +484,15 @@ impl ProducerStates {
         let mut aborted = std::mem::take(&mut self.aborted);
         let lost_aborts = aborted.truncate(end);
         for lost in lost_aborts.iter().filter(|lost| lost.first_offset < end) {
-            let entry = committed.entry(lost.producer);
-            let entry = entry.or_insert_with(|| CommittedProducer::new(ProducerEpoch(0)));
+            let entry = committed
+                .entry(lost.producer)
+                .or_insert_with(|| CommittedProducer::new(ProducerEpoch(0)));
             entry.state.transaction_start = Some(lost.first_offset);
         }
 
         let forgotten = std::mem::take(&mut self.forgotten);
-        let torn = self.torn_offset;
         *self = Self {
-            torn_offset: torn,
+            torn_offset: self.torn_offset,
             role: self.role.truncated(end),
             facts: self.facts.truncated(end),
             hidden_below: self.hidden_below.map(|offset| offset.min(end)),
@@ -476,8 +511,8 @@ impl ProducerStates {
     /// The checkpoint lists the spill files only if the replica also has earlier records, from
     /// `start` on.
     pub fn checkpoint_at(&self, start: Offset, end: Offset) -> bytes::Bytes {
-        let producers = Self::restore(&self.checkpoint(), TimestampMs(0));
-        let mut producers = producers.expect("a checkpoint can be restored");
+        let mut producers = Self::restore(&self.checkpoint(), TimestampMs(0))
+            .expect("a checkpoint can be restored");
 
         // The receiver's log never starts above its end.
         producers.truncate(end, start.min(end));
@@ -492,10 +527,11 @@ impl ProducerStates {
     /// epoch.
     pub fn last_write(&self, id: ProducerId) -> Option<(ProducerEpoch, Option<Offset>)> {
         let producer = &self.committed.get(&id)?.state;
-        Some((
-            producer.epoch,
-            producer.recent_batches.back().map(|b| b.last_offset),
-        ))
+        let last_offset = producer
+            .recent_batches
+            .back()
+            .map(|batch| batch.last_offset);
+        Some((producer.epoch, last_offset))
     }
 
     /// Returns the number of producers in the committed state.
@@ -509,29 +545,12 @@ impl ProducerStates {
 
     /// Returns the committed state of a producer.
     pub fn get(&self, id: ProducerId) -> Option<ProducerInfo> {
-        self.committed
-            .get(&id)
-            .map(|entry| producer_info(id, entry))
+        self.committed.get(&id).map(|entry| entry.to_info(id))
     }
 
     /// Returns the committed state of all producers, ordered by id.
     pub fn list(&self) -> impl Iterator<Item = ProducerInfo> + '_ {
-        self.committed
-            .iter()
-            .map(|(id, entry)| producer_info(*id, entry))
-    }
-}
-
-/// Summarizes a committed producer for DescribeProducers.
-fn producer_info(producer: ProducerId, entry: &CommittedProducer) -> ProducerInfo {
-    let state = &entry.state;
-    ProducerInfo {
-        producer,
-        epoch: state.epoch,
-        last_sequence: state.last_sequence().unwrap_or(-1),
-        last_timestamp: entry.last_timestamp,
-        coordinator_epoch: state.coordinator_epoch,
-        transaction_start: state.transaction_start,
+        self.committed.iter().map(|(id, entry)| entry.to_info(*id))
     }
 }
 

@@ -66,10 +66,12 @@ impl RoleState {
         self.offset = self.offset.min(end);
         self.promotion_offset = self.promotion_offset.map(|offset| offset.min(end));
 
-        if self.producers_from.take_if(|from| *from > end).is_some()
-            && self.role != MirrorRole::Mirror
-        {
-            self.role = MirrorRole::Promoting;
+        let is_promotion_lost = self.producers_from.is_some_and(|from| from > end);
+        if is_promotion_lost {
+            self.producers_from = None;
+            if self.role != MirrorRole::Mirror {
+                self.role = MirrorRole::Promoting;
+            }
         }
 
         self

@@ -18,7 +18,8 @@ pub(crate) fn after_entry(
     };
 
     let topic_start = state.topic_start().max(entry.topic_start());
-    if entry.uploaded_end() >= local_start.min(state.uploaded_end()) {
+    let is_replay = entry.uploaded_end() < local_start.min(state.uploaded_end());
+    if !is_replay {
         *state = entry.clone();
     }
 
@@ -37,5 +38,9 @@ pub(crate) fn truncated(mut state: Box<TierState>, end: Offset) -> Option<Box<Ti
     }
 
     state.cut(end);
-    (state.origin() <= end).then_some(state)
+    if state.origin() > end {
+        return None;
+    }
+
+    Some(state)
 }
