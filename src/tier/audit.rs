@@ -109,9 +109,9 @@ impl StoredPartition<'_> {
         report: &mut AuditReport,
     ) -> Result<()> {
         let offsets = row.start..row.end;
-        let mut known = known.iter().filter(|lost| lost.overlaps(&offsets));
-        let was_lost = known.clone().next().is_some();
-        let was_corrupt = known.any(|lost| lost.error.kind == ErrorKind::Corrupt);
+        let mut overlapping = known.iter().filter(|lost| lost.overlaps(&offsets));
+        let was_lost = overlapping.clone().next().is_some();
+        let was_corrupt = overlapping.any(|lost| lost.error.kind == ErrorKind::Corrupt);
         let reads_blocks = was_corrupt || depth == AuditDepth::EveryByte;
         let trusts_listing = !was_lost && depth == AuditDepth::Listing;
 
@@ -127,12 +127,13 @@ impl StoredPartition<'_> {
 
         match footer {
             Ok(footer) if reads_blocks => {
-                let visit = |block| {
-                    if let Err(lost) = block {
-                        report.add_loss(lost);
-                    }
-                };
-                footer.read_blocks(self.bucket, row, visit).await?;
+                footer
+                    .read_blocks(self.bucket, row, |block| {
+                        if let Err(lost) = block {
+                            report.add_loss(lost);
+                        }
+                    })
+                    .await?;
             }
             Ok(_) => {}
             Err(error) if error.is_object_lost() => report.add_loss(LostRange { offsets, error }),

@@ -121,9 +121,9 @@ impl DataObjectBuilder {
             let (header, batch) = self.next_batch(&batches[added_bytes..])?;
             let object_bytes = self.bytes() + u64::from(header.batch_bytes);
 
-            if header.is_filler()
-                && !(self.kind == ObjectKind::Patch && loss_start(&header).is_some())
-            {
+            // Only a patch stores a filler, to show where its loss begins.
+            let marks_loss = self.kind == ObjectKind::Patch && loss_start(&header).is_some();
+            if header.is_filler() && !marks_loss {
                 self.advance_past(&header);
                 self.add_part(batches.slice(..added_bytes));
                 batches = batches.slice(added_bytes + batch.len()..);
@@ -188,23 +188,24 @@ impl DataObjectBuilder {
 
     /// Returns the first batch of `bytes`, which must continue the object.
     fn next_batch<'a>(&self, bytes: &'a [u8]) -> Result<(BatchHeader, &'a [u8])> {
+        // The object's start may lie inside its first batch.
         let base_offset_min = if self.is_empty() { Offset(0) } else { self.end };
-        match corelog_record::iter_batches(bytes).next() {
-            Some(Ok((header, batch)))
-                if header.base_offset >= base_offset_min && header.next_offset() > self.end =>
-            {
-                Ok((header, batch))
-            }
-            _ => {
-                let message = format!("the local batch at offset {} is corrupt", self.end);
-                Err(Error::new(ErrorKind::Corrupt, message))
-            }
+        if let Some(Ok((header, batch))) = corelog_record::iter_batches(bytes).next()
+            && header.base_offset >= base_offset_min
+            && header.next_offset() > self.end
+        {
+            return Ok((header, batch));
         }
+
+        let message = format!("the local batch at offset {} is corrupt", self.end);
+        Err(Error::new(ErrorKind::Corrupt, message))
     }
 
     /// Extends the offsets and the epochs to the end of a batch.
     fn advance_past(&mut self, header: &BatchHeader) {
-        if self.epochs.last().map(|last| last.epoch) != Some(header.leader_epoch) {
+        let last_epoch = self.epochs.last().map(|last| last.epoch);
+        if last_epoch != Some(header.leader_epoch) {
+            // The epoch may have changed anywhere in the offsets that have no batch.
             if header.base_offset > self.end {
                 self.epochs.push(EpochStart {
                     epoch: LeaderEpoch::UNKNOWN,
@@ -249,10 +250,11 @@ impl DataObjectBuilder {
             return;
         }
 
+        // The part ends with the last block, but may begin inside an older one. So go backwards.
         let mut unsummed = &part[..];
         for block in self.blocks.iter_mut().rev() {
-            let (older, own) =
-                unsummed.split_at(unsummed.len().saturating_sub(block.bytes as usize));
+            let block_start = unsummed.len().saturating_sub(block.bytes as usize);
+            let (older, own) = unsummed.split_at(block_start);
             block.crc = crc32c_append(block.crc, own);
             if older.is_empty() {
                 break;

@@ -18,7 +18,11 @@ impl FieldReader<'_> {
     }
 
     pub(crate) fn bool(&mut self) -> Option<bool> {
-        self.u8().filter(|byte| *byte <= 1).map(|byte| byte == 1)
+        match self.u8()? {
+            0 => Some(false),
+            1 => Some(true),
+            _ => None,
+        }
     }
 
     pub(crate) fn u32(&mut self) -> Option<u32> {

@@ -58,12 +58,15 @@ pub(crate) fn parse_footer<T>(
         }
     };
 
-    let row = read_own_row(&mut input, prefix)
-        .filter(|row| row.name == name && !row.is_cut())
-        .ok_or_else(|| corrupt("it was stored under another key"))?;
-    read_content(format, row, &mut input)
-        .filter(|_| input.is_at_end())
-        .ok_or_else(|| corrupt("its footer is malformed"))
+    let row = match read_own_row(&mut input, prefix) {
+        Some(row) if row.name == name && !row.is_cut() => row,
+        _ => return Err(corrupt("it was stored under another key")),
+    };
+
+    match read_content(format, row, &mut input) {
+        Some(content) if input.is_at_end() => Ok(content),
+        _ => Err(corrupt("its footer is malformed")),
+    }
 }
 
 /// Downloads the end of an object, with all of its footer.
@@ -101,9 +104,14 @@ pub(crate) fn has_intact_footer(tail: &[u8]) -> bool {
 fn verified_fields(tail: &[u8]) -> Option<FieldReader<'_>> {
     let length = usize::try_from(footer_bytes(tail)?).ok()?;
     let footer = tail.get(tail.len().checked_sub(length)?..)?;
+
     let (covered, crc) = footer.split_last_chunk()?;
+    if crc32c(covered) != u32::from_le_bytes(*crc) {
+        return None;
+    }
+
     let (fields, _) = footer.split_last_chunk::<TRAILER_BYTES>()?;
-    (crc32c(covered) == u32::from_le_bytes(*crc)).then_some(FieldReader(fields))
+    Some(FieldReader(fields))
 }
 
 /// Reads the object's partition, which must be `expected`, and returns its row.
@@ -112,5 +120,9 @@ fn read_own_row(input: &mut FieldReader<'_>, expected: PartitionPrefix) -> Optio
         topic_id: TopicId(input.array()?),
         partition: PartitionIndex(input.i32()?),
     };
-    ObjectRow::read(input).filter(|_| prefix == expected)
+    if prefix != expected {
+        return None;
+    }
+
+    ObjectRow::read(input)
 }

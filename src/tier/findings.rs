@@ -38,7 +38,11 @@ impl LostRange {
 
     /// Returns the part of this loss within `bounds`, if there is one.
     pub fn within(&self, bounds: &Range<Offset>) -> Option<Self> {
-        self.overlaps(bounds).then(|| Self {
+        if !self.overlaps(bounds) {
+            return None;
+        }
+
+        Some(Self {
             offsets: self.offsets.start.max(bounds.start)..self.offsets.end.min(bounds.end),
             error: self.error.clone(),
         })
@@ -70,12 +74,17 @@ impl BucketFindings {
 
     /// Drops the losses and the patches from `end` on.
     pub(crate) fn cut(&mut self, end: Offset) {
-        self.losses = Vec::from_iter(
-            self.losses
-                .iter()
-                .filter_map(|lost| lost.within(&(Offset(0)..end))),
-        );
-        self.patches = Vec::from_iter(self.patches.iter().filter_map(|patch| patch.cut_at(end)));
+        let kept = Offset(0)..end;
+        self.losses = self
+            .losses
+            .iter()
+            .filter_map(|lost| lost.within(&kept))
+            .collect();
+        self.patches = self
+            .patches
+            .iter()
+            .filter_map(|patch| patch.cut_at(end))
+            .collect();
     }
 
     /// Writes nothing if there are no findings, so that version 0.4.0 reads the state.
@@ -108,8 +117,15 @@ impl BucketFindings {
             patches: read_rows(input)?,
         };
 
-        let is_patch = |row: &ObjectRow| row.name.kind == ObjectKind::Patch;
-        let is_valid = findings != Self::default() && findings.patches.iter().all(is_patch);
-        is_valid.then_some(findings)
+        // Empty findings are encoded as no bytes at all.
+        let has_only_patches = findings
+            .patches
+            .iter()
+            .all(|row| row.name.kind == ObjectKind::Patch);
+        if findings == Self::default() || !has_only_patches {
+            return None;
+        }
+
+        Some(findings)
     }
 }

@@ -98,7 +98,11 @@ impl DataFooter {
     /// Returns the index of the block that has `offset`, or else the next batch after it.
     pub fn block_at(&self, offset: Offset) -> Option<usize> {
         let index = self.blocks.partition_point(|block| block.end <= offset);
-        (index < self.blocks.len()).then_some(index)
+        if index == self.blocks.len() {
+            return None;
+        }
+
+        Some(index)
     }
 
     /// Returns the index of the first block that ends above `from`, and has a timestamp of at
@@ -121,29 +125,29 @@ impl DataFooter {
         downloaded: &[u8],
     ) -> Result<Range<usize>> {
         let to_index = |absolute: u64| usize::try_from(absolute.checked_sub(position)?).ok();
-        let bounds = to_index(block.position).zip(to_index(block.positions().end));
-        match bounds {
-            Some((start, end)) if downloaded.get(start..end).map(crc32c) == Some(block.crc) => {
-                Ok(start..end)
-            }
-            _ => {
-                let cause = format!(
-                    "the batches from offset {} fail their checksum",
-                    block.start
-                );
-                Err(corrupt_object(self.prefix, self.row.name, &cause))
-            }
+        if let Some(start) = to_index(block.position)
+            && let Some(end) = to_index(block.positions().end)
+            && let Some(batches) = downloaded.get(start..end)
+            && crc32c(batches) == block.crc
+        {
+            return Ok(start..end);
         }
+
+        let cause = format!(
+            "the batches from offset {} fail their checksum",
+            block.start
+        );
+        Err(corrupt_object(self.prefix, self.row.name, &cause))
     }
 
     /// Returns the leader epoch in which `offset` was written, if the object shows it.
     pub fn epoch_at(&self, offset: Offset) -> Option<LeaderEpoch> {
-        let epoch = self
-            .epochs
-            .iter()
-            .rfind(|epoch| epoch.start <= offset)?
-            .epoch;
-        (offset < self.row.end && epoch != LeaderEpoch::UNKNOWN).then_some(epoch)
+        let found = self.epochs.iter().rfind(|epoch| epoch.start <= offset)?;
+        if offset >= self.row.end || found.epoch == LeaderEpoch::UNKNOWN {
+            return None;
+        }
+
+        Some(found.epoch)
     }
 
     /// Returns the rows of the partition up to this object, which is the last of them.

@@ -19,9 +19,19 @@ impl DataFooter {
     /// `Corrupt`, or `Misconfigured` for the format of a later release.
     pub fn parse(prefix: PartitionPrefix, name: ObjectName, tail: &[u8]) -> Result<Self> {
         parse_footer(prefix, name, tail, |format, row, input| {
-            let footer = Self {
+            if row.is_index() {
+                return None;
+            }
+
+            let may_have_transactions = match format {
+                // The older layout lacks this flag.
+                FooterFormat::Unchecked => true,
+                FooterFormat::Checked => input.bool()?,
+            };
+
+            Some(Self {
                 format,
-                may_have_transactions: format == FooterFormat::Unchecked || input.bool()?,
+                may_have_transactions,
                 prefix,
                 row,
                 blocks: read_blocks(input, &row)?,
@@ -29,8 +39,7 @@ impl DataFooter {
                 epochs: input.list(read_epoch_start)?,
                 topic: read_topic_summary(input)?,
                 state: TierState::read(input)?,
-            };
-            (!row.is_index()).then_some(footer)
+            })
         })
     }
 
@@ -87,12 +96,20 @@ fn read_blocks(input: &mut FieldReader<'_>, row: &ObjectRow) -> Option<Vec<DataB
             timestamp_max: input.timestamp()?,
             crc: input.u32()?,
         };
+        if block.bytes == 0 || block.start >= block.end || block.end > row.end {
+            return None;
+        }
+
         position = block.positions().end;
-        (block.bytes > 0 && block.start < block.end && block.end <= row.end).then_some(block)
+        Some(block)
     })?;
 
     let is_ascending = blocks.is_sorted_by(|older, newer| older.end <= newer.start);
-    (is_ascending && position == row.bytes).then_some(blocks)
+    if !is_ascending || position != row.bytes {
+        return None;
+    }
+
+    Some(blocks)
 }
 
 fn read_aborted_span(input: &mut FieldReader<'_>) -> Option<AbortedSpan> {

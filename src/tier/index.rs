@@ -76,11 +76,12 @@ impl IndexObject {
     pub fn parse(prefix: PartitionPrefix, name: ObjectName, bytes: &[u8]) -> Result<Self> {
         parse_footer(prefix, name, bytes, |_, row, input| {
             let rows = read_rows(input)?;
-            (summarize_rows(&rows, name.epoch, name.random)? == row).then_some(Self {
-                prefix,
-                row,
-                rows,
-            })
+            let summary = summarize_rows(&rows, name.epoch, name.random)?;
+            if summary != row {
+                return None;
+            }
+
+            Some(Self { prefix, row, rows })
         })
     }
 }
@@ -102,7 +103,11 @@ pub async fn read_index(
 fn summarize_rows(rows: &[ObjectRow], epoch: LeaderEpoch, random: u64) -> Option<ObjectRow> {
     let first = rows.first()?;
     let end = rows.last()?.end;
-    let summary = ObjectRow {
+    if rows.iter().any(|row| row.level != first.level) {
+        return None;
+    }
+
+    Some(ObjectRow {
         name: ObjectName {
             next: end,
             epoch,
@@ -115,8 +120,5 @@ fn summarize_rows(rows: &[ObjectRow], epoch: LeaderEpoch, random: u64) -> Option
         timestamp_max: rows.iter().map(|row| row.timestamp_max).max()?,
         retention_time: rows.iter().map(|row| row.retention_time).max()?,
         level: first.level + 1,
-    };
-    rows.iter()
-        .all(|row| row.level == first.level)
-        .then_some(summary)
+    })
 }

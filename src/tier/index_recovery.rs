@@ -77,8 +77,11 @@ impl IndexRecovery<'_> {
         }
 
         let index = IndexObject::new(self.prefix, rows, name.epoch, name.random);
-        let fits = index.row.within(self.lost.start..self.lost.end) == Some(self.lost);
-        Ok(fits.then_some(index))
+        if index.row.within(self.lost.start..self.lost.end) != Some(self.lost) {
+            return Ok(None);
+        }
+
+        Ok(Some(index))
     }
 
     /// Returns the row of the index object that has exactly these rows. It may be lost too.
@@ -108,7 +111,11 @@ impl IndexRecovery<'_> {
         };
         let bounds = bound(LeaderEpoch(0), 0)..=bound(self.lost.name.epoch, u64::MAX);
 
-        let names = self.listing.range(bounds).rev().map(|(name, _)| *name);
-        names.filter(|name| name.kind == kind).collect()
+        self.listing
+            .range(bounds)
+            .rev()
+            .map(|(name, _)| *name)
+            .filter(|name| name.kind == kind)
+            .collect()
     }
 }

@@ -77,12 +77,19 @@ impl PartitionPrefix {
             topic_id: topic_id.parse().ok()?,
             partition: PartitionIndex(partition.parse().ok()?),
         };
-        (prefix.partition.0 >= 0 && prefix.directory() == directory).then_some(prefix)
+
+        // Formatting it again refuses other spellings, such as leading zeros.
+        if prefix.partition.0 < 0 || prefix.directory() != directory {
+            return None;
+        }
+
+        Some(prefix)
     }
 
     /// Returns the name in `key`, if that is the key of one of this partition's objects.
     pub fn parse_key(&self, key: &str) -> Option<ObjectName> {
-        parse_object_key(key).and_then(|(prefix, name)| (prefix == *self).then_some(name))
+        let (prefix, name) = parse_object_key(key)?;
+        if prefix == *self { Some(name) } else { None }
     }
 }
 
@@ -104,7 +111,13 @@ pub fn parse_object_key(key: &str) -> Option<(PartitionPrefix, ObjectName)> {
         random: u64::from_str_radix(fields.next()?, 16).ok()?,
         kind,
     };
-    (name.to_string() == text).then_some((prefix, name))
+
+    // Formatting it again refuses other spellings, further fields and unknown suffixes.
+    if name.to_string() != text {
+        return None;
+    }
+
+    Some((prefix, name))
 }
 
 /// Returns `TOPIC_ID/`, the directory of all objects of a topic.
@@ -115,7 +128,8 @@ pub fn topic_directory(topic_id: TopicId) -> String {
 /// Parses `TOPIC_ID/`.
 pub fn parse_topic_directory(directory: &str) -> Option<TopicId> {
     let topic_id = directory.strip_suffix('/')?.parse().ok()?;
-    (topic_directory(topic_id) == directory).then_some(topic_id)
+    let is_canonical = topic_directory(topic_id) == directory;
+    if is_canonical { Some(topic_id) } else { None }
 }
 
 /// Returns the key of the empty object that stores an owner token.
@@ -126,5 +140,6 @@ pub fn owner_key(token: u64) -> String {
 /// Returns the owner token that `key` stores, if it is such a key.
 pub fn parse_owner_key(key: &str) -> Option<u64> {
     let token = u64::from_str_radix(key.strip_prefix(OWNER_DIRECTORY)?, 16).ok()?;
-    (owner_key(token) == key).then_some(token)
+    let is_canonical = owner_key(token) == key;
+    if is_canonical { Some(token) } else { None }
 }

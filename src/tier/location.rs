@@ -30,22 +30,27 @@ pub fn parse_location(
 ) -> Result<BucketLocation> {
     let (bucket, prefix) = split_bucket_url(url.trim())?;
 
-    let region = region.map(str::trim);
-    let region = region.or(endpoint.map(|_| DEFAULT_REGION)).ok_or_else(|| {
-        invalid_location("Amazon S3 needs the bucket's region, such as `--region eu-west-1`; another server needs `--endpoint`")
-    })?;
+    let region = match region {
+        Some(region) => region.trim(),
+        None if endpoint.is_some() => DEFAULT_REGION,
+        None => {
+            return Err(invalid_location(
+                "Amazon S3 needs the bucket's region, such as `--region eu-west-1`; another server needs `--endpoint`",
+            ));
+        }
+    };
     if region.len() > LABEL_BYTES_MAX || !is_word(region, "-_") {
         return Err(invalid_location(
             "a region has letters, digits and hyphens, such as eu-west-1",
         ));
     }
 
-    // Amazon's wildcard certificate doesn't cover a bucket with a dot in its name.
-    let addressing = addressing.unwrap_or(if endpoint.is_some() || bucket.contains('.') {
-        BucketAddressing::Path
-    } else {
-        BucketAddressing::Virtual
-    });
+    let addressing = match addressing {
+        Some(addressing) => addressing,
+        // Amazon's wildcard certificate doesn't cover a bucket with a dot in its name.
+        None if endpoint.is_some() || bucket.contains('.') => BucketAddressing::Path,
+        None => BucketAddressing::Virtual,
+    };
     if bucket.contains(':') && (endpoint.is_none() || addressing == BucketAddressing::Virtual) {
         return Err(invalid_location(
             "a bucket of the form TENANT:BUCKET needs `--endpoint` and `--addressing path`",
@@ -65,11 +70,11 @@ pub fn parse_location(
 
 /// Returns the bucket and the prefix of `s3://BUCKET/PREFIX`.
 fn split_bucket_url(url: &str) -> Result<(&str, &str)> {
-    let path = url.strip_prefix("s3://").or(url.strip_prefix("S3://")).ok_or_else(|| {
-        invalid_location(
+    let Some(path) = url.strip_prefix("s3://").or(url.strip_prefix("S3://")) else {
+        return Err(invalid_location(
             "a location has the form s3://BUCKET/PREFIX; a server's URL belongs in `--endpoint`",
-        )
-    })?;
+        ));
+    };
     refuse_credentials(path)?;
 
     let path = path.trim_end_matches('/');
@@ -85,9 +90,11 @@ fn split_bucket_url(url: &str) -> Result<(&str, &str)> {
         ));
     }
 
-    let is_segment = |segment| is_word(segment, "-._=") && segment != "." && segment != "..";
-    if prefix.len() > PREFIX_BYTES_MAX || !(prefix.is_empty() || prefix.split('/').all(is_segment))
-    {
+    let has_valid_names = prefix.is_empty()
+        || prefix
+            .split('/')
+            .all(|name| is_word(name, "-._=") && name != "." && name != "..");
+    if prefix.len() > PREFIX_BYTES_MAX || !has_valid_names {
         return Err(invalid_location(
             "a prefix has at most 512 characters: names of letters, digits and `-._=`, with one slash between them",
         ));
@@ -123,17 +130,12 @@ fn parse_endpoint(url: &str, addressing: BucketAddressing) -> Result<String> {
         .or(url.strip_prefix("http://"))
         .ok_or_else(malformed)?;
 
-    let is_port = |text: &str| is_word(text, "") && text.parse::<u16>().is_ok_and(|port| port > 0);
     let host = match authority.rsplit_once(':') {
         Some((host, port)) if is_port(port) => host,
         _ => authority,
     };
 
-    let bracketed = host
-        .strip_prefix('[')
-        .and_then(|rest| rest.strip_suffix(']'));
-    let is_address = host.parse::<Ipv4Addr>().is_ok()
-        || bracketed.is_some_and(|text| text.parse::<Ipv6Addr>().is_ok());
+    let is_address = is_ip_address(host);
     if host.len() > HOST_BYTES_MAX || !(is_address || is_word(host, "-._")) {
         return Err(malformed());
     }
@@ -144,6 +146,22 @@ fn parse_endpoint(url: &str, addressing: BucketAddressing) -> Result<String> {
     }
 
     Ok(url)
+}
+
+/// Returns whether `text` is a port from 1 to 65535, without a sign.
+fn is_port(text: &str) -> bool {
+    is_word(text, "") && text.parse::<u16>().is_ok_and(|port| port > 0)
+}
+
+/// Returns whether `host` is an IPv4 address, or an IPv6 address in brackets.
+fn is_ip_address(host: &str) -> bool {
+    if let Some(rest) = host.strip_prefix('[')
+        && let Some(address) = rest.strip_suffix(']')
+    {
+        return address.parse::<Ipv6Addr>().is_ok();
+    }
+
+    host.parse::<Ipv4Addr>().is_ok()
 }
 
 /// Refuses a URL with a user or a query, because a location is stored and printed.

@@ -16,11 +16,8 @@ pub fn loss_start(header: &BatchHeader) -> Option<Offset> {
         return None;
     }
 
-    Some(
-        header
-            .base_offset
-            .plus((header.base_sequence - START_SEQUENCE).into()),
-    )
+    let distance = i64::from(START_SEQUENCE - header.base_sequence);
+    Some(header.base_offset.plus(-distance))
 }
 
 /// Makes a filler or a marker the batch at `base` of the loss that begins at `start`.

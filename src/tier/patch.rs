@@ -124,11 +124,12 @@ impl StoredPartition<'_> {
         let is_near = row.end >= planner.wanted.start;
         let error = match read_footer(self.bucket, self.prefix, row.name).await {
             Ok(footer) if is_near || footer.may_have_transactions => {
-                let visit = |block: std::result::Result<Bytes, _>| match block {
-                    Ok(batches) => planner.observe_block(&batches, row, &footer),
-                    Err(lost) => planner.lose(&lost),
-                };
-                return footer.read_blocks(self.bucket, row, visit).await;
+                return footer
+                    .read_blocks(self.bucket, row, |block| match block {
+                        Ok(batches) => planner.observe_block(&batches, row, &footer),
+                        Err(lost) => planner.lose(&lost),
+                    })
+                    .await;
             }
             Ok(_) => return Ok(()),
             Err(error) if error.is_object_lost() => error,
@@ -158,10 +159,10 @@ impl StoredPartition<'_> {
             }
         }
 
-        Ok(self
-            .listing
-            .contains_key(&original.name)
-            .then_some(original))
+        if !self.listing.contains_key(&original.name) {
+            return Ok(None);
+        }
+        Ok(Some(original))
     }
 
     /// Downloads an object whose footer is corrupt. Returns no bytes if it is another object.
@@ -189,8 +190,9 @@ impl PatchPlanner {
 
             if let Some(open) = self.open.get_mut(&header.producer_id) {
                 let offsets = header.base_offset..header.next_offset();
-                let mut aborted = footer.aborted.iter();
-                let is_aborted = aborted
+                let is_aborted = footer
+                    .aborted
+                    .iter()
                     .any(|span| span.producer == header.producer_id && span.overlaps(&offsets));
                 open.is_committed = Some(!is_aborted);
             }
@@ -206,7 +208,10 @@ impl PatchPlanner {
         if header.attributes.is_control() {
             let marker = EndMarker::parse(header, batch).ok()??;
             let open = self.open.remove(&producer)?;
-            return (!marker.committed).then_some(open.span(producer, header.base_offset));
+            if marker.committed {
+                return None;
+            }
+            return Some(open.span(producer, header.base_offset));
         }
 
         if header.attributes.is_transactional() {
@@ -222,19 +227,23 @@ impl PatchPlanner {
 
     /// Adds a patch with the leading intact batches of an object. Returns the offset after them.
     fn save_batches(&mut self, object: &Bytes, row: &ObjectRow, key: &str) -> Result<Offset> {
-        let is_intact = |(header, batch): &(BatchHeader, &[u8])| {
-            header.next_offset() <= row.name.next && verify_batch(batch).is_ok()
-        };
         let mut builder = DataObjectBuilder::for_patch(row.start);
         let mut aborted = Vec::new();
-        for (header, batch) in iter_batches(object).flatten().take_while(is_intact) {
-            if header.next_offset() > row.start && header.base_offset < row.end {
-                builder.push(object.slice_ref(batch)).map_err(|_| {
-                    let message =
-                        format!("the batches of object {key} are out of order: delete it");
-                    Error::new(ErrorKind::Corrupt, message)
-                })?;
-                aborted.extend(self.observe_batch(&header, batch));
+        for (header, batch) in iter_batches(object).flatten() {
+            let is_intact = header.next_offset() <= row.name.next && verify_batch(batch).is_ok();
+            if !is_intact {
+                break;
+            }
+            if header.next_offset() <= row.start || header.base_offset >= row.end {
+                continue;
+            }
+
+            builder.push(object.slice_ref(batch)).map_err(|_| {
+                let message = format!("the batches of object {key} are out of order: delete it");
+                Error::new(ErrorKind::Corrupt, message)
+            })?;
+            if let Some(span) = self.observe_batch(&header, batch) {
+                aborted.push(span);
             }
         }
         if builder.is_empty() {
@@ -285,7 +294,11 @@ impl PatchPlanner {
         }
 
         if lost.offsets.end > self.wanted.end {
-            return self.refuse(format!("the loss at offset {} reaches further: give up all of it, as 'corelog tier verify' shows it", lost.offsets.start));
+            return self.refuse(format!(
+                "the loss at offset {} reaches further: give up all of it, as \
+                 'corelog tier verify' shows it",
+                lost.offsets.start
+            ));
         }
         if lost.offsets.start < self.wanted.start {
             return self.refuse(format!(
@@ -296,8 +309,10 @@ impl PatchPlanner {
         }
 
         // No batch lies between the two, because it would have ended the pending loss.
-        let end = lost.offsets.end;
-        self.pending.get_or_insert(lost).offsets.end = end;
+        match &mut self.pending {
+            Some(pending) => pending.offsets.end = lost.offsets.end,
+            None => self.pending = Some(lost),
+        }
     }
 
     /// Adds the patch with the markers and the filler of the pending loss, if there is one.

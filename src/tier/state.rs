@@ -4,7 +4,7 @@ use bytes::{BufMut, Bytes};
 use corelog_base::Offset;
 
 use crate::codec::FieldReader;
-use crate::row::{put_rows, read_rows, sum_retained_bytes};
+use crate::row::{are_in_order, put_rows, read_rows, sum_retained_bytes};
 use crate::{
     BucketFindings, IndexObject, LostRange, ObjectRow, ROWS_PER_INDEX, apply_patches, row_at,
 };
@@ -101,7 +101,11 @@ impl TierState {
 
     /// Returns the row that contains `offset`, unless that lies below the topic start.
     pub fn row_at(&self, offset: Offset) -> Option<&ObjectRow> {
-        row_at(&self.rows, offset).filter(|_| offset >= self.topic_start)
+        if offset < self.topic_start {
+            return None;
+        }
+
+        row_at(&self.rows, offset)
     }
 
     /// Returns the size of all rows that aren't cut. The first row counts in full.
@@ -162,6 +166,7 @@ impl TierState {
         }
 
         self.rows.splice(first..first + replaced.len(), [index.row]);
+        self.debug_assert_invariants();
         Ok(())
     }
 
@@ -171,6 +176,8 @@ impl TierState {
         self.uploaded_end = self.uploaded_end.max(start);
         self.rows.retain(|row| row.end > start);
         self.findings.trim(start);
+
+        self.debug_assert_invariants();
     }
 
     /// Raises the origin to at least `origin`, but not above the topic start.
@@ -187,11 +194,17 @@ impl TierState {
     /// further keeps its key, and gets a shorter range.
     pub fn cut(&mut self, end: Offset) {
         self.uploaded_end = end.clamp(self.topic_start, self.uploaded_end);
-        let kept = self.rows.iter().filter_map(|row| row.cut_at(end));
-        self.rows = kept.filter(|row| row.end > self.topic_start).collect();
+        self.rows = self
+            .rows
+            .iter()
+            .filter_map(|row| row.cut_at(end))
+            .filter(|row| row.end > self.topic_start)
+            .collect();
 
         self.findings.cut(end);
         self.findings.trim(self.topic_start);
+
+        self.debug_assert_invariants();
     }
 
     /// Drops all rows, and sets the topic start and the uploaded end to the local start.
@@ -211,7 +224,8 @@ impl TierState {
     /// invariant.
     pub fn parse(bytes: &[u8]) -> Option<Self> {
         let mut input = FieldReader(bytes);
-        Self::read(&mut input).filter(|_| input.is_at_end())
+        let state = Self::read(&mut input)?;
+        if input.is_at_end() { Some(state) } else { None }
     }
 
     pub(crate) fn encode_into(&self, out: &mut Vec<u8>) {
@@ -231,11 +245,30 @@ impl TierState {
             findings: BucketFindings::read(input)?,
         };
 
-        let is_within =
-            |row: &ObjectRow| state.topic_start < row.end && row.end <= state.uploaded_end;
-        let is_valid = (state.origin..=state.uploaded_end).contains(&state.topic_start)
-            && state.rows.len() <= STATE_ROWS_MAX
-            && state.rows.iter().all(is_within);
-        is_valid.then_some(state)
+        if !state.has_valid_bounds() || state.rows.len() > STATE_ROWS_MAX {
+            return None;
+        }
+        Some(state)
+    }
+
+    /// Returns whether origin, topic start and uploaded end are in this order, and each row ends
+    /// between the last two.
+    fn has_valid_bounds(&self) -> bool {
+        let are_rows_within = self
+            .rows
+            .iter()
+            .all(|row| self.topic_start < row.end && row.end <= self.uploaded_end);
+        self.origin <= self.topic_start && self.topic_start <= self.uploaded_end && are_rows_within
+    }
+
+    fn debug_assert_invariants(&self) {
+        debug_assert!(
+            self.has_valid_bounds(),
+            "origin <= topic start < each row's end <= uploaded end: {self:?}"
+        );
+        debug_assert!(
+            are_in_order(&self.rows),
+            "the rows ascend, and their levels never rise: {self:?}"
+        );
     }
 }

@@ -73,17 +73,23 @@ impl DataRowWalk {
 
             if row.end <= self.remaining.start {
                 self.pending.pop();
-            } else if row.start > self.remaining.start {
+                continue;
+            }
+            if row.start > self.remaining.start {
                 return Ok(Some(self.pass_gap(row.start)));
-            } else if !row.is_index() {
+            }
+            if !row.is_index() {
                 self.advance_to(row.end);
                 return Ok(Some(WalkStep::Data(row)));
-            } else if let Err(error) = self.descend(bucket, listing, row).await {
-                if !error.is_object_lost() {
-                    return Err(error);
+            }
+
+            match self.descend(bucket, listing, row).await {
+                Ok(()) => {}
+                Err(error) if error.is_object_lost() => {
+                    let offsets = self.advance_to(row.end);
+                    return Ok(Some(WalkStep::Lost { offsets, error }));
                 }
-                let offsets = self.advance_to(row.end);
-                return Ok(Some(WalkStep::Lost { offsets, error }));
+                Err(error) => return Err(error),
             }
         }
 
