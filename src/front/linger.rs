@@ -26,10 +26,12 @@ pub async fn linger(broker: &Broker, listeners: &[ClientListener]) {
     if !nodes.into_iter().any(is_reachable_peer) {
         return;
     }
+
     let rt = broker.runtime();
     let deadline = rt.now() + LINGER_MAX;
     let counters = || listeners.iter().map(ClientListener::counters);
     let requests = || counters().map(|counts| counts.requests).sum::<u64>();
+
     while rt.now() < deadline && counters().any(|counts| counts.connections_open > 0) {
         let requests_before = requests();
         rt.sleep(QUIET_PERIOD).await;

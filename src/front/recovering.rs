@@ -87,9 +87,11 @@ async fn read_frame<A: RecoveryResponder>(
     let mut frame = Vec::new();
     read_until_length(stream, &mut frame, A::PREFIX_BYTES).await?;
     let bytes = responder.frame_bytes(&frame);
+
     let Some(bytes) = bytes.filter(|n| *n >= A::PREFIX_BYTES) else {
         return Ok(None);
     };
+
     read_until_length(stream, &mut frame, bytes).await?;
     Ok(Some(frame))
 }

@@ -143,6 +143,7 @@ impl AccessControl {
                 ..client.audit_line(now, AuditEvent::Access)
             });
         }
+
         decision.is_allowed()
     }
 
@@ -200,6 +201,7 @@ impl AccessControl {
         if !decision.is_allowed() {
             REQUESTS_DENIED.add(action.operation.name(), 1.0);
         }
+
         self.audit().try_record(|| AuditLine {
             operation: Some(action.operation.name()),
             resource_type: Some(action.resource_type.name()),
@@ -285,9 +287,11 @@ mod tests {
             assert_eq!(is_allowed, access.allows(&image, &client, read, topic, "t"));
             is_allowed
         };
+
         assert!(check(&access, "root", false) && check(&access, "other", true));
         assert!(!check(&access, "other", false) && !check(&access, "Root", false));
         assert!(check(&AccessControl::default(), "other", false));
+
         let lines = reader.take_lines();
         let rules: Vec<_> = lines.iter().map(|line| line["rule"].as_str()).collect();
         assert_eq!(rules, [Some("super user"), Some("node key"), None, None]);

@@ -20,12 +20,15 @@ pub fn report_audit_losses(broker: &Broker, access: &AccessControl) {
     let rt = broker.runtime();
     let broker = broker.clone();
     let access = access.clone();
+
     rt.spawn(async move {
         let rt = broker.runtime();
 let mut dropped_before = 0;
 let mut warn_until = Monotonic::default();
+
         loop {
             rt.sleep(CHECK_INTERVAL).await;
+
             let dropped = access.audit().dropped_lines();
             if dropped > std::mem::replace(&mut dropped_before, dropped) {
                 warn_until = rt.now() + WARNING_DURATION;
@@ -36,6 +39,7 @@ let mut warn_until = Monotonic::default();
                     format!("the audit log has dropped {dropped} lines since the node started: see its `dropped` events")
                 }),
             };
+
             broker.put_finding(LINES_DROPPED, FindingSubject::Node, warning.map(Finding::new));
         }
     });

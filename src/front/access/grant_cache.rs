@@ -55,11 +55,13 @@ impl GrantCache {
         if self.is_last_line_dropped {
             return;
         }
+
         if self.acl_revision != revision {
             self.acl_revision = revision;
             self.used_bytes = 0;
             self.allowed_by_name.clear();
         }
+
         let bytes = self.used_bytes + ENTRY_OVERHEAD_BYTES + action.name.len();
         match self.allowed_by_name.get_mut(action.name) {
             Some(bits) => *bits |= action_bit(action),
@@ -114,6 +116,7 @@ mod tests {
     fn a_grant_holds_for_its_type_operation_name_and_revision_only() {
         let mut grants = GrantCache::default();
         grants.insert(3, read_topic("t"));
+
         for &resource_type in ResourceType::ALL {
             for &operation in AclOperation::ALL {
                 let action = AclAction {
@@ -129,6 +132,7 @@ mod tests {
             }
         }
         assert!(!grants.contains(3, read_topic("u")) && !grants.contains(4, read_topic("t")));
+
         grants.insert(4, read_topic("u"));
         assert!(grants.contains(4, read_topic("u")) && !grants.contains(4, read_topic("t")));
     }
@@ -139,6 +143,7 @@ mod tests {
         for number in 0..10_000 {
             grants.insert(1, read_topic(&format!("topic-{number}")));
         }
+
         assert!(grants.used_bytes <= CACHE_BYTES_MAX && grants.allowed_by_name.len() > 3_000);
         assert!(
             grants.contains(1, read_topic("topic-0"))

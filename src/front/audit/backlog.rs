@@ -63,6 +63,7 @@ impl AuditBacklog {
         if self.summarizer.try_summarize(&line) {
             return EnqueueOutcome::Summed;
         }
+
         let class = LineClass::from_line(&line);
         let usage = &mut self.usage[class as usize];
         let principal_bytes = usage
@@ -77,9 +78,11 @@ impl AuditBacklog {
             self.record_loss(line.principal.filter(|_| !is_failed_login), 1);
             return EnqueueOutcome::Dropped;
         }
+
         let length_before = self.encoded.len();
         line.encode(&mut self.encoded);
         let bytes = self.encoded.len() - length_before;
+
         self.summarizer.record_written(&line, bytes);
         usage.bytes += bytes;
         usage

@@ -38,6 +38,7 @@ impl AuditFile {
     /// succeed again.
     pub(super) fn append(&mut self, lines: &[u8]) -> io::Result<()> {
         let result = self.try_append(lines);
+
         let path = self.path.display();
         match (&result, self.is_failing) {
             (Err(error), false) => tracing::error!(
@@ -46,6 +47,7 @@ impl AuditFile {
             (Ok(()), true) => tracing::info!("the audit log {path} can be written again"),
             _ => {}
         }
+
         self.is_failing = result.is_err();
         result
     }
@@ -60,15 +62,18 @@ impl AuditFile {
         if !fs::metadata(&self.path).is_ok_and(is_same_file) {
             self.file = open_private(&self.path)?;
         }
+
         // A symlink or a device, such as /dev/stdout, is never rotated.
         if !fs::symlink_metadata(&self.path)?.is_file() {
             return self.file.write_all(lines);
         }
+
         let mut length = self.file.metadata()?.len();
         if length > 0 && length + lines.len() as u64 > self.bytes_max {
             self.rotate()?;
             length = 0;
         }
+
         // A full disk may accept half a line. Truncate it, so that the next line doesn't continue
         // it.
         let written = self.file.write_all(lines);
@@ -84,6 +89,7 @@ impl AuditFile {
                 _ => {}
             }
         }
+
         fs::rename(&self.path, self.rotated_path(1))?;
         self.file = open_private(&self.path)?;
         Ok(())
@@ -110,6 +116,7 @@ fn open_private(path: &Path) -> io::Result<File> {
         .create(true)
         .mode(OWNER_ONLY_MODE)
         .open(path)?;
+
     let metadata = fs::symlink_metadata(path)?;
     if metadata.is_file() && metadata.mode() & GROUP_AND_OTHER_BITS != 0 {
         file.set_permissions(Permissions::from_mode(OWNER_ONLY_MODE))?;

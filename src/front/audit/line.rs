@@ -177,6 +177,7 @@ pub(crate) fn truncate_text(value: &str, bytes_max: usize) -> String {
         bytes += if byte < b' ' { JSON_ESCAPE_BYTES } else { 1 };
         bytes > bytes_max
     });
+
     match overflow_position {
         None => value.to_owned(),
         Some(end) => format!("{}…", &value[..value.floor_char_boundary(end)]),
@@ -190,6 +191,7 @@ fn serialize_rfc_3339<S: Serializer>(time: &TimestampMs, serializer: S) -> Resul
     let (year, month, day) = date_time.to_calendar_date();
     let month = u8::from(month);
     let (hour, minute, second, milli) = date_time.to_hms_milli();
+
     serializer.collect_str(&format_args!(
         "{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{milli:03}Z"
     ))

@@ -64,6 +64,7 @@ impl AuditLog {
         let file = AuditFile::open(path, bytes_max)?;
         // Export the metric from the start, before any line is dropped.
         AUDIT_LINES_DROPPED.add("", 0.0);
+
         let (audit, receiver) = Self::in_memory();
         let writer = std::thread::Builder::new().name("audit".into());
         writer.spawn(move || receiver.run_writer(file))?;
@@ -98,6 +99,7 @@ impl AuditLog {
         let Some((wake, state)) = &self.0 else {
             return EnqueueOutcome::Queued;
         };
+
         let line = build_line();
         let outcome = lock(state).backlog.enqueue(line);
         match outcome {
@@ -141,6 +143,7 @@ impl AuditReceiver {
         state.flush_waiters.clear();
         state.backlog.end_interval();
         let bytes = state.backlog.take_lines();
+
         let lines = serde_json::Deserializer::from_slice(&bytes).into_iter();
         lines
             .map(|line| line.expect("an audit line is valid JSON"))
@@ -156,6 +159,7 @@ impl AuditReceiver {
             let remaining = SUMMARY_INTERVAL.saturating_sub(interval_start.elapsed());
             is_disconnected =
                 self.wakeups.recv_timeout(remaining) == Err(RecvTimeoutError::Disconnected);
+
             // Take the waiters before the lines, so that a flush covers all lines queued before it.
             let flush_waiters = std::mem::take(&mut lock(&self.state).flush_waiters);
             if is_disconnected
@@ -165,8 +169,10 @@ impl AuditReceiver {
                 lock(&self.state).backlog.end_interval();
                 interval_start = Instant::now();
             }
+
             self.write_lines(&mut file);
             self.write_losses(&mut file);
+
             for waiter in flush_waiters {
                 file.flush();
                 let _ = waiter.send(());
@@ -186,6 +192,7 @@ impl AuditReceiver {
             let (lines, later) =
                 rest.split_at(end.map_or(rest.len(), |end| WRITE_CHUNK_BYTES + end + 1));
             rest = later;
+
             if self.append(file, lines).is_err() {
                 let count = lines.iter().filter(|byte| **byte == b'\n').count() as u64;
                 let mut state = lock(&self.state);

@@ -65,16 +65,19 @@ impl AuditSummarizer {
         let Some((kind, source)) = self.classify(line) else {
             return false;
         };
+
         let table = &mut self.0[kind as usize];
         let is_total_exceeded =
             kind == SummaryKind::FailedLogin && table.written_bytes >= FAILED_LOGINS_BYTES_MAX;
         // The summary gets only those fields of the line that identify its source.
         let principal = source.principal.as_ref().and(line.principal.as_ref());
         let address = source.address.and(line.address);
+
         let usage = table.by_source.entry(source).or_default();
         if !is_total_exceeded && usage.written_bytes < SOURCE_BYTES_MAX {
             return false;
         }
+
         let summary = usage.summary.get_or_insert_with(|| AuditLine {
             principal: principal.cloned(),
             address,
@@ -117,6 +120,7 @@ impl AuditSummarizer {
             (_, AuditVerdict::Refused) => (SummaryKind::Refusal, line.principal.clone(), None),
             (_, AuditVerdict::Allowed) => return None,
         };
+
         let source = LineSource { principal, address };
         let tracked = &self.0[kind as usize].by_source;
         if tracked.len() < SOURCES_MAX || tracked.contains_key(&source) {

@@ -61,6 +61,7 @@ impl ListenerBudget {
         let frames = total / 4 * 3;
         let streams = (total - frames) / 16;
         let work = (total - frames) / 4 - streams;
+
         Self {
             pools: Rc::new(MemoryPools {
                 frames: Credits::new(frames),
@@ -111,6 +112,7 @@ impl ListenerBudget {
             records,
             streams,
         } = &*self.pools;
+
         self.principal_shares.with(|shares| {
             let entry = shares.entry(principal).or_default();
             entry.upgrade().unwrap_or_else(|| {

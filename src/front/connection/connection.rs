@@ -120,9 +120,11 @@ impl ServerConnection {
         if timeout(&self.rt, DRAIN_TIMEOUT, flush).await.is_err() {
             tracing::warn!(peer = %self.stream.peer_addr(), "closed a connection whose responses were not sent within the drain timeout");
         }
+
         self.pipeline.drop_new_streams();
         self.send_close_notify().await;
         self.stream.close();
+
         if timeout(&self.rt, DRAIN_TIMEOUT, self.service.on_close())
             .await
             .is_err()
@@ -155,6 +157,7 @@ impl ServerConnection {
             self.pipeline.ended().await;
             None
         };
+
         or(or(expelled, read), ended).await
     }
 
@@ -233,6 +236,7 @@ impl ServerConnection {
     fn handle_out_of_band(&self, mut frame: RequestFrame) {
         self.service.charge_quotas(&frame.bytes);
         let timed = self.timer.mark_started(&mut frame);
+
         match self
             .service
             .handle_out_of_band(frame, PushSender(self.pipeline.clone()))
@@ -291,6 +295,7 @@ impl ServerConnection {
             self.pipeline.closed_by_node().await;
             Err(CloseReason::Drained)
         };
+
         or(delay, ended).await
     }
 
@@ -335,6 +340,7 @@ impl ServerConnection {
                         Err(CloseReason::Drained) => return self.abandon_current_request(),
                     }
                 }
+
                 self.service.charge_quotas(&frame.bytes);
                 let reply = match self.timer.start_request(&*self.service, frame).await {
                     Started::Pending(task) => task,
@@ -344,6 +350,7 @@ impl ServerConnection {
                 self.pipeline.run_concurrently(reply);
                 continue;
             }
+
             let exclusive = async {
                 self.pipeline.wait_for_earlier_requests().await;
                 if self.is_throttled(&frame) {
@@ -354,6 +361,7 @@ impl ServerConnection {
                 started.into_reply().await
             };
             let ended = async { Err(self.pipeline.ended().await) };
+
             // Poll for the end first, so that no request of a disconnected client is started.
             match or(ended, async { Ok(exclusive.await) }).await {
                 Ok(reply) => self.pipeline.finish_current(reply),
@@ -384,6 +392,7 @@ impl ServerConnection {
             let mut stays_open = true;
             let finished = self.pipeline.take_finished().await;
             self.timer.on_send_started();
+
             for outgoing in finished {
                 match outgoing {
                     WriteItem::Response(response) => {
@@ -401,12 +410,14 @@ impl ServerConnection {
                     break;
                 }
             }
+
             if !stays_open || !self.send_batch(batch).await {
                 self.send_close_notify().await;
                 self.pipeline.end(CloseReason::Disconnected);
                 self.stream.close();
                 return std::future::pending().await;
             }
+
             self.timer.on_send_finished();
             self.pipeline.mark_sent();
         }
@@ -438,6 +449,7 @@ impl ServerConnection {
         if count == 0 {
             return true;
         }
+
         // Each chunk has its own deadline, so a large response only has to make progress.
         for chunk in split_into_chunks(parts) {
             self.pipeline.start_send_deadline();
@@ -446,10 +458,12 @@ impl ServerConnection {
             }
             self.pipeline.clear_send_deadline();
         }
+
         drop(credits);
         if !throttle.is_zero() {
             self.pipeline.mute(self.rt.now() + throttle);
         }
+
         self.counters
             .with(|counters| counters.count_responses(count, bytes));
         self.timer.count_sent(bytes);
@@ -482,6 +496,7 @@ impl ResponseBatch {
     fn push(&mut self, response: ResponseFrame) {
         self.bytes += response.bytes();
         self.count += 1;
+
         let ResponseFrame {
             parts,
             credit,
@@ -496,6 +511,7 @@ impl ResponseBatch {
             }
             _ => self.parts.extend(parts),
         }
+
         self.credits.extend(credit);
         self.throttle = self.throttle.max(throttle);
     }
@@ -507,9 +523,11 @@ fn split_into_chunks(parts: Vec<Bytes>) -> SmallVec<[Vec<Bytes>; 1]> {
     if total <= SEND_BYTES_MAX {
         return smallvec![parts];
     }
+
     let mut chunks = SmallVec::new();
     let mut chunk = Vec::new();
     let mut free_bytes = SEND_BYTES_MAX as usize;
+
     for mut part in parts {
         while part.len() > free_bytes {
             chunk.push(part.split_to(free_bytes));
@@ -519,6 +537,7 @@ fn split_into_chunks(parts: Vec<Bytes>) -> SmallVec<[Vec<Bytes>; 1]> {
         free_bytes -= part.len();
         chunk.push(part);
     }
+
     chunks.push(chunk);
     chunks
 }

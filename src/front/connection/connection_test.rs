@@ -61,6 +61,7 @@ fn reply(name: &str, credit: Option<corelog_rt::Credit>) -> Reply {
     } else {
         vec![Bytes::from(format!("{name};"))]
     };
+
     Reply::Send(ResponseFrame {
         parts,
         credit,
@@ -98,6 +99,7 @@ impl RequestService for EchoService {
                 })
             });
         };
+
         let completed = self.start_pending(&name);
         let requests = self.0.clone();
         let task = async move {
@@ -107,6 +109,7 @@ impl RequestService for EchoService {
             }
             reply(&name, Some(frame.credit))
         };
+
         Box::pin(async move {
             match kind {
                 b'p' => Started::Pending(Box::pin(task)),
@@ -138,12 +141,14 @@ impl EchoFixture {
                 Box::new(EchoService(requests.clone())) as Box<dyn RequestService>
             })
         };
+
         let address = "127.0.0.1:0".parse().unwrap();
         let budget = ListenerBudget::new(&options);
         let framing = crate::kafka::FRAMING;
         let listener =
             ClientListener::listen(rt.handle(), address, options, budget, framing, services);
         let listener = futures_lite::future::block_on(listener).unwrap();
+
         Self {
             rt,
             listener,
@@ -187,11 +192,14 @@ fn assert_received(client: &MemoryClient, expected: &str) {
 fn produces_overlap_and_answers_keep_their_order() {
     let setup = EchoFixture::new();
     let client = setup.rt.dial();
+
     send(&client, &["p1", "p2", "p3"]);
     assert_eq!(setup.started(), ["p1", "p2", "p3"]);
+
     setup.complete("p3");
     setup.complete("p2");
     assert_received(&client, "");
+
     setup.complete("p1");
     assert_received(&client, "p1;p2;p3;");
 }
@@ -201,11 +209,14 @@ fn what_is_finished_together_leaves_by_one_send() {
     let setup = EchoFixture::new();
     let client = setup.rt.dial();
     send(&client, &["p1", "p2", "p3", "p4"]);
+
     setup.complete("p3");
     setup.complete("p2");
     assert_eq!(client.send_count(), 0);
+
     setup.complete("p1");
     assert_eq!(client.send_count(), 1);
+
     setup.complete("p4");
     assert_eq!(client.send_count(), 2);
     assert_received(&client, "p1;p2;p3;p4;");
@@ -215,12 +226,16 @@ fn what_is_finished_together_leaves_by_one_send() {
 fn another_request_starts_once_the_earlier_have_finished() {
     let setup = EchoFixture::new();
     let client = setup.rt.dial();
+
     send(&client, &["p1", "a", "p2", "w", "p3"]);
     assert_eq!(setup.started(), ["p1"]);
+
     setup.complete("p1");
     assert_eq!(setup.started(), ["p1", "a", "p2"]);
+
     setup.complete("p2");
     assert_eq!(setup.started(), ["p1", "a", "p2", "w"]);
+
     setup.complete("w");
     assert_eq!(setup.started(), ["p1", "a", "p2", "w", "p3"]);
     assert_received(&client, "p1;a;p2;w;");
@@ -262,8 +277,10 @@ fn silence_keeps_its_place_and_sends_nothing() {
 fn a_close_follows_the_earlier_answers_and_drops_the_later() {
     let setup = EchoFixture::new();
     let client = setup.rt.dial();
+
     send(&client, &["p1", "x", "a"]);
     assert!(!client.is_closed());
+
     setup.complete("p1");
     assert_received(&client, "p1;");
     assert!(client.is_closed());
@@ -275,10 +292,12 @@ fn a_close_follows_the_earlier_answers_and_drops_the_later() {
 fn a_frame_arrives_a_byte_at_a_time_or_many_at_once() {
     let setup = EchoFixture::new();
     let client = setup.rt.dial();
+
     for byte in frame("a-longer-name") {
         client.send(&[byte]);
     }
     assert_received(&client, "a-longer-name;");
+
     let large = "l".repeat(100_000);
     send(&client, &["b", &large, "c"]);
     assert_received(&client, &format!("b;{large};c;"));
@@ -294,6 +313,7 @@ fn an_impossible_length_closes() {
         };
         let setup = EchoFixture::with_options(options);
         let client = setup.rt.dial();
+
         client.send(&length.to_be_bytes());
         assert!(client.is_closed(), "{length}");
         assert_eq!(setup.listener.free_frame_bytes(), 3000);
@@ -310,16 +330,20 @@ fn a_large_frame_waits_for_memory_and_gives_it_back() {
     let setup = EchoFixture::with_options(options);
     let first = setup.rt.dial();
     let second = setup.rt.dial();
+
     let name = format!("w{}", "1".repeat(59_999));
     send(&first, &[&name]);
     assert_eq!(setup.listener.free_frame_bytes(), 100_002 - 60_000);
+
     let large = "a".repeat(50_000);
     send(&second, &[&large]);
     assert_eq!(setup.started(), std::slice::from_ref(&name));
+
     // A small frame needs nothing from the pool.
     let third = setup.rt.dial();
     send(&third, &["b"]);
     assert_received(&third, "b;");
+
     setup.complete(&name);
     assert_received(&second, &format!("{large};"));
     assert_eq!(setup.listener.free_frame_bytes(), 100_002);
@@ -330,11 +354,14 @@ fn a_large_frame_waits_for_memory_and_gives_it_back() {
 fn a_large_frame_takes_memory_when_nothing_stands_before_it() {
     let setup = EchoFixture::new();
     let client = setup.rt.dial();
+
     let large = format!("a{}", "1".repeat(99_999));
     send(&client, &["w", "b", &large]);
     assert_eq!(setup.listener.free_frame_bytes(), 192 << 20);
+
     setup.complete("w");
     assert_received(&client, &format!("w;b;{large};"));
+
     // Concurrent requests don't delay the frame, because they have already started.
     let large = format!("p{}", "1".repeat(99_999));
     send(&client, &["p1", &large]);
@@ -346,6 +373,7 @@ fn a_large_frame_takes_memory_when_nothing_stands_before_it() {
 fn at_the_cap_of_requests_reading_stops() {
     let setup = EchoFixture::new();
     let client = setup.rt.dial();
+
     let names: Vec<String> = (0..=REQUESTS_IN_FLIGHT_MAX)
         .map(|n| format!("p{n}"))
         .collect();
@@ -354,6 +382,7 @@ fn at_the_cap_of_requests_reading_stops() {
     }
     assert_eq!(setup.started().len(), REQUESTS_IN_FLIGHT_MAX);
     assert_eq!(client.unread_bytes(), 12);
+
     setup.complete("p0");
     assert_eq!(client.unread_bytes(), 0);
     assert_eq!(setup.started().len(), REQUESTS_IN_FLIGHT_MAX + 1);
@@ -363,9 +392,11 @@ fn at_the_cap_of_requests_reading_stops() {
 fn at_the_cap_of_finished_bytes_nothing_starts() {
     let setup = EchoFixture::new();
     let client = setup.rt.dial();
+
     client.set_receive_window(Some(0));
     send(&client, &["B1", "a", "b"]);
     assert_eq!(setup.started(), ["B1"]);
+
     client.set_receive_window(None);
     assert_eq!(setup.started(), ["B1", "a", "b"]);
     assert_eq!(client.received().len(), UNSENT_BYTES_MAX as usize + 4);
@@ -376,10 +407,12 @@ fn at_the_cap_of_finished_bytes_nothing_starts() {
 fn at_the_cap_of_own_bytes_nothing_starts() {
     let setup = EchoFixture::new();
     let client = setup.rt.dial();
+
     client.set_receive_window(Some(0));
     let half = "a".repeat(UNPOOLED_UNSENT_BYTES_MAX as usize / 2);
     send(&client, &[&half, &half, "b"]);
     assert_eq!(setup.started(), [half.clone(), half.clone()]);
+
     client.set_receive_window(None);
     assert_eq!(setup.started(), [half.clone(), half, "b".into()]);
 }
@@ -388,11 +421,14 @@ fn at_the_cap_of_own_bytes_nothing_starts() {
 fn a_throttled_connection_is_answered_at_once_and_then_not_read() {
     let setup = EchoFixture::new();
     let client = setup.rt.dial();
+
     send(&client, &["t1"]);
     assert_received(&client, "t1;");
+
     send(&client, &["a"]);
     setup.rt.advance(4 * SECOND);
     assert_received(&client, "");
+
     setup.rt.advance(2 * SECOND);
     assert_received(&client, "a;");
 }
@@ -401,8 +437,10 @@ fn a_throttled_connection_is_answered_at_once_and_then_not_read() {
 fn a_disconnect_cancels_what_waits_but_not_what_was_sent() {
     let setup = EchoFixture::new();
     let client = setup.rt.dial();
+
     send(&client, &["w", "p1", "a"]);
     assert_eq!(setup.started(), ["w"]);
+
     client.close();
     assert_eq!(setup.started(), ["w", "p1"]);
     assert_eq!(setup.listener.counters().connections_open, 0);
@@ -420,9 +458,11 @@ fn connections_above_the_cap_are_closed() {
         ..ListenerOptions::default()
     };
     let setup = EchoFixture::with_options(options);
+
     let first = setup.rt.dial();
     assert!(setup.rt.dial().is_closed());
     assert!(!first.is_closed());
+
     first.close();
     assert!(!setup.rt.dial().is_closed());
     assert_eq!(setup.listener.counters().connections_refused, 1);
@@ -433,9 +473,11 @@ fn accept_backs_off_and_goes_on() {
     let setup = EchoFixture::new();
     setup.rt.run_until_idle();
     setup.rt.queue_accept(Err(io::Error::from_raw_os_error(24)));
+
     let client = setup.rt.dial();
     send(&client, &["a"]);
     assert_received(&client, "");
+
     setup.rt.advance(SECOND);
     assert_received(&client, "a;");
 }
@@ -448,6 +490,7 @@ fn a_drain_gives_up_requests_that_do_not_start() {
     send(&staying, &["v1", "v2", "p3"]);
     send(&leaving, &["v4", "p5"]);
     leaving.close();
+
     let listener = setup.listener.clone();
     setup
         .rt
@@ -456,6 +499,7 @@ fn a_drain_gives_up_requests_that_do_not_start() {
     setup.rt.advance(DRAIN_TIMEOUT - SECOND);
     setup.complete("v1");
     assert_eq!(setup.listener.counters().connections_open, 2);
+
     setup.rt.advance(SECOND);
     assert_eq!(setup.listener.counters().connections_open, 0);
     assert_received(&staying, "v1;");
@@ -471,6 +515,7 @@ fn a_drain_answers_what_was_started_and_closes() {
     send(&busy, &["p1"]);
     send(&waiting, &["p2", "w", "p3"]);
     setup.complete("p2");
+
     let drained = Shared::new(false);
     let listener = setup.listener.clone();
     let done = drained.clone();
@@ -479,9 +524,11 @@ fn a_drain_answers_what_was_started_and_closes() {
         done.with(|done| *done = true);
     });
     setup.rt.run_until_idle();
+
     assert!(idle.is_closed() && waiting.is_closed() && !busy.is_closed());
     assert_received(&waiting, "p2;");
     assert!(!drained.with(|done| *done));
+
     send(&busy, &["p4"]);
     setup.complete("p1");
     assert_received(&busy, "p1;");

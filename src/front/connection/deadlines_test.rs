@@ -9,14 +9,17 @@ fn a_frame_that_does_not_arrive_frees_its_memory() {
     let client = setup.rt.dial();
     client.send(&(100_000u32).to_be_bytes());
     assert_eq!(setup.listener.free_frame_bytes(), (192 << 20) - 100_000);
+
     for _ in 0..28 {
         setup.rt.advance(SECOND);
         client.send(b"a");
     }
     assert!(!client.is_closed());
+
     setup.rt.advance(5 * SECOND);
     assert!(client.is_closed());
     assert_eq!(setup.listener.free_frame_bytes(), 192 << 20);
+
     // A length prefix that arrives slowly shares one deadline with the frame's body.
     let client = setup.rt.dial();
     client.send(&[0]);
@@ -26,6 +29,7 @@ fn a_frame_that_does_not_arrive_frees_its_memory() {
     assert!(!client.is_closed());
     setup.rt.advance(5 * SECOND);
     assert!(client.is_closed());
+
     // The deadline also applies to an incomplete length prefix.
     let client = setup.rt.dial();
     client.send(&[0, 0]);
@@ -46,16 +50,19 @@ fn a_frame_that_stalls_gives_way_to_who_waits() {
     let setup = EchoFixture::with_options(options);
     let stalled = setup.rt.dial();
     let sending = setup.rt.dial();
+
     for client in [&stalled, &sending] {
         client.send(&(1_500_000u32).to_be_bytes());
         setup.rt.run_until_idle();
     }
     setup.rt.advance(8 * SECOND);
     assert!(!stalled.is_closed(), "nobody waits");
+
     let waiting = setup.rt.dial();
     let name = format!("p{}", "x".repeat(300_000));
     send(&waiting, &[&name]);
     assert!(setup.started().is_empty());
+
     sending.send(&vec![b'p'; 1_000_000]);
     setup.rt.advance(2 * SECOND);
     assert_eq!(setup.started(), [name]);
@@ -69,11 +76,14 @@ fn an_idle_connection_is_closed_and_a_waiting_one_is_not() {
     let waiting = setup.rt.dial();
     send(&idle, &["a"]);
     send(&waiting, &["w"]);
+
     setup.rt.advance(595 * SECOND);
     assert!(!idle.is_closed());
+
     send(&idle, &["b"]);
     setup.rt.advance(595 * SECOND);
     assert!(!idle.is_closed());
+
     setup.rt.advance(10 * SECOND);
     assert!(idle.is_closed());
     assert!(!waiting.is_closed());
@@ -85,8 +95,10 @@ fn a_socket_that_takes_nothing_is_closed() {
     let client = setup.rt.dial();
     client.set_receive_window(Some(3));
     send(&client, &["a-name"]);
+
     setup.rt.advance(28 * SECOND);
     assert!(!client.is_closed());
+
     setup.rt.advance(5 * SECOND);
     assert!(client.is_closed());
     assert_eq!(setup.listener.counters().connections_open, 0);
@@ -100,8 +112,10 @@ fn a_socket_that_takes_nothing_gives_way_to_who_waits() {
         let client = setup.rt.dial();
         client.set_receive_window(Some(3));
         send(&client, &["a-name"]);
+
         setup.rt.advance(8 * SECOND);
         assert!(!client.is_closed());
+
         // Exhaust the pool, and let a task wait for it.
         let pool = setup.listener.pools()[index].clone();
         let reservation = pool.try_take(pool.total()).unwrap();

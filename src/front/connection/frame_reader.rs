@@ -107,6 +107,7 @@ impl<S: Stream> FrameReader<S> {
     ) -> Self {
         assert!(pool.total() >= u64::from(bytes_max));
         assert!((1..=PREFIX_BYTES_MAX).contains(&framing.prefix_bytes));
+
         Self {
             stream,
             pipeline,
@@ -159,9 +160,11 @@ impl<S: Stream> FrameReader<S> {
         if let Some(credit) = self.private_memory.try_take(u64::from(bytes)) {
             return self.read_body(bytes, credit).await;
         }
+
         // Suspend the frame's deadline, because the following waits are not the client's fault.
         self.pipeline.set_frame_suspended(true);
         self.pipeline.wait_for_empty_queue().await;
+
         let mut was_throttled = false;
         if quota_wait.service.has_quotas() {
             // Read only enough to find the request's quotas, so that a throttled request holds no
@@ -173,12 +176,14 @@ impl<S: Stream> FrameReader<S> {
                 self.fill_buffer().await?;
             }
             self.pipeline.set_frame_suspended(true);
+
             let head = &self.unread()[..head_bytes];
             was_throttled = !quota_wait.remaining(head).is_zero();
             if was_throttled {
                 quota_wait.wait(head).await;
             }
         }
+
         self.pipeline
             .wait_for_running_bytes(self.running_bytes_max.saturating_sub(bytes.into()))
             .await;
@@ -188,6 +193,7 @@ impl<S: Stream> FrameReader<S> {
             .take(u64::from(bytes).min(self.pool.total()))
             .await;
         self.pipeline.set_frame_suspended(false);
+
         let frame = self.read_body(bytes, credit).await?;
         Ok(RequestFrame {
             is_pooled: true,
@@ -223,11 +229,13 @@ impl<S: Stream> FrameReader<S> {
         let buffered = self.unread().len().min(bytes);
         frame.extend_from_slice(&self.unread()[..buffered]);
         self.position += buffered;
+
         if buffered < bytes {
             self.pipeline.start_frame_deadline(bytes as u64);
             frame = self.receive_rest(frame, bytes).await?;
         }
         self.pipeline.clear_frame_deadline();
+
         Ok(RequestFrame {
             bytes: frame,
             credit,
@@ -276,13 +284,16 @@ impl<S: Stream> FrameReader<S> {
         self.buffer.copy_within(self.position.., 0);
         self.buffer.truncate(unread_bytes);
         self.position = 0;
+
         // A part of a frame has arrived, so its deadline starts even if its length is unknown.
         if unread_bytes > 0 {
             self.pipeline.start_frame_deadline(0);
         }
+
         let buffer = std::mem::take(&mut self.buffer);
         let (received, buffer) = self.stream.recv(buffer).await;
         self.buffer = buffer;
+
         match received {
             Ok(0) if unread_bytes == 0 => Err(FrameReadError::Closed),
             Ok(0) => Err(FrameReadError::Truncated),
@@ -299,6 +310,7 @@ impl<S: Stream> FrameReader<S> {
         bytes: usize,
     ) -> Result<BytesMut, FrameReadError> {
         debug_assert!(self.unread().is_empty());
+
         while frame.len() < bytes {
             let (received, filled) = self.stream.recv(frame).await;
             frame = filled;
@@ -308,6 +320,7 @@ impl<S: Stream> FrameReader<S> {
                 Err(error) => return Err(FrameReadError::Io(error)),
             }
         }
+
         self.buffer.clear();
         self.buffer.extend_from_slice(&frame[bytes..]);
         self.position = 0;

@@ -73,6 +73,7 @@ impl FetcherSlot {
             if !leaves_half(pool) || !pool.parent().iter().all(leaves_half) {
                 return;
             }
+
             kept.pooled_memory = pool.try_take(needed_bytes);
             if kept.pooled_memory.is_none() {
                 return;

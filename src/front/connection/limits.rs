@@ -83,6 +83,7 @@ impl ConnectionLimiter {
         for limit in ConnectionLimitKind::ALL {
             CONNECTIONS_LIMITED.add(limit.name(), 0.0);
         }
+
         Self {
             broker: broker.clone(),
             registry: registry.clone(),
@@ -127,6 +128,7 @@ impl ConnectionLimiter {
         else {
             return Some(Duration::ZERO);
         };
+
         let delay = self
             .registry
             .0
@@ -165,6 +167,7 @@ impl ConnectionLimiter {
             counts.insert(owner.clone(), count + 1);
             return Some(ConnectionCountGuard(self.registry.clone(), owner));
         }
+
         drop(counts);
         self.report_refusal(&owner, limit, count_max.into());
         None
@@ -176,9 +179,11 @@ impl ConnectionLimiter {
         let name = limit.name();
         let now = self.broker.runtime().wall();
         CONNECTIONS_LIMITED.add(name, 1.0);
+
         let Some(skipped) = self.registry.0.log_limiters[limit as usize].admit(now) else {
             return;
         };
+
         let (subject, unit) = match limit {
             ConnectionLimitKind::Core => ("this core", "connections"),
             ConnectionLimitKind::Address | ConnectionLimitKind::Principal => ("it", "connections"),

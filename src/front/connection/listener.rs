@@ -133,6 +133,7 @@ impl ClientListener {
         service_factory: ServiceFactory,
     ) -> io::Result<Self> {
         assert!(budget.pools.frames.total() >= u64::from(options.request_bytes_max));
+
         let socket = rt.listen(address).await?;
         let listener = Self(Rc::new(ListenerState {
             address: socket.local_addr()?,
@@ -163,6 +164,7 @@ impl ClientListener {
         listener.0.rt.spawn(async move {
             or(inner.accept_loop(&socket), inner.stop_accepting.notified()).await;
         });
+
         let inner = Rc::clone(&listener.0);
         listener.0.rt.spawn(async move {
             or(inner.sweep_loop(), inner.stop_sweeping.notified()).await;
@@ -226,6 +228,7 @@ impl ClientListener {
                 .map(|(pipeline, ..)| pipeline.clone())
                 .collect()
         });
+
         let closed = self.0.gate.close();
         for pipeline in pipelines {
             pipeline.end(CloseReason::Drained);
@@ -284,6 +287,7 @@ impl ListenerState {
             if !permit.delay.is_zero() {
                 inner.rt.sleep(permit.delay).await;
             }
+
             if let Some(stream) = inner.handshake(stream, &pipeline, &session).await {
                 let frames = inner.frame_reader(&stream, &pipeline);
                 let service = (inner.service_factory)(session.clone(), &ServiceSnapshot::default());
@@ -326,6 +330,7 @@ impl ListenerState {
         frames.restore_unread(&snapshot.unread);
         let service = (self.service_factory)(session.clone(), &snapshot.service);
         let connection = self.connection(stream, pipeline, session, permit, service);
+
         self.rt.clone().spawn(async move {
             connection.serve(frames, ReadStage::Placed).await;
             self.unregister(id, gate_guard);
@@ -342,6 +347,7 @@ impl ListenerState {
     ) -> u64 {
         let id = self.last_connection_id.get() + 1;
         self.last_connection_id.set(id);
+
         self.counters
             .with(|counters| counters.connections_open += 1);
         self.connections
@@ -369,6 +375,7 @@ impl ListenerState {
         let Some(handshakes) = &self.handshakes else {
             return Some(MaybeTls::Plain(socket));
         };
+
         let wait = self.options.frame_wait;
         let audit = self.options.access.audit();
         let handshake = Box::pin(handshakes.accept(&self.rt, socket.clone(), wait, audit));
@@ -378,6 +385,7 @@ impl ListenerState {
             None
         };
         let AcceptedStream { stream, principal } = or(ended, handshake).await?;
+
         if stream.is_tls() {
             session.set_certificates(stream.peer_certificates());
         }
@@ -433,6 +441,7 @@ impl ListenerState {
             self.rt.sleep(SWEEP_INTERVAL).await;
             let now = self.rt.now();
             self.budget.remove_unused_shares();
+
             let idle_max = self.options.idle_max;
             let overdue: Vec<_> = self.connections.with(|open| {
                 let connections = open.values();
@@ -450,6 +459,7 @@ impl ListenerState {
                     };
                 connections.filter_map(check).collect()
             });
+
             for (deadline, stream) in overdue {
                 tracing::debug!(peer = %stream.peer_addr(), why = ?deadline, "closed a connection that timed out");
                 self.counters

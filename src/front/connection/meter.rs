@@ -244,6 +244,7 @@ impl RequestMeter {
     /// goes through the clients.
     pub async fn sample(&self, rt: &Runtime) -> RequestsSample {
         let mut sample = self.0.with(RequestCounts::take_sample);
+
         let mut slices = YieldCounter::default();
         let mut last = None;
         while let Some((name, cost)) = self.0.with(|counts| counts.take_next_client(last.take())) {
@@ -251,6 +252,7 @@ impl RequestMeter {
             last = Some(name);
             slices.step(rt, 1).await;
         }
+
         let connections = self.0.with(|counts| {
             counts
                 .limited_connections
@@ -262,6 +264,7 @@ impl RequestMeter {
             sample.limited_clients.extend(client);
             slices.step(rt, 1).await;
         }
+
         sample
     }
 }
@@ -306,8 +309,10 @@ impl RequestCounts {
         let (name, shared_cost) = self.clients.range(remaining).next()?;
         let name = Arc::clone(name);
         let mut cost = shared_cost.get();
+
         // Each connection holds one reference, and the map holds one more.
         cost.connections = u32::try_from(Rc::strong_count(shared_cost) - 1).unwrap_or(u32::MAX);
+
         shared_cost.set(ClientCost {
             address: cost.address,
             ..ClientCost::default()

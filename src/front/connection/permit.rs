@@ -55,6 +55,7 @@ impl ConnectionPermit {
             ),
             None => (None, Duration::ZERO),
         };
+
         let (slot, closed_address) = match budget.connection_slots.acquire(address, pipeline) {
             SlotAdmission::Free(slot) => (Some(slot), None),
             SlotAdmission::Evicted(slot, evicted) => (Some(slot), Some(evicted)),
@@ -63,6 +64,7 @@ impl ConnectionPermit {
         if let Some((limiter, closed_address)) = budget.limiter.as_ref().zip(closed_address) {
             limiter.report_full_core(closed_address, options.connections_max);
         }
+
         Some(Self {
             slot: slot?,
             delay,
@@ -126,6 +128,7 @@ impl ConnectionPermit {
                 let guard = limiter.admit_principal(self.session.principal())?;
                 self.counts.principal_guard.get_or_init(|| Arc::new(guard));
             }
+
             self.apply_principal_shares();
         }
         Some(self.session.pools())

@@ -156,6 +156,7 @@ impl RequestPipeline {
             state.is_blocked = false;
             (update(state), state.waker.take())
         });
+
         if let Some(waker) = waker {
             waker.wake();
         }
@@ -215,6 +216,7 @@ impl RequestPipeline {
                 state.deadlines.frame_started_at = state.deadlines.now;
                 state.deadlines.frame_received_bytes = 0;
             }
+
             // Count from the first byte, so that a client gains no time by sending the length
             // slowly.
             let deadline = state.deadlines.frame_started_at + wait;
@@ -269,12 +271,14 @@ impl RequestPipeline {
     ) -> Option<MissedDeadline> {
         self.0.with(|state| {
             state.deadlines.advance_to(now);
+
             if state.deadlines.is_frame_overdue(pressure.frames) {
                 return Some(MissedDeadline::Frame);
             }
             if state.deadlines.is_send_overdue(pressure.any) {
                 return Some(MissedDeadline::Send);
             }
+
             let idle = now.since(state.deadlines.last_active);
             let is_idle = state.in_flight() == 0 && idle_max.is_some_and(|max| idle >= max);
             is_idle.then_some(MissedDeadline::Idle)
@@ -348,6 +352,7 @@ impl RequestPipeline {
                 state.is_blocked = true;
                 return None;
             }
+
             match state.queued.pop_front() {
                 Some(frame) => {
                     state.has_current = true;
@@ -400,6 +405,7 @@ impl RequestPipeline {
             });
             let (bytes, task) = oldest.await;
             let reply = task.await;
+
             self.advance(|state| {
                 state.running_bytes -= bytes;
                 state.is_awaiting_oldest = false;
@@ -449,6 +455,7 @@ impl RequestPipeline {
             if state.finished.is_empty() {
                 return None;
             }
+
             state.sending_bytes = state.unsent_bytes;
             state.unpooled_sending_bytes = state.unpooled_unsent_bytes;
             Some(state.finished.drain(..).collect())
@@ -521,6 +528,7 @@ impl ConnectionDeadlines {
         let Some(deadline) = self.frame_deadline else {
             return false;
         };
+
         let elapsed = self.now.since(self.frame_started_at);
         let bytes_min = elapsed.as_secs() * PRESSURE_FRAME_BYTES_PER_SECOND_MIN;
         let is_stalled = elapsed >= PRESSURE_FRAME_GRACE && self.frame_received_bytes < bytes_min;

@@ -38,6 +38,7 @@ impl QuotaWait<'_> {
             if delay.is_zero() {
                 return;
             }
+
             self.pipeline.reset_idle_timer();
             self.rt.sleep(delay).await;
         }

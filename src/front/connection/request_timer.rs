@@ -103,6 +103,7 @@ impl RequestTimer {
                     handler_started_at: read,
                 })
             });
+
             state.request_count += 1;
             if frame.timed.is_some() || state.request_count <= IDENTIFYING_REQUESTS {
                 state.identify_client(&frame.bytes, &self.meter);
@@ -113,6 +114,7 @@ impl RequestTimer {
                     state.limited = self.meter.track_throttling(name, &state.session);
                 }
             }
+
             let bytes = frame.bytes.len() as u64;
             let is_produce = api == state.produce_api;
             state.update_cost(|cost| {
@@ -213,6 +215,7 @@ impl RequestTimer {
             polled
         })
         .await;
+
         // This request also stands for those that were not timed.
         let busy = busy.saturating_mul(u32::try_from(timed.weight).unwrap_or(u32::MAX));
         self.count_busy(busy);
@@ -230,6 +233,7 @@ impl RequestTimer {
             handle: now.since(timed.handler_started_at),
             send: None,
         };
+
         match reply {
             Reply::Send(_) => self.state.with(|state| state.unsent.push((time, now))),
             _ => self.meter.record_time(time),
@@ -254,11 +258,13 @@ impl RequestTimerState {
             id.shrink_to_fit();
             self.client_id = id;
         }
+
         let principal = self.session.principal();
         let current = self.client_name.as_ref();
         if current.is_some_and(|name| name.principal == principal && name.id == self.client_id) {
             return;
         }
+
         self.limited = None;
         let id = self.client_id.clone();
         let name = ClientName { principal, id };
@@ -266,6 +272,7 @@ impl RequestTimerState {
             Some(shared_cost) => (Some(name), shared_cost),
             None => (None, meter.other_clients_cost()),
         };
+
         let address = self.session.peer().ip();
         self.update_cost(|cost| cost.address = Some(address));
     }

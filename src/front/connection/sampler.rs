@@ -40,6 +40,7 @@ mod tests {
         let weights: Vec<u64> = (0..200_000).filter_map(|_| sampler.choose()).collect();
         assert!(weights[..1024].iter().all(|weight| *weight == 1));
         assert!(weights.len() < 6_100, "{}", weights.len());
+
         assert_eq!(sampler.restart(), 200_000);
         let next = sampler.choose().unwrap();
         assert_eq!(weights.iter().sum::<u64>() + next, 200_001);

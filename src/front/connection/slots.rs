@@ -228,6 +228,7 @@ mod tests {
         let slots = ConnectionSlots::new(4);
         let mut occupied = Vec::new();
         let pipeline = RequestPipeline::new(Monotonic::default(), &ListenerOptions::default());
+
         for address in [leaking, leaking, leaking, healthy] {
             let SlotAdmission::Free(slot) = slots.acquire(address, &pipeline) else {
                 panic!("a slot should be free");
@@ -235,6 +236,7 @@ mod tests {
             slot.set_principal(Principal::user("shared"));
             occupied.push(slot);
         }
+
         let next = slots.acquire(leaking, &pipeline);
         assert!(matches!(next, SlotAdmission::Evicted(_, from) if from == leaking));
     }

@@ -81,6 +81,7 @@ impl TestRuntime {
             let Some(mut future) = self.state.with(|state| state.tasks[task].take()) else {
                 continue;
             };
+
             let waker = Waker::from(Arc::new(TaskWaker {
                 task,
                 queued: AtomicBool::new(false),
@@ -105,6 +106,7 @@ impl TestRuntime {
             let Some(due) = first.filter(|due| *due <= end) else {
                 break;
             };
+
             self.now.set(self.now.get().max(due));
             let fired: Vec<Waker> = self.state.with(|state| {
                 let (fired, rest): (Vec<_>, Vec<_>) = std::mem::take(&mut state.timers)
@@ -115,6 +117,7 @@ impl TestRuntime {
             });
             fired.into_iter().for_each(Waker::wake);
         }
+
         self.now.set(end);
     }
 
@@ -243,6 +246,7 @@ impl Stream for MemoryStream {
                     pipe.wakers.push(cx.waker().clone());
                     return Poll::Pending;
                 }
+
                 let taken = if pipe.server_closed {
                     BytesMut::new()
                 } else {
@@ -258,16 +262,19 @@ impl Stream for MemoryStream {
         let pipe = self.0.clone();
         pipe.with(|pipe| pipe.send_count += 1);
         let mut unsent: VecDeque<u8> = parts.concat().into();
+
         poll_fn(move |cx| {
             pipe.with(|pipe| {
                 if pipe.client_closed || pipe.server_closed {
                     return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
                 }
+
                 let writable = pipe.receive_window.unwrap_or(usize::MAX).min(unsent.len());
                 pipe.to_client.extend(unsent.drain(..writable));
                 if let Some(window) = &mut pipe.receive_window {
                     *window -= writable;
                 }
+
                 if unsent.is_empty() {
                     return Poll::Ready(Ok(()));
                 }
@@ -350,6 +357,7 @@ impl RuntimeBackend for TestRuntime {
             if rt.now.get() >= due {
                 return Poll::Ready(());
             }
+
             let timer = (due, cx.waker().clone());
             rt.state.with(|state| state.timers.push(timer));
             Poll::Pending

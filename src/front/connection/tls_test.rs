@@ -71,6 +71,7 @@ impl TlsFixture {
             )),
             ..ListenerOptions::default()
         };
+
         let address = "127.0.0.1:0".parse().unwrap();
         let budget = ListenerBudget::new(&options);
         let services =
@@ -84,6 +85,7 @@ impl TlsFixture {
             services,
         );
         let listener = futures_lite::future::block_on(listener).unwrap();
+
         Self {
             rt,
             listener,
@@ -103,6 +105,7 @@ impl TlsFixture {
             identity,
             ..TlsClientOptions::default()
         };
+
         let config = Connector::new(&options).unwrap().config();
         let tls = ClientConnection::new(config, server_name("broker").unwrap());
         (self.rt.dial_from(host), tls.unwrap())
@@ -131,12 +134,14 @@ fn exchange(connection: &mut (MemoryClient, ClientConnection)) -> (String, bool)
         let mut records = Vec::new();
         while tls.write_tls(&mut records).unwrap() > 0 {}
         client.send(&records);
+
         let received = client.received();
         let mut rest = &received[..];
         while !rest.is_empty()
             && tls.read_tls(&mut rest).unwrap() > 0
             && tls.process_new_packets().is_ok()
         {}
+
         if received.is_empty() {
             let mut text = Vec::new();
             let is_ended = tls.reader().read_to_end(&mut text).is_ok();
@@ -188,6 +193,7 @@ fn only_a_verified_certificate_names_the_principal() {
             foreign.clone(),
             None,
         ];
+
         let responses = identities.map(|identity| send_request(&mut setup.connect(0, identity)));
         assert_eq!(
             responses.each_ref().map(Option::as_deref),
@@ -211,6 +217,7 @@ fn unfinished_handshakes_have_a_limit_per_address_and_a_deadline() {
     let setup = TlsFixture::new(ClientAuth::None);
     let mut served = setup.connect(0, None);
     assert!(send_request(&mut served).is_some());
+
     let unfinished: Vec<MemoryClient> = (0..513).map(|_| setup.rt.dial()).collect();
     unfinished[1].send(&[0x16, 3, 1]);
     let closed = || {
@@ -221,10 +228,12 @@ fn unfinished_handshakes_have_a_limit_per_address_and_a_deadline() {
     };
     assert!(closed() == 1 && unfinished[512].is_closed());
     assert!(send_request(&mut setup.connect(1, None)).is_some());
+
     setup.rt.advance(9 * SECOND);
     // A late first byte doesn't extend the deadline.
     unfinished[2].send(&[0x16]);
     assert_eq!(closed(), 1);
+
     setup.rt.advance(SECOND);
     assert_eq!(closed(), 513);
     assert!(
@@ -237,6 +246,7 @@ fn a_drain_ends_handshakes_at_once_and_announces_the_end_to_others() {
     let setup = TlsFixture::new(ClientAuth::None);
     let mut served = setup.connect(0, None);
     assert!(send_request(&mut served).is_some());
+
     let unfinished = setup.rt.dial();
     setup.drain();
     assert!(unfinished.is_closed() && served.0.is_closed());

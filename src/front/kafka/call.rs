@@ -104,6 +104,7 @@ impl KafkaCall {
     pub(super) fn take_body(self) -> (Responder, BytesMut, Credit) {
         let mut body = self.frame;
         body.advance(self.body_position.min(body.len()));
+
         let responder = Responder {
             context: self.context,
             api: self.api,
@@ -134,6 +135,7 @@ impl KafkaCall {
         const PARTITION_BYTES: u64 = 96;
         /// The estimated size of a response without any partitions.
         const BASE_BYTES: u64 = 16 << 10;
+
         let partition_count = self.context.broker.image(|image| image.partition_count());
         BASE_BYTES + partition_count * PARTITION_BYTES
     }
@@ -214,14 +216,17 @@ fn encode_reply<'m>(
 ) -> Reply {
     let mut encoder = Encoder::broker_response(api.key, version, correlation_id);
     message.encode(version, &mut encoder);
+
     let code = encoder.first_error_code();
     context
         .meter
         .count_error(ApiId::kafka(api.key.number()), code.0);
+
     if session.account().is_limited() {
         let now = context.broker.runtime().now();
         quotas::charge_response(session.account(), now, api.key, &mut encoder);
     }
+
     match encoder.finish() {
         Ok(parts) => Reply::Send(ResponseFrame {
             parts,

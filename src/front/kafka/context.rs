@@ -74,6 +74,7 @@ impl KafkaContext {
             .iter()
             .filter(|endpoint| self.broker.is_node_up(endpoint.node));
         let live: Vec<BrokerEndpoint> = live.cloned().collect();
+
         // A broker that reaches no majority may itself be cut off. Its clients may still reach the
         // other brokers, but only if the response lists them.
         if live.len() > registered.len() / 2 {
@@ -120,6 +121,7 @@ impl KafkaContext {
         if node_ids.is_empty() {
             return Vec::new();
         }
+
         let mut endpoints = self.live_endpoints();
         endpoints.retain(|endpoint| node_ids.contains(&endpoint.node));
         endpoints
@@ -136,6 +138,7 @@ fn advertised_address<'n>(node: &'n NodeRegistration, listener: &str) -> Option<
     if let Some((_, matching)) = named_addresses.clone().find(|(name, _)| *name == listener) {
         return Some(matching);
     }
+
     // If the node's first listener has no name, it may be the requested one.
     let is_first_named = named_addresses.any(|(_, address)| address == first_address);
     (!is_first_named).then_some(first_address)
@@ -161,9 +164,11 @@ mod tests {
                 listeners: names.iter().map(address).collect(),
                 ..NodeRegistration::default()
             };
+
             let advertised_host = advertised_address(&node, listener).map(|(host, _)| host);
             assert_eq!(advertised_host, expected, "{names:?} {listener}");
         };
+
         check(&["INSIDE", "OUTSIDE"], "INSIDE", Some("inside"));
         check(&["INSIDE", "OUTSIDE"], "OUTSIDE", Some("outside"));
         check(&["INSIDE", "OUTSIDE"], "OTHER", None);

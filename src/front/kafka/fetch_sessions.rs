@@ -182,14 +182,17 @@ impl FetchSessionCache {
             self.next_sweep = now + SWEEP_INTERVAL;
             self.remove_expired(now);
         }
+
         if request.session_epoch > INITIAL_EPOCH {
             return self.plan_incremental(request, now);
         }
+
         // A full request closes the session that it names.
         let existing = self.sessions.get(&request.session_id);
         if existing.is_some_and(|session| session.owner == request.owner) {
             self.remove(request.session_id);
         }
+
         let id = match request.session_epoch {
             INITIAL_EPOCH => self.create(&request, now, random),
             _ => None,
@@ -369,12 +372,14 @@ impl FetchSessionCache {
         if !session.has_same_topic_naming(&request) {
             return Err(FetchSessionError::TopicIdMismatch);
         }
+
         let count_before = session.partitions.len();
         session.update(&request.partitions);
         let has_added = session.partitions.len() > count_before;
         for key in &request.forgotten {
             session.partitions.remove(key);
         }
+
         session.last_used = now;
         session.next_epoch = next_epoch(session.next_epoch);
         let count_after = session.partitions.len();
@@ -395,6 +400,7 @@ impl FetchSessionCache {
                 has_added_partitions: false,
             });
         }
+
         Ok(FetchSessionPlan {
             mode: SessionMode::Incremental {
                 id: request.session_id,
@@ -425,12 +431,14 @@ impl FetchSessionCache {
         let Some(cached) = session.partitions.get_mut(key) else {
             return true;
         };
+
         let has_changed = reported.is_none() || cached.reported != reported || has_records;
         cached.reported = reported;
         if has_records {
             session.last_rank += 1;
             cached.rank = session.last_rank;
         }
+
         is_full || has_changed
     }
 }
@@ -449,6 +457,7 @@ impl FetchSession {
         let Some(uses_ids) = self.partitions.keys().next().map(by_id) else {
             return true;
         };
+
         let keys = request.partitions.iter().map(|(key, _)| key);
         keys.chain(&request.forgotten)
             .all(|key| by_id(key) == uses_ids)

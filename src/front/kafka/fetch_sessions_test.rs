@@ -48,6 +48,7 @@ fn open_session() -> (FetchSessionCache, i32) {
         .unwrap();
     assert_eq!(plan.mode, SessionMode::New { id: 5 });
     assert_eq!(plan.partitions.len(), 3);
+
     for n in 0..3 {
         assert!(sessions.record_result(plan.mode, &key(n), reported_offsets(0), false));
     }
@@ -62,11 +63,13 @@ fn an_increment_holds_what_changed() {
         .unwrap();
     assert_eq!(plan.mode, SessionMode::Incremental { id });
     assert_eq!(plan.partitions, [fetch_at(1, 9)]);
+
     sessions.list_all(&mut plan).unwrap();
     assert_eq!(
         plan.partitions,
         [fetch_at(0, 0), fetch_at(1, 9), fetch_at(2, 0)]
     );
+
     let mut is_included =
         |n, reported, records| sessions.record_result(plan.mode, &key(n), reported, records);
     assert!(!is_included(0, reported_offsets(0), false), "nothing new");
@@ -85,8 +88,10 @@ fn a_forgotten_partition_is_not_read_and_a_new_one_is_reported_once() {
         forgotten: vec![key(0), key(1)],
         ..session_request(id, 1, vec![fetch_at(8, 4)])
     };
+
     let mut plan = sessions.plan_fetch(request, NOW, 0).unwrap();
     assert_eq!(plan.forgotten, [key(0), key(1)]);
+
     sessions.list_all(&mut plan).unwrap();
     assert_eq!(plan.partitions, [fetch_at(2, 0), fetch_at(8, 4)]);
     assert!(sessions.record_result(plan.mode, &key(8), reported_offsets(0), false));
@@ -101,6 +106,7 @@ fn a_partition_that_had_records_is_read_last() {
         .plan_fetch(session_request(id, 1, vec![]), NOW, 0)
         .unwrap();
     sessions.record_result(plan.mode, &key(1), reported_offsets(1), true);
+
     let mut plan = sessions
         .plan_fetch(session_request(id, 2, vec![]), NOW, 0)
         .unwrap();
@@ -144,6 +150,7 @@ fn unknown_ids_wrong_epochs_and_mixed_names_are_refused() {
         refused(session_request(id, 2, vec![])),
         FetchSessionError::WrongEpoch
     );
+
     let named = SessionPartitionKey {
         topic: SessionTopic::Name("t".into()),
         partition: PartitionIndex(0),
@@ -166,6 +173,7 @@ fn a_final_epoch_and_a_full_request_end_the_session() {
         (SessionMode::Sessionless, 1)
     );
     assert_eq!((sessions.sessions.len(), sessions.partition_count), (0, 0));
+
     let (mut sessions, id) = open_session();
     let plan = sessions
         .plan_fetch(session_request(id, 0, vec![fetch_at(0, 0)]), NOW, 9)
@@ -181,6 +189,7 @@ fn a_session_without_partitions_ends() {
         forgotten: (0..3).map(key).collect(),
         ..session_request(id, 1, vec![])
     };
+
     let plan = sessions.plan_fetch(request, NOW, 0).unwrap();
     assert_eq!(plan.mode, SessionMode::Sessionless);
     assert_eq!((sessions.sessions.len(), sessions.partition_count), (0, 0));
@@ -193,10 +202,12 @@ fn slots_are_bounded_and_the_unused_make_way() {
         let plan = sessions.plan_fetch(session_request(0, 0, vec![fetch_at(0, 0)]), now, random);
         plan.unwrap().mode
     };
+
     for id in 1..=1000 {
         assert_eq!(open(id, NOW), SessionMode::New { id: id as i32 });
     }
     assert_eq!(open(1001, NOW), SessionMode::Sessionless);
+
     let later = NOW + EVICTION_IDLE_MIN;
     assert_eq!(open(1001, later), SessionMode::New { id: 1001 });
     assert_eq!(
@@ -215,6 +226,7 @@ fn partitions_are_bounded() {
         .plan_fetch(session_request(0, 0, many.clone()), NOW, 1)
         .unwrap();
     assert_eq!(plan.mode, SessionMode::Sessionless);
+
     sessions
         .plan_fetch(session_request(0, 0, vec![fetch_at(0, 0)]), NOW, 1)
         .unwrap();
@@ -232,8 +244,10 @@ fn another_principal_neither_uses_a_session_nor_ends_it() {
         owner: Some(Principal::user("other")),
         ..session_request(id, epoch, Vec::new())
     };
+
     let refused = sessions.plan_fetch(other(1), NOW, 6);
     assert_eq!(refused.unwrap_err(), FetchSessionError::NotFound);
+
     sessions.plan_fetch(other(-1), NOW, 6).unwrap();
     let owner_plan = sessions
         .plan_fetch(session_request(id, 1, Vec::new()), NOW, 6)
@@ -253,8 +267,10 @@ fn a_principal_gets_half_and_unused_sessions_end() {
         let plan = sessions.plan_fetch(request, now, ids.next().unwrap());
         plan.unwrap().mode != SessionMode::Sessionless
     };
+
     assert_eq!((0..600).filter(|_| opens("many", 1, NOW)).count(), 500);
     assert!(opens("wide", 50_000, NOW) && !opens("wide", 1, NOW));
+
     assert!(opens("other", 1, NOW) && opens("other", 1, NOW + SESSION_IDLE_MAX));
     assert_eq!((sessions.sessions.len(), sessions.partition_count), (1, 1));
 }

@@ -120,6 +120,7 @@ pub fn open(
         let label = options.protocol().label(&listener.name).to_owned();
         let logins = ListenerLogins::start(&broker, &label, &options);
         let budget = budget.with_connection_limits(&broker, &options);
+
         let context = Rc::new(KafkaContext {
             access: options.access.clone(),
             broker,
@@ -135,6 +136,7 @@ pub fn open(
             listener,
             audit_label: label,
         });
+
         let services: ServiceFactory = Box::new(move |session, snapshot| {
             let service = Box::new(KafkaService::new(
                 Rc::clone(&context),
@@ -149,6 +151,7 @@ pub fn open(
                 snapshot,
             )
         });
+
         ClientListener::listen(rt, address, options, budget, FRAMING, services).await
     })
 }

@@ -37,6 +37,7 @@ impl LoginProtocol for KafkaLogin {
         if is_logging_in && self.expects_raw_tokens.get() {
             return LoginRoute::Respond(Box::pin(handle_raw_token(Rc::clone(login), frame)));
         }
+
         let key = frame
             .bytes
             .first_chunk()
@@ -51,6 +52,7 @@ impl LoginProtocol for KafkaLogin {
             _ if is_logging_in => return close_on_unexpected_frame(Rc::clone(login)),
             _ => return LoginRoute::Handler(frame),
         }
+
         let header = ParsedHeader::parse(&frame.bytes).ok();
         let api_of = |header: ParsedHeader| {
             CLIENT_APIS
@@ -60,10 +62,12 @@ impl LoginProtocol for KafkaLogin {
         let Some((header, api)) = header.and_then(|header| Some((header, api_of(header)?))) else {
             return close_on_unexpected_frame(Rc::clone(login));
         };
+
         let login = Rc::clone(login);
         if api.key == ApiKey::SaslHandshake {
             self.expects_raw_tokens.set(header.version == 0);
         }
+
         LoginRoute::Respond(Box::pin(async move {
             let body = frame
                 .bytes
@@ -93,6 +97,7 @@ async fn handle_handshake(login: &ConnectionLogin, header: ParsedHeader, body: &
         Ok(request) => login.begin_exchange(request.mechanism).await,
         Err(_) => Err(login.fail_unexpected_request().await),
     };
+
     let error_code = match result {
         Ok(()) => ErrorCode::NONE,
         Err(LoginError::UnsupportedMechanism) => ErrorCode::UNSUPPORTED_SASL_MECHANISM,
@@ -101,6 +106,7 @@ async fn handle_handshake(login: &ConnectionLogin, header: ParsedHeader, body: &
         }
         Err(LoginError::InvalidCredentials(_) | LoginError::Unavailable) => return Reply::Close,
     };
+
     let mechanisms = login
         .mechanisms()
         .filter(|_| error_code != ErrorCode::ILLEGAL_SASL_STATE);
@@ -118,6 +124,7 @@ async fn handle_authenticate(login: &ConnectionLogin, header: ParsedHeader, body
         Ok(request) => login.handle_token(request.auth_bytes).await,
         Err(_) => Err(login.fail_unexpected_request().await),
     };
+
     let response = match &step {
         Ok(SaslStep { token, lifetime_ms }) => SaslAuthenticateResponse {
             auth_bytes: token,
@@ -136,6 +143,7 @@ async fn handle_authenticate(login: &ConnectionLogin, header: ParsedHeader, body
         },
         Err(_) => return Reply::Close,
     };
+
     send_or_close(encode_response(ApiKey::SaslAuthenticate, header, &response))
 }
 
@@ -145,6 +153,7 @@ async fn handle_raw_token(login: Rc<ConnectionLogin>, frame: RequestFrame) -> Re
     let Ok(SaslStep { token, .. }) = login.handle_token(&frame.bytes).await else {
         return Reply::Close;
     };
+
     let length = u32::try_from(token.len()).unwrap_or(u32::MAX).to_be_bytes();
     send_or_close(Some(vec![[&length[..], &token].concat().into()]))
 }

@@ -30,6 +30,7 @@ pub(super) fn request_delay(
     if !throttle.is_enabled() {
         return Duration::ZERO;
     }
+
     // Check the previous client id first. Otherwise a client could end its delay by changing its
     // id.
     let current_delay = session
@@ -52,6 +53,7 @@ pub(super) fn charge_request(throttle: &ConnectionThrottle, session: &ClientSess
 pub(super) fn produce_acks(frame: &[u8]) -> Option<i16> {
     let (header, body) = RequestHeader::decode(frame).ok()?;
     let api = header.api().filter(|api| *api == ApiKey::Produce)?;
+
     let is_compact = api.is_flexible(header.version);
     let mut decoder = Decoder::new(body);
     let _transactional_id = decoder.string(is_compact).ok()?;
@@ -69,6 +71,7 @@ fn select_quota(session: &ClientSession, frame_start: &[u8]) -> Option<QuotaKind
     let key = read_i16(API_KEY_POSITION);
     let version = read_i16(VERSION_POSITION);
     let id_bytes = read_i16(CLIENT_ID_LENGTH_POSITION);
+
     let client_id = rest
         .get(..usize::try_from(id_bytes).unwrap_or(0))
         .unwrap_or(rest);
@@ -78,6 +81,7 @@ fn select_quota(session: &ClientSession, frame_start: &[u8]) -> Option<QuotaKind
         .next()
         .map_or("", |chunk| chunk.valid());
     session.account().set_client_id(client_id);
+
     match ApiKey::from_number(key)? {
         ApiKey::Produce | ApiKey::MirrorAppend => Some(QuotaKind::Produce),
         api if reads_records(api) => Some(QuotaKind::Fetch),
@@ -98,6 +102,7 @@ pub(super) fn charge_response(
     if reads_records(api) {
         account.charge(now, QuotaKind::Fetch, response.encoded_bytes() as f64);
     }
+
     let throttle_ms = account.remaining_throttle(now).as_micros().div_ceil(1000);
     response.set_throttle_time_ms(i32::try_from(throttle_ms).unwrap_or(i32::MAX));
 }
@@ -113,6 +118,7 @@ pub fn over_quota_policy(api: ApiKey, version: i16) -> OverQuotaPolicy {
         ApiKey::AlterMirror => 0,
         _ => return OverQuotaPolicy::Exempt,
     };
+
     if version >= refusing_version_min {
         OverQuotaPolicy::Refuse
     } else {

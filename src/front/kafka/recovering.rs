@@ -71,6 +71,7 @@ impl KafkaRecoveryResponder {
                 _ => None,
             };
         };
+
         let body = frame.get(header.body_position()..)?;
         match api.key {
             ApiKey::ApiVersions => self.handle_api_versions(header, body),
@@ -84,6 +85,7 @@ impl KafkaRecoveryResponder {
     /// recovery.
     fn handle_api_versions(&self, header: ParsedHeader, body: &[u8]) -> Option<Vec<Bytes>> {
         let request = ApiVersionsRequest::decode(header.version, body).ok()?;
+
         let mut response = ApiVersionsResponse::default();
         match api_versions::validate_request(
             &request,
@@ -94,6 +96,7 @@ impl KafkaRecoveryResponder {
             Ok(()) => response.api_keys = self.apis.advertised_versions().into(),
             Err(code) => response.error_code = code,
         }
+
         encode_response(ApiKey::ApiVersions, header, &response)
     }
 
@@ -112,6 +115,7 @@ impl KafkaRecoveryResponder {
                 ..Default::default()
             })
             .collect();
+
         let cluster = self.cluster.to_string();
         let node = &self.node;
         let response = MetadataResponse {
@@ -127,6 +131,7 @@ impl KafkaRecoveryResponder {
             topics: topics.into(),
             ..Default::default()
         };
+
         encode_response(ApiKey::Metadata, header, &response)
     }
 }
@@ -140,6 +145,7 @@ fn handle_produce(header: ParsedHeader, body: &[u8]) -> Option<Vec<Bytes>> {
     if request.acks == 0 {
         return None;
     }
+
     let responses: Vec<_> = request
         .topic_data
         .iter()
@@ -159,6 +165,7 @@ fn handle_produce(header: ParsedHeader, body: &[u8]) -> Option<Vec<Bytes>> {
                 .into(),
         })
         .collect();
+
     let response = ProduceResponse {
         responses: responses.into(),
         ..Default::default()

@@ -40,6 +40,7 @@ fn with_listener<F: Future<Output = ()>>(
         let any_port = "127.0.0.1:0".parse().expect("an address");
         let listener = rt.listen(any_port).await.expect("a port");
         let address = listener.local_addr().expect("bound");
+
         let recovering = KafkaRecoveryResponder {
             apis: Box::leak(Box::new(ApiTable::with_client_apis(&[]))),
             cluster: ClusterId([7; 16]),
@@ -58,6 +59,7 @@ fn with_listener<F: Future<Output = ()>>(
             },
             tls,
         };
+
         futures_lite::future::or(check(address), recovering.serve(&rt, listener)).await;
     });
 }
@@ -76,6 +78,7 @@ async fn send_request<'m>(
         .expect("the request fits in a frame")
         .concat();
     stream.write_all(&frame).await.expect("sent");
+
     let mut prefix = [0; 4];
     stream.read_exact(&mut prefix).await.ok()?;
     let mut body = vec![0; u32::from_be_bytes(prefix) as usize];
@@ -83,6 +86,7 @@ async fn send_request<'m>(
         .read_exact(&mut body)
         .await
         .expect("a complete response");
+
     let (header, rest) = ResponseHeader::decode(key, version, &body).expect("a header");
     assert_eq!(header.correlation_id, 11);
     Some(rest.to_vec())
@@ -163,18 +167,21 @@ fn other_requests_close_the_connection() {
     with_plaintext_listener(|address| async move {
         let all_topics = MetadataRequest::default();
         let fetch = FetchRequest::default();
+
         let mut stream = TcpStream::connect(address).await.expect("connected");
         assert!(
             send_request(&mut stream, ApiKey::Metadata, 12, &all_topics)
                 .await
                 .is_none()
         );
+
         let mut stream = TcpStream::connect(address).await.expect("connected");
         assert!(
             send_request(&mut stream, ApiKey::Fetch, 12, &fetch)
                 .await
                 .is_none()
         );
+
         let mut stream = TcpStream::connect(address).await.expect("connected");
         stream
             .write_all(&i32::MAX.to_be_bytes())
@@ -192,6 +199,7 @@ fn a_slow_client_is_disconnected() {
         let mut stream = TcpStream::connect(address).await.expect("connected");
         stream.write_all(&[0, 0]).await.expect("sent");
         assert_eq!(stream.read(&mut [0]).await.expect("closed"), 0);
+
         let mut stream = TcpStream::connect(address).await.expect("connected");
         let encoder = Encoder::request(ApiKey::ApiVersions, 0, 11, Some("test"));
         let frame = encoder
@@ -214,14 +222,17 @@ fn a_tls_listener_requires_tls_during_recovery() {
         ..TlsClientOptions::default()
     };
     let tls = ListenerTls::new("SSL", Acceptor::new(&server).unwrap(), None);
+
     with_listener(Some(tls), |address| async move {
         let mut encoder = Encoder::request(ApiKey::ApiVersions, 0, 11, None);
         ApiVersionsRequest::default().encode(0, &mut encoder);
         let request = encoder.finish().unwrap();
         let buffer = || bytes::BytesMut::with_capacity(8);
+
         let plain = Runtime::housekeeping().connect(address).await.unwrap();
         plain.send(vec![request.concat().into()]).await.unwrap();
         assert!(is_alert(&plain.recv(buffer()).await.1));
+
         let connector = Connector::new(&client).unwrap();
         let name = server_name("here").unwrap();
         let socket = Runtime::housekeeping().connect(address).await.unwrap();
@@ -233,6 +244,7 @@ fn a_tls_listener_requires_tls_during_recovery() {
             60 * CLIENT_TIMEOUT,
         );
         let stream = stream.await.unwrap();
+
         stream.send(request).await.unwrap();
         assert_eq!(stream.recv(buffer()).await.1[4..], 11_i32.to_be_bytes());
     });

@@ -87,6 +87,7 @@ impl RefusedBatches {
         // The outcome of a batch that is sent again replaces its earlier one.
         let earlier =
             earlier.filter(|earlier| is_later_sequence(base_sequence, earlier.base_sequence));
+
         if code.is_retriable() {
             let refused = RetriableRefusal {
                 code,
@@ -96,6 +97,7 @@ impl RefusedBatches {
             self.insert(key, refused);
             return None;
         }
+
         // A stored batch clears the refusal.
         let mut earlier = earlier.filter(|_| !code.is_none())?;
         let is_gap = code == ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER;
@@ -180,6 +182,7 @@ mod tests {
             refused.record_outcome(key(partition), 0, ErrorCode(6));
         }
         assert!(refused.newer.len() + refused.older.len() <= 2 * GENERATION_ENTRIES_MAX);
+
         let recent = key(count - GENERATION_ENTRIES_MAX as i32);
         assert_eq!(
             refused.record_outcome(recent, 1, ErrorCode(GAP)),

@@ -98,6 +98,7 @@ pub(super) fn unsupported_version_reply(header: ParsedHeader) -> Reply {
         api_keys: supported[..].into(),
         ..Default::default()
     };
+
     let mut encoder = Encoder::response(ApiKey::ApiVersions, 0, header.correlation_id);
     response.encode(0, &mut encoder);
     match encoder.finish() {
@@ -129,6 +130,7 @@ fn is_urgent(frame: &[u8]) -> bool {
 /// whole request needs an ACL on the cluster that the client lacks.
 fn start_if_allowed(call: KafkaCall) -> Task<Started> {
     call.session.with_grants(|grants| grants.begin_request());
+
     let api = call.api;
     let refused = api
         .refusal
@@ -136,6 +138,7 @@ fn start_if_allowed(call: KafkaCall) -> Task<Started> {
     let Some((refusal, denied)) = refused else {
         return (api.start)(call);
     };
+
     Box::pin(async move {
         let credit = call.admit().await;
         Started::Done(match refusal(&call, &denied.to_string()) {
@@ -182,6 +185,7 @@ impl RequestService for KafkaService {
         if is_urgent(&frame.bytes) {
             self.session.urgent_requests().on_started();
         }
+
         let header = ParsedHeader::parse(&frame.bytes).ok();
         let apis = self.context.apis;
         let served =

@@ -95,6 +95,7 @@ impl ShareSessionCache {
         if other_owned.count() >= PRINCIPAL_SESSIONS_MAX {
             return Err(ErrorCode::SHARE_SESSION_LIMIT_REACHED);
         }
+
         let connection = self.apply_update(member, peer, random, update)?;
         if let Some(session) = self.sessions.get_mut(member) {
             session.owner = owner;
@@ -128,14 +129,17 @@ impl ShareSessionCache {
             {
                 return Err(ErrorCode::SHARE_SESSION_LIMIT_REACHED);
             }
+
             self.sessions
                 .insert(member.clone(), ShareSession::default());
         }
+
         let session = self.sessions.get_mut(member);
         let session = session.ok_or(ErrorCode::SHARE_SESSION_NOT_FOUND)?;
         if epoch != FINAL_EPOCH && epoch != session.next_epoch {
             return Err(ErrorCode::INVALID_SHARE_SESSION_EPOCH);
         }
+
         // The epoch wraps to 1, because 0 would open a new session.
         session.next_epoch = session.next_epoch.checked_add(1).unwrap_or(1);
         session.partitions.extend(update.added.iter().copied());
@@ -146,6 +150,7 @@ impl ShareSessionCache {
             self.sessions.remove(member);
             return Err(ErrorCode::SHARE_SESSION_LIMIT_REACHED);
         }
+
         let connection = self
             .connections
             .entry(peer)
@@ -159,6 +164,7 @@ impl ShareSessionCache {
                 .acquired_partitions
                 .insert(member.clone(), BTreeSet::new());
         }
+
         Ok(connection.id)
     }
 
@@ -167,6 +173,7 @@ impl ShareSessionCache {
         let Some(session) = self.sessions.get_mut(member) else {
             return Vec::new();
         };
+
         let mut partitions: Vec<TopicIdPartition> = session.partitions.iter().copied().collect();
         session.rotation = session.rotation.wrapping_add(1);
         if !partitions.is_empty() {
@@ -212,6 +219,7 @@ impl ShareSessionCache {
     ) -> Vec<TopicIdPartition> {
         let session = self.sessions.remove(member);
         let mut partitions = session.map_or_else(BTreeSet::new, |session| session.partitions);
+
         if let Some(connection) = self.connections.get_mut(&peer) {
             partitions.extend(
                 connection
@@ -220,6 +228,7 @@ impl ShareSessionCache {
                     .unwrap_or_default(),
             );
         }
+
         partitions.into_iter().collect()
     }
 
@@ -236,6 +245,7 @@ impl ShareSessionCache {
             id,
             acquired_partitions: acquired,
         } = self.connections.remove(&peer)?;
+
         let mut to_release = Vec::new();
         for (member, partitions) in acquired {
             let session = self.sessions.get(&member);
@@ -248,6 +258,7 @@ impl ShareSessionCache {
                     .map(|partition| (member.clone(), partition)),
             );
         }
+
         Some((id, to_release))
     }
 }
@@ -285,7 +296,9 @@ mod tests {
         let member = ("g".to_owned(), "m".to_owned());
         let missing = Err(ErrorCode::SHARE_SESSION_NOT_FOUND);
         let accepted = Ok(ConnectionId(1));
+
         assert_eq!(send_request(&mut sessions, &member, 1, 1, &[]), missing);
+
         let both = [topic_partition(0), topic_partition(1)];
         assert_eq!(
             send_request(&mut sessions, &member, 1, INITIAL_EPOCH, &both),
@@ -293,6 +306,7 @@ mod tests {
         );
         let wrong = Err(ErrorCode::INVALID_SHARE_SESSION_EPOCH);
         assert_eq!(send_request(&mut sessions, &member, 1, 2, &[]), wrong);
+
         let update = ShareSessionUpdate {
             epoch: 1,
             added: &[topic_partition(2)],
@@ -310,6 +324,7 @@ mod tests {
             sessions.rotate_partitions(&member),
             [topic_partition(1), topic_partition(2)]
         );
+
         assert_eq!(
             send_request(&mut sessions, &member, 1, FINAL_EPOCH, &[]),
             accepted
@@ -335,6 +350,7 @@ mod tests {
                 .open_as(Principal::user(user), &member, peer(port), 1, &update)
                 .is_ok()
         };
+
         assert_eq!((0..2000).filter(|port| opens("many", *port)).count(), 1500);
         assert!(opens("many", 7) && opens("other", 2000));
     }
@@ -345,6 +361,7 @@ mod tests {
         let member = |n: usize| ("g".to_owned(), n.to_string());
         let full = Err(ErrorCode::SHARE_SESSION_LIMIT_REACHED);
         let last = member(SESSIONS_MAX);
+
         for n in 0..CONNECTION_SESSIONS_MAX {
             send_request(
                 &mut sessions,
@@ -359,6 +376,7 @@ mod tests {
             send_request(&mut sessions, &last, 1, INITIAL_EPOCH, &[]),
             full
         );
+
         for n in CONNECTION_SESSIONS_MAX..SESSIONS_MAX {
             send_request(&mut sessions, &member(n), 3, INITIAL_EPOCH, &[]).unwrap();
         }
@@ -366,8 +384,10 @@ mod tests {
             send_request(&mut sessions, &last, 2, INITIAL_EPOCH, &[]),
             full
         );
+
         sessions.record_acquisition(&member(3), peer(1), topic_partition(1));
         sessions.record_acquisition(&member(5), peer(1), topic_partition(0));
+
         // Member 5 has reconnected.
         send_request(
             &mut sessions,
@@ -377,6 +397,7 @@ mod tests {
             &[topic_partition(0)],
         )
         .unwrap();
+
         let to_release = vec![
             (member(3), topic_partition(1)),
             (member(5), topic_partition(0)),
@@ -386,6 +407,7 @@ mod tests {
             Some((ConnectionId(1), to_release))
         );
         assert_eq!(sessions.remove_connection(peer(1)), None);
+
         assert_eq!(
             send_request(&mut sessions, &member(5), 2, 1, &[]),
             Ok(ConnectionId(2))
@@ -394,6 +416,7 @@ mod tests {
             send_request(&mut sessions, &last, 2, INITIAL_EPOCH, &[]),
             Ok(ConnectionId(2))
         );
+
         assert!(sessions.remove_connection(peer(3)).is_some());
         assert_eq!(sessions.sessions.len(), 2);
     }

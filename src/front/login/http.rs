@@ -111,11 +111,13 @@ impl HttpAuthenticator {
         if let Some(principal) = self.with_state(|state| state.cached_principal(&digest)) {
             return Ok(principal);
         }
+
         let users = self
             .with_state(|state| state.users.clone())
             .ok_or(HttpAuthError::Unavailable)?;
         let attempt = (peer.ip().to_canonical(), Instant::now());
         self.with_state(|state| state.admit_attempt(attempt))?;
+
         let _guard = self.verify_lock.lock().await;
         // Another request may have verified the same header while this one waited for the lock.
         let principal = match self.with_state(|state| state.cached_principal(&digest)) {
@@ -131,6 +133,7 @@ impl HttpAuthenticator {
                 self.with_state(|state| state.cache_identity(digest, identity))
             }
         };
+
         // A failure has returned above, so that its attempt still counts.
         self.with_state(|state| state.attempts.retain(|other| *other != attempt));
         Ok(principal)
@@ -166,6 +169,7 @@ impl HttpAuthenticator {
             ),
             Err(error) => ("none", None, Err(error)),
         };
+
         let now = corelog_tls::now();
         let result = on_crypto_thread(move || check?.run(now)).await;
         let result = result.unwrap_or_else(|_| {
@@ -174,6 +178,7 @@ impl HttpAuthenticator {
                 "too many logins at a time",
             ))
         });
+
         let refusal = result.as_ref().err().map(Error::to_string);
         if refusal.is_some() {
             LOGINS_FAILED.add(mechanism, 1.0);
@@ -192,6 +197,7 @@ impl HttpAuthenticator {
                     .or(claimed.as_ref()),
                 refusal: refusal.as_deref(),
             });
+
         result
     }
 
@@ -222,6 +228,7 @@ impl HttpAuthState {
         if self.verified.len() >= CACHED_HEADERS_MAX {
             self.verified.pop_first();
         }
+
         let principal = identity.principal.clone();
         self.verified.insert(digest, (identity, Instant::now()));
         principal
@@ -232,6 +239,7 @@ impl HttpAuthState {
     fn admit_attempt(&mut self, attempt: (IpAddr, Instant)) -> Result<(), HttpAuthError> {
         self.attempts
             .retain(|(_, started_at)| started_at.elapsed() < FAILED_ATTEMPT_WINDOW);
+
         let same_address = self
             .attempts
             .iter()
@@ -239,6 +247,7 @@ impl HttpAuthState {
         if same_address.count() >= ATTEMPTS_PER_ADDRESS_MAX || self.attempts.len() >= ATTEMPTS_MAX {
             return Err(HttpAuthError::TooManyAttempts);
         }
+
         self.attempts.push(attempt);
         Ok(())
     }

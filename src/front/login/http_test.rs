@@ -28,6 +28,7 @@ fn images() -> [MetadataImage; 2] {
         name: LEVEL_FEATURE.into(),
         level: FEATURE_LEVEL_MAX,
     });
+
     ["secret", "new"].map(|password| {
         let request = PolicyRequest::AlterUsers(vec![UserChange {
             name: "alice".into(),
@@ -75,6 +76,7 @@ async fn a_header_names_a_principal_as_long_as_its_credential_holds() {
         log_in(&logins, 1, VALID_HEADER).await,
         Err(HttpAuthError::Unavailable)
     );
+
     logins.set_users(&before);
     let bearer = |expires| {
         format!(
@@ -87,12 +89,14 @@ async fn a_header_names_a_principal_as_long_as_its_credential_holds() {
         log_in(&logins, 1, &bearer(1 << 50)).await,
         Ok("dave".into())
     );
+
     for wrong in [INVALID_HEADER, &bearer(1000), "Digest x"] {
         assert_eq!(
             log_in(&logins, 1, wrong).await,
             Err(HttpAuthError::Unauthorized)
         );
     }
+
     logins.set_users(&after);
     assert_eq!(
         log_in(&logins, 1, VALID_HEADER).await,
@@ -109,6 +113,7 @@ async fn no_password_passes_where_only_tokens_are_turned_on() {
         log_in(&logins, 1, VALID_HEADER).await,
         Err(HttpAuthError::Unauthorized)
     );
+
     let token = TestIssuer::new(1).token("dave", TimestampMs(1 << 50));
     let user = log_in(&logins, 1, &format!("Bearer {token}")).await;
     assert_eq!(user, Ok("dave".into()));
@@ -119,12 +124,14 @@ async fn guesses_of_one_address_are_limited_and_hold_up_no_other() {
     let logins = Arc::new(new_authenticator());
     let [image, _] = images();
     logins.set_users(&image);
+
     // All attempts are counted before the first verification ends.
     let mut guesses = tokio::task::JoinSet::new();
     for _ in 0..=ATTEMPTS_PER_ADDRESS_MAX {
         let logins = Arc::clone(&logins);
         guesses.spawn(async move { log_in(&logins, 1, INVALID_HEADER).await });
     }
+
     assert!(
         guesses
             .join_all()

@@ -96,6 +96,7 @@ impl ListenerLogins {
         } else {
             options.sasl.clone()?
         };
+
         let logins = Rc::new(Self {
             sasl,
             tls: options.tls.clone(),
@@ -109,6 +110,7 @@ impl ListenerLogins {
             addresses: Shared::new(BTreeMap::new()),
             last_failure_logged_at: Cell::new(None),
         });
+
         let rt = broker.runtime().clone();
         // With a weak reference, the task ends once the listener and its connections are gone.
         let weak = Rc::downgrade(&logins);
@@ -117,6 +119,7 @@ impl ListenerLogins {
                 rt.sleep(SWEEP_INTERVAL).await;
             }
         });
+
         Some(logins)
     }
 
@@ -157,6 +160,7 @@ impl ListenerLogins {
             open.retain(|login| login.strong_count() > 0);
             open.iter().filter_map(Weak::upgrade).collect()
         });
+
         let now = self.broker.runtime().now();
         for login in open {
             login.revalidate(now);
@@ -181,10 +185,12 @@ impl ListenerLogins {
             principal,
             refusal,
         });
+
         let Some(reason) = refusal else {
             return;
         };
         LOGINS_FAILED.add(mechanism, 1.0);
+
         let now = rt.now();
         if self
             .last_failure_logged_at

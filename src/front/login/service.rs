@@ -57,6 +57,7 @@ impl<D: LoginProtocol> AuthenticatingService<D> {
         let Some(logins) = logins.filter(|logins| logins.requires_login(&session)) else {
             return handlers;
         };
+
         Box::new(Self {
             login: ConnectionLogin::new(logins, session, D::HAS_STREAMS, snapshot.get().cloned()),
             protocol: D::default(),
@@ -117,6 +118,7 @@ impl<D: LoginProtocol> RequestService for AuthenticatingService<D> {
         if self.login.is_valid() {
             return self.handlers.handle_out_of_band(frame, sender);
         }
+
         self.login.reject_unauthenticated();
         OutOfBandReply::Done(Reply::Close)
     }

@@ -159,6 +159,7 @@ impl ConnectionLogin {
             self.expelled.notify();
             return LoginStatus::Ended;
         };
+
         LoginStatus::Waiting {
             deadline: self.rt().now() + self.logins.login_timeout,
             _permit: permit,
@@ -171,6 +172,7 @@ impl ConnectionLogin {
         if self.mechanism_in_progress().is_some() {
             return None;
         }
+
         match &*self.status.borrow() {
             LoginStatus::LoggedIn(sasl_session) => Some(LoginSnapshot::Sasl(sasl_session.clone())),
             LoginStatus::Node(member) => Some(LoginSnapshot::Node(*member)),
@@ -231,6 +233,7 @@ impl ConnectionLogin {
         let Some(anchor) = anchor.filter(|_| !self.has_checked_certificate.replace(true)) else {
             return;
         };
+
         let anchor = anchor.clone();
         let chain = chain.to_vec();
         let _permit = self.address_limits.verifications.take(1).await;
@@ -241,6 +244,7 @@ impl ConnectionLogin {
         else {
             return;
         };
+
         // The login may have timed out while the certificate was verified.
         let is_waiting = matches!(*self.status.borrow(), LoginStatus::Waiting { .. });
         if is_waiting && self.logins.broker.image(|image| is_member(image, member)) {
@@ -257,6 +261,7 @@ impl ConnectionLogin {
         if self.mechanism_in_progress().is_some() {
             return Err(self.fail_unexpected_request().await);
         }
+
         let now = self.rt().now();
         let first_mechanism = match &mut *self.status.borrow_mut() {
             LoginStatus::Waiting { .. } => None,
@@ -269,6 +274,7 @@ impl ConnectionLogin {
             }
             LoginStatus::Revoked | LoginStatus::Ended => return Err(LoginError::Unavailable),
         };
+
         let enabled = &self.logins.sasl.mechanisms;
         let Some(mechanism) = enabled
             .iter()
@@ -283,6 +289,7 @@ impl ConnectionLogin {
                 .await;
             return Err(LoginError::UnsupportedMechanism);
         }
+
         let mut nonce = [0; NONCE_BYTES];
         self.rt().secret_random(&mut nonce);
         self.exchange
@@ -296,6 +303,7 @@ impl ConnectionLogin {
         let Some(mechanism) = self.mechanism_in_progress() else {
             return Err(LoginError::AlreadyLoggedIn);
         };
+
         let outcome = match self.advance_exchange(token) {
             Ok(ServerStep::Challenge(challenge)) => {
                 return Ok(SaslStep {
@@ -310,6 +318,7 @@ impl ConnectionLogin {
             Ok(ServerStep::Done(identity, reply)) => Ok((identity, reply)),
             Err(error) => Err(error),
         };
+
         let accepted = outcome.and_then(|(identity, reply)| {
             let lifetime_ms = self.complete_login(mechanism, identity)?;
             Ok(SaslStep {
@@ -321,6 +330,7 @@ impl ConnectionLogin {
             Ok(step) => return Ok(step),
             Err(error) => error,
         };
+
         self.fail(&error.to_string()).await;
         Err(match error.kind {
             ErrorKind::Unavailable => LoginError::Unavailable,
@@ -357,6 +367,7 @@ impl ConnectionLogin {
                 "the SASL message is too large",
             ));
         };
+
         let ListenerLogins { broker, sasl, .. } = &*self.logins;
         broker.image(|image| exchange.step(token, &ImageUsers(image), &sasl.verifiers))
     }
@@ -395,11 +406,13 @@ impl ConnectionLogin {
                 ));
             }
         };
+
         let broker = &self.logins.broker;
         // SCRAM reads the credential at its first step, and it may have changed since.
         if broker.image(|image| identity.is_revoked(&ImageUsers(image))) {
             return refuse("invalid username or password");
         }
+
         let token_lifetime = identity
             .expires
             .map(|expiry| expiry.0.saturating_sub(self.rt().wall().0));
@@ -410,10 +423,12 @@ impl ConnectionLogin {
             .into_iter()
             .chain(self.logins.sasl.session_max)
             .min();
+
         self.record(mechanism.name(), Some(&identity.principal), None);
         self.session.set_principal(identity.principal.clone());
         let stored = broker.image(|image| ImageUsers(image).stored_login(&identity));
         self.session.credential().set_login(stored);
+
         self.exchange.replace(None);
         self.has_logged_in.set(true);
         self.status
@@ -424,6 +439,7 @@ impl ConnectionLogin {
                 last_reauth_at: renewed,
                 users_revision: broker.image(|image| image.users().revision()),
             }));
+
         Ok(lifetime.map_or(0, |lifetime| {
             lifetime.as_millis().min(LIFETIME_MS_MAX) as u64
         }))
@@ -452,6 +468,7 @@ impl ConnectionLogin {
     fn end(&self, reason: &str) -> LoginStatus {
         let previous = self.status.replace(LoginStatus::Ended);
         let attempt = self.exchange.take();
+
         let (mechanism, principal) = match (&previous, &attempt) {
             (LoginStatus::Revoked | LoginStatus::Ended, _) => return previous,
             (LoginStatus::LoggedIn(sasl_session), _) => (
@@ -464,6 +481,7 @@ impl ConnectionLogin {
             }
             (_, None) => (NO_MECHANISM, None),
         };
+
         self.record(mechanism, principal.as_ref(), Some(reason));
         previous
     }
@@ -511,6 +529,7 @@ impl Revalidate for ConnectionLogin {
             LoginStatus::Revoked => return self.expelled.notify(),
             _ => return,
         };
+
         self.end(reason);
         self.status.replace(LoginStatus::Revoked);
     }

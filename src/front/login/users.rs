@@ -141,6 +141,7 @@ fn find_credential(stored: &[UserCredential], hash: ScramHash) -> Option<StoredC
     let credential = stored
         .iter()
         .find(|candidate| candidate.mechanism() == scram_mechanism(hash))?;
+
     Some(StoredCredential {
         iterations: credential.iterations(),
         salt: credential.salt().to_vec(),

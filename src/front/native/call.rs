@@ -67,6 +67,7 @@ impl NativeCall {
         if context.access.is_enforced() {
             session.with_grants(|grants| grants.begin_request());
         }
+
         Ok(Self {
             context,
             peer: session.peer(),
@@ -111,6 +112,7 @@ impl NativeCall {
     pub(super) fn into_parts(self) -> (NativeResponder, BytesMut, Credit) {
         let mut payload = self.frame;
         payload.advance(self.header.payload_position().min(payload.len()));
+
         let responder = NativeResponder {
             context: self.context,
             correlation: self.header.correlation,

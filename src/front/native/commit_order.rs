@@ -46,11 +46,14 @@ impl CommitOrder {
         if member.id.is_empty() {
             return connection;
         }
+
         let mut hasher = DefaultHasher::new();
         (member.group.as_str(), member.id.as_str()).hash(&mut hasher);
         let key = hasher.finish();
+
         let known = self.current.get(&key).or_else(|| self.previous.get(&key));
         let latest = known.map_or(connection, |known| connection.max(*known));
+
         self.current.insert(key, latest);
         if self.current.len() >= GENERATION_MEMBERS_MAX {
             self.previous = std::mem::take(&mut self.current);

@@ -42,6 +42,7 @@ fn client_id(frame: &[u8]) -> Option<String> {
     if (header.api, header.version) != (Api::Hello.number(), 1) {
         return None;
     }
+
     let view = FrameView::from_frame(header, frame).ok()?;
     Some(view.read::<v1::HelloRequest>().ok()?.client.to_string())
 }
@@ -80,6 +81,7 @@ pub fn open(
         let rt = broker.runtime().clone();
         let budget = budget.with_connection_limits(&broker, &options);
         let logins = ListenerLogins::start(&broker, "native", &options);
+
         let context = Rc::new(NativeContext {
             access: options.access.clone(),
             route_cache: RouteCache::default(),
@@ -93,6 +95,7 @@ pub fn open(
             payload_bytes_max: options.request_bytes_max,
             keepalive_interval: keepalive_interval(options.idle_max),
         });
+
         let service_factory: ServiceFactory = Box::new(move |session, snapshot| {
             let handlers = Box::new(NativeService::new(Rc::clone(&context), session.clone()));
             AuthenticatingService::<NativeLogin>::wrap(
@@ -103,6 +106,7 @@ pub fn open(
                 snapshot,
             )
         });
+
         ClientListener::listen(rt, address, options, budget, FRAMING, service_factory).await
     })
 }

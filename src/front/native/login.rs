@@ -25,6 +25,7 @@ impl LoginProtocol for NativeLogin {
         let Ok(header) = NativeHeader::parse(&frame.bytes, request_limits(u32::MAX)) else {
             return LoginRoute::Handler(frame);
         };
+
         if (header.api, header.version, header.flags)
             == (Api::Hello.number(), LoginRequest::VERSION, 0)
         {
@@ -33,6 +34,7 @@ impl LoginProtocol for NativeLogin {
         if login.has_logged_in() {
             return LoginRoute::Handler(frame);
         }
+
         let login = Rc::clone(login);
         LoginRoute::Respond(Box::pin(async move {
             login.reject_unauthenticated();
@@ -73,6 +75,7 @@ async fn handle_login(
         Some(request) => process_token(&login, &request.mechanism, &request.token).await,
         None => Err(login.fail_unexpected_request().await),
     };
+
     let response = match step {
         Ok(SaslStep { token, lifetime_ms }) => LoginResponse {
             token,
@@ -92,6 +95,7 @@ async fn handle_login(
         }
         Err(LoginError::UnexpectedRequest | LoginError::Unavailable) => return Reply::Close,
     };
+
     encode_reply(header.correlation, &response, Vec::new())
 }
 
@@ -108,5 +112,6 @@ async fn process_token(
     {
         login.begin_exchange(mechanism).await?;
     }
+
     login.handle_token(token).await
 }

@@ -72,6 +72,7 @@ impl RecoveryResponder for CoreRecoveryResponder {
         if header.flags != 0 || FrameView::from_frame(header, frame).is_err() {
             return None;
         }
+
         let listener = &self.listener;
         let response = HelloResponse {
             error: ErrorCode::LEADER_NOT_AVAILABLE.0,
@@ -124,6 +125,7 @@ mod tests {
         let _server =
             corelog_rt::Task::spawn(rt, async |rt| recovering().serve(rt, 1, listener).await);
         let mut stream = TcpStream::connect(address).await.unwrap();
+
         for correlation in [5, 6] {
             let request = MetadataRequest {
                 topics: None,
@@ -131,6 +133,7 @@ mod tests {
             };
             let frame = request.frame(correlation, 0, Vec::new()).unwrap().concat();
             stream.write_all(&frame).await.unwrap();
+
             let mut head = vec![0; PREFIX_BYTES];
             stream.read_exact(&mut head).await.unwrap();
             let header = NativeHeader::parse(&head, request_limits(0)).unwrap();
@@ -138,6 +141,7 @@ mod tests {
                 (header.api, header.version, header.correlation),
                 (1, 1, correlation)
             );
+
             head.resize(header.frame_bytes(), 0);
             stream.read_exact(&mut head[PREFIX_BYTES..]).await.unwrap();
             let view = FrameView::from_frame(header, &head).unwrap();
@@ -148,6 +152,7 @@ mod tests {
             );
             assert_eq!(response.node, 4);
         }
+
         // An invalid frame closes the connection.
         stream.write_all(&[0; PREFIX_BYTES]).await.unwrap();
         assert_eq!(stream.read(&mut [0; 1]).await.unwrap(), 0);

@@ -70,6 +70,7 @@ impl RouteCache {
                 .or_insert_with(|| CachedRoutes::new(&name))
                 .handle_count += 1;
         });
+
         let cache = self.clone();
         RouteHandle { cache, name }
     }
@@ -107,6 +108,7 @@ impl RouteHandle {
             let time = broker.runtime().now();
             self.with_entry(|entry| entry.update(topic, version, time));
         }
+
         self.with_entry(|entry| entry.changes_since(since))
     }
 
@@ -151,6 +153,7 @@ impl CachedRoutes {
             self.replaced_version = version;
             self.changed_versions.clear();
         }
+
         self.changed_versions
             .resize(topic.partitions.len(), version);
         let old_and_new = self.topic.partitions.iter().zip(&topic.partitions);
@@ -159,6 +162,7 @@ impl CachedRoutes {
                 *changed = version;
             }
         }
+
         self.next_refresh_at =
             time + REFRESH_INTERVAL_MIN.max(REFRESH_INTERVAL_PER_PARTITION * topic.partition_count);
         self.refreshed_version = Some(version);
@@ -172,6 +176,7 @@ impl CachedRoutes {
         let Some(since) = since.filter(|since| *since >= self.replaced_version) else {
             return Some(self.topic.clone());
         };
+
         let versioned = self.topic.partitions.iter().zip(&self.changed_versions);
         let changed = versioned.filter(|(_, version)| **version > since);
         let partitions: Vec<_> = changed.map(|(partition, _)| partition.clone()).collect();
@@ -222,6 +227,7 @@ mod tests {
                 assert_eq!(changes.as_deref(), *indexes, "at {version} since {since:?}");
             }
         };
+
         check(
             topic(1, &[1, 2]),
             3,
@@ -247,8 +253,10 @@ mod tests {
         let cache = RouteCache::default();
         let first = cache.acquire("t");
         let second = cache.acquire("t");
+
         drop(first);
         assert!(!cache.is_empty());
+
         drop(second);
         assert!(cache.is_empty());
     }

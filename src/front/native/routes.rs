@@ -28,6 +28,7 @@ pub(super) fn nodes(broker: &Broker, local_address: &NativeAddress) -> Vec<Node>
         });
         peers.collect()
     });
+
     // A node that is cut off sees all others as down. If it reported that, its clients would drop
     // their connections to healthy nodes.
     if !broker.is_cut_off() {
@@ -35,6 +36,7 @@ pub(super) fn nodes(broker: &Broker, local_address: &NativeAddress) -> Vec<Node>
             node.is_up = broker.is_node_up(corelog_base::NodeId(node.id));
         }
     }
+
     nodes.push(Node {
         id: broker.node().0,
         host: local_address.host.clone(),
@@ -63,6 +65,7 @@ pub(super) fn topic(broker: &Broker, id: TopicId) -> Option<Topic> {
             )
             .0,
         });
+
         Some(Topic {
             name: topic.name.clone(),
             id: id.0,
@@ -85,6 +88,7 @@ pub(super) fn leader(
     let leader = broker.route(key).leadership.leader?;
     let mut nodes = nodes(broker, local_address).into_iter();
     let node = nodes.find(|node| node.id == leader.0 && node.is_up)?;
+
     let group =
         broker.image(|image| Some(image.topic(key.topic)?.partition(key.partition)?.group))?;
     let core = core_of(group, node.cores.max(1));

@@ -149,11 +149,13 @@ impl RequestService for NativeService {
         let Some(call) = self.parse_call(frame) else {
             return Box::pin(ready(Started::Done(Reply::Close)));
         };
+
         let api = Api::from_number(call.header.api);
         if self.should_disconnect(api) {
             tracing::debug!(peer = %self.peer, "this node is cut off: closing the connection so that the client tries another");
             return Box::pin(ready(Started::Done(Reply::Close)));
         }
+
         let request = match (api, call.header.version) {
             (Some(Api::Produce), 1) => produce::start::<produce::V1>(call),
             (Some(Api::Produce), 2) => produce::start::<produce::V2>(call),
@@ -181,6 +183,7 @@ impl RequestService for NativeService {
             (Some(Api::EndTransaction), 1) => whole!(call, transactions::end),
             _ => Box::pin(ready(Started::Done(hello::reply_unsupported(&call)))),
         };
+
         self.throttle.charge_task_time(request)
     }
 
@@ -188,6 +191,7 @@ impl RequestService for NativeService {
         let Some(call) = self.parse_call(frame) else {
             return OutOfBandReply::Done(Reply::Close);
         };
+
         let subscriptions = self
             .subscriptions
             .get_or_init(|| SubscriptionTable::new(self.session.pools().streams.clone()));
@@ -209,6 +213,7 @@ impl RequestService for NativeService {
             }
             _ => Ok(OutOfBandReply::Done(hello::reply_unsupported(&call))),
         };
+
         result.unwrap_or_else(|malformed| OutOfBandReply::Done(call.refuse(&malformed)))
     }
 }

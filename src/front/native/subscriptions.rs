@@ -60,6 +60,7 @@ impl SubscriptionTable {
         if count >= SUBSCRIPTIONS_MAX {
             return Err(ErrorCode::POLICY_VIOLATION);
         }
+
         let partition_count = partition_count as u64;
         let pooled = || {
             let bytes = partition_count * PARTITION_BYTES;
@@ -74,6 +75,7 @@ impl SubscriptionTable {
             .map(|private| vec![private])
             .or_else(pooled);
         let memory = memory.ok_or(ErrorCode::THROTTLING_QUOTA_EXCEEDED)?;
+
         let control = SubscriptionControl::new(credit_bytes);
         self.open.with(|open| open.insert(id, control.clone()));
         Ok(Some(SubscriptionSlot {
@@ -152,6 +154,7 @@ impl SubscriptionControl {
             update(state);
             state.waker.take()
         });
+
         if let Some(waker) = waker {
             waker.wake();
         }
@@ -197,6 +200,7 @@ impl SubscriptionControl {
             });
             // The old waker is dropped only after the state is no longer borrowed.
             drop(old_waker);
+
             if is_met {
                 Poll::Ready(())
             } else {
@@ -214,10 +218,12 @@ mod tests {
     fn one_connection_takes_half_of_the_pool_or_one_subscription() {
         let pool = Credits::new(4_000 * PARTITION_BYTES);
         let [first, second] = [(); 2].map(|()| SubscriptionTable::new(pool.clone()));
+
         let slots = [1, 2].map(|id| first.register(id, 1_000, 0).unwrap());
         let refusal = first.register(3, 1_000, 0).err();
         assert_eq!(refusal, Some(ErrorCode::THROTTLING_QUOTA_EXCEEDED));
         assert!(second.register(1, 2_000, 0).unwrap().is_some());
+
         drop(slots);
         assert!(first.register(3, 4_000, 0).unwrap().is_some());
     }

@@ -67,6 +67,7 @@ impl AcceptedBatches {
                 credit.ok_or_else(|| ApiError::new(ErrorCode::REQUEST_TIMED_OUT, message))?;
             self.recompression_credits.push(credit);
         }
+
         Ok(self.push(validated, location))
     }
 
@@ -142,6 +143,7 @@ impl AcceptedBatches {
         for (new, index) in indexes.iter_mut().flatten().enumerate() {
             *index = new;
         }
+
         let mut is_kept = indexes.iter().map(Result::is_ok);
         self.accepted.retain(|_| is_kept.next() == Some(true));
     }
@@ -164,6 +166,7 @@ impl AcceptedBatches {
             } else {
                 body.split_off(accepted.body_range.start)
             };
+
             let mut batch = accepted.recompressed.unwrap_or(original);
             stamp_max_timestamp(&mut batch, accepted.header.max_timestamp);
             parts.push(ProducePart {
@@ -173,6 +176,7 @@ impl AcceptedBatches {
                 batch,
             });
         }
+
         parts.reverse();
         (parts, std::mem::take(&mut self.recompression_credits))
     }

@@ -32,15 +32,18 @@ pub async fn change_metadata<T>(
     if part_count == 0 {
         return Vec::new();
     }
+
     let broker = authorizer.broker;
     let descriptions = broker.image(|image| change_log::describe_request(image, &request));
     let change_log = PendingChangeLog::new(authorizer, descriptions);
+
     let outcomes = match authorizer.forward_to_controller(request, timeout).await {
         Ok(reply) => extract_outcomes(reply),
         Err(error) => std::iter::repeat_with(|| Err::<T, Error>(error.clone()))
             .take(part_count)
             .collect(),
     };
+
     change_log.log_outcomes(&outcomes);
     outcomes
 }
@@ -71,12 +74,14 @@ pub(crate) async fn auto_create_topics<'n>(
     if !broker.image(|image| image.broker_settings().auto_create_topics) {
         return errors;
     }
+
     let mut missing: BTreeMap<&str, ErrorCode> = BTreeMap::new();
     for name in names {
         if let Err(denied) = authorizer.authorize_topic(name) {
             errors.insert(name, denied.code());
             continue;
         }
+
         match check_topic_name(name) {
             // The outcome of the creation may stay unknown, so the default is an error that clients
             // retry.
@@ -84,6 +89,7 @@ pub(crate) async fn auto_create_topics<'n>(
             Err(_) => drop(errors.insert(name, ErrorCode::INVALID_TOPIC_EXCEPTION)),
         }
     }
+
     // Topics beyond the quota keep the retriable error, so the client requests them again.
     let account = authorizer.session.account();
     let is_beyond_quota = || admit_auto_created_topic(broker, account) == QuotaAdmission::Refused;
@@ -91,6 +97,7 @@ pub(crate) async fn auto_create_topics<'n>(
     if missing.is_empty() {
         return errors;
     }
+
     let topics = missing
         .keys()
         .map(|name| broker.image(|image| TopicSpec::with_defaults(image, name)));
@@ -100,6 +107,7 @@ pub(crate) async fn auto_create_topics<'n>(
     };
     let descriptions = broker.image(|image| change_log::describe_request(image, &request));
     let change_log = PendingChangeLog::new(&authorizer, descriptions);
+
     match authorizer
         .forward_to_controller(request, AUTO_CREATE_TIMEOUT)
         .await
@@ -122,6 +130,7 @@ pub(crate) async fn auto_create_topics<'n>(
         Ok(_) => unreachable!("unexpected reply to the creation of topics"),
         Err(error) => change_log.log_outcomes::<()>(&vec![Err(error); missing.len()]),
     }
+
     errors.extend(missing);
     errors
 }

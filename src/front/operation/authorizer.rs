@@ -78,6 +78,7 @@ impl Authorizer<'_> {
     /// Describe prevents that, unless the client has Delete on the cluster.
     pub fn authorize_topic_deletion(&self, name: &str) -> AuthorizationResult {
         self.authorize_topic(name)?;
+
         let describing = self.requiring(self.required.and_topic(AclOperation::Describe));
         // Delete implies Describe, so only a denial is worth a second audit line.
         if self
@@ -108,6 +109,7 @@ impl Authorizer<'_> {
         if !self.access.is_enforced() {
             return Ok(());
         }
+
         self.broker.image(|image| {
             let topic = image.topic(id).ok_or(AccessDenied::UnknownTopicId)?;
             self.authorize_in_image(image, ResourceType::Topic, &topic.name)
@@ -125,6 +127,7 @@ impl Authorizer<'_> {
     /// Checks that the client may perform the API's operation on this group.
     pub fn authorize_group(&self, name: &str) -> AuthorizationResult {
         self.authorize(ResourceType::Group, name)?;
+
         // Every kind of group in both protocols passes here, and only its consumers need Read.
         if self.session.account().is_limited()
             && let Some(action) = self.required.action_for(ResourceType::Group, name)
@@ -158,6 +161,7 @@ impl Authorizer<'_> {
         if !self.access.is_enforced() || !BatchHeader::parse(batch).is_ok_and(is_transactional) {
             return Ok(());
         }
+
         let nameless = AclAction {
             operation: AclOperation::Write,
             resource_type: ResourceType::TransactionalId,
@@ -175,6 +179,7 @@ impl Authorizer<'_> {
         if !self.access.is_enforced() {
             return Ok(());
         }
+
         self.broker.image(|image| {
             let viewer = self.session.identity();
             let write = AclOperation::Write;
@@ -223,6 +228,7 @@ impl Authorizer<'_> {
         if revision.is_none() {
             return std::future::pending().await;
         }
+
         while self.acl_revision() == revision {
             self.broker.runtime().sleep(ACL_POLL_INTERVAL).await;
         }
@@ -244,6 +250,7 @@ impl Authorizer<'_> {
         if !self.access.is_enforced() {
             return Ok(());
         }
+
         self.broker
             .image(|image| self.authorize_in_image(image, resource_type, name))
     }
@@ -277,6 +284,7 @@ impl Authorizer<'_> {
         let Some(permission) = self.required_permission(image, resource_type, name) else {
             return Ok(());
         };
+
         let revision = image.acls().revision();
         if self
             .session
@@ -284,11 +292,13 @@ impl Authorizer<'_> {
         {
             return Ok(());
         }
+
         self.audit_and_enforce(
             permission,
             self.access
                 .authorize(image, &self.session.identity(), permission),
         )?;
+
         // Permissions for changes are not cached, because each use gets an audit line.
         if !permission.is_change() {
             self.session
@@ -314,6 +324,7 @@ impl Authorizer<'_> {
             self.session
                 .with_grants(|grants| grants.record_audit_outcome(audit_outcome));
         }
+
         let AclAction {
             operation,
             resource_type,
@@ -355,6 +366,7 @@ impl fmt::Display for AccessDenied {
         let AccessDenied::Operation(principal, operation, resource_type) = self else {
             return Error::UnknownTopicId.fmt(f);
         };
+
         let resource = match resource_type {
             ResourceType::Topic => "topic",
             ResourceType::Group => "group",

@@ -110,9 +110,11 @@ impl BatchValidator {
         authorizer
             .authorize_topic_ref(topic)
             .map_err(ApiError::from)?;
+
         let broker = authorizer.broker;
         let now = broker.time_range();
         let decompressed_limit = decompressed_bytes_max as usize;
+
         broker.image(|image| {
             let topic = match topic {
                 TopicRef::Id(id) => image.topic(id).ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?,
@@ -124,6 +126,7 @@ impl BatchValidator {
                 let message = "clients may not write to internal topics";
                 return Err(ApiError::new(ErrorCode::INVALID_TOPIC_EXCEPTION, message).into());
             }
+
             let mut validator =
                 BatchValidator::new(topic.id, topic.settings(), zstd, now, decompressed_limit);
             validator.policy.check_compressed_records =
@@ -148,6 +151,7 @@ impl BatchValidator {
             |bound: Option<Duration>| bound.filter(|_| !settings.uses_log_append_time).map(millis);
         let before = enforced_ms(settings.timestamp_before_max);
         let after = enforced_ms(settings.timestamp_after_max);
+
         BatchValidator {
             topic,
             zstd,
@@ -184,6 +188,7 @@ impl BatchValidator {
     ) -> Result<ValidatedBatch, BatchRejection> {
         check_single_batch(bytes)?;
         self.check_size(bytes)?;
+
         let header = validate_produced_batch(bytes, &self.policy)
             .map_err(|error| self.build_rejection(bytes, error))?;
         let codec = header.attributes.codec()?;
@@ -191,6 +196,7 @@ impl BatchValidator {
             let message = "zstd needs Produce version 7 or later";
             return Err(ApiError::new(ErrorCode::UNSUPPORTED_COMPRESSION_TYPE, message).into());
         }
+
         let mut validated = ValidatedBatch {
             key: self.key(partition),
             header,
@@ -202,12 +208,14 @@ impl BatchValidator {
             // The stored batch must be within the limit too, because consumers size their buffers
             // by it.
             self.check_size(&batch)?;
+
             validated.header = BatchHeader {
                 max_timestamp: header.max_timestamp,
                 ..BatchHeader::parse(&batch)?
             };
             validated.recompressed = Some(batch);
         }
+
         Ok(validated)
     }
 
@@ -245,6 +253,7 @@ impl BatchValidator {
             );
             return ApiError::new(batch_error_code(error.kind), message).into();
         }
+
         let mut rejection = BatchRejection::from(error);
         if error.record.is_some()
             && let Ok(invalid_records) = record_errors(bytes, &self.policy, RECORD_ERRORS_MAX)
@@ -265,6 +274,7 @@ impl BatchValidator {
         if bytes <= bytes_max {
             return Ok(());
         }
+
         let message = format!("the batch has {bytes} bytes, and max.message.bytes is {bytes_max}");
         Err(ApiError::new(ErrorCode::MESSAGE_TOO_LARGE, message).into())
     }
@@ -280,6 +290,7 @@ fn check_single_batch(bytes: &[u8]) -> Result<(), BatchRejection> {
     /// The position of the magic byte, which is the same in message formats 0, 1 and 2.
     const MAGIC_POSITION: usize = 16;
     let refuse = |message: &str| Err(ApiError::new(ErrorCode::INVALID_RECORD, message).into());
+
     if bytes.is_empty() {
         return refuse("a partition needs exactly one batch, and there is none");
     }
@@ -289,6 +300,7 @@ fn check_single_batch(bytes: &[u8]) -> Result<(), BatchRejection> {
     {
         return refuse("message formats 0 and 1 are not supported: upgrade the client");
     }
+
     if let Ok(first) = BatchHeader::parse(bytes) {
         let rest = bytes.get(first.batch_bytes as usize..).unwrap_or_default();
         if BatchHeader::parse(rest).is_ok() {
@@ -300,6 +312,7 @@ fn check_single_batch(bytes: &[u8]) -> Result<(), BatchRejection> {
             return Err(ApiError::new(ErrorCode::UNSUPPORTED_COMPRESSION_TYPE, message).into());
         }
     }
+
     Ok(())
 }
 

@@ -63,6 +63,7 @@ fn none_two_and_older_formats_are_invalid() {
     let mut old = single.clone();
     // Set the magic byte to format 1.
     old[16] = 1;
+
     for bytes in [&[][..], &double, &old, &old[..40]] {
         check(&settings(), 9, bytes, ErrorCode::INVALID_RECORD);
     }
@@ -77,6 +78,7 @@ fn a_flipped_bit_is_corruption_and_a_wrong_length_is_not() {
     let last = flipped.len() - 1;
     flipped[last] ^= 1;
     check(&settings(), 9, &flipped, ErrorCode::CORRUPT_MESSAGE);
+
     let longer = [&good[..], b"more"].concat();
     for bytes in [&good[..last], &good[..30], &longer] {
         check(&settings(), 9, bytes, ErrorCode::INVALID_RECORD);
@@ -142,6 +144,7 @@ fn an_unknown_codec_and_an_early_zstd_are_unsupported() {
         &bytes,
         ErrorCode::UNSUPPORTED_COMPRESSION_TYPE,
     );
+
     let bytes = batch(Codec::Zstd, NOW);
     check(
         &settings(),
@@ -170,11 +173,13 @@ fn a_compacted_topic_names_every_record_without_a_key() {
         delete: false,
         compact: true,
     };
+
     for codec in [Codec::None, Codec::Snappy] {
         let mut builder = BatchBuilder::new(codec);
         for key in [None, Some(&b"k"[..]), None, Some(b"l"), None] {
             builder.push(NOW, key, Some(b"v"), &[]).unwrap();
         }
+
         let rejection = check(&settings, 9, &builder.finish(), ErrorCode::INVALID_RECORD);
         let records: Vec<i32> = rejection
             .record_errors
@@ -194,6 +199,7 @@ fn of_many_records_at_fault_the_first_are_named() {
     for _ in 0..3 * RECORD_ERRORS_MAX {
         builder.push(NOW, None, Some(b""), &[]).unwrap();
     }
+
     let rejection = check(&settings, 9, &builder.finish(), ErrorCode::INVALID_RECORD);
     assert_eq!(rejection.record_errors.len(), RECORD_ERRORS_MAX);
 }
@@ -204,8 +210,10 @@ fn a_timestamp_too_far_ahead_is_invalid_unless_the_broker_stamps() {
     let near = batch(Codec::None, TimestampMs(NOW.0 + hour));
     let far = batch(Codec::None, TimestampMs(NOW.0 + hour + 1));
     let mut settings = settings();
+
     assert!(new_validator(&settings, 9).validate(0, &near).is_ok());
     check(&settings, 9, &far, ErrorCode::INVALID_TIMESTAMP);
+
     settings.uses_log_append_time = true;
     assert!(new_validator(&settings, 9).validate(0, &far).is_ok());
 }
@@ -214,12 +222,14 @@ fn a_timestamp_too_far_ahead_is_invalid_unless_the_broker_stamps() {
 fn a_topic_with_its_own_codec_recompresses() {
     let mut settings = settings();
     settings.compression = Compression::Zstd;
+
     let checked = new_validator(&settings, 9)
         .validate(0, &batch(Codec::Gzip, NOW))
         .unwrap();
     let stored = checked.recompressed.unwrap();
     assert_eq!(checked.header, BatchHeader::parse(&stored).unwrap());
     assert_eq!(checked.header.attributes.codec(), Ok(Codec::Zstd));
+
     let again = new_validator(&settings, 9).validate(0, &stored).unwrap();
     assert!(again.recompressed.is_none());
 }
@@ -230,9 +240,11 @@ fn the_largest_batch_is_the_topics_also_once_recompressed() {
     builder.push(NOW, None, Some(&[7; 5000]), &[]).unwrap();
     let bytes = builder.finish();
     assert!(bytes.len() < 1000);
+
     let mut settings = settings();
     settings.message_bytes_max = 1000;
     assert!(new_validator(&settings, 9).validate(0, &bytes).is_ok());
+
     settings.compression = Compression::Uncompressed;
     check(&settings, 9, &bytes, ErrorCode::MESSAGE_TOO_LARGE);
 }
@@ -259,6 +271,7 @@ fn a_batch_that_is_larger_than_the_pool_when_recompressed_takes_all_of_it() {
     let mut builder = BatchBuilder::new(Codec::Gzip);
     builder.push(NOW, None, Some(&[7; 5000]), &[]).unwrap();
     let bytes = builder.finish();
+
     let mut settings = settings();
     settings.compression = Compression::Uncompressed;
     let validator = new_validator(&settings, 9);
@@ -271,10 +284,13 @@ fn a_batch_that_is_larger_than_the_pool_when_recompressed_takes_all_of_it() {
         let accepted = batches.accept(&validator, location, &bytes, &record_memory);
         accepted.map_err(|rejection| rejection.error.code)
     };
+
     let mut first = AcceptedBatches::default();
     assert_eq!(accept(&mut first), Ok(0));
+
     let mut second = AcceptedBatches::default();
     assert_eq!(accept(&mut second), Err(ErrorCode::REQUEST_TIMED_OUT));
+
     drop(first);
     assert_eq!(accept(&mut second), Ok(0));
 }

@@ -97,6 +97,7 @@ impl<'a> PendingChangeLog<'a> {
             AuditOutcome::Done => "",
             AuditOutcome::Unknown => "requested, but not confirmed: ",
         };
+
         tracing::info!(
             principal = audit_text(authorizer.session.principal().as_str()),
             address = %authorizer.session.peer(),
@@ -104,6 +105,7 @@ impl<'a> PendingChangeLog<'a> {
             "{prefix}{}",
             escape_unprintable(&change)
         );
+
         authorizer.access.audit().record(|| AuditLine {
             change: Some(change),
             outcome: Some(outcome),
@@ -149,6 +151,7 @@ pub(super) fn describe_request(
             .map(ChangeDescription::from)
             .collect();
     };
+
     let verb = if *replace { "replaced" } else { "changed" };
     let descriptions = resources
         .iter()
@@ -176,6 +179,7 @@ fn distinct_configs<T>(configs: &[T], name: fn(&T) -> &String) -> impl Iterator<
             unknown.push(config);
         }
     }
+
     known.into_values().chain(unknown)
 }
 
@@ -253,6 +257,7 @@ fn describe_each<T>(parts: &[T], describe: impl Fn(&T) -> String) -> Vec<String>
 /// Returns the log line for a created topic, with the counts and configs that the client has set.
 fn describe_new_topic(topic: &TopicSpec) -> String {
     let mut description = format!("created topic {}", topic.name);
+
     let counts = [
         ("partitions", topic.partitions),
         ("replicas", topic.replication.into()),
@@ -260,6 +265,7 @@ fn describe_new_topic(topic: &TopicSpec) -> String {
     for (name, count) in counts.into_iter().filter(|(_, count)| *count > 0) {
         let _ = write!(description, ", {name}={count}");
     }
+
     for (name, value) in distinct_configs(&topic.configs, |(name, _)| name) {
         let _ = write!(
             description,
@@ -267,6 +273,7 @@ fn describe_new_topic(topic: &TopicSpec) -> String {
             loggable_value(name, value.as_deref())
         );
     }
+
     description
 }
 
@@ -281,6 +288,7 @@ fn describe_mirror_request(image: &MetadataImage, request: &MirrorRequest) -> St
             (format!("changed the mirroring of topic {name}"), target)
         }
     };
+
     let role = target.role.name();
     let source = target.source;
     let reverse = target.reverse;
@@ -346,12 +354,14 @@ fn loggable_value(name: &str, value: Option<&str>) -> String {
     else {
         return "[hidden]".into();
     };
+
     // Normalize first. Blanks, leading zeros and repeated elements could push the relevant part
     // beyond the truncation.
     let value = value.unwrap_or_default();
     let normalized = config
         .parse(value)
         .unwrap_or_else(|_| value.trim().to_owned());
+
     let mut seen = BTreeSet::new();
     let elements = normalized
         .split(',')
@@ -394,6 +404,7 @@ fn describe_user_change(change: &UserChange) -> String {
     let deleted = change.delete.iter();
     let deleted = deleted.map(|mechanism| format!("{} removed", mechanism.name()));
     let mechanisms: Vec<String> = set.chain(deleted).collect();
+
     format!(
         "changed the credentials of user {}: {}",
         change.name,
@@ -422,6 +433,7 @@ mod tests {
     fn a_clients_text_stays_one_line_and_unknown_values_are_hidden() {
         let escaped = escape_unprintable("group \"ä\"\nERROR \u{1b}[2J\u{2028}");
         assert_eq!(escaped, r#"group "ä"\nERROR \u{1b}[2J\u{2028}"#);
+
         let set = |name: &str| {
             describe_config_change(&ConfigChange {
                 name: name.into(),

@@ -65,6 +65,7 @@ impl CutOffLookups {
         if !is_cut_off {
             return LookupDecision::Respond;
         }
+
         let streak = streak.filter(|streak| now.since(streak.last_lookup) <= LOOKUP_GAP_MAX);
         let (first, grace_period) = streak.map_or((now, GRACE_PERIOD), |current| {
             (current.first_lookup, current.grace_period)
@@ -74,6 +75,7 @@ impl CutOffLookups {
             last_lookup: now,
             grace_period,
         });
+
         if now.since(first) >= grace_period {
             LookupDecision::Disconnect
         } else {
@@ -108,6 +110,7 @@ mod tests {
         check(&[(0, 'w'), (1, 'w'), (2, 'w'), (3, 'c'), (4, 'c')], None);
         check(&[(0, 'c'), (1, 'w'), (2, 'c'), (3, 'c')], None);
         check(&[(0, 'c'), (300, 'c'), (600, 'c')], None);
+
         let busy = [
             (0, 'c'),
             (1, 'r'),

@@ -50,6 +50,7 @@ pub(crate) async fn retry_during_elections<T>(
     let rt = broker.runtime();
     let started = rt.now();
     let timeout = timeout.min(LEADER_WAIT_MAX);
+
     let should_retry = |index: usize, outcome: &Result<T, Error>| {
         let key = outcome
             .as_ref()
@@ -59,10 +60,12 @@ pub(crate) async fn retry_during_elections<T>(
     };
     let indexes = (0..outcomes.len()).filter(|index| should_retry(*index, &outcomes[*index]));
     let mut indexes: Vec<usize> = indexes.take(RETRIED_PARTS_MAX).collect();
+
     while !indexes.is_empty() && rt.now().since(started) < timeout {
         let waited = rt.now().since(started);
         let pause = POLL_INTERVAL_MIN.max(waited / BACKOFF_DIVISOR);
         rt.sleep(pause.min(timeout.saturating_sub(waited))).await;
+
         for (index, outcome) in indexes.iter().zip(retry(&indexes).await) {
             outcomes[*index] = outcome;
         }
@@ -79,6 +82,7 @@ pub(crate) async fn query_leaders<P: Clone, T>(
     query: impl AsyncFn(Vec<P>) -> Outcomes<T>,
 ) -> Outcomes<T> {
     let mut outcomes = query(parts.clone()).await;
+
     let key_to_retry = |index: usize, error: &Error| {
         let is_transient = is_leader_unknown(error) || matches!(error, Error::OffsetNotAvailable);
         is_transient.then(|| key_of(&parts[index]))
@@ -86,6 +90,7 @@ pub(crate) async fn query_leaders<P: Clone, T>(
     let retry = async |indexes: &[usize]| {
         query(indexes.iter().map(|index| parts[*index].clone()).collect()).await
     };
+
     retry_during_elections(broker, &mut outcomes, LEADER_WAIT_MAX, key_to_retry, retry).await;
     outcomes
 }
@@ -101,6 +106,7 @@ pub(crate) async fn await_leaders(broker: &Broker, keys: &[PartitionKey]) {
         })
     };
     let mut leaders: Vec<_> = keys.iter().map(current_leader).collect();
+
     let key_of = |index: usize, _: &Error| Some(keys[index]);
     let retry = async |indexes: &[usize]| {
         indexes
@@ -143,12 +149,14 @@ impl LivenessProbe {
             {
                 return;
             }
+
             // Another request's probe is in flight. It only counts for this request if it started
             // after this call.
             if now < self.in_flight_until.get() {
                 rt.sleep(POLL_INTERVAL_MIN).await;
                 continue;
             }
+
             self.in_flight_until.set(now + PROBE_TIMEOUT);
             if !broker.probe_liveness(PROBE_TIMEOUT).await {
                 self.paused_until.set(rt.now() + PROBE_BACKOFF);

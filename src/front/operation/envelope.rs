@@ -30,10 +30,12 @@ impl Authorizer<'_> {
     ) -> Result<AdminReply> {
         let actions = self.broker.image(|image| request.required_actions(image));
         let own_change = self.find_own_credential_change(&request);
+
         let reply = self
             .broker
             .admin(request.on_behalf_of(self.caller()), timeout)
             .await;
+
         self.audit_controller_denials(&actions, &reply);
         if let Some((_, credential)) =
             own_change.filter(|(part_index, _)| part_error(&reply, *part_index).is_none())
@@ -60,6 +62,7 @@ impl Authorizer<'_> {
             .iter()
             .enumerate()
             .find(|(_, change)| change.name == principal.name())?;
+
         self.broker.image(|image| {
             let mut credentials = change
                 .set
@@ -76,6 +79,7 @@ impl Authorizer<'_> {
         // Reset the suppression of repeated lines. Otherwise this node's own decision on the same
         // resource would hide the denial.
         self.session.with_grants(|grants| grants.begin_request());
+
         for (part_index, actions) in parts.iter().enumerate() {
             let is_forbidden = part_error(reply, part_index).is_some_and(Error::is_forbidden);
             if let Some(action) = actions.first().filter(|_| is_forbidden) {

@@ -88,6 +88,7 @@ pub(crate) async fn send_consumer_heartbeat(
     // moved.
     let validation_error = heartbeat.validation_error();
     let request = GroupRequest::ConsumerHeartbeat(Box::new(heartbeat));
+
     match (
         send_with_credits(broker, group, request, credits).await,
         validation_error,
@@ -117,6 +118,7 @@ async fn send_with_credits(
     if group.is_empty() {
         return Err(Error::InvalidGroupId);
     }
+
     let pending = broker.call_coordinator_with_credits(
         CoordinatorKind::Groups,
         group,
@@ -161,6 +163,7 @@ pub(crate) fn client_identity(authorizer: &Authorizer<'_>) -> MemberClient {
 pub(crate) fn acl_identity(authorizer: &Authorizer<'_>) -> Option<TopicViewer> {
     let revision = authorizer.acl_revision()?;
     let viewer = authorizer.session.identity();
+
     Some(TopicViewer {
         is_super_user: authorizer.access.acl_exemption(&viewer).is_some(),
         principal: viewer.principal,

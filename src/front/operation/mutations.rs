@@ -61,10 +61,12 @@ impl<'a> MutationCharge<'a> {
                     let message = "the quota controller_mutation_rate is used up: try again after the throttle time";
                     *part = Err(ApiError::new(ErrorCode::THROTTLING_QUOTA_EXCEEDED, message));
                 }
+
                 balance -= f64::from(count);
                 partition_counts.push(if part.is_ok() { count } else { 0 });
             }
         }
+
         Self {
             broker,
             account,
@@ -160,6 +162,7 @@ pub(super) fn admit_auto_created_topic(broker: &Broker, account: &QuotaAccount) 
     if !account.debt(now, QuotaKind::Mutation).is_zero() {
         return QuotaAdmission::Refused;
     }
+
     let count = broker.image(|image| image.broker_settings().partitions_default);
     account.charge_without_throttling(now, QuotaKind::Mutation, count.into());
     QuotaAdmission::Admitted

@@ -65,6 +65,7 @@ impl OffsetCommitFilter {
                     return None;
                 }
             };
+
         let first = self.errors.len();
         let mut existing = Vec::new();
         for commit in partitions {
@@ -73,11 +74,13 @@ impl OffsetCommitFilter {
                 .push((!exists).then_some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
             existing.extend(exists.then_some(commit));
         }
+
         let bytes = existing.len().saturating_mul(group.len() + name.len());
         if bytes > COMMIT_NAMES_BYTES_MAX - self.names_bytes {
             self.errors[first..].fill(Some(ErrorCode::INVALID_COMMIT_OFFSET_SIZE));
             return None;
         }
+
         self.names_bytes += bytes;
         Some(CommitTopic {
             name,
@@ -106,6 +109,7 @@ fn authorize_and_resolve_topic(
 ) -> Result<(TopicId, String, u32), ErrorCode> {
     authorizer.authorize_group(group)?;
     authorizer.authorize_topic_ref(topic)?;
+
     authorizer.broker.image(|image| {
         let resolved = match topic {
             TopicRef::Id(id) => image.topic(id).ok_or(ErrorCode::UNKNOWN_TOPIC_ID),
@@ -172,6 +176,7 @@ pub(crate) async fn fetch_committed_offsets(
 ) -> Result<Vec<TopicOffsetsResult>, ErrorCode> {
     authorizer.authorize_group(group)?;
     names_confirmed?;
+
     let refusals = requested.iter().flatten().map(|topic| match &topic.name {
         Some(name) => authorizer.authorize_topic(name).err().map(ErrorCode::from),
         None => Some(ErrorCode::UNKNOWN_TOPIC_ID),
@@ -184,6 +189,7 @@ pub(crate) async fn fetch_committed_offsets(
             .filter_map(|topic| Some((topic.name.clone()?, topic.partitions.clone())))
             .collect()
     });
+
     let fetch = OffsetFetchParams {
         group: group.to_owned(),
         membership: member,
@@ -195,6 +201,7 @@ pub(crate) async fn fetch_committed_offsets(
         GroupReply::Fetched(fetched) => fetched,
         _ => unreachable!("unexpected reply to an offset fetch"),
     };
+
     let mut fetched = fetched.into_iter().map(to_topic_result);
     let Some(requested) = requested else {
         let is_visible = |offsets: &TopicOffsetsResult| {
@@ -203,6 +210,7 @@ pub(crate) async fn fetch_committed_offsets(
         };
         return Ok(fetched.filter(is_visible).collect());
     };
+
     // The name or the id may be missing, because no version of the response has both.
     let refused = |topic: &TopicOffsetsRequest, code| TopicOffsetsResult {
         name: topic.name.clone().unwrap_or_default(),

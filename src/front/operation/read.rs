@@ -57,6 +57,7 @@ pub(crate) async fn fetch_under_acls(
 ) -> Result<Option<Credit>, AclsChanged> {
     options.bytes_max = options.bytes_max.min(RESPONSE_BYTES_MAX);
     let revision = authorizer.acl_revision();
+
     // A short wait ends by itself, and needs no second timer.
     let watched = revision.filter(|_| options.wait_max > ACL_POLL_INTERVAL);
     let interrupted = or(interrupted, authorizer.wait_for_acl_change(watched));
@@ -170,6 +171,7 @@ impl FullFetch {
                 bytes_max: 0,
                 parts: indexes.iter().filter_map(|index| part(*index)).collect(),
             };
+
             let mut retried = broker.fetch(request).await;
             for fetched in retried.iter_mut().flatten() {
                 (fetched.batches, fetched.aborted) = (Vec::new(), Vec::new());

@@ -65,10 +65,12 @@ impl ConnectionThrottle {
     pub(crate) fn next_delay(&self, quota: Option<QuotaKind>) -> Duration {
         let account = self.session.account();
         let now = self.refresh_account();
+
         account.throttle_first_request(now, QuotaKind::Request);
         if let Some(kind) = quota {
             account.throttle_first_request(now, kind);
         }
+
         account.remaining_throttle(now).min(QUOTA_RECHECK_INTERVAL)
     }
 
@@ -78,6 +80,7 @@ impl ConnectionThrottle {
         if !self.session.account().has_quota(QuotaKind::Request) {
             return request;
         }
+
         let throttle = self.clone();
         Box::pin(async move {
             match throttle.clone().run_and_charge(request).await {
@@ -105,6 +108,7 @@ impl ConnectionThrottle {
     async fn run_and_charge<T>(self, mut task: Task<T>) -> T {
         let rt = self.broker.runtime();
         let account = self.session.account();
+
         poll_fn(|cx| {
             let start = rt.now();
             let polled = task.as_mut().poll(cx);
@@ -156,9 +160,11 @@ impl SubscriptionPacer {
             if wait.is_zero() {
                 break;
             }
+
             rt.sleep(wait).await;
             account.record_throttle_time(QuotaKind::Fetch, wait);
         }
+
         account.fetch_bytes_max()
     }
 

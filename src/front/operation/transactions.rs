@@ -55,6 +55,7 @@ impl TransactionRef<'_> {
         committed: bool,
     ) -> Result<ProducerIdAndEpoch, ErrorCode> {
         authorizer.authorize_transactional_id(self.transactional_id)?;
+
         // With KIP-890 each end raises the epoch. After the last epoch, the coordinator needs a new
         // id.
         let new_producer_id = match (self.protocol, self.producer.epoch.0) {
@@ -63,6 +64,7 @@ impl TransactionRef<'_> {
             }
             _ => None,
         };
+
         let end = TxnRequest::End(EndTxnParams {
             transactional_id: self.transactional_id.to_owned(),
             producer: self.producer,
@@ -86,6 +88,7 @@ impl TransactionRef<'_> {
     ) -> Result<VerifiedOffsetsPartition, Error> {
         let partition = group_partition(broker, group).await?;
         let verified = self.begin_verification(broker, partition).await?;
+
         let partitions = [(
             CoordinatorKind::Groups.topic().to_owned(),
             partition.partition.0,
@@ -96,6 +99,7 @@ impl TransactionRef<'_> {
         {
             outcome?;
         }
+
         Ok(VerifiedOffsetsPartition {
             producer: self.producer,
             partition,
@@ -113,6 +117,7 @@ impl TransactionRef<'_> {
         let id = self.transactional_id.to_owned();
         let producer = self.producer;
         let count = topic_partitions.len();
+
         let request = match self.protocol {
             TxnProtocol::EpochPerTransaction => {
                 let mut partitions = TxnPartitionSet::new();
@@ -132,6 +137,7 @@ impl TransactionRef<'_> {
                 partitions: topic_partitions.collect(),
             }),
         };
+
         match send_transaction_request(broker, self.transactional_id, request).await {
             Ok(TxnReply::Partitions(outcomes)) => outcomes,
             Ok(_) => vec![Ok(()); count],
@@ -152,6 +158,7 @@ impl TransactionRef<'_> {
         if self.protocol == TxnProtocol::EpochPerTransaction {
             return Ok(TransactionVerification::ByEpoch);
         }
+
         let part = TransactionStatusPart {
             key,
             producer: self.producer.id,
@@ -204,6 +211,7 @@ pub(crate) async fn init_transactional_producer(
     {
         return Err(ErrorCode::INVALID_REQUEST);
     }
+
     let new_producer_id = allocate_producer_id(authorizer.broker).await?;
     let init = TxnRequest::InitProducer(InitProducerParams {
         transactional_id: transactional_id.to_owned(),
@@ -229,6 +237,7 @@ pub async fn send_transaction_request(
     if transactional_id.is_empty() {
         return Err(Error::InvalidRequest);
     }
+
     let request = CoordinatorRequest::Transaction(request);
     let pending = broker.call_coordinator(
         CoordinatorKind::Transactions,

@@ -56,6 +56,7 @@ impl AcceptedBatches {
         if batches.is_empty() {
             return new_indexes;
         }
+
         let results = verify_batches(broker, transactional_id, protocol, &batches).await;
         for (batch, verification) in batches.iter().zip(results) {
             match verification {
@@ -63,6 +64,7 @@ impl AcceptedBatches {
                 Err(api_error) => new_indexes[batch.index] = Err(api_error),
             }
         }
+
         self.remove_refused(&mut new_indexes);
         new_indexes
     }
@@ -77,6 +79,7 @@ impl TransactionalBatch {
         if !header.attributes.is_transactional() {
             return None;
         }
+
         Some(Self {
             index,
             key,
@@ -112,6 +115,7 @@ fn check_stayed_writable(
     if before == now && now.0 == MirrorRole::Writable {
         return Ok(());
     }
+
     let changing = Error::ReadOnly("its role in mirroring is changing".into());
     Err(ApiError::from(&changing))
 }
@@ -134,6 +138,7 @@ async fn verify_batches(
         .iter()
         .map(|state| tentative_verification(protocol, state));
     let mut results: Vec<Result<TransactionVerification, ApiError>> = results.collect();
+
     // Only the first batch of a transaction in a partition needs the coordinator.
     let mut first_batches: BTreeMap<ProducerIdAndEpoch, Vec<usize>> = BTreeMap::new();
     for (index, (batch, result)) in batches.iter().zip(&results).enumerate() {
@@ -141,6 +146,7 @@ async fn verify_batches(
             first_batches.entry(batch.producer).or_default().push(index);
         }
     }
+
     for (producer, indexes) in first_batches {
         let partitions = indexes.iter().map(|index| {
             let batch = &batches[*index];
@@ -154,6 +160,7 @@ async fn verify_batches(
         let outcomes = transaction
             .verify_or_add_partitions(broker, partitions)
             .await;
+
         for (index, outcome) in indexes.into_iter().zip(outcomes) {
             let batch = &batches[index];
             if let Err(error) = outcome {
@@ -165,6 +172,7 @@ async fn verify_batches(
             }
         }
     }
+
     results
 }
 
@@ -208,6 +216,7 @@ mod tests {
         let first = VersionedMirrorRole::default();
         let fenced = (MirrorRole::Fenced, 1);
         let lifted = (MirrorRole::Writable, 2);
+
         assert!(
             check_stayed_writable(first, first).is_ok()
                 && check_stayed_writable(lifted, lifted).is_ok()
@@ -227,9 +236,11 @@ mod tests {
         let api_error =
             tentative_verification(TxnProtocol::Classic, &Err(moved(None))).unwrap_err();
         assert_eq!(api_error.code, ErrorCode::NOT_LEADER_OR_FOLLOWER);
+
         // The partition names the leader itself.
         let elsewhere = tentative_verification(TxnProtocol::Classic, &Err(moved(Some(NodeId(2)))));
         assert_eq!(elsewhere.unwrap(), TransactionVerification::Unverified);
+
         let ended = Some(Offset(7));
         for (protocol, expected) in [
             (

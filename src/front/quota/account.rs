@@ -114,11 +114,13 @@ impl QuotaAccount {
         if state.resolved_for.as_ref() == Some(&current) {
             return;
         }
+
         let entity = QuotaClient {
             principal: &current.1,
             client_id: &state.client_id,
         };
         let resolved = quotas.resolve(entity.principal.name(), entity.client_id);
+
         let mut old_meters = std::mem::take(&mut state.meters);
         for (kind, quota) in QuotaKind::ALL.into_iter().zip(resolved) {
             let Some(quota) = quota else { continue };
@@ -131,6 +133,7 @@ impl QuotaAccount {
             // A full ledger may return the same overflow bucket twice, which must be charged only
             // once.
             let shared = shared.filter(|shared| !Arc::ptr_eq(shared, &principal_usage));
+
             // Keep the meter of an unchanged quota, so that its throttle continues.
             let is_same = |meter: &mut QuotaMeter| {
                 meter.kind == kind && Arc::ptr_eq(&meter.principal_usage, &principal_usage)
@@ -141,6 +144,7 @@ impl QuotaAccount {
             meter.shared_usage = shared;
             state.meters.push(meter);
         }
+
         state.resolved_for = Some(current);
     }
 
@@ -282,6 +286,7 @@ impl QuotaMeter {
             _ => Duration::MAX,
         };
         let cost = cost.unwrap_or(Duration::MAX);
+
         if std::mem::replace(&mut self.stage, FirstRequestStage::Charged)
             != FirstRequestStage::Charged
         {
@@ -289,6 +294,7 @@ impl QuotaMeter {
                 .first_requests
                 .charge(now, cost, debt_max);
         }
+
         let shared = self.shared_usage.as_ref().map(|shared| {
             shared
                 .all_requests

@@ -45,6 +45,7 @@ impl TokenBucket {
                 .min(latest)
                 .max(Monotonic(full_at))
         };
+
         let previous = self
             .full_at
             .fetch_update(Relaxed, Relaxed, |full_at| Some(after_charge(full_at).0));
@@ -79,7 +80,9 @@ mod tests {
             let delay = bucket.charge(start + after * SECOND, cost * SECOND, Duration::MAX);
             delay.as_secs()
         };
+
         assert_eq!([charge(0, 10), charge(0, 2), charge(1, 3)], [0, 2, 4]);
+
         // An hour without requests saves up ten seconds.
         assert_eq!(charge(3600, 11), 1);
         let late = start + 3600 * SECOND;
@@ -90,6 +93,7 @@ mod tests {
     fn threads_lose_no_charge() {
         let bucket = TokenBucket::default();
         let now = Monotonic(0);
+
         std::thread::scope(|scope| {
             for _ in 0..4 {
                 scope.spawn(|| {
@@ -99,6 +103,7 @@ mod tests {
                 });
             }
         });
+
         assert_eq!(bucket.debt(now), 40_000 * SECOND - BURST_WINDOW);
     }
 }

@@ -38,10 +38,12 @@ impl ConnectionRateLimiter {
             client_id: &address.to_string(),
         };
         let usage = self.0.bucket(now, QuotaKind::Connection, quota, entity);
+
         let cost = Duration::try_from_secs_f64(per_second.recip()).ok()?;
         if usage.all_requests.time_until_full(now) + cost > BURST_WINDOW + DELAY_MAX {
             return None;
         }
+
         let delay = usage.all_requests.charge(now, cost, DELAY_MAX);
         THROTTLED_SECONDS.add(QuotaKind::Connection.key(), delay.as_secs_f64());
         Some(delay)

@@ -65,6 +65,7 @@ impl QuotaLedger {
         let client_id = quota.is_per_client_id.then_some(client.client_id);
         let limit = (kind, quota.limit.to_bits());
         let hash = self.0.hasher.hash_one((limit, user, client_id));
+
         let mut buckets = self
             .0
             .buckets
@@ -73,6 +74,7 @@ impl QuotaLedger {
         if buckets.by_hash.contains_key(&hash) || buckets.make_space(now) {
             return Arc::clone(buckets.by_hash.entry(hash).or_default());
         }
+
         let overflow_index = self.0.hasher.hash_one((limit, client.principal)) % OVERFLOW_BUCKETS;
         Arc::clone(buckets.overflow.entry(overflow_index).or_default())
     }
@@ -120,10 +122,12 @@ mod tests {
             bucket
         };
         let count = || ledger.0.buckets.lock().unwrap().by_hash.len();
+
         let connected = bucket(0, "connected");
         (0..BUCKETS_MAX + 100).for_each(|n| drop(bucket(0, &n.to_string())));
         assert_eq!(count(), BUCKETS_MAX);
         assert!(bucket(0, "one more").all_requests.debt(Monotonic(0)) > 90 * SWEEP_INTERVAL);
+
         // Buckets that are full again are removed, unless a connection holds them.
         drop(bucket(5, "later"));
         assert_eq!(count(), 2);

@@ -66,6 +66,7 @@ impl HandshakeLimiter {
             socket.close();
             return None;
         };
+
         self.tls.accept(&guard, socket, wait, audit).await
     }
 
@@ -83,6 +84,7 @@ impl HandshakeLimiter {
                 unfinished.crypto_permits.clone()
             })
         })?;
+
         Some(HandshakeGuard {
             limiter: self,
             rt,
@@ -116,6 +118,7 @@ impl Drop for HandshakeGuard<'_> {
             let unfinished = by_address
                 .get_mut(&self.address)
                 .expect("an address has an entry while it has a handshake");
+
             unfinished.count -= 1;
             if unfinished.count == 0 {
                 by_address.remove(&self.address);

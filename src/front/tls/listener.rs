@@ -138,6 +138,7 @@ impl ListenerTls {
     ) -> Option<AcceptedStream<S>> {
         let wait = wait.min(HANDSHAKE_WAIT_MAX);
         let has_begun = AtomicBool::new(false);
+
         // A connection that closes or stalls before its first byte is a port check, and is not
         // logged as a failed handshake.
         let handshake = async {
@@ -147,9 +148,11 @@ impl ListenerTls {
                 let principal = None;
                 return Some(AcceptedStream { stream, principal });
             }
+
             has_begun.store(true, Ordering::Relaxed);
             self.accept_sniffed(host, sniffed, wait, audit).await
         };
+
         let timed_out = async {
             host.pause(wait).await;
             if has_begun.load(Ordering::Relaxed) {
@@ -161,6 +164,7 @@ impl ListenerTls {
             }
             None
         };
+
         let accepted = or(handshake, timed_out).await;
         if accepted.is_none() {
             socket.close();
@@ -184,6 +188,7 @@ impl ListenerTls {
             let principal = self.principal(&stream).inspect_err(|_| stream.close())?;
             Ok(AcceptedStream { stream, principal })
         });
+
         let login = |principal, refusal| AuditedLogin {
             time: host.wall_clock(),
             address: peer,
@@ -208,6 +213,7 @@ impl ListenerTls {
             }
             Err(_) => {}
         }
+
         let failed = |error: &io::Error| self.report_failure(peer, error, host.wall_clock());
         accepted.inspect_err(failed).ok()
     }
@@ -242,6 +248,7 @@ impl ListenerTls {
         if self.defers_to_login(stream.peer_certificates()) {
             return Ok(None);
         }
+
         let principal =
             CertificateInfo::parse(leaf).and_then(|leaf| auth.rules.principal(&leaf.subject));
         principal
@@ -253,6 +260,7 @@ impl ListenerTls {
     fn report_failure(&self, peer: SocketAddr, error: &io::Error, now: TimestampMs) {
         let listener = &self.0.listener_name;
         HANDSHAKES_FAILED.add(listener, 1.0);
+
         if let Some(rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType)) =
             rustls_error(error)
         {
@@ -266,11 +274,13 @@ impl ListenerTls {
             }
             return;
         }
+
         let limiter = match error.kind() {
             io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => Some(&self.0.overload_warnings),
             io::ErrorKind::PermissionDenied => Some(&self.0.refusal_warnings),
             _ => is_tls_error(error).then_some(&self.0.refusal_warnings),
         };
+
         match limiter.and_then(|limiter| limiter.admit(now)) {
             Some(skipped) => {
                 tracing::warn!(%peer, listener, skipped, "a TLS handshake failed: {}", explain_error(error))

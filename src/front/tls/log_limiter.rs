@@ -39,6 +39,7 @@ impl LogRateLimiter {
         {
             return Some(self.skipped.swap(0, Ordering::Relaxed));
         }
+
         self.skipped.fetch_add(1, Ordering::Relaxed);
         None
     }

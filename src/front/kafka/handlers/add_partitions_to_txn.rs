@@ -28,6 +28,7 @@ type RequestTopics<'a> = Array<'a, AddPartitionsToTxnTopic<'a>>;
 /// of them.
 pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = AddPartitionsToTxnRequest::decode(call.version, call.body())?;
+
     if call.version < BATCHED_VERSION_MIN {
         let id = request.v3_and_below_transactional_id;
         let producer_id = request.v3_and_below_producer_id;
@@ -39,6 +40,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
             ..Default::default()
         }));
     }
+
     // Only Kafka's brokers send these versions.
     if let Err(denied) = call.authorizer().authorize_cluster() {
         return Ok(call.reply(&AddPartitionsToTxnResponse {
@@ -46,6 +48,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
             ..Default::default()
         }));
     }
+
     let mut results = Vec::new();
     for transaction in request.transactions.iter() {
         let id = transaction.transactional_id;
@@ -57,6 +60,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         };
         results.push((transaction, codes));
     }
+
     let results = results
         .iter()
         .map(|(transaction, codes)| AddPartitionsToTxnResult {
@@ -95,6 +99,7 @@ async fn add_partitions(
     if let Err(denied) = authorizer.authorize_transactional_id(transactional_id) {
         return vec![denied.code(); requested.len()];
     }
+
     let check = |&(topic, index): &(&str, i32)| {
         authorizer.authorize_topic(topic)?;
         let exists = call.context.broker.image(|image| {
@@ -111,6 +116,7 @@ async fn add_partitions(
             |result: &Result<(), _>| result.err().unwrap_or(ErrorCode::OPERATION_NOT_ATTEMPTED);
         return results.iter().map(code).collect();
     }
+
     let mut partitions = TxnPartitionSet::new();
     for (topic, index) in requested {
         partitions
@@ -124,6 +130,7 @@ async fn add_partitions(
         protocol: TxnProtocol::Classic,
         partitions,
     };
+
     let added = send_transaction_request(
         &call.context.broker,
         transactional_id,
@@ -152,6 +159,7 @@ async fn verify_partitions(
         producer,
         partitions,
     };
+
     let outcomes = match send_transaction_request(
         &call.context.broker,
         transactional_id,

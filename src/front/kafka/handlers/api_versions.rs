@@ -27,6 +27,7 @@ struct FeatureLevels {
 /// Handles ApiVersions: lists the supported API versions and feature levels.
 pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = ApiVersionsRequest::decode(call.version, call.body())?;
+
     let broker = &call.context.broker;
     let (cluster, level) = broker.image(|image| (image.cluster_id(), image.feature_level()));
     if let Err(error_code) = validate_request(&request, call.version, cluster, broker.node()) {
@@ -35,9 +36,11 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
             ..Default::default()
         }));
     }
+
     let name = request.client_software_name;
     let version = request.client_software_version;
     tracing::debug!(peer = %call.peer, name, version, "a client reported its software");
+
     let features = features_at_level(level);
     let is_understood = |feature: &&FeatureLevels| {
         feature.supported.0 > 0 || call.version >= LEVEL_ZERO_VERSION_MIN
@@ -55,6 +58,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         max_version_level: feature.finalized,
         min_version_level: feature.finalized,
     });
+
     Ok(call.reply(&ApiVersionsResponse {
         api_keys: call.context.apis.advertised_versions().into(),
         supported_features: supported.collect(),
@@ -85,6 +89,7 @@ pub(in super::super) fn validate_request(
     if version >= SOFTWARE_VERSION_MIN && !software.into_iter().all(is_valid_software_label) {
         return Err(ErrorCode::INVALID_REQUEST);
     }
+
     let is_cluster = |expected: &str| cluster.is_none_or(|local| local.to_string() == expected);
     // A client sends both the cluster id and the node id, or neither.
     match (request.cluster_id, request.node_id) {
@@ -112,6 +117,7 @@ fn features_at_level(level: u16) -> [FeatureLevels; 5] {
         supported: (0, level),
         finalized: level,
     };
+
     [
         // At 2 each transaction has an epoch of its own, and Produce adds its partitions (KIP-890).
         fully_enabled("transaction.version", 2),

@@ -44,6 +44,7 @@ pub fn for_topic(call: &KafkaCall, image: &MetadataImage, name: Option<&str>) ->
     if name.is_none() && call.context.access.is_enforced() {
         return OPERATIONS_OMITTED;
     }
+
     let name = name.unwrap_or_default();
     allowed_operation_bits(call, image, ResourceType::Topic, name, TOPIC_OPERATIONS)
         .unwrap_or(OPERATIONS_OMITTED)

@@ -31,6 +31,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
             }));
         }
     };
+
     let settings = call
         .context
         .broker
@@ -48,6 +49,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
                 .collect(),
         }
     });
+
     Ok(call.reply(&ConsumerGroupHeartbeatResponse {
         member_id: Some(&reply.member),
         member_epoch: reply.epoch,
@@ -69,6 +71,7 @@ async fn send_to_coordinator(
         let message = "the member's id is missing: from version 1 on, the client must generate it";
         return Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
     }
+
     send_consumer_heartbeat(
         &call.context.broker,
         group,
@@ -90,6 +93,7 @@ fn heartbeat_from_request(
             .collect()
     });
     let topics = request.subscribed_topic_names.as_ref();
+
     ConsumerHeartbeat {
         group: request.group_id.to_owned(),
         client: client_identity(&call.authorizer()),

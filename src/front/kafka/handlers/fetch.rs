@@ -85,6 +85,7 @@ async fn handle(call: &KafkaCall, request_credit: Credit) -> Result<Reply, Malfo
         Some(reply) => reply,
         None => fetch.read_all().await,
     };
+
     let pool = &call.session.pools().streams;
     call.session.fetcher().keep(fetch.kept, pool);
     Ok(reply)
@@ -287,6 +288,7 @@ fn read_source(request: &kafka::FetchRequest<'_>, version: i16) -> FetchSource {
     if replica_ids.contains(&kafka::FetchRequest::REVERSE_MIRROR_REPLICA_ID) {
         return FetchSource::ReverseMirror;
     }
+
     let is_debugging =
         version >= FOLLOWER_FETCH_VERSION_MIN && replica_ids.contains(&DEBUGGING_REPLICA_ID);
     if is_debugging || !request.rack_id.is_empty() {
@@ -321,6 +323,7 @@ impl PartitionFetchResult {
             (_, Err(error)) => leader_hint_from_error(error),
             _ => LeaderIdAndEpoch::default(),
         };
+
         let (outcome, preferred) = match (outcome, redirect) {
             (Ok(fetched), Some(ReplicaRedirect::ToSameRack(node))) => (Ok(fetched), Some(node)),
             // Send both an error and a replica. Java's client and librdkafka return to the leader
@@ -330,6 +333,7 @@ impl PartitionFetchResult {
             }
             (outcome, _) => (outcome, None),
         };
+
         Self {
             outcome,
             preferred_replica: preferred,
@@ -357,6 +361,7 @@ fn to_session_request(
         TOPIC_IDS_VERSION_MIN.. => SessionTopic::Id(id),
         _ => SessionTopic::Name(name.into()),
     };
+
     let mut partitions = Vec::new();
     for topic in request.topics.iter() {
         let topic_ref = topic_ref(topic.topic, topic.topic_id);
@@ -368,6 +373,7 @@ fn to_session_request(
             (key, to_fetch_params(&partition))
         }));
     }
+
     let mut forgotten = Vec::new();
     for topic in request.forgotten_topics_data.iter() {
         let topic_ref = topic_ref(topic.topic, topic.topic_id);
@@ -381,6 +387,7 @@ fn to_session_request(
                 }),
         );
     }
+
     FetchSessionRequest {
         owner,
         session_id: request.session_id,
@@ -426,6 +433,7 @@ fn authorize_partitions(
     } else {
         parts.collect()
     };
+
     let is_any_refused = || {
         let mut errors = parts.iter().filter_map(|part| part.as_ref().err());
         errors.any(|error| matches!(error, Error::TopicForbidden | Error::UnknownTopicId))
@@ -505,6 +513,7 @@ fn build_response(
         if !is_included {
             continue;
         }
+
         let mut data = build_partition_data(key.partition, outcome, call.version, isolation);
         data.current_leader = result.current_leader.clone();
         // A redirected consumer gets the records from the other replica.
@@ -513,14 +522,17 @@ fn build_response(
             data.records = Records::EMPTY;
             data.aborted_transactions = data.aborted_transactions.map(|_| Array::EMPTY);
         }
+
         match topics.last_mut() {
             Some((topic, partitions)) if **topic == key.topic => partitions.push(data),
             _ => topics.push((&key.topic, vec![data])),
         }
     }
+
     let leaders = results.iter().map(|result| result.current_leader.leader_id);
     let leaders = leaders.filter(|leader| *leader >= 0).map(NodeId);
     let endpoints = call.context.endpoints_of(leaders);
+
     let responses = topics.into_iter().map(|(topic, partitions)| {
         let (topic, topic_id) = match topic {
             SessionTopic::Id(id) => ("", *id),
@@ -562,6 +574,7 @@ fn build_partition_data<'a>(
             Some(aborted.collect())
         }
     };
+
     let empty = PartitionData {
         partition_index: index.0,
         high_watermark: -1,
@@ -569,6 +582,7 @@ fn build_partition_data<'a>(
         records: Records::EMPTY,
         ..Default::default()
     };
+
     match outcome {
         Ok(fetched) if version < ZSTD_VERSION_MIN && has_zstd(&fetched.batches) => PartitionData {
             error_code: ErrorCode::UNSUPPORTED_COMPRESSION_TYPE,

@@ -28,16 +28,19 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         ..BATCHED_VERSION_MIN => vec![request.key],
         _ => request.coordinator_keys.iter().collect(),
     };
+
     let mut partitions = Vec::new();
     for key in &keys {
         partitions.push(find_partition(call, kind, key).await);
     }
+
     let distinct: BTreeSet<PartitionKey> = partitions.iter().flatten().copied().collect();
     if !distinct.is_empty() {
         let broker = &call.context.broker;
         call.context.liveness_probe.probe(broker).await;
         await_leaders(broker, &Vec::from_iter(distinct)).await;
     }
+
     let endpoints = partitions
         .into_iter()
         .map(|partition| leader_endpoint(call, partition?));
@@ -46,6 +49,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         .iter()
         .map(|(key, result)| build_coordinator(key, result))
         .collect();
+
     // Older versions have their only coordinator at the top level of the response.
     let first = coordinators.first().cloned().unwrap_or_default();
     Ok(call.reply(&FindCoordinatorResponse {

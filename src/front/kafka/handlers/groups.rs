@@ -28,6 +28,7 @@ pub async fn send_to_local_coordinators(
     let broker = &call.context.broker;
     let mut replies = Vec::new();
     let mut last_error = ErrorCode::NONE;
+
     for partition in broker.coordinator_partitions(kind) {
         let pending = broker.call_coordinator_at(partition, request.clone(), COORDINATOR_TIMEOUT);
         match pending.await {
@@ -41,6 +42,7 @@ pub async fn send_to_local_coordinators(
             Err(error) => last_error = coordinator_error_code(error),
         }
     }
+
     (replies, last_error)
 }
 

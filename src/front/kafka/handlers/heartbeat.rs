@@ -18,6 +18,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
             request.group_instance_id,
         ),
     };
+
     let reply =
         send_group_request(call, request.group_id, GroupRequest::Heartbeat(heartbeat)).await;
     Ok(call.reply(&HeartbeatResponse {

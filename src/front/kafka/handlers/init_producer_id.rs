@@ -25,6 +25,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         producer_epoch: -1,
         ..Default::default()
     };
+
     let authorizer = call.authorizer();
     if let Some(id) = request.transactional_id {
         // A producer that reinitializes sends its id and epoch. A new producer sends -1 for both.
@@ -33,6 +34,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         let result =
             init_transactional_producer(&authorizer, id, request.transaction_timeout_ms, current)
                 .await;
+
         return Ok(call.reply(&match result {
             Ok(producer) => InitProducerIdResponse {
                 producer_id: producer.id.0,
@@ -42,10 +44,12 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
             Err(code) => error_response(code),
         }));
     }
+
     // An idempotent producer that already had an id (KIP-360) gets a new one too, as in Kafka.
     if let Err(denied) = authorizer.authorize_idempotent_producer() {
         return Ok(call.reply(&error_response(denied.code())));
     }
+
     let broker = &call.context.broker;
     let result = if broker.is_cut_off() {
         // Only the controller can allocate more ids. Closing the connection makes the client try
@@ -63,6 +67,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
     } else {
         broker.allocate_producer_id().await
     };
+
     let response = match result {
         Ok((id, epoch)) => InitProducerIdResponse {
             producer_id: id.0,

@@ -45,12 +45,14 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
             supports_skip_assignment: call.version >= SKIP_ASSIGNMENT_VERSION_MIN,
         },
     };
+
     let error_response = |error_code, member_id| JoinGroupResponse {
         error_code,
         member_id,
         protocol_name: (call.version < NULL_PROTOCOL_VERSION_MIN).then_some(""),
         ..Default::default()
     };
+
     Ok(
         match send_group_request(call, request.group_id, GroupRequest::Join(join)).await {
             Ok(GroupReply::Joined(joined)) => call.reply(&build_response(&joined)),
@@ -70,6 +72,7 @@ fn build_response(joined: &JoinGroupResult) -> JoinGroupResponse<'_> {
         group_instance_id: member.instance.as_deref(),
         metadata: &member.metadata,
     });
+
     JoinGroupResponse {
         generation_id: joined.generation,
         protocol_type: Some(&joined.protocol_type),

@@ -24,6 +24,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         ..BATCHED_VERSION_MIN => single.to_vec(),
         _ => request.members.iter().collect(),
     };
+
     let members = leavers.iter().map(|leaver| MemberToRemove {
         member: leaver.member_id.to_owned(),
         instance: leaver.group_instance_id.map(str::to_owned),
@@ -33,6 +34,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         members: members.collect(),
     };
     let reply = send_group_request(call, request.group_id, GroupRequest::Leave(leave)).await;
+
     // If the group doesn't exist, each member is reported as unknown. Other errors apply to the
     // whole request.
     let top_level_code = match &reply {
@@ -46,6 +48,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         group_instance_id: leaver.group_instance_id,
         error_code: *code,
     });
+
     Ok(call.reply(&LeaveGroupResponse {
         error_code: match call.version {
             ..BATCHED_VERSION_MIN => codes.first().copied().unwrap_or_default(),

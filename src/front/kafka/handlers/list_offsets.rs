@@ -18,12 +18,14 @@ use crate::operation::query_leaders;
 pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = ListOffsetsRequest::decode(call.version, call.body())?;
     let isolation = isolation_from_wire(request.isolation_level);
+
     let mut requested = Vec::new();
     for topic in request.topics.iter() {
         let indexes = topic.partitions.iter().map(|p| p.partition_index);
         requested.extend(indexes.map(|index| (topic.name, index)));
     }
     let repeated = find_duplicates(requested.into_iter());
+
     let mut parts = Vec::new();
     for topic in request.topics.iter() {
         for partition in topic.partitions.iter() {
@@ -35,10 +37,12 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
             });
         }
     }
+
     let broker = &call.context.broker;
     let list_offsets = async |parts| broker.list_offsets(parts).await;
     let results = query_leaders(broker, collect_valid(&parts), |part| part.key, list_offsets).await;
     let mut results = merge_outcomes(parts, results).into_iter();
+
     let topics = request.topics.iter().map(|topic| ListOffsetsTopicResponse {
         name: topic.name,
         partitions: topic

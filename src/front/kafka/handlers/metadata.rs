@@ -69,11 +69,14 @@ pub(in super::super) async fn await_elections(call: &KafkaCall) {
     if broker.image(|image| image.nodes().nth(1).is_none()) {
         return;
     }
+
     let topics = visible_topics(call);
     if topics.is_empty() {
         return;
     }
+
     call.context.liveness_probe.probe(broker).await;
+
     let mut leaderless = Vec::new();
     for topic in topics {
         let leaders = (0..)
@@ -82,6 +85,7 @@ pub(in super::super) async fn await_elections(call: &KafkaCall) {
         let missing = leaders.filter(|(_, route)| route.leadership.leader.is_none());
         leaderless.extend(missing.map(|(partition, _)| PartitionKey { topic, partition }));
     }
+
     await_leaders(broker, &leaderless).await;
 }
 
@@ -90,6 +94,7 @@ fn visible_topics(call: &KafkaCall) -> BTreeSet<TopicId> {
     let Ok(request) = MetadataRequest::decode(call.version, call.body()) else {
         return BTreeSet::new();
     };
+
     call.context.broker.image(|image| {
         let find = |topic: MetadataRequestTopic<'_>| match topic.name {
             Some(name) if topic.topic_id == TopicId::ZERO => image.topic_named(name),
@@ -102,6 +107,7 @@ fn visible_topics(call: &KafkaCall) -> BTreeSet<TopicId> {
             }
             None => topics.extend(image.topics().map(|topic| topic.id)),
         }
+
         let is_visible = |topic: &TopicImage| {
             call.authorizer()
                 .is_visible(image, ResourceType::Topic, &topic.name)
@@ -140,14 +146,17 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
                 .collect()
         }
     };
+
     let mut lookups = look_up_topics();
     // Another node may have acknowledged the topic's creation a moment ago.
     if lookups.iter().any(TopicLookup::is_unknown) && context.broker.catch_up_metadata().await {
         lookups = look_up_topics();
     }
+
     if request.allow_auto_topic_creation {
         create_missing_topics(call, &mut lookups).await;
     }
+
     Ok(build_response(call, &request, &lookups))
 }
 
@@ -168,11 +177,13 @@ fn look_up_topic<'a>(call: &KafkaCall, requested: &MetadataRequestTopic<'a>) -> 
     let context = &call.context;
     let version = call.version;
     let id = requested.topic_id;
+
     match requested.name {
         Some(name) if id == TopicId::ZERO => {
             if let Err(denied) = call.authorizer().authorize_topic(name) {
                 return TopicLookup::NameError(name, denied.code());
             }
+
             let topic = context
                 .broker
                 .image(|image| image.topic_named(name).map(|t| t.id));
@@ -208,6 +219,7 @@ async fn create_missing_topics(call: &KafkaCall, lookups: &mut [TopicLookup<'_>]
     let broker = &call.context.broker;
     let missing = lookups.iter().filter_map(TopicLookup::missing_name);
     let errors = operation::auto_create_topics(&call.authorizer(), missing).await;
+
     for lookup in lookups {
         if let Some(name) = lookup.missing_name() {
             let id = broker.image(|image| image.topic_named(name).map(|t| t.id));
@@ -234,6 +246,7 @@ fn listed_brokers(context: &KafkaContext, request: &MetadataRequest<'_>) -> Vec<
     if lost.is_empty() || request.topics.as_ref().is_none_or(Array::is_empty) {
         return live;
     }
+
     let mut listed = context.registered_endpoints();
     listed.retain(|endpoint| lost.contains(&endpoint.node) || live.contains(endpoint));
     listed
@@ -253,11 +266,13 @@ fn build_response(
             _ => Vec::new(),
         })
         .collect();
+
     let cluster_operations =
         authorized_operations::for_cluster(call, request.include_cluster_authorized_operations);
     let includes_topic_operations = request.include_topic_authorized_operations;
     let endpoints = listed_brokers(context, request);
     let controller = context.broker.admin_node();
+
     context.broker.image(|image| {
         let cluster_id = image.cluster_id().map(|id| id.to_string());
         let topics = lookups
@@ -271,12 +286,14 @@ fn build_response(
                 }
                 entry
             });
+
         let brokers = endpoints.iter().map(|endpoint| MetadataResponseBroker {
             node_id: endpoint.node.0,
             host: &endpoint.host,
             port: i32::from(endpoint.port),
             rack: endpoint.rack.as_deref(),
         });
+
         call.reply(&MetadataResponse {
             brokers: brokers.collect(),
             cluster_id: cluster_id.as_deref(),
@@ -301,6 +318,7 @@ fn build_topic<'i>(
         is_internal: name.is_some_and(is_internal),
         ..Default::default()
     };
+
     match lookup {
         TopicLookup::NameError(name, code) => failed(Some(*name), TopicId::ZERO, *code),
         TopicLookup::IdError(id, code) => failed(None, *id, *code),

@@ -68,6 +68,7 @@ async fn submit(call: KafkaCall, plan: MirrorAppendPlan) -> Started {
     Started::Pending(Box::pin(async move {
         let outcomes = responder.context.broker.finish_mirror(submitted).await;
         let outcomes = merge_outcomes(validations, outcomes);
+
         let mut messages_left = ERROR_MESSAGES_MAX;
         let parts = outcomes
             .iter()
@@ -76,6 +77,7 @@ async fn submit(call: KafkaCall, plan: MirrorAppendPlan) -> Started {
             parts: parts.collect(),
             ..Default::default()
         });
+
         // The batches are slices of the frame, so its memory stays reserved until here.
         drop(credit);
         reply
@@ -94,6 +96,7 @@ async fn decode_and_validate(call: &KafkaCall) -> Result<MirrorAppendPlan, Malfo
         validations: Vec::new(),
         valid_parts: Vec::new(),
     };
+
     let rt = call.context.broker.runtime();
     let mut time_slice = TimeSlice::begin(rt);
     for part in request.parts.iter() {
@@ -103,6 +106,7 @@ async fn decode_and_validate(call: &KafkaCall) -> Result<MirrorAppendPlan, Malfo
         plan.validations.push(checked);
         time_slice.yield_if_expired(rt).await;
     }
+
     Ok(plan)
 }
 
@@ -119,6 +123,7 @@ fn validate_part(
     if log_start.is_some() {
         authorize_trim(call, part.topic_id)?;
     }
+
     let records = part.records.bytes().unwrap_or_default();
     if holder == 0 && (!records.is_empty() || log_start.is_some() || part.report.is_some()) {
         return Err(invalid("holder 0 may only set the detail"));
@@ -128,10 +133,12 @@ fn validate_part(
     {
         return Err(invalid("only partition 0 takes a detail, of up to 64 KiB"));
     }
+
     let unknown = || invalid("the report has an unknown state");
     let report = part.report.as_ref();
     let report = report.map(|report| report.to_report().ok_or_else(unknown));
     let headers = validate_batches(records).map_err(|refusal| refusal.error)?;
+
     Ok(MirrorPart {
         key: PartitionKey {
             topic: part.topic_id,
@@ -155,6 +162,7 @@ fn authorize_trim(call: &KafkaCall, topic: TopicId) -> AuthorizationResult {
     let authorizer = call.authorizer();
     let config_authorizer =
         authorizer.requiring(RequiredAcls::on_topic(AclOperation::AlterConfigs));
+
     // Test without an audit line first, so that a client with only Delete causes no denial in the
     // log.
     let may_alter_configs = call.context.broker.image(|image| {
@@ -163,6 +171,7 @@ fn authorize_trim(call: &KafkaCall, topic: TopicId) -> AuthorizationResult {
             config_authorizer.is_visible(image, ResourceType::Topic, &topic.name)
         })
     });
+
     if may_alter_configs {
         config_authorizer.authorize_topic_id(topic)
     } else {
@@ -179,6 +188,7 @@ fn validate_batches(records: &[u8]) -> Result<Vec<BatchHeader>, BatchRejection> 
     let mut headers: Vec<BatchHeader> = Vec::new();
     let mut remaining = iter_batches(records);
     let mut bytes = 0;
+
     while let Some((_, batch)) = remaining.next().transpose()? {
         let header = verify_batch(batch)?;
         header.attributes.codec()?;
@@ -186,15 +196,18 @@ fn validate_batches(records: &[u8]) -> Result<Vec<BatchHeader>, BatchRejection> 
             return refuse("a batch's offsets must lie between 0 and 2^62");
         }
         EndMarker::parse(&header, batch)?;
+
         if headers
             .last()
             .is_some_and(|last| last.next_offset() != header.base_offset)
         {
             return refuse("a batch does not start where the one before it ends");
         }
+
         bytes += batch.len();
         headers.push(header);
     }
+
     if bytes == records.len() {
         Ok(headers)
     } else {
@@ -212,6 +225,7 @@ fn attach_batch_bytes(mut body: BytesMut, mut parts: Vec<(usize, MirrorPart)>) -
             *batch = body.split_to(header.batch_bytes as usize);
         }
     }
+
     parts.into_iter().map(|(_, part)| part).collect()
 }
 
@@ -272,6 +286,7 @@ mod tests {
         let filler_at = |base| filler_batch(Offset(base), 5).to_vec();
         let good = [with_attributes(0), filler_at(1), filler_at(6)].concat();
         assert_eq!(validate_batches(&good).unwrap().len(), 3);
+
         let mut corrupt = filler_at(0);
         corrupt[30] ^= 1;
         for (case, bad) in [

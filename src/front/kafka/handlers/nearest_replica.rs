@@ -38,6 +38,7 @@ pub(super) fn find_redirects(
 fn find_redirect(broker: &Broker, rack: &str, key: PartitionKey) -> Option<ReplicaRedirect> {
     let route = broker.route(key);
     let is_cut_off = broker.is_cut_off();
+
     broker.image(|image| {
         let partition = image.topic(key.topic)?.partition(key.partition)?;
         let is_near = |node: NodeId| {
@@ -45,6 +46,7 @@ fn find_redirect(broker: &Broker, rack: &str, key: PartitionKey) -> Option<Repli
             image.broker_settings().rack_aware_fetch
                 && node.is_some_and(|node| node.rack.as_deref() == Some(rack))
         };
+
         let local = LocalNodeState {
             node: broker.node(),
             is_cut_off,
@@ -96,6 +98,7 @@ fn choose_redirect(
 ) -> Option<ReplicaRedirect> {
     let nodes = || replicas.iter().map(|replica| replica.node);
     let is_in_sync = |node: &NodeId| !route.out_of_sync.contains(node);
+
     match route.leadership.leader {
         Some(leader) if leader == local.node => {
             let nearest = nodes().filter(is_in_sync).find(|node| is_near(*node));
@@ -177,6 +180,7 @@ mod tests {
             redirect_at(3, None, &[1], true),
             Some(ReplicaRedirect::FromStaleFollower(NodeId(2)))
         );
+
         // An election is short, and a node without a replica names the leader with its error.
         assert_eq!(redirect_at(3, None, &[], false), None);
         assert_eq!(redirect_at(4, Some(1), &[4], false), None);

@@ -26,6 +26,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         TOPIC_IDS_VERSION_MIN.. => Ok(()),
         _ => confirm_topic_names(&call.context.broker).await,
     };
+
     let authorizer = call.authorizer();
     let mut filter = OffsetCommitFilter::default();
     let topics = request.topics.iter().filter_map(|topic| {
@@ -52,6 +53,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         retention_ms: (request.retention_time_ms >= 0).then_some(request.retention_time_ms),
         topics: topics.collect(),
     };
+
     let group_request = if commit.membership.generation < 0 && call.client_id() == MIRROR_CLIENT_ID
     {
         GroupRequest::MirrorCommit(commit)
@@ -62,6 +64,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         Ok(()) => send_group_request(call, request.group_id, group_request).await,
         Err(code) => Err(code),
     };
+
     let mut codes = filter.merge_reply(reply).into_iter();
     let topic_responses = request.topics.iter().map(|topic| {
         let outcomes = topic.partitions.iter().zip(&mut codes);
@@ -76,6 +79,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
                 .collect(),
         }
     });
+
     Ok(call.reply(&OffsetCommitResponse {
         topics: topic_responses.collect(),
         ..Default::default()

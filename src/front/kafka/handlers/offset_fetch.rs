@@ -26,6 +26,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
     let request = OffsetFetchRequest::decode(call.version, call.body())?;
     let authorizer = call.authorizer();
     let confirmed = prepare_offset_fetch(&call.context.broker).await;
+
     if call.version < BATCHED_VERSION_MIN {
         let requested = single_group_topics(&request);
         let stable = request.require_stable;
@@ -38,12 +39,14 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
             confirmed,
         )
         .await;
+
         return Ok(call.reply(&build_single_group_response(
             &result,
             requested.as_deref(),
             call.version,
         )));
     }
+
     let mut results = Vec::new();
     for group in request.groups.iter() {
         let requested = group.topics.as_ref().map(|topics| {
@@ -52,6 +55,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
                 .map(|topic| to_topic_request(call, &topic))
                 .collect::<Vec<_>>()
         });
+
         let result = fetch_committed_offsets(
             &authorizer,
             group.group_id,
@@ -69,6 +73,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         });
         results.push((group.group_id, result));
     }
+
     let groups = results.iter().map(|(group_id, result)| match result {
         Ok(topics) => OffsetFetchResponseGroup {
             group_id,
@@ -81,6 +86,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
             ..Default::default()
         },
     });
+
     Ok(call.reply(&OffsetFetchResponse {
         groups: groups.collect(),
         ..Default::default()
@@ -123,6 +129,7 @@ fn with_topic_id(call: &KafkaCall, offsets: TopicOffsetsResult) -> Option<TopicO
     if call.version < TOPIC_IDS_VERSION_MIN {
         return Some(offsets);
     }
+
     let broker = &call.context.broker;
     let id = broker.image(|image| image.topic_named(&offsets.name).map(|topic| topic.id))?;
     Some(TopicOffsetsResult { id, ..offsets })
@@ -188,6 +195,7 @@ fn build_single_group_response<'t>(
             partitions: partitions.collect(),
         }
     };
+
     match result {
         Ok(topics) => OffsetFetchResponse {
             topics: topics

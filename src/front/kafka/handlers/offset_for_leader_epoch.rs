@@ -16,6 +16,7 @@ use crate::operation::query_leaders;
 /// Handles OffsetForLeaderEpoch: returns the end offset of the requested epoch in each partition.
 pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = OffsetForLeaderEpochRequest::decode(call.version, call.body())?;
+
     let mut parts = Vec::new();
     for topic in request.topics.iter() {
         for partition in topic.partitions.iter() {
@@ -28,10 +29,12 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
             }));
         }
     }
+
     let broker = &call.context.broker;
     let query = async |parts| broker.epoch_end_offsets(parts).await;
     let results = query_leaders(broker, collect_valid(&parts), |part| part.key, query).await;
     let mut results = merge_outcomes(parts, results).into_iter();
+
     let topics = request
         .topics
         .iter()
@@ -56,6 +59,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
                 })
                 .collect(),
         });
+
     Ok(call.reply(&OffsetForLeaderEpochResponse {
         topics: topics.collect(),
         ..Default::default()

@@ -20,6 +20,7 @@ pub fn resolve_partition_key(
     call.authorizer()
         .authorize_topic(topic)
         .map_err(AccessDenied::into_topic_error)?;
+
     let id = call
         .context
         .broker
@@ -68,6 +69,7 @@ mod tests {
             Err(Error::TimedOut),
         ];
         assert_eq!(collect_valid(&parts), [1, 2]);
+
         let merged = merge_outcomes(parts, vec![Ok('a'), Err(Error::EpochFenced)]);
         let expected = vec![
             Err(Error::UnknownPartition),

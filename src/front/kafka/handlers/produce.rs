@@ -114,8 +114,10 @@ async fn submit(mut call: KafkaCall, mut plan: ProducePlan) -> Started {
         {
             Box::pin(pending.await_leader_hints(&mut outcomes)).await;
         }
+
         pending.pass_on_retriable_errors(&outcomes);
         let reply = pending.build_reply(&outcomes);
+
         // The batches are slices of the frame, so its memory stays reserved until here.
         drop(credit);
         reply
@@ -144,6 +146,7 @@ impl ProducePlan {
         self.timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
         self.acks = request.acks;
         self.messages_left = ERROR_MESSAGES_MAX;
+
         // An error of the whole request is reported for each of its partitions.
         let rejection = match (
             authorize_transactional_batches(call, &request),
@@ -153,6 +156,7 @@ impl ProducePlan {
             (Ok(()), -1..=1) => None,
             (Ok(()), _) => Some(BatchRejection::from(ErrorCode::INVALID_REQUIRED_ACKS)),
         };
+
         let rt = call.context.broker.runtime();
         let mut time_slice = TimeSlice::begin(rt);
         for topic in request.topic_data.iter() {
@@ -160,6 +164,7 @@ impl ProducePlan {
                 Some(rejection) => Err(rejection.clone()),
                 None => topic_validator(call, topic.name, topic.topic_id),
             };
+
             let mut slots = SmallVec::new();
             for partition in topic.partition_data.iter() {
                 let checked = validator.as_ref().map_err(BatchRejection::clone);
@@ -177,9 +182,11 @@ impl ProducePlan {
                     status: checked.map_or_else(refused, BatchStatus::Submitted),
                 });
             }
+
             self.topics
                 .push((topic.name.to_owned(), topic.topic_id, slots));
         }
+
         Ok(())
     }
 
@@ -189,6 +196,7 @@ impl ProducePlan {
         if self.messages_left == 0 {
             return rejection.error.code.into();
         }
+
         self.messages_left -= 1;
         rejection.record_errors.truncate(self.messages_left);
         rejection.record_errors.shrink_to_fit();
@@ -204,6 +212,7 @@ impl ProducePlan {
         let Some(id) = self.transactional_id.as_deref() else {
             return;
         };
+
         let protocol = match call.version {
             IMPLICIT_ADD_VERSION_MIN.. => TxnProtocol::EpochPerTransaction,
             _ => TxnProtocol::Classic,
@@ -247,6 +256,7 @@ impl ProducePlan {
         else {
             return Err(ApiError::new(ErrorCode::INVALID_RECORD, message).into());
         };
+
         let location = BatchLocation {
             partition: partition.index,
             body_range: range,
@@ -276,6 +286,7 @@ fn topic_validator(
         ZSTD_VERSION_MIN.. => ZstdSupport::Allowed,
         _ => ZstdSupport::Refused,
     };
+
     BatchValidator::for_topic(
         &call.authorizer(),
         topic,
@@ -293,6 +304,7 @@ fn authorize_transactional_batches(
     if !call.context.access.is_enforced() {
         return Ok(());
     }
+
     for topic in request.topic_data.iter() {
         for partition in topic.partition_data.iter() {
             let batch = partition.records.bytes().unwrap_or_default();
@@ -319,6 +331,7 @@ impl PendingProduce {
                 }
             }
         }
+
         let key_of = |index: usize, error: &Error| keys[index].filter(|_| is_leader_unknown(error));
         let retry = async |indexes: &[usize]| {
             let keys = indexes.iter().filter_map(|index| keys[*index]);
@@ -345,6 +358,7 @@ impl PendingProduce {
                     if code.is_none() && refused.is_empty() {
                         continue;
                     }
+
                     let key = SequenceKey::new(name, *id, slot.partition_index, producer);
                     if let Some(code) = refused.record_outcome(key, producer.base_sequence, code) {
                         slot.status =
@@ -370,6 +384,7 @@ impl PendingProduce {
                 }
             };
         }
+
         // The usual response has one successful partition, and needs no allocated lists.
         if let ([(name, topic_id, slots)], [Ok(_)]) = (&self.topics[..], outcomes)
             && let [slot] = &slots[..]
@@ -385,6 +400,7 @@ impl PendingProduce {
                 ..Default::default()
             });
         }
+
         let new_leaders = outcomes.iter().filter_map(|outcome| match outcome {
             Err(Error::NotLeader { leader, .. }) => *leader,
             _ => None,

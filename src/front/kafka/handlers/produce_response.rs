@@ -84,6 +84,7 @@ pub(super) fn build_response<'a>(
                 .map(|slot| build_partition_response(slot, outcomes, messages))
                 .collect(),
         });
+
     ProduceResponse {
         responses: topics.collect(),
         node_endpoints: endpoints.iter().map(BrokerEndpoint::to_wire).collect(),
@@ -102,6 +103,7 @@ pub(super) fn build_partition_response<'a>(
         base_offset: -1,
         ..Default::default()
     };
+
     let outcome = match &slot.status {
         BatchStatus::Refused(rejection) => Err(rejection),
         BatchStatus::Submitted(index) => Ok((*index, &outcomes[*index])),
@@ -182,9 +184,11 @@ mod tests {
         };
         let outcomes = [Err(error)];
         let endpoints = [endpoint];
+
         let mut encoder = Encoder::response(kafka::ApiKey::Produce, version, 1);
         build_response(&topics, &outcomes, &[], &endpoints).encode(version, &mut encoder);
         let frame = encoder.finish().unwrap().concat();
+
         let (_, body) =
             kafka::ResponseHeader::decode(kafka::ApiKey::Produce, version, &frame[4..]).unwrap();
         test(&ProduceResponse::decode(version, body).unwrap());
@@ -197,11 +201,13 @@ mod tests {
                 leader: Some(NodeId(2)),
                 epoch: LeaderEpoch(7),
             };
+
             with_decoded_response(version, error, |response| {
                 let topic = response.responses.first().unwrap();
                 let partition = topic.partition_responses.first().unwrap();
                 let code = partition.error_code;
                 assert_eq!(code, ErrorCode::NOT_LEADER_OR_FOLLOWER);
+
                 let leader = partition.current_leader;
                 let endpoint = response.node_endpoints.first();
                 if version < 10 {
@@ -209,6 +215,7 @@ mod tests {
                     assert!(endpoint.is_none());
                     return;
                 }
+
                 assert_eq!((leader.leader_id, leader.leader_epoch), (2, 7));
                 let endpoint = endpoint.unwrap();
                 assert_eq!(

@@ -11,6 +11,7 @@ pub(super) fn topic_routes(broker: &Broker, topic: TopicId) -> Vec<PartitionRout
         let partitions = image.topic(topic).into_iter().flat_map(|t| t.partitions());
         partitions.map(|partition| partition.index).collect()
     });
+
     let route = |partition| broker.route(PartitionKey { topic, partition });
     indexes.into_iter().map(route).collect()
 }

@@ -24,9 +24,11 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         error_message: error_code.name(),
         ..Default::default()
     };
+
     let (Some(group), Some(member)) = (request.group_id, request.member_id) else {
         return Ok(call.reply(&error_response(ErrorCode::INVALID_REQUEST)));
     };
+
     let member = (group.to_owned(), member.to_owned());
     let epoch = request.share_session_epoch;
     let session_result = match epoch {
@@ -44,6 +46,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
     if let Err(code) = session_result {
         return Ok(call.reply(&error_response(code)));
     }
+
     let deadline = coordinator_deadline(&call.context);
     let mut results: Vec<(TopicIdPartition, ErrorCode)> = Vec::new();
     for topic in request.topics.iter() {
@@ -54,9 +57,11 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
             results.push((key, error));
         }
     }
+
     if epoch == FINAL_EPOCH {
         close_session(call, &member).await;
     }
+
     let topics = group_by_topic(results);
     let responses = topics
         .iter()
@@ -71,6 +76,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
                 })
                 .collect(),
         });
+
     Ok(call.reply(&ShareAcknowledgeResponse {
         acquisition_lock_timeout_ms: saturating_millis(
             share_settings(call, group).record_lock_duration,

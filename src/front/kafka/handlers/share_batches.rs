@@ -35,10 +35,12 @@ pub(super) fn batch_offset_ranges(fetched: &FetchedPartition) -> Vec<BatchOffset
                     || header.attributes.is_transactional() && is_aborted(&header),
             });
         }
+
         if remaining.remaining_bytes() > 0 {
             return ranges;
         }
     }
+
     ranges
 }
 
@@ -62,8 +64,10 @@ pub(super) fn select_acquired_batches(chunks: &[Bytes], acquired: &[AcquiredRang
             }
             position += batch.len();
         }
+
         selected.push(chunk.slice(begin..end));
     }
+
     selected.retain(|slice| !slice.is_empty());
     selected
 }
@@ -79,6 +83,7 @@ mod tests {
         let mut fetched = FetchedPartition::default();
         let filler = corelog_record::filler_batch(Offset(1), 1 << 31);
         fetched.batches.push(filler.freeze());
+
         let expected = BatchOffsets {
             first: Offset(1),
             last: Offset(1 << 31),

@@ -106,6 +106,7 @@ impl AcquireBudget<'_> {
         let count = u32::try_from(count.sum::<i64>()).unwrap_or(u32::MAX);
         let records = select_acquired_batches(batches, &acquired);
         let bytes = records.iter().map(|chunk| chunk.len() as u64);
+
         self.records_left = self.records_left.saturating_sub(count);
         self.bytes_left = self.bytes_left.saturating_sub(bytes.sum());
         AcquireOutcome::Records(records, acquired)
@@ -120,9 +121,11 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         error_message: error_code.name(),
         ..Default::default()
     };
+
     let (Some(group), Some(member)) = (request.group_id, request.member_id) else {
         return Ok(call.reply(&error_response(ErrorCode::INVALID_REQUEST)));
     };
+
     let member = (group.to_owned(), member.to_owned());
     let epoch = request.share_session_epoch;
     let (added, forgotten) = added_and_forgotten(&request);
@@ -130,6 +133,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         let mut partitions = topic.partitions.iter();
         partitions.any(|partition| !partition.acknowledgement_batches.is_empty())
     });
+
     let update = ShareSessionUpdate {
         epoch,
         added: &added,
@@ -145,6 +149,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         Ok(connection) => connection,
         Err(code) => return Ok(call.reply(&error_response(code))),
     };
+
     let deadline = coordinator_deadline(&call.context);
     let settings = share_settings(call, group);
     let mut results: Vec<(TopicIdPartition, SharePartitionResult)> = Vec::new();
@@ -162,6 +167,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
             }
         }
     }
+
     if epoch == FINAL_EPOCH {
         close_session(call, &member).await;
     } else if !request.is_renew_ack {
@@ -177,6 +183,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
             .fetcher()
             .keep(kept, &call.session.pools().streams);
     }
+
     let bytes = results
         .iter()
         .flat_map(|(_, result)| &result.records)
@@ -243,9 +250,11 @@ async fn acquire_or_wait(
     if budget.is_exhausted() {
         return;
     }
+
     let rt = call.context.broker.runtime();
     let wait = Duration::from_millis(u64::try_from(max_wait_ms).unwrap_or(0));
     let deadline = rt.now() + wait.min(WAIT_MAX);
+
     // The ACLs may change during the wait.
     while call.authorizer().authorize_group(&budget.member.0).is_ok() {
         let mut ends = Vec::new();
@@ -254,6 +263,7 @@ async fn acquire_or_wait(
         let partitions = shares.with(|shares| shares.rotate_partitions(budget.member));
         // A request that doesn't wait must see all that was acknowledged before it.
         let watching = (!wait.is_zero()).then_some(&*fetcher);
+
         for partition in partitions {
             if budget.is_exhausted() {
                 break;
@@ -275,6 +285,7 @@ async fn acquire_or_wait(
                 }
             }
         }
+
         if has_result || rt.now() >= deadline {
             return;
         }
@@ -297,6 +308,7 @@ fn find_or_insert_result(
             results.len() - 1
         }
     };
+
     &mut results[index].1
 }
 
@@ -315,6 +327,7 @@ async fn wait_for_records(
     if ends.is_empty() {
         return rt.sleep(wait_max).await;
     }
+
     let parts = ends.iter();
     let parts = parts.map(|(partition, offset)| fetch_part(*partition, *offset, 1));
     let options = FetchOptions {
@@ -348,10 +361,12 @@ async fn acquire_from_partition(
     budget: &mut AcquireBudget<'_>,
 ) -> Result<AcquireOutcome, ErrorCode> {
     authorize_existing_partition(call, partition)?;
+
     let context = &call.context;
     let member = budget.member;
     let key = share_partition_key(&member.0, partition);
     let mut log_start = Offset(0);
+
     for _ in 0..ACQUIRE_ATTEMPTS_MAX {
         let next = ShareStateRequest::NextOffset(NextOffsetParams {
             key: key.clone(),
@@ -366,6 +381,7 @@ async fn acquire_from_partition(
                 continue;
             }
         };
+
         let part = fetch_part(partition, offset, budget.bytes_left);
         if watching.is_some_and(|fetcher| fetcher.is_at_end(part, budget.isolation())) {
             return Ok(AcquireOutcome::AtEnd(offset));
@@ -394,6 +410,7 @@ async fn acquire_from_partition(
         if fetched.batches.is_empty() {
             return Ok(AcquireOutcome::AtEnd(offset));
         }
+
         // Record the acquisition first, because the connection may close before the reply arrives.
         let shares = &context.share_sessions;
         shares.with(|shares| shares.record_acquisition(member, call.peer, partition));
@@ -413,6 +430,7 @@ async fn acquire_from_partition(
             return Ok(budget.deduct_acquired(&fetched.batches, acquired));
         }
     }
+
     Ok(AcquireOutcome::AllLocked)
 }
 
@@ -428,8 +446,10 @@ async fn initialize_start_offset(
     if !call.context.broker.confirm_metadata().await {
         return Err(ErrorCode::COORDINATOR_NOT_AVAILABLE);
     }
+
     let group = &budget.member.0;
     budget.settings = share_settings(call, group);
+
     let key = share_partition_key(group, partition);
     let begin = ShareStateRequest::Initialize {
         key: key.clone(),
@@ -484,10 +504,12 @@ fn build_response(
         .iter()
         .filter_map(|(key, result)| leader(*key, result)?.leader);
     let endpoints = call.context.endpoints_of(leaders);
+
     for (partition, result) in &results {
         let broker = &call.context.broker;
         broker.count_delivered(partition_key(*partition), &result.records);
     }
+
     let topics = group_by_topic(results);
     let responses = topics
         .iter()
@@ -503,6 +525,7 @@ fn build_response(
                 })
                 .collect(),
         });
+
     call.reply(&ShareFetchResponse {
         acquisition_lock_timeout_ms: saturating_millis(lock_timeout),
         responses: responses.collect(),
@@ -521,6 +544,7 @@ fn build_partition_data(index: i32, result: &SharePartitionResult) -> ShareFetch
         last_offset: range.last.0,
         delivery_count: range.delivery_count,
     });
+
     ShareFetchPartitionData {
         partition_index: index,
         error_code: result.fetch_error,

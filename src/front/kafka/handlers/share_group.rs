@@ -38,6 +38,7 @@ pub(in super::super) async fn heartbeat(call: &KafkaCall) -> Result<Reply, Malfo
             }));
         }
     };
+
     let heartbeat = ShareHeartbeat {
         group: request.group_id.to_owned(),
         client: client_identity(&call.authorizer()),
@@ -63,6 +64,7 @@ pub(in super::super) async fn heartbeat(call: &KafkaCall) -> Result<Reply, Malfo
             }));
         }
     };
+
     let assignment = reply.assignment.as_ref().map(|topics| {
         let topics = topics.iter();
         ShareGroupHeartbeatAssignment {
@@ -76,6 +78,7 @@ pub(in super::super) async fn heartbeat(call: &KafkaCall) -> Result<Reply, Malfo
                 .collect(),
         }
     });
+
     let interval = share_settings(call, request.group_id).heartbeat_interval;
     Ok(call.reply(&ShareGroupHeartbeatResponse {
         member_id: Some(&reply.member),
@@ -90,6 +93,7 @@ pub(in super::super) async fn heartbeat(call: &KafkaCall) -> Result<Reply, Malfo
 /// describe.
 pub(in super::super) async fn describe(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = ShareGroupDescribeRequest::decode(call.version, call.body())?;
+
     let mut results = Vec::new();
     for group in request.group_ids.iter() {
         let described = describe_share_group(call, group)
@@ -101,6 +105,7 @@ pub(in super::super) async fn describe(call: &KafkaCall) -> Result<Reply, Malfor
             });
         results.push((group, described));
     }
+
     let with_operations = request.include_authorized_operations;
     let groups = results
         .iter()
@@ -114,6 +119,7 @@ pub(in super::super) async fn describe(call: &KafkaCall) -> Result<Reply, Malfor
             ),
             ..build_group(result)
         });
+
     Ok(call.reply(&ShareGroupDescribeResponse {
         groups: groups.collect(),
         ..Default::default()

@@ -75,6 +75,7 @@ pub async fn send_share_request(
     let broker = &context.broker;
     let rt = broker.runtime();
     let coordinator_key = key.coordinator_key();
+
     loop {
         let attempt = CoordinatorRequest::Share(request.clone());
         let pending = broker.call_coordinator(
@@ -88,6 +89,7 @@ pub async fn send_share_request(
             Ok(_) => unreachable!("unexpected reply from a share coordinator"),
             Err(error) => coordinator_error_code(error),
         };
+
         if !is_coordinator_pending(code) || deadline.is_none_or(|deadline| rt.now() >= deadline) {
             return Err(code);
         }
@@ -111,6 +113,7 @@ pub(super) async fn update_session(
         }
         return Err(denied.code());
     }
+
     let random = call.context.broker.runtime().random();
     shares.with(|shares| {
         if update.epoch == INITIAL_EPOCH && call.context.access.is_enforced() {
@@ -127,6 +130,7 @@ pub fn authorize_existing_partition(
     (topic, partition): TopicIdPartition,
 ) -> Result<(), ErrorCode> {
     call.authorizer().authorize_topic_id(topic)?;
+
     call.context.broker.image(|image| {
         let topic = image.topic(topic).ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?;
         let existing = topic.partition(PartitionIndex(partition));
@@ -164,6 +168,7 @@ pub(super) async fn resolve_start_offset(
             OffsetQuery::AtTime(TimestampMs(now.0.saturating_sub(duration_ms).max(0)))
         }
     };
+
     let offset = list_offset(call, partition, query).await?;
     match offset.0 {
         // No record is that recent, so start at the end.
@@ -184,6 +189,7 @@ async fn list_offset(
         isolation: Isolation::Uncommitted,
         query,
     };
+
     let outcomes = call.context.broker.list_offsets(vec![part]).await;
     match outcomes.into_iter().next() {
         Some(Ok(listed)) => Ok(listed.offset),
@@ -218,12 +224,14 @@ pub(super) async fn acknowledge(
     if let Err(code) = authorize_existing_partition(call, partition) {
         return code;
     }
+
     let key = share_partition_key(&member.0, partition);
     let request = ShareStateRequest::Acknowledge(AcknowledgeParams {
         key: key.clone(),
         member: member.1.clone(),
         batches,
     });
+
     match send_share_request(&call.context, &key, request, Some(deadline)).await {
         // The lock was lost with a leader or a coordinator, which is not the member's mistake. In
         // Kafka the leader has both roles.
@@ -253,6 +261,7 @@ pub(in super::super) async fn on_connection_closed(context: &KafkaContext, peer:
     let Some((connection, to_release)) = to_release else {
         return;
     };
+
     for (member, partition) in to_release {
         release_records(context, &member, partition, Some(connection)).await;
     }

@@ -55,6 +55,7 @@ pub(in super::super) async fn heartbeat(call: &KafkaCall) -> Result<Reply, Malfo
             ..Default::default()
         })
     };
+
     let topology = request.topology.as_ref().map(Topology::from);
     let group = match authorize_group_and_topics(
         &call.authorizer(),
@@ -70,6 +71,7 @@ pub(in super::super) async fn heartbeat(call: &KafkaCall) -> Result<Reply, Malfo
             }));
         }
     };
+
     if has_source_topic_regex(&request) {
         let message =
             "regular expressions for source topics are not supported, as in Kafka: name each topic";
@@ -79,6 +81,7 @@ pub(in super::super) async fn heartbeat(call: &KafkaCall) -> Result<Reply, Malfo
         let message = "the heartbeat has too many tasks, or ids that are too long";
         return Ok(error_reply(Error::InvalidRequest, message));
     }
+
     let heartbeat = StreamsHeartbeat {
         client: client_identity(&call.authorizer()),
         topology,
@@ -97,6 +100,7 @@ pub(in super::super) async fn heartbeat(call: &KafkaCall) -> Result<Reply, Malfo
             return Ok(error_reply(error, &message));
         }
     };
+
     if let Some(message) = create_internal_topics(call, &reply.missing_topics).await {
         let missing = reply.statuses.iter_mut();
         for (_, text) in
@@ -105,6 +109,7 @@ pub(in super::super) async fn heartbeat(call: &KafkaCall) -> Result<Reply, Malfo
             text.push_str(&message);
         }
     }
+
     let settings = |image: &MetadataImage| image.group_settings(request.group_id).streams;
     Ok(build_heartbeat_response(
         call,
@@ -124,6 +129,7 @@ fn topology_topic_names(topology: &Topology) -> impl Iterator<Item = &str> {
             .sources
             .iter()
             .chain(&subtopology.repartition_sinks);
+
         names
             .chain(internal.map(|topic| &topic.name))
             .map(String::as_str)
@@ -145,6 +151,7 @@ fn owned_tasks_bytes(request: &StreamsGroupHeartbeatRequest<'_>) -> usize {
         &request.standby_tasks,
         &request.warmup_tasks,
     ];
+
     let parts = roles.into_iter().flatten().flat_map(Array::iter);
     let bytes = parts.map(|part| {
         let task_bytes = size_of::<StreamsTask>() + part.subtopology_id.len();
@@ -183,6 +190,7 @@ fn heartbeat_from_request(request: &StreamsGroupHeartbeatRequest<'_>) -> Streams
     let reports_tasks = roles.iter().any(|role| role.is_some());
     let tags = request.client_tags.as_ref();
     let endpoint = request.user_endpoint.as_ref();
+
     StreamsHeartbeat {
         group: request.group_id.to_owned(),
         member: request.member_id.to_owned(),
@@ -222,6 +230,7 @@ async fn create_internal_topics(call: &KafkaCall, missing: &[InternalTopic]) -> 
         denials.extend(denied.iter().map(ToString::to_string));
         denied.is_none()
     });
+
     let topics = missing.iter().map(|topic| TopicSpec {
         name: topic.name.clone(),
         partitions: topic.partitions,
@@ -237,6 +246,7 @@ async fn create_internal_topics(call: &KafkaCall, missing: &[InternalTopic]) -> 
             .map(|(name, value)| (name.clone(), Some(value.clone())))
             .collect(),
     });
+
     // A later heartbeat creates the topics that the quota doesn't permit yet. Throttling the
     // connection could make the member's session expire.
     let mut parts: Vec<_> = topics.map(Ok).collect();
@@ -246,6 +256,7 @@ async fn create_internal_topics(call: &KafkaCall, missing: &[InternalTopic]) -> 
     if parts.iter().any(Result::is_err) {
         denials.push("the quota controller_mutation_rate is used up".into());
     }
+
     let admitted = parts
         .into_iter()
         .enumerate()
@@ -266,12 +277,14 @@ async fn create_internal_topics(call: &KafkaCall, missing: &[InternalTopic]) -> 
         },
     )
     .await;
+
     let indexed_outcomes = indexes.into_iter().zip(&outcomes);
     mutations.charge_without_throttling(
         indexed_outcomes.filter_map(|(index, outcome)| {
             Some((index, broker_error_code(outcome.as_ref().err()?)))
         }),
     );
+
     // Another member's heartbeat may have been faster.
     let errors = outcomes.iter().filter_map(|outcome| outcome.as_ref().err());
     let errors = errors.filter(|error| broker_error_code(error) != ErrorCode::TOPIC_ALREADY_EXISTS);
@@ -299,6 +312,7 @@ fn build_heartbeat_response(
         status_detail,
     });
     let endpoints = reply.endpoints.as_ref();
+
     call.reply(&StreamsGroupHeartbeatResponse {
         member_id: &reply.member,
         member_epoch: reply.epoch,
@@ -349,6 +363,7 @@ fn build_endpoint_partitions(row: &EndpointPartitions) -> StreamsEndpointPartiti
             })
             .collect()
     }
+
     StreamsEndpointPartitions {
         user_endpoint: endpoint_to_wire(&row.endpoint),
         active_partitions: partitions_to_wire(&row.active),
@@ -360,6 +375,7 @@ fn build_endpoint_partitions(row: &EndpointPartitions) -> StreamsEndpointPartiti
 /// describe.
 pub(in super::super) async fn describe(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = StreamsGroupDescribeRequest::decode(call.version, call.body())?;
+
     let mut results = Vec::new();
     for group in request.group_ids.iter() {
         let outcome =
@@ -373,6 +389,7 @@ pub(in super::super) async fn describe(call: &KafkaCall) -> Result<Reply, Malfor
         });
         results.push((group, outcome));
     }
+
     let with_operations = request.include_authorized_operations;
     let groups = results
         .iter()
@@ -392,6 +409,7 @@ pub(in super::super) async fn describe(call: &KafkaCall) -> Result<Reply, Malfor
                 Err(code) => build_failed_group(*code),
             }
         });
+
     Ok(call.reply(&StreamsGroupDescribeResponse {
         groups: groups.collect(),
         ..Default::default()
@@ -414,6 +432,7 @@ pub(in super::super) async fn update_description(
             ..Default::default()
         }));
     }
+
     Ok(call.reply(&StreamsGroupTopologyDescriptionUpdateResponse {
         error_code: ErrorCode::UNSUPPORTED_VERSION,
         error_message: Some(
@@ -491,6 +510,7 @@ fn build_member(member: &StreamsMemberDescription) -> StreamsGroupDescribeMember
             warmup_tasks: task_ids(&tasks.warmup),
         }
     }
+
     /// Converts the offset of each task to the response's type.
     fn task_offsets_to_wire(
         offsets: &BTreeMap<StreamsTask, i64>,
@@ -504,6 +524,7 @@ fn build_member(member: &StreamsMemberDescription) -> StreamsGroupDescribeMember
             })
             .collect()
     }
+
     let tags = member.tags.iter();
     StreamsGroupDescribeMember {
         member_id: &member.id,

@@ -22,6 +22,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
             ..Default::default()
         }));
     }
+
     let assignments = request.assignments.iter();
     let assignments =
         assignments.map(|a| (a.member_id.to_owned(), Bytes::copy_from_slice(a.assignment)));
@@ -36,6 +37,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         protocol: request.protocol_name.map(str::to_owned),
         assignments: assignments.collect(),
     };
+
     Ok(
         match send_group_request(call, request.group_id, GroupRequest::Sync(sync)).await {
             Ok(GroupReply::Synced(synced)) => call.reply(&SyncGroupResponse {

@@ -29,6 +29,7 @@ pub(in super::super) async fn add_offsets(call: &KafkaCall) -> Result<Reply, Mal
             ..Default::default()
         }));
     }
+
     let added = match offsets_partition(&call.context.broker, request.group_id).await {
         Ok(partitions) => {
             let add = AddPartitionsParams {
@@ -41,6 +42,7 @@ pub(in super::super) async fn add_offsets(call: &KafkaCall) -> Result<Reply, Mal
         }
         Err(error) => Err(error),
     };
+
     let error_code = added.map_or_else(coordinator_error_code, |_| ErrorCode::NONE);
     Ok(call.reply(&AddOffsetsToTxnResponse {
         error_code,
@@ -59,6 +61,7 @@ pub(in super::super) async fn end(call: &KafkaCall) -> Result<Reply, MalformedRe
             _ => TxnProtocol::Classic,
         },
     };
+
     let ended = transaction.end(&call.authorizer(), request.committed).await;
     Ok(call.reply(&match ended {
         Ok(next) if call.version >= EPOCHS_VERSION_MIN => EndTxnResponse {

@@ -29,6 +29,7 @@ const TOPIC_IDS_VERSION_MIN: i16 = 6;
 /// code per partition.
 pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = TxnOffsetCommitRequest::decode(call.version, call.body())?;
+
     let authorizer = call.authorizer();
     let allowed = authorizer.authorize_transactional_id(request.transactional_id);
     let codes = match allowed.and_then(|()| authorizer.authorize_group(request.group_id)) {
@@ -41,6 +42,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
             }),
         },
     };
+
     let mut codes = codes.into_iter();
     let topics = request.topics.iter().map(|topic| {
         let partitions = topic.partitions.iter().zip(&mut codes);
@@ -55,6 +57,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
                 .collect(),
         }
     });
+
     Ok(call.reply(&TxnOffsetCommitResponse {
         topics: topics.collect(),
         ..Default::default()
@@ -101,6 +104,7 @@ async fn prepare_commit(
     if call.version < TOPIC_IDS_VERSION_MIN {
         confirm_topic_names(broker).await?;
     }
+
     let transaction = TransactionRef {
         transactional_id: request.transactional_id,
         producer: producer_from_wire(request.producer_id, request.producer_epoch),
@@ -148,5 +152,6 @@ async fn commit_offsets(
         retention_ms: None,
         topics: topics.collect(),
     };
+
     filter.merge_reply(verified.commit_offsets(authorizer.broker, commit).await)
 }

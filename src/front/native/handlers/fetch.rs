@@ -29,6 +29,7 @@ pub(in super::super) async fn handle_v1(call: &NativeCall) -> Result<Reply, Malf
         .await;
     let view = call.view()?;
     let request = view.read::<v1::FetchRequest>()?;
+
     let read = FullFetch {
         parts: request
             .parts
@@ -44,6 +45,7 @@ pub(in super::super) async fn handle_v1(call: &NativeCall) -> Result<Reply, Malf
         },
     };
     let FetchResults { outcomes, credit } = read_partitions(call, read, credit).await;
+
     let mut payload = FetchPayload::default();
     let parts = outcomes.into_iter();
     let parts = parts.map(|outcome| fetched_to_v1(payload.append(outcome)));
@@ -62,6 +64,7 @@ pub(in super::super) async fn handle_v2(call: &NativeCall) -> Result<Reply, Malf
     if request.parts.len() > PARTS_MAX {
         return Err(MalformedFrame::TOO_MANY_PARTS);
     }
+
     let read = FullFetch {
         parts: request
             .parts
@@ -77,6 +80,7 @@ pub(in super::super) async fn handle_v2(call: &NativeCall) -> Result<Reply, Malf
         },
     };
     let FetchResults { outcomes, credit } = read_partitions(call, read, credit).await;
+
     let mut payload = FetchPayload::default();
     let parts = outcomes.into_iter().map(|outcome| payload.append(outcome));
     let parts = parts.collect();
@@ -168,11 +172,13 @@ impl FetchPayload {
             bytes: 0,
             aborted: Vec::new(),
         };
+
         match outcome {
             Ok(fetched) => {
                 let bytes = u32::try_from(fetched.bytes()).unwrap_or(u32::MAX);
                 self.bytes = self.bytes.saturating_add(bytes);
                 self.batches.extend(fetched.batches);
+
                 let aborted = fetched.aborted.iter().map(|txn| v2::AbortedTxn {
                     producer: txn.producer.0,
                     first: txn.first_offset.0,
@@ -191,6 +197,7 @@ impl FetchPayload {
                     Error::OffsetOutOfRange { start, end } => (start.0, end.0),
                     _ => (-1, -1),
                 };
+
                 v2::FetchedPart {
                     error: broker_error_code(&error).0,
                     high_watermark,

@@ -17,6 +17,7 @@ use crate::operation::{ApiError, await_leaders};
 pub(in super::super) async fn handle(call: &NativeCall) -> Result<Reply, MalformedFrame> {
     let view = call.view()?;
     let request = view.read::<FindCoordinatorRequest>()?;
+
     let result = find_coordinator(call, request.kind, &request.key).await;
     let response = result.unwrap_or_else(|error| FindCoordinatorResponse {
         error: error.code.0,
@@ -41,18 +42,22 @@ async fn find_coordinator(
             return Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
         }
     };
+
     let partition = coordinator_partition(&call.authorizer(), kind, validate_name(key)?).await?;
     let broker = &call.context.broker;
+
     // Wait for a liveness check and for a running election, so that the response doesn't name a
     // node that has just stopped.
     call.context.liveness_probe.probe(broker).await;
     await_leaders(broker, &[partition]).await;
+
     let leader = routes::leader(broker, &call.context.address, partition);
     let (node, core) = leader.ok_or(Error::Unavailable)?;
     if node.port == 0 {
         let message = format!("the coordinator, node {}, has no native listener", node.id);
         return Err(ApiError::new(ErrorCode::COORDINATOR_NOT_AVAILABLE, message));
     }
+
     Ok(FindCoordinatorResponse {
         error: 0,
         message: String::new(),

@@ -53,6 +53,7 @@ impl HeartbeatQueue {
             let error = ApiError::new(ErrorCode::THROTTLING_QUOTA_EXCEEDED, reason);
             return OutOfBandReply::Done(call.reply(&error_response(error)));
         };
+
         let send_lock = self.send_lock.clone();
         OutOfBandReply::Pending(Box::pin(async move {
             let reply = handle_heartbeat(call, send_lock.take(1).await, &sender).await;
@@ -73,10 +74,12 @@ async fn handle_heartbeat(call: NativeCall, send_permit: Credit, sender: &PushSe
         Ok(Err(error)) => return call.reply(&error_response(error)),
         Err(malformed) => return call.refuse(&malformed),
     };
+
     let context = Rc::clone(&call.context);
     let session = call.session.clone();
     let header = call.header;
     let (responder, _, frame_credit) = call.into_parts();
+
     let authorizer = authorizer_for(&context, &session, &header);
     let group = request.group.clone();
     let result = send_to_coordinator(
@@ -86,11 +89,13 @@ async fn handle_heartbeat(call: NativeCall, send_permit: Credit, sender: &PushSe
         vec![send_permit, work_credit, frame_credit],
     )
     .await;
+
     // The response has no memory reservation, so build it only when the connection has capacity.
     sender.wait_for_capacity().await;
     let message = result.map_or_else(error_response, |assignment| {
         build_response(&authorizer, &group, assignment)
     });
+
     let Ok(encoded) = encode_response(header.correlation, 0, &message, Vec::new()) else {
         let reason = "the assignment exceeds 1 MiB: subscribe to fewer topics, or add members";
         return responder.reply(&error_response(ApiError::new(
@@ -98,6 +103,7 @@ async fn handle_heartbeat(call: NativeCall, send_permit: Credit, sender: &PushSe
             reason,
         )));
     };
+
     context.count_outcome(&message);
     Reply::Send(encoded)
 }
@@ -112,12 +118,14 @@ async fn send_to_coordinator(
 ) -> Result<MemberHeartbeatResult, ApiError> {
     let topic_names = request.topics.iter().flatten().map(String::as_str);
     let admitted = authorize_group_and_topics(authorizer, group, topic_names)?;
+
     let revoked = wait_for_revocation(authorizer, group);
     let assignment = or(
         send_consumer_heartbeat(authorizer.broker, admitted, request, credits),
         revoked,
     )
     .await?;
+
     reauthorize(authorizer, group).map(|()| assignment)
 }
 
@@ -159,6 +167,7 @@ fn decode_request(
         let reason = "the member's id is missing: the client must generate one";
         return Err(ApiError::new(ErrorCode::INVALID_REQUEST, reason));
     }
+
     let topics = request
         .topics
         .iter()
@@ -168,6 +177,7 @@ fn decode_request(
         (TopicId(topic.topic), partitions.collect())
     });
     let rebalance_ms = request.rebalance_timeout_ms.to_native();
+
     Ok(ConsumerHeartbeat {
         group: group.to_owned(),
         client: client_identity(&call.authorizer()),
@@ -212,6 +222,7 @@ fn build_response(
                 partitions,
             }
         });
+
         GroupHeartbeatResponse {
             error: 0,
             message: String::new(),

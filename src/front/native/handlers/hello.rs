@@ -21,6 +21,7 @@ pub(in super::super) async fn handle(call: &NativeCall) -> Result<Reply, Malform
     let credit = call.reserve_memory(RESPONSE_MEMORY_BYTES).await;
     let view = call.view()?;
     let hello = view.read::<HelloRequest>()?;
+
     call.session.account().set_client_id(hello.client.as_str());
     tracing::debug!(
         peer = %call.peer,
@@ -28,6 +29,7 @@ pub(in super::super) async fn handle(call: &NativeCall) -> Result<Reply, Malform
         software = hello.software.as_str(),
         "hello"
     );
+
     let context = &call.context;
     let authorizer = call.authorizer();
     let ids: Vec<_> = context.broker.image(|image| {
@@ -36,6 +38,7 @@ pub(in super::super) async fn handle(call: &NativeCall) -> Result<Reply, Malform
             topics.filter(|topic| authorizer.is_visible(image, ResourceType::Topic, &topic.name));
         topics.map(|topic| topic.id).collect()
     });
+
     let mut topic_list = BoundedTopicList::for_v1();
     for id in ids {
         if topic_list.is_truncated {
@@ -43,6 +46,7 @@ pub(in super::super) async fn handle(call: &NativeCall) -> Result<Reply, Malform
         }
         topic_list.add(&context.broker, id);
     }
+
     let response = HelloResponse {
         topics: topic_list.into_v1(),
         ..base_response(context)
@@ -117,6 +121,7 @@ pub(in super::super) fn reply_unsupported(call: &NativeCall) -> Reply {
         None => format!("there is no api {api}"),
     };
     tracing::debug!(peer = %call.peer, message, "refused a request with an unsupported API or version");
+
     call.reply(&HelloResponse {
         error: ErrorCode::UNSUPPORTED_VERSION.0,
         message,

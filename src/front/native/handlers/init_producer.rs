@@ -9,6 +9,7 @@ use crate::operation::broker_error_code;
 /// Handles an InitProducer request: responds with a new producer id and epoch.
 pub(in super::super) async fn handle(call: &NativeCall) -> Result<Reply, MalformedFrame> {
     call.view()?.read::<InitProducerRequest>()?;
+
     let allocated = match call.authorizer().authorize_idempotent_producer() {
         Ok(()) => call
             .context
@@ -18,6 +19,7 @@ pub(in super::super) async fn handle(call: &NativeCall) -> Result<Reply, Malform
             .map_err(|error| broker_error_code(&error)),
         Err(denied) => Err(denied.code()),
     };
+
     let response = match allocated {
         Ok((id, epoch)) => InitProducerResponse {
             error: 0,

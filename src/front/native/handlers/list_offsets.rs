@@ -30,6 +30,7 @@ pub(in super::super) async fn handle_v1(call: &NativeCall) -> Result<Reply, Malf
         .await;
     let view = call.view()?;
     let request = view.read::<v1::ListOffsetsRequest>()?;
+
     let parts = look_up_offsets(call, &request.parts, Isolation::Uncommitted).await;
     Ok(call
         .reply(&v1::ListOffsetsResponse { parts })
@@ -43,6 +44,7 @@ pub(in super::super) async fn handle_v2(call: &NativeCall) -> Result<Reply, Malf
         .await;
     let view = call.view()?;
     let request = view.read::<v2::ListOffsetsRequest>()?;
+
     let parts = look_up_offsets(call, &request.parts, decode_isolation(request.isolation)).await;
     Ok(call
         .reply(&v2::ListOffsetsResponse { parts })
@@ -61,11 +63,13 @@ async fn look_up_offsets(
         decode_part(part, isolation).ok_or(ErrorCode::INVALID_REQUEST)
     });
     let requested: Vec<Result<ListOffsetPart, ErrorCode>> = requested.collect();
+
     let valid = requested.iter().flatten().copied().collect();
     let broker = &call.context.broker;
     let query = async |parts| broker.list_offsets(parts).await;
     let outcomes = query_leaders(broker, valid, |part: &ListOffsetPart| part.key, query).await;
     let mut outcomes = outcomes.into_iter();
+
     // The broker saw only the valid partitions, so merge its outcomes with the refusals.
     let parts = requested.iter().map(|part| match part {
         Ok(_) => response_entry(outcomes.next().unwrap_or(Err(Error::Stopping))),

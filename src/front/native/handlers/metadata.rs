@@ -32,11 +32,13 @@ pub(in super::super) async fn handle_v1(call: &NativeCall) -> Result<Reply, Malf
         .await;
     let view = call.view()?;
     let request = view.read::<v1::MetadataRequest>()?;
+
     let names = request.topics.as_ref().map(|names| names.iter());
     let names = names.map(|names| names.map(|name| name.as_str()).collect());
     let mut topic_list = BoundedTopicList::for_v1();
     let create = request.create;
     collect_topics(call, MetadataQuery { names, create }, &mut topic_list).await;
+
     let (error, message) = response_error(&topic_list);
     let response = v1::MetadataResponse {
         error,
@@ -53,12 +55,14 @@ pub(in super::super) async fn handle_v2(call: &NativeCall) -> Result<Reply, Malf
         .await;
     let view = call.view()?;
     let request = view.read::<v2::MetadataRequest>()?;
+
     let names = request.topics.as_ref().map(|names| names.iter());
     let names = names.map(|names| names.map(|name| name.as_str()).collect());
     let nodes = nodes(&call.context.broker, &call.context.address);
     let mut topic_list = BoundedTopicList::for_v2(&nodes);
     let create = request.create;
     collect_topics(call, MetadataQuery { names, create }, &mut topic_list).await;
+
     let (error, message) = response_error(&topic_list);
     let response = v2::MetadataResponse {
         error,
@@ -96,6 +100,7 @@ async fn collect_topics(
                 .filter(|name| seen.insert(*name))
                 .map(|name| (name, authorizer.authorize_topic(name).is_ok()))
                 .collect();
+
             let find = |name: &str| broker.image(|image| image.topic_named(name).map(|t| t.id));
             let allowed = names
                 .iter()
@@ -105,12 +110,14 @@ async fn collect_topics(
             if missing.clone().next().is_some() {
                 broker.catch_up_metadata().await;
             }
+
             // `missing` is lazy, so it now skips the topics that the catch-up has brought.
             let refused = if query.create {
                 operation::auto_create_topics(&authorizer, missing).await
             } else {
                 Default::default()
             };
+
             for (name, is_allowed) in names {
                 let unknown = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
                 match find(name) {

@@ -36,6 +36,7 @@ pub(super) fn decode_member(
         member: validate_name(&member.id)?.to_owned(),
         instance: instance.transpose()?.map(str::to_owned),
     };
+
     Ok((validate_name(&member.group)?, membership))
 }
 

@@ -39,6 +39,7 @@ pub(in super::super) async fn commit(
         .reserve_memory(call.frame_bytes() * COMMIT_DECODED_SIZE_FACTOR)
         .await;
     let view = call.view()?;
+
     let outcome = commit_offsets(call, connection, view.read::<OffsetCommitRequest>()?).await;
     let response = build_commit_response(ApiKey::OffsetCommit, outcome);
     Ok(call.reply(&response).holding(credit))
@@ -52,6 +53,7 @@ pub(in super::super) async fn commit_in_transaction(
         .reserve_memory(call.frame_bytes() * COMMIT_DECODED_SIZE_FACTOR)
         .await;
     let view = call.view()?;
+
     let outcome =
         commit_transactional_offsets(&call.authorizer(), view.read::<TxnOffsetCommitRequest>()?)
             .await;
@@ -67,6 +69,7 @@ pub(in super::super) async fn fetch(call: &NativeCall) -> Result<Reply, Malforme
         .reserve_memory(call.frame_bytes() * FETCH_DECODED_SIZE_FACTOR)
         .await;
     let view = call.view()?;
+
     let (error, parts) =
         match fetch_committed_offsets(&call.authorizer(), view.read::<OffsetFetchRequest>()?).await
         {
@@ -89,11 +92,13 @@ async fn commit_offsets(
 ) -> CommitResult {
     let authorizer = &call.authorizer();
     let (commit, refusals) = prepare_commit(authorizer, request)?;
+
     let order = &call.context.commit_order;
     if order.with(|order| order.record_commit(&request.member, connection)) > connection {
         // A client that still waits for this response connects again, and repeats the commit.
         return Err(ErrorCode::NOT_COORDINATOR);
     }
+
     let reply = groups::authorize_and_send(
         authorizer,
         &request.member.group,
@@ -112,6 +117,7 @@ async fn commit_transactional_offsets(
     let transaction = decode_transaction(&request.transactional_id, &request.producer)?;
     authorizer.authorize_transactional_id(transaction.transactional_id)?;
     let (commit, refusals) = prepare_commit(authorizer, &request.offsets)?;
+
     let joined = transaction
         .include_offsets_partition(authorizer.broker, &commit.group)
         .await;
@@ -128,6 +134,7 @@ fn prepare_commit(
 ) -> Result<(OffsetCommitParams, OffsetCommitFilter), ErrorCode> {
     let (group, membership) = decode_member(&request.member)?;
     authorizer.authorize_group(group)?;
+
     let mut refusals = OffsetCommitFilter::default();
     let runs = request.parts.chunk_by(|a, b| a.topic == b.topic);
     let topics = runs.filter_map(|parts| {
@@ -140,6 +147,7 @@ fn prepare_commit(
         });
         refusals.filter_topic(authorizer, group, topic, partitions)
     });
+
     let commit = OffsetCommitParams {
         group: group.to_owned(),
         membership,
@@ -171,6 +179,7 @@ async fn fetch_committed_offsets(
     if counts.sum::<usize>() > FETCH_PARTITIONS_MAX {
         return Err(ErrorCode::INVALID_REQUEST);
     }
+
     let confirmed = offsets::prepare_offset_fetch(authorizer.broker).await;
     let requested = request.topics.iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|index| index.to_native());
@@ -181,6 +190,7 @@ async fn fetch_committed_offsets(
         )
     });
     let requested = Some(requested.collect());
+
     let require_stable = true;
     let topics = offsets::fetch_committed_offsets(
         authorizer,
@@ -191,6 +201,7 @@ async fn fetch_committed_offsets(
         confirmed,
     )
     .await?;
+
     let partitions = topics.into_iter().flat_map(|topic| topic.partitions);
     let parts = partitions.map(|(_, committed)| match committed {
         Ok(committed) => CommittedPart {

@@ -129,6 +129,7 @@ impl DecodedProduce<'_> {
             call.authorizer()
                 .authorize_transactional_id(validate_name(id)?)?;
         }
+
         match self.acks {
             ACKS_ALL | 1 => Ok(()),
             _ => Err(ErrorCode::INVALID_REQUIRED_ACKS),
@@ -181,6 +182,7 @@ async fn submit<V: ProduceVersion>(mut call: NativeCall, mut plan: NativeProduce
             .iter()
             .map(|admission| response_entry(admission, &outcomes));
         let reply = responder.reply(&V::build_response(parts));
+
         // The memory of the batches stays reserved until all have an outcome.
         drop((credit, recompressed));
         reply
@@ -209,6 +211,7 @@ impl NativeProducePlan {
         let view = call.view()?;
         let request = V::decode_request(&view)?;
         let mut plan = NativeProducePlan::new(&request);
+
         let ranges = request
             .parts
             .iter()
@@ -220,10 +223,12 @@ impl NativeProducePlan {
         if request.parts.len() > PARTS_MAX {
             return Err(MalformedFrame::TOO_MANY_PARTS);
         }
+
         if let Err(code) = request.validate(call) {
             plan.admissions = smallvec![Err(code); request.parts.len()];
             return Ok(plan);
         }
+
         let rt = call.context.broker.runtime();
         let mut turn = TimeSlice::begin(rt);
         // Consecutive batches of one topic share the lookup of its rules.
@@ -249,6 +254,7 @@ impl NativeProducePlan {
             plan.admit_batch(call, request.transactional_id, rules, part);
             turn.yield_if_expired(rt).await;
         }
+
         plan.transactional_id = request.transactional_id.map(str::to_owned);
         Ok(plan)
     }
@@ -284,6 +290,7 @@ impl NativeProducePlan {
             ACKS_ALL => (Acks::InSync, request.timeout),
             _ => (Acks::Commit, request.timeout.max(COMMIT_WAIT_MIN)),
         };
+
         NativeProducePlan {
             transactional_id: None,
             acks,
@@ -311,6 +318,7 @@ impl NativeProducePlan {
         };
         // All ranges were already checked against the payload's length.
         let bytes = payload.get(range).unwrap_or_default();
+
         let checked = match (
             call.authorizer()
                 .authorize_transactional_batch(transactional_id, bytes),
@@ -339,6 +347,7 @@ fn response_entry(
         log_start: -1,
         append_time: -1,
     };
+
     match admission {
         Err(code) => failed(*code),
         Ok(index) => match outcomes.get(*index) {

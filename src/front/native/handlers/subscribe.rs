@@ -82,6 +82,7 @@ pub(in super::super) fn handle_subscribe(
             return Ok(OutOfBandReply::NoResponse);
         }
     };
+
     let throttle =
         ConnectionThrottle::new(&call.context.broker, &call.context.ledger, &call.session);
     let stream = SubscriptionStream {
@@ -106,6 +107,7 @@ pub(in super::super) fn handle_credit(
 ) -> Result<OutOfBandReply, MalformedFrame> {
     let view = call.view()?;
     let request = view.read::<CreditRequest>()?;
+
     let id = request.subscription.to_native();
     let bytes = request.bytes.to_native();
     subscriptions.add_credit(id, bytes);
@@ -204,6 +206,7 @@ impl SubscriptionStream {
             if self.reauthorize() {
                 continue;
             }
+
             match or(
                 self.unsubscribed(),
                 or(self.read_next(), self.acls_changed()),
@@ -220,6 +223,7 @@ impl SubscriptionStream {
                 SubscriptionEvent::Unsubscribed => break,
             }
         }
+
         // A frame without `FLAG_MORE` ends the stream.
         self.send_frame(0, Vec::new(), FetchPayload::default(), None);
     }
@@ -237,9 +241,11 @@ impl SubscriptionStream {
         if std::mem::replace(&mut self.authorized_revision, revision) == revision {
             return false;
         }
+
         authorizer
             .session
             .with_grants(|grants| grants.begin_request());
+
         let mut ended = Vec::new();
         let mut payload = FetchPayload::default();
         self.request.parts.retain(|partition| {
@@ -252,6 +258,7 @@ impl SubscriptionStream {
             });
             false
         });
+
         if !ended.is_empty() {
             self.send_frame(FLAG_MORE, ended, payload, None);
         }
@@ -277,6 +284,7 @@ impl SubscriptionStream {
     /// keepalive if none can be pushed in time.
     async fn read_next(&self) -> SubscriptionEvent {
         self.sender.wait_for_capacity().await;
+
         let rt = self.context.broker.runtime();
         let may_send = async {
             self.slot.control.wait_for_credit().await;
@@ -362,10 +370,12 @@ impl SubscriptionStream {
             (!has_failed).then_some(partition)
         });
         self.request.parts = parts.collect();
+
         // Rotate the partitions. Otherwise one that is far behind would fill every frame.
         if self.request.parts.len() > 1 {
             self.request.parts.rotate_left(1);
         }
+
         self.slot.control.spend(u64::from(payload.bytes));
         self.pacer.charge(u64::from(payload.bytes));
         self.send_frame(FLAG_MORE, sent, payload, credit);
@@ -394,6 +404,7 @@ impl SubscriptionStream {
                     credit.shrink_to(response.bytes());
                     response.credit = Some(credit);
                 }
+
                 self.sender.push(response);
             }
             Err(error) => {

@@ -35,6 +35,7 @@ pub(in super::super) async fn create(call: &NativeCall) -> Result<Reply, Malform
         let (error, message) = error_fields(Some(denied));
         return Ok(call.reply(&CreateTopicResponse { error, message }));
     }
+
     let configs = request.configs.iter();
     let configs = configs.map(|config| {
         (
@@ -49,6 +50,7 @@ pub(in super::super) async fn create(call: &NativeCall) -> Result<Reply, Malform
         configs: configs.collect(),
         ..TopicSpec::default()
     };
+
     let build_request = |topics| AdminRequest::CreateTopics {
         topics,
         validate_only: request.dry,
@@ -62,6 +64,7 @@ pub(in super::super) async fn create(call: &NativeCall) -> Result<Reply, Malform
         AdminReply::Created(outcomes) => outcomes,
         _ => unreachable!("the reply to CreateTopics is always Created"),
     };
+
     let (error, message) =
         error_fields(submit_mutation(call, spec, excess, build_request, extract_outcomes).await);
     Ok(call.reply(&CreateTopicResponse { error, message }))
@@ -73,12 +76,14 @@ pub(in super::super) async fn delete(call: &NativeCall) -> Result<Reply, Malform
     let request = view.read::<DeleteTopicRequest>()?;
     let broker = &call.context.broker;
     let name = request.name.as_str();
+
     // A topic with this name may have just been created through another node.
     broker.catch_up_metadata().await;
     if let Err(denied) = call.authorizer().authorize_topic_deletion(name) {
         let (error, message) = error_fields(Some(denied));
         return Ok(call.reply(&DeleteTopicResponse { error, message }));
     }
+
     let failure = match broker.image(|image| image.topic_named(name).map(|topic| topic.id)) {
         None => Some(Error::UnknownPartition.into()),
         Some(id) => {
@@ -92,6 +97,7 @@ pub(in super::super) async fn delete(call: &NativeCall) -> Result<Reply, Malform
             .await
         }
     };
+
     let (error, message) = error_fields(failure);
     Ok(call.reply(&DeleteTopicResponse { error, message }))
 }
@@ -101,6 +107,7 @@ pub(in super::super) async fn describe(call: &NativeCall) -> Result<Reply, Malfo
     let credit = call.reserve_memory(DESCRIBE_MEMORY_BYTES).await;
     let view = call.view()?;
     let request = view.read::<DescribeTopicRequest>()?;
+
     // The response must include any change that another node has acknowledged.
     call.context.broker.catch_up_metadata().await;
     let denied = call.authorizer().authorize_topic(&request.name).err();
@@ -115,6 +122,7 @@ pub(in super::super) async fn describe(call: &NativeCall) -> Result<Reply, Malfo
         });
         Some((replication_factor(topic), configs.collect()))
     });
+
     let (error, message) = match denied {
         Some(denied) => error_fields(Some(denied)),
         None => error_fields(described.is_none().then_some(Error::UnknownPartition)),
@@ -141,6 +149,7 @@ async fn submit_mutation<M: PartitionMutation, T>(
     let broker = &call.context.broker;
     let mut parts = [Ok(mutation)];
     let mutations = MutationCharge::admit(broker, call.session.account(), &mut parts, excess);
+
     let outcomes: Vec<Result<T, ApiError>> = match parts {
         [Ok(mutation)] => {
             let outcomes = change_metadata(
@@ -155,6 +164,7 @@ async fn submit_mutation<M: PartitionMutation, T>(
         }
         [Err(error)] => vec![Err(error)],
     };
+
     mutations.charge(&outcomes);
     outcomes.into_iter().find_map(Result::err)
 }

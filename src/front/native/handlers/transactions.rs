@@ -27,6 +27,7 @@ pub(in super::super) async fn init(call: &NativeCall) -> Result<Reply, Malformed
     let current = current.map(|producer| {
         transactions::producer_from_wire(producer.id.to_native(), producer.epoch.to_native())
     });
+
     let (error, producer) = response_fields(match validate_name(&request.transactional_id) {
         Ok(id) => {
             transactions::init_transactional_producer(&call.authorizer(), id, timeout_ms, current)
@@ -45,6 +46,7 @@ pub(in super::super) async fn end(call: &NativeCall) -> Result<Reply, MalformedF
         .await;
     let view = call.view()?;
     let request = view.read::<EndTransactionRequest>()?;
+
     let ended = match decode_transaction(&request.transactional_id, &request.producer) {
         Ok(transaction) => transaction.end(&call.authorizer(), request.commit).await,
         Err(error) => Err(error.into()),

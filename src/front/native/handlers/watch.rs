@@ -59,6 +59,7 @@ pub(in super::super) fn handle_watch(
             call.reply(&empty_response(code, message)),
         ))
     };
+
     let names = request.topics.as_ref().filter(|_| !request.create);
     let Some(names) =
         names.filter(|names| names.iter().all(|name| name.len() <= TOPIC_NAME_BYTES_MAX))
@@ -66,6 +67,7 @@ pub(in super::super) fn handle_watch(
         let message = "a watch needs the names of its topics, of at most 249 bytes each, and can't create topics";
         return refuse(ErrorCode::INVALID_REQUEST, message);
     };
+
     let parts = names.len() * PARTITIONS_CHARGED_PER_TOPIC;
     let slot = match subscriptions.register(call.header.correlation, parts, 0) {
         Ok(Some(slot)) => slot,
@@ -77,6 +79,7 @@ pub(in super::super) fn handle_watch(
             );
         }
     };
+
     let names: BTreeSet<&str> = names.iter().map(|name| name.as_str()).collect_tree();
     let topics = names.into_iter().map(|name| WatchedTopic {
         routes: call.context.route_cache.acquire(name),
@@ -144,6 +147,7 @@ impl MetadataWatch {
             else {
                 return self.send_frame(0, &empty_response(ErrorCode::NONE, ""), None);
             };
+
             let update = self.build_update();
             let now = self.context.broker.runtime().now();
             let is_keepalive_due = now.since(self.sent_at) >= self.context.keepalive_interval;
@@ -163,6 +167,7 @@ impl MetadataWatch {
                 rt.sleep((self.sent_at + self.context.keepalive_interval).since(rt.now()));
             or(self.changes.changed_since(version), keepalive_due).await;
         }
+
         // Limit the rate of refreshes, so that many simultaneous elections share one frame.
         let refresh_times = self
             .topics
@@ -171,6 +176,7 @@ impl MetadataWatch {
         if let Some(until) = refresh_times.max().filter(|until| *until > rt.now()) {
             rt.sleep(until.since(rt.now())).await;
         }
+
         self.sender.wait_for_capacity().await;
         self.session.pools().take_work(RESPONSE_MEMORY_BYTES).await
     }
@@ -178,6 +184,7 @@ impl MetadataWatch {
     /// Builds a response with as many unsent changes as fit one frame, and marks those as sent.
     fn build_update(&mut self) -> MetadataResponse {
         self.reauthorize();
+
         let broker = &self.context.broker;
         let version = self.changes.count();
         let mut nodes = routes::nodes(broker, &self.context.address);
@@ -187,6 +194,7 @@ impl MetadataWatch {
         } else {
             self.sent_nodes.clone_from(&nodes)
         }
+
         let mut topic_list = BoundedTopicList::for_v2(&nodes);
         let mut sent_count = 0;
         for topic in &mut self.topics {
@@ -201,15 +209,18 @@ impl MetadataWatch {
             } else if topic.sent_version.is_none() {
                 topic_list.add_error(topic.routes.name(), ErrorCode::TOPIC_AUTHORIZATION_FAILED);
             }
+
             if topic_list.is_truncated {
                 break;
             }
             topic.sent_version = Some(version);
             sent_count += 1;
         }
+
         // The topics that did not fit come first in the next frame.
         self.topics.rotate_left(sent_count);
         self.synced_version = (!topic_list.is_truncated).then_some(version);
+
         MetadataResponse {
             nodes,
             topics: topic_list.topics,
@@ -227,6 +238,7 @@ impl MetadataWatch {
         if std::mem::replace(&mut self.authorized_revision, revision) == revision {
             return;
         }
+
         authorizer
             .session
             .with_grants(|grants| grants.begin_request());
@@ -242,6 +254,7 @@ impl MetadataWatch {
     /// connection if encoding fails.
     fn send_frame(&self, flags: u8, message: &MetadataResponse, credit: Option<Credit>) {
         self.context.count_outcome(message);
+
         match encode_response(self.slot.id, flags, message, Vec::new()) {
             Ok(mut response) => {
                 let bytes = response.bytes();
