@@ -22,8 +22,10 @@ const LINGER_MAX: Duration = Duration::from_millis(500);
 /// [`ClientListener::drain`] on any.
 pub async fn linger(broker: &Broker, listeners: &[ClientListener]) {
     let nodes: Vec<_> = broker.image(|image| image.nodes().map(|node| node.id).collect());
-    let is_reachable_peer = |node| node != broker.node() && broker.can_reach(node);
-    if !nodes.into_iter().any(is_reachable_peer) {
+    let has_reachable_peer = nodes
+        .into_iter()
+        .any(|node| node != broker.node() && broker.can_reach(node));
+    if !has_reachable_peer {
         return;
     }
 

@@ -38,12 +38,13 @@ pub(crate) async fn serve_during_recovery<A: RecoveryResponder>(
     tls: Option<ListenerTls>,
     wait: Duration,
 ) {
-    let serving = listener.serve(rt, CONNECTIONS_MAX, async move |rt, stream| {
-        if let Some(stream) = handshake(rt, stream, tls, wait).await {
-            serve_connection(rt, &responder, stream, wait).await;
-        }
-    });
-    serving.await;
+    listener
+        .serve(rt, CONNECTIONS_MAX, async move |rt, stream| {
+            if let Some(stream) = handshake(rt, stream, tls, wait).await {
+                serve_connection(rt, &responder, stream, wait).await;
+            }
+        })
+        .await;
 }
 
 /// Runs the TLS handshake if the listener has TLS, and returns `None` if it fails. The login is not
@@ -86,11 +87,12 @@ async fn read_frame<A: RecoveryResponder>(
 ) -> io::Result<Option<Vec<u8>>> {
     let mut frame = Vec::new();
     read_until_length(stream, &mut frame, A::PREFIX_BYTES).await?;
-    let bytes = responder.frame_bytes(&frame);
-
-    let Some(bytes) = bytes.filter(|n| *n >= A::PREFIX_BYTES) else {
+    let Some(bytes) = responder.frame_bytes(&frame) else {
         return Ok(None);
     };
+    if bytes < A::PREFIX_BYTES {
+        return Ok(None);
+    }
 
     read_until_length(stream, &mut frame, bytes).await?;
     Ok(Some(frame))

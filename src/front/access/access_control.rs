@@ -155,16 +155,16 @@ impl AccessControl {
         client: &ClientIdentity,
         action: AclAction<'_>,
     ) -> AccessDecision<'i> {
-        self.acl_exemption(client).unwrap_or_else(|| {
-            let acls = image.acls();
-            let requester = client.requester();
-            AccessDecision::Acls(acls.authorize(
-                requester,
-                action.operation,
-                action.resource_type,
-                action.name,
-            ))
-        })
+        if let Some(exemption) = self.acl_exemption(client) {
+            return exemption;
+        }
+
+        AccessDecision::Acls(image.acls().authorize(
+            client.requester(),
+            action.operation,
+            action.resource_type,
+            action.name,
+        ))
     }
 
     /// Returns the reason why this client needs no ACL, or `None` if the ACLs apply to it.
@@ -173,9 +173,10 @@ impl AccessControl {
             Some(AccessDecision::NotEnforced)
         } else if client.is_node {
             Some(AccessDecision::NodeKey)
+        } else if self.shared.super_users.contains(&client.principal) {
+            Some(AccessDecision::SuperUser)
         } else {
-            let is_super_user = self.shared.super_users.contains(&client.principal);
-            is_super_user.then_some(AccessDecision::SuperUser)
+            None
         }
     }
 

@@ -23,24 +23,34 @@ pub fn report_audit_losses(broker: &Broker, access: &AccessControl) {
 
     rt.spawn(async move {
         let rt = broker.runtime();
-let mut dropped_before = 0;
-let mut warn_until = Monotonic::default();
+        let mut dropped_before = 0;
+        let mut warn_until = Monotonic::default();
 
         loop {
             rt.sleep(CHECK_INTERVAL).await;
 
             let dropped = access.audit().dropped_lines();
-            if dropped > std::mem::replace(&mut dropped_before, dropped) {
+            if dropped > dropped_before {
                 warn_until = rt.now() + WARNING_DURATION;
             }
+            dropped_before = dropped;
+
             let warning = match access.audit().write_error() {
-                Some(error) => Some(format!("the audit log can't be written, so its lines are dropped: {error}")),
-                None => (rt.now() < warn_until).then(|| {
-                    format!("the audit log has dropped {dropped} lines since the node started: see its `dropped` events")
-                }),
+                Some(error) => Some(format!(
+                    "the audit log can't be written, so its lines are dropped: {error}"
+                )),
+                None if rt.now() < warn_until => Some(format!(
+                    "the audit log has dropped {dropped} lines since the node started: \
+                     see its `dropped` events"
+                )),
+                None => None,
             };
 
-            broker.put_finding(LINES_DROPPED, FindingSubject::Node, warning.map(Finding::new));
+            broker.put_finding(
+                LINES_DROPPED,
+                FindingSubject::Node,
+                warning.map(Finding::new),
+            );
         }
     });
 }

@@ -82,14 +82,17 @@ impl GrantCache {
     /// Remembers the action as audited, and returns false if the request has just audited the same
     /// one. So a request that names many partitions of a topic gets one audit line.
     pub(crate) fn should_audit(&mut self, action: AclAction<'_>) -> bool {
-        let previous = self.last_audited.as_ref();
-        let previous = previous.map(|(operation, kind, name)| (*operation, *kind, &**name));
-        if previous == Some((action.operation, action.resource_type, action.name)) {
+        if let Some((operation, resource_type, name)) = &self.last_audited
+            && AclAction::new(*operation, *resource_type, name) == action
+        {
             return false;
         }
-        let is_short = action.name.len() <= AUDITED_NAME_BYTES_MAX;
-        self.last_audited =
-            is_short.then(|| (action.operation, action.resource_type, action.name.into()));
+
+        self.last_audited = if action.name.len() <= AUDITED_NAME_BYTES_MAX {
+            Some((action.operation, action.resource_type, action.name.into()))
+        } else {
+            None
+        };
         true
     }
 }

@@ -64,8 +64,9 @@ impl RequiredAcls {
     /// Requires `operation` on each resource that has configs: topics, groups and brokers. For a
     /// broker, the ACLs of the cluster apply.
     pub const fn on_configs(operation: AclOperation) -> Self {
-        let required = Self::on_topic(operation).and_group(operation);
-        required.and_cluster(operation)
+        Self::on_topic(operation)
+            .and_group(operation)
+            .and_cluster(operation)
     }
 
     /// Also requires `operation` on each topic of the request.

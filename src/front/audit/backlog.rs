@@ -75,7 +75,12 @@ impl AuditBacklog {
             // The name in a failed login is not verified, so the loss is not attributed to it.
             let is_failed_login =
                 line.event == AuditEvent::Login && line.verdict == Some(AuditVerdict::Refused);
-            self.record_loss(line.principal.filter(|_| !is_failed_login), 1);
+            let principal = if is_failed_login {
+                None
+            } else {
+                line.principal
+            };
+            self.record_loss(principal, 1);
             return EnqueueOutcome::Dropped;
         }
 
@@ -95,10 +100,9 @@ impl AuditBacklog {
     pub(super) fn record_loss(&mut self, principal: Option<String>, count: u64) {
         let can_be_named = self.unreported_losses.len() < NAMED_LOSSES_MAX
             || self.unreported_losses.contains_key(&principal);
-        *self
-            .unreported_losses
-            .entry(principal.filter(|_| can_be_named))
-            .or_default() += count;
+        let reported_as = if can_be_named { principal } else { None };
+
+        *self.unreported_losses.entry(reported_as).or_default() += count;
     }
 
     /// Ends the summing interval, and adds its `summed` lines to the pending lines.
@@ -116,14 +120,13 @@ impl AuditBacklog {
 
     /// Returns one `dropped` line per principal with unreported losses, and resets the counts.
     pub(super) fn take_losses(&mut self, now: TimestampMs) -> Vec<AuditLine> {
-        let line = |(principal, count)| AuditLine {
-            principal,
-            count: Some(count),
-            ..AuditLine::new(now, AuditEvent::Dropped)
-        };
         std::mem::take(&mut self.unreported_losses)
             .into_iter()
-            .map(line)
+            .map(|(principal, count)| AuditLine {
+                principal,
+                count: Some(count),
+                ..AuditLine::new(now, AuditEvent::Dropped)
+            })
             .collect()
     }
 }

@@ -55,11 +55,11 @@ impl AuditFile {
     /// Appends complete lines. First reopens the file if it was moved, and rotates it if it is
     /// full.
     fn try_append(&mut self, lines: &[u8]) -> io::Result<()> {
-        let opened = self.file.metadata()?;
-        let is_same_file =
-            |at_path: fs::Metadata| (at_path.dev(), at_path.ino()) == (opened.dev(), opened.ino());
         // A tool such as logrotate may have moved the open file away.
-        if !fs::metadata(&self.path).is_ok_and(is_same_file) {
+        let opened = self.file.metadata()?;
+        let is_same_file = fs::metadata(&self.path)
+            .is_ok_and(|at_path| (at_path.dev(), at_path.ino()) == (opened.dev(), opened.ino()));
+        if !is_same_file {
             self.file = open_private(&self.path)?;
         }
 
@@ -77,7 +77,10 @@ impl AuditFile {
         // A full disk may accept half a line. Truncate it, so that the next line doesn't continue
         // it.
         let written = self.file.write_all(lines);
-        written.inspect_err(|_| drop(self.file.set_len(length)))
+        if written.is_err() {
+            let _ = self.file.set_len(length);
+        }
+        written
     }
 
     /// Renames the file to `NAME.1` and starts a new one. Older files move up by one number, and
@@ -110,8 +113,7 @@ impl AuditFile {
 
 /// Opens or creates a file for appending, and restricts a regular file to its owner.
 fn open_private(path: &Path) -> io::Result<File> {
-    let mut options = OpenOptions::new();
-    let file = options
+    let file = OpenOptions::new()
         .append(true)
         .create(true)
         .mode(OWNER_ONLY_MODE)

@@ -186,8 +186,8 @@ pub(crate) fn truncate_text(value: &str, bytes_max: usize) -> String {
 
 /// Serializes a timestamp in UTC with milliseconds, such as `2024-02-29T12:34:56.007Z`.
 fn serialize_rfc_3339<S: Serializer>(time: &TimestampMs, serializer: S) -> Result<S::Ok, S::Error> {
-    let date_time = OffsetDateTime::from_unix_timestamp_nanos(i128::from(time.0) * 1_000_000);
-    let date_time = date_time.unwrap_or(OffsetDateTime::UNIX_EPOCH);
+    let date_time = OffsetDateTime::from_unix_timestamp_nanos(i128::from(time.0) * 1_000_000)
+        .unwrap_or(OffsetDateTime::UNIX_EPOCH);
     let (year, month, day) = date_time.to_calendar_date();
     let month = u8::from(month);
     let (hour, minute, second, milli) = date_time.to_hms_milli();

@@ -121,7 +121,8 @@ impl AuditLog {
 
     /// Returns the error of the last write to the file, or `None` if it succeeded.
     pub(crate) fn write_error(&self) -> Option<String> {
-        lock(&self.0.as_ref()?.1).write_error.clone()
+        let (_, state) = self.0.as_ref()?;
+        lock(state).write_error.clone()
     }
 
     /// Blocks until all lines and summaries so far are on disk, for a few seconds at most. A core
@@ -185,12 +186,12 @@ impl AuditReceiver {
         let bytes = lock(&self.state).backlog.take_lines();
         let mut rest = &bytes[..];
         while !rest.is_empty() {
-            let end = rest
+            let chunk_bytes = rest
                 .iter()
                 .skip(WRITE_CHUNK_BYTES)
-                .position(|byte| *byte == b'\n');
-            let (lines, later) =
-                rest.split_at(end.map_or(rest.len(), |end| WRITE_CHUNK_BYTES + end + 1));
+                .position(|byte| *byte == b'\n')
+                .map_or(rest.len(), |newline| WRITE_CHUNK_BYTES + newline + 1);
+            let (lines, later) = rest.split_at(chunk_bytes);
             rest = later;
 
             if self.append(file, lines).is_err() {
@@ -206,9 +207,16 @@ impl AuditReceiver {
     /// reported later.
     fn write_losses(&self, file: &mut AuditFile) {
         let losses = lock(&self.state).backlog.take_losses(now());
+        if losses.is_empty() {
+            return;
+        }
+
         let mut bytes = Vec::new();
-        losses.iter().for_each(|line| line.encode(&mut bytes));
-        if !losses.is_empty() && self.append(file, &bytes).is_err() {
+        for line in &losses {
+            line.encode(&mut bytes);
+        }
+
+        if self.append(file, &bytes).is_err() {
             let mut state = lock(&self.state);
             for line in losses {
                 state

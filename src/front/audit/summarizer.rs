@@ -101,11 +101,10 @@ impl AuditSummarizer {
 
     /// Returns one `summed` line for each source that has exceeded its limit.
     pub(super) fn into_lines(self) -> impl Iterator<Item = AuditLine> {
-        let usages = self
-            .0
+        self.0
             .into_iter()
-            .flat_map(|table| table.by_source.into_values());
-        usages.filter_map(|usage| usage.summary)
+            .flat_map(|table| table.by_source.into_values())
+            .filter_map(|usage| usage.summary)
     }
 
     /// Returns the kind and the source of a line, or `None` if the line must not be summed.
@@ -125,9 +124,11 @@ impl AuditSummarizer {
         let tracked = &self.0[kind as usize].by_source;
         if tracked.len() < SOURCES_MAX || tracked.contains_key(&source) {
             Some((kind, source))
-        } else {
+        } else if kind == SummaryKind::Login {
             // A successful login is never summed without its principal.
-            (kind != SummaryKind::Login).then(|| (kind, LineSource::default()))
+            None
+        } else {
+            Some((kind, LineSource::default()))
         }
     }
 }

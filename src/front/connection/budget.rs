@@ -115,19 +115,20 @@ impl ListenerBudget {
 
         self.principal_shares.with(|shares| {
             let entry = shares.entry(principal).or_default();
-            entry.upgrade().unwrap_or_else(|| {
-                let share = Rc::new(MemoryPools {
-                    frames: frames
-                        .share((frames.total() / 2).max(options.request_bytes_max.into())),
-                    work: work.share(work.total() / 2),
-                    records: records.share(records.total() / 2),
-                    // A larger share, because a subscription beyond it is refused instead of
-                    // waiting.
-                    streams: streams.share(streams.total() / 4 * 3),
-                });
-                *entry = Rc::downgrade(&share);
-                share
-            })
+            if let Some(share) = entry.upgrade() {
+                return share;
+            }
+
+            let share = Rc::new(MemoryPools {
+                frames: frames.share((frames.total() / 2).max(options.request_bytes_max.into())),
+                work: work.share(work.total() / 2),
+                records: records.share(records.total() / 2),
+                // A larger share, because a subscription beyond it is refused instead of
+                // waiting.
+                streams: streams.share(streams.total() / 4 * 3),
+            });
+            *entry = Rc::downgrade(&share);
+            share
         })
     }
 

@@ -206,7 +206,9 @@ impl ServerConnection {
                     }
                     self.handle_out_of_band(frame);
                 }
-                _ => self.pipeline.enqueue(frame),
+                RequestOrdering::Concurrent | RequestOrdering::Exclusive => {
+                    self.pipeline.enqueue(frame)
+                }
             }
         }
     }
@@ -226,8 +228,10 @@ impl ServerConnection {
             self.pipeline.wait_until_flushed().await;
         }
 
-        let pools = self.permit.admit_principal();
-        frames.set_pool(pools.ok_or(FrameReadError::Closed)?.frames.clone());
+        let Some(pools) = self.permit.admit_principal() else {
+            return Err(FrameReadError::Closed);
+        };
+        frames.set_pool(pools.frames.clone());
         Ok(())
     }
 
@@ -235,7 +239,7 @@ impl ServerConnection {
     /// nor delays them.
     fn handle_out_of_band(&self, mut frame: RequestFrame) {
         self.service.charge_quotas(&frame.bytes);
-        let timed = self.timer.mark_started(&mut frame);
+        let timing = self.timer.mark_started(&mut frame);
 
         match self
             .service
@@ -245,8 +249,8 @@ impl ServerConnection {
             OutOfBandReply::Stream(task) => self.pipeline.add_stream(task),
             OutOfBandReply::Done(reply) => self.pipeline.push_out_of_band(reply),
             OutOfBandReply::Pending(task) => {
-                let task = match timed {
-                    Some((timed, api)) => self.timer.clone().time_reply(timed, api, task),
+                let task = match timing {
+                    Some((timing, api)) => self.timer.clone().time_reply(timing, api, task),
                     None => task,
                 };
                 let pipeline = self.pipeline.clone();
@@ -411,7 +415,10 @@ impl ServerConnection {
                 }
             }
 
-            if !stays_open || !self.send_batch(batch).await {
+            if stays_open {
+                stays_open = self.send_batch(batch).await;
+            }
+            if !stays_open {
                 self.send_close_notify().await;
                 self.pipeline.end(CloseReason::Disconnected);
                 self.stream.close();
@@ -512,7 +519,9 @@ impl ResponseBatch {
             _ => self.parts.extend(parts),
         }
 
-        self.credits.extend(credit);
+        if let Some(credit) = credit {
+            self.credits.push(credit);
+        }
         self.throttle = self.throttle.max(throttle);
     }
 }

@@ -472,6 +472,7 @@ fn connections_above_the_cap_are_closed() {
 fn accept_backs_off_and_goes_on() {
     let setup = EchoFixture::new();
     setup.rt.run_until_idle();
+    // Error 24 is EMFILE: the process has no file descriptor left.
     setup.rt.queue_accept(Err(io::Error::from_raw_os_error(24)));
 
     let client = setup.rt.dial();

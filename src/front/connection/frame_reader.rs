@@ -209,13 +209,13 @@ impl<S: Stream> FrameReader<S> {
         framing: Framing,
     ) -> Result<RequestFrame, FrameReadError> {
         let bytes = self.read_length(framing).await?;
-        let credit = Credits::new(LOGIN_FRAME_BYTES_MAX as u64).try_take(bytes.into());
-        let too_large = || {
-            FrameReadError::InvalidPrefix(format!(
+        let Some(credit) = Credits::new(LOGIN_FRAME_BYTES_MAX as u64).try_take(bytes.into()) else {
+            return Err(FrameReadError::InvalidPrefix(format!(
                 "a request of {bytes} bytes is too large before the login"
-            ))
+            )));
         };
-        self.read_body(bytes, credit.ok_or_else(too_large)?).await
+
+        self.read_body(bytes, credit).await
     }
 
     /// Reads a frame of `bytes` into a new allocation, for which `credit` was reserved.
@@ -241,7 +241,7 @@ impl<S: Stream> FrameReader<S> {
             credit,
             is_pooled: false,
             was_throttled: false,
-            timed: None,
+            timing: None,
         })
     }
 

@@ -168,6 +168,7 @@ impl ConnectionLimiter {
             return Some(ConnectionCountGuard(self.registry.clone(), owner));
         }
 
+        // Unlock before the log line, because all cores share this lock.
         drop(counts);
         self.report_refusal(&owner, limit, count_max.into());
         None

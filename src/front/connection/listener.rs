@@ -265,12 +265,11 @@ impl ListenerState {
     fn admit(self: &Rc<Self>, stream: TcpStream) {
         let pipeline = RequestPipeline::new(self.rt.now(), &self.options);
         let session = ClientSession::new(stream.peer_addr(), Rc::clone(&self.budget.pools));
-        let acquire_permit =
-            || ConnectionPermit::acquire(&self.budget, &self.options, &session, &pipeline);
-        let admitted = self
-            .gate
-            .enter()
-            .and_then(|gate_guard| Some((acquire_permit()?, gate_guard)));
+        let admitted = self.gate.enter().and_then(|gate_guard| {
+            let permit =
+                ConnectionPermit::acquire(&self.budget, &self.options, &session, &pipeline)?;
+            Some((permit, gate_guard))
+        });
         let Some((permit, gate_guard)) = admitted else {
             self.counters
                 .with(|counters| counters.connections_refused += 1);
@@ -304,12 +303,13 @@ impl ListenerState {
         let pipeline = RequestPipeline::new(self.rt.now(), &self.options);
         let session = ClientSession::from_snapshot(snapshot.session, Rc::clone(&self.budget.pools));
         let admitted = self.gate.enter().and_then(|gate_guard| {
-            let Self {
-                budget, options, ..
-            } = &*self;
-            let counts = snapshot.counts;
-            let permit =
-                ConnectionPermit::acquire_for_move(budget, options, &session, &pipeline, counts)?;
+            let permit = ConnectionPermit::acquire_for_move(
+                &self.budget,
+                &self.options,
+                &session,
+                &pipeline,
+                snapshot.counts,
+            )?;
             let socket = self.rt.import_socket(snapshot.socket).ok()?;
             Some((gate_guard, permit, socket))
         });
@@ -443,21 +443,18 @@ impl ListenerState {
             self.budget.remove_unused_shares();
 
             let idle_max = self.options.idle_max;
-            let overdue: Vec<_> = self.connections.with(|open| {
-                let connections = open.values();
-                let check =
-                    |(pipeline, stream, session): &(RequestPipeline, TcpStream, ClientSession)| {
-                        let pool_sets = [&*self.budget.pools, session.pools()];
-                        let pressure = MemoryPressure {
-                            frames: pool_sets.iter().any(|pools| pools.frames.has_waiters()),
-                            any: pool_sets.iter().any(|pools| pools.has_waiters()),
-                        };
-                        Some((
-                            pipeline.check_deadlines(now, idle_max, pressure)?,
-                            stream.clone(),
-                        ))
+            let mut overdue = Vec::new();
+            self.connections.with(|open| {
+                for (pipeline, stream, session) in open.values() {
+                    let pool_sets = [&*self.budget.pools, session.pools()];
+                    let pressure = MemoryPressure {
+                        frames: pool_sets.iter().any(|pools| pools.frames.has_waiters()),
+                        any: pool_sets.iter().any(|pools| pools.has_waiters()),
                     };
-                connections.filter_map(check).collect()
+                    if let Some(deadline) = pipeline.check_deadlines(now, idle_max, pressure) {
+                        overdue.push((deadline, stream.clone()));
+                    }
+                }
             });
 
             for (deadline, stream) in overdue {

@@ -129,33 +129,42 @@ impl ApiId {
 
     /// Returns the id for an API key of Kafka's protocol.
     pub fn kafka(key: i16) -> Self {
-        let key = match key {
+        let id = match key {
             ..Self::FIRST_EXTENSION_ID => key,
             Self::FIRST_EXTENSION_KEY.. => {
                 key - Self::FIRST_EXTENSION_KEY + Self::FIRST_EXTENSION_ID
             }
             _ => return Self::UNKNOWN,
         };
-        let key = u8::try_from(key)
-            .ok()
-            .filter(|key| *key < Self::FIRST_NATIVE_ID);
-        key.map_or(Self::UNKNOWN, Self)
+
+        match u8::try_from(id) {
+            Ok(id) if id < Self::FIRST_NATIVE_ID => Self(id),
+            _ => Self::UNKNOWN,
+        }
     }
 
     /// Returns the id for an API number of the native protocol.
     pub(crate) fn native(number: u16) -> Self {
-        let number = u8::try_from(number).ok();
-        let id = number.and_then(|number| number.checked_add(Self::FIRST_NATIVE_ID));
-        id.map_or(Self::UNKNOWN, Self)
+        let Ok(number) = u8::try_from(number) else {
+            return Self::UNKNOWN;
+        };
+        number
+            .checked_add(Self::FIRST_NATIVE_ID)
+            .map_or(Self::UNKNOWN, Self)
     }
 
     /// Returns the API key, or `None` if this is not an API of Kafka's protocol.
     pub(crate) fn kafka_key(self) -> Option<i16> {
-        let key = match i16::from(self.0) {
-            id if id < Self::FIRST_EXTENSION_ID => id,
-            id => id - Self::FIRST_EXTENSION_ID + Self::FIRST_EXTENSION_KEY,
-        };
-        (self.0 < Self::FIRST_NATIVE_ID).then_some(key)
+        if self.0 >= Self::FIRST_NATIVE_ID {
+            return None;
+        }
+
+        let id = i16::from(self.0);
+        if id < Self::FIRST_EXTENSION_ID {
+            Some(id)
+        } else {
+            Some(id - Self::FIRST_EXTENSION_ID + Self::FIRST_EXTENSION_KEY)
+        }
     }
 
     /// Returns the native API number, or `None` for an API of Kafka's protocol.
@@ -229,14 +238,16 @@ impl RequestMeter {
         session: &ClientSession,
     ) -> Option<Rc<LimitedConnection>> {
         self.0.with(|counts| {
-            (counts.limited_connections.len() < LIMITED_CONNECTIONS_MAX).then(|| {
-                let connection = Rc::new(LimitedConnection {
-                    name: name.clone(),
-                    session: session.clone(),
-                });
-                counts.limited_connections.push(Rc::downgrade(&connection));
-                connection
-            })
+            if counts.limited_connections.len() >= LIMITED_CONNECTIONS_MAX {
+                return None;
+            }
+
+            let connection = Rc::new(LimitedConnection {
+                name: name.clone(),
+                session: session.clone(),
+            });
+            counts.limited_connections.push(Rc::downgrade(&connection));
+            Some(connection)
         })
     }
 
@@ -260,8 +271,11 @@ impl RequestMeter {
             counts.limited_connections.clone()
         });
         for connection in connections {
-            let client = connection.upgrade().and_then(|open| open.sample(rt.now()));
-            sample.limited_clients.extend(client);
+            if let Some(connection) = connection.upgrade()
+                && let Some(client) = connection.sample(rt.now())
+            {
+                sample.limited_clients.push(client);
+            }
             slices.step(rt, 1).await;
         }
 
@@ -275,7 +289,11 @@ impl LimitedConnection {
     fn sample(&self, now: Monotonic) -> Option<LimitedClient> {
         let quotas = self.session.account().take_throttling_quotas(now);
         let groups = self.session.groups();
-        (!quotas.is_empty() || !groups.is_empty()).then(|| LimitedClient {
+        if quotas.is_empty() && groups.is_empty() {
+            return None;
+        }
+
+        Some(LimitedClient {
             id: self.name.id.clone(),
             principal: self.name.principal.as_str().to_owned(),
             throttled_by: quotas.iter().map(|kind| kind.key().to_owned()).collect(),

@@ -105,8 +105,12 @@ impl ConnectionMover {
         let _ = timeout(&connection.rt, MOVE_WAIT_MAX, answered).await;
         pipeline.set_frame_suspended(false);
 
-        let service = pipeline.is_idle().then(|| connection.service.snapshot());
-        let Some(service) = service.flatten() else {
+        let service = if pipeline.is_idle() {
+            connection.service.snapshot()
+        } else {
+            None
+        };
+        let Some(service) = service else {
             self.keep(connection);
             return None;
         };
@@ -184,7 +188,10 @@ impl PlannedMove {
         let index = self.mover.listener_index;
         let adopt = move |context: &JobContext| {
             let listener = context.listeners.with(|all| all.get(index)?.upgrade());
-            listener.map_or(MoveOutcome::Stayed, |listener| listener.adopt(snapshot))
+            match listener {
+                Some(listener) => listener.adopt(snapshot),
+                None => MoveOutcome::Stayed,
+            }
         };
         let (sender, reply) = oneshot();
         self.mover.mesh.call(core, adopt, move |outcome| {

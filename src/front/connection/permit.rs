@@ -61,7 +61,9 @@ impl ConnectionPermit {
             SlotAdmission::Evicted(slot, evicted) => (Some(slot), Some(evicted)),
             SlotAdmission::Refused => (None, Some(address)),
         };
-        if let Some((limiter, closed_address)) = budget.limiter.as_ref().zip(closed_address) {
+        if let Some(limiter) = &budget.limiter
+            && let Some(closed_address) = closed_address
+        {
             limiter.report_full_core(closed_address, options.connections_max);
         }
 
@@ -124,7 +126,7 @@ impl ConnectionPermit {
         let access = &self.options.access;
         if access.is_enforced() {
             let is_limited = access.acl_exemption(&self.session.identity()).is_none();
-            if let Some(limiter) = self.budget.limiter.as_ref().filter(|_| is_limited) {
+            if is_limited && let Some(limiter) = &self.budget.limiter {
                 let guard = limiter.admit_principal(self.session.principal())?;
                 self.counts.principal_guard.get_or_init(|| Arc::new(guard));
             }

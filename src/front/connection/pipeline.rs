@@ -173,16 +173,19 @@ impl RequestPipeline {
         }
     }
 
-    /// Waits until `check` returns a value, for a condition that a later loop fulfils. `check` runs
+    /// Waits until `is_met` returns true, for a condition that a later loop fulfils. `is_met` runs
     /// at every poll of the task.
-    fn wait_for_downstream<O>(
+    fn wait_for_downstream(
         &self,
-        mut check: impl FnMut(&mut PipelineState) -> Option<O>,
-    ) -> impl Future<Output = O> {
+        is_met: impl Fn(&PipelineState) -> bool,
+    ) -> impl Future<Output = ()> {
         self.wait_for(move |state| {
-            let value = check(state);
-            state.is_blocked |= value.is_none();
-            value
+            if is_met(state) {
+                return Some(());
+            }
+
+            state.is_blocked = true;
+            None
         })
     }
 
@@ -281,7 +284,11 @@ impl RequestPipeline {
 
             let idle = now.since(state.deadlines.last_active);
             let is_idle = state.in_flight() == 0 && idle_max.is_some_and(|max| idle >= max);
-            is_idle.then_some(MissedDeadline::Idle)
+            if is_idle {
+                Some(MissedDeadline::Idle)
+            } else {
+                None
+            }
         })
     }
 
@@ -309,20 +316,18 @@ impl RequestPipeline {
     /// Waits until the limits on requests in flight and on unsent bytes allow reading another
     /// request.
     pub(crate) fn wait_for_read_capacity(&self) -> impl Future<Output = ()> {
-        self.wait_for_downstream(|state| state.has_read_capacity().then_some(()))
+        self.wait_for_downstream(PipelineState::has_read_capacity)
     }
 
     /// Waits until no earlier request is queued or runs exclusively. A request must not hold shared
     /// memory while it is queued behind a long poll.
     pub(crate) fn wait_for_empty_queue(&self) -> impl Future<Output = ()> {
-        self.wait_for_downstream(|state| {
-            (state.queued.is_empty() && !state.has_current).then_some(())
-        })
+        self.wait_for_downstream(|state| state.queued.is_empty() && !state.has_current)
     }
 
     /// Waits until the frames of the running requests total at most `bytes_max`.
     pub(crate) fn wait_for_running_bytes(&self, bytes_max: u64) -> impl Future<Output = ()> {
-        self.wait_for_downstream(move |state| (state.running_bytes <= bytes_max).then_some(()))
+        self.wait_for_downstream(move |state| state.running_bytes <= bytes_max)
     }
 
     /// Returns whether the connection is open, and has sent the responses to all its requests.
@@ -345,7 +350,8 @@ impl RequestPipeline {
     /// the current request. Returns `None` when the connection has ended and the queue is empty.
     pub(crate) fn next_request(&self) -> impl Future<Output = Option<RequestFrame>> {
         self.wait_for(|state| {
-            debug_assert!(!state.has_current);
+            debug_assert!(!state.has_current, "requests start one at a time");
+
             let is_full = state.unsent_bytes >= UNSENT_BYTES_MAX
                 || state.unpooled_unsent_bytes >= UNPOOLED_UNSENT_BYTES_MAX;
             if is_full && state.close_reason.is_none() {
@@ -359,16 +365,15 @@ impl RequestPipeline {
                     state.current_bytes = frame.bytes.len() as u64;
                     Some(Some(frame))
                 }
-                None => state.close_reason.is_some().then_some(None),
+                None if state.close_reason.is_some() => Some(None),
+                None => None,
             }
         })
     }
 
     /// Waits until all requests before the current one have finished.
     pub(crate) fn wait_for_earlier_requests(&self) -> impl Future<Output = ()> {
-        self.wait_for_downstream(|state| {
-            (state.running.is_empty() && !state.is_awaiting_oldest).then_some(())
-        })
+        self.wait_for_downstream(|state| state.running.is_empty() && !state.is_awaiting_oldest)
     }
 
     /// Moves the current request to the concurrent ones, so that the next can start. `task`
@@ -384,7 +389,11 @@ impl RequestPipeline {
     /// Queues the reply to the current request. All earlier requests must have finished.
     pub(crate) fn finish_current(&self, reply: Reply) {
         self.advance(|state| {
-            debug_assert!(state.running.is_empty() && !state.is_awaiting_oldest);
+            debug_assert!(
+                state.running.is_empty() && !state.is_awaiting_oldest,
+                "responses leave in the order of their requests"
+            );
+
             state.has_current = false;
             state.queue_reply(reply);
         });
@@ -440,7 +449,7 @@ impl RequestPipeline {
         self.wait_for_downstream(|state| {
             let has_capacity = state.unsent_bytes < PUSHED_BYTES_MAX
                 && state.unpooled_unsent_bytes < UNPOOLED_UNSENT_BYTES_MAX;
-            (has_capacity && state.close_reason.is_none()).then_some(())
+            has_capacity && state.close_reason.is_none()
         })
     }
 
@@ -493,7 +502,13 @@ impl RequestPipeline {
 
     /// Waits until the node ends the connection, whether or not the client has disconnected before.
     pub(crate) fn closed_by_node(&self) -> impl Future<Output = ()> {
-        self.wait_for(|state| state.is_closed_by_node.then_some(()))
+        self.wait_for(|state| {
+            if state.is_closed_by_node {
+                Some(())
+            } else {
+                None
+            }
+        })
     }
 
     /// Waits until the connection is ended, and returns the reason.
@@ -505,8 +520,7 @@ impl RequestPipeline {
     /// disconnected.
     pub(crate) fn wait_until_flushed(&self) -> impl Future<Output = ()> {
         self.wait_for_downstream(|state| {
-            (state.in_flight() == 0 || state.close_reason == Some(CloseReason::Disconnected))
-                .then_some(())
+            state.in_flight() == 0 || state.close_reason == Some(CloseReason::Disconnected)
         })
     }
 }
@@ -532,7 +546,7 @@ impl ConnectionDeadlines {
         let elapsed = self.now.since(self.frame_started_at);
         let bytes_min = elapsed.as_secs() * PRESSURE_FRAME_BYTES_PER_SECOND_MIN;
         let is_stalled = elapsed >= PRESSURE_FRAME_GRACE && self.frame_received_bytes < bytes_min;
-        deadline <= self.now || is_under_pressure && is_stalled
+        deadline <= self.now || (is_under_pressure && is_stalled)
     }
 
     /// Returns whether the current write has taken too long. The limit is shorter under memory
@@ -543,8 +557,8 @@ impl ConnectionDeadlines {
         } else {
             self.send_wait
         };
-        let started_at = self.send_started_at;
-        started_at.is_some_and(|started_at| self.now.since(started_at) >= wait)
+        self.send_started_at
+            .is_some_and(|started_at| self.now.since(started_at) >= wait)
     }
 }
 

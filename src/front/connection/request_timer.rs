@@ -95,17 +95,17 @@ impl RequestTimer {
     pub(super) fn on_request_read(&self, frame: &mut RequestFrame) {
         self.state.with(|state| {
             let api = (state.labels.api)(&frame.bytes);
-            frame.timed = self.meter.count_request(api).map(|weight| {
-                let read = self.rt.now();
+            frame.timing = self.meter.count_request(api).map(|weight| {
+                let received_at = self.rt.now();
                 Box::new(RequestTiming {
                     weight,
-                    received_at: read,
-                    handler_started_at: read,
+                    received_at,
+                    handler_started_at: received_at,
                 })
             });
 
             state.request_count += 1;
-            if frame.timed.is_some() || state.request_count <= IDENTIFYING_REQUESTS {
+            if frame.timing.is_some() || state.request_count <= IDENTIFYING_REQUESTS {
                 state.identify_client(&frame.bytes, &self.meter);
                 if state.session.account().is_limited()
                     && state.limited.is_none()
@@ -132,19 +132,19 @@ impl RequestTimer {
         service: &dyn RequestService,
         mut frame: RequestFrame,
     ) -> Task<Started> {
-        let Some((timed, api)) = self.mark_started(&mut frame) else {
+        let Some((timing, api)) = self.mark_started(&mut frame) else {
             return service.start(frame);
         };
-        self.clone().time_start(timed, api, service.start(frame))
+        self.clone().time_start(timing, api, service.start(frame))
     }
 
     /// Wraps the future that starts or submits a request, so that all its stages are timed.
-    fn time_start(self, timed: RequestTiming, api: ApiId, task: Task<Started>) -> Task<Started> {
+    fn time_start(self, timing: RequestTiming, api: ApiId, task: Task<Started>) -> Task<Started> {
         Box::pin(async move {
-            match self.measure_polls(timed, task).await {
-                Started::Done(reply) => Started::Done(self.on_reply_ready(timed, api, reply)),
-                Started::Pending(task) => Started::Pending(self.time_reply(timed, api, task)),
-                Started::Deferred(task) => Started::Deferred(self.time_start(timed, api, task)),
+            match self.measure_polls(timing, task).await {
+                Started::Done(reply) => Started::Done(self.on_reply_ready(timing, api, reply)),
+                Started::Pending(task) => Started::Pending(self.time_reply(timing, api, task)),
+                Started::Deferred(task) => Started::Deferred(self.time_start(timing, api, task)),
             }
         })
     }
@@ -152,22 +152,22 @@ impl RequestTimer {
     /// Records the start time of a timed request, and returns its timestamps and API. Returns
     /// `None` if the request is not timed.
     pub(super) fn mark_started(&self, frame: &mut RequestFrame) -> Option<(RequestTiming, ApiId)> {
-        let timed = frame.timed.as_deref_mut()?;
-        timed.handler_started_at = self.rt.now();
+        let timing = frame.timing.as_deref_mut()?;
+        timing.handler_started_at = self.rt.now();
         let api = self.state.with(|state| (state.labels.api)(&frame.bytes));
-        Some((*timed, api))
+        Some((*timing, api))
     }
 
     /// Wraps the future of a started request, so that its CPU time and latency are recorded.
     pub(super) fn time_reply(
         self,
-        timed: RequestTiming,
+        timing: RequestTiming,
         api: ApiId,
         task: Task<Reply>,
     ) -> Task<Reply> {
         Box::pin(async move {
-            let reply = self.measure_polls(timed, task).await;
-            self.on_reply_ready(timed, api, reply)
+            let reply = self.measure_polls(timing, task).await;
+            self.on_reply_ready(timing, api, reply)
         })
     }
 
@@ -192,21 +192,21 @@ impl RequestTimer {
     /// Records the latencies of the timed requests whose responses the socket has just accepted.
     pub(super) fn on_send_finished(&self) {
         self.state.with(|state| {
-            if state.sending_count > 0 {
-                let now = self.rt.now();
-                for (time, ready_at) in state
-                    .unsent
-                    .drain(..std::mem::take(&mut state.sending_count))
-                {
-                    let send = Some(now.since(ready_at));
-                    self.meter.record_time(RequestTime { send, ..time });
-                }
+            let sent_count = std::mem::take(&mut state.sending_count);
+            if sent_count == 0 {
+                return;
+            }
+
+            let now = self.rt.now();
+            for (time, ready_at) in state.unsent.drain(..sent_count) {
+                let send = Some(now.since(ready_at));
+                self.meter.record_time(RequestTime { send, ..time });
             }
         });
     }
 
     /// Runs a task, and charges the time spent polling it to the client.
-    async fn measure_polls<T>(&self, timed: RequestTiming, mut task: Task<T>) -> T {
+    async fn measure_polls<T>(&self, timing: RequestTiming, mut task: Task<T>) -> T {
         let mut busy = Duration::ZERO;
         let output = poll_fn(|cx| {
             let poll_start = self.rt.now();
@@ -217,26 +217,26 @@ impl RequestTimer {
         .await;
 
         // This request also stands for those that were not timed.
-        let busy = busy.saturating_mul(u32::try_from(timed.weight).unwrap_or(u32::MAX));
+        let busy = busy.saturating_mul(u32::try_from(timing.weight).unwrap_or(u32::MAX));
         self.count_busy(busy);
         output
     }
 
     /// Records the queue and handling times of a finished request, and passes its reply through.
     /// With a response, the timing is completed after the send.
-    fn on_reply_ready(&self, timed: RequestTiming, api: ApiId, reply: Reply) -> Reply {
+    fn on_reply_ready(&self, timing: RequestTiming, api: ApiId, reply: Reply) -> Reply {
         let now = self.rt.now();
         let time = RequestTime {
             api,
-            weight: timed.weight,
-            queue: timed.handler_started_at.since(timed.received_at),
-            handle: now.since(timed.handler_started_at),
+            weight: timing.weight,
+            queue: timing.handler_started_at.since(timing.received_at),
+            handle: now.since(timing.handler_started_at),
             send: None,
         };
 
         match reply {
             Reply::Send(_) => self.state.with(|state| state.unsent.push((time, now))),
-            _ => self.meter.record_time(time),
+            Reply::NoResponse | Reply::Close => self.meter.record_time(time),
         }
         reply
     }

@@ -21,7 +21,11 @@ impl TimingSampler {
         let stride = self.event_count / STRIDE_EVENTS;
         self.event_count += 1;
         self.since_last_chosen += 1;
-        (self.since_last_chosen > stride).then(|| std::mem::take(&mut self.since_last_chosen))
+
+        if self.since_last_chosen <= stride {
+            return None;
+        }
+        Some(std::mem::take(&mut self.since_last_chosen))
     }
 
     /// Starts the next interval, and returns the number of events in the previous one.

@@ -28,7 +28,7 @@ pub(crate) struct RequestFrame {
     /// unnoticed.
     pub(crate) was_throttled: bool,
     /// The timestamps of a request that was chosen for timing. Boxed, because few are chosen.
-    pub(crate) timed: Option<Box<RequestTiming>>,
+    pub(crate) timing: Option<Box<RequestTiming>>,
 }
 
 /// The rule for when a request may start, relative to the earlier requests of its connection.

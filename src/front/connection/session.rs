@@ -228,7 +228,8 @@ impl ClientSession {
     /// The principal must come from a certificate or a login, never from a field of a request.
     pub(crate) fn set_principal(&self, principal: Principal) {
         let was_node = self.0.is_node.replace(false);
-        if self.0.principal.replace(principal.clone()) != principal || was_node {
+        let previous = self.0.principal.replace(principal.clone());
+        if previous != principal || was_node {
             self.0.grants.take();
         }
     }
@@ -254,8 +255,8 @@ impl ClientSession {
         }
     }
 
-    /// Calls `visit` with the connection's cache of allowed actions.
-    pub(crate) fn with_grants<O>(&self, visit: impl FnOnce(&mut GrantCache) -> O) -> O {
-        visit(&mut self.0.grants.borrow_mut())
+    /// Calls `access` with the connection's cache of allowed actions.
+    pub(crate) fn with_grants<O>(&self, access: impl FnOnce(&mut GrantCache) -> O) -> O {
+        access(&mut self.0.grants.borrow_mut())
     }
 }

@@ -96,7 +96,11 @@ impl ConnectionSlots {
         pipeline: &RequestPipeline,
     ) -> Option<ConnectionSlot> {
         let is_free = self.0.with(|state| state.occupied.len() < state.count_max);
-        is_free.then(|| self.occupy(address, pipeline))
+        if !is_free {
+            return None;
+        }
+
+        Some(self.occupy(address, pipeline))
     }
 
     /// Takes a slot that the caller has found free.
@@ -111,6 +115,11 @@ impl ConnectionSlots {
 impl SlotTable {
     /// Occupies a slot, and returns its id.
     fn insert(&mut self, address: IpAddr, pipeline: RequestPipeline) -> u64 {
+        assert!(
+            self.occupied.len() < self.count_max,
+            "a connection takes only a free slot"
+        );
+
         self.last_id += 1;
         self.occupied.insert(
             self.last_id,
@@ -140,10 +149,9 @@ impl SlotTable {
     /// address is not evicted for itself, unless a principal is in excess too.
     fn evict_for(&mut self, newcomer: IpAddr) -> Option<SlotOccupant> {
         let address_slots = self.by_address.evictable_slots(self.count_max);
-        let id = *match (
-            self.by_principal.evictable_slots(self.count_max),
-            address_slots,
-        ) {
+        let principal_slots = self.by_principal.evictable_slots(self.count_max);
+
+        let newest = match (principal_slots, address_slots) {
             // Other tenants may be behind the address, and other hosts may share the principal. So
             // choose a slot that both have in common. One exists, because each holds more than
             // half.
@@ -153,7 +161,9 @@ impl SlotTable {
             (Some(slots), None) => slots.last(),
             (None, Some(slots)) if self.by_address.largest != Some(newcomer) => slots.last(),
             (None, _) => None,
-        }?;
+        };
+
+        let id = *newest?;
         self.remove(id)
     }
 }
@@ -178,11 +188,12 @@ impl<K: Ord + Clone> SlotIndex<K> {
 
     /// Removes a slot from `holder`, and removes the holder with its last slot.
     fn remove(&mut self, holder: &K, id: u64) {
-        if self
-            .ids
-            .get_mut(holder)
-            .is_some_and(|slots| slots.remove(&id) && slots.is_empty())
-        {
+        let Some(slots) = self.ids.get_mut(holder) else {
+            return;
+        };
+
+        slots.remove(&id);
+        if slots.is_empty() {
             self.ids.remove(holder);
         }
     }
@@ -191,7 +202,8 @@ impl<K: Ord + Clone> SlotIndex<K> {
     /// holders never evict each other in turn.
     fn evictable_slots(&self, count_max: usize) -> Option<&BTreeSet<u64>> {
         let slots = self.ids.get(self.largest.as_ref()?)?;
-        (2 * (slots.len() - 1) >= count_max).then_some(slots)
+        let keeps_half = 2 * (slots.len() - 1) >= count_max;
+        if keeps_half { Some(slots) } else { None }
     }
 }
 

@@ -72,15 +72,17 @@ impl ApiTable {
     /// librdkafka infers the supported codecs from that. Produce requests of versions 0 to 2 are
     /// still refused.
     pub fn advertised_versions(&self) -> Vec<ApiVersion> {
-        let version_range = |api: &&ApiSpec| ApiVersion {
-            api_key: api.key.number(),
-            min_version: match api.key {
-                ApiKey::Produce => 0,
-                _ => *api.versions.start(),
-            },
-            max_version: *api.versions.end(),
-        };
-        self.0.iter().map(version_range).collect()
+        self.0
+            .iter()
+            .map(|api| ApiVersion {
+                api_key: api.key.number(),
+                min_version: match api.key {
+                    ApiKey::Produce => 0,
+                    _ => *api.versions.start(),
+                },
+                max_version: *api.versions.end(),
+            })
+            .collect()
     }
 
     /// Returns the API with this key, if it is served at this version.

@@ -68,7 +68,7 @@ impl KafkaCall {
             session,
             refused_batches,
             correlation_id: header.correlation_id,
-            timing: frame.timed,
+            timing: frame.timing,
             frame: frame.bytes,
             body_position: header.body_position,
             frame_credit: frame.credit,
@@ -82,9 +82,10 @@ impl KafkaCall {
 
     /// Returns the client id in the request's header, or an empty string if there is none.
     pub(super) fn client_id(&self) -> &str {
-        let header = RequestHeader::decode(&self.frame);
-        let client_id = header.ok().and_then(|(header, _)| header.client_id);
-        client_id.unwrap_or_default()
+        let Ok((header, _)) = RequestHeader::decode(&self.frame) else {
+            return "";
+        };
+        header.client_id.unwrap_or_default()
     }
 
     /// Returns the authorizer that checks this client's ACLs for the operations that this API

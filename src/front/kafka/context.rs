@@ -70,10 +70,11 @@ impl KafkaContext {
     /// brokers unless more than half of them are up.
     pub fn live_endpoints(&self) -> Vec<BrokerEndpoint> {
         let registered = self.registered_endpoints();
-        let live = registered
+        let live: Vec<BrokerEndpoint> = registered
             .iter()
-            .filter(|endpoint| self.broker.is_node_up(endpoint.node));
-        let live: Vec<BrokerEndpoint> = live.cloned().collect();
+            .filter(|endpoint| self.broker.is_node_up(endpoint.node))
+            .cloned()
+            .collect();
 
         // A broker that reaches no majority may itself be cut off. Its clients may still reach the
         // other brokers, but only if the response lists them.
@@ -87,25 +88,29 @@ impl KafkaContext {
     /// Returns the endpoints of all registered brokers for clients of this listener, sorted by node
     /// id. As in Kafka, a broker without a listener of this name is left out.
     pub fn registered_endpoints(&self) -> Vec<BrokerEndpoint> {
-        let local_node = self.broker.node();
-        let endpoint = |node: &NodeRegistration| {
-            let (host, port) = if node.id == local_node {
-                (
-                    self.listener.advertised_host.as_str(),
-                    self.listener.advertised_port,
-                )
-            } else {
-                advertised_address(node, &self.listener.name)?
-            };
-            Some(BrokerEndpoint {
-                node: node.id,
-                host: host.to_owned(),
-                port,
-                rack: node.rack.clone(),
-            })
+        self.broker.image(|image| {
+            image
+                .nodes()
+                .filter_map(|node| self.endpoint_of(node))
+                .collect()
+        })
+    }
+
+    /// Returns a broker's endpoint for clients of this listener, if it has one.
+    fn endpoint_of(&self, node: &NodeRegistration) -> Option<BrokerEndpoint> {
+        let listener = &self.listener;
+        let (host, port) = if node.id == self.broker.node() {
+            (listener.advertised_host.as_str(), listener.advertised_port)
+        } else {
+            advertised_address(node, &listener.name)?
         };
-        self.broker
-            .image(|image| image.nodes().filter_map(endpoint).collect())
+
+        Some(BrokerEndpoint {
+            node: node.id,
+            host: host.to_owned(),
+            port,
+            rack: node.rack.clone(),
+        })
     }
 
     /// Returns the listener's name as operators see it. A listener without a name of its own is
@@ -131,17 +136,20 @@ impl KafkaContext {
 /// Returns the host and port that another node advertises for the listener with this name. Returns
 /// `None` if all of its listeners have other names.
 fn advertised_address<'n>(node: &'n NodeRegistration, listener: &str) -> Option<(&'n str, u16)> {
-    let first_address = (node.host.as_str(), node.port);
-    let named_addresses = node.listeners.iter();
-    let mut named_addresses =
-        named_addresses.map(|named| (&named.name, (named.host.as_str(), named.port)));
-    if let Some((_, matching)) = named_addresses.clone().find(|(name, _)| *name == listener) {
-        return Some(matching);
+    if let Some(named) = node.listeners.iter().find(|named| named.name == listener) {
+        return Some((&named.host, named.port));
     }
 
     // If the node's first listener has no name, it may be the requested one.
-    let is_first_named = named_addresses.any(|(_, address)| address == first_address);
-    (!is_first_named).then_some(first_address)
+    let is_first_named = node
+        .listeners
+        .iter()
+        .any(|named| named.host == node.host && named.port == node.port);
+    if is_first_named {
+        None
+    } else {
+        Some((&node.host, node.port))
+    }
 }
 
 #[cfg(test)]

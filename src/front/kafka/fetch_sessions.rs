@@ -36,6 +36,13 @@ pub(super) enum SessionTopic {
     Name(Rc<str>),
 }
 
+impl SessionTopic {
+    /// Whether this is a name that no topic can have, because of its length.
+    fn is_too_long(&self) -> bool {
+        matches!(self, Self::Name(name) if name.len() > TOPIC_NAME_BYTES_MAX)
+    }
+}
+
 /// Identifies a partition within a fetch session.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct SessionPartitionKey {
@@ -249,9 +256,15 @@ impl FetchSessionCache {
         plan: &mut FetchSessionPlan,
         is_any_refused: impl FnOnce() -> bool,
     ) {
-        let is_too_long = |(key, _): &(SessionPartitionKey, PartitionFetchParams)| matches!(&key.topic, SessionTopic::Name(name) if name.len() > TOPIC_NAME_BYTES_MAX);
-        if plan.has_added_partitions
-            && (is_any_refused() || plan.partitions.iter().any(is_too_long))
+        if !plan.has_added_partitions {
+            return;
+        }
+
+        if is_any_refused()
+            || plan
+                .partitions
+                .iter()
+                .any(|(key, _)| key.topic.is_too_long())
         {
             self.remove(plan.mode.session_id());
             plan.mode = SessionMode::Sessionless;
@@ -267,17 +280,16 @@ impl FetchSessionCache {
         random: u64,
     ) -> Option<i32> {
         let requested = &request.partitions;
-        let id = i32::try_from(random & SESSION_ID_MASK)
-            .ok()
-            .filter(|id| *id > 0)?;
+        let id = i32::try_from(random & SESSION_ID_MASK).ok()?;
+        if id == 0 || requested.is_empty() || self.sessions.contains_key(&id) {
+            return None;
+        }
+
         let additional = CacheUsage {
             session_count: 1,
             partition_count: requested.len(),
         };
-        if requested.is_empty()
-            || self.sessions.contains_key(&id)
-            || !self.evict_until_fits(&request.owner, additional, now)
-        {
+        if !self.evict_until_fits(&request.owner, additional, now) {
             return None;
         }
 
@@ -320,22 +332,25 @@ impl FetchSessionCache {
     /// Whether the cache has space for `additional`. One principal may use at most half of the
     /// cache.
     fn fits(&self, owner: &Option<Principal>, additional: CacheUsage) -> bool {
-        let is_within_half = || {
-            let mut owner_usage = additional;
-            for session in self
-                .sessions
-                .values()
-                .filter(|session| session.owner == *owner)
-            {
+        let fits_cache = self.sessions.len() + additional.session_count <= SESSIONS_MAX
+            && self.partition_count + additional.partition_count <= PARTITIONS_MAX;
+        if !fits_cache {
+            return false;
+        }
+        if owner.is_none() {
+            return true;
+        }
+
+        let mut owner_usage = additional;
+        for session in self.sessions.values() {
+            if session.owner == *owner {
                 owner_usage.session_count += 1;
                 owner_usage.partition_count += session.partitions.len();
             }
-            owner_usage.session_count <= SESSIONS_MAX / 2
-                && owner_usage.partition_count <= PARTITIONS_MAX / 2
-        };
-        self.sessions.len() + additional.session_count <= SESSIONS_MAX
-            && self.partition_count + additional.partition_count <= PARTITIONS_MAX
-            && (owner.is_none() || is_within_half())
+        }
+
+        owner_usage.session_count <= SESSIONS_MAX / 2
+            && owner_usage.partition_count <= PARTITIONS_MAX / 2
     }
 
     /// Removes the sessions that have been idle for [`SESSION_IDLE_MAX`].
@@ -375,7 +390,7 @@ impl FetchSessionCache {
 
         let count_before = session.partitions.len();
         session.update(&request.partitions);
-        let has_added = session.partitions.len() > count_before;
+        let has_added_partitions = session.partitions.len() > count_before;
         for key in &request.forgotten {
             session.partitions.remove(key);
         }
@@ -387,9 +402,11 @@ impl FetchSessionCache {
 
         // Close a session that is empty or has outgrown the cache. The client learns of that from a
         // full response with session id 0.
-        if count_after == 0
-            || has_added && !self.evict_until_fits(&request.owner, CacheUsage::default(), now)
-        {
+        let mut stays_open = count_after > 0;
+        if stays_open && has_added_partitions {
+            stays_open = self.evict_until_fits(&request.owner, CacheUsage::default(), now);
+        }
+        if !stays_open {
             // The eviction has spared this session, because it was just used.
             let partitions = self.sessions[&request.session_id].partitions_in_read_order();
             self.remove(request.session_id);
@@ -407,7 +424,7 @@ impl FetchSessionCache {
             },
             partitions: request.partitions,
             forgotten: request.forgotten,
-            has_added_partitions: has_added,
+            has_added_partitions,
         })
     }
 
@@ -484,8 +501,8 @@ impl FetchSession {
         let mut ranked: Vec<_> = self.partitions.iter().collect();
         ranked.sort_unstable_by_key(|(_, cached)| cached.rank);
 
-        let ranked = ranked.into_iter();
         ranked
+            .into_iter()
             .map(|(key, cached)| (key.clone(), cached.params))
             .collect()
     }

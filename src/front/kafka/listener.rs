@@ -67,10 +67,13 @@ fn parse_frame_length(prefix: &[u8], bytes_max: u32) -> Result<u32, String> {
     let length = prefix
         .first_chunk()
         .map_or(-1, |bytes| i32::from_be_bytes(*bytes));
-    let valid_length = u32::try_from(length).ok();
-    let valid_length = valid_length.filter(|size| (FRAME_BYTES_MIN..=bytes_max).contains(size));
-    valid_length
-        .ok_or_else(|| format!("invalid request size {length}: see socket.request.max.bytes"))
+
+    match u32::try_from(length) {
+        Ok(bytes) if (FRAME_BYTES_MIN..=bytes_max).contains(&bytes) => Ok(bytes),
+        _ => Err(format!(
+            "invalid request size {length}: see socket.request.max.bytes"
+        )),
+    }
 }
 
 /// Returns whether a request with these first bytes produces or fetches. Only such requests leave
@@ -117,8 +120,8 @@ pub fn open(
     Box::pin(async move {
         let rt = broker.runtime().clone();
         let address = listener.bind_address;
-        let label = options.protocol().label(&listener.name).to_owned();
-        let logins = ListenerLogins::start(&broker, &label, &options);
+        let audit_label = options.protocol().label(&listener.name).to_owned();
+        let logins = ListenerLogins::start(&broker, &audit_label, &options);
         let budget = budget.with_connection_limits(&broker, &options);
 
         let context = Rc::new(KafkaContext {
@@ -134,7 +137,7 @@ pub fn open(
             meter: budget.meter.clone(),
             request_bytes_max: options.request_bytes_max,
             listener,
-            audit_label: label,
+            audit_label,
         });
 
         let services: ServiceFactory = Box::new(move |session, snapshot| {

@@ -53,17 +53,17 @@ impl LoginProtocol for KafkaLogin {
             _ => return LoginRoute::Handler(frame),
         }
 
-        let header = ParsedHeader::parse(&frame.bytes).ok();
-        let api_of = |header: ParsedHeader| {
-            CLIENT_APIS
-                .iter()
-                .find(|api| api.serves(header.api_key, header.version))
+        let login = Rc::clone(login);
+        let Ok(header) = ParsedHeader::parse(&frame.bytes) else {
+            return close_on_unexpected_frame(login);
         };
-        let Some((header, api)) = header.and_then(|header| Some((header, api_of(header)?))) else {
-            return close_on_unexpected_frame(Rc::clone(login));
+        let Some(api) = CLIENT_APIS
+            .iter()
+            .find(|api| api.serves(header.api_key, header.version))
+        else {
+            return close_on_unexpected_frame(login);
         };
 
-        let login = Rc::clone(login);
         if api.key == ApiKey::SaslHandshake {
             self.expects_raw_tokens.set(header.version == 0);
         }
@@ -107,13 +107,13 @@ async fn handle_handshake(login: &ConnectionLogin, header: ParsedHeader, body: &
         Err(LoginError::InvalidCredentials(_) | LoginError::Unavailable) => return Reply::Close,
     };
 
-    let mechanisms = login
-        .mechanisms()
-        .filter(|_| error_code != ErrorCode::ILLEGAL_SASL_STATE);
-    let response = SaslHandshakeResponse {
+    let mut response = SaslHandshakeResponse {
         error_code,
-        mechanisms: mechanisms.collect(),
+        ..Default::default()
     };
+    if error_code != ErrorCode::ILLEGAL_SASL_STATE {
+        response.mechanisms = login.mechanisms().collect();
+    }
     send_or_close(encode_response(ApiKey::SaslHandshake, header, &response))
 }
 
@@ -160,10 +160,13 @@ async fn handle_raw_token(login: Rc<ConnectionLogin>, frame: RequestFrame) -> Re
 
 /// Returns a reply that sends the encoded response, or closes the connection if there is none.
 fn send_or_close(parts: Option<Vec<Bytes>>) -> Reply {
-    let response = |parts| ResponseFrame {
+    let Some(parts) = parts else {
+        return Reply::Close;
+    };
+
+    Reply::Send(ResponseFrame {
         parts,
         credit: None,
         throttle: Duration::ZERO,
-    };
-    parts.map(response).map_or(Reply::Close, Reply::Send)
+    })
 }

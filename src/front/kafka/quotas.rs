@@ -33,12 +33,14 @@ pub(super) fn request_delay(
 
     // Check the previous client id first. Otherwise a client could end its delay by changing its
     // id.
-    let current_delay = session
-        .account()
-        .is_limited()
-        .then(|| throttle.next_delay(None));
-    let current_delay = current_delay.filter(|pause| !pause.is_zero());
-    current_delay.unwrap_or_else(|| throttle.next_delay(select_quota(session, frame_start)))
+    if session.account().is_limited() {
+        let delay = throttle.next_delay(None);
+        if !delay.is_zero() {
+            return delay;
+        }
+    }
+
+    throttle.next_delay(select_quota(session, frame_start))
 }
 
 /// Charges a request that is about to start to the client's quotas.
@@ -86,8 +88,10 @@ fn select_quota(session: &ClientSession, frame_start: &[u8]) -> Option<QuotaKind
         ApiKey::Produce | ApiKey::MirrorAppend => Some(QuotaKind::Produce),
         api if reads_records(api) => Some(QuotaKind::Fetch),
         // Versions that know THROTTLING_QUOTA_EXCEEDED get that error instead of waiting.
-        api => (over_quota_policy(api, version) == OverQuotaPolicy::Allow)
-            .then_some(QuotaKind::Mutation),
+        api if over_quota_policy(api, version) == OverQuotaPolicy::Allow => {
+            Some(QuotaKind::Mutation)
+        }
+        _ => None,
     }
 }
 

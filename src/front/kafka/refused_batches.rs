@@ -99,14 +99,19 @@ impl RefusedBatches {
         }
 
         // A stored batch clears the refusal.
-        let mut earlier = earlier.filter(|_| !code.is_none())?;
-        let is_gap = code == ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER;
-        let replacement = is_gap.then_some(earlier.code);
+        if code.is_none() {
+            return None;
+        }
+
+        let mut earlier = earlier?;
+        let earlier_code = earlier.code;
         earlier.later_batches_left -= 1;
         if earlier.later_batches_left > 0 {
             self.insert(key, earlier);
         }
-        replacement
+
+        let is_gap = code == ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER;
+        if is_gap { Some(earlier_code) } else { None }
     }
 
     /// Stores a refusal, and first starts a new generation if the current one is full.

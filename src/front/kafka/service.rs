@@ -132,10 +132,10 @@ fn start_if_allowed(call: KafkaCall) -> Task<Started> {
     call.session.with_grants(|grants| grants.begin_request());
 
     let api = call.api;
-    let refused = api
-        .refusal
-        .and_then(|refusal| Some((refusal, call.authorizer().authorize_cluster().err()?)));
-    let Some((refusal, denied)) = refused else {
+    let Some(refusal) = api.refusal else {
+        return (api.start)(call);
+    };
+    let Err(denied) = call.authorizer().authorize_cluster() else {
         return (api.start)(call);
     };
 
@@ -186,35 +186,31 @@ impl RequestService for KafkaService {
             self.session.urgent_requests().on_started();
         }
 
-        let header = ParsedHeader::parse(&frame.bytes).ok();
-        let apis = self.context.apis;
-        let served =
-            header.and_then(|header| Some((header, apis.find(header.api_key, header.version)?)));
-        match served {
-            Some((_, api)) if self.should_disconnect(api.key) => {
-                tracing::debug!(peer = %self.peer, "this node is cut off: closing the connection so that the client tries another");
-                Box::pin(ready(Started::Done(Reply::Close)))
-            }
-            Some((header, api)) => {
-                let context = Rc::clone(&self.context);
-                let refused_batches = self.refused_batches.clone();
-                let call = KafkaCall::new(
-                    context,
-                    self.session.clone(),
-                    refused_batches,
-                    api,
-                    header,
-                    frame,
-                );
-                self.throttle
-                    .charge_task_time(if self.context.access.is_enforced() {
-                        start_if_allowed(call)
-                    } else {
-                        (api.start)(call)
-                    })
-            }
-            None => Box::pin(ready(Started::Done(self.reject_unsupported(header)))),
+        let Ok(header) = ParsedHeader::parse(&frame.bytes) else {
+            return Box::pin(ready(Started::Done(self.reject_unsupported(None))));
+        };
+        let Some(api) = self.context.apis.find(header.api_key, header.version) else {
+            return Box::pin(ready(Started::Done(self.reject_unsupported(Some(header)))));
+        };
+        if self.should_disconnect(api.key) {
+            tracing::debug!(peer = %self.peer, "this node is cut off: closing the connection so that the client tries another");
+            return Box::pin(ready(Started::Done(Reply::Close)));
         }
+
+        let call = KafkaCall::new(
+            Rc::clone(&self.context),
+            self.session.clone(),
+            self.refused_batches.clone(),
+            api,
+            header,
+            frame,
+        );
+        let task = if self.context.access.is_enforced() {
+            start_if_allowed(call)
+        } else {
+            (api.start)(call)
+        };
+        self.throttle.charge_task_time(task)
     }
 
     fn snapshot(&self) -> Option<ServiceSnapshot> {

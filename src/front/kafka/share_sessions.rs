@@ -124,9 +124,9 @@ impl ShareSessionCache {
             let is_connection_full = members.is_some_and(|members| {
                 members.len() >= CONNECTION_SESSIONS_MAX && !members.contains_key(member)
             });
-            if is_connection_full
-                || self.sessions.len() >= SESSIONS_MAX && !self.sessions.contains_key(member)
-            {
+            let is_cache_full =
+                self.sessions.len() >= SESSIONS_MAX && !self.sessions.contains_key(member);
+            if is_connection_full || is_cache_full {
                 return Err(ErrorCode::SHARE_SESSION_LIMIT_REACHED);
             }
 
@@ -134,8 +134,9 @@ impl ShareSessionCache {
                 .insert(member.clone(), ShareSession::default());
         }
 
-        let session = self.sessions.get_mut(member);
-        let session = session.ok_or(ErrorCode::SHARE_SESSION_NOT_FOUND)?;
+        let Some(session) = self.sessions.get_mut(member) else {
+            return Err(ErrorCode::SHARE_SESSION_NOT_FOUND);
+        };
         if epoch != FINAL_EPOCH && epoch != session.next_epoch {
             return Err(ErrorCode::INVALID_SHARE_SESSION_EPOCH);
         }
@@ -193,10 +194,9 @@ impl ShareSessionCache {
         peer: SocketAddr,
         partition: TopicIdPartition,
     ) {
-        let connection = self.connections.get_mut(&peer);
-        let acquired =
-            connection.and_then(|connection| connection.acquired_partitions.get_mut(member));
-        if let Some(acquired) = acquired.filter(|acquired| acquired.len() < SESSION_PARTITIONS_MAX)
+        if let Some(connection) = self.connections.get_mut(&peer)
+            && let Some(acquired) = connection.acquired_partitions.get_mut(member)
+            && acquired.len() < SESSION_PARTITIONS_MAX
         {
             acquired.insert(partition);
         }
@@ -204,10 +204,10 @@ impl ShareSessionCache {
 
     /// Whether a member's last request came through this connection.
     pub(super) fn is_current_connection(&self, member: &ShareMemberKey, peer: SocketAddr) -> bool {
-        let session = self.sessions.get(member);
-        let connection = self.connections.get(&peer);
-        let both = session.zip(connection);
-        both.is_some_and(|(session, connection)| session.connection == Some(connection.id))
+        match (self.sessions.get(member), self.connections.get(&peer)) {
+            (Some(session), Some(connection)) => session.connection == Some(connection.id),
+            _ => false,
+        }
     }
 
     /// Removes a member's session. Returns the partitions in which the caller must release the
@@ -220,13 +220,10 @@ impl ShareSessionCache {
         let session = self.sessions.remove(member);
         let mut partitions = session.map_or_else(BTreeSet::new, |session| session.partitions);
 
-        if let Some(connection) = self.connections.get_mut(&peer) {
-            partitions.extend(
-                connection
-                    .acquired_partitions
-                    .remove(member)
-                    .unwrap_or_default(),
-            );
+        if let Some(connection) = self.connections.get_mut(&peer)
+            && let Some(acquired) = connection.acquired_partitions.remove(member)
+        {
+            partitions.extend(acquired);
         }
 
         partitions.into_iter().collect()
@@ -243,11 +240,11 @@ impl ShareSessionCache {
     ) -> Option<(ConnectionId, Vec<(ShareMemberKey, TopicIdPartition)>)> {
         let ShareConnection {
             id,
-            acquired_partitions: acquired,
+            acquired_partitions,
         } = self.connections.remove(&peer)?;
 
         let mut to_release = Vec::new();
-        for (member, partitions) in acquired {
+        for (member, partitions) in acquired_partitions {
             let session = self.sessions.get(&member);
             if session.is_some_and(|session| session.connection == Some(id)) {
                 self.sessions.remove(&member);

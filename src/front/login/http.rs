@@ -190,20 +190,19 @@ impl HttpAuthenticator {
                 address: peer,
                 listener: "http",
                 mechanism,
-                principal: result
-                    .as_ref()
-                    .map(|identity| &identity.principal)
-                    .ok()
-                    .or(claimed.as_ref()),
+                principal: match &result {
+                    Ok(identity) => Some(&identity.principal),
+                    Err(_) => claimed.as_ref(),
+                },
                 refusal: refusal.as_deref(),
             });
 
         result
     }
 
-    /// Calls `visit` with the locked state.
-    fn with_state<O>(&self, visit: impl FnOnce(&mut HttpAuthState) -> O) -> O {
-        visit(&mut self.state.lock().unwrap_or_else(PoisonError::into_inner))
+    /// Calls `access` with the locked state.
+    fn with_state<O>(&self, access: impl FnOnce(&mut HttpAuthState) -> O) -> O {
+        access(&mut self.state.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
@@ -212,12 +211,18 @@ impl HttpAuthState {
     /// credential was revoked.
     fn cached_principal(&self, digest: &[u8]) -> Option<Principal> {
         let (identity, verified_at) = self.verified.get(digest)?;
-        let is_valid = verified_at.elapsed() < CACHE_TTL
-            && identity
-                .expires
-                .is_none_or(|expiry| corelog_tls::now() < expiry)
-            && !identity.is_revoked(&**self.users.as_ref()?);
-        is_valid.then(|| identity.principal.clone())
+        if verified_at.elapsed() >= CACHE_TTL {
+            return None;
+        }
+
+        let is_expired = identity
+            .expires
+            .is_some_and(|expiry| expiry <= corelog_tls::now());
+        if is_expired || identity.is_revoked(self.users.as_deref()?) {
+            return None;
+        }
+
+        Some(identity.principal.clone())
     }
 
     /// Caches the identity of a verified header, and returns its principal. Evicts an entry if the

@@ -84,10 +84,8 @@ impl ListenerLogins {
         name: &str,
         options: &ListenerOptions,
     ) -> Option<Rc<Self>> {
-        let sasl = if options
-            .tls
-            .as_ref()
-            .is_some_and(ListenerTls::accepts_node_keys)
+        let sasl = if let Some(tls) = &options.tls
+            && tls.accepts_node_keys()
         {
             options
                 .node_logins
@@ -115,7 +113,10 @@ impl ListenerLogins {
         // With a weak reference, the task ends once the listener and its connections are gone.
         let weak = Rc::downgrade(&logins);
         broker.runtime().spawn(async move {
-            while weak.upgrade().map(|logins| logins.sweep()).is_some() {
+            while let Some(logins) = weak.upgrade() {
+                logins.sweep();
+                // Otherwise the sleeping task would keep the state alive.
+                drop(logins);
                 rt.sleep(SWEEP_INTERVAL).await;
             }
         });
@@ -136,14 +137,16 @@ impl ListenerLogins {
     pub(super) fn limits_for(&self, ip: IpAddr) -> Rc<AddressLoginLimits> {
         self.addresses.with(|addresses| {
             let entry = addresses.entry(ip.to_canonical()).or_default();
-            entry.upgrade().unwrap_or_else(|| {
-                let limits = Rc::new(AddressLoginLimits {
-                    unauthenticated: Credits::new(self.unauthenticated_max.into()),
-                    verifications: Credits::new(1),
-                });
-                *entry = Rc::downgrade(&limits);
-                limits
-            })
+            if let Some(limits) = entry.upgrade() {
+                return limits;
+            }
+
+            let limits = Rc::new(AddressLoginLimits {
+                unauthenticated: Credits::new(self.unauthenticated_max.into()),
+                verifications: Credits::new(1),
+            });
+            *entry = Rc::downgrade(&limits);
+            limits
         })
     }
 
@@ -192,11 +195,8 @@ impl ListenerLogins {
         LOGINS_FAILED.add(mechanism, 1.0);
 
         let now = rt.now();
-        if self
-            .last_failure_logged_at
-            .get()
-            .is_none_or(|logged_at| now.since(logged_at) >= FAILURE_LOG_INTERVAL)
-        {
+        let last_logged_at = self.last_failure_logged_at.get();
+        if last_logged_at.is_none_or(|logged_at| now.since(logged_at) >= FAILURE_LOG_INTERVAL) {
             self.last_failure_logged_at.set(Some(now));
             let user = principal.map(Principal::name);
             tracing::info!(%peer, listener = self.listener_name, mechanism, user, "authentication failed: {reason}");

@@ -129,7 +129,11 @@ impl<D: LoginProtocol> RequestService for AuthenticatingService<D> {
         Box::pin(async move {
             // A node's certificate replaces the SASL exchange.
             login.try_node_certificate().await;
-            (!login.has_logged_in()).then_some(framing)
+            if login.has_logged_in() {
+                None
+            } else {
+                Some(framing)
+            }
         })
     }
 

@@ -224,24 +224,22 @@ impl ConnectionLogin {
     /// the first call checks.
     pub(super) async fn try_node_certificate(&self) {
         let chain = self.session.certificates();
-        let anchor = self
-            .logins
-            .sasl
-            .cluster_authority
-            .as_ref()
-            .filter(|_| !chain.is_empty());
-        let Some(anchor) = anchor.filter(|_| !self.has_checked_certificate.replace(true)) else {
+        let Some(authority) = &self.logins.sasl.cluster_authority else {
             return;
         };
+        if chain.is_empty() || self.has_checked_certificate.get() {
+            return;
+        }
+        self.has_checked_certificate.set(true);
 
-        let anchor = anchor.clone();
+        let authority = authority.clone();
         let chain = chain.to_vec();
         let _permit = self.address_limits.verifications.take(1).await;
-        let Ok(CertificateHolder::Member(member)) = self
+        let holder = self
             .rt()
-            .crypto(move || anchor.verified_holder(&chain))
-            .await
-        else {
+            .crypto(move || authority.verified_holder(&chain))
+            .await;
+        let Ok(CertificateHolder::Member(member)) = holder else {
             return;
         };
 
@@ -361,11 +359,12 @@ impl ConnectionLogin {
     /// Passes a token to the mechanism's state machine, unless the token is too large.
     fn advance_exchange(&self, token: &[u8]) -> Result<ServerStep, Error> {
         let mut attempt = self.exchange.borrow_mut();
-        let (Some((_, exchange)), ..=LOGIN_FRAME_BYTES_MAX) = (&mut *attempt, token.len()) else {
-            return Err(Error::new(
-                ErrorKind::Malformed,
-                "the SASL message is too large",
-            ));
+        let exchange = match &mut *attempt {
+            Some((_, exchange)) if token.len() <= LOGIN_FRAME_BYTES_MAX => exchange,
+            _ => {
+                let message = "the SASL message is too large";
+                return Err(Error::new(ErrorKind::Malformed, message));
+            }
         };
 
         let ListenerLogins { broker, sasl, .. } = &*self.logins;
@@ -388,7 +387,7 @@ impl ConnectionLogin {
         identity: AuthenticatedUser,
     ) -> Result<u64, Error> {
         let refuse = |reason| Err(Error::new(ErrorKind::Refused, reason));
-        let renewed = match &*self.status.borrow() {
+        let last_reauth_at = match &*self.status.borrow() {
             LoginStatus::Waiting { .. } => None,
             LoginStatus::LoggedIn(sasl_session)
                 if sasl_session.identity.principal == identity.principal =>
@@ -399,7 +398,7 @@ impl ConnectionLogin {
                 return refuse("the user differs from that of the first login");
             }
             // The login has ended while the password was verified.
-            _ => {
+            LoginStatus::Node(_) | LoginStatus::Revoked | LoginStatus::Ended => {
                 return Err(Error::new(
                     ErrorKind::Unavailable,
                     "the connection is closing",
@@ -413,12 +412,11 @@ impl ConnectionLogin {
             return refuse("invalid username or password");
         }
 
-        let token_lifetime = identity
-            .expires
-            .map(|expiry| expiry.0.saturating_sub(self.rt().wall().0));
-        // At least 1 ms, because 0 would mean no limit.
-        let token_lifetime =
-            token_lifetime.map(|ms| Duration::from_millis(ms.max(1).unsigned_abs()));
+        let token_lifetime = identity.expires.map(|expiry| {
+            let remaining_ms = expiry.0.saturating_sub(self.rt().wall().0);
+            // At least 1 ms, because 0 would mean no limit.
+            Duration::from_millis(remaining_ms.max(1).unsigned_abs())
+        });
         let lifetime = token_lifetime
             .into_iter()
             .chain(self.logins.sasl.session_max)
@@ -436,7 +434,7 @@ impl ConnectionLogin {
                 mechanism,
                 identity,
                 expires_at: lifetime.map(|lifetime| self.rt().now() + lifetime),
-                last_reauth_at: renewed,
+                last_reauth_at,
                 users_revision: broker.image(|image| image.users().revision()),
             }));
 
@@ -527,7 +525,7 @@ impl Revalidate for ConnectionLogin {
                 "the certificate's node has left the cluster"
             }
             LoginStatus::Revoked => return self.expelled.notify(),
-            _ => return,
+            LoginStatus::Waiting { .. } | LoginStatus::Node(_) | LoginStatus::Ended => return,
         };
 
         self.end(reason);
@@ -549,8 +547,12 @@ impl AuthenticatedSession {
     /// changed since the last call.
     fn is_revoked(&mut self, image: &MetadataImage) -> bool {
         let revision = image.users().revision();
-        std::mem::replace(&mut self.users_revision, revision) != revision
-            && self.identity.is_revoked(&ImageUsers(image))
+        if revision == self.users_revision {
+            return false;
+        }
+
+        self.users_revision = revision;
+        self.identity.is_revoked(&ImageUsers(image))
     }
 }
 

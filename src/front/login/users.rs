@@ -30,7 +30,7 @@ pub(super) struct UsersSnapshot {
 /// Derives the credentials to store for a password, one per SCRAM mechanism. This takes
 /// milliseconds.
 pub fn derive_stored_credentials(password: &SecretString, salt: &[u8]) -> Vec<UserCredential> {
-    let stored = |hash| {
+    let credentials = ScramHash::ALL.map(|hash| {
         let keys = StoredCredential::derive(hash, password, salt, ITERATIONS_MIN);
         UserCredential::new(
             scram_mechanism(hash),
@@ -39,8 +39,9 @@ pub fn derive_stored_credentials(password: &SecretString, salt: &[u8]) -> Vec<Us
             &keys.stored_key,
             &keys.server_key,
         )
-    };
-    ScramHash::ALL.map(stored).into()
+    });
+
+    credentials.into()
 }
 
 impl ImageUsers<'_> {

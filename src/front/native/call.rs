@@ -49,7 +49,7 @@ pub(super) struct NativeCall {
     pub(super) session: ClientSession,
     pub(super) header: NativeHeader,
     /// The timestamps of a request that was chosen for timing.
-    pub(super) timed: Option<Box<RequestTiming>>,
+    pub(super) timing: Option<Box<RequestTiming>>,
     /// The whole frame: header, archive and payload.
     frame: BytesMut,
     /// The memory reservation for the frame.
@@ -73,7 +73,7 @@ impl NativeCall {
             peer: session.peer(),
             session,
             header,
-            timed: frame.timed,
+            timing: frame.timing,
             frame: frame.bytes,
             credit: frame.credit,
         })
@@ -81,7 +81,7 @@ impl NativeCall {
 
     /// Returns the authorizer that checks the client against the ACLs that this API requires.
     pub(super) fn authorizer(&self) -> Authorizer<'_> {
-        authorizer_for(&self.context, &self.session, &self.header)
+        self.context.authorizer(&self.session, &self.header)
     }
 
     /// Returns a view of the request's rkyv archive, which is not validated yet.
@@ -141,20 +141,22 @@ impl NativeCall {
     }
 }
 
-/// Returns the authorizer for the request with this header.
-pub(super) fn authorizer_for<'a>(
-    context: &'a NativeContext,
-    session: &'a ClientSession,
-    header: &'a NativeHeader,
-) -> Authorizer<'a> {
-    Authorizer {
-        broker: &context.broker,
-        access: &context.access,
-        session,
-        origin: header,
-        // A request with an unknown API number never reaches a handler.
-        required: Api::from_number(header.api)
-            .map_or(RequiredAcls::NOTHING, required_acls::for_api),
+impl NativeContext {
+    /// Returns the authorizer for the request with this header.
+    pub(super) fn authorizer<'a>(
+        &'a self,
+        session: &'a ClientSession,
+        header: &'a NativeHeader,
+    ) -> Authorizer<'a> {
+        Authorizer {
+            broker: &self.broker,
+            access: &self.access,
+            session,
+            origin: header,
+            // A request with an unknown API number never reaches a handler.
+            required: Api::from_number(header.api)
+                .map_or(RequiredAcls::NOTHING, required_acls::for_api),
+        }
     }
 }
 

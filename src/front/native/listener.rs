@@ -57,8 +57,8 @@ pub(super) fn request_limits(payload_bytes_max: u32) -> NativeFrameLimits {
 
 /// Returns the length of the whole frame from its header, or the reason why the header is invalid.
 fn frame_length(prefix: &[u8], payload_bytes_max: u32) -> Result<u32, String> {
-    let header = NativeHeader::parse(prefix, request_limits(payload_bytes_max));
-    let header = header.map_err(|error| error.to_string())?;
+    let header = NativeHeader::parse(prefix, request_limits(payload_bytes_max))
+        .map_err(|error| error.to_string())?;
     u32::try_from(header.frame_bytes()).map_err(|_| "the frame is larger than 4 GiB".into())
 }
 

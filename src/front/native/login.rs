@@ -26,9 +26,10 @@ impl LoginProtocol for NativeLogin {
             return LoginRoute::Handler(frame);
         };
 
-        if (header.api, header.version, header.flags)
-            == (Api::Hello.number(), LoginRequest::VERSION, 0)
-        {
+        let is_login = header.api == Api::Hello.number()
+            && header.version == LoginRequest::VERSION
+            && header.flags == 0;
+        if is_login {
             return LoginRoute::Respond(Box::pin(handle_login(Rc::clone(login), header, frame)));
         }
         if login.has_logged_in() {
@@ -67,13 +68,13 @@ async fn handle_login(
     header: NativeHeader,
     frame: RequestFrame,
 ) -> Reply {
-    let view = FrameView::from_frame(header, &frame.bytes).ok();
-    let step = match view
-        .as_ref()
-        .and_then(|view| view.read::<LoginRequest>().ok())
+    let view = FrameView::from_frame(header, &frame.bytes);
+    let step = if let Ok(view) = &view
+        && let Ok(request) = view.read::<LoginRequest>()
     {
-        Some(request) => process_token(&login, &request.mechanism, &request.token).await,
-        None => Err(login.fail_unexpected_request().await),
+        process_token(&login, &request.mechanism, &request.token).await
+    } else {
+        Err(login.fail_unexpected_request().await)
     };
 
     let response = match step {

@@ -37,17 +37,12 @@ impl NativeRecoveryListener {
     pub async fn serve(self, rt: &Runtime, core: u16, listener: Listener) {
         let tls = self.tls.clone();
         let wait = self.wait;
-        serve_during_recovery(
-            rt,
-            CoreRecoveryResponder {
-                listener: self,
-                core,
-            },
-            listener,
-            tls,
-            wait,
-        )
-        .await;
+        let responder = CoreRecoveryResponder {
+            listener: self,
+            core,
+        };
+
+        serve_during_recovery(rt, responder, listener, tls, wait).await;
     }
 }
 

@@ -65,10 +65,10 @@ impl RouteCache {
     pub(super) fn acquire(&self, name: &str) -> RouteHandle {
         let name: Rc<str> = name.into();
         self.0.with(|entries| {
-            let entry = entries.entry(Rc::clone(&name));
-            entry
-                .or_insert_with(|| CachedRoutes::new(&name))
-                .handle_count += 1;
+            let entry = entries
+                .entry(Rc::clone(&name))
+                .or_insert_with(|| CachedRoutes::new(&name));
+            entry.handle_count += 1;
         });
 
         let cache = self.clone();
@@ -103,8 +103,9 @@ impl RouteHandle {
     ) -> Option<Topic> {
         if self.with_entry(|entry| entry.refreshed_version != Some(version)) {
             let id = broker.image(|image| image.topic_named(&self.name).map(|topic| topic.id));
-            let topic = id.and_then(|id| routes::topic(broker, id));
-            let topic = topic.unwrap_or_else(|| unknown_topic(&self.name));
+            let topic = id
+                .and_then(|id| routes::topic(broker, id))
+                .unwrap_or_else(|| unknown_topic(&self.name));
             let time = broker.runtime().now();
             self.with_entry(|entry| entry.update(topic, version, time));
         }
@@ -112,11 +113,11 @@ impl RouteHandle {
         self.with_entry(|entry| entry.changes_since(since))
     }
 
-    /// Calls `visit` with the topic's cache entry.
-    fn with_entry<O>(&self, visit: impl FnOnce(&mut CachedRoutes) -> O) -> O {
+    /// Calls `access` with the topic's cache entry.
+    fn with_entry<O>(&self, access: impl FnOnce(&mut CachedRoutes) -> O) -> O {
         self.cache.0.with(|entries| {
             let entry = entries.get_mut(&self.name);
-            visit(entry.expect("a cache entry exists while it has a handle"))
+            access(entry.expect("a cache entry exists while it has a handle"))
         })
     }
 }
@@ -177,10 +178,19 @@ impl CachedRoutes {
             return Some(self.topic.clone());
         };
 
-        let versioned = self.topic.partitions.iter().zip(&self.changed_versions);
-        let changed = versioned.filter(|(_, version)| **version > since);
-        let partitions: Vec<_> = changed.map(|(partition, _)| partition.clone()).collect();
-        (!partitions.is_empty()).then(|| Topic {
+        let partitions: Vec<_> = self
+            .topic
+            .partitions
+            .iter()
+            .zip(&self.changed_versions)
+            .filter(|(_, version)| **version > since)
+            .map(|(partition, _)| partition.clone())
+            .collect();
+        if partitions.is_empty() {
+            return None;
+        }
+
+        Some(Topic {
             name: self.topic.name.clone(),
             partitions,
             ..self.topic

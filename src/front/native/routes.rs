@@ -14,19 +14,21 @@ use super::context::NativeAddress;
 /// which may not be in the metadata yet.
 pub(super) fn nodes(broker: &Broker, local_address: &NativeAddress) -> Vec<Node> {
     let mut nodes: Vec<Node> = broker.image(|image| {
-        let peers = image.nodes().filter(|node| node.id != broker.node());
-        let peers = peers.map(|node| Node {
-            id: node.id.0,
-            host: node
-                .native
-                .as_ref()
-                .map_or("", |address| &address.host)
-                .to_owned(),
-            port: node.native.as_ref().map_or(0, |address| address.port),
-            cores: node.cores,
-            is_up: true,
-        });
-        peers.collect()
+        image
+            .nodes()
+            .filter(|node| node.id != broker.node())
+            .map(|node| Node {
+                id: node.id.0,
+                host: node
+                    .native
+                    .as_ref()
+                    .map_or("", |address| &address.host)
+                    .to_owned(),
+                port: node.native.as_ref().map_or(0, |address| address.port),
+                cores: node.cores,
+                is_up: true,
+            })
+            .collect()
     });
 
     // A node that is cut off sees all others as down. If it reported that, its clients would drop
@@ -54,17 +56,16 @@ pub(super) fn topic(broker: &Broker, id: TopicId) -> Option<Topic> {
     let leaders = broker.topic_leaders(id);
     broker.image(|image| {
         let topic = image.topic(id)?;
-        let partitions = topic.partitions().iter().zip(leaders);
-        let partitions = partitions.map(|(partition, leadership)| Partition {
-            index: partition.index.0,
-            leader: leadership.leader.map_or(-1, |node| node.0),
-            epoch: leadership.epoch.0,
-            core: core_of(
-                partition.group,
-                leader_core_count(broker, image, leadership),
-            )
-            .0,
-        });
+        let mut partitions = Vec::with_capacity(topic.partitions().len());
+        for (partition, leadership) in topic.partitions().iter().zip(leaders) {
+            let core_count = leader_core_count(broker, image, leadership);
+            partitions.push(Partition {
+                index: partition.index.0,
+                leader: leadership.leader.map_or(-1, |node| node.0),
+                epoch: leadership.epoch.0,
+                core: core_of(partition.group, core_count).0,
+            });
+        }
 
         Some(Topic {
             name: topic.name.clone(),
@@ -74,7 +75,7 @@ pub(super) fn topic(broker: &Broker, id: TopicId) -> Option<Topic> {
             // has a higher generation.
             generation: topic.partitions().first().map_or(0, |first| first.group.0),
             partition_count: u32::try_from(topic.partitions().len()).unwrap_or(u32::MAX),
-            partitions: partitions.collect(),
+            partitions,
         })
     })
 }

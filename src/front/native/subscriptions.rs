@@ -8,7 +8,7 @@ use std::task::{Context, Poll, Waker};
 use corelog_rt::{Credit, Credits, Shared};
 use corelog_wire::kafka::ErrorCode;
 
-/// The most subscriptions and watches per connection.
+/// The most subscriptions and route watches per connection.
 const SUBSCRIPTIONS_MAX: usize = 64;
 /// The number of partitions, over all its subscriptions, that a connection holds without pool
 /// memory.
@@ -17,8 +17,8 @@ const PRIVATE_PARTITIONS_MAX: u64 = 256;
 /// the result. Between two reads it holds a part of the watch, which takes the rest from the pool.
 pub(super) const PARTITION_BYTES: u64 = 256;
 
-/// The open subscriptions and watches of one connection, and their memory budget. Clones share the
-/// table.
+/// The open subscriptions and route watches of one connection, and their memory budget. Clones
+/// share the table.
 #[derive(Clone)]
 pub(super) struct SubscriptionTable {
     /// The open subscriptions by id.
@@ -61,20 +61,9 @@ impl SubscriptionTable {
             return Err(ErrorCode::POLICY_VIOLATION);
         }
 
-        let partition_count = partition_count as u64;
-        let pooled = || {
-            let bytes = partition_count * PARTITION_BYTES;
-            let share = self
-                .pool_share
-                .try_take(bytes.min(self.pool_share.total()))?;
-            Some(vec![share, self.pool.try_take(bytes)?])
+        let Some(memory) = self.try_reserve_memory(partition_count as u64) else {
+            return Err(ErrorCode::THROTTLING_QUOTA_EXCEEDED);
         };
-        let memory = self
-            .private_partitions
-            .try_take(partition_count)
-            .map(|private| vec![private])
-            .or_else(pooled);
-        let memory = memory.ok_or(ErrorCode::THROTTLING_QUOTA_EXCEEDED)?;
 
         let control = SubscriptionControl::new(credit_bytes);
         self.open.with(|open| open.insert(id, control.clone()));
@@ -84,6 +73,20 @@ impl SubscriptionTable {
             table: self.clone(),
             _memory: memory,
         }))
+    }
+
+    /// Reserves memory for a subscription's partitions: the connection's private memory if they
+    /// fit, or else that of the pool.
+    fn try_reserve_memory(&self, partition_count: u64) -> Option<Vec<Credit>> {
+        if let Some(private) = self.private_partitions.try_take(partition_count) {
+            return Some(vec![private]);
+        }
+
+        let bytes = partition_count * PARTITION_BYTES;
+        let share_bytes = bytes.min(self.pool_share.total());
+        let share = self.pool_share.try_take(share_bytes)?;
+        let pooled = self.pool.try_take(bytes)?;
+        Some(vec![share, pooled])
     }
 
     /// Lets a subscription push `bytes` more. Does nothing if it has already ended.

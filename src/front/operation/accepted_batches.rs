@@ -59,12 +59,12 @@ impl AcceptedBatches {
     ) -> Result<usize, BatchRejection> {
         let validated = validator.validate(location.partition, bytes)?;
         if let Some(batch) = &validated.recompressed {
-            let message = "no memory is free to recompress this batch";
-            let credit = try_reserve_from_core_pool(record_memory, batch.len() as u64);
-            // The error is retriable: other requests release their memory once their batches are
-            // committed.
-            let credit =
-                credit.ok_or_else(|| ApiError::new(ErrorCode::REQUEST_TIMED_OUT, message))?;
+            let Some(credit) = try_reserve_from_core_pool(record_memory, batch.len() as u64) else {
+                // The error is retriable: other requests release their memory once their batches
+                // are committed.
+                let message = "no memory is free to recompress this batch";
+                return Err(ApiError::new(ErrorCode::REQUEST_TIMED_OUT, message).into());
+            };
             self.recompression_credits.push(credit);
         }
 
@@ -81,13 +81,14 @@ impl AcceptedBatches {
         session: &ClientSession,
         lender: &CheckLender,
     ) -> Result<usize, BatchRejection> {
+        let Some(header) = validator.lendable_header(bytes) else {
+            return self.accept(validator, location, bytes, &session.pools().records);
+        };
+
         let partition = location.partition;
-        let lent = validator.lendable_header(bytes).and_then(|header| {
-            let validator = validator.clone();
-            let check = move |bytes: &[u8]| validator.validate(partition, bytes);
-            Some((header, lender.try_lend(session, bytes, check)?))
-        });
-        let Some((header, check)) = lent else {
+        let lent_validator = validator.clone();
+        let validate = move |bytes: &[u8]| lent_validator.validate(partition, bytes);
+        let Some(check) = lender.try_lend(session, bytes, validate) else {
             return self.accept(validator, location, bytes, &session.pools().records);
         };
 

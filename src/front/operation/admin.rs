@@ -85,15 +85,17 @@ pub(crate) async fn auto_create_topics<'n>(
         match check_topic_name(name) {
             // The outcome of the creation may stay unknown, so the default is an error that clients
             // retry.
-            Ok(()) => drop(missing.insert(name, ErrorCode::LEADER_NOT_AVAILABLE)),
-            Err(_) => drop(errors.insert(name, ErrorCode::INVALID_TOPIC_EXCEPTION)),
-        }
+            Ok(()) => missing.insert(name, ErrorCode::LEADER_NOT_AVAILABLE),
+            Err(_) => errors.insert(name, ErrorCode::INVALID_TOPIC_EXCEPTION),
+        };
     }
 
     // Topics beyond the quota keep the retriable error, so the client requests them again.
     let account = authorizer.session.account();
-    let is_beyond_quota = || admit_auto_created_topic(broker, account) == QuotaAdmission::Refused;
-    errors.extend(missing.extract_if(.., |_, _| is_beyond_quota()));
+    let beyond_quota = missing.extract_if(.., |_, _| {
+        admit_auto_created_topic(broker, account) == QuotaAdmission::Refused
+    });
+    errors.extend(beyond_quota);
     if missing.is_empty() {
         return errors;
     }

@@ -62,11 +62,8 @@ pub type AuthorizationResult = Result<(), AccessDenied>;
 impl Authorizer<'_> {
     /// Returns an authorizer for the same client that requires other operations, for example for a
     /// topic that the request creates automatically.
-    pub fn requiring(&self, needs: RequiredAcls) -> Self {
-        Self {
-            required: needs,
-            ..*self
-        }
+    pub fn requiring(&self, required: RequiredAcls) -> Self {
+        Self { required, ..*self }
     }
 
     /// Checks that the client may perform the API's operation on this topic.
@@ -81,10 +78,10 @@ impl Authorizer<'_> {
 
         let describing = self.requiring(self.required.and_topic(AclOperation::Describe));
         // Delete implies Describe, so only a denial is worth a second audit line.
-        if self
+        let is_visible = self
             .broker
-            .image(|image| describing.is_visible(image, ResourceType::Topic, name))
-        {
+            .image(|image| describing.is_visible(image, ResourceType::Topic, name));
+        if is_visible {
             return Ok(());
         }
         describing.authorize_topic(name)
@@ -95,13 +92,14 @@ impl Authorizer<'_> {
         &self,
         names: impl IntoIterator<Item = &'n str>,
     ) -> AuthorizationResult {
-        if self.access.is_enforced() {
-            names
-                .into_iter()
-                .try_for_each(|name| self.authorize_topic(name))
-        } else {
-            Ok(())
+        if !self.access.is_enforced() {
+            return Ok(());
         }
+
+        for name in names {
+            self.authorize_topic(name)?;
+        }
+        Ok(())
     }
 
     /// Checks the ACLs of the topic with this id. An unknown id is denied if ACLs are enforced.
@@ -157,8 +155,10 @@ impl Authorizer<'_> {
         transactional_id: Option<&str>,
         batch: &[u8],
     ) -> AuthorizationResult {
-        let is_transactional = |header: BatchHeader| header.attributes.is_transactional();
-        if !self.access.is_enforced() || !BatchHeader::parse(batch).is_ok_and(is_transactional) {
+        if !self.access.is_enforced() {
+            return Ok(());
+        }
+        if !BatchHeader::parse(batch).is_ok_and(|header| header.attributes.is_transactional()) {
             return Ok(());
         }
 
@@ -181,16 +181,18 @@ impl Authorizer<'_> {
         }
 
         self.broker.image(|image| {
-            let viewer = self.session.identity();
-            let write = AclOperation::Write;
-            let acls = image.acls();
-            match acls.authorize_any(viewer.requester(), write, ResourceType::Topic) {
-                decision if decision.is_allowed() => {
-                    let permission = AclAction::on_cluster(AclOperation::IdempotentWrite);
-                    self.audit_and_enforce(permission, AccessDecision::Acls(decision))
-                }
-                _ => self.authorize_in_image(image, ResourceType::Cluster, CLUSTER_RESOURCE),
+            let identity = self.session.identity();
+            let write_decision = image.acls().authorize_any(
+                identity.requester(),
+                AclOperation::Write,
+                ResourceType::Topic,
+            );
+            if !write_decision.is_allowed() {
+                return self.authorize_in_image(image, ResourceType::Cluster, CLUSTER_RESOURCE);
             }
+
+            let permission = AclAction::on_cluster(AclOperation::IdempotentWrite);
+            self.audit_and_enforce(permission, AccessDecision::Acls(write_decision))
         })
     }
 
@@ -202,24 +204,31 @@ impl Authorizer<'_> {
         resource_type: ResourceType,
         name: &str,
     ) -> bool {
-        !self.access.is_enforced()
-            || self
-                .required_permission(image, resource_type, name)
-                .is_none_or(|permission| self.allows(image, permission))
+        if !self.access.is_enforced() {
+            return true;
+        }
+
+        match self.required_permission(image, resource_type, name) {
+            Some(permission) => self.allows(image, permission),
+            None => true,
+        }
     }
 
     /// Whether the client has this permission. Writes no audit line.
     pub(crate) fn allows(&self, image: &MetadataImage, permission: AclAction<'_>) -> bool {
-        let viewer = self.session.identity();
+        let identity = self.session.identity();
         self.access
-            .authorize(image, &viewer, permission)
+            .authorize(image, &identity, permission)
             .is_allowed()
     }
 
     /// Returns the current revision of the ACLs, or `None` if they are not enforced.
     pub(crate) fn acl_revision(&self) -> Option<u64> {
-        let revision = || self.broker.image(|image| image.acls().revision());
-        self.access.is_enforced().then(revision)
+        if !self.access.is_enforced() {
+            return None;
+        }
+
+        Some(self.broker.image(|image| image.acls().revision()))
     }
 
     /// Waits until the ACLs have another revision, polling every [`ACL_POLL_INTERVAL`]. Never
@@ -266,11 +275,14 @@ impl Authorizer<'_> {
         name: &'n str,
     ) -> Option<AclAction<'n>> {
         let on_resource = self.required.action_for(kind, name)?;
-        let on_cluster = self.required.cluster_alternative.map(AclAction::on_cluster);
-        let on_cluster = on_cluster.filter(|permission| {
-            !self.allows(image, on_resource) && self.allows(image, *permission)
-        });
-        Some(on_cluster.unwrap_or(on_resource))
+        if let Some(on_cluster) = self.required.cluster_alternative.map(AclAction::on_cluster)
+            && !self.allows(image, on_resource)
+            && self.allows(image, on_cluster)
+        {
+            return Some(on_cluster);
+        }
+
+        Some(on_resource)
     }
 
     /// Checks a resource against the ACLs in `image`, and audits the decision. The connection
@@ -286,18 +298,16 @@ impl Authorizer<'_> {
         };
 
         let revision = image.acls().revision();
-        if self
+        let is_cached = self
             .session
-            .with_grants(|grants| grants.contains(revision, permission))
-        {
+            .with_grants(|grants| grants.contains(revision, permission));
+        if is_cached {
             return Ok(());
         }
 
-        self.audit_and_enforce(
-            permission,
-            self.access
-                .authorize(image, &self.session.identity(), permission),
-        )?;
+        let identity = self.session.identity();
+        let decision = self.access.authorize(image, &identity, permission);
+        self.audit_and_enforce(permission, decision)?;
 
         // Permissions for changes are not cached, because each use gets an audit line.
         if !permission.is_change() {
@@ -312,26 +322,27 @@ impl Authorizer<'_> {
     pub(super) fn audit_and_enforce(
         &self,
         permission: AclAction<'_>,
-        basis: AccessDecision<'_>,
+        decision: AccessDecision<'_>,
     ) -> AuthorizationResult {
-        if self
+        let should_audit = self
             .session
-            .with_grants(|grants| grants.should_audit(permission))
-        {
+            .with_grants(|grants| grants.should_audit(permission));
+        if should_audit {
             let audit_outcome = self
                 .access
-                .try_audit_decision(permission, basis, || self.audit_line(AuditEvent::Access));
+                .try_audit_decision(permission, decision, || self.audit_line(AuditEvent::Access));
             self.session
                 .with_grants(|grants| grants.record_audit_outcome(audit_outcome));
         }
 
-        let AclAction {
-            operation,
-            resource_type,
-            ..
-        } = permission;
-        let denied = || AccessDenied::Operation(self.session.principal(), operation, resource_type);
-        basis.is_allowed().then_some(()).ok_or_else(denied)
+        if decision.is_allowed() {
+            return Ok(());
+        }
+        Err(AccessDenied::Operation(
+            self.session.principal(),
+            permission.operation,
+            permission.resource_type,
+        ))
     }
 }
 

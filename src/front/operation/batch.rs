@@ -61,13 +61,14 @@ impl From<ErrorCode> for BatchRejection {
 
 impl From<corelog_record::Error> for BatchRejection {
     fn from(error: corelog_record::Error) -> Self {
-        let record = error.record.and_then(|index| i32::try_from(index).ok());
+        let record_errors = match error.record.map(i32::try_from) {
+            Some(Ok(index)) => vec![(index, error.context)],
+            Some(Err(_)) | None => Vec::new(),
+        };
+
         Self {
             error: ApiError::new(batch_error_code(error.kind), error.to_string()),
-            record_errors: record
-                .map(|index| (index, error.context))
-                .into_iter()
-                .collect(),
+            record_errors,
         }
     }
 }
@@ -146,11 +147,18 @@ impl BatchValidator {
         decompressed_bytes_max: usize,
     ) -> BatchValidator {
         let millis = |bound: Duration| i64::try_from(bound.as_millis()).unwrap_or(i64::MAX);
+        let mut timestamp_min = TimestampMs(i64::MIN);
+        let mut timestamp_max = TimestampMs(i64::MAX);
+
         // A topic with LogAppendTime replaces the timestamps, so it accepts any.
-        let enforced_ms =
-            |bound: Option<Duration>| bound.filter(|_| !settings.uses_log_append_time).map(millis);
-        let before = enforced_ms(settings.timestamp_before_max);
-        let after = enforced_ms(settings.timestamp_after_max);
+        if !settings.uses_log_append_time {
+            if let Some(before) = settings.timestamp_before_max {
+                timestamp_min = TimestampMs(now.start().0.saturating_sub(millis(before)));
+            }
+            if let Some(after) = settings.timestamp_after_max {
+                timestamp_max = TimestampMs(now.end().0.saturating_add(millis(after)));
+            }
+        }
 
         BatchValidator {
             topic,
@@ -159,12 +167,8 @@ impl BatchValidator {
             policy: ValidationPolicy {
                 check_compressed_records: true,
                 keys_required: settings.cleanup.compact,
-                timestamp_min: TimestampMs(
-                    before.map_or(i64::MIN, |ms| now.start().0.saturating_sub(ms)),
-                ),
-                timestamp_max: TimestampMs(
-                    after.map_or(i64::MAX, |ms| now.end().0.saturating_add(ms)),
-                ),
+                timestamp_min,
+                timestamp_max,
                 decompressed_bytes_max: decompressed_bytes_max
                     .min(settings.decompressed_bytes_max as usize),
             },
@@ -202,7 +206,9 @@ impl BatchValidator {
             header,
             recompressed: None,
         };
-        if let Some(topic_codec) = self.topic_codec.filter(|topic_codec| *topic_codec != codec) {
+        if let Some(topic_codec) = self.topic_codec
+            && topic_codec != codec
+        {
             let batch = recompress(bytes, topic_codec, self.policy.decompressed_bytes_max)
                 .map_err(|error| self.build_rejection(bytes, error))?;
             // The stored batch must be within the limit too, because consumers size their buffers
@@ -239,7 +245,11 @@ impl BatchValidator {
         let header = BatchHeader::parse(bytes).ok()?;
         let codec = header.attributes.codec().ok()?;
         let keeps_codec = self.topic_codec.is_none_or(|stored| stored == codec);
-        (codec != Codec::None && keeps_codec).then_some(header)
+        if codec == Codec::None || !keeps_codec {
+            return None;
+        }
+
+        Some(header)
     }
 
     /// Converts a validation error to a rejection that lists the invalid records, so that the

@@ -283,8 +283,10 @@ fn describe_mirror_request(image: &MetadataImage, request: &MirrorRequest) -> St
         MirrorRequest::Create(new, target) => (describe_new_topic(new), target),
         MirrorRequest::Pair(change) => return describe_pair_change(change),
         MirrorRequest::Set(id, target) => {
-            let name = image.topic(*id).map(|topic| topic.name.clone());
-            let name = name.unwrap_or_else(|| id.to_string());
+            let name = match image.topic(*id) {
+                Some(topic) => topic.name.clone(),
+                None => id.to_string(),
+            };
             (format!("changed the mirroring of topic {name}"), target)
         }
     };
@@ -349,10 +351,9 @@ fn describe_config_change(change: &ConfigChange) -> String {
 /// Returns a config's normalized value for the log, or `[hidden]` for a password or an unknown
 /// config. An unconfirmed request may have a password under any unknown name.
 fn loggable_value(name: &str, value: Option<&str>) -> String {
-    let Some(config) =
-        find_config_definition(name).filter(|config| config.kind != ConfigType::Password)
-    else {
-        return "[hidden]".into();
+    let config = match find_config_definition(name) {
+        Some(config) if config.kind != ConfigType::Password => config,
+        _ => return "[hidden]".into(),
     };
 
     // Normalize first. Blanks, leading zeros and repeated elements could push the relevant part
@@ -362,14 +363,16 @@ fn loggable_value(name: &str, value: Option<&str>) -> String {
         .parse(value)
         .unwrap_or_else(|_| value.trim().to_owned());
 
-    let mut seen = BTreeSet::new();
-    let elements = normalized
-        .split(',')
-        .filter(|element| seen.insert(*element));
-    match config.kind {
-        ConfigType::List => audit_text(&elements.collect::<Vec<_>>().join(",")),
-        _ => audit_text(&normalized),
+    if config.kind != ConfigType::List {
+        return audit_text(&normalized);
     }
+
+    let mut seen = BTreeSet::new();
+    let elements: Vec<&str> = normalized
+        .split(',')
+        .filter(|element| seen.insert(*element))
+        .collect();
+    audit_text(&elements.join(","))
 }
 
 /// Finds the definition of a topic, group or broker config by its name.
@@ -399,10 +402,14 @@ fn describe_reassignment(reassignment: &Reassignment) -> String {
 
 /// Returns the log line for a change of a user's credentials. It names only the mechanisms.
 fn describe_user_change(change: &UserChange) -> String {
-    let set = change.set.iter();
-    let set = set.map(|credential| format!("{} set", credential.mechanism().name()));
-    let deleted = change.delete.iter();
-    let deleted = deleted.map(|mechanism| format!("{} removed", mechanism.name()));
+    let set = change
+        .set
+        .iter()
+        .map(|credential| format!("{} set", credential.mechanism().name()));
+    let deleted = change
+        .delete
+        .iter()
+        .map(|mechanism| format!("{} removed", mechanism.name()));
     let mechanisms: Vec<String> = set.chain(deleted).collect();
 
     format!(

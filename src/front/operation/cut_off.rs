@@ -61,22 +61,25 @@ impl CutOffLookups {
     /// Starts, extends or ends the streak, and decides whether the client has exceeded its grace
     /// period.
     fn record_lookup(&mut self, now: Monotonic, is_cut_off: bool) -> LookupDecision {
-        let streak = self.0.take();
         if !is_cut_off {
+            self.0 = None;
             return LookupDecision::Respond;
         }
 
-        let streak = streak.filter(|streak| now.since(streak.last_lookup) <= LOOKUP_GAP_MAX);
-        let (first, grace_period) = streak.map_or((now, GRACE_PERIOD), |current| {
-            (current.first_lookup, current.grace_period)
-        });
-        self.0 = Some(LookupStreak {
-            first_lookup: first,
-            last_lookup: now,
-            grace_period,
-        });
+        let streak = match self.0 {
+            Some(streak) if now.since(streak.last_lookup) <= LOOKUP_GAP_MAX => LookupStreak {
+                last_lookup: now,
+                ..streak
+            },
+            _ => LookupStreak {
+                first_lookup: now,
+                last_lookup: now,
+                grace_period: GRACE_PERIOD,
+            },
+        };
+        self.0 = Some(streak);
 
-        if now.since(first) >= grace_period {
+        if now.since(streak.first_lookup) >= streak.grace_period {
             LookupDecision::Disconnect
         } else {
             LookupDecision::Respond

@@ -52,14 +52,13 @@ pub(crate) async fn retry_during_elections<T>(
     let timeout = timeout.min(LEADER_WAIT_MAX);
 
     let should_retry = |index: usize, outcome: &Result<T, Error>| {
-        let key = outcome
-            .as_ref()
-            .err()
-            .and_then(|error| key_of(index, error));
-        key.is_some_and(|key| broker.expects_leader(key))
+        let Err(error) = outcome else { return false };
+        key_of(index, error).is_some_and(|key| broker.expects_leader(key))
     };
-    let indexes = (0..outcomes.len()).filter(|index| should_retry(*index, &outcomes[*index]));
-    let mut indexes: Vec<usize> = indexes.take(RETRIED_PARTS_MAX).collect();
+    let mut indexes: Vec<usize> = (0..outcomes.len())
+        .filter(|index| should_retry(*index, &outcomes[*index]))
+        .take(RETRIED_PARTS_MAX)
+        .collect();
 
     while !indexes.is_empty() && rt.now().since(started) < timeout {
         let waited = rt.now().since(started);
@@ -85,7 +84,11 @@ pub(crate) async fn query_leaders<P: Clone, T>(
 
     let key_to_retry = |index: usize, error: &Error| {
         let is_transient = is_leader_unknown(error) || matches!(error, Error::OffsetNotAvailable);
-        is_transient.then(|| key_of(&parts[index]))
+        if is_transient {
+            Some(key_of(&parts[index]))
+        } else {
+            None
+        }
     };
     let retry = async |indexes: &[usize]| {
         query(indexes.iter().map(|index| parts[*index].clone()).collect()).await
@@ -143,10 +146,9 @@ impl LivenessProbe {
         loop {
             let now = rt.now();
             let is_late = now.since(requested_at) > PROBE_TIMEOUT;
-            if is_late
-                || now < self.paused_until.get()
-                || self.last_probe_start.get() >= Some(requested_at)
-            {
+            let is_paused = now < self.paused_until.get();
+            let has_probed = self.last_probe_start.get() >= Some(requested_at);
+            if is_late || is_paused || has_probed {
                 return;
             }
 

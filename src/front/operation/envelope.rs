@@ -12,11 +12,15 @@ impl Authorizer<'_> {
     /// Returns the client's identity for the controller's ACL check, or `None` if ACLs are not
     /// enforced.
     pub fn caller(&self) -> Option<CallerIdentity> {
-        let viewer = self.session.identity();
-        self.access.is_enforced().then(|| CallerIdentity {
-            bypasses_acls: self.access.acl_exemption(&viewer).is_some(),
-            address: viewer.address.ip(),
-            principal: viewer.principal,
+        if !self.access.is_enforced() {
+            return None;
+        }
+
+        let identity = self.session.identity();
+        Some(CallerIdentity {
+            bypasses_acls: self.access.acl_exemption(&identity).is_some(),
+            address: identity.address.ip(),
+            principal: identity.principal,
             login: self.session.credential().login(),
         })
     }
@@ -37,8 +41,8 @@ impl Authorizer<'_> {
             .await;
 
         self.audit_controller_denials(&actions, &reply);
-        if let Some((_, credential)) =
-            own_change.filter(|(part_index, _)| part_error(&reply, *part_index).is_none())
+        if let Some((part_index, credential)) = own_change
+            && part_error(&reply, part_index).is_none()
         {
             self.session.credential().record_own_change(credential);
         }
@@ -82,12 +86,13 @@ impl Authorizer<'_> {
 
         for (part_index, actions) in parts.iter().enumerate() {
             let is_forbidden = part_error(reply, part_index).is_some_and(Error::is_forbidden);
-            if let Some(action) = actions.first().filter(|_| is_forbidden) {
+            if is_forbidden && let Some(action) = actions.first() {
                 let permission = AclAction {
                     operation: action.operation,
                     resource_type: action.resource_type,
                     name: &action.name,
                 };
+                // Only the audit line is needed, because the reply already has the error.
                 drop(self.audit_and_enforce(permission, AccessDecision::RefusedByController));
             }
         }

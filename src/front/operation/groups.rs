@@ -25,15 +25,40 @@ const REBALANCE_WAIT_MAX: Duration = Duration::from_secs(60 * 60);
 /// it, so the check can't be skipped.
 pub(crate) struct AuthorizedGroup<'g>(&'g str);
 
-/// Checks the ACLs of a group, and then of the topics that a heartbeat names.
-pub(crate) fn authorize_group_and_topics<'g, 't>(
-    authorizer: &Authorizer<'_>,
-    group: &'g str,
-    topics: impl IntoIterator<Item = &'t str>,
-) -> Result<AuthorizedGroup<'g>, AccessDenied> {
-    authorizer.authorize_group(group)?;
-    authorizer.authorize_topics(topics)?;
-    Ok(AuthorizedGroup(group))
+impl Authorizer<'_> {
+    /// Checks the ACLs of a group, and then of the topics that a heartbeat names.
+    pub(crate) fn authorize_group_and_topics<'g, 't>(
+        &self,
+        group: &'g str,
+        topics: impl IntoIterator<Item = &'t str>,
+    ) -> Result<AuthorizedGroup<'g>, AccessDenied> {
+        self.authorize_group(group)?;
+        self.authorize_topics(topics)?;
+        Ok(AuthorizedGroup(group))
+    }
+
+    /// Returns the client id and host that group descriptions show. As in Kafka, the host starts
+    /// with a slash.
+    pub(crate) fn member_client(&self) -> MemberClient {
+        MemberClient {
+            id: self.origin.client_name(self.session),
+            host: format!("/{}", self.session.peer().ip()),
+        }
+    }
+
+    /// Returns the identity with which the coordinator checks the client's ACLs, or `None` if ACLs
+    /// are not enforced.
+    pub(crate) fn topic_viewer(&self) -> Option<TopicViewer> {
+        let acl_revision = self.acl_revision()?;
+        let identity = self.session.identity();
+
+        Some(TopicViewer {
+            is_super_user: self.access.acl_exemption(&identity).is_some(),
+            principal: identity.principal,
+            address: identity.address.ip(),
+            acl_revision,
+        })
+    }
 }
 
 /// Checks the ACLs for a coordinator lookup, and returns the partition whose leader coordinates
@@ -57,12 +82,8 @@ pub(crate) async fn authorize_and_send(
     group: &str,
     request: GroupRequest,
 ) -> Result<GroupReply, ErrorCode> {
-    let reply = send_to_coordinator(
-        authorizer.broker,
-        authorize_group_and_topics(authorizer, group, [])?,
-        request,
-    )
-    .await;
+    let group = authorizer.authorize_group_and_topics(group, [])?;
+    let reply = send_to_coordinator(authorizer.broker, group, request).await;
     reply.map_err(coordinator_error_code)
 }
 
@@ -89,10 +110,8 @@ pub(crate) async fn send_consumer_heartbeat(
     let validation_error = heartbeat.validation_error();
     let request = GroupRequest::ConsumerHeartbeat(Box::new(heartbeat));
 
-    match (
-        send_with_credits(broker, group, request, credits).await,
-        validation_error,
-    ) {
+    let reply = send_with_credits(broker, group, request, credits).await;
+    match (reply, validation_error) {
         (Ok(GroupReply::Heartbeat(reply)), _) => Ok(reply),
         (Ok(_), _) => unreachable!("unexpected reply to a consumer heartbeat"),
         (Err(Error::InvalidRequest), Some(reason)) => {
@@ -147,27 +166,4 @@ pub fn part_error_codes(reply: Result<GroupReply, ErrorCode>, count: usize) -> V
         Ok(_) => unreachable!("expected a reply with one outcome per part"),
         Err(code) => vec![code; count],
     }
-}
-
-/// Returns the client id and host that group descriptions show. As in Kafka, the host starts with a
-/// slash.
-pub(crate) fn client_identity(authorizer: &Authorizer<'_>) -> MemberClient {
-    MemberClient {
-        id: authorizer.origin.client_name(authorizer.session),
-        host: format!("/{}", authorizer.session.peer().ip()),
-    }
-}
-
-/// Returns the identity with which the coordinator checks the client's ACLs, or `None` if ACLs are
-/// not enforced.
-pub(crate) fn acl_identity(authorizer: &Authorizer<'_>) -> Option<TopicViewer> {
-    let revision = authorizer.acl_revision()?;
-    let viewer = authorizer.session.identity();
-
-    Some(TopicViewer {
-        is_super_user: authorizer.access.acl_exemption(&viewer).is_some(),
-        principal: viewer.principal,
-        address: viewer.address.ip(),
-        acl_revision: revision,
-    })
 }

@@ -8,11 +8,13 @@ use crate::connection::ApiId;
 /// Returns the name of an API for metrics, or "Unknown". An API that both protocols have has the
 /// same name in both.
 pub fn api_name(api: ApiId) -> String {
-    let kafka = api.kafka_key().and_then(ApiKey::from_number);
-    let native = api.native_number().and_then(Api::from_number);
-    let kafka = kafka.map(|key| format!("{key:?}"));
-    let name = kafka.or_else(|| native.map(|api| format!("{api:?}")));
-    name.unwrap_or_else(|| "Unknown".to_owned())
+    if let Some(key) = api.kafka_key().and_then(ApiKey::from_number) {
+        format!("{key:?}")
+    } else if let Some(native) = api.native_number().and_then(Api::from_number) {
+        format!("{native:?}")
+    } else {
+        "Unknown".to_owned()
+    }
 }
 
 /// Returns the name of an error code as in Kafka's documentation, or its number if it is unknown.

@@ -18,6 +18,7 @@ pub mod groups;
 mod metric_labels;
 mod mutations;
 pub mod offsets;
+mod optional_number;
 mod read;
 mod throttle;
 mod time_slice;
@@ -39,6 +40,7 @@ pub(crate) use elections::{
 pub use error::{broker_error_code, config_source_id, coordinator_error_code};
 pub use metric_labels::{api_name, error_name};
 pub use mutations::{MutationCharge, OverQuotaPolicy, PartitionMutation};
+pub(crate) use optional_number::non_negative;
 pub(crate) use read::{FetchResults, FetchWaitLimit, FullFetch, count_delivered, fetch_under_acls};
 pub(crate) use throttle::{ConnectionThrottle, SubscriptionPacer};
 pub use time_slice::TimeSlice;

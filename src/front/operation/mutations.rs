@@ -54,9 +54,10 @@ impl<'a> MutationCharge<'a> {
         if policy != OverQuotaPolicy::Exempt && account.has_quota(QuotaKind::Mutation) {
             let mut balance = account.balance(broker.runtime().now(), QuotaKind::Mutation);
             for part in parts {
-                let count =
-                    |mutation: &M| broker.image(|image| mutation.mutated_partition_count(image));
-                let count = part.as_ref().map_or(0, count);
+                let count = match part {
+                    Ok(mutation) => broker.image(|image| mutation.mutated_partition_count(image)),
+                    Err(_) => 0,
+                };
                 if count > 0 && balance < 0.0 && policy == OverQuotaPolicy::Refuse {
                     let message = "the quota controller_mutation_rate is used up: try again after the throttle time";
                     *part = Err(ApiError::new(ErrorCode::THROTTLING_QUOTA_EXCEEDED, message));
@@ -128,8 +129,11 @@ impl PartitionMutation for MirrorRequest {
 
 impl PartitionMutation for TopicSpec {
     fn mutated_partition_count(&self, image: &MetadataImage) -> u32 {
+        if image.topic_named(&self.name).is_some() {
+            return 0;
+        }
+
         match (self.assignments.len(), self.partitions) {
-            _ if image.topic_named(&self.name).is_some() => 0,
             // A count of -1 selects the broker's default.
             (0, -1) => image.broker_settings().partitions_default,
             (0, count) => u32::try_from(count).unwrap_or(0),

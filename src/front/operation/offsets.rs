@@ -70,9 +70,13 @@ impl OffsetCommitFilter {
         let mut existing = Vec::new();
         for commit in partitions {
             let exists = u32::try_from(commit.partition).is_ok_and(|index| index < partition_count);
-            self.errors
-                .push((!exists).then_some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
-            existing.extend(exists.then_some(commit));
+            if exists {
+                self.errors.push(None);
+                existing.push(commit);
+            } else {
+                self.errors
+                    .push(Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
+            }
         }
 
         let bytes = existing.len().saturating_mul(group.len() + name.len());
@@ -93,9 +97,12 @@ impl OffsetCommitFilter {
     /// coordinator's.
     pub(crate) fn merge_reply(self, reply: Result<GroupReply, ErrorCode>) -> Vec<ErrorCode> {
         let mut codes = part_error_codes(reply, self.errors.len()).into_iter();
-        let errors = self.errors.into_iter();
-        errors
-            .map(|refused| refused.or_else(|| codes.next()).unwrap_or_default())
+        self.errors
+            .into_iter()
+            .map(|error| match error {
+                Some(code) => code,
+                None => codes.next().unwrap_or_default(),
+            })
             .collect()
     }
 }
@@ -139,6 +146,18 @@ impl TopicOffsetsRequest {
             partitions,
         }
     }
+
+    /// Returns the result that gives each requested partition this error.
+    fn to_error_result(&self, code: ErrorCode) -> TopicOffsetsResult {
+        let partitions = self.partitions.iter().map(|index| (*index, Err(code)));
+
+        // The name or the id may be missing, because no version of the response has both.
+        TopicOffsetsResult {
+            name: self.name.clone().unwrap_or_default(),
+            id: self.id,
+            partitions: partitions.collect(),
+        }
+    }
 }
 
 /// Confirms that no topic name in this core's metadata has passed to a newer topic. Offsets are
@@ -147,10 +166,10 @@ impl TopicOffsetsRequest {
 /// # Errors
 /// `COORDINATOR_NOT_AVAILABLE`, which clients retry.
 pub async fn confirm_topic_names(broker: &Broker) -> Result<(), ErrorCode> {
-    let are_current = broker.confirm_topic_names().await;
-    are_current
-        .then_some(())
-        .ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)
+    if !broker.confirm_topic_names().await {
+        return Err(ErrorCode::COORDINATOR_NOT_AVAILABLE);
+    }
+    Ok(())
 }
 
 /// Brings this node's metadata up to date before the topics of an offset fetch are resolved.
@@ -169,7 +188,7 @@ pub(crate) async fn prepare_offset_fetch(broker: &Broker) -> Result<(), ErrorCod
 pub(crate) async fn fetch_committed_offsets(
     authorizer: &Authorizer<'_>,
     group: &str,
-    member: Option<MemberIdentity>,
+    membership: Option<MemberIdentity>,
     requested: &Option<Vec<TopicOffsetsRequest>>,
     require_stable: bool,
     names_confirmed: Result<(), ErrorCode>,
@@ -177,63 +196,59 @@ pub(crate) async fn fetch_committed_offsets(
     authorizer.authorize_group(group)?;
     names_confirmed?;
 
-    let refusals = requested.iter().flatten().map(|topic| match &topic.name {
-        Some(name) => authorizer.authorize_topic(name).err().map(ErrorCode::from),
-        None => Some(ErrorCode::UNKNOWN_TOPIC_ID),
-    });
-    let refusals: Vec<Option<ErrorCode>> = refusals.collect();
+    let refusals: Vec<Option<ErrorCode>> = requested
+        .iter()
+        .flatten()
+        .map(|topic| match &topic.name {
+            Some(name) => authorizer.authorize_topic(name).err().map(ErrorCode::from),
+            None => Some(ErrorCode::UNKNOWN_TOPIC_ID),
+        })
+        .collect();
     let topics = requested.as_ref().map(|requested| {
-        let checked = requested.iter().zip(&refusals);
-        checked
-            .filter_map(|(topic, refusal)| refusal.is_none().then_some(topic))
-            .filter_map(|topic| Some((topic.name.clone()?, topic.partitions.clone())))
+        requested
+            .iter()
+            .zip(&refusals)
+            .filter(|(_, refusal)| refusal.is_none())
+            .filter_map(|(topic, _)| Some((topic.name.clone()?, topic.partitions.clone())))
             .collect()
     });
 
     let fetch = OffsetFetchParams {
         group: group.to_owned(),
-        membership: member,
+        membership,
         topics,
         require_stable,
     };
-    let fetched = authorize_and_send(authorizer, group, GroupRequest::Fetch(fetch)).await;
-    let fetched = match fetched? {
+    let fetched = match authorize_and_send(authorizer, group, GroupRequest::Fetch(fetch)).await? {
         GroupReply::Fetched(fetched) => fetched,
         _ => unreachable!("unexpected reply to an offset fetch"),
     };
 
     let mut fetched = fetched.into_iter().map(to_topic_result);
     let Some(requested) = requested else {
-        let is_visible = |offsets: &TopicOffsetsResult| {
+        let visible = fetched.filter(|offsets| {
             let broker = authorizer.broker;
             broker.image(|image| authorizer.is_visible(image, ResourceType::Topic, &offsets.name))
-        };
-        return Ok(fetched.filter(is_visible).collect());
+        });
+        return Ok(visible.collect());
     };
 
-    // The name or the id may be missing, because no version of the response has both.
-    let refused = |topic: &TopicOffsetsRequest, code| TopicOffsetsResult {
-        name: topic.name.clone().unwrap_or_default(),
-        id: topic.id,
-        partitions: topic
-            .partitions
-            .iter()
-            .map(|index| (*index, Err(code)))
-            .collect(),
-    };
-    let results = requested
-        .iter()
-        .zip(refusals)
-        .map(|(topic, refusal)| match refusal {
-            None => TopicOffsetsResult {
+    // The coordinator saw only the allowed topics, so merge its results with the refusals.
+    let mut results = Vec::with_capacity(requested.len());
+    for (topic, refusal) in requested.iter().zip(refusals) {
+        let result = if let Some(code) = refusal {
+            topic.to_error_result(code)
+        } else if let Some(offsets) = fetched.next() {
+            TopicOffsetsResult {
                 id: topic.id,
-                ..fetched
-                    .next()
-                    .unwrap_or_else(|| refused(topic, ErrorCode::UNKNOWN_TOPIC_ID))
-            },
-            Some(code) => refused(topic, code),
-        });
-    Ok(results.collect())
+                ..offsets
+            }
+        } else {
+            topic.to_error_result(ErrorCode::UNKNOWN_TOPIC_ID)
+        };
+        results.push(result);
+    }
+    Ok(results)
 }
 
 /// Converts the coordinator's offsets of one topic to a result with Kafka's error codes and no

@@ -1,4 +1,15 @@
 //! What both protocols add to the broker's [`Fetcher`]: ACLs, limits, elections and metrics.
+//!
+//! This is the middle of a fetch's three layers:
+//!
+//! | layer | type | adds |
+//! |---|---|---|
+//! | a handler | `KafkaFetch`, `SubscriptionStream` | encoding, quotas, sessions or credit |
+//! | this module | [`FullFetch`] | ACLs, limits on size and time, elections, metrics |
+//! | the broker | [`Fetcher`] | the reads on the partitions' cores, their watches, and the wait |
+//!
+//! Only the fetcher waits for records. This layer repeats a fetch in three cases: the ACLs have
+//! changed during it, its only records are still in the bucket, or a partition had no leader.
 
 use std::time::Duration;
 
@@ -8,7 +19,7 @@ use corelog_broker::{
 use corelog_rt::Credit;
 use futures_lite::future::or;
 
-use super::authorizer::{ACL_POLL_INTERVAL, AccessDenied, Authorizer};
+use super::authorizer::{ACL_POLL_INTERVAL, Authorizer};
 use super::elections::{is_leader_unknown, retry_during_elections};
 
 /// The maximum size of the records in one response, whatever the client permits. A response is
@@ -59,8 +70,12 @@ pub(crate) async fn fetch_under_acls(
     let revision = authorizer.acl_revision();
 
     // A short wait ends by itself, and needs no second timer.
-    let watched = revision.filter(|_| options.wait_max > ACL_POLL_INTERVAL);
-    let interrupted = or(interrupted, authorizer.wait_for_acl_change(watched));
+    let polled_revision = if options.wait_max > ACL_POLL_INTERVAL {
+        revision
+    } else {
+        None
+    };
+    let interrupted = or(interrupted, authorizer.wait_for_acl_change(polled_revision));
 
     let memory = &authorizer.session.pools().records;
     let credit = fetcher.fetch(options, Some(memory), interrupted).await;
@@ -152,29 +167,32 @@ impl FullFetch {
         outcomes: &mut [Result<FetchedPartition, Error>],
         timeout: impl FnOnce() -> Duration,
     ) {
-        if !outcomes
+        let has_leaderless = outcomes
             .iter()
-            .any(|outcome| outcome.as_ref().is_err_and(is_leader_unknown))
-        {
+            .any(|outcome| outcome.as_ref().is_err_and(is_leader_unknown));
+        if !has_leaderless {
             return;
         }
 
-        let part = |index: usize| self.parts[index].as_ref().ok().copied();
-        let key_of =
-            |index, error: &Error| Some(part(index).filter(|_| is_leader_unknown(error))?.key);
+        let key_of = |index: usize, error: &Error| match &self.parts[index] {
+            Ok(part) if is_leader_unknown(error) => Some(part.key),
+            _ => None,
+        };
         let retry = async |indexes: &[usize]| {
+            let parts = indexes.iter().flat_map(|index| &self.parts[*index]);
             let request = FetchRequest {
                 source: self.options.source,
                 isolation: self.options.isolation,
                 wait_max: Duration::ZERO,
                 bytes_min: 0,
                 bytes_max: 0,
-                parts: indexes.iter().filter_map(|index| part(*index)).collect(),
+                parts: parts.copied().collect(),
             };
 
             let mut retried = broker.fetch(request).await;
             for fetched in retried.iter_mut().flatten() {
-                (fetched.batches, fetched.aborted) = (Vec::new(), Vec::new());
+                fetched.batches = Vec::new();
+                fetched.aborted = Vec::new();
             }
             retried
         };
@@ -198,15 +216,16 @@ impl FullFetch {
         // Consecutive partitions of one topic need only one check.
         let mut last_allowed = None;
         for part in &mut self.parts {
-            let topic = part.as_ref().ok().map(|part| part.key.topic);
-            if let Some(topic) = topic.filter(|topic| last_allowed != Some(*topic)) {
-                match authorizer
-                    .authorize_topic_id(topic)
-                    .map_err(AccessDenied::into_topic_error)
-                {
-                    Ok(()) => last_allowed = Some(topic),
-                    Err(error) => *part = Err(error),
-                }
+            let Ok(FetchPart { key, .. }) = *part else {
+                continue;
+            };
+            if last_allowed == Some(key.topic) {
+                continue;
+            }
+
+            match authorizer.authorize_topic_id(key.topic) {
+                Ok(()) => last_allowed = Some(key.topic),
+                Err(denied) => *part = Err(denied.into_topic_error()),
             }
         }
     }

@@ -136,10 +136,10 @@ impl SubscriptionPacer {
     /// could end each wait by subscribing again.
     pub(crate) fn new(throttle: ConnectionThrottle) -> Self {
         let now = throttle.broker.runtime().now();
-        let next_read = now + throttle.session.account().debt(now, QuotaKind::Fetch);
+        let next_read_at = now + throttle.session.account().debt(now, QuotaKind::Fetch);
         Self {
             throttle,
-            next_read_at: next_read,
+            next_read_at,
         }
     }
 

@@ -58,7 +58,7 @@ impl TransactionRef<'_> {
 
         // With KIP-890 each end raises the epoch. After the last epoch, the coordinator needs a new
         // id.
-        let new_producer_id = match (self.protocol, self.producer.epoch.0) {
+        let spare_id = match (self.protocol, self.producer.epoch.0) {
             (TxnProtocol::EpochPerTransaction, PRODUCER_EPOCH_MAX..) => {
                 Some(allocate_producer_id(authorizer.broker).await?)
             }
@@ -70,7 +70,7 @@ impl TransactionRef<'_> {
             producer: self.producer,
             protocol: self.protocol,
             committed,
-            spare_id: new_producer_id,
+            spare_id,
         });
         match send_transaction_request(authorizer.broker, self.transactional_id, end).await {
             Ok(TxnReply::Producer(next)) => Ok(next),
@@ -93,10 +93,10 @@ impl TransactionRef<'_> {
             CoordinatorKind::Groups.topic().to_owned(),
             partition.partition.0,
         )];
-        for outcome in self
+        let outcomes = self
             .verify_or_add_partitions(broker, partitions.into_iter())
-            .await
-        {
+            .await;
+        for outcome in outcomes {
             outcome?;
         }
 
@@ -114,7 +114,7 @@ impl TransactionRef<'_> {
         broker: &Broker,
         topic_partitions: impl ExactSizeIterator<Item = (String, i32)>,
     ) -> Vec<Result<(), Error>> {
-        let id = self.transactional_id.to_owned();
+        let transactional_id = self.transactional_id.to_owned();
         let producer = self.producer;
         let count = topic_partitions.len();
 
@@ -125,14 +125,14 @@ impl TransactionRef<'_> {
                     partitions.entry(topic).or_default().insert(index);
                 }
                 TxnRequest::AddPartitions(AddPartitionsParams {
-                    transactional_id: id,
+                    transactional_id,
                     producer,
                     protocol: TxnProtocol::EpochPerTransaction,
                     partitions,
                 })
             }
             TxnProtocol::Classic => TxnRequest::Verify(VerifyPartitionsParams {
-                transactional_id: id,
+                transactional_id,
                 producer,
                 partitions: topic_partitions.collect(),
             }),
@@ -165,8 +165,8 @@ impl TransactionRef<'_> {
             epoch: self.producer.epoch,
         };
         match broker.transaction_statuses(vec![part]).await.pop() {
-            Some(Ok(ProducerTransactionStatus::Closed { last_marker: ended })) => {
-                Ok(TransactionVerification::AfterMarker(ended))
+            Some(Ok(ProducerTransactionStatus::Closed { last_marker })) => {
+                Ok(TransactionVerification::AfterMarker(last_marker))
             }
             Some(Ok(ProducerTransactionStatus::Open | ProducerTransactionStatus::Fenced)) => {
                 Ok(TransactionVerification::Unverified)
@@ -212,12 +212,12 @@ pub(crate) async fn init_transactional_producer(
         return Err(ErrorCode::INVALID_REQUEST);
     }
 
-    let new_producer_id = allocate_producer_id(authorizer.broker).await?;
+    let spare_id = allocate_producer_id(authorizer.broker).await?;
     let init = TxnRequest::InitProducer(InitProducerParams {
         transactional_id: transactional_id.to_owned(),
         timeout_ms,
         current,
-        spare_id: new_producer_id,
+        spare_id,
     });
     match send_transaction_request(authorizer.broker, transactional_id, init).await {
         Ok(TxnReply::Producer(producer)) => Ok(producer),

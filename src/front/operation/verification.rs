@@ -45,8 +45,10 @@ impl AcceptedBatches {
         transactional_id: &str,
         protocol: TxnProtocol,
     ) -> Vec<Result<usize, ApiError>> {
-        let indexed = self.accepted.iter().enumerate();
-        let batches: Vec<TransactionalBatch> = indexed
+        let batches: Vec<TransactionalBatch> = self
+            .accepted
+            .iter()
+            .enumerate()
             .filter_map(|(index, accepted)| {
                 TransactionalBatch::from_accepted(broker, index, accepted)
             })
@@ -134,10 +136,10 @@ async fn verify_batches(
         epoch: batch.producer.epoch,
     });
     let states = broker.transaction_statuses(parts.collect()).await;
-    let results = states
+    let mut results: Vec<_> = states
         .iter()
-        .map(|state| tentative_verification(protocol, state));
-    let mut results: Vec<Result<TransactionVerification, ApiError>> = results.collect();
+        .map(|state| tentative_verification(protocol, state))
+        .collect();
 
     // Only the first batch of a transaction in a partition needs the coordinator.
     let mut first_batches: BTreeMap<ProducerIdAndEpoch, Vec<usize>> = BTreeMap::new();
@@ -188,8 +190,8 @@ fn tentative_verification(
         {
             Ok(TransactionVerification::ByEpoch)
         }
-        Ok(ProducerTransactionStatus::Closed { last_marker: ended }) => {
-            Ok(TransactionVerification::AfterMarker(*ended))
+        Ok(ProducerTransactionStatus::Closed { last_marker }) => {
+            Ok(TransactionVerification::AfterMarker(*last_marker))
         }
         // A new leader is still learning what is committed. It would hold the batch until then, and
         // refuse it permanently as unverified. Return a retriable error instead.

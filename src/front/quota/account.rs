@@ -115,11 +115,11 @@ impl QuotaAccount {
             return;
         }
 
-        let entity = QuotaClient {
+        let client = QuotaClient {
             principal: &current.1,
             client_id: &state.client_id,
         };
-        let resolved = quotas.resolve(entity.principal.name(), entity.client_id);
+        let resolved = quotas.resolve(client.principal.name(), client.client_id);
 
         let mut old_meters = std::mem::take(&mut state.meters);
         for (kind, quota) in QuotaKind::ALL.into_iter().zip(resolved) {
@@ -128,20 +128,27 @@ impl QuotaAccount {
                 is_per_user: true,
                 ..quota
             };
-            let principal_usage = ledger.bucket(now, kind, per_user, entity);
-            let shared = (!quota.is_per_user).then(|| ledger.bucket(now, kind, quota, entity));
-            // A full ledger may return the same overflow bucket twice, which must be charged only
-            // once.
-            let shared = shared.filter(|shared| !Arc::ptr_eq(shared, &principal_usage));
+            let principal_usage = ledger.bucket(now, kind, per_user, client);
+
+            let mut shared_usage = None;
+            if !quota.is_per_user {
+                let usage = ledger.bucket(now, kind, quota, client);
+                // A full ledger may return the same overflow bucket twice, which must be charged
+                // only once.
+                if !Arc::ptr_eq(&usage, &principal_usage) {
+                    shared_usage = Some(usage);
+                }
+            }
 
             // Keep the meter of an unchanged quota, so that its throttle continues.
-            let is_same = |meter: &mut QuotaMeter| {
+            let unchanged = old_meters.iter().position(|meter| {
                 meter.kind == kind && Arc::ptr_eq(&meter.principal_usage, &principal_usage)
+            });
+            let mut meter = match unchanged {
+                Some(index) => old_meters.remove(index),
+                None => QuotaMeter::new(kind, quota.limit, principal_usage),
             };
-            let kept = old_meters.extract_if(.., is_same).next();
-            let mut meter =
-                kept.unwrap_or_else(|| QuotaMeter::new(kind, quota.limit, principal_usage));
-            meter.shared_usage = shared;
+            meter.shared_usage = shared_usage;
             state.meters.push(meter);
         }
 
@@ -236,26 +243,28 @@ impl QuotaAccount {
 
     /// Returns the quotas that have delayed the connection since the last call, or still do.
     pub(crate) fn take_throttling_quotas(&self, now: Monotonic) -> Vec<QuotaKind> {
-        let mut state = self.0.borrow_mut();
-        let throttling = state.meters.iter_mut().filter_map(|meter| {
-            (std::mem::take(&mut meter.has_throttled) || meter.throttled_until > now)
-                .then_some(meter.kind)
-        });
-        throttling.collect()
+        let mut throttling = Vec::new();
+        for meter in &mut self.0.borrow_mut().meters {
+            if meter.has_throttled || meter.throttled_until > now {
+                throttling.push(meter.kind);
+            }
+            meter.has_throttled = false;
+        }
+        throttling
     }
 
-    /// Calls `visit` with the meter of this kind. Returns `None` if no such quota applies.
+    /// Calls `access` with the meter of this kind. Returns `None` if no such quota applies.
     fn with_meter<O>(
         &self,
         kind: QuotaKind,
-        visit: impl FnOnce(&mut QuotaMeter) -> O,
+        access: impl FnOnce(&mut QuotaMeter) -> O,
     ) -> Option<O> {
         let mut state = self.0.borrow_mut();
         state
             .meters
             .iter_mut()
             .find(|meter| meter.kind == kind)
-            .map(visit)
+            .map(access)
     }
 }
 
@@ -280,42 +289,40 @@ impl QuotaMeter {
     /// Charges `amount` to the buckets, and returns the delay that pays for the excess. Does not
     /// throttle the connection.
     fn charge(&mut self, now: Monotonic, amount: f64) -> Duration {
-        let cost = Duration::try_from_secs_f64(amount / self.per_second);
+        let cost = Duration::try_from_secs_f64(amount / self.per_second).unwrap_or(Duration::MAX);
         let debt_max = match self.kind {
             QuotaKind::Request => REQUEST_DEBT_MAX,
             _ => Duration::MAX,
         };
-        let cost = cost.unwrap_or(Duration::MAX);
 
-        if std::mem::replace(&mut self.stage, FirstRequestStage::Charged)
-            != FirstRequestStage::Charged
-        {
+        if self.stage != FirstRequestStage::Charged {
+            self.stage = FirstRequestStage::Charged;
             self.principal_usage
                 .first_requests
                 .charge(now, cost, debt_max);
         }
 
-        let shared = self.shared_usage.as_ref().map(|shared| {
-            shared
+        let shared_delay = match &self.shared_usage {
+            Some(usage) => usage
                 .all_requests
-                .charge(now, cost, debt_max.min(BURST_WINDOW))
-        });
-        self.principal_usage
+                .charge(now, cost, debt_max.min(BURST_WINDOW)),
+            None => Duration::ZERO,
+        };
+        let principal_delay = self
+            .principal_usage
             .all_requests
-            .charge(now, cost, debt_max)
-            .max(shared.unwrap_or_default())
+            .charge(now, cost, debt_max);
+
+        principal_delay.max(shared_delay)
     }
 
     /// Returns the time until both the principal's and the shared bucket are full again.
     fn time_until_full(&self, now: Monotonic) -> Duration {
-        let shared = self
-            .shared_usage
-            .as_ref()
-            .map(|shared| shared.all_requests.time_until_full(now));
-        self.principal_usage
-            .all_requests
-            .time_until_full(now)
-            .max(shared.unwrap_or_default())
+        let principal_time = self.principal_usage.all_requests.time_until_full(now);
+        match &self.shared_usage {
+            Some(shared) => principal_time.max(shared.all_requests.time_until_full(now)),
+            None => principal_time,
+        }
     }
 
     /// Returns the time until the usage is within the quota again.

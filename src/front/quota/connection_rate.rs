@@ -33,11 +33,11 @@ impl ConnectionRateLimiter {
             is_per_user: false,
             is_per_client_id: true,
         };
-        let entity = QuotaClient {
+        let client = QuotaClient {
             principal: &Principal::anonymous(),
             client_id: &address.to_string(),
         };
-        let usage = self.0.bucket(now, QuotaKind::Connection, quota, entity);
+        let usage = self.0.bucket(now, QuotaKind::Connection, quota, client);
 
         let cost = Duration::try_from_secs_f64(per_second.recip()).ok()?;
         if usage.all_requests.time_until_full(now) + cost > BURST_WINDOW + DELAY_MAX {

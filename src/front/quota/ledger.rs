@@ -61,8 +61,16 @@ impl QuotaLedger {
         quota: ResolvedQuota,
         client: QuotaClient<'_>,
     ) -> Arc<QuotaUsage> {
-        let user = quota.is_per_user.then_some(client.principal);
-        let client_id = quota.is_per_client_id.then_some(client.client_id);
+        let user = if quota.is_per_user {
+            Some(client.principal)
+        } else {
+            None
+        };
+        let client_id = if quota.is_per_client_id {
+            Some(client.client_id)
+        } else {
+            None
+        };
         let limit = (kind, quota.limit.to_bits());
         let hash = self.0.hasher.hash_one((limit, user, client_id));
 
@@ -71,7 +79,10 @@ impl QuotaLedger {
             .buckets
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
-        if buckets.by_hash.contains_key(&hash) || buckets.make_space(now) {
+        if let Some(usage) = buckets.by_hash.get(&hash) {
+            return Arc::clone(usage);
+        }
+        if buckets.make_space(now) {
             return Arc::clone(buckets.by_hash.entry(hash).or_default());
         }
 
@@ -86,10 +97,9 @@ impl BucketTable {
     fn make_space(&mut self, now: Monotonic) -> bool {
         if self.by_hash.len() >= BUCKETS_MAX && now >= self.next_sweep {
             self.next_sweep = now + SWEEP_INTERVAL;
-            let is_used = |usage: &Arc<QuotaUsage>| {
+            self.by_hash.retain(|_, usage| {
                 Arc::strong_count(usage) > 1 || !usage.all_requests.time_until_full(now).is_zero()
-            };
-            self.by_hash.retain(|_, bucket| is_used(bucket));
+            });
         }
         self.by_hash.len() < BUCKETS_MAX
     }

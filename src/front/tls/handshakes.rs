@@ -79,10 +79,12 @@ impl HandshakeLimiter {
                     count: 0,
                     crypto_permits: Credits::new(QUEUED_STEPS_MAX),
                 });
-            (unfinished.count < UNFINISHED_MAX).then(|| {
-                unfinished.count += 1;
-                unfinished.crypto_permits.clone()
-            })
+            if unfinished.count >= UNFINISHED_MAX {
+                return None;
+            }
+
+            unfinished.count += 1;
+            Some(unfinished.crypto_permits.clone())
         })?;
 
         Some(HandshakeGuard {

@@ -118,13 +118,15 @@ impl ListenerTls {
     /// Returns whether the login must verify this certificate chain, because it claims to be a
     /// cluster member's.
     pub(crate) fn defers_to_login(&self, chain: &[CertificateDer<'_>]) -> bool {
-        let leaf = chain.first().filter(|_| self.accepts_node_keys());
-        leaf.is_some_and(|leaf| {
-            matches!(
-                CertificateHolder::from_certificate(leaf),
-                CertificateHolder::Member(_)
-            )
-        })
+        if !self.accepts_node_keys() {
+            return false;
+        }
+        let Some(leaf) = chain.first() else {
+            return false;
+        };
+
+        let holder = CertificateHolder::from_certificate(leaf);
+        matches!(holder, CertificateHolder::Member(_))
     }
 
     /// Runs the TLS handshake on a new socket within `wait`, or accepts it as plaintext if that is
@@ -184,9 +186,12 @@ impl ListenerTls {
         let peer = sniffed.peer_addr();
         let wait = wait.min(HANDSHAKE_WAIT_MAX);
         let handshake = sniffed.accept(host, &self.0.acceptor, wait).await;
-        let accepted = handshake.and_then(|stream| {
-            let principal = self.principal(&stream).inspect_err(|_| stream.close())?;
-            Ok(AcceptedStream { stream, principal })
+        let accepted = handshake.and_then(|stream| match self.principal(&stream) {
+            Ok(principal) => Ok(AcceptedStream { stream, principal }),
+            Err(error) => {
+                stream.close();
+                Err(error)
+            }
         });
 
         let login = |principal, refusal| AuditedLogin {
@@ -197,25 +202,22 @@ impl ListenerTls {
             principal,
             refusal,
         };
-        match &accepted {
-            Ok(AcceptedStream {
-                principal: None, ..
-            }) => {}
-            Ok(AcceptedStream { principal, .. }) => {
-                audit.record_login(login(principal.as_ref(), None))
-            }
-            Err(error) if is_certificate_error(error) => {
-                let reason = explain_error(error);
-                audit.record_login(AuditedLogin {
-                    refusal: Some(&reason),
-                    ..login(None, None)
-                });
-            }
-            Err(_) => {}
-        }
 
-        let failed = |error: &io::Error| self.report_failure(peer, error, host.wall_clock());
-        accepted.inspect_err(failed).ok()
+        match accepted {
+            Ok(accepted) => {
+                if let Some(principal) = &accepted.principal {
+                    audit.record_login(login(Some(principal), None));
+                }
+                Some(accepted)
+            }
+            Err(error) => {
+                if is_certificate_error(&error) {
+                    audit.record_login(login(None, Some(&explain_error(&error))));
+                }
+                self.report_failure(peer, &error, host.wall_clock());
+                None
+            }
+        }
     }
 
     /// Counts and logs a connection that was closed because its address has too many unfinished
@@ -278,16 +280,16 @@ impl ListenerTls {
         let limiter = match error.kind() {
             io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => Some(&self.0.overload_warnings),
             io::ErrorKind::PermissionDenied => Some(&self.0.refusal_warnings),
-            _ => is_tls_error(error).then_some(&self.0.refusal_warnings),
+            _ if is_tls_error(error) => Some(&self.0.refusal_warnings),
+            _ => None,
         };
 
-        match limiter.and_then(|limiter| limiter.admit(now)) {
-            Some(skipped) => {
-                tracing::warn!(%peer, listener, skipped, "a TLS handshake failed: {}", explain_error(error))
-            }
-            None => {
-                tracing::debug!(%peer, listener, "a TLS handshake failed: {}", explain_error(error))
-            }
+        if let Some(limiter) = limiter
+            && let Some(skipped) = limiter.admit(now)
+        {
+            tracing::warn!(%peer, listener, skipped, "a TLS handshake failed: {}", explain_error(error));
+        } else {
+            tracing::debug!(%peer, listener, "a TLS handshake failed: {}", explain_error(error));
         }
     }
 }

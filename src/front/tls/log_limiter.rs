@@ -30,13 +30,14 @@ impl LogRateLimiter {
     /// Returns the number of suppressed lines if a line may be written now. Otherwise counts this
     /// line as suppressed, and returns `None`.
     pub(crate) fn admit(&self, now: TimestampMs) -> Option<u64> {
-        // Use the absolute difference, because the wall clock may jump backwards.
-        let due = |last: i64| (now.0.abs_diff(last) >= LOG_INTERVAL_MS).then_some(now.0);
-        if self
-            .last_logged_ms
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, due)
-            .is_ok()
-        {
+        let claimed =
+            self.last_logged_ms
+                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |last| {
+                    // Use the absolute difference, because the wall clock may jump backwards.
+                    let is_due = now.0.abs_diff(last) >= LOG_INTERVAL_MS;
+                    if is_due { Some(now.0) } else { None }
+                });
+        if claimed.is_ok() {
             return Some(self.skipped.swap(0, Ordering::Relaxed));
         }
 

@@ -100,21 +100,26 @@ async fn add_partitions(
         return vec![denied.code(); requested.len()];
     }
 
-    let check = |&(topic, index): &(&str, i32)| {
-        authorizer.authorize_topic(topic)?;
-        let exists = call.context.broker.image(|image| {
-            let count = image.topic_named(topic).map_or(0, |t| t.partition_count());
-            u32::try_from(index).is_ok_and(|index| index < count)
-        });
-        exists
-            .then_some(())
-            .ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
-    };
-    let results: Vec<Result<(), ErrorCode>> = requested.iter().map(check).collect();
+    let results: Vec<Result<(), ErrorCode>> = requested
+        .iter()
+        .map(|&(topic, index)| {
+            authorizer.authorize_topic(topic)?;
+            let exists = call.context.broker.image(|image| {
+                let count = image.topic_named(topic).map_or(0, |t| t.partition_count());
+                u32::try_from(index).is_ok_and(|index| index < count)
+            });
+            if exists {
+                Ok(())
+            } else {
+                Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
+            }
+        })
+        .collect();
     if results.iter().any(Result::is_err) {
-        let code =
-            |result: &Result<(), _>| result.err().unwrap_or(ErrorCode::OPERATION_NOT_ATTEMPTED);
-        return results.iter().map(code).collect();
+        return results
+            .iter()
+            .map(|result| result.err().unwrap_or(ErrorCode::OPERATION_NOT_ATTEMPTED))
+            .collect();
     }
 
     let mut partitions = TxnPartitionSet::new();
@@ -149,10 +154,10 @@ async fn verify_partitions(
     producer: ProducerIdAndEpoch,
     topics: &RequestTopics<'_>,
 ) -> Vec<ErrorCode> {
-    let requested = flatten_partitions(topics)
+    let partitions: Vec<(String, i32)> = flatten_partitions(topics)
         .into_iter()
-        .map(|(topic, index)| (topic.to_owned(), index));
-    let partitions: Vec<(String, i32)> = requested.collect();
+        .map(|(topic, index)| (topic.to_owned(), index))
+        .collect();
     let count = partitions.len();
     let verify = VerifyPartitionsParams {
         transactional_id: transactional_id.to_owned(),

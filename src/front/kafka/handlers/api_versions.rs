@@ -42,12 +42,10 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
     tracing::debug!(peer = %call.peer, name, version, "a client reported its software");
 
     let features = features_at_level(level);
-    let is_understood = |feature: &&FeatureLevels| {
-        feature.supported.0 > 0 || call.version >= LEVEL_ZERO_VERSION_MIN
-    };
+    let accepts_level_zero = call.version >= LEVEL_ZERO_VERSION_MIN;
     let supported = features
         .iter()
-        .filter(is_understood)
+        .filter(|feature| feature.supported.0 > 0 || accepts_level_zero)
         .map(|feature| SupportedFeatureKey {
             name: feature.name,
             min_version: feature.supported.0,
@@ -90,13 +88,17 @@ pub(in super::super) fn validate_request(
         return Err(ErrorCode::INVALID_REQUEST);
     }
 
-    let is_cluster = |expected: &str| cluster.is_none_or(|local| local.to_string() == expected);
     // A client sends both the cluster id and the node id, or neither.
-    match (request.cluster_id, request.node_id) {
-        (None, -1) => Ok(()),
-        (None, _) | (_, -1) => Err(ErrorCode::INVALID_REQUEST),
-        (Some(expected), id) if id == node.0 && is_cluster(expected) => Ok(()),
-        _ => Err(ErrorCode::REBOOTSTRAP_REQUIRED),
+    let (expected_cluster, expected_node) = match (request.cluster_id, request.node_id) {
+        (None, -1) => return Ok(()),
+        (None, _) | (_, -1) => return Err(ErrorCode::INVALID_REQUEST),
+        (Some(cluster_id), node_id) => (cluster_id, NodeId(node_id)),
+    };
+
+    if expected_node == node && cluster.is_none_or(|local| local.to_string() == expected_cluster) {
+        Ok(())
+    } else {
+        Err(ErrorCode::REBOOTSTRAP_REQUIRED)
     }
 }
 
@@ -144,12 +146,11 @@ fn features_at_level(level: u16) -> [FeatureLevels; 5] {
 /// Whether a client's software name or version is valid (KIP-511). It may contain letters, digits,
 /// '-' and '.', and must start and end with a letter or digit.
 fn is_valid_software_label(text: &str) -> bool {
-    let is_allowed = |c: u8| c.is_ascii_alphanumeric() || matches!(c, b'-' | b'.');
-    let ends = [text.bytes().next(), text.bytes().last()];
-    text.bytes().all(is_allowed)
-        && ends
-            .iter()
-            .all(|c| c.is_some_and(|c| c.is_ascii_alphanumeric()))
+    text.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && text.ends_with(|c: char| c.is_ascii_alphanumeric())
+        && text
+            .bytes()
+            .all(|c| c.is_ascii_alphanumeric() || matches!(c, b'-' | b'.'))
 }
 
 #[cfg(test)]

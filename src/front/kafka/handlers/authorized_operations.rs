@@ -53,11 +53,14 @@ pub fn for_topic(call: &KafkaCall, image: &MetadataImage, name: Option<&str>) ->
 /// Returns the bit set of the client's authorized operations on a group, if it is requested and the
 /// client may describe the group.
 pub fn for_group(call: &KafkaCall, is_requested: bool, name: &str) -> i32 {
-    let compute = |image: &MetadataImage| {
+    if !is_requested {
+        return OPERATIONS_OMITTED;
+    }
+
+    let bits = call.context.broker.image(|image| {
         allowed_operation_bits(call, image, ResourceType::Group, name, GROUP_OPERATIONS)
-    };
-    let bits = is_requested.then(|| call.context.broker.image(compute));
-    bits.flatten().unwrap_or(OPERATIONS_OMITTED)
+    });
+    bits.unwrap_or(OPERATIONS_OMITTED)
 }
 
 /// Returns the bit set of authorized operations for a group's description. As in Kafka, it is
@@ -75,15 +78,15 @@ pub fn for_described_group<T>(
 /// Returns the bit set of the client's authorized operations on the cluster, if it is requested. It
 /// is empty if the client may not describe the cluster.
 pub fn for_cluster(call: &KafkaCall, is_requested: bool) -> i32 {
-    let kind = ResourceType::Cluster;
-    let compute = |image: &MetadataImage| {
-        allowed_operation_bits(call, image, kind, CLUSTER_RESOURCE, CLUSTER_OPERATIONS)
-    };
-    if is_requested {
-        call.context.broker.image(compute).unwrap_or(0)
-    } else {
-        OPERATIONS_OMITTED
+    if !is_requested {
+        return OPERATIONS_OMITTED;
     }
+
+    let kind = ResourceType::Cluster;
+    let bits = call.context.broker.image(|image| {
+        allowed_operation_bits(call, image, kind, CLUSTER_RESOURCE, CLUSTER_OPERATIONS)
+    });
+    bits.unwrap_or(0)
 }
 
 /// Returns the bit set of those `operations` that the ACLs allow on a resource, or `None` if the
@@ -96,14 +99,19 @@ fn allowed_operation_bits(
     operations: &[AclOperation],
 ) -> Option<i32> {
     let authorizer = call.authorizer();
-    let is_allowed = |&operation: &AclOperation| {
-        let permission = AclAction {
-            operation,
-            resource_type,
-            name,
-        };
-        !authorizer.access.is_enforced() || authorizer.allows(image, permission)
+    let is_allowed = |operation| {
+        let action = AclAction::new(operation, resource_type, name);
+        !authorizer.access.is_enforced() || authorizer.allows(image, action)
     };
-    let granted = operations.iter().copied().filter(is_allowed);
-    is_allowed(&Describe).then(|| granted.fold(0, |bits, operation| bits | 1 << operation.number()))
+    if !is_allowed(Describe) {
+        return None;
+    }
+
+    let mut bits = 0;
+    for &operation in operations {
+        if is_allowed(operation) {
+            bits |= 1 << operation.number();
+        }
+    }
+    Some(bits)
 }

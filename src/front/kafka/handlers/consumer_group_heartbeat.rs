@@ -10,9 +10,8 @@ use corelog_wire::kafka::{
 
 use super::super::call::{ApiError, KafkaCall, MalformedRequest};
 use crate::connection::Reply;
-use crate::operation::groups::{
-    acl_identity, authorize_group_and_topics, client_identity, send_consumer_heartbeat,
-};
+use crate::operation::groups::send_consumer_heartbeat;
+use crate::operation::non_negative;
 
 /// The first version in which a member generates its own id.
 const CLIENT_MEMBER_ID_VERSION_MIN: i16 = 1;
@@ -36,10 +35,12 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         .context
         .broker
         .image(|image| image.group_settings(request.group_id));
-    let assignment = reply.assignment.as_ref().map(|topics| {
-        let topics = topics.iter();
-        ConsumerGroupHeartbeatAssignment {
+    let assignment = reply
+        .assignment
+        .as_ref()
+        .map(|topics| ConsumerGroupHeartbeatAssignment {
             topic_partitions: topics
+                .iter()
                 .map(
                     |(topic_id, partitions)| ConsumerGroupHeartbeatTopicPartitions {
                         topic_id: *topic_id,
@@ -47,8 +48,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
                     },
                 )
                 .collect(),
-        }
-    });
+        });
 
     Ok(call.reply(&ConsumerGroupHeartbeatResponse {
         member_id: Some(&reply.member),
@@ -66,7 +66,9 @@ async fn send_to_coordinator(
     request: &ConsumerGroupHeartbeatRequest<'_>,
 ) -> Result<MemberHeartbeatResult, ApiError> {
     let topics = request.subscribed_topic_names.iter().flatten();
-    let group = authorize_group_and_topics(&call.authorizer(), request.group_id, topics)?;
+    let group = call
+        .authorizer()
+        .authorize_group_and_topics(request.group_id, topics)?;
     if call.version >= CLIENT_MEMBER_ID_VERSION_MIN && request.member_id.is_empty() {
         let message = "the member's id is missing: from version 1 on, the client must generate it";
         return Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
@@ -87,8 +89,8 @@ fn heartbeat_from_request(
     request: &ConsumerGroupHeartbeatRequest<'_>,
 ) -> ConsumerHeartbeat {
     let owned = request.topic_partitions.as_ref().map(|topics| {
-        let topics = topics.iter();
         topics
+            .iter()
             .map(|topic| (topic.topic_id, topic.partitions.iter().collect()))
             .collect()
     });
@@ -96,18 +98,17 @@ fn heartbeat_from_request(
 
     ConsumerHeartbeat {
         group: request.group_id.to_owned(),
-        client: client_identity(&call.authorizer()),
+        client: call.authorizer().member_client(),
         member: request.member_id.to_owned(),
         epoch: request.member_epoch,
         instance: request.instance_id.map(str::to_owned),
         rack: request.rack_id.map(str::to_owned),
-        rebalance_timeout_ms: (request.rebalance_timeout_ms >= 0)
-            .then_some(request.rebalance_timeout_ms),
+        rebalance_timeout_ms: non_negative(request.rebalance_timeout_ms),
         topics: topics.map(|topics| topics.iter().map(str::to_owned).collect()),
         pattern: request.subscribed_topic_regex.map(str::to_owned),
         assignor: request.server_assignor.map(str::to_owned),
         owned,
-        viewer: acl_identity(&call.authorizer()),
+        viewer: call.authorizer().topic_viewer(),
         hold_max: Duration::ZERO,
     }
 }

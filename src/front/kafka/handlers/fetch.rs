@@ -1,5 +1,9 @@
 //! Fetch: returns the records of all requested partitions, or of those in a session that have
 //! changed.
+//!
+//! This is the top of a fetch's three layers. It adds what only Kafka's protocol has: fetch
+//! sessions, redirects to the nearest replica, and the response. `operation/read.rs` adds what both
+//! protocols need, and the broker's `Fetcher` reads the partitions and waits for records.
 
 use std::iter::repeat;
 use std::time::Duration;
@@ -28,6 +32,7 @@ use super::produce_response::{leader_hint, leader_hint_from_error};
 use crate::connection::{KeptFetcher, Reply, SessionPosition, Started, Task};
 use crate::operation::{
     AccessDenied, FetchResults, FetchWaitLimit, FullFetch, count_delivered, fetch_under_acls,
+    non_negative,
 };
 
 /// The first version that identifies topics by id.
@@ -56,10 +61,11 @@ async fn handle(call: &KafkaCall, request_credit: Credit) -> Result<Reply, Malfo
     let rt = context.broker.runtime();
     let now = rt.now();
 
-    let owner = context
-        .access
-        .is_enforced()
-        .then(|| call.session.principal());
+    let owner = if context.access.is_enforced() {
+        Some(call.session.principal())
+    } else {
+        None
+    };
     let session_request = to_session_request(&request, call.version, owner);
     let plan = context
         .fetch_sessions
@@ -81,9 +87,9 @@ async fn handle(call: &KafkaCall, request_credit: Credit) -> Result<Reply, Malfo
         kept: call.session.fetcher().take_with_session(&context.broker),
     };
 
-    let reply = match fetch.read_changes().await {
+    let reply = match fetch.fetch_changed().await {
         Some(reply) => reply,
-        None => fetch.read_all().await,
+        None => fetch.fetch_all().await,
     };
 
     let pool = &call.session.pools().streams;
@@ -107,13 +113,14 @@ impl KafkaFetch<'_> {
     /// Serves an incremental request without visiting the partitions that have not changed.
     ///
     /// That needs a fetcher that has served the session's previous request. Returns `None` without
-    /// one, and after any error. [`KafkaFetch::read_all`] then serves the request.
-    async fn read_changes(&mut self) -> Option<Reply> {
+    /// one, and after any error. [`KafkaFetch::fetch_all`] then serves the request.
+    async fn fetch_changed(&mut self) -> Option<Reply> {
         let position = SessionPosition {
             id: self.plan.mode.incremental_id()?,
             next_epoch: self.request.session_epoch,
         };
-        if self.kept.session.take() != Some(position) || !self.can_skip_unchanged() {
+        let served_position = self.kept.session.take();
+        if served_position != Some(position) || !self.can_skip_unchanged() {
             return None;
         }
 
@@ -134,14 +141,18 @@ impl KafkaFetch<'_> {
             let part = resolve_partition(&call.context, key, params).ok()?;
             fetcher.update(part).ok()?;
         }
-        let forgotten = self.plan.forgotten.iter();
-        let forgotten = forgotten.filter_map(|key| resolve_key(&call.context, key).ok());
+        let forgotten = self
+            .plan
+            .forgotten
+            .iter()
+            .filter_map(|key| resolve_key(&call.context, key).ok());
         fetcher.remove(forgotten).ok()?;
 
         let urgent = call.session.urgent_requests().wait_for_any();
         let fetched = fetch_under_acls(fetcher, self.options, &authorizer, urgent).await;
         let (parts, outcomes) = fetcher.take_changed();
         let Ok(credit) = fetched else {
+            // The ACLs have changed. The full fetch authorizes again, without another wait.
             self.options.wait_max = Duration::ZERO;
             return None;
         };
@@ -157,7 +168,7 @@ impl KafkaFetch<'_> {
     }
 
     /// Serves the request from the list of all its partitions, or of all in its session.
-    async fn read_all(&mut self) -> Reply {
+    async fn fetch_all(&mut self) -> Reply {
         let call = self.call;
         let broker = &call.context.broker;
         self.kept.session = None;
@@ -166,45 +177,54 @@ impl KafkaFetch<'_> {
             return session_error_reply(call, error);
         }
 
-        let mut read = FullFetch {
+        let mut full_fetch = FullFetch {
             parts: authorize_partitions(call, self.request, &mut self.plan),
             options: self.options,
         };
-        let mut redirects = find_redirects(broker, self.request.rack_id, &read.parts);
+        let mut redirects = find_redirects(broker, self.request.rack_id, &full_fetch.parts);
         let was_redirected = redirects.iter().any(Option::is_some);
         if was_redirected {
             // Respond at once, so that the consumer can switch to the other replica.
-            read.options.wait_max = Duration::ZERO;
+            full_fetch.options.wait_max = Duration::ZERO;
         }
 
         let authorizer = call.authorizer();
         let fetcher = &mut self.kept.fetcher;
         let urgent = || call.session.urgent_requests().wait_for_any();
-        let mut results = read.run(fetcher, &authorizer, urgent).await;
+        let mut results = full_fetch.run(fetcher, &authorizer, urgent).await;
         if !self.request.rack_id.is_empty() {
-            keep_tiered_reads_at_leader(broker, &read.parts, &results.outcomes, &mut redirects);
+            keep_tiered_reads_at_leader(
+                broker,
+                &full_fetch.parts,
+                &results.outcomes,
+                &mut redirects,
+            );
         }
 
+        // An empty response would hide records that are still being downloaded. So fetch again and
+        // wait for them, unless the consumer is sent to another replica.
         let is_immediate = self.request.max_wait_ms <= 0 || self.request.min_bytes <= 0;
         if (is_immediate || was_redirected)
             && results.is_empty_during_download()
             && redirects.iter().all(Option::is_none)
         {
             drop(results);
-            read.options.wait_max = self.options.wait_max;
+            full_fetch.options.wait_max = self.options.wait_max;
             results = if is_immediate {
-                Box::pin(read.wait_for_downloads(fetcher, &authorizer, &self.wait_limit)).await
+                Box::pin(full_fetch.wait_for_downloads(fetcher, &authorizer, &self.wait_limit))
+                    .await
             } else {
-                Box::pin(read.run(fetcher, &authorizer, urgent)).await
+                Box::pin(full_fetch.run(fetcher, &authorizer, urgent)).await
             };
         }
 
         let has_failed = results.outcomes.iter().any(Result::is_err);
         let time_left = || self.deadline.since(broker.runtime().now());
-        read.retry_leaderless(broker, &mut results.outcomes, time_left)
+        full_fetch
+            .retry_leaderless(broker, &mut results.outcomes, time_left)
             .await;
 
-        let reply = self.respond(&read.parts, results, redirects);
+        let reply = self.respond(&full_fetch.parts, results, redirects);
         if has_failed {
             self.kept.session = None;
         }
@@ -316,7 +336,7 @@ impl PartitionFetchResult {
         outcome: Result<FetchedPartition, Error>,
         redirect: Option<ReplicaRedirect>,
     ) -> Self {
-        let leader = match (part, &outcome) {
+        let current_leader = match (part, &outcome) {
             (Ok(part), Err(Error::EpochFenced)) => {
                 leader_hint(context.broker.route(part.key).leadership)
             }
@@ -324,7 +344,7 @@ impl PartitionFetchResult {
             _ => LeaderIdAndEpoch::default(),
         };
 
-        let (outcome, preferred) = match (outcome, redirect) {
+        let (outcome, preferred_replica) = match (outcome, redirect) {
             (Ok(fetched), Some(ReplicaRedirect::ToSameRack(node))) => (Ok(fetched), Some(node)),
             // Send both an error and a replica. Java's client and librdkafka return to the leader
             // on the error, but franz-go only follows the preferred replica.
@@ -336,8 +356,8 @@ impl PartitionFetchResult {
 
         Self {
             outcome,
-            preferred_replica: preferred,
-            current_leader: leader,
+            preferred_replica,
+            current_leader,
         }
     }
 }
@@ -357,17 +377,17 @@ fn to_session_request(
     version: i16,
     owner: Option<Principal>,
 ) -> FetchSessionRequest {
-    let topic_ref = |name: &str, id| match version {
+    let to_session_topic = |name: &str, id| match version {
         TOPIC_IDS_VERSION_MIN.. => SessionTopic::Id(id),
         _ => SessionTopic::Name(name.into()),
     };
 
     let mut partitions = Vec::new();
     for topic in request.topics.iter() {
-        let topic_ref = topic_ref(topic.topic, topic.topic_id);
+        let session_topic = to_session_topic(topic.topic, topic.topic_id);
         partitions.extend(topic.partitions.iter().map(|partition| {
             let key = SessionPartitionKey {
-                topic: topic_ref.clone(),
+                topic: session_topic.clone(),
                 partition: PartitionIndex(partition.partition),
             };
             (key, to_fetch_params(&partition))
@@ -376,13 +396,13 @@ fn to_session_request(
 
     let mut forgotten = Vec::new();
     for topic in request.forgotten_topics_data.iter() {
-        let topic_ref = topic_ref(topic.topic, topic.topic_id);
+        let session_topic = to_session_topic(topic.topic, topic.topic_id);
         forgotten.extend(
             topic
                 .partitions
                 .iter()
                 .map(|partition| SessionPartitionKey {
-                    topic: topic_ref.clone(),
+                    topic: session_topic.clone(),
                     partition: PartitionIndex(partition),
                 }),
         );
@@ -399,10 +419,9 @@ fn to_session_request(
 
 /// Extracts the offset, leader epoch and size limit of one requested partition.
 fn to_fetch_params(partition: &kafka::FetchPartition) -> PartitionFetchParams {
-    let epoch = partition.current_leader_epoch;
     PartitionFetchParams {
         offset: Offset(partition.fetch_offset),
-        leader_epoch: (epoch >= 0).then_some(LeaderEpoch(epoch)),
+        leader_epoch: non_negative(partition.current_leader_epoch).map(LeaderEpoch),
         bytes_max: u32::try_from(partition.partition_max_bytes).unwrap_or(0),
     }
 }
@@ -420,23 +439,26 @@ fn authorize_partitions(
 ) -> Vec<Result<FetchPart, Error>> {
     let authorizer = call.authorizer();
     let is_replica = is_from_replica(request, call.version);
-    let parts = plan.partitions.iter().map(|(key, params)| {
-        let allowed = match &key.topic {
-            SessionTopic::Id(id) => authorizer.authorize_topic_id(*id),
-            SessionTopic::Name(name) => authorizer.authorize_topic(name),
-        };
-        allowed.map_err(AccessDenied::into_topic_error)?;
-        resolve_partition(&call.context, key, params)
-    });
     let parts = if is_replica && authorizer.authorize_cluster().is_err() {
         vec![Err(Error::TopicForbidden); plan.partitions.len()]
     } else {
-        parts.collect()
+        plan.partitions
+            .iter()
+            .map(|(key, params)| {
+                let allowed = match &key.topic {
+                    SessionTopic::Id(id) => authorizer.authorize_topic_id(*id),
+                    SessionTopic::Name(name) => authorizer.authorize_topic(name),
+                };
+                allowed.map_err(AccessDenied::into_topic_error)?;
+                resolve_partition(&call.context, key, params)
+            })
+            .collect()
     };
 
     let is_any_refused = || {
-        let mut errors = parts.iter().filter_map(|part| part.as_ref().err());
-        errors.any(|error| matches!(error, Error::TopicForbidden | Error::UnknownTopicId))
+        parts
+            .iter()
+            .any(|part| matches!(part, Err(Error::TopicForbidden | Error::UnknownTopicId)))
     };
     call.context
         .fetch_sessions
@@ -529,8 +551,10 @@ fn build_response(
         }
     }
 
-    let leaders = results.iter().map(|result| result.current_leader.leader_id);
-    let leaders = leaders.filter(|leader| *leader >= 0).map(NodeId);
+    let leaders = results
+        .iter()
+        .filter_map(|result| non_negative(result.current_leader.leader_id))
+        .map(NodeId);
     let endpoints = call.context.endpoints_of(leaders);
 
     let responses = topics.into_iter().map(|(topic, partitions)| {
@@ -608,10 +632,8 @@ fn build_partition_data<'a>(
 
 /// Whether any batch is compressed with zstd, which clients below [`ZSTD_VERSION_MIN`] can't read.
 fn has_zstd(chunks: &[Bytes]) -> bool {
-    let is_zstd = |chunk: &Bytes| {
-        iter_batches(chunk).any(|batch| {
-            batch.is_ok_and(|(header, _)| header.attributes.codec() == Ok(Codec::Zstd))
-        })
-    };
-    chunks.iter().any(is_zstd)
+    chunks
+        .iter()
+        .flat_map(|chunk| iter_batches(chunk))
+        .any(|batch| batch.is_ok_and(|(header, _)| header.attributes.codec() == Ok(Codec::Zstd)))
 }

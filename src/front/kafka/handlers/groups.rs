@@ -52,21 +52,22 @@ pub async fn send_to_local_coordinators(
 /// groups of all other partitions for as long as it is offline.
 fn may_coordinate(call: &KafkaCall, key: PartitionKey) -> bool {
     let broker = &call.context.broker;
-    let has_replica = || {
-        broker.image(|image| {
-            let partition = image
-                .topic(key.topic)
-                .and_then(|topic| topic.partition(key.partition));
-            partition.is_some_and(|assigned| {
-                assigned
-                    .replicas
-                    .iter()
-                    .any(|replica| replica.node == broker.node())
-            })
-        })
-    };
-    let leader = broker.leadership(key).leader;
-    leader.map_or_else(has_replica, |leader| leader == broker.node())
+    if let Some(leader) = broker.leadership(key).leader {
+        return leader == broker.node();
+    }
+
+    broker.image(|image| {
+        let Some(topic) = image.topic(key.topic) else {
+            return false;
+        };
+        let Some(partition) = topic.partition(key.partition) else {
+            return false;
+        };
+        partition
+            .replicas
+            .iter()
+            .any(|replica| replica.node == broker.node())
+    })
 }
 
 /// Returns the error code of a request that succeeds or fails as a whole.

@@ -30,7 +30,8 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
     if let Some(id) = request.transactional_id {
         // A producer that reinitializes sends its id and epoch. A new producer sends -1 for both.
         let sent = producer_from_wire(request.producer_id, request.producer_epoch);
-        let current = (sent != producer_from_wire(-1, -1)).then_some(sent);
+        let is_new = sent == producer_from_wire(-1, -1);
+        let current = if is_new { None } else { Some(sent) };
         let result =
             init_transactional_producer(&authorizer, id, request.transaction_timeout_ms, current)
                 .await;

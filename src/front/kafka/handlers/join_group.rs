@@ -12,7 +12,6 @@ use corelog_wire::kafka::{
 use super::super::call::{KafkaCall, MalformedRequest};
 use super::groups::send_group_request;
 use crate::connection::Reply;
-use crate::operation::groups::client_identity;
 
 /// The first version whose clients join again with the id that MEMBER_ID_REQUIRED carries.
 const MEMBER_ID_REQUIRED_VERSION_MIN: i16 = 4;
@@ -25,11 +24,13 @@ const SKIP_ASSIGNMENT_VERSION_MIN: i16 = 9;
 /// generation.
 pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = JoinGroupRequest::decode(call.version, call.body())?;
-    let protocols = request.protocols.iter();
-    let protocols = protocols.map(|p| (p.name.to_owned(), Bytes::copy_from_slice(p.metadata)));
+    let protocols = request
+        .protocols
+        .iter()
+        .map(|p| (p.name.to_owned(), Bytes::copy_from_slice(p.metadata)));
     let join = JoinGroupParams {
         group: request.group_id.to_owned(),
-        client: client_identity(&call.authorizer()),
+        client: call.authorizer().member_client(),
         member: request.member_id.to_owned(),
         instance: request.group_instance_id.map(str::to_owned),
         session_timeout_ms: request.session_timeout_ms,
@@ -49,20 +50,22 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
     let error_response = |error_code, member_id| JoinGroupResponse {
         error_code,
         member_id,
-        protocol_name: (call.version < NULL_PROTOCOL_VERSION_MIN).then_some(""),
+        protocol_name: match call.version {
+            NULL_PROTOCOL_VERSION_MIN.. => None,
+            _ => Some(""),
+        },
         ..Default::default()
     };
 
-    Ok(
-        match send_group_request(call, request.group_id, GroupRequest::Join(join)).await {
-            Ok(GroupReply::Joined(joined)) => call.reply(&build_response(&joined)),
-            Ok(GroupReply::MemberIdRequired(id)) => {
-                call.reply(&error_response(ErrorCode::MEMBER_ID_REQUIRED, &id))
-            }
-            Ok(_) => unreachable!("unexpected reply to JoinGroup"),
-            Err(code) => call.reply(&error_response(code, request.member_id)),
-        },
-    )
+    let reply = send_group_request(call, request.group_id, GroupRequest::Join(join)).await;
+    Ok(match reply {
+        Ok(GroupReply::Joined(joined)) => call.reply(&build_response(&joined)),
+        Ok(GroupReply::MemberIdRequired(id)) => {
+            call.reply(&error_response(ErrorCode::MEMBER_ID_REQUIRED, &id))
+        }
+        Ok(_) => unreachable!("unexpected reply to JoinGroup"),
+        Err(code) => call.reply(&error_response(code, request.member_id)),
+    })
 }
 
 /// Builds the response to a successful join.

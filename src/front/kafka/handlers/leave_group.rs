@@ -16,12 +16,11 @@ const BATCHED_VERSION_MIN: i16 = 3;
 /// Handles LeaveGroup: removes members from a group, and returns one error code per member.
 pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = LeaveGroupRequest::decode(call.version, call.body())?;
-    let single = [MemberIdentity {
-        member_id: request.member_id,
-        ..Default::default()
-    }];
     let leavers: Vec<MemberIdentity<'_>> = match call.version {
-        ..BATCHED_VERSION_MIN => single.to_vec(),
+        ..BATCHED_VERSION_MIN => vec![MemberIdentity {
+            member_id: request.member_id,
+            ..Default::default()
+        }],
         _ => request.members.iter().collect(),
     };
 
@@ -42,12 +41,15 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         Err(code) => *code,
     };
     let codes = part_error_codes(reply, leavers.len());
-    let member_responses = leavers.iter().zip(&codes);
-    let member_responses = member_responses.map(|(leaver, code)| LeaveGroupMemberResponse {
-        member_id: leaver.member_id,
-        group_instance_id: leaver.group_instance_id,
-        error_code: *code,
-    });
+    let member_responses =
+        leavers
+            .iter()
+            .zip(&codes)
+            .map(|(leaver, code)| LeaveGroupMemberResponse {
+                member_id: leaver.member_id,
+                group_instance_id: leaver.group_instance_id,
+                error_code: *code,
+            });
 
     Ok(call.reply(&LeaveGroupResponse {
         error_code: match call.version {

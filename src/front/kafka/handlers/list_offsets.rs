@@ -12,7 +12,7 @@ use super::super::call::{ApiError, KafkaCall, MalformedRequest};
 use super::fetch::isolation_from_wire;
 use super::parts::{collect_valid, merge_outcomes, resolve_partition_key};
 use crate::connection::Reply;
-use crate::operation::query_leaders;
+use crate::operation::{non_negative, query_leaders};
 
 /// Handles ListOffsets. A partition that the request lists more than once gets INVALID_REQUEST.
 pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
@@ -66,11 +66,11 @@ fn resolve_partition(
     partition: &ListOffsetsPartition,
 ) -> Result<ListOffsetPart, ApiError> {
     let query = query_from_timestamp(partition.timestamp, call.version)?;
-    let epoch = partition.current_leader_epoch;
+
     Ok(ListOffsetPart {
         key: resolve_partition_key(call, topic, partition.partition_index)?,
         isolation,
-        leader_epoch: (epoch >= 0).then_some(LeaderEpoch(epoch)),
+        leader_epoch: non_negative(partition.current_leader_epoch).map(LeaderEpoch),
         query,
     })
 }

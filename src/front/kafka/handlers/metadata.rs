@@ -7,7 +7,7 @@ use std::time::Duration;
 use corelog_base::{PartitionIndex, TopicId};
 use corelog_broker::{LEADER_WAIT_MAX, PartitionKey, PartitionRoute};
 use corelog_cluster::{
-    MetadataImage, PartitionRegistration, ResourceType, TopicImage, check_topic_name, is_internal,
+    MetadataImage, PartitionRegistration, ResourceType, check_topic_name, is_internal,
 };
 use corelog_wire::kafka::{
     Array, ErrorCode, MetadataRequest, MetadataRequestTopic, MetadataResponse,
@@ -79,11 +79,12 @@ pub(in super::super) async fn await_elections(call: &KafkaCall) {
 
     let mut leaderless = Vec::new();
     for topic in topics {
-        let leaders = (0..)
-            .map(PartitionIndex)
-            .zip(replicas::topic_routes(broker, topic));
-        let missing = leaders.filter(|(_, route)| route.leadership.leader.is_none());
-        leaderless.extend(missing.map(|(partition, _)| PartitionKey { topic, partition }));
+        let routes = replicas::topic_routes(broker, topic);
+        for (partition, route) in (0..).map(PartitionIndex).zip(routes) {
+            if route.leadership.leader.is_none() {
+                leaderless.push(PartitionKey { topic, partition });
+            }
+        }
     }
 
     await_leaders(broker, &leaderless).await;
@@ -96,23 +97,24 @@ fn visible_topics(call: &KafkaCall) -> BTreeSet<TopicId> {
     };
 
     call.context.broker.image(|image| {
-        let find = |topic: MetadataRequestTopic<'_>| match topic.name {
-            Some(name) if topic.topic_id == TopicId::ZERO => image.topic_named(name),
-            _ => image.topic(topic.topic_id),
-        };
         let mut topics: BTreeSet<TopicId> = BTreeSet::new();
         match requested_topics(&request, call.version) {
             Some(requested) => {
-                topics.extend(requested.iter().filter_map(find).map(|topic| topic.id))
+                let existing = requested.iter().filter_map(|topic| match topic.name {
+                    Some(name) if topic.topic_id == TopicId::ZERO => image.topic_named(name),
+                    _ => image.topic(topic.topic_id),
+                });
+                topics.extend(existing.map(|topic| topic.id));
             }
             None => topics.extend(image.topics().map(|topic| topic.id)),
         }
 
-        let is_visible = |topic: &TopicImage| {
-            call.authorizer()
-                .is_visible(image, ResourceType::Topic, &topic.name)
-        };
-        topics.retain(|id| image.topic(*id).is_some_and(is_visible));
+        let authorizer = call.authorizer();
+        topics.retain(|id| {
+            image
+                .topic(*id)
+                .is_some_and(|topic| authorizer.is_visible(image, ResourceType::Topic, &topic.name))
+        });
         topics
     })
 }
@@ -131,26 +133,13 @@ fn requested_topics<'r, 'a>(
 /// builds the response.
 pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = MetadataRequest::decode(call.version, call.body())?;
-    let context = &call.context;
-    let requested = requested_topics(&request, call.version);
-    let look_up_topics = || match requested {
-        None => all_visible_topics(call),
-        Some(topics) => {
-            // List a repeated topic only once, so that the size of the metadata bounds the
-            // response.
-            let mut seen = BTreeSet::new();
-            let topics = topics.iter();
-            topics
-                .filter(|topic| seen.insert((topic.name, topic.topic_id)))
-                .map(|topic| look_up_topic(call, &topic))
-                .collect()
-        }
-    };
 
-    let mut lookups = look_up_topics();
-    // Another node may have acknowledged the topic's creation a moment ago.
-    if lookups.iter().any(TopicLookup::is_unknown) && context.broker.catch_up_metadata().await {
-        lookups = look_up_topics();
+    let mut lookups = look_up_topics(call, &request);
+    if lookups.iter().any(TopicLookup::is_unknown) {
+        // Another node may have acknowledged the topic's creation a moment ago.
+        if call.context.broker.catch_up_metadata().await {
+            lookups = look_up_topics(call, &request);
+        }
     }
 
     if request.allow_auto_topic_creation {
@@ -160,56 +149,67 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
     Ok(build_response(call, &request, &lookups))
 }
 
+/// Looks up the topics that the request lists, or all topics that the client may see.
+fn look_up_topics<'a>(call: &KafkaCall, request: &MetadataRequest<'a>) -> Vec<TopicLookup<'a>> {
+    let Some(topics) = requested_topics(request, call.version) else {
+        return all_visible_topics(call);
+    };
+
+    // List a repeated topic only once, so that the size of the metadata bounds the response.
+    let mut seen = BTreeSet::new();
+    topics
+        .iter()
+        .filter(|topic| seen.insert((topic.name, topic.topic_id)))
+        .map(|topic| look_up_topic(call, &topic))
+        .collect()
+}
+
 /// Returns all topics that the client may see.
 fn all_visible_topics<'a>(call: &KafkaCall) -> Vec<TopicLookup<'a>> {
+    let authorizer = call.authorizer();
     call.context.broker.image(|image| {
-        let is_visible = |topic: &&TopicImage| {
-            call.authorizer()
-                .is_visible(image, ResourceType::Topic, &topic.name)
-        };
-        let topics = image.topics().filter(is_visible);
-        topics.map(|topic| TopicLookup::Found(topic.id)).collect()
+        image
+            .topics()
+            .filter(|topic| authorizer.is_visible(image, ResourceType::Topic, &topic.name))
+            .map(|topic| TopicLookup::Found(topic.id))
+            .collect()
     })
 }
 
 /// Looks up one requested topic by name or by id, and checks its ACLs.
 fn look_up_topic<'a>(call: &KafkaCall, requested: &MetadataRequestTopic<'a>) -> TopicLookup<'a> {
-    let context = &call.context;
-    let version = call.version;
+    let broker = &call.context.broker;
     let id = requested.topic_id;
 
-    match requested.name {
-        Some(name) if id == TopicId::ZERO => {
-            if let Err(denied) = call.authorizer().authorize_topic(name) {
-                return TopicLookup::NameError(name, denied.code());
-            }
+    if id == TopicId::ZERO
+        && let Some(name) = requested.name
+    {
+        if let Err(denied) = call.authorizer().authorize_topic(name) {
+            return TopicLookup::NameError(name, denied.code());
+        }
+        if let Some(id) = broker.image(|image| image.topic_named(name).map(|topic| topic.id)) {
+            return TopicLookup::Found(id);
+        }
 
-            let topic = context
-                .broker
-                .image(|image| image.topic_named(name).map(|t| t.id));
-            // An invalid name gets an error that clients don't retry, because no topic will ever
-            // have it.
-            let missing_code = match check_topic_name(name) {
-                Ok(()) => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
-                Err(_) => ErrorCode::INVALID_TOPIC_EXCEPTION,
-            };
-            topic.map_or(
-                TopicLookup::NameError(name, missing_code),
-                TopicLookup::Found,
-            )
-        }
-        // Versions 10 and 11 have the id field, but don't support lookups by id.
-        _ if version < TOPIC_IDS_VERSION_MIN || id == TopicId::ZERO => {
-            TopicLookup::IdError(id, ErrorCode::INVALID_REQUEST)
-        }
-        _ if context.broker.image(|image| image.topic(id).is_some()) => {
-            let allowed = call.authorizer().authorize_topic_id(id);
-            allowed.map_or_else(
-                |denied| TopicLookup::IdError(id, denied.code()),
-                |()| TopicLookup::Found(id),
-            )
-        }
-        _ => TopicLookup::IdError(id, ErrorCode::UNKNOWN_TOPIC_ID),
+        // An invalid name gets an error that clients don't retry, because no topic will ever have
+        // it.
+        return match check_topic_name(name) {
+            Ok(()) => TopicLookup::NameError(name, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
+            Err(_) => TopicLookup::NameError(name, ErrorCode::INVALID_TOPIC_EXCEPTION),
+        };
+    }
+
+    // Versions 10 and 11 have the id field, but don't support lookups by id.
+    if call.version < TOPIC_IDS_VERSION_MIN || id == TopicId::ZERO {
+        return TopicLookup::IdError(id, ErrorCode::INVALID_REQUEST);
+    }
+    if broker.image(|image| image.topic(id).is_none()) {
+        return TopicLookup::IdError(id, ErrorCode::UNKNOWN_TOPIC_ID);
+    }
+
+    match call.authorizer().authorize_topic_id(id) {
+        Ok(()) => TopicLookup::Found(id),
+        Err(denied) => TopicLookup::IdError(id, denied.code()),
     }
 }
 
@@ -263,7 +263,7 @@ fn build_response(
         .iter()
         .map(|lookup| match lookup {
             TopicLookup::Found(id) => replicas::topic_routes(&context.broker, *id),
-            _ => Vec::new(),
+            TopicLookup::NameError(..) | TopicLookup::IdError(..) => Vec::new(),
         })
         .collect();
 
@@ -328,35 +328,44 @@ fn build_topic<'i>(
                 name: Some(&topic.name),
                 topic_id: topic.id,
                 is_internal: is_internal(&topic.name),
-                partitions: build_partitions(topic, routes),
+                partitions: topic
+                    .partitions()
+                    .iter()
+                    .zip(routes)
+                    .map(|(partition, route)| build_partition(partition, route))
+                    .collect(),
                 ..Default::default()
             },
         },
     }
 }
 
-/// Builds the response's partitions of a topic. `routes` has one entry per partition, in order.
-fn build_partitions<'i>(
-    topic: &TopicImage,
-    routes: &[PartitionRoute],
-) -> Array<'i, MetadataResponsePartition<'i>> {
-    let build = |(partition, route): (&PartitionRegistration, &PartitionRoute)| {
-        let current_nodes = partition.replicas.iter().map(|replica| replica.node.0);
-        MetadataResponsePartition {
-            error_code: match route.leadership.leader {
-                Some(_) => ErrorCode::NONE,
-                None => ErrorCode::LEADER_NOT_AVAILABLE,
-            },
-            partition_index: partition.index.0,
-            leader_id: replicas::leader_id(route),
-            leader_epoch: route.leadership.epoch.0,
-            isr_nodes: replicas::isr_nodes(partition, route).into(),
-            replica_nodes: replicas::replica_nodes(partition).into(),
-            offline_replicas: replicas::offline_nodes(route).into(),
-            corelog_nodes: current_nodes
-                .filter(|_| partition.moving.is_some())
-                .collect(),
-        }
+/// Builds one partition of the Metadata response.
+fn build_partition<'i>(
+    partition: &PartitionRegistration,
+    route: &PartitionRoute,
+) -> MetadataResponsePartition<'i> {
+    let corelog_nodes = if partition.moving.is_some() {
+        partition
+            .replicas
+            .iter()
+            .map(|replica| replica.node.0)
+            .collect()
+    } else {
+        Array::EMPTY
     };
-    topic.partitions().iter().zip(routes).map(build).collect()
+
+    MetadataResponsePartition {
+        error_code: match route.leadership.leader {
+            Some(_) => ErrorCode::NONE,
+            None => ErrorCode::LEADER_NOT_AVAILABLE,
+        },
+        partition_index: partition.index.0,
+        leader_id: replicas::leader_id(route),
+        leader_epoch: route.leadership.epoch.0,
+        isr_nodes: replicas::isr_nodes(partition, route).into(),
+        replica_nodes: replicas::replica_nodes(partition).into(),
+        offline_replicas: replicas::offline_nodes(route).into(),
+        corelog_nodes,
+    }
 }

@@ -20,7 +20,7 @@ use super::parts::merge_outcomes;
 use super::produce_response::ERROR_MESSAGES_MAX;
 use crate::access::RequiredAcls;
 use crate::connection::{Reply, Started, Task};
-use crate::operation::{AuthorizationResult, BatchRejection, TimeSlice};
+use crate::operation::{AuthorizationResult, BatchRejection, TimeSlice, non_negative};
 
 /// The highest end offset of a mirrored batch. It leaves a promoted partition more offsets than it
 /// can ever use.
@@ -101,9 +101,13 @@ async fn decode_and_validate(call: &KafkaCall) -> Result<MirrorAppendPlan, Malfo
     let mut time_slice = TimeSlice::begin(rt);
     for part in request.parts.iter() {
         let position = part.records.range().map_or(0, |range| range.start);
-        let checked = validate_part(call, request.holder, &part);
-        let checked = checked.map(|part| plan.valid_parts.push((position, part)));
-        plan.validations.push(checked);
+        match validate_part(call, request.holder, &part) {
+            Ok(valid_part) => {
+                plan.valid_parts.push((position, valid_part));
+                plan.validations.push(Ok(()));
+            }
+            Err(error) => plan.validations.push(Err(error)),
+        }
         time_slice.yield_if_expired(rt).await;
     }
 
@@ -119,7 +123,7 @@ fn validate_part(
 ) -> Result<MirrorPart, ApiError> {
     let invalid = |message: &str| ApiError::new(ErrorCode::INVALID_REQUEST, message);
     call.authorizer().authorize_topic_id(part.topic_id)?;
-    let log_start = (part.log_start >= 0).then_some(Offset(part.log_start));
+    let log_start = non_negative(part.log_start).map(Offset);
     if log_start.is_some() {
         authorize_trim(call, part.topic_id)?;
     }
@@ -134,10 +138,15 @@ fn validate_part(
         return Err(invalid("only partition 0 takes a detail, of up to 64 KiB"));
     }
 
-    let unknown = || invalid("the report has an unknown state");
-    let report = part.report.as_ref();
-    let report = report.map(|report| report.to_report().ok_or_else(unknown));
     let headers = validate_batches(records).map_err(|refusal| refusal.error)?;
+    let report = match &part.report {
+        Some(report) => Some(
+            report
+                .to_report()
+                .ok_or_else(|| invalid("the report has an unknown state"))?,
+        ),
+        None => None,
+    };
 
     Ok(MirrorPart {
         key: PartitionKey {
@@ -148,7 +157,7 @@ fn validate_part(
         source: part.source,
         batches: headers.into_iter().map(|h| (h, BytesMut::new())).collect(),
         log_start,
-        report: report.transpose()?,
+        report,
         progress: part.progress.to_progress(),
         detail: part.detail.map(Bytes::copy_from_slice),
     })
@@ -242,8 +251,12 @@ fn build_part_result<'a>(
             ..Default::default()
         },
         Err(api_error) => {
-            let error_message = api_error.message.as_deref().filter(|_| *messages_left > 0);
-            *messages_left = messages_left.saturating_sub(1);
+            let mut error_message = None;
+            if *messages_left > 0 {
+                *messages_left -= 1;
+                error_message = api_error.message.as_deref();
+            }
+
             MirrorAppendResult {
                 error_code: api_error.code,
                 error_message,

@@ -101,16 +101,17 @@ fn choose_redirect(
 
     match route.leadership.leader {
         Some(leader) if leader == local.node => {
-            let nearest = nodes().filter(is_in_sync).find(|node| is_near(*node));
-            nearest
-                .filter(|_| !is_near(leader))
-                .map(ReplicaRedirect::ToSameRack)
+            if is_near(leader) {
+                return None;
+            }
+
+            let nearest = nodes().filter(is_in_sync).find(|node| is_near(*node))?;
+            Some(ReplicaRedirect::ToSameRack(nearest))
         }
         // This node has no replica, so the fetch fails with an error that names the leader.
         _ if nodes().all(|node| node != local.node) => None,
-        Some(leader) => {
-            (!is_in_sync(&local.node)).then_some(ReplicaRedirect::FromStaleFollower(leader))
-        }
+        Some(_) if is_in_sync(&local.node) => None,
+        Some(leader) => Some(ReplicaRedirect::FromStaleFollower(leader)),
         // Any other replica leads, follows the leader, or can name it. Prefer a replica that is
         // known to be up.
         None if local.is_cut_off => {

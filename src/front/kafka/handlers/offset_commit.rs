@@ -10,8 +10,8 @@ use corelog_wire::kafka::{
 use super::super::call::{KafkaCall, MalformedRequest};
 use super::groups::{membership_from_wire, send_group_request};
 use crate::connection::Reply;
-use crate::operation::TopicRef;
 use crate::operation::offsets::{OffsetCommitFilter, confirm_topic_names};
+use crate::operation::{TopicRef, non_negative};
 
 /// The first version that identifies topics by id.
 const TOPIC_IDS_VERSION_MIN: i16 = 10;
@@ -50,12 +50,12 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
             request.member_id,
             request.group_instance_id,
         ),
-        retention_ms: (request.retention_time_ms >= 0).then_some(request.retention_time_ms),
+        retention_ms: non_negative(request.retention_time_ms),
         topics: topics.collect(),
     };
 
-    let group_request = if commit.membership.generation < 0 && call.client_id() == MIRROR_CLIENT_ID
-    {
+    let is_from_mirror = commit.membership.generation < 0 && call.client_id() == MIRROR_CLIENT_ID;
+    let group_request = if is_from_mirror {
         GroupRequest::MirrorCommit(commit)
     } else {
         GroupRequest::Commit(commit)

@@ -50,8 +50,8 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
     let mut results = Vec::new();
     for group in request.groups.iter() {
         let requested = group.topics.as_ref().map(|topics| {
-            let topics = topics.iter();
             topics
+                .iter()
                 .map(|topic| to_topic_request(call, &topic))
                 .collect::<Vec<_>>()
         });
@@ -104,14 +104,12 @@ fn single_group_topics(request: &OffsetFetchRequest<'_>) -> Option<Vec<TopicOffs
 /// Returns the member that fetches the offsets, or `None` if the request has neither a member id
 /// nor an epoch.
 fn requesting_member(group: &OffsetFetchRequestGroup<'_>) -> Option<MemberIdentity> {
-    let has_member = group.member_id.is_some() || group.member_epoch >= 0;
-    has_member.then(|| {
-        membership_from_wire(
-            group.member_epoch,
-            group.member_id.unwrap_or_default(),
-            None,
-        )
-    })
+    if group.member_id.is_none() && group.member_epoch < 0 {
+        return None;
+    }
+
+    let member_id = group.member_id.unwrap_or_default();
+    Some(membership_from_wire(group.member_epoch, member_id, None))
 }
 
 /// Converts one requested topic, by name or by id as the request's version requires.
@@ -182,49 +180,55 @@ fn build_single_group_response<'t>(
     requested: Option<&'t [TopicOffsetsRequest]>,
     version: i16,
 ) -> OffsetFetchResponse<'t> {
-    let topic = |name: &'t str, rows: Array<'t, OffsetFetchResponsePartitions<'t>>| {
-        let partitions = rows.iter().map(|row| OffsetFetchResponsePartition {
-            partition_index: row.partition_index,
-            committed_offset: row.committed_offset,
-            committed_leader_epoch: row.committed_leader_epoch,
-            metadata: row.metadata,
-            error_code: row.error_code,
-        });
-        OffsetFetchResponseTopic {
-            name,
-            partitions: partitions.collect(),
-        }
-    };
-
     match result {
         Ok(topics) => OffsetFetchResponse {
             topics: topics
                 .iter()
-                .map(|offsets| topic(&offsets.name, build_topic(offsets).partitions))
-                .collect(),
-            ..Default::default()
-        },
-        Err(code) if version < TOP_LEVEL_ERROR_VERSION_MIN => OffsetFetchResponse {
-            topics: requested
-                .unwrap_or_default()
-                .iter()
-                .map(|requested_topic| {
-                    let rows = requested_topic.partitions.iter();
-                    let rows = rows.map(|index| OffsetFetchResponsePartitions {
-                        error_code: *code,
-                        ..build_partition(*index, &Ok(None))
-                    });
-                    topic(
-                        requested_topic.name.as_deref().unwrap_or_default(),
-                        rows.collect(),
-                    )
+                .map(|offsets| {
+                    build_single_group_topic(&offsets.name, build_topic(offsets).partitions)
                 })
                 .collect(),
             ..Default::default()
         },
+        Err(code) if version < TOP_LEVEL_ERROR_VERSION_MIN => {
+            let topics = requested.unwrap_or_default().iter().map(|topic| {
+                let rows = topic
+                    .partitions
+                    .iter()
+                    .map(|index| OffsetFetchResponsePartitions {
+                        error_code: *code,
+                        ..build_partition(*index, &Ok(None))
+                    });
+                build_single_group_topic(topic.name.as_deref().unwrap_or_default(), rows.collect())
+            });
+
+            OffsetFetchResponse {
+                topics: topics.collect(),
+                ..Default::default()
+            }
+        }
         Err(code) => OffsetFetchResponse {
             error_code: *code,
             ..Default::default()
         },
+    }
+}
+
+/// Builds one topic of a response below version 8, from partitions in the later format.
+fn build_single_group_topic<'t>(
+    name: &'t str,
+    rows: Array<'t, OffsetFetchResponsePartitions<'t>>,
+) -> OffsetFetchResponseTopic<'t> {
+    let partitions = rows.iter().map(|row| OffsetFetchResponsePartition {
+        partition_index: row.partition_index,
+        committed_offset: row.committed_offset,
+        committed_leader_epoch: row.committed_leader_epoch,
+        metadata: row.metadata,
+        error_code: row.error_code,
+    });
+
+    OffsetFetchResponseTopic {
+        name,
+        partitions: partitions.collect(),
     }
 }

@@ -11,7 +11,7 @@ use corelog_wire::kafka::{
 use super::super::call::{ApiError, KafkaCall, MalformedRequest};
 use super::parts::{collect_valid, merge_outcomes, resolve_partition_key};
 use crate::connection::Reply;
-use crate::operation::query_leaders;
+use crate::operation::{non_negative, query_leaders};
 
 /// Handles OffsetForLeaderEpoch: returns the end offset of the requested epoch in each partition.
 pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
@@ -20,11 +20,10 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
     let mut parts = Vec::new();
     for topic in request.topics.iter() {
         for partition in topic.partitions.iter() {
-            let current = partition.current_leader_epoch;
             let key = resolve_partition_key(call, topic.topic, partition.partition);
             parts.push(key.map_err(ApiError::from).map(|key| EpochLookupPart {
                 key,
-                current_epoch: (current >= 0).then_some(LeaderEpoch(current)),
+                current_epoch: non_negative(partition.current_leader_epoch).map(LeaderEpoch),
                 requested_epoch: LeaderEpoch(partition.leader_epoch),
             }));
         }

@@ -85,18 +85,12 @@ async fn submit(mut call: KafkaCall, mut plan: ProducePlan) -> Started {
         ACKS_ALL => (Acks::InSync, plan.timeout),
         _ => (Acks::Commit, plan.timeout.max(COMMIT_WAIT_MIN)),
     };
-    let submitted = responder
-        .context
-        .broker
-        .submit_timed(
-            ProduceRequest {
-                acks,
-                timeout,
-                parts,
-            },
-            timing,
-        )
-        .await;
+    let request = ProduceRequest {
+        acks,
+        timeout,
+        parts,
+    };
+    let submitted = responder.context.broker.submit_timed(request, timing).await;
 
     let mut pending = PendingProduce {
         responder,
@@ -148,14 +142,12 @@ impl ProducePlan {
         self.messages_left = ERROR_MESSAGES_MAX;
 
         // An error of the whole request is reported for each of its partitions.
-        let rejection = match (
-            authorize_transactional_batches(call, &request),
-            request.acks,
-        ) {
-            (Err(denied), _) => Some(ApiError::from(denied).into()),
-            (Ok(()), -1..=1) => None,
-            (Ok(()), _) => Some(BatchRejection::from(ErrorCode::INVALID_REQUIRED_ACKS)),
-        };
+        let rejection: Option<BatchRejection> =
+            match authorize_transactional_batches(call, &request) {
+                Err(denied) => Some(ApiError::from(denied).into()),
+                Ok(()) if matches!(request.acks, ACKS_ALL | 0 | 1) => None,
+                Ok(()) => Some(ErrorCode::INVALID_REQUIRED_ACKS.into()),
+            };
 
         let rt = call.context.broker.runtime();
         let mut time_slice = TimeSlice::begin(rt);
@@ -167,19 +159,25 @@ impl ProducePlan {
 
             let mut slots = SmallVec::new();
             for partition in topic.partition_data.iter() {
-                let checked = validator.as_ref().map_err(BatchRejection::clone);
-                let checked =
-                    checked.and_then(|validator| self.accept_batch(call, validator, &partition));
+                let accepted = match &validator {
+                    Ok(validator) => self.accept_batch(call, validator, &partition),
+                    Err(rejection) => Err(rejection.clone()),
+                };
                 time_slice.yield_if_expired(rt).await;
-                let refused =
-                    |rejection| BatchStatus::Refused(Box::new(self.limit_messages(rejection)));
+
+                let status = match accepted {
+                    Ok(index) => BatchStatus::Submitted(index),
+                    Err(rejection) => {
+                        BatchStatus::Refused(Box::new(self.limit_messages(rejection)))
+                    }
+                };
                 slots.push(PartitionSlot {
                     partition_index: partition.index,
                     producer: partition
                         .records
                         .bytes()
                         .and_then(BatchProducer::from_batch),
-                    status: checked.map_or_else(refused, BatchStatus::Submitted),
+                    status,
                 });
             }
 
@@ -251,15 +249,16 @@ impl ProducePlan {
         validator: &BatchValidator,
         partition: &kafka::PartitionProduceData<'_>,
     ) -> Result<usize, BatchRejection> {
-        let message = "a partition needs exactly one batch";
-        let (Some(bytes), Some(range)) = (partition.records.bytes(), partition.records.range())
+        let (Some(bytes), Some(body_range)) =
+            (partition.records.bytes(), partition.records.range())
         else {
+            let message = "a partition needs exactly one batch";
             return Err(ApiError::new(ErrorCode::INVALID_RECORD, message).into());
         };
 
         let location = BatchLocation {
             partition: partition.index,
-            body_range: range,
+            body_range,
         };
         self.batches.accept_or_lend(
             validator,
@@ -332,12 +331,23 @@ impl PendingProduce {
             }
         }
 
-        let key_of = |index: usize, error: &Error| keys[index].filter(|_| is_leader_unknown(error));
+        let key_of = |index: usize, error: &Error| {
+            if is_leader_unknown(error) {
+                keys[index]
+            } else {
+                None
+            }
+        };
+        // A retry only looks up the leader. The client sends the batch again.
         let retry = async |indexes: &[usize]| {
-            let keys = indexes.iter().filter_map(|index| keys[*index]);
-            let leaders = keys.map(|key| broker.route(key).leadership);
-            let rejection = |Leadership { leader, epoch }| Err(Error::NotLeader { leader, epoch });
-            leaders.map(rejection).collect()
+            indexes
+                .iter()
+                .filter_map(|index| keys[*index])
+                .map(|key| {
+                    let Leadership { leader, epoch } = broker.route(key).leadership;
+                    Err(Error::NotLeader { leader, epoch })
+                })
+                .collect()
         };
         retry_during_elections(broker, outcomes, self.timeout, key_of, retry).await;
     }
@@ -373,16 +383,15 @@ impl PendingProduce {
     /// connection on an error.
     fn build_reply(&self, outcomes: &[Result<ProducedBatch, Error>]) -> Reply {
         if self.acks == 0 {
-            // Closing the connection is the only way to report an error to this client.
-            return match self.first_error(outcomes) {
-                None => Reply::NoResponse,
-                Some(code) => {
-                    let api = ApiId::kafka(self.responder.api.key.number());
-                    self.responder.context.meter.count_error(api, code.0);
-                    tracing::debug!(peer = %self.responder.peer, %code, "closing the connection: a Produce with acks=0 failed");
-                    Reply::Close
-                }
+            let Some(code) = self.first_error(outcomes) else {
+                return Reply::NoResponse;
             };
+
+            // Closing the connection is the only way to report an error to this client.
+            let api = ApiId::kafka(self.responder.api.key.number());
+            self.responder.context.meter.count_error(api, code.0);
+            tracing::debug!(peer = %self.responder.peer, %code, "closing the connection: a Produce with acks=0 failed");
+            return Reply::Close;
         }
 
         // The usual response has one successful partition, and needs no allocated lists.
@@ -417,8 +426,10 @@ impl PendingProduce {
 
     /// Returns the error code of the first partition that has failed, if any.
     fn first_error(&self, outcomes: &[Result<ProducedBatch, Error>]) -> Option<ErrorCode> {
-        let slots = self.topics.iter().flat_map(|(_, _, slots)| slots);
-        let mut codes = slots.map(|slot| slot.error_code(outcomes));
-        codes.find(|code| !code.is_none())
+        self.topics
+            .iter()
+            .flat_map(|(_, _, slots)| slots)
+            .map(|slot| slot.error_code(outcomes))
+            .find(|code| !code.is_none())
     }
 }

@@ -55,11 +55,10 @@ impl PartitionSlot {
 /// Returns the index and the error message of up to [`ERROR_MESSAGES_MAX`] failed batches, sorted
 /// by index. `NotLeader` gets no message, because the client just retries on another broker.
 pub(super) fn error_messages(outcomes: &[Result<ProducedBatch, Error>]) -> Vec<(usize, String)> {
-    let failed = outcomes.iter().enumerate().filter_map(|(index, outcome)| {
-        let error = outcome.as_ref().err();
-        error.map(|error| (index, error))
-    });
-    failed
+    outcomes
+        .iter()
+        .enumerate()
+        .filter_map(|(index, outcome)| Some((index, outcome.as_ref().err()?)))
         .filter(|(_, error)| !matches!(error, Error::NotLeader { .. }))
         .take(ERROR_MESSAGES_MAX)
         .map(|(index, error)| (index, error.to_string()))
@@ -104,30 +103,32 @@ pub(super) fn build_partition_response<'a>(
         ..Default::default()
     };
 
-    let outcome = match &slot.status {
-        BatchStatus::Refused(rejection) => Err(rejection),
-        BatchStatus::Submitted(index) => Ok((*index, &outcomes[*index])),
+    let batch_index = match &slot.status {
+        BatchStatus::Submitted(index) => *index,
+        BatchStatus::Refused(rejection) => {
+            return PartitionProduceResponse {
+                error_code: rejection.error.code,
+                error_message: rejection.error.message.as_deref(),
+                record_errors: record_errors(rejection),
+                ..defaults
+            };
+        }
     };
-    match outcome {
-        Ok((_, Ok(produced))) => PartitionProduceResponse {
+
+    match &outcomes[batch_index] {
+        Ok(produced) => PartitionProduceResponse {
             base_offset: produced.base_offset.0,
             log_append_time_ms: produced.append_time.0,
             log_start_offset: produced.log_start.0,
             ..defaults
         },
-        Ok((failed_index, Err(error))) => PartitionProduceResponse {
+        Err(error) => PartitionProduceResponse {
             error_code: super::super::error::broker_error_code(error),
             error_message: messages
-                .binary_search_by_key(&failed_index, |(index, _)| *index)
+                .binary_search_by_key(&batch_index, |(index, _)| *index)
                 .ok()
                 .map(|position| messages[position].1.as_str()),
             current_leader: leader_hint_from_error(error),
-            ..defaults
-        },
-        Err(rejection) => PartitionProduceResponse {
-            error_code: rejection.error.code,
-            error_message: rejection.error.message.as_deref(),
-            record_errors: record_errors(rejection),
             ..defaults
         },
     }
@@ -135,8 +136,9 @@ pub(super) fn build_partition_response<'a>(
 
 /// Converts the invalid records of a rejected batch to the response's `record_errors` (KIP-467).
 fn record_errors(rejection: &BatchRejection) -> Array<'_, BatchIndexAndErrorMessage<'_>> {
-    let errors = rejection.record_errors.iter();
-    errors
+    rejection
+        .record_errors
+        .iter()
         .map(|(record, message)| BatchIndexAndErrorMessage {
             batch_index: *record,
             batch_index_error_message: Some(*message),

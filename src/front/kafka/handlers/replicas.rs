@@ -12,8 +12,10 @@ pub(super) fn topic_routes(broker: &Broker, topic: TopicId) -> Vec<PartitionRout
         partitions.map(|partition| partition.index).collect()
     });
 
-    let route = |partition| broker.route(PartitionKey { topic, partition });
-    indexes.into_iter().map(route).collect()
+    indexes
+        .into_iter()
+        .map(|partition| broker.route(PartitionKey { topic, partition }))
+        .collect()
 }
 
 /// Returns the leader's node id, or -1 if there is no leader.
@@ -41,17 +43,22 @@ pub fn removing_nodes(partition: &PartitionRegistration) -> Vec<i32> {
 
 /// Returns the node ids that are in `members` but not in `excluded`.
 fn nodes_except(members: &[RaftMember], excluded: &[RaftMember]) -> Vec<i32> {
-    let nodes = members.iter().map(|member| member.node);
-    let rest = nodes.filter(|node| excluded.iter().all(|other| other.node != *node));
-    rest.map(|node| node.0).collect()
+    members
+        .iter()
+        .filter(|member| excluded.iter().all(|other| other.node != member.node))
+        .map(|member| member.node.0)
+        .collect()
 }
 
 /// Returns the node ids of the in-sync replicas. A replica that is being added joins the ISR when
 /// the reassignment ends.
 pub fn isr_nodes(partition: &PartitionRegistration, route: &PartitionRoute) -> Vec<i32> {
-    let nodes = partition.replicas.iter().map(|replica| replica.node);
-    let in_sync = nodes.filter(|node| !route.out_of_sync.contains(node));
-    in_sync.map(|node| node.0).collect()
+    partition
+        .replicas
+        .iter()
+        .filter(|replica| !route.out_of_sync.contains(&replica.node))
+        .map(|replica| replica.node.0)
+        .collect()
 }
 
 /// Returns the node ids of the offline replicas.

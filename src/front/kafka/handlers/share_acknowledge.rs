@@ -31,19 +31,17 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
 
     let member = (group.to_owned(), member.to_owned());
     let epoch = request.share_session_epoch;
-    let session_result = match epoch {
-        // Only a fetch opens a session.
-        INITIAL_EPOCH => Err(ErrorCode::INVALID_SHARE_SESSION_EPOCH),
-        _ => {
-            let update = ShareSessionUpdate {
-                epoch,
-                added: &[],
-                forgotten: &[],
-            };
-            update_session(call, &member, &update).await
-        }
+    // Only a fetch opens a session.
+    if epoch == INITIAL_EPOCH {
+        return Ok(call.reply(&error_response(ErrorCode::INVALID_SHARE_SESSION_EPOCH)));
+    }
+
+    let update = ShareSessionUpdate {
+        epoch,
+        added: &[],
+        forgotten: &[],
     };
-    if let Err(code) = session_result {
+    if let Err(code) = update_session(call, &member, &update).await {
         return Ok(call.reply(&error_response(code)));
     }
 

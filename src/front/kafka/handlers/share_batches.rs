@@ -12,14 +12,6 @@ use corelog_record::{BatchHeader, iter_batches};
 /// two ranges as deleted. Aborted and empty batches are marked like control batches, so no member
 /// acquires them. An empty batch may span billions of offsets.
 pub(super) fn batch_offset_ranges(fetched: &FetchedPartition) -> Vec<BatchOffsets> {
-    let is_aborted = |header: &BatchHeader| {
-        let mut aborted = fetched.aborted.iter();
-        aborted.any(|transaction| {
-            let within = transaction.first_offset <= header.base_offset
-                && header.base_offset <= transaction.marker_offset;
-            within && transaction.producer == header.producer_id
-        })
-    };
     let mut ranges = Vec::new();
     for chunk in &fetched.batches {
         let mut remaining = iter_batches(chunk);
@@ -32,7 +24,7 @@ pub(super) fn batch_offset_ranges(fetched: &FetchedPartition) -> Vec<BatchOffset
                 last: header.last_offset(),
                 is_skipped: header.attributes.is_control()
                     || header.record_count == 0
-                    || header.attributes.is_transactional() && is_aborted(&header),
+                    || is_aborted(&header, fetched),
             });
         }
 
@@ -42,6 +34,18 @@ pub(super) fn batch_offset_ranges(fetched: &FetchedPartition) -> Vec<BatchOffset
     }
 
     ranges
+}
+
+/// Whether a batch belongs to one of the fetched partition's aborted transactions.
+fn is_aborted(header: &BatchHeader, fetched: &FetchedPartition) -> bool {
+    if !header.attributes.is_transactional() {
+        return false;
+    }
+
+    fetched.aborted.iter().any(|transaction| {
+        let offsets = transaction.first_offset..=transaction.marker_offset;
+        transaction.producer == header.producer_id && offsets.contains(&header.base_offset)
+    })
 }
 
 /// Returns the batches that contain at least one acquired record, without a copy.

@@ -100,10 +100,11 @@ impl AcquireBudget<'_> {
         batches: &[Bytes],
         acquired: Vec<AcquiredRange>,
     ) -> AcquireOutcome {
-        let count = acquired
+        let count: i64 = acquired
             .iter()
-            .map(|range| range.last.0 - range.first.0 + 1);
-        let count = u32::try_from(count.sum::<i64>()).unwrap_or(u32::MAX);
+            .map(|range| range.last.0 - range.first.0 + 1)
+            .sum();
+        let count = u32::try_from(count).unwrap_or(u32::MAX);
         let records = select_acquired_batches(batches, &acquired);
         let bytes = records.iter().map(|chunk| chunk.len() as u64);
 
@@ -128,24 +129,24 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
 
     let member = (group.to_owned(), member.to_owned());
     let epoch = request.share_session_epoch;
-    let (added, forgotten) = added_and_forgotten(&request);
     let has_acknowledgements = request.topics.iter().any(|topic| {
-        let mut partitions = topic.partitions.iter();
-        partitions.any(|partition| !partition.acknowledgement_batches.is_empty())
+        topic
+            .partitions
+            .iter()
+            .any(|partition| !partition.acknowledgement_batches.is_empty())
     });
+    // A member can't have acquired records before it has a session.
+    if epoch == INITIAL_EPOCH && has_acknowledgements {
+        return Ok(call.reply(&error_response(ErrorCode::INVALID_REQUEST)));
+    }
 
+    let (added, forgotten) = added_and_forgotten(&request);
     let update = ShareSessionUpdate {
         epoch,
         added: &added,
         forgotten: &forgotten,
     };
-    let session_result = if epoch == INITIAL_EPOCH && has_acknowledgements {
-        // A member can't have acquired records before it has a session.
-        Err(ErrorCode::INVALID_REQUEST)
-    } else {
-        update_session(call, &member, &update).await
-    };
-    let connection = match session_result {
+    let connection = match update_session(call, &member, &update).await {
         Ok(connection) => connection,
         Err(code) => return Ok(call.reply(&error_response(code))),
     };
@@ -158,9 +159,8 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
             let key = (topic.topic_id, partition.partition_index);
             let batches = acknowledgements_from_wire(&partition.acknowledgement_batches);
             if !batches.is_empty() {
-                let acknowledged = acknowledge(call, &member, key, batches, deadline).await;
                 let result = SharePartitionResult {
-                    acknowledge_error: acknowledged,
+                    acknowledge_error: acknowledge(call, &member, key, batches, deadline).await,
                     ..SharePartitionResult::default()
                 };
                 results.push((key, result));
@@ -196,18 +196,21 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
 fn added_and_forgotten(
     request: &ShareFetchRequest<'_>,
 ) -> (Vec<TopicIdPartition>, Vec<TopicIdPartition>) {
-    let topics = request.topics.iter();
-    let added = topics.flat_map(|topic| {
-        let partitions = topic.partitions.iter().map(|p| p.partition_index);
-        let keys = partitions.map(move |index| (topic.topic_id, index));
-        keys.collect::<Vec<_>>()
-    });
-    let topics = request.forgotten_topics_data.iter();
-    let forgotten = topics.flat_map(|topic| {
-        let keys = topic.partitions.iter().map(|index| (topic.topic_id, index));
-        keys.collect::<Vec<_>>()
-    });
-    (added.collect(), forgotten.collect())
+    let mut added = Vec::new();
+    for topic in request.topics.iter() {
+        for partition in topic.partitions.iter() {
+            added.push((topic.topic_id, partition.partition_index));
+        }
+    }
+
+    let mut forgotten = Vec::new();
+    for topic in request.forgotten_topics_data.iter() {
+        for index in topic.partitions.iter() {
+            forgotten.push((topic.topic_id, index));
+        }
+    }
+
+    (added, forgotten)
 }
 
 impl<'a> AcquireBudget<'a> {
@@ -262,13 +265,17 @@ async fn acquire_or_wait(
         let shares = &call.context.share_sessions;
         let partitions = shares.with(|shares| shares.rotate_partitions(budget.member));
         // A request that doesn't wait must see all that was acknowledged before it.
-        let watching = (!wait.is_zero()).then_some(&*fetcher);
+        let watching_fetcher = if wait.is_zero() {
+            None
+        } else {
+            Some(&*fetcher)
+        };
 
         for partition in partitions {
             if budget.is_exhausted() {
                 break;
             }
-            match acquire_from_partition(call, partition, watching, &mut budget).await {
+            match acquire_from_partition(call, partition, watching_fetcher, &mut budget).await {
                 Ok(AcquireOutcome::Records(records, acquired)) => {
                     has_result = true;
                     let result = find_or_insert_result(results, partition);
@@ -328,8 +335,9 @@ async fn wait_for_records(
         return rt.sleep(wait_max).await;
     }
 
-    let parts = ends.iter();
-    let parts = parts.map(|(partition, offset)| fetch_part(*partition, *offset, 1));
+    let parts = ends
+        .iter()
+        .map(|(partition, offset)| fetch_part(*partition, *offset, 1));
     let options = FetchOptions {
         source: FetchSource::Leader,
         isolation,
@@ -343,21 +351,23 @@ async fn wait_for_records(
     fetcher.fetch(options, None, pending()).await;
     let fetched = fetcher.take_all();
 
-    let has_records =
-        |part: &Result<FetchedPartition, Error>| part.as_ref().is_ok_and(|f| !f.batches.is_empty());
     // The fetch may have returned early with an error. Sleep, so that the caller doesn't spin.
-    if !fetched.iter().any(has_records) {
+    let has_records = fetched
+        .iter()
+        .flatten()
+        .any(|partition| !partition.batches.is_empty());
+    if !has_records {
         rt.sleep(wait_end.since(rt.now())).await;
     }
 }
 
 /// Tries to acquire records of one partition: gets the next available offset from the coordinator,
-/// reads from there, and requests the locks. The read is skipped if `watching` knows that there are
+/// reads from there, and requests the locks. The read is skipped if `fetcher` knows that there are
 /// no records.
 async fn acquire_from_partition(
     call: &KafkaCall,
     partition: TopicIdPartition,
-    watching: Option<&Fetcher>,
+    fetcher: Option<&Fetcher>,
     budget: &mut AcquireBudget<'_>,
 ) -> Result<AcquireOutcome, ErrorCode> {
     authorize_existing_partition(call, partition)?;
@@ -383,7 +393,7 @@ async fn acquire_from_partition(
         };
 
         let part = fetch_part(partition, offset, budget.bytes_left);
-        if watching.is_some_and(|fetcher| fetcher.is_at_end(part, budget.isolation())) {
+        if fetcher.is_some_and(|fetcher| fetcher.is_at_end(part, budget.isolation())) {
             return Ok(AcquireOutcome::AtEnd(offset));
         }
 
@@ -451,13 +461,12 @@ async fn initialize_start_offset(
     budget.settings = share_settings(call, group);
 
     let key = share_partition_key(group, partition);
-    let begin = ShareStateRequest::Initialize {
+    let initialize = ShareStateRequest::Initialize {
         key: key.clone(),
         start: resolve_start_offset(call, partition, budget.settings.offset_reset).await?,
     };
-    send_share_request(&call.context, &key, begin, None)
-        .await
-        .map(drop)
+    send_share_request(&call.context, &key, initialize, None).await?;
+    Ok(())
 }
 
 /// Returns the broker's form of a read from `offset`.
@@ -496,9 +505,15 @@ fn build_response(
 ) -> Reply {
     // NOT_LEADER_OR_FOLLOWER comes with the current leader (KIP-951).
     let leader = |partition: TopicIdPartition, result: &SharePartitionResult| {
-        let has_moved = result.fetch_error == ErrorCode::NOT_LEADER_OR_FOLLOWER;
-        let route = has_moved.then(|| call.context.broker.route(partition_key(partition)));
-        route.map(|route| route.leadership)
+        if result.fetch_error != ErrorCode::NOT_LEADER_OR_FOLLOWER {
+            return None;
+        }
+        Some(
+            call.context
+                .broker
+                .route(partition_key(partition))
+                .leadership,
+        )
     };
     let leaders = results
         .iter()
@@ -548,10 +563,10 @@ fn build_partition_data(index: i32, result: &SharePartitionResult) -> ShareFetch
     ShareFetchPartitionData {
         partition_index: index,
         error_code: result.fetch_error,
-        error_message: result
-            .fetch_error
-            .name()
-            .filter(|_| !result.fetch_error.is_none()),
+        error_message: match result.fetch_error {
+            ErrorCode::NONE => None,
+            code => code.name(),
+        },
         acknowledge_error_code: result.acknowledge_error,
         records: if result.records.is_empty() {
             Records::EMPTY

@@ -17,18 +17,17 @@ use super::authorized_operations;
 use super::groups::send_group_request;
 use super::shares::{saturating_millis, share_settings};
 use crate::connection::Reply;
-use crate::operation::groups::{authorize_group_and_topics, client_identity, send_to_coordinator};
+use crate::operation::groups::send_to_coordinator;
 
 /// Handles ShareGroupHeartbeat: returns the member's epoch, and its assignment if the coordinator
 /// has sent one.
 pub(in super::super) async fn heartbeat(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = ShareGroupHeartbeatRequest::decode(call.version, call.body())?;
     let topics = request.subscribed_topic_names.as_ref();
-    let group = match authorize_group_and_topics(
-        &call.authorizer(),
-        request.group_id,
-        topics.into_iter().flatten(),
-    ) {
+    let group = match call
+        .authorizer()
+        .authorize_group_and_topics(request.group_id, topics.into_iter().flatten())
+    {
         Ok(group) => group,
         Err(denied) => {
             return Ok(call.reply(&ShareGroupHeartbeatResponse {
@@ -41,7 +40,7 @@ pub(in super::super) async fn heartbeat(call: &KafkaCall) -> Result<Reply, Malfo
 
     let heartbeat = ShareHeartbeat {
         group: request.group_id.to_owned(),
-        client: client_identity(&call.authorizer()),
+        client: call.authorizer().member_client(),
         member: request.member_id.to_owned(),
         epoch: request.member_epoch,
         rack: request.rack_id.map(str::to_owned),
@@ -55,8 +54,10 @@ pub(in super::super) async fn heartbeat(call: &KafkaCall) -> Result<Reply, Malfo
         Ok(GroupReply::Heartbeat(reply)) => reply,
         Ok(_) => unreachable!("unexpected reply to a share heartbeat"),
         Err(error) => {
-            let message = validation_error.filter(|_| error == Error::InvalidRequest);
-            let message = message.map_or_else(|| error.to_string(), str::to_owned);
+            let message = match validation_error {
+                Some(reason) if error == Error::InvalidRequest => reason.to_owned(),
+                _ => error.to_string(),
+            };
             return Ok(call.reply(&ShareGroupHeartbeatResponse {
                 error_code: coordinator_error_code(error),
                 error_message: Some(&message),
@@ -65,10 +66,12 @@ pub(in super::super) async fn heartbeat(call: &KafkaCall) -> Result<Reply, Malfo
         }
     };
 
-    let assignment = reply.assignment.as_ref().map(|topics| {
-        let topics = topics.iter();
-        ShareGroupHeartbeatAssignment {
+    let assignment = reply
+        .assignment
+        .as_ref()
+        .map(|topics| ShareGroupHeartbeatAssignment {
             topic_partitions: topics
+                .iter()
                 .map(
                     |(topic_id, partitions)| ShareGroupHeartbeatTopicPartitions {
                         topic_id: *topic_id,
@@ -76,8 +79,7 @@ pub(in super::super) async fn heartbeat(call: &KafkaCall) -> Result<Reply, Malfo
                     },
                 )
                 .collect(),
-        }
-    });
+        });
 
     let interval = share_settings(call, request.group_id).heartbeat_interval;
     Ok(call.reply(&ShareGroupHeartbeatResponse {

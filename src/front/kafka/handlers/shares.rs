@@ -133,10 +133,10 @@ pub fn authorize_existing_partition(
 
     call.context.broker.image(|image| {
         let topic = image.topic(topic).ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?;
-        let existing = topic.partition(PartitionIndex(partition));
-        existing
-            .map(drop)
-            .ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
+        match topic.partition(PartitionIndex(partition)) {
+            Some(_) => Ok(()),
+            None => Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
+        }
     })
 }
 
@@ -202,8 +202,8 @@ async fn list_offset(
 pub(super) fn acknowledgements_from_wire(
     batches: &Array<'_, AcknowledgementBatch<'_>>,
 ) -> Vec<AcknowledgedRange> {
-    let batches = batches.iter();
     batches
+        .iter()
         .map(|batch| AcknowledgedRange {
             first: Offset(batch.first_offset),
             last: Offset(batch.last_offset),

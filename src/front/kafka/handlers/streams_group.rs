@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use corelog_base::CollectTree;
 use corelog_broker::{AdminReply, AdminRequest};
-use corelog_cluster::{MetadataImage, StreamsSettings, TopicSpec};
+use corelog_cluster::{StreamsSettings, TopicSpec};
 use corelog_coordinator::Error;
 use corelog_coordinator::groups::{
     EndpointPartitions, GroupReply, GroupRequest, InternalTopic, StreamsCondition,
@@ -30,8 +30,8 @@ use super::groups::send_group_request;
 use super::shares::saturating_millis;
 use crate::access::RequiredAcls;
 use crate::connection::Reply;
-use crate::operation::groups::{authorize_group_and_topics, client_identity, send_to_coordinator};
-use crate::operation::{MutationCharge, OverQuotaPolicy};
+use crate::operation::groups::send_to_coordinator;
+use crate::operation::{MutationCharge, OverQuotaPolicy, non_negative};
 
 /// How long a heartbeat waits for the creation of internal topics. If that takes longer, a later
 /// heartbeat finds them.
@@ -57,8 +57,7 @@ pub(in super::super) async fn heartbeat(call: &KafkaCall) -> Result<Reply, Malfo
     };
 
     let topology = request.topology.as_ref().map(Topology::from);
-    let group = match authorize_group_and_topics(
-        &call.authorizer(),
+    let group = match call.authorizer().authorize_group_and_topics(
         request.group_id,
         topology.iter().flat_map(topology_topic_names),
     ) {
@@ -83,7 +82,7 @@ pub(in super::super) async fn heartbeat(call: &KafkaCall) -> Result<Reply, Malfo
     }
 
     let heartbeat = StreamsHeartbeat {
-        client: client_identity(&call.authorizer()),
+        client: call.authorizer().member_client(),
         topology,
         ..heartbeat_from_request(&request)
     };
@@ -95,27 +94,25 @@ pub(in super::super) async fn heartbeat(call: &KafkaCall) -> Result<Reply, Malfo
         Ok(GroupReply::StreamsHeartbeat(reply)) => reply,
         Ok(_) => unreachable!("unexpected reply to a streams heartbeat"),
         Err(error) => {
-            let message = validation_error.filter(|_| error == Error::InvalidRequest);
-            let message = message.map_or_else(|| error.to_string(), str::to_owned);
+            let message = match validation_error {
+                Some(reason) if error == Error::InvalidRequest => reason.to_owned(),
+                _ => error.to_string(),
+            };
             return Ok(error_reply(error, &message));
         }
     };
 
     if let Some(message) = create_internal_topics(call, &reply.missing_topics).await {
-        let missing = reply.statuses.iter_mut();
-        for (_, text) in
-            missing.filter(|(status, _)| *status == StreamsCondition::MissingInternalTopics)
-        {
-            text.push_str(&message);
+        for (status, text) in &mut reply.statuses {
+            if *status == StreamsCondition::MissingInternalTopics {
+                text.push_str(&message);
+            }
         }
     }
 
-    let settings = |image: &MetadataImage| image.group_settings(request.group_id).streams;
-    Ok(build_heartbeat_response(
-        call,
-        &reply,
-        &call.context.broker.image(settings),
-    ))
+    let broker = &call.context.broker;
+    let settings = broker.image(|image| image.group_settings(request.group_id).streams);
+    Ok(build_heartbeat_response(call, &reply, &settings))
 }
 
 /// Returns the names of all source, sink, changelog and repartition topics of a topology.
@@ -138,9 +135,11 @@ fn topology_topic_names(topology: &Topology) -> impl Iterator<Item = &str> {
 
 /// Whether the heartbeat's topology selects any source topics by a regular expression.
 fn has_source_topic_regex(request: &StreamsGroupHeartbeatRequest<'_>) -> bool {
-    let topologies = request.topology.iter();
-    let mut subtopologies = topologies.flat_map(|topology| topology.subtopologies.iter());
-    subtopologies.any(|subtopology| !subtopology.source_topic_regex.is_empty())
+    request
+        .topology
+        .iter()
+        .flat_map(|topology| topology.subtopologies.iter())
+        .any(|subtopology| !subtopology.source_topic_regex.is_empty())
 }
 
 /// Returns the memory that the member's tasks take once they are decoded. Each task has a copy of
@@ -162,32 +161,18 @@ fn owned_tasks_bytes(request: &StreamsGroupHeartbeatRequest<'_>) -> usize {
 
 /// Converts the request to the coordinator's heartbeat type, without the client and the topology.
 fn heartbeat_from_request(request: &StreamsGroupHeartbeatRequest<'_>) -> StreamsHeartbeat {
-    let tasks = |parts: &Option<Array<'_, StreamsTaskIds<'_>>>| -> Option<BTreeSet<StreamsTask>> {
-        let parts = parts.as_ref()?.iter();
-        let task_keys = parts.flat_map(|part| {
-            let partitions: Vec<i32> = part.partitions.iter().collect();
-            let id = part.subtopology_id;
-            partitions
-                .into_iter()
-                .map(|partition| (id.to_owned(), partition))
-        });
-        Some(task_keys.collect_tree())
+    let reports_tasks = request.active_tasks.is_some()
+        || request.standby_tasks.is_some()
+        || request.warmup_tasks.is_some();
+    let owned = if reports_tasks {
+        Some(TaskAssignment {
+            active: tasks_from_wire(request.active_tasks.as_ref()),
+            standby: tasks_from_wire(request.standby_tasks.as_ref()),
+            warmup: tasks_from_wire(request.warmup_tasks.as_ref()),
+        })
+    } else {
+        None
     };
-    let convert_offsets = |offsets: &Option<Array<'_, StreamsTaskOffset<'_>>>| {
-        let offsets = offsets.as_ref()?.iter();
-        let task = |o: &StreamsTaskOffset<'_>| (o.subtopology_id.to_owned(), o.partition);
-        Some(
-            offsets
-                .map(|offset| (task(&offset), offset.offset))
-                .collect_tree(),
-        )
-    };
-    let roles = [
-        &request.active_tasks,
-        &request.standby_tasks,
-        &request.warmup_tasks,
-    ];
-    let reports_tasks = roles.iter().any(|role| role.is_some());
     let tags = request.client_tags.as_ref();
     let endpoint = request.user_endpoint.as_ref();
 
@@ -198,25 +183,44 @@ fn heartbeat_from_request(request: &StreamsGroupHeartbeatRequest<'_>) -> Streams
         endpoints_epoch: request.endpoint_information_epoch,
         instance: request.instance_id.map(str::to_owned),
         rack: request.rack_id.map(str::to_owned),
-        rebalance_timeout_ms: (request.rebalance_timeout_ms >= 0)
-            .then_some(request.rebalance_timeout_ms),
-        owned: reports_tasks.then(|| TaskAssignment {
-            active: tasks(&request.active_tasks).unwrap_or_default(),
-            standby: tasks(&request.standby_tasks).unwrap_or_default(),
-            warmup: tasks(&request.warmup_tasks).unwrap_or_default(),
-        }),
+        rebalance_timeout_ms: non_negative(request.rebalance_timeout_ms),
+        owned,
         process: request.process_id.map(str::to_owned),
         endpoint: endpoint.map(|endpoint| (endpoint.host.to_owned(), endpoint.port)),
         tags: tags.map(|tags| {
-            let tags = tags.iter();
-            tags.map(|tag| (tag.key.to_owned(), tag.value.to_owned()))
+            tags.iter()
+                .map(|tag| (tag.key.to_owned(), tag.value.to_owned()))
                 .collect_tree()
         }),
-        offsets: convert_offsets(&request.task_offsets),
-        end_offsets: convert_offsets(&request.task_end_offsets),
+        offsets: request.task_offsets.as_ref().map(task_offsets_from_wire),
+        end_offsets: request
+            .task_end_offsets
+            .as_ref()
+            .map(task_offsets_from_wire),
         shutdown: request.shutdown_application,
         ..Default::default()
     }
+}
+
+/// Converts a heartbeat's tasks of one role. A missing list has no tasks.
+fn tasks_from_wire(parts: Option<&Array<'_, StreamsTaskIds<'_>>>) -> BTreeSet<StreamsTask> {
+    let mut tasks = BTreeSet::new();
+    for part in parts.into_iter().flatten() {
+        for partition in part.partitions.iter() {
+            tasks.insert((part.subtopology_id.to_owned(), partition));
+        }
+    }
+    tasks
+}
+
+/// Converts the offsets that a heartbeat reports for its tasks.
+fn task_offsets_from_wire(
+    offsets: &Array<'_, StreamsTaskOffset<'_>>,
+) -> BTreeMap<StreamsTask, i64> {
+    offsets
+        .iter()
+        .map(|row| ((row.subtopology_id.to_owned(), row.partition), row.offset))
+        .collect_tree()
 }
 
 /// Creates an application's missing internal topics. If any can't be created, returns the reasons
@@ -224,14 +228,15 @@ fn heartbeat_from_request(request: &StreamsGroupHeartbeatRequest<'_>) -> Streams
 async fn create_internal_topics(call: &KafkaCall, missing: &[InternalTopic]) -> Option<String> {
     let authorizer = call.authorizer().requiring(RequiredAcls::CREATE);
     let mut denials = Vec::new();
-    let mut missing: Vec<&InternalTopic> = missing.iter().collect();
-    missing.retain(|topic| {
-        let denied = authorizer.authorize_topic(&topic.name).err();
-        denials.extend(denied.iter().map(ToString::to_string));
-        denied.is_none()
-    });
+    let mut allowed = Vec::new();
+    for topic in missing {
+        match authorizer.authorize_topic(&topic.name) {
+            Ok(()) => allowed.push(topic),
+            Err(denied) => denials.push(denied.to_string()),
+        }
+    }
 
-    let topics = missing.iter().map(|topic| TopicSpec {
+    let topics = allowed.iter().map(|topic| TopicSpec {
         name: topic.name.clone(),
         partitions: topic.partitions,
         replication: match topic.replication_factor {
@@ -286,11 +291,17 @@ async fn create_internal_topics(call: &KafkaCall, missing: &[InternalTopic]) -> 
     );
 
     // Another member's heartbeat may have been faster.
-    let errors = outcomes.iter().filter_map(|outcome| outcome.as_ref().err());
-    let errors = errors.filter(|error| broker_error_code(error) != ErrorCode::TOPIC_ALREADY_EXISTS);
-    let mut errors: Vec<String> = errors.map(ToString::to_string).chain(denials).collect();
-    errors.dedup();
-    (!errors.is_empty()).then(|| format!("; not created: {}", errors.join("; ")))
+    let errors = outcomes
+        .iter()
+        .filter_map(|outcome| outcome.as_ref().err())
+        .filter(|error| broker_error_code(error) != ErrorCode::TOPIC_ALREADY_EXISTS);
+    let mut reasons: Vec<String> = errors.map(ToString::to_string).chain(denials).collect();
+    if reasons.is_empty() {
+        return None;
+    }
+
+    reasons.dedup();
+    Some(format!("; not created: {}", reasons.join("; ")))
 }
 
 /// Builds the StreamsGroupHeartbeat response from the coordinator's reply and the group's settings.
@@ -300,17 +311,15 @@ fn build_heartbeat_response(
     settings: &StreamsSettings,
 ) -> Reply {
     let tasks = reply.tasks.as_ref();
-    let is_supported = |status: &StreamsCondition| {
-        call.version >= DELAYED_STATUS_VERSION_MIN || *status != StreamsCondition::AssignmentDelayed
-    };
+    let accepts_delayed = call.version >= DELAYED_STATUS_VERSION_MIN;
     let statuses = reply
         .statuses
         .iter()
-        .filter(|(status, _)| is_supported(status));
-    let statuses = statuses.map(|(status, status_detail)| StreamsGroupStatus {
-        status_code: status_to_wire(*status),
-        status_detail,
-    });
+        .filter(|(status, _)| accepts_delayed || *status != StreamsCondition::AssignmentDelayed)
+        .map(|(status, status_detail)| StreamsGroupStatus {
+            status_code: status_to_wire(*status),
+            status_detail,
+        });
     let endpoints = reply.endpoints.as_ref();
 
     call.reply(&StreamsGroupHeartbeatResponse {
@@ -355,8 +364,8 @@ fn build_endpoint_partitions(row: &EndpointPartitions) -> StreamsEndpointPartiti
     fn partitions_to_wire(
         topics: &BTreeMap<String, Vec<i32>>,
     ) -> Array<'_, StreamsTopicPartitions<'_>> {
-        let topics = topics.iter();
         topics
+            .iter()
             .map(|(topic, partitions)| StreamsTopicPartitions {
                 topic,
                 partitions: partitions.into(),
@@ -515,8 +524,8 @@ fn build_member(member: &StreamsMemberDescription) -> StreamsGroupDescribeMember
     fn task_offsets_to_wire(
         offsets: &BTreeMap<StreamsTask, i64>,
     ) -> Array<'_, StreamsTaskOffset<'_>> {
-        let offsets = offsets.iter();
         offsets
+            .iter()
             .map(|((subtopology_id, partition), offset)| StreamsTaskOffset {
                 subtopology_id,
                 partition: *partition,

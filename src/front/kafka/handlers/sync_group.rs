@@ -23,9 +23,10 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         }));
     }
 
-    let assignments = request.assignments.iter();
-    let assignments =
-        assignments.map(|a| (a.member_id.to_owned(), Bytes::copy_from_slice(a.assignment)));
+    let assignments = request
+        .assignments
+        .iter()
+        .map(|a| (a.member_id.to_owned(), Bytes::copy_from_slice(a.assignment)));
     let sync = SyncGroupParams {
         group: request.group_id.to_owned(),
         membership: membership_from_wire(
@@ -38,19 +39,18 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         assignments: assignments.collect(),
     };
 
-    Ok(
-        match send_group_request(call, request.group_id, GroupRequest::Sync(sync)).await {
-            Ok(GroupReply::Synced(synced)) => call.reply(&SyncGroupResponse {
-                protocol_type: Some(&synced.protocol_type),
-                protocol_name: Some(&synced.protocol),
-                assignment: &synced.assignment,
-                ..Default::default()
-            }),
-            Ok(_) => unreachable!("unexpected reply to SyncGroup"),
-            Err(error_code) => call.reply(&SyncGroupResponse {
-                error_code,
-                ..Default::default()
-            }),
-        },
-    )
+    let reply = send_group_request(call, request.group_id, GroupRequest::Sync(sync)).await;
+    Ok(match reply {
+        Ok(GroupReply::Synced(synced)) => call.reply(&SyncGroupResponse {
+            protocol_type: Some(&synced.protocol_type),
+            protocol_name: Some(&synced.protocol),
+            assignment: &synced.assignment,
+            ..Default::default()
+        }),
+        Ok(_) => unreachable!("unexpected reply to SyncGroup"),
+        Err(error_code) => call.reply(&SyncGroupResponse {
+            error_code,
+            ..Default::default()
+        }),
+    })
 }

@@ -69,10 +69,11 @@ fn fail_all_partitions(
     request: &TxnOffsetCommitRequest<'_>,
     code_for_topic: impl Fn(&TxnOffsetCommitRequestTopic<'_>) -> ErrorCode,
 ) -> Vec<ErrorCode> {
-    let topics = request.topics.iter();
-    let codes = topics
-        .flat_map(|topic| std::iter::repeat_n(code_for_topic(&topic), topic.partitions.len()));
-    codes.collect()
+    request
+        .topics
+        .iter()
+        .flat_map(|topic| std::iter::repeat_n(code_for_topic(&topic), topic.partitions.len()))
+        .collect()
 }
 
 /// Checks that the ACLs allow the topic.

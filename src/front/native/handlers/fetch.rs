@@ -1,4 +1,8 @@
 //! Fetch: returns the available batches, or waits for new ones.
+//!
+//! This is the top of a fetch's three layers. It adds the native encoding, and charges the fetch
+//! quota. `operation/read.rs` adds what both protocols need, and the broker's `Fetcher` reads the
+//! partitions and waits for records.
 
 use std::future::pending;
 use std::time::Duration;
@@ -14,7 +18,7 @@ use corelog_wire::native::{META_BYTES_MAX, v1, v2};
 
 use super::super::call::{MalformedFrame, NativeCall};
 use crate::connection::Reply;
-use crate::operation::{FetchResults, FetchWaitLimit, FullFetch, broker_error_code};
+use crate::operation::{FetchResults, FetchWaitLimit, FullFetch, broker_error_code, non_negative};
 
 /// The memory to reserve for a decoded request, as a multiple of its frame's size.
 const DECODED_SIZE_FACTOR: u64 = 4;
@@ -30,7 +34,7 @@ pub(in super::super) async fn handle_v1(call: &NativeCall) -> Result<Reply, Malf
     let view = call.view()?;
     let request = view.read::<v1::FetchRequest>()?;
 
-    let read = FullFetch {
+    let full_fetch = FullFetch {
         parts: request
             .parts
             .iter()
@@ -44,12 +48,13 @@ pub(in super::super) async fn handle_v1(call: &NativeCall) -> Result<Reply, Malf
             bytes_max: u64::from(request.bytes_max.to_native()),
         },
     };
-    let FetchResults { outcomes, credit } = read_partitions(call, read, credit).await;
+    let FetchResults { outcomes, credit } = run_fetch(call, full_fetch, credit).await;
 
     let mut payload = FetchPayload::default();
-    let parts = outcomes.into_iter();
-    let parts = parts.map(|outcome| fetched_to_v1(payload.append(outcome)));
-    let parts = parts.collect();
+    let parts = outcomes
+        .into_iter()
+        .map(|outcome| fetched_to_v1(payload.append(outcome)))
+        .collect();
     let reply = call.reply_with_payload(&v1::FetchResponse { parts }, payload.batches);
     Ok(attach_credit(reply, credit))
 }
@@ -65,7 +70,7 @@ pub(in super::super) async fn handle_v2(call: &NativeCall) -> Result<Reply, Malf
         return Err(MalformedFrame::TOO_MANY_PARTS);
     }
 
-    let read = FullFetch {
+    let full_fetch = FullFetch {
         parts: request
             .parts
             .iter()
@@ -79,32 +84,41 @@ pub(in super::super) async fn handle_v2(call: &NativeCall) -> Result<Reply, Malf
             bytes_max: u64::from(request.bytes_max.to_native()),
         },
     };
-    let FetchResults { outcomes, credit } = read_partitions(call, read, credit).await;
+    let FetchResults { outcomes, credit } = run_fetch(call, full_fetch, credit).await;
 
     let mut payload = FetchPayload::default();
-    let parts = outcomes.into_iter().map(|outcome| payload.append(outcome));
-    let parts = parts.collect();
+    let parts = outcomes
+        .into_iter()
+        .map(|outcome| payload.append(outcome))
+        .collect();
     let reply = call.reply_with_payload(&v2::FetchResponse { parts }, payload.batches);
     Ok(attach_credit(reply, credit))
 }
 
 /// Reads the authorized partitions within the client's fetch quota, and charges the quota. Returns
 /// one outcome per partition, and the memory reserved for the records.
-async fn read_partitions(call: &NativeCall, mut read: FullFetch, work: Credit) -> FetchResults {
-    let wait_limit = FetchWaitLimit::for_request(call.frame_bytes(), work);
+async fn run_fetch(
+    call: &NativeCall,
+    mut full_fetch: FullFetch,
+    request_credit: Credit,
+) -> FetchResults {
+    let wait_limit = FetchWaitLimit::for_request(call.frame_bytes(), request_credit);
     let account = call.session.account();
-    read.options.wait_max = read.options.wait_max.min(wait_limit.wait_max);
-    read.options.bytes_max = read.options.bytes_max.min(account.fetch_bytes_max());
-    let is_immediate = read.options.is_immediate();
+    full_fetch.options.wait_max = full_fetch.options.wait_max.min(wait_limit.wait_max);
+    full_fetch.options.bytes_max = full_fetch.options.bytes_max.min(account.fetch_bytes_max());
+    let is_immediate = full_fetch.options.is_immediate();
 
     let broker = &call.context.broker;
     let authorizer = call.authorizer();
     let mut kept = call.session.fetcher().take(broker);
-    let mut results = read.run(&mut kept.fetcher, &authorizer, pending).await;
+    let mut results = full_fetch
+        .run(&mut kept.fetcher, &authorizer, pending)
+        .await;
     if is_immediate && results.is_empty_during_download() {
         drop(results);
         results =
-            Box::pin(read.wait_for_downloads(&mut kept.fetcher, &authorizer, &wait_limit)).await;
+            Box::pin(full_fetch.wait_for_downloads(&mut kept.fetcher, &authorizer, &wait_limit))
+                .await;
     }
     call.session
         .fetcher()
@@ -136,14 +150,13 @@ pub(super) fn decode_isolation(number: u8) -> Isolation {
 
 /// Converts one partition of a request to the broker's form. A negative leader epoch means none.
 pub(super) fn decode_fetch_part(part: &v1::ArchivedFetchPart) -> FetchPart {
-    let epoch = part.epoch.to_native();
     FetchPart {
         key: PartitionKey {
             topic: TopicId(part.topic),
             partition: PartitionIndex(part.partition.to_native()),
         },
         offset: Offset(part.offset.to_native()),
-        leader_epoch: (epoch >= 0).then_some(LeaderEpoch(epoch)),
+        leader_epoch: non_negative(part.epoch.to_native()).map(LeaderEpoch),
         bytes_max: u64::from(part.bytes_max.to_native()),
     }
 }

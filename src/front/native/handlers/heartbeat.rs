@@ -17,12 +17,10 @@ use corelog_wire::native::groups::{
 };
 use futures_lite::future::or;
 
-use super::super::call::{MalformedFrame, NativeCall, authorizer_for, encode_response};
+use super::super::call::{MalformedFrame, NativeCall, encode_response};
 use super::names::{decode_member, validate_name};
 use crate::connection::{OutOfBandReply, PushSender, Reply};
-use crate::operation::groups::{
-    acl_identity, authorize_group_and_topics, client_identity, send_consumer_heartbeat,
-};
+use crate::operation::groups::send_consumer_heartbeat;
 use crate::operation::{ApiError, Authorizer};
 
 /// The most unanswered heartbeats per connection. A member has two while one replaces the other.
@@ -80,21 +78,17 @@ async fn handle_heartbeat(call: NativeCall, send_permit: Credit, sender: &PushSe
     let header = call.header;
     let (responder, _, frame_credit) = call.into_parts();
 
-    let authorizer = authorizer_for(&context, &session, &header);
+    let authorizer = context.authorizer(&session, &header);
     let group = request.group.clone();
-    let result = send_to_coordinator(
-        &authorizer,
-        &group,
-        request,
-        vec![send_permit, work_credit, frame_credit],
-    )
-    .await;
+    let credits = vec![send_permit, work_credit, frame_credit];
+    let result = send_to_coordinator(&authorizer, &group, request, credits).await;
 
     // The response has no memory reservation, so build it only when the connection has capacity.
     sender.wait_for_capacity().await;
-    let message = result.map_or_else(error_response, |assignment| {
-        build_response(&authorizer, &group, assignment)
-    });
+    let message = match result {
+        Ok(reply) => build_response(&authorizer, &group, reply),
+        Err(error) => error_response(error),
+    };
 
     let Ok(encoded) = encode_response(header.correlation, 0, &message, Vec::new()) else {
         let reason = "the assignment exceeds 1 MiB: subscribe to fewer topics, or add members";
@@ -117,16 +111,14 @@ async fn send_to_coordinator(
     credits: Vec<Credit>,
 ) -> Result<MemberHeartbeatResult, ApiError> {
     let topic_names = request.topics.iter().flatten().map(String::as_str);
-    let admitted = authorize_group_and_topics(authorizer, group, topic_names)?;
+    let admitted = authorizer.authorize_group_and_topics(group, topic_names)?;
 
     let revoked = wait_for_revocation(authorizer, group);
-    let assignment = or(
-        send_consumer_heartbeat(authorizer.broker, admitted, request, credits),
-        revoked,
-    )
-    .await?;
+    let heartbeat = send_consumer_heartbeat(authorizer.broker, admitted, request, credits);
+    let reply = or(heartbeat, revoked).await?;
 
-    reauthorize(authorizer, group).map(|()| assignment)
+    reauthorize(authorizer, group)?;
+    Ok(reply)
 }
 
 /// Waits until the ACLs no longer allow the group, and returns that error. Never returns `Ok`.
@@ -180,7 +172,7 @@ fn decode_request(
 
     Ok(ConsumerHeartbeat {
         group: group.to_owned(),
-        client: client_identity(&call.authorizer()),
+        client: call.authorizer().member_client(),
         member: membership.member,
         epoch: membership.generation,
         instance: membership.instance,
@@ -191,7 +183,7 @@ fn decode_request(
         pattern: Some(request.pattern.to_string()),
         assignor: request.assignor.as_ref().map(ToString::to_string),
         owned: Some(owned.collect()),
-        viewer: acl_identity(&call.authorizer()),
+        viewer: call.authorizer().topic_viewer(),
         hold_max: if request.hold {
             // A connection that is silent for longer may be closed as idle.
             call.context.keepalive_interval
@@ -212,13 +204,17 @@ fn build_response(
     authorizer.broker.image(|image| {
         let settings = image.group_settings(group);
         // The assignment is missing only for a member that leaves.
-        let assigned = reply.assignment.into_iter().flatten();
-        let assigned = assigned.map(|(id, partitions)| {
-            let name = image.topic(id).map(|topic| topic.name.clone());
-            let name = name.filter(|name| authorizer.is_visible(image, ResourceType::Topic, name));
+        let assignment = reply.assignment.into_iter().flatten();
+        let assigned = assignment.map(|(id, partitions)| {
+            let name = match image.topic(id) {
+                Some(topic) if authorizer.is_visible(image, ResourceType::Topic, &topic.name) => {
+                    topic.name.clone()
+                }
+                _ => String::new(),
+            };
             AssignedTopic {
                 topic: id.0,
-                name: name.unwrap_or_default(),
+                name,
                 partitions,
             }
         });

@@ -33,10 +33,12 @@ pub(in super::super) async fn handle(call: &NativeCall) -> Result<Reply, Malform
     let context = &call.context;
     let authorizer = call.authorizer();
     let ids: Vec<_> = context.broker.image(|image| {
-        let topics = image.topics().filter(|topic| !is_internal(&topic.name));
-        let topics =
-            topics.filter(|topic| authorizer.is_visible(image, ResourceType::Topic, &topic.name));
-        topics.map(|topic| topic.id).collect()
+        image
+            .topics()
+            .filter(|topic| !is_internal(&topic.name))
+            .filter(|topic| authorizer.is_visible(image, ResourceType::Topic, &topic.name))
+            .map(|topic| topic.id)
+            .collect()
     });
 
     let mut topic_list = BoundedTopicList::for_v1();
@@ -102,11 +104,11 @@ fn base_response(context: &NativeContext) -> HelloResponse {
 
 /// Returns the range of versions that this build supports for each API.
 pub(in super::super) fn supported_versions() -> Vec<ApiVersionRange> {
-    let range = |api: Api| {
-        let ApiRange { api, min, max } = api.range();
-        ApiVersionRange { api, min, max }
-    };
-    Api::ALL.into_iter().map(range).collect()
+    Api::ALL
+        .into_iter()
+        .map(Api::range)
+        .map(|ApiRange { api, min, max }| ApiVersionRange { api, min, max })
+        .collect()
 }
 
 /// Replies to a request with an unsupported API or version. The response is a Hello of version 1,

@@ -11,7 +11,7 @@ use corelog_wire::native::{v1, v2};
 use super::super::call::{MalformedFrame, NativeCall};
 use super::fetch::decode_isolation;
 use crate::connection::Reply;
-use crate::operation::{broker_error_code, query_leaders};
+use crate::operation::{broker_error_code, non_negative, query_leaders};
 
 /// The memory to reserve for a decoded request, as a multiple of its frame's size.
 const DECODED_SIZE_FACTOR: u64 = 6;
@@ -58,11 +58,13 @@ async fn look_up_offsets(
     parts: &[ArchivedListOffsetsPart],
     isolation: Isolation,
 ) -> Vec<ListedPart> {
-    let requested = parts.iter().map(|part| {
-        call.authorizer().authorize_topic_id(TopicId(part.topic))?;
-        decode_part(part, isolation).ok_or(ErrorCode::INVALID_REQUEST)
-    });
-    let requested: Vec<Result<ListOffsetPart, ErrorCode>> = requested.collect();
+    let requested: Vec<Result<ListOffsetPart, ErrorCode>> = parts
+        .iter()
+        .map(|part| {
+            call.authorizer().authorize_topic_id(TopicId(part.topic))?;
+            decode_part(part, isolation).ok_or(ErrorCode::INVALID_REQUEST)
+        })
+        .collect();
 
     let valid = requested.iter().flatten().copied().collect();
     let broker = &call.context.broker;
@@ -88,14 +90,14 @@ fn decode_part(part: &ArchivedListOffsetsPart, isolation: Isolation) -> Option<L
         MAX_TIMESTAMP => OffsetQuery::MaxTimestamp,
         _ => return None,
     };
-    let epoch = part.epoch.to_native();
+
     Some(ListOffsetPart {
         key: PartitionKey {
             topic: TopicId(part.topic),
             partition: PartitionIndex(part.partition.to_native()),
         },
         isolation,
-        leader_epoch: (epoch >= 0).then_some(LeaderEpoch(epoch)),
+        leader_epoch: non_negative(part.epoch.to_native()).map(LeaderEpoch),
         query,
     })
 }

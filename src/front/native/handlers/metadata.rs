@@ -33,8 +33,10 @@ pub(in super::super) async fn handle_v1(call: &NativeCall) -> Result<Reply, Malf
     let view = call.view()?;
     let request = view.read::<v1::MetadataRequest>()?;
 
-    let names = request.topics.as_ref().map(|names| names.iter());
-    let names = names.map(|names| names.map(|name| name.as_str()).collect());
+    let names = request
+        .topics
+        .as_ref()
+        .map(|names| names.iter().map(|name| name.as_str()).collect());
     let mut topic_list = BoundedTopicList::for_v1();
     let create = request.create;
     collect_topics(call, MetadataQuery { names, create }, &mut topic_list).await;
@@ -56,8 +58,10 @@ pub(in super::super) async fn handle_v2(call: &NativeCall) -> Result<Reply, Malf
     let view = call.view()?;
     let request = view.read::<v2::MetadataRequest>()?;
 
-    let names = request.topics.as_ref().map(|names| names.iter());
-    let names = names.map(|names| names.map(|name| name.as_str()).collect());
+    let names = request
+        .topics
+        .as_ref()
+        .map(|names| names.iter().map(|name| name.as_str()).collect());
     let nodes = nodes(&call.context.broker, &call.context.address);
     let mut topic_list = BoundedTopicList::for_v2(&nodes);
     let create = request.create;
@@ -82,52 +86,54 @@ async fn collect_topics(
 ) {
     let broker = &call.context.broker;
     let authorizer = call.authorizer();
-    match query.names {
-        None => {
-            let ids: Vec<TopicId> = broker.image(|image| {
-                let topics = image.topics();
-                let topics =
-                    topics.filter(|t| authorizer.is_visible(image, ResourceType::Topic, &t.name));
-                topics.map(|topic| topic.id).collect()
-            });
-            ids.into_iter().for_each(|id| topic_list.add(broker, id));
+
+    let Some(names) = query.names else {
+        let ids: Vec<TopicId> = broker.image(|image| {
+            image
+                .topics()
+                .filter(|topic| authorizer.is_visible(image, ResourceType::Topic, &topic.name))
+                .map(|topic| topic.id)
+                .collect()
+        });
+        for id in ids {
+            topic_list.add(broker, id);
         }
-        Some(names) => {
-            // Deduplicate the names, so that repeating one can't inflate the response.
-            let mut seen = BTreeSet::new();
-            let names: Vec<(&str, bool)> = names
-                .into_iter()
-                .filter(|name| seen.insert(*name))
-                .map(|name| (name, authorizer.authorize_topic(name).is_ok()))
-                .collect();
+        return;
+    };
 
-            let find = |name: &str| broker.image(|image| image.topic_named(name).map(|t| t.id));
-            let allowed = names
-                .iter()
-                .filter_map(|(name, is_allowed)| is_allowed.then_some(*name));
-            let missing = allowed.filter(|name| find(name).is_none());
-            // Another node may have just acknowledged the creation of a missing topic.
-            if missing.clone().next().is_some() {
-                broker.catch_up_metadata().await;
-            }
+    // Deduplicate the names, so that repeating one can't inflate the response.
+    let mut seen = BTreeSet::new();
+    let names: Vec<(&str, bool)> = names
+        .into_iter()
+        .filter(|name| seen.insert(*name))
+        .map(|name| (name, authorizer.authorize_topic(name).is_ok()))
+        .collect();
 
-            // `missing` is lazy, so it now skips the topics that the catch-up has brought.
-            let refused = if query.create {
-                operation::auto_create_topics(&authorizer, missing).await
-            } else {
-                Default::default()
-            };
+    let find = |name: &str| broker.image(|image| image.topic_named(name).map(|t| t.id));
+    let missing = names
+        .iter()
+        .filter(|(name, is_allowed)| *is_allowed && find(name).is_none())
+        .map(|(name, _)| *name);
+    // Another node may have just acknowledged the creation of a missing topic.
+    if missing.clone().next().is_some() {
+        broker.catch_up_metadata().await;
+    }
 
-            for (name, is_allowed) in names {
-                let unknown = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
-                match find(name) {
-                    _ if !is_allowed => {
-                        topic_list.add_error(name, ErrorCode::TOPIC_AUTHORIZATION_FAILED)
-                    }
-                    Some(id) => topic_list.add(broker, id),
-                    None => topic_list.add_error(name, *refused.get(name).unwrap_or(&unknown)),
-                }
-            }
+    // `missing` is lazy, so it now skips the topics that the catch-up has brought.
+    let refused = if query.create {
+        operation::auto_create_topics(&authorizer, missing).await
+    } else {
+        Default::default()
+    };
+
+    for (name, is_allowed) in names {
+        if !is_allowed {
+            topic_list.add_error(name, ErrorCode::TOPIC_AUTHORIZATION_FAILED);
+        } else if let Some(id) = find(name) {
+            topic_list.add(broker, id);
+        } else {
+            let code = refused.get(name).copied();
+            topic_list.add_error(name, code.unwrap_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
         }
     }
 }

@@ -17,9 +17,10 @@ pub(super) struct NameTooLong;
 
 /// Returns `text` if it is short enough for a string of Kafka's protocol.
 pub(super) fn validate_name(text: &str) -> Result<&str, NameTooLong> {
-    (text.len() <= STRING_BYTES_MAX)
-        .then_some(text)
-        .ok_or(NameTooLong)
+    if text.len() > STRING_BYTES_MAX {
+        return Err(NameTooLong);
+    }
+    Ok(text)
 }
 
 /// Returns a member's group id and its identity in that group, after checking the lengths of the
@@ -27,14 +28,14 @@ pub(super) fn validate_name(text: &str) -> Result<&str, NameTooLong> {
 pub(super) fn decode_member(
     member: &ArchivedGroupMemberIdentity,
 ) -> Result<(&str, MemberIdentity), NameTooLong> {
-    let instance = member
-        .instance
-        .as_ref()
-        .map(|id| validate_name(id.as_str()));
+    let instance = match member.instance.as_ref() {
+        Some(id) => Some(validate_name(id)?.to_owned()),
+        None => None,
+    };
     let membership = MemberIdentity {
         generation: member.epoch.to_native(),
         member: validate_name(&member.id)?.to_owned(),
-        instance: instance.transpose()?.map(str::to_owned),
+        instance,
     };
 
     Ok((validate_name(&member.group)?, membership))

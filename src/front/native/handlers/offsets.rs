@@ -70,15 +70,14 @@ pub(in super::super) async fn fetch(call: &NativeCall) -> Result<Reply, Malforme
         .await;
     let view = call.view()?;
 
-    let (error, parts) =
-        match fetch_committed_offsets(&call.authorizer(), view.read::<OffsetFetchRequest>()?).await
-        {
-            Ok(parts) => (0, parts),
-            Err(code) => (
-                ApiKey::OffsetFetch.code_in_newest_version(code).0,
-                Vec::new(),
-            ),
-        };
+    let request = view.read::<OffsetFetchRequest>()?;
+    let (error, parts) = match fetch_committed_offsets(&call.authorizer(), request).await {
+        Ok(parts) => (0, parts),
+        Err(code) => (
+            ApiKey::OffsetFetch.code_in_newest_version(code).0,
+            Vec::new(),
+        ),
+    };
     Ok(call
         .reply(&OffsetFetchResponse { error, parts })
         .holding(credit))
@@ -91,10 +90,11 @@ async fn commit_offsets(
     request: &ArchivedOffsetCommitRequest,
 ) -> CommitResult {
     let authorizer = &call.authorizer();
-    let (commit, refusals) = prepare_commit(authorizer, request)?;
+    let (commit, filter) = prepare_commit(authorizer, request)?;
 
     let order = &call.context.commit_order;
-    if order.with(|order| order.record_commit(&request.member, connection)) > connection {
+    let latest_connection = order.with(|order| order.record_commit(&request.member, connection));
+    if latest_connection > connection {
         // A client that still waits for this response connects again, and repeats the commit.
         return Err(ErrorCode::NOT_COORDINATOR);
     }
@@ -105,7 +105,7 @@ async fn commit_offsets(
         GroupRequest::Commit(commit),
     )
     .await?;
-    Ok(refusals.merge_reply(Ok(reply)))
+    Ok(filter.merge_reply(Ok(reply)))
 }
 
 /// Authorizes an offset commit, adds the group to the transaction, and commits the offsets as part
@@ -116,14 +116,14 @@ async fn commit_transactional_offsets(
 ) -> CommitResult {
     let transaction = decode_transaction(&request.transactional_id, &request.producer)?;
     authorizer.authorize_transactional_id(transaction.transactional_id)?;
-    let (commit, refusals) = prepare_commit(authorizer, &request.offsets)?;
+    let (commit, filter) = prepare_commit(authorizer, &request.offsets)?;
 
-    let joined = transaction
+    let verified = transaction
         .include_offsets_partition(authorizer.broker, &commit.group)
-        .await;
-    let joined = joined.map_err(coordinator_error_code)?;
-    let reply = joined.commit_offsets(authorizer.broker, commit).await?;
-    Ok(refusals.merge_reply(Ok(reply)))
+        .await
+        .map_err(coordinator_error_code)?;
+    let reply = verified.commit_offsets(authorizer.broker, commit).await?;
+    Ok(filter.merge_reply(Ok(reply)))
 }
 
 /// Checks the group's ACL, and splits a request into the commit for the coordinator and the
@@ -135,7 +135,7 @@ fn prepare_commit(
     let (group, membership) = decode_member(&request.member)?;
     authorizer.authorize_group(group)?;
 
-    let mut refusals = OffsetCommitFilter::default();
+    let mut filter = OffsetCommitFilter::default();
     let runs = request.parts.chunk_by(|a, b| a.topic == b.topic);
     let topics = runs.filter_map(|parts| {
         let topic = TopicRef::Id(TopicId(parts.first()?.topic));
@@ -145,7 +145,7 @@ fn prepare_commit(
             leader_epoch: LeaderEpoch::UNKNOWN,
             metadata: String::new(),
         });
-        refusals.filter_topic(authorizer, group, topic, partitions)
+        filter.filter_topic(authorizer, group, topic, partitions)
     });
 
     let commit = OffsetCommitParams {
@@ -154,7 +154,7 @@ fn prepare_commit(
         retention_ms: None,
         topics: topics.collect(),
     };
-    Ok((commit, refusals))
+    Ok((commit, filter))
 }
 
 /// Builds the response to a commit, with the error codes that the newest version of `kafka_api`

@@ -165,7 +165,7 @@ async fn submit<V: ProduceVersion>(mut call: NativeCall, mut plan: NativeProduce
         Box::pin(plan.add_to_transaction(&call, &id)).await;
     }
 
-    let timed = call.timed.take();
+    let timing = call.timing.take();
     let (responder, payload, credit) = call.into_parts();
     let (parts, recompressed) = plan.batches.take_parts(payload);
     let request = ProduceRequest {
@@ -173,7 +173,7 @@ async fn submit<V: ProduceVersion>(mut call: NativeCall, mut plan: NativeProduce
         timeout: plan.timeout,
         parts,
     };
-    let submitted = responder.context.broker.submit_timed(request, timed).await;
+    let submitted = responder.context.broker.submit_timed(request, timing).await;
 
     let admissions = plan.admissions;
     Started::Pending(Box::pin(async move {
@@ -230,29 +230,20 @@ impl NativeProducePlan {
         }
 
         let rt = call.context.broker.runtime();
-        let mut turn = TimeSlice::begin(rt);
+        let mut time_slice = TimeSlice::begin(rt);
         // Consecutive batches of one topic share the lookup of its rules.
-        let mut cached_rules: Option<([u8; 16], Result<BatchValidator, BatchRejection>)> = None;
-        for part in request.parts {
-            if cached_rules
-                .as_ref()
-                .is_none_or(|(topic, _)| *topic != part.topic)
-            {
-                let topic = TopicRef::Id(TopicId(part.topic));
-                let payload_bytes_max = call.context.payload_bytes_max;
-                let rules = BatchValidator::for_topic(
-                    &call.authorizer(),
-                    topic,
-                    ZstdSupport::Allowed,
-                    payload_bytes_max,
-                );
-                cached_rules = Some((part.topic, rules));
+        for parts in request.parts.chunk_by(|a, b| a.topic == b.topic) {
+            let validator = BatchValidator::for_topic(
+                &call.authorizer(),
+                TopicRef::Id(TopicId(parts[0].topic)),
+                ZstdSupport::Allowed,
+                call.context.payload_bytes_max,
+            );
+            for part in parts {
+                let admission = plan.admit_batch(call, request.transactional_id, &validator, part);
+                plan.admissions.push(admission);
+                time_slice.yield_if_expired(rt).await;
             }
-            let Some((_, rules)) = &cached_rules else {
-                continue;
-            };
-            plan.admit_batch(call, request.transactional_id, rules, part);
-            turn.yield_if_expired(rt).await;
         }
 
         plan.transactional_id = request.transactional_id.map(str::to_owned);
@@ -300,39 +291,34 @@ impl NativeProducePlan {
         }
     }
 
-    /// Authorizes and validates one batch, and adds the batch or its error to the plan.
+    /// Authorizes, validates and accepts one batch. Returns its index among the batches to submit.
     fn admit_batch(
         &mut self,
         call: &NativeCall,
         transactional_id: Option<&str>,
-        rules: &Result<BatchValidator, BatchRejection>,
+        validator: &Result<BatchValidator, BatchRejection>,
         part: &ArchivedProducePart,
-    ) {
-        let payload = call.payload();
-        let lender = &call.context.lender;
+    ) -> Result<usize, ErrorCode> {
         let start = part.position.to_native() as usize;
-        let range = start..start + part.bytes.to_native() as usize;
+        let body_range = start..start + part.bytes.to_native() as usize;
+        // All ranges were already checked against the payload's length.
+        let bytes = call.payload().get(body_range.clone()).unwrap_or_default();
+
+        call.authorizer()
+            .authorize_transactional_batch(transactional_id, bytes)?;
+        let validator = match validator {
+            Ok(validator) => validator,
+            Err(rejection) => return Err(rejection.error.code),
+        };
+
         let location = BatchLocation {
             partition: part.partition.to_native(),
-            body_range: range.clone(),
+            body_range,
         };
-        // All ranges were already checked against the payload's length.
-        let bytes = payload.get(range).unwrap_or_default();
-
-        let checked = match (
-            call.authorizer()
-                .authorize_transactional_batch(transactional_id, bytes),
-            rules,
-        ) {
-            (Err(denied), _) => Err(denied.code().into()),
-            (Ok(()), Ok(rules)) => {
-                self.batches
-                    .accept_or_lend(rules, location, bytes, &call.session, lender)
-            }
-            (Ok(()), Err(refusal)) => Err(refusal.clone()),
-        };
-        self.admissions
-            .push(checked.map_err(|refusal| refusal.error.code));
+        let lender = &call.context.lender;
+        self.batches
+            .accept_or_lend(validator, location, bytes, &call.session, lender)
+            .map_err(|rejection| rejection.error.code)
     }
 }
 

@@ -1,8 +1,8 @@
 //! Subscribe: pushes batches as they are committed, while the client's credit lasts. Also handles
 //! Credit and Unsubscribe, which have no response.
 //!
-//! A subscription runs in its connection's task, so the wakeup that finds new records also sends
-//! them.
+//! A subscription is a loop of fetches. It adds the credit, and keeps each partition's offset. It
+//! runs in its connection's task, so the turn that finds new records also sends them.
 
 use std::future::pending;
 use std::rc::Rc;
@@ -15,7 +15,7 @@ use corelog_wire::native::v1::{ArchivedFetchPart, CreditRequest, UnsubscribeRequ
 use corelog_wire::native::{FLAG_MORE, NativeHeader, v1, v2};
 use futures_lite::future::or;
 
-use super::super::call::{MalformedFrame, NativeCall, authorizer_for, encode_response};
+use super::super::call::{MalformedFrame, NativeCall, encode_response};
 use super::super::context::NativeContext;
 use super::super::subscriptions::{PARTITION_BYTES, SubscriptionSlot, SubscriptionTable};
 use super::fetch::{FetchPayload, decode_fetch_part, decode_isolation, fetched_to_v1};
@@ -114,7 +114,7 @@ pub(in super::super) fn handle_credit(
     Ok(OutOfBandReply::NoResponse)
 }
 
-/// Handles an Unsubscribe request, which ends a subscription or a metadata watch.
+/// Handles an Unsubscribe request, which ends a subscription or a route watch.
 pub(in super::super) fn handle_unsubscribe(
     call: &NativeCall,
     subscriptions: &SubscriptionTable,
@@ -157,8 +157,8 @@ impl DecodedSubscribe {
 
 /// Decodes the partitions of a Subscribe request, each with its index.
 fn decode_partitions(parts: &[ArchivedFetchPart]) -> Vec<SubscribedPartition> {
-    let indexed = (0u32..).zip(parts);
-    indexed
+    (0u32..)
+        .zip(parts)
         .map(|(request_index, archived)| SubscribedPartition {
             request_index,
             part: decode_fetch_part(archived),
@@ -176,19 +176,19 @@ struct SubscriptionStream {
     /// are not enforced.
     authorized_revision: Option<u64>,
     sender: PushSender,
-    /// Delays the reads to keep them within the client's fetch quota.
+    /// Delays the fetches to keep them within the client's fetch quota.
     pacer: SubscriptionPacer,
     slot: SubscriptionSlot,
     version: SubscribeVersion,
     /// The request's settings, with each partition's offset advanced past the pushed batches.
     request: DecodedSubscribe,
-    /// The fetcher of the previous read, with its watches.
+    /// The fetcher of the previous fetch, with its watches.
     fetcher: FetcherSlot,
 }
 
 /// The event that a subscription handles next.
 enum SubscriptionEvent {
-    /// A read has returned batches or errors: one outcome per partition, and the memory reserved
+    /// A fetch has returned batches or errors: one outcome per partition, and the memory reserved
     /// for the records.
     Fetched(Vec<Result<FetchedPartition, Error>>, Option<Credit>),
     /// There is nothing to push, so an empty frame shows that the subscription is alive.
@@ -207,13 +207,12 @@ impl SubscriptionStream {
                 continue;
             }
 
-            match or(
+            let next_event = or(
                 self.unsubscribed(),
-                or(self.read_next(), self.acls_changed()),
-            )
-            .await
-            {
-                // The ACLs changed during the read. Discard it, and read again what they now allow.
+                or(self.fetch_next(), self.acls_changed()),
+            );
+            match next_event.await {
+                // The ACLs changed during the fetch. Discard it, and fetch what they now allow.
                 SubscriptionEvent::Fetched(..)
                     if self.acl_revision() != self.authorized_revision => {}
                 SubscriptionEvent::Fetched(outcomes, credit) => self.push_batches(outcomes, credit),
@@ -230,17 +229,20 @@ impl SubscriptionStream {
 
     /// Returns the current revision of the ACLs, or `None` if they are not enforced.
     fn acl_revision(&self) -> Option<u64> {
-        authorizer_for(&self.context, &self.session, &self.header).acl_revision()
+        self.context
+            .authorizer(&self.session, &self.header)
+            .acl_revision()
     }
 
     /// Removes the partitions that the client may not read, and pushes an error for each. Returns
     /// false without checking if the ACLs have not changed.
     fn reauthorize(&mut self) -> bool {
-        let authorizer = authorizer_for(&self.context, &self.session, &self.header);
+        let authorizer = self.context.authorizer(&self.session, &self.header);
         let revision = authorizer.acl_revision();
-        if std::mem::replace(&mut self.authorized_revision, revision) == revision {
+        if revision == self.authorized_revision {
             return false;
         }
+        self.authorized_revision = revision;
 
         authorizer
             .session
@@ -268,7 +270,8 @@ impl SubscriptionStream {
     /// Waits until the ACLs change. The result is a keepalive, because the keepalive timer starts
     /// again afterwards.
     async fn acls_changed(&self) -> SubscriptionEvent {
-        authorizer_for(&self.context, &self.session, &self.header)
+        self.context
+            .authorizer(&self.session, &self.header)
             .wait_for_acl_change(self.authorized_revision)
             .await;
         SubscriptionEvent::Keepalive
@@ -282,7 +285,7 @@ impl SubscriptionStream {
 
     /// Waits for send capacity, credit and quota, and then for the next batches. Returns a
     /// keepalive if none can be pushed in time.
-    async fn read_next(&self) -> SubscriptionEvent {
+    async fn fetch_next(&self) -> SubscriptionEvent {
         self.sender.wait_for_capacity().await;
 
         let rt = self.context.broker.runtime();
@@ -299,50 +302,57 @@ impl SubscriptionStream {
         };
 
         let parts = self.request.parts.iter();
-        let read = FullFetch {
+        let full_fetch = FullFetch {
             parts: parts.map(|partition| Ok(partition.part)).collect(),
             options: FetchOptions {
                 source: FetchSource::Leader,
                 isolation: self.request.isolation,
                 wait_max: self.context.keepalive_interval,
                 bytes_min: 1,
-                // A read of 0 bytes would not wait. The first batch is returned whatever its size.
+                // A fetch of 0 bytes would not wait. The first batch is returned whatever its size.
                 bytes_max: bytes_max.min(self.slot.control.credit_bytes()).max(1),
             },
         };
-        let Some(FetchResults { outcomes, credit }) = self.fetch(&read).await else {
+        let Some(FetchResults { outcomes, credit }) = self.fetch(&full_fetch).await else {
             return SubscriptionEvent::Keepalive;
         };
 
-        let has_update = |outcome: &Result<FetchedPartition, Error>| match outcome {
+        let has_update = outcomes.iter().any(|outcome| match outcome {
             Ok(fetched) => !fetched.batches.is_empty(),
             Err(_) => true,
-        };
-        if outcomes.iter().any(has_update) {
+        });
+        if has_update {
             SubscriptionEvent::Fetched(outcomes, credit)
         } else {
             SubscriptionEvent::Keepalive
         }
     }
 
-    /// Runs one read. Returns `None` if the ACLs have changed during it.
-    async fn fetch(&self, read: &FullFetch) -> Option<FetchResults> {
+    /// Runs one fetch. Returns `None` if the ACLs have changed during it.
+    async fn fetch(&self, full_fetch: &FullFetch) -> Option<FetchResults> {
         let broker = &self.context.broker;
-        let authorizer = authorizer_for(&self.context, &self.session, &self.header);
+        let authorizer = self.context.authorizer(&self.session, &self.header);
         let mut kept = self.fetcher.take(broker);
 
-        kept.fetcher.assign(read.parts.iter().cloned());
-        let fetched =
-            fetch_under_acls(&mut kept.fetcher, read.options, &authorizer, pending()).await;
+        kept.fetcher.assign(full_fetch.parts.iter().cloned());
+        let fetched = fetch_under_acls(
+            &mut kept.fetcher,
+            full_fetch.options,
+            &authorizer,
+            pending(),
+        )
+        .await;
         let credit = fetched.ok()?;
         let mut outcomes = kept.fetcher.take_all();
         self.fetcher.keep(kept, &self.session.pools().streams);
-        count_delivered(broker, &read.parts, &outcomes);
+        count_delivered(broker, &full_fetch.parts, &outcomes);
 
         // The client subscribes as soon as a leader is elected, shortly before that leader can
         // serve reads.
-        let limit = || self.context.keepalive_interval;
-        read.retry_leaderless(broker, &mut outcomes, limit).await;
+        let timeout = || self.context.keepalive_interval;
+        full_fetch
+            .retry_leaderless(broker, &mut outcomes, timeout)
+            .await;
         Some(FetchResults { outcomes, credit })
     }
 
@@ -355,21 +365,25 @@ impl SubscriptionStream {
     ) {
         let mut payload = FetchPayload::default();
         let mut sent = Vec::new();
-        let parts = std::mem::take(&mut self.request.parts);
-        let parts = parts.into_iter().zip(outcomes);
-        let parts = parts.filter_map(|(mut partition, outcome)| {
+        let mut outcomes = outcomes.into_iter();
+        self.request.parts.retain_mut(|partition| {
+            let Some(outcome) = outcomes.next() else {
+                return false;
+            };
             let (next_offset, outcome) = with_next_offset(outcome);
             let has_failed = outcome.is_err();
-            partition.part.offset = next_offset.unwrap_or(partition.part.offset);
+
+            if let Some(offset) = next_offset {
+                partition.part.offset = offset;
+            }
             if next_offset.is_some() || has_failed {
                 sent.push(v2::PushedPart {
                     part: partition.request_index,
                     fetched: payload.append(outcome),
                 });
             }
-            (!has_failed).then_some(partition)
+            !has_failed
         });
-        self.request.parts = parts.collect();
 
         // Rotate the partitions. Otherwise one that is far behind would fill every frame.
         if self.request.parts.len() > 1 {
@@ -390,7 +404,7 @@ impl SubscriptionStream {
         payload: FetchPayload,
         credit: Option<Credit>,
     ) {
-        match encode_frame(
+        let encoded = encode_frame(
             &self.context,
             self.version,
             self.slot.id,
@@ -398,7 +412,9 @@ impl SubscriptionStream {
             ErrorCode::NONE,
             parts,
             payload,
-        ) {
+        );
+
+        match encoded {
             Ok(mut response) => {
                 if let Some(mut credit) = credit {
                     credit.shrink_to(response.bytes());

@@ -93,12 +93,14 @@ impl BoundedTopicList {
 
     /// Converts the topics to the format of version 1.
     pub(super) fn into_v1(self) -> Vec<v1::Topic> {
-        let to_v1 = |topic: Topic| v1::Topic {
-            name: topic.name,
-            id: topic.id,
-            error: topic.error,
-            partitions: topic.partitions,
-        };
-        self.topics.into_iter().map(to_v1).collect()
+        self.topics
+            .into_iter()
+            .map(|topic| v1::Topic {
+                name: topic.name,
+                id: topic.id,
+                error: topic.error,
+                partitions: topic.partitions,
+            })
+            .collect()
     }
 }

@@ -36,8 +36,7 @@ pub(in super::super) async fn create(call: &NativeCall) -> Result<Reply, Malform
         return Ok(call.reply(&CreateTopicResponse { error, message }));
     }
 
-    let configs = request.configs.iter();
-    let configs = configs.map(|config| {
+    let configs = request.configs.iter().map(|config| {
         (
             config.name.as_str().to_owned(),
             Some(config.value.as_str().to_owned()),
@@ -55,7 +54,7 @@ pub(in super::super) async fn create(call: &NativeCall) -> Result<Reply, Malform
         topics,
         validate_only: request.dry,
     };
-    let excess = if request.dry {
+    let policy = if request.dry {
         OverQuotaPolicy::Exempt
     } else {
         OverQuotaPolicy::Refuse
@@ -66,7 +65,7 @@ pub(in super::super) async fn create(call: &NativeCall) -> Result<Reply, Malform
     };
 
     let (error, message) =
-        error_fields(submit_mutation(call, spec, excess, build_request, extract_outcomes).await);
+        error_fields(submit_mutation(call, spec, policy, build_request, extract_outcomes).await);
     Ok(call.reply(&CreateTopicResponse { error, message }))
 }
 
@@ -110,31 +109,43 @@ pub(in super::super) async fn describe(call: &NativeCall) -> Result<Reply, Malfo
 
     // The response must include any change that another node has acknowledged.
     call.context.broker.catch_up_metadata().await;
-    let denied = call.authorizer().authorize_topic(&request.name).err();
-    let described = call.context.broker.image(|image| {
-        let topic = image.topic_named(request.name.as_str());
-        let topic = topic.filter(|_| denied.is_none())?;
-        let configs = image.describe_topic(topic).into_iter();
-        let configs = configs.map(|config| DescribedTopicConfig {
-            name: config.name.to_owned(),
-            value: config.value,
-            source: config_source_id(config.source),
-        });
-        Some((replication_factor(topic), configs.collect()))
-    });
+    let described = match call.authorizer().authorize_topic(&request.name) {
+        Ok(()) => describe_topic(call, &request.name),
+        Err(denied) => Err(denied.into()),
+    };
 
-    let (error, message) = match denied {
-        Some(denied) => error_fields(Some(denied)),
-        None => error_fields(described.is_none().then_some(Error::UnknownPartition)),
-    };
-    let (replicas, configs) = described.unwrap_or_default();
-    let response = DescribeTopicResponse {
-        error,
-        message,
-        replicas,
-        configs,
-    };
+    let response = described.unwrap_or_else(|failure| {
+        let (error, message) = error_fields(Some(failure));
+        DescribeTopicResponse {
+            error,
+            message,
+            replicas: 0,
+            configs: Vec::new(),
+        }
+    });
     Ok(call.reply(&response).holding(credit))
+}
+
+/// Builds the description of a topic that the client may describe.
+fn describe_topic(call: &NativeCall, name: &str) -> Result<DescribeTopicResponse, ApiError> {
+    call.context.broker.image(|image| {
+        let topic = image.topic_named(name).ok_or(Error::UnknownPartition)?;
+        let configs = image
+            .describe_topic(topic)
+            .into_iter()
+            .map(|config| DescribedTopicConfig {
+                name: config.name.to_owned(),
+                value: config.value,
+                source: config_source_id(config.source),
+            });
+
+        Ok(DescribeTopicResponse {
+            error: 0,
+            message: String::new(),
+            replicas: replication_factor(topic),
+            configs: configs.collect(),
+        })
+    })
 }
 
 /// Submits one topic creation or deletion within the client's mutation quota. Returns the error, or
@@ -142,13 +153,13 @@ pub(in super::super) async fn describe(call: &NativeCall) -> Result<Reply, Malfo
 async fn submit_mutation<M: PartitionMutation, T>(
     call: &NativeCall,
     mutation: M,
-    excess: OverQuotaPolicy,
+    policy: OverQuotaPolicy,
     request: impl FnOnce(Vec<M>) -> AdminRequest,
     outcomes_of: impl FnOnce(AdminReply) -> Outcomes<T>,
 ) -> Option<ApiError> {
     let broker = &call.context.broker;
     let mut parts = [Ok(mutation)];
-    let mutations = MutationCharge::admit(broker, call.session.account(), &mut parts, excess);
+    let mutations = MutationCharge::admit(broker, call.session.account(), &mut parts, policy);
 
     let outcomes: Vec<Result<T, ApiError>> = match parts {
         [Ok(mutation)] => {

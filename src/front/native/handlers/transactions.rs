@@ -23,8 +23,7 @@ pub(in super::super) async fn init(call: &NativeCall) -> Result<Reply, Malformed
     let view = call.view()?;
     let request = view.read::<InitTransactionsRequest>()?;
     let timeout_ms = i32::try_from(request.timeout_ms.to_native()).unwrap_or(i32::MAX);
-    let current = request.current.as_ref();
-    let current = current.map(|producer| {
+    let current = request.current.as_ref().map(|producer| {
         transactions::producer_from_wire(producer.id.to_native(), producer.epoch.to_native())
     });
 

@@ -1,5 +1,5 @@
-//! Metadata with `watch`: pushes the nodes and the leaders of the named topics, and then each
-//! change, until an Unsubscribe.
+//! Metadata with `watch`, a *route watch*: pushes the nodes and the leaders of the named topics,
+//! and then each change, until an Unsubscribe. It is unrelated to a fetcher's watches.
 //!
 //! Nothing is queued for a client that doesn't read. A frame is built only when the connection has
 //! capacity, and holds the state at that time.
@@ -15,7 +15,7 @@ use corelog_wire::native::v2::{MetadataRequest, MetadataResponse, Node};
 use corelog_wire::native::{FLAG_MORE, FrameView, Message, NativeHeader};
 use futures_lite::future::or;
 
-use super::super::call::{MalformedFrame, NativeCall, authorizer_for, encode_response};
+use super::super::call::{MalformedFrame, NativeCall, encode_response};
 use super::super::context::NativeContext;
 use super::super::listener::request_limits;
 use super::super::route_cache::RouteHandle;
@@ -36,16 +36,21 @@ const UNPOOLED_FRAME_BYTES_MAX: u64 = 4 << 10;
 /// Returns whether a Metadata frame requests a watch. Returns false for a malformed frame, which is
 /// then refused like any other.
 pub(in super::super) fn is_watch_request(frame: &[u8]) -> bool {
-    let header = NativeHeader::parse(frame, request_limits(u32::MAX)).ok();
-    let header = header.filter(|header| header.version == MetadataRequest::VERSION);
-    let view = header.and_then(|header| FrameView::from_frame(header, frame).ok());
-    view.is_some_and(|view| {
-        view.read::<MetadataRequest>()
-            .is_ok_and(|request| request.watch)
-    })
+    let Ok(header) = NativeHeader::parse(frame, request_limits(u32::MAX)) else {
+        return false;
+    };
+    if header.version != MetadataRequest::VERSION {
+        return false;
+    }
+
+    let Ok(view) = FrameView::from_frame(header, frame) else {
+        return false;
+    };
+    view.read::<MetadataRequest>()
+        .is_ok_and(|request| request.watch)
 }
 
-/// Registers a metadata watch, and returns the stream that pushes its updates. Returns an error
+/// Registers a route watch, and returns the stream that pushes its updates. Returns an error
 /// response if the request is invalid or a limit is reached.
 pub(in super::super) fn handle_watch(
     call: &NativeCall,
@@ -60,13 +65,14 @@ pub(in super::super) fn handle_watch(
         ))
     };
 
-    let names = request.topics.as_ref().filter(|_| !request.create);
-    let Some(names) =
-        names.filter(|names| names.iter().all(|name| name.len() <= TOPIC_NAME_BYTES_MAX))
-    else {
-        let message = "a watch needs the names of its topics, of at most 249 bytes each, and can't create topics";
-        return refuse(ErrorCode::INVALID_REQUEST, message);
+    let invalid_message = "a watch needs the names of its topics, of at most 249 bytes each, \
+                           and can't create topics";
+    let Some(names) = request.topics.as_ref() else {
+        return refuse(ErrorCode::INVALID_REQUEST, invalid_message);
     };
+    if request.create || names.iter().any(|name| name.len() > TOPIC_NAME_BYTES_MAX) {
+        return refuse(ErrorCode::INVALID_REQUEST, invalid_message);
+    }
 
     let parts = names.len() * PARTITIONS_CHARGED_PER_TOPIC;
     let slot = match subscriptions.register(call.header.correlation, parts, 0) {
@@ -86,7 +92,7 @@ pub(in super::super) fn handle_watch(
         is_allowed: true,
         sent_version: None,
     });
-    let watch = MetadataWatch {
+    let watch = RouteWatch {
         context: Rc::clone(&call.context),
         session: call.session.clone(),
         header: call.header,
@@ -103,7 +109,7 @@ pub(in super::super) fn handle_watch(
 }
 
 /// A running watch, which pushes changes of nodes and partition leaders to the client.
-struct MetadataWatch {
+struct RouteWatch {
     context: Rc<NativeContext>,
     session: ClientSession,
     /// The header of the Metadata request.
@@ -125,7 +131,7 @@ struct MetadataWatch {
     sent_at: Monotonic,
 }
 
-/// One topic of a metadata watch.
+/// One topic of a route watch.
 struct WatchedTopic {
     routes: RouteHandle,
     /// Whether the ACLs allow the client to describe the topic.
@@ -135,7 +141,7 @@ struct WatchedTopic {
     sent_version: Option<u64>,
 }
 
-impl MetadataWatch {
+impl RouteWatch {
     /// Pushes updates and keepalives until the client unsubscribes, and then sends the final frame.
     async fn run(mut self) {
         loop {
@@ -173,7 +179,9 @@ impl MetadataWatch {
             .topics
             .iter()
             .map(|topic| topic.routes.next_refresh_at());
-        if let Some(until) = refresh_times.max().filter(|until| *until > rt.now()) {
+        if let Some(until) = refresh_times.max()
+            && until > rt.now()
+        {
             rt.sleep(until.since(rt.now())).await;
         }
 
@@ -199,11 +207,8 @@ impl MetadataWatch {
         let mut sent_count = 0;
         for topic in &mut self.topics {
             if topic.is_allowed {
-                if let Some(changes) =
-                    topic
-                        .routes
-                        .changes_since(broker, topic.sent_version, version)
-                {
+                let since = topic.sent_version;
+                if let Some(changes) = topic.routes.changes_since(broker, since, version) {
                     topic_list.push(changes);
                 }
             } else if topic.sent_version.is_none() {
@@ -219,7 +224,11 @@ impl MetadataWatch {
 
         // The topics that did not fit come first in the next frame.
         self.topics.rotate_left(sent_count);
-        self.synced_version = (!topic_list.is_truncated).then_some(version);
+        self.synced_version = if topic_list.is_truncated {
+            None
+        } else {
+            Some(version)
+        };
 
         MetadataResponse {
             nodes,
@@ -233,18 +242,20 @@ impl MetadataWatch {
     ///
     /// The ACLs are in the metadata image, so their changes also wake this watch.
     fn reauthorize(&mut self) {
-        let authorizer = authorizer_for(&self.context, &self.session, &self.header);
+        let authorizer = self.context.authorizer(&self.session, &self.header);
         let revision = authorizer.acl_revision();
-        if std::mem::replace(&mut self.authorized_revision, revision) == revision {
+        if revision == self.authorized_revision {
             return;
         }
+        self.authorized_revision = revision;
 
         authorizer
             .session
             .with_grants(|grants| grants.begin_request());
         for topic in &mut self.topics {
             let is_allowed = authorizer.authorize_topic(topic.routes.name()).is_ok();
-            if std::mem::replace(&mut topic.is_allowed, is_allowed) != is_allowed {
+            if is_allowed != topic.is_allowed {
+                topic.is_allowed = is_allowed;
                 topic.sent_version = None;
             }
         }
@@ -258,9 +269,12 @@ impl MetadataWatch {
         match encode_response(self.slot.id, flags, message, Vec::new()) {
             Ok(mut response) => {
                 let bytes = response.bytes();
-                response.credit = credit.filter(|_| bytes > UNPOOLED_FRAME_BYTES_MAX);
-                if let Some(credit) = &mut response.credit {
-                    credit.shrink_to(bytes);
+                match credit {
+                    Some(mut credit) if bytes > UNPOOLED_FRAME_BYTES_MAX => {
+                        credit.shrink_to(bytes);
+                        response.credit = Some(credit);
+                    }
+                    unneeded => drop(unneeded),
                 }
                 self.sender.push(response);
             }
