@@ -459,6 +459,7 @@ fn encode_frame(
     payload: FetchPayload,
 ) -> Result<ResponseFrame, corelog_wire::Error> {
     let error = code.0;
+
     match version {
         SubscribeVersion::V1 => {
             let parts = parts.into_iter().map(|sent| v1::PushedPart {
@@ -469,6 +470,7 @@ fn encode_frame(
                 error,
                 parts: parts.collect(),
             };
+
             context.count_outcome(&message);
             encode_response(id, flags, &message, payload.batches)
         }
