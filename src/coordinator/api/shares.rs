@@ -270,6 +270,7 @@ mod tests {
             topic,
             partition: 3,
         };
+
         let counted = TopicId([0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15]);
         assert_eq!(key(counted).coordinator_key(), "g:AAECAwQFBgcICQoLDA0ODw:3");
         assert_eq!(

@@ -65,6 +65,7 @@ impl Topology {
         {
             return Some("the topology names more than 10,000 topics");
         }
+
         let mut ids: Vec<&String> = self
             .subtopologies
             .iter()
@@ -75,6 +76,7 @@ impl Topology {
         if ids.len() < self.subtopologies.len() {
             return Some("two subtopologies have the same id");
         }
+
         self.subtopologies
             .iter()
             .find_map(Subtopology::validation_error)
@@ -172,6 +174,7 @@ impl From<&StreamsSubtopology<'_>> for Subtopology {
                 .collect()
         };
         let groups = subtopology.copartition_groups.iter();
+
         Self {
             id: subtopology.subtopology_id.to_owned(),
             sources: subtopology

@@ -13,15 +13,18 @@ fn a_first_group_waits_for_more_members_and_one_of_them_leads() {
     harness.advance_ms(2_000);
     let second = harness.send(GroupRequest::Join(join("g", "", &["sticky"])));
     assert_eq!(harness.classic_state("g"), Ok("PreparingRebalance"));
+
     // The second member arrived within the initial delay, which extends it.
     harness.advance_ms(2_000);
     assert_eq!(harness.take_reply(first), None);
+
     harness.advance_ms(2_000);
     let first = harness.expect_joined(first);
     let second = harness.expect_joined(second);
     assert_eq!((first.generation, second.generation), (1, 1));
     assert_eq!(first.protocol, "sticky");
     assert_eq!(first.leader, second.leader);
+
     let (leader, other) = if first.leader == first.member {
         (&first, &second)
     } else {
@@ -31,6 +34,7 @@ fn a_first_group_waits_for_more_members_and_one_of_them_leads() {
 
     let waiting = harness.sync(other, &[]);
     assert_eq!(harness.take_reply(waiting), None);
+
     let leader_sync = harness.sync(
         leader,
         &[(&other.member, b"theirs"), (&leader.member, b"mine")],
@@ -41,6 +45,7 @@ fn a_first_group_waits_for_more_members_and_one_of_them_leads() {
             other => panic!("{other:?}"),
         }
     }
+
     assert_eq!(harness.classic_state("g"), Ok("Stable"));
     assert!(is_done(&harness.heartbeat(leader)));
 }
@@ -58,26 +63,31 @@ fn a_member_that_can_take_an_id_gets_one_first() {
     let mut harness = GroupHarness::new();
     let mut request = join("g", "", &["range"]);
     request.capabilities.supports_member_id_required = true;
+
     let Ok(GroupReply::MemberIdRequired(id)) = harness.call(GroupRequest::Join(request.clone()))
     else {
         panic!("expected a member id");
     };
     assert!(id.starts_with("c-"), "{id}");
+
     request.member = id.clone();
     let token = harness.send(GroupRequest::Join(request.clone()));
     harness.advance_ms(3_000);
     assert_eq!(harness.expect_joined(token).member, id);
+
     // An id that was never issued is refused, and so is an expired one.
     request.member = "other".to_owned();
     assert_eq!(
         harness.call(GroupRequest::Join(request.clone())),
         unknown_member_error()
     );
+
     request.member = String::new();
     let Ok(GroupReply::MemberIdRequired(late)) = harness.call(GroupRequest::Join(request.clone()))
     else {
         panic!("expected a member id");
     };
+
     harness.advance_ms(10_001);
     request.member = late;
     assert_eq!(
@@ -90,11 +100,13 @@ fn a_member_that_can_take_an_id_gets_one_first() {
 fn a_rebalance_notifies_the_other_members_and_waits_for_them() {
     let mut harness = GroupHarness::new();
     let members = harness.form_stable_group(2);
+
     let third = harness.send(GroupRequest::Join(join("g", "", &["range"])));
     assert_eq!(
         harness.heartbeat(&members[0]),
         Err(Error::RebalanceInProgress)
     );
+
     let wrong = membership(members[0].generation + 1, &members[0].member);
     let heartbeat = ClassicHeartbeat {
         group: "g".to_owned(),
@@ -104,6 +116,7 @@ fn a_rebalance_notifies_the_other_members_and_waits_for_them() {
         harness.call(GroupRequest::Heartbeat(heartbeat)),
         Err(Error::IllegalGeneration)
     );
+
     let rejoined: Vec<_> = members
         .iter()
         .map(|member| harness.send(GroupRequest::Join(join("g", &member.member, &["range"]))))
@@ -115,6 +128,7 @@ fn a_rebalance_notifies_the_other_members_and_waits_for_them() {
     assert_eq!(generations, [2, 2]);
     let third = harness.expect_joined(third);
     assert_eq!(third.generation, 2);
+
     // Commits are refused until the leader has assigned the partitions.
     let early = commit("g", membership(2, &third.member), "t", 1);
     assert_eq!(
@@ -127,6 +141,7 @@ fn a_rebalance_notifies_the_other_members_and_waits_for_them() {
 fn a_member_that_does_not_rejoin_in_time_is_removed() {
     let mut harness = GroupHarness::new();
     let members = harness.form_stable_group(2);
+
     let rejoins = harness.send(GroupRequest::Join(join(
         "g",
         &members[0].member,
@@ -137,6 +152,7 @@ fn a_member_that_does_not_rejoin_in_time_is_removed() {
         let _ = harness.heartbeat(&members[1]);
         harness.advance_ms(9_000);
     }
+
     assert_eq!(harness.expect_joined(rejoins).members.len(), 1);
     assert_eq!(harness.heartbeat(&members[1]), unknown_member_error());
 }
@@ -145,10 +161,12 @@ fn a_member_that_does_not_rejoin_in_time_is_removed() {
 fn a_silent_member_is_lost_after_its_session() {
     let mut harness = GroupHarness::new();
     let members = harness.form_stable_group(1);
+
     harness.advance_ms(9_999);
     assert!(is_done(&harness.heartbeat(&members[0])));
     harness.advance_ms(9_999);
     assert_eq!(harness.classic_state("g"), Ok("Stable"));
+
     harness.advance_ms(2);
     assert_eq!(harness.classic_state("g"), Ok("Empty"));
     assert_eq!(harness.heartbeat(&members[0]), unknown_member_error());
@@ -160,10 +178,12 @@ fn a_member_that_does_not_sync_in_time_is_removed() {
     let token = harness.send(GroupRequest::Join(join("g", "", &["range"])));
     harness.advance_ms(3_000);
     let joined = harness.expect_joined(token);
+
     for _ in 0..10 {
         let _ = harness.heartbeat(&joined);
         harness.advance_ms(9_000);
     }
+
     assert_eq!(harness.classic_state("g"), Ok("Empty"));
 }
 
@@ -171,6 +191,7 @@ fn a_member_that_does_not_sync_in_time_is_removed() {
 fn a_follower_that_joins_again_unchanged_moves_nobody_and_a_leader_moves_all() {
     let mut harness = GroupHarness::new();
     let members = harness.form_stable_group(2);
+
     let again = harness.send(GroupRequest::Join(join(
         "g",
         &members[1].member,
@@ -178,6 +199,7 @@ fn a_follower_that_joins_again_unchanged_moves_nobody_and_a_leader_moves_all() {
     )));
     let again = harness.expect_joined(again);
     assert_eq!((again.generation, again.members.len()), (1, 0));
+
     let leader_join = harness.send(GroupRequest::Join(join(
         "g",
         &members[0].member,
@@ -191,6 +213,7 @@ fn a_follower_that_joins_again_unchanged_moves_nobody_and_a_leader_moves_all() {
 fn a_member_without_a_common_protocol_is_refused() {
     let mut harness = GroupHarness::new();
     harness.form_stable_group(1);
+
     for other in [
         join("g", "", &["sticky"]),
         JoinGroupParams {
@@ -209,6 +232,7 @@ fn a_member_without_a_common_protocol_is_refused() {
 #[test]
 fn bounds_of_sessions_and_members() {
     let mut harness = GroupHarness::new();
+
     for session_ms in [-1, 5_999, 1_800_001] {
         let request = JoinGroupParams {
             session_timeout_ms: session_ms,
@@ -217,8 +241,10 @@ fn bounds_of_sessions_and_members() {
         let refused = harness.call(GroupRequest::Join(request));
         assert_eq!(refused, Err(Error::InvalidSessionTimeout));
     }
+
     // A refused first member leaves no group behind.
     assert_eq!(harness.classic_state("g"), Err(Error::GroupNotFound));
+
     harness.settings.groups.members_max = 1;
     harness.form_stable_group(1);
     let second = harness.call(GroupRequest::Join(join("g", "", &["range"])));
@@ -253,12 +279,14 @@ fn a_static_member_comes_back_without_a_rebalance_and_fences_the_one_before() {
         assert_eq!((second.generation, second.skip_assignment), (1, skips));
         assert_eq!(second.leader == second.member, leader_is_new);
         assert_eq!(harness.classic_state("g"), before);
+
         let token = harness.sync(&second, &[]);
         match harness.take_reply(token) {
             Some(Ok(GroupReply::Synced(synced))) => assert_eq!(synced.assignment, &b"all"[..]),
             other => panic!("{other:?}"),
         }
     }
+
     let old = MemberIdentity {
         instance: Some("i".to_owned()),
         ..membership(1, &first.member)
@@ -279,16 +307,19 @@ fn a_static_member_comes_back_without_a_rebalance_and_fences_the_one_before() {
 fn leaving_is_per_member() {
     let mut harness = GroupHarness::new();
     let members = harness.form_stable_group(2);
+
     assert_eq!(
         harness.leave("nobody"),
         Ok(GroupReply::Left(vec![Err(Error::UnknownMember)]))
     );
     assert_eq!(harness.classic_state("g"), Ok("Stable"));
+
     assert_eq!(
         harness.leave(&members[1].member),
         Ok(GroupReply::Left(vec![Ok(())]))
     );
     assert_eq!(harness.classic_state("g"), Ok("PreparingRebalance"));
+
     assert_eq!(
         harness.leave(&members[0].member),
         Ok(GroupReply::Left(vec![Ok(())]))
@@ -300,15 +331,19 @@ fn leaving_is_per_member() {
 fn a_group_outlives_its_coordinator() {
     let mut harness = GroupHarness::new();
     let members = harness.form_stable_group(2);
+
     harness.reload();
     assert_eq!(harness.classic_state("g"), Ok("Stable"));
     for member in &members {
         assert!(is_done(&harness.heartbeat(member)));
     }
+
     harness.advance_ms(10_001);
     assert_eq!(harness.classic_state("g"), Ok("Empty"));
+
     harness.reload();
     assert_eq!(harness.classic_state("g"), Ok("Empty"));
+
     // Generations continue from the stored one.
     let token = harness.send(GroupRequest::Join(join("g", "", &["range"])));
     harness.advance_ms(3_000);
@@ -319,17 +354,20 @@ fn a_group_outlives_its_coordinator() {
 fn a_new_member_that_repeats_its_join_keeps_waiting() {
     let mut harness = GroupHarness::new();
     let members = harness.form_stable_group(1);
+
     let mut request = join("g", "", &["range"]);
     request.capabilities.supports_member_id_required = true;
     let Ok(GroupReply::MemberIdRequired(id)) = harness.call(GroupRequest::Join(request.clone()))
     else {
         panic!("expected a member id");
     };
+
     request.member = id.clone();
     let lost = harness.send(GroupRequest::Join(request.clone()));
     harness.advance_ms(1_000);
     let waiting = harness.send(GroupRequest::Join(request));
     assert!(harness.take_reply(lost).is_some());
+
     // The existing member takes longer than a session timeout to rejoin.
     for _ in 0..5 {
         assert_eq!(
@@ -339,6 +377,7 @@ fn a_new_member_that_repeats_its_join_keeps_waiting() {
         harness.advance_ms(9_000);
     }
     assert_eq!(harness.take_reply(waiting), None);
+
     let rejoined = harness.send(GroupRequest::Join(join(
         "g",
         &members[0].member,
@@ -355,6 +394,7 @@ fn offsets_of_a_transaction_are_taken_while_a_rebalance_completes() {
     harness.advance_ms(3_000);
     let joined = harness.expect_joined(token);
     assert_eq!(harness.classic_state("g"), Ok("CompletingRebalance"));
+
     for (generation, expected) in [
         (1, Ok(GroupReply::Partitions(vec![Ok(())]))),
         (2, Err(Error::IllegalGeneration)),
@@ -377,10 +417,12 @@ fn however_long_a_name_is_an_id_made_of_it_can_be_stored() {
             let mut request = join("g", "", &["range"]);
             request.client.id.clone_from(&name);
             request.instance = instance;
+
             let token = harness.send(GroupRequest::Join(request));
             harness.advance_ms(3_000);
             let joined = harness.expect_joined(token);
             assert!(joined.member.len() <= 32_767);
+
             let sync = SyncGroupParams {
                 group: "g".to_owned(),
                 membership: MemberIdentity {
@@ -396,6 +438,7 @@ fn however_long_a_name_is_an_id_made_of_it_can_be_stored() {
                 harness.take_reply(token),
                 Some(Ok(GroupReply::Synced(_)))
             ));
+
             harness.reload();
             assert_eq!(harness.classic_state("g"), Ok("Stable"));
         }

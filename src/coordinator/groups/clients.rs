@@ -44,6 +44,7 @@ impl TestConsumer {
                 _ => owned.push((*topic, vec![*partition])),
             }
         }
+
         ConsumerHeartbeat {
             group: "g".to_owned(),
             client: MemberClient::default(),
@@ -163,6 +164,7 @@ impl GroupHarness {
         let token = self.send(GroupRequest::Join(join));
         self.advance_ms(3_000);
         let joined = self.expect_joined(token);
+
         let sync = SyncGroupParams {
             group: "g".to_owned(),
             membership: membership(joined.generation, &joined.member),
@@ -172,6 +174,7 @@ impl GroupHarness {
         };
         let token = self.send(GroupRequest::Sync(sync));
         assert!(self.take_reply(token).is_some());
+
         joined
     }
 }
@@ -198,6 +201,7 @@ pub(super) fn counting_topology() -> Topology {
         changelogs: vec![internal_topic("counts")],
         ..Subtopology::default()
     };
+
     Topology {
         epoch: 0,
         subtopologies: vec![first, second],

@@ -31,6 +31,7 @@ fn partition_counts(clients: &[TestConsumer]) -> Vec<usize> {
 fn members_share_the_partitions_and_never_own_one_twice() {
     let mut harness = GroupHarness::new();
     harness.create_topic("t", 12);
+
     let mut clients = Vec::new();
     for id in ["a", "b", "c", "d"] {
         clients.push(TestConsumer::new(id));
@@ -39,6 +40,7 @@ fn members_share_the_partitions_and_never_own_one_twice() {
         harness.reload();
     }
     assert_eq!(partition_counts(&clients), [3, 3, 3, 3]);
+
     let before = clients[0].owned.clone();
     // Each remaining member gains one partition of the member that leaves, and loses none.
     let left = clients.pop().unwrap();
@@ -50,6 +52,7 @@ fn members_share_the_partitions_and_never_own_one_twice() {
         send_consumer_heartbeat(&mut harness, request).map(|response| response.epoch),
         Ok(-1)
     );
+
     converge(&mut harness, &mut clients);
     assert_eq!(partition_counts(&clients), [4, 4, 4]);
     assert!(before.is_subset(&clients[0].owned));
@@ -61,10 +64,13 @@ fn a_partition_waits_for_its_owner_to_let_go() {
     harness.create_topic("t", 2);
     let mut a = TestConsumer::new("a");
     let mut b = TestConsumer::new("b");
+
     a.heartbeat(&mut harness).unwrap();
     assert_eq!(a.owned.len(), 2);
+
     b.heartbeat(&mut harness).unwrap();
     assert_eq!((b.epoch, b.owned.len()), (2, 0));
+
     // Member `a` keeps one partition, and stays in its epoch until it confirms the revocation.
     let unrevoked = a.request();
     let response = send_consumer_heartbeat(&mut harness, unrevoked.clone()).unwrap();
@@ -76,8 +82,10 @@ fn a_partition_waits_for_its_owner_to_let_go() {
             .epoch,
         1
     );
+
     b.heartbeat(&mut harness).unwrap();
     assert_eq!(b.owned.len(), 0);
+
     a.owned.pop_last();
     a.heartbeat(&mut harness).unwrap();
     assert_eq!(a.epoch, 2);
@@ -91,20 +99,24 @@ fn a_member_that_does_not_revoke_in_time_or_falls_silent_is_removed() {
     harness.create_topic("t", 2);
     let mut a = TestConsumer::new("a");
     let mut b = TestConsumer::new("b");
+
     a.heartbeat(&mut harness).unwrap();
     b.heartbeat(&mut harness).unwrap();
+
     let stubborn = a.request();
     for _ in 0..13 {
         let _ = send_consumer_heartbeat(&mut harness, stubborn.clone());
         b.heartbeat(&mut harness).unwrap();
         harness.advance_ms(5_000);
     }
+
     assert_eq!(
         send_consumer_heartbeat(&mut harness, stubborn),
         Err(Error::UnknownMember)
     );
     b.heartbeat(&mut harness).unwrap();
     assert_eq!(b.owned.len(), 2);
+
     harness.advance_ms(45_001);
     assert_eq!(b.heartbeat(&mut harness), Err(Error::UnknownMember));
     assert_eq!(describe_consumer_group(&mut harness).state, "Empty");
@@ -117,11 +129,13 @@ fn epochs_are_fenced_and_a_lost_answer_is_repeated() {
     let mut a = TestConsumer::new("a");
     let first = a.request();
     a.heartbeat(&mut harness).unwrap();
+
     // Epoch 0 rejoins the group.
     assert_eq!(
         send_consumer_heartbeat(&mut harness, first).map(|response| response.epoch),
         Ok(1)
     );
+
     let mut b = TestConsumer::new("b");
     b.heartbeat(&mut harness).unwrap();
     let before = a.request();
@@ -129,6 +143,7 @@ fn epochs_are_fenced_and_a_lost_answer_is_repeated() {
     a.heartbeat(&mut harness).unwrap();
     a.heartbeat(&mut harness).unwrap();
     assert_eq!(a.epoch, 2);
+
     let behind = ConsumerHeartbeat {
         epoch: 1,
         ..a.request()
@@ -137,6 +152,7 @@ fn epochs_are_fenced_and_a_lost_answer_is_repeated() {
         send_consumer_heartbeat(&mut harness, behind).map(|response| response.epoch),
         Ok(2)
     );
+
     // With the previous epoch, a member may not claim more partitions than it is assigned.
     assert_eq!(
         send_consumer_heartbeat(&mut harness, before),
@@ -152,12 +168,14 @@ fn epochs_are_fenced_and_a_lost_answer_is_repeated() {
             Err(Error::FencedMemberEpoch)
         );
     }
+
     let mut check = |generation, expected| {
         let request = commit("g", membership(generation, "a"), "t", 1);
         assert_eq!(harness.call(GroupRequest::Commit(request)), expected);
     };
     check(2, Ok(GroupReply::Partitions(vec![Ok(())])));
     check(1, Err(Error::StaleMemberEpoch));
+
     let request = commit("g", non_member(), "t", 1);
     assert_eq!(
         harness.call(GroupRequest::Commit(request)),
@@ -170,6 +188,7 @@ fn incomplete_or_invalid_heartbeats_are_refused() {
     let mut harness = GroupHarness::new();
     harness.create_topic("t", 2);
     let valid = TestConsumer::new("a").request();
+
     for (invalid, error) in [
         (
             ConsumerHeartbeat {
@@ -223,6 +242,7 @@ fn incomplete_or_invalid_heartbeats_are_refused() {
     ] {
         assert_eq!(send_consumer_heartbeat(&mut harness, invalid), Err(error));
     }
+
     assert_eq!(
         send_consumer_heartbeat(&mut harness, valid).map(|response| response.epoch),
         Ok(1)
@@ -236,15 +256,18 @@ fn a_pattern_follows_the_topics() {
     harness.create_topic("other-orders-eu", 1);
     harness.create_topic("__consumer_offsets", 50);
     harness.create_topic("__users_own", 1);
+
     let mut a = TestConsumer::new("a");
     let pattern = |client: &TestConsumer, text: &str| ConsumerHeartbeat {
         topics: None,
         pattern: Some(text.to_owned()),
         ..client.request()
     };
+
     let request = pattern(&a, "orders-.*|__.*");
     a.send(&mut harness, request).unwrap();
     assert_eq!(a.owned.len(), 2);
+
     harness.create_topic("orders-us", 3);
     harness.deliver(CoordinatorEvent::TopicsChanged);
     harness.reload();
@@ -253,9 +276,11 @@ fn a_pattern_follows_the_topics() {
         a.send(&mut harness, request).unwrap();
     }
     assert_eq!(a.owned.len(), 5);
+
     let request = pattern(&a, "orders-us");
     let response = send_consumer_heartbeat(&mut harness, request).unwrap();
     assert_eq!(response.assignment.map(|topics| topics.len()), Some(1));
+
     // The description shows the pattern as the member sent it.
     assert_eq!(
         describe_consumer_group(&mut harness).members[0]
@@ -271,9 +296,11 @@ fn a_topic_that_grows_is_noticed() {
     let id = harness.create_topic("t", 1);
     let mut a = TestConsumer::new("a");
     a.heartbeat(&mut harness).unwrap();
+
     harness.topics.0.insert("t".to_owned(), (id, 3));
     a.heartbeat(&mut harness).unwrap();
     assert_eq!(a.owned.len(), 1);
+
     harness.deliver(CoordinatorEvent::TopicsChanged);
     a.heartbeat(&mut harness).unwrap();
     assert_eq!((a.epoch, a.owned.len()), (2, 3));
@@ -294,6 +321,7 @@ fn a_static_member_keeps_its_place_while_it_is_away() {
         successor.heartbeat(&mut harness),
         Err(Error::UnreleasedInstance)
     );
+
     let away = ConsumerHeartbeat {
         epoch: -2,
         ..clients[0].request()
@@ -304,6 +332,7 @@ fn a_static_member_keeps_its_place_while_it_is_away() {
     );
     clients[1].heartbeat(&mut harness).unwrap();
     assert_eq!(clients[1].owned.len(), 2);
+
     harness.reload();
     successor.heartbeat(&mut harness).unwrap();
     assert_eq!(successor.owned, previously_owned);
@@ -317,6 +346,7 @@ fn a_static_member_keeps_its_place_while_it_is_away() {
 fn one_that_joins_a_thousand_stops_nobody() {
     let mut harness = GroupHarness::new();
     harness.create_topic("t", 2_000);
+
     let mut clients: Vec<TestConsumer> = (0..100)
         .map(|index| TestConsumer::new(&format!("m{index:03}")))
         .collect();
@@ -324,9 +354,11 @@ fn one_that_joins_a_thousand_stops_nobody() {
         client.heartbeat(&mut harness).unwrap();
     }
     converge(&mut harness, &mut clients);
+
     let before: Vec<_> = clients.iter().map(|client| client.owned.clone()).collect();
     clients.push(TestConsumer::new("new"));
     converge(&mut harness, &mut clients);
+
     assert!(clients[100].owned.len() >= 19);
     for (client, owned_before) in clients.iter().zip(&before) {
         assert!(
@@ -345,6 +377,7 @@ fn every_group_notices_that_its_topic_grows() {
         let mut a = TestConsumer::new("a");
         a.topics = vec![name.clone()];
         a.heartbeat(&mut harness).unwrap();
+
         harness.topics.0.insert(name, (id, 3));
         harness.deliver(CoordinatorEvent::TopicsChanged);
         a.heartbeat(&mut harness).unwrap();
@@ -356,10 +389,12 @@ fn every_group_notices_that_its_topic_grows() {
 fn a_member_may_come_before_it_knows_what_to_read() {
     let mut harness = GroupHarness::new();
     harness.create_topic("t", 2);
+
     let mut a = TestConsumer::new("a");
     a.topics.clear();
     a.heartbeat(&mut harness).unwrap();
     assert_eq!((a.epoch, a.owned.len()), (1, 0));
+
     harness.reload();
     a.topics = vec!["t".to_owned()];
     a.heartbeat(&mut harness).unwrap();
@@ -381,6 +416,7 @@ fn commit_partition(
         leader_epoch: LeaderEpoch(-1),
         metadata: String::new(),
     }];
+
     harness.call(GroupRequest::Commit(request))
 }
 
@@ -390,15 +426,18 @@ fn what_a_member_kept_is_committed_by_its_older_epoch_too() {
     harness.create_topic("t", 2);
     let mut a = TestConsumer::new("a");
     let mut b = TestConsumer::new("b");
+
     a.heartbeat(&mut harness).unwrap();
     let initially_owned = a.owned.clone();
     b.heartbeat(&mut harness).unwrap();
     a.heartbeat(&mut harness).unwrap();
+
     // The commits below stand for ones sent while this response is in flight.
     a.heartbeat(&mut harness).unwrap();
     assert_eq!((a.epoch, a.owned.len()), (2, 1));
     let kept = *a.owned.first().unwrap();
     let revoked = *initially_owned.difference(&a.owned).next().unwrap();
+
     for _ in 0..2 {
         let done = Ok(GroupReply::Partitions(vec![Ok(())]));
         assert_eq!(commit_partition(&mut harness, 1, kept), done);
@@ -409,6 +448,7 @@ fn what_a_member_kept_is_committed_by_its_older_epoch_too() {
         assert_eq!(commit_partition(&mut harness, 3, kept), stale);
         harness.reload();
     }
+
     // The revoked partition returns, and counts as owned only from the new epoch on.
     let leave = ConsumerHeartbeat {
         epoch: -1,
@@ -417,6 +457,7 @@ fn what_a_member_kept_is_committed_by_its_older_epoch_too() {
     send_consumer_heartbeat(&mut harness, leave).unwrap();
     a.heartbeat(&mut harness).unwrap();
     assert_eq!((a.epoch, a.owned.len()), (3, 2));
+
     assert_eq!(
         commit_partition(&mut harness, 2, revoked),
         Err(Error::StaleMemberEpoch)
@@ -431,17 +472,20 @@ fn a_static_member_that_came_back_outlives_the_coordinator() {
     let mut clients = vec![TestConsumer::new("a"), TestConsumer::new("b")];
     clients[0].instance = Some("i".to_owned());
     converge(&mut harness, &mut clients);
+
     let away = ConsumerHeartbeat {
         epoch: -2,
         ..clients[0].request()
     };
     send_consumer_heartbeat(&mut harness, away).unwrap();
     let epoch = describe_consumer_group(&mut harness).epoch;
+
     clients[0] = TestConsumer::new("a2");
     clients[0].instance = Some("i".to_owned());
     clients[0].heartbeat(&mut harness).unwrap();
     // The group's epoch is unchanged, so no other member is affected.
     assert_eq!(describe_consumer_group(&mut harness).epoch, epoch);
+
     for tombstones in [true, false] {
         let log = compacted(&harness.log, harness.log.len(), tombstones);
         let mut next = harness.fork_with_log(log);
@@ -457,6 +501,7 @@ fn a_member_whose_address_changed_outlives_compaction() {
     harness.create_topic("t", 4);
     let mut a = TestConsumer::new("a");
     a.heartbeat(&mut harness).unwrap();
+
     let moved = ConsumerHeartbeat {
         client: MemberClient {
             id: "c".to_owned(),
@@ -465,6 +510,7 @@ fn a_member_whose_address_changed_outlives_compaction() {
         ..a.request()
     };
     a.send(&mut harness, moved).unwrap();
+
     let log = compacted(&harness.log, harness.log.len(), false);
     let mut next = harness.fork_with_log(log);
     a.heartbeat(&mut next).unwrap();

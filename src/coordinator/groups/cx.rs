@@ -92,6 +92,7 @@ impl<'a> GroupContext<'a> {
     pub(super) fn random_uuid(&mut self) -> String {
         let high = self.random.next_u64();
         let low = self.random.next_u64();
+
         format!(
             "{:08x}-{:04x}-4{:03x}-{:04x}-{:012x}",
             high >> 32,
@@ -118,6 +119,7 @@ impl<'a> GroupContext<'a> {
                 producer: None,
             });
         }
+
         for (token, reply) in self.replies {
             let reply = reply.map(CoordinatorReply::Group);
             effects.push(CoordinatorEffect::Reply { token, reply });

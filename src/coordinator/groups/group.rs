@@ -66,6 +66,7 @@ impl CoordinatedGroup {
             GroupMembers::Share(_) => ("share".to_owned(), "share"),
             GroupMembers::Streams(_) => ("streams".to_owned(), "streams"),
         };
+
         GroupOverview {
             group: self.id.clone(),
             protocol_type,
@@ -98,10 +99,12 @@ impl CoordinatedGroup {
             if let Err(error) = validation {
                 return cx.reply(token, Err(error));
             }
+
             self.write_membership_tombstones(cx);
             cx.store(classic.to_record());
             self.members = GroupMembers::Classic(classic);
         }
+
         match &mut self.members {
             GroupMembers::Classic(classic) => classic.join(join, token, cx),
             GroupMembers::Consumer(consumer) => {
@@ -186,16 +189,20 @@ impl CoordinatedGroup {
             if classic.state() != ClassicGroupState::Empty {
                 classic.check_convertible(cx.settings().members_max)?;
             }
+
             let consumer = ConsumerGroup::from_classic(classic, cx.env.topics);
             let mut consumer = consumer.ok_or(Error::GroupNotFound)?;
             // Validate before converting, so that a refused request changes nothing.
             consumer.check_admission(request, cx)?;
+
             consumer.replace_classic(classic, cx);
             self.members = GroupMembers::Consumer(consumer);
         }
+
         let GroupMembers::Consumer(consumer) = &mut self.members else {
             return Err(Error::GroupNotFound);
         };
+
         let result = consumer.heartbeat(request, token, cx);
         self.downgrade_if_all_classic(cx);
         result
@@ -236,6 +243,7 @@ impl CoordinatedGroup {
         if request.epoch == 0 {
             self.convert_to_share_if_vacant(cx);
         }
+
         match &mut self.members {
             GroupMembers::Share(share) => share.heartbeat(request, cx),
             _ => Err(Error::GroupNotFound),
@@ -255,12 +263,14 @@ impl CoordinatedGroup {
             GroupMembers::Share(_) => self.is_vacant(),
             GroupMembers::Streams(_) => false,
         };
+
         if is_convertible && request.epoch == 0 {
             let streams = StreamsGroup::new(&self.id);
             streams.check_admission(request, cx)?;
             self.write_membership_tombstones(cx);
             self.members = GroupMembers::Streams(streams);
         }
+
         match &mut self.members {
             GroupMembers::Streams(streams) => streams.heartbeat(request, cx),
             _ if request.epoch != 0 => Err(Error::UnknownMember),
@@ -276,6 +286,7 @@ impl CoordinatedGroup {
         if !consumer.has_only_classic_members() {
             return;
         }
+
         let mut classic = consumer.to_classic(cx);
         consumer.store_tombstones(cx);
         cx.store(classic.to_record());
@@ -337,6 +348,7 @@ impl CoordinatedGroup {
             }
             GroupMembers::Streams(streams) => streams.is_empty(),
         };
+
         vacant && self.offsets.is_empty()
     }
 
@@ -349,6 +361,7 @@ impl CoordinatedGroup {
             GroupMembers::Share(share) => share.epoch > 0,
             GroupMembers::Streams(streams) => streams.was_stored(),
         };
+
         self.is_vacant() && !was_stored
     }
 
@@ -413,6 +426,7 @@ impl CoordinatedGroup {
     pub(super) fn expire_offsets(&mut self, cx: &mut GroupContext<'_>) {
         self.offsets
             .renew_mirrored(&self.id, cx.env, &mut cx.records);
+
         let retention = cx.settings().offsets_retention;
         let expiry_clock = cx.env.deletion_time;
         let members = &self.members;
@@ -478,6 +492,7 @@ impl CoordinatedGroup {
     ) -> std::result::Result<(), corelog_wire::Error> {
         let value = record.value;
         let deletes_group = matches!(key, OffsetsKey::ConsumerGroupMetadata(_)) && value.is_none();
+
         match &mut self.members {
             GroupMembers::Consumer(_) if deletes_group => {
                 self.members = GroupMembers::Classic(ClassicGroup::new(&self.id, wall));
@@ -511,6 +526,7 @@ impl CoordinatedGroup {
         wall: TimestampMs,
     ) -> std::result::Result<(), corelog_wire::Error> {
         let deletes_group = matches!(key, OffsetsKey::ShareGroupMetadata(_)) && value.is_none();
+
         match &mut self.members {
             GroupMembers::Share(_) if deletes_group => {
                 self.members = GroupMembers::Classic(ClassicGroup::new(&self.id, wall));
@@ -535,6 +551,7 @@ impl CoordinatedGroup {
         wall: TimestampMs,
     ) -> std::result::Result<(), corelog_wire::Error> {
         let is_tombstone = record.value.is_none();
+
         match &mut self.members {
             GroupMembers::Streams(_)
                 if is_tombstone && matches!(key, OffsetsKey::StreamsGroupMetadata(_)) =>

@@ -61,6 +61,7 @@ impl MirrorNotes {
         if is_full || current.map_or(&[][..], Vec::as_slice) != change.expected {
             return None;
         }
+
         self.set(group, partition, &change.note);
         Some(note_record(
             group,
@@ -107,11 +108,13 @@ impl MirrorNotes {
             .groups
             .range_mut::<String, _>((from, Unbounded))
             .take(EXPIRY_GROUPS_PER_STEP);
+
         let mut expired = Vec::new();
         for (index, (group, group_notes)) in batch.enumerate() {
             if index + 1 == EXPIRY_GROUPS_PER_STEP {
                 self.expired_through = Some(group.clone());
             }
+
             let is_group_deleted = !has_group(group);
             let partitions = group_notes.notes.keys();
             let mut orphans = partitions
@@ -124,6 +127,7 @@ impl MirrorNotes {
                 group_notes.orphaned_since = None;
             }
         }
+
         let mut tombstones = Vec::new();
         for (group, (topic, partition)) in expired {
             self.set(&group, (topic, partition), &[]);
@@ -140,6 +144,7 @@ impl MirrorNotes {
         } else {
             notes.insert(partition, note.to_vec());
         }
+
         if notes.is_empty() {
             self.groups.remove(group);
         }

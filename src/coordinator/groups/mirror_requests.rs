@@ -59,6 +59,7 @@ impl GroupCoordinator {
         self.ensure_group(group_id, env.wall)?;
         self.commit_sequence += 1;
         let group = self.groups.get_mut(group_id).ok_or(Error::GroupNotFound)?;
+
         let mut records = Vec::new();
         let mut outcome = Ok(());
         for change in &write.offsets {
@@ -68,6 +69,7 @@ impl GroupCoordinator {
             }
         }
         self.drop_if_disposable(group_id);
+
         for change in &write.notes {
             let has_target = env
                 .topics
@@ -79,6 +81,7 @@ impl GroupCoordinator {
                 records.extend(self.mirror_notes.compare_and_set(group_id, change));
             }
         }
+
         let skipped_count = write.offsets.len() + write.notes.len() - records.len();
         if !records.is_empty() {
             effects.push(CoordinatorEffect::Append {
@@ -112,6 +115,7 @@ fn apply_offset_change(
     if change.metadata.len() > env.settings.groups.offset_metadata_bytes_max as usize {
         return Err(Error::OffsetMetadataTooLarge);
     }
+
     let partition = change.partition;
     let Some(topic) = topic_name_if_partition_exists(env, change.topic, partition) else {
         return Ok(None);
@@ -129,10 +133,12 @@ fn apply_offset_change(
     if !may_write {
         return Ok(None);
     }
+
     let Some(offset) = change.offset else {
         group.offsets.remove(topic, partition);
         return Ok(Some(records::offset_tombstone(group_id, topic, partition)));
     };
+
     let offset = StoredOffset {
         // The epochs of the other cluster mean nothing here.
         committed: FetchedOffset {
@@ -149,6 +155,7 @@ fn apply_offset_change(
             role_generation: role.generation,
         }),
     };
+
     let record = records::offset_record(group_id, topic, partition, &offset);
     group.offsets.set(topic, partition, offset);
     Ok(Some(record))

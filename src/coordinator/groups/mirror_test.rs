@@ -94,6 +94,7 @@ impl StandbyFixture {
             Ok(GroupReply::MirrorView(view)) => view,
             other => panic!("{other:?}"),
         };
+
         let view = read(&mut self.harness);
         for log in [self.harness.log.clone(), self.harness.snapshot_log()] {
             assert_eq!(read(&mut self.harness.fork_with_log(log)), view);
@@ -116,10 +117,12 @@ fn the_mirror_lowers_and_deletes_its_offset_but_a_late_write_is_skipped() {
     assert!(standby.mirror_offset(None, Some(1000)));
     assert!(standby.mirror_offset(Some(1000), Some(300)));
     assert!(!standby.mirror_offset(Some(1000), Some(900)));
+
     standby.revision -= 1;
     assert!(!standby.mirror_offset(Some(300), Some(900)));
     standby.revision += 1;
     assert_eq!(standby.stored_offset(), Some((300, OffsetAuthor::Mirror)));
+
     assert!(standby.mirror_offset(Some(300), None));
     assert_eq!(standby.stored_offset(), None);
 }
@@ -128,11 +131,14 @@ fn the_mirror_lowers_and_deletes_its_offset_but_a_late_write_is_skipped() {
 fn a_commit_of_a_client_stays_until_the_topic_becomes_a_mirror_again() {
     let mut standby = StandbyFixture::new();
     assert!(standby.mirror_offset(None, Some(5)));
+
     standby.commit_as_client(5);
     assert!(!standby.mirror_offset(Some(5), Some(9)) && !standby.mirror_offset(Some(5), None));
     assert_eq!(standby.stored_offset(), Some((5, OffsetAuthor::Client)));
+
     standby.set_role(MirrorRole::Writable);
     assert!(!standby.mirror_offset(Some(5), Some(2)));
+
     standby.set_role(MirrorRole::Mirror);
     assert_eq!(
         standby.stored_offset(),
@@ -172,10 +178,13 @@ fn an_open_transaction_or_a_member_keeps_the_mirror_out() {
 fn nothing_new_is_stored_before_the_upgrade_is_finalized() {
     let mut standby = StandbyFixture::new();
     standby.harness.topics.1 = None;
+
     standby.commit_as_client(5);
     assert!(!standby.mirror_offset(Some(5), Some(5)) && !standby.write_note("", "a"));
+
     standby.set_role(MirrorRole::Mirror);
     assert_eq!(standby.stored_offset(), Some((5, OffsetAuthor::Unknown)));
+
     standby
         .harness
         .call(GroupRequest::MirrorCommit(standby.commit_request(6)))
@@ -189,10 +198,12 @@ fn a_mirrored_offset_expires_only_well_after_the_promotion() {
     let retention = standby.harness.settings.groups.offsets_retention;
     assert!(standby.mirror_offset(None, Some(5)));
     standby.harness.advance(retention * 3);
+
     standby.set_role(MirrorRole::Writable);
     standby.harness.reload();
     standby.harness.advance(retention * 3 / 4);
     assert!(standby.stored_offset().is_some());
+
     standby.harness.advance(retention);
     assert_eq!(standby.stored_offset(), None);
 }
@@ -203,6 +214,7 @@ fn a_note_outlives_its_group_by_the_retention() {
     let retention = standby.harness.settings.groups.offsets_retention;
     assert!(standby.mirror_offset(None, Some(5)) && standby.write_note("", "a"));
     assert!(!standby.write_note("", "b") && standby.write_note("a", "c"));
+
     standby.harness.advance(retention * 2);
     standby
         .harness
@@ -210,6 +222,7 @@ fn a_note_outlives_its_group_by_the_retention() {
         .unwrap();
     standby.harness.advance(retention / 2);
     assert_eq!(standby.view().notes, [("t".to_owned(), 0, b"c".to_vec())]);
+
     standby.harness.advance(retention);
     assert_eq!(standby.view(), MirrorGroupView::default());
 }

@@ -38,6 +38,7 @@ impl GroupCoordinator {
         if self.groups.contains_key(&commit.group) {
             return Ok(());
         }
+
         if commit.membership.generation < 0 {
             self.ensure_group(&commit.group, env.wall)
         } else {
@@ -57,9 +58,11 @@ impl GroupCoordinator {
         self.ensure_group_for_commit(env, commit)?;
         self.commit_sequence += 1;
         let sequence = self.commit_sequence;
+
         let group_id = commit.group.as_str();
         let result = self.with_group(group_id, env, effects, |group, cx| {
             group.check_commit(commit, false, cx)?;
+
             let outcomes = GroupOffsets::validate_commit(commit, env);
             for (topic, partition, offset) in
                 GroupOffsets::accepted_offsets(commit, &outcomes, committer, env, sequence)
@@ -67,9 +70,11 @@ impl GroupCoordinator {
                 cx.store(records::offset_record(group_id, topic, partition, &offset));
                 group.offsets.set(topic, partition, offset);
             }
+
             cx.reply(token, Ok(GroupReply::Partitions(outcomes)));
             Ok(())
         });
+
         self.drop_if_disposable(group_id);
         result?
     }
@@ -90,10 +95,12 @@ impl GroupCoordinator {
         self.ensure_group_for_commit(env, commit)?;
         self.commit_sequence += 1;
         let sequence = self.commit_sequence;
+
         let group_id = commit.group.as_str();
         let mut pending_records = Vec::new();
         let result = self.with_group(group_id, env, effects, |group, cx| {
             group.check_commit(commit, true, cx)?;
+
             let outcomes = GroupOffsets::validate_commit(commit, env);
             for (topic, partition, offset) in
                 GroupOffsets::accepted_offsets(commit, &outcomes, Committer::Client, env, sequence)
@@ -104,8 +111,10 @@ impl GroupCoordinator {
             }
             Ok(outcomes)
         });
+
         self.drop_if_disposable(group_id);
         let outcomes = result??;
+
         if !pending_records.is_empty() {
             let groups = self.groups_by_producer.entry(producer.id).or_default();
             groups.insert(group_id.to_owned());
@@ -114,6 +123,7 @@ impl GroupCoordinator {
                 producer: Some(*producer),
             });
         }
+
         emit_reply(token, Ok(GroupReply::Partitions(outcomes)), effects)
     }
 
@@ -138,6 +148,7 @@ impl GroupCoordinator {
             group.check_fetch(fetch.membership.as_ref())?;
             return Ok(GroupReply::Fetched(group.offsets.fetch(fetch, env)));
         }
+
         let without_offsets = |(name, partitions): &(String, Vec<i32>)| FetchedTopicOffsets {
             name: name.clone(),
             partitions: partitions.iter().map(|index| (*index, Ok(None))).collect(),
@@ -163,6 +174,7 @@ impl GroupCoordinator {
             // The subscriptions of other protocol types are opaque, so any offset may be in use.
             return Err(Error::NonEmptyGroup);
         }
+
         self.with_group(group_id, env, effects, |group, cx| {
             let mut outcomes = Vec::new();
             for (topic, partitions) in &delete.topics {
@@ -178,8 +190,10 @@ impl GroupCoordinator {
                     });
                 }
             }
+
             cx.reply(token, Ok(GroupReply::Partitions(outcomes)));
         })?;
+
         self.drop_if_disposable(group_id);
         Ok(())
     }
@@ -203,6 +217,7 @@ impl GroupCoordinator {
                 last_group: None,
             }),
         }
+
         self.sweep_deleted_topics(effects);
     }
 
@@ -210,6 +225,7 @@ impl GroupCoordinator {
     /// continues.
     pub(super) fn sweep_deleted_topics(&mut self, effects: &mut Vec<CoordinatorEffect>) {
         use std::ops::Bound::{Excluded, Unbounded};
+
         let Some(DeletedTopicsSweep {
             topics,
             last_group: after,
@@ -217,12 +233,14 @@ impl GroupCoordinator {
         else {
             return;
         };
+
         let from = after.map_or(Unbounded, Excluded);
         let ids = self.groups.range::<String, _>((from, Unbounded));
         let ids: Vec<String> = ids
             .map(|(group_id, _)| group_id.clone())
             .take(PRUNE_GROUPS_PER_STEP)
             .collect();
+
         let mut records = Vec::new();
         for group_id in &ids {
             if let Some(group) = self.groups.get_mut(group_id) {
@@ -233,6 +251,7 @@ impl GroupCoordinator {
             }
             self.drop_if_disposable(group_id);
         }
+
         if ids.len() == PRUNE_GROUPS_PER_STEP {
             let after = ids.last().cloned();
             self.deleted_topic_sweeps.push_front(DeletedTopicsSweep {
@@ -240,6 +259,7 @@ impl GroupCoordinator {
                 last_group: after,
             });
         }
+
         if !records.is_empty() {
             effects.push(CoordinatorEffect::Append {
                 records,

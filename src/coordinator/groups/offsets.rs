@@ -53,6 +53,7 @@ impl StoredOffset {
         let Some((origin, role)) = self.origin.zip(env.topics.role(self.topic_id)) else {
             return OffsetAuthor::Unknown;
         };
+
         match origin.committer {
             // A failback needs to know that no client has committed since the topic was a mirror.
             Committer::Mirror if role.role == MirrorRole::Fenced => OffsetAuthor::Mirror,
@@ -165,6 +166,7 @@ impl GroupOffsets {
             // The previous transaction has ended, and its marker was lost.
             *staged = new_transaction();
         }
+
         let partitions = staged.topics.entry(topic.to_owned()).or_default();
         partitions.insert(partition, offset);
     }
@@ -193,6 +195,7 @@ impl GroupOffsets {
         if !marker.committed || staged.epoch.0.saturating_add(1) < epoch.0 {
             return;
         }
+
         for (topic, partitions) in staged.topics {
             let committed = self.committed.entry(topic).or_default();
             for (partition, offset) in partitions {
@@ -237,6 +240,7 @@ impl GroupOffsets {
             (Some(producer), &staged.topics)
         });
         let sources = pending.chain([(None, &self.committed)]);
+
         let mut entries = Vec::new();
         for (producer, topics) in sources {
             for (topic, partitions) in topics {
@@ -266,6 +270,7 @@ impl GroupOffsets {
         let accepted = partitions
             .zip(outcomes)
             .filter(|(_, outcome)| outcome.is_ok());
+
         accepted.map(move |((topic, partition), _)| {
             let committed = FetchedOffset {
                 offset: partition.offset,
@@ -354,6 +359,7 @@ impl GroupOffsets {
         if fetch.require_stable && self.has_open_transaction(topic, partition, env) {
             return Err(Error::UnstableOffset);
         }
+
         let stored = find_offset(&self.committed, topic, partition).cloned();
         let stored = stored.filter(|offset| {
             env.topics
@@ -389,6 +395,7 @@ impl GroupOffsets {
         new_records: &mut Vec<CoordinatorRecord>,
     ) {
         let age_max = env.settings.groups.offsets_retention / RENEWALS_PER_RETENTION;
+
         for (topic, partitions) in &mut self.committed {
             for (partition, offset) in partitions {
                 // After a replay, the new record would take precedence over a pending offset.
@@ -427,6 +434,7 @@ impl GroupOffsets {
             matching.map(|(partition, _)| (topic.clone(), *partition))
         });
         let candidates: BTreeSet<(String, i32)> = matches.collect_tree();
+
         for (topic, partition) in candidates {
             let is_removable = |offset: &StoredOffset| should_remove(&topic, offset);
             let committed = find_offset(&self.committed, &topic, partition);
@@ -486,6 +494,7 @@ fn remove_offset(topics: &mut OffsetsByTopic, topic: &str, partition: i32) -> bo
     let Some(partitions) = topics.get_mut(topic) else {
         return false;
     };
+
     let removed = partitions.remove(&partition).is_some();
     if partitions.is_empty() {
         topics.remove(topic);

@@ -20,6 +20,7 @@ fn offsets_come_back_unchanged_and_outlive_the_coordinator() {
         Ok(GroupReply::Partitions(vec![Ok(())]))
     );
     harness.reload();
+
     let fetch = OffsetFetchParams {
         group: "g".to_owned(),
         membership: None,
@@ -38,6 +39,7 @@ fn offsets_come_back_unchanged_and_outlive_the_coordinator() {
             partitions: vec![(0, Ok(Some(committed)))],
         }]))
     );
+
     assert_eq!(harness.committed_offset("other", "t"), None);
 }
 
@@ -58,6 +60,7 @@ fn a_fetch_repeats_a_bounded_amount_of_metadata() {
     let mut request = commit("g", non_member(), "t", 7);
     request.topics[0].partitions[0].metadata = "x".repeat(4096);
     harness.call(GroupRequest::Commit(request)).unwrap();
+
     let fetch = OffsetFetchParams {
         group: "g".to_owned(),
         membership: None,
@@ -67,6 +70,7 @@ fn a_fetch_repeats_a_bounded_amount_of_metadata() {
     let Ok(GroupReply::Fetched(topics)) = harness.call(GroupRequest::Fetch(fetch)) else {
         panic!("no offsets")
     };
+
     let returned = topics[0]
         .partitions
         .iter()
@@ -79,10 +83,12 @@ fn a_fetch_repeats_a_bounded_amount_of_metadata() {
 fn only_members_of_the_generation_commit() {
     let mut harness = GroupHarness::new();
     let member = harness.form_stable_group(1).remove(0);
+
     let mut check = |membership, expected| {
         let request = commit("g", membership, "t", 1);
         assert_eq!(harness.call(GroupRequest::Commit(request)), expected);
     };
+
     check(
         membership(1, &member.member),
         Ok(GroupReply::Partitions(vec![Ok(())])),
@@ -90,6 +96,7 @@ fn only_members_of_the_generation_commit() {
     check(membership(0, &member.member), Err(Error::IllegalGeneration));
     check(membership(1, "nobody"), unknown_member_error());
     check(non_member(), unknown_member_error());
+
     let elsewhere = commit("new", membership(1, "m"), "t", 1);
     assert_eq!(
         harness.call(GroupRequest::Commit(elsewhere)),
@@ -105,19 +112,23 @@ fn offsets_expire_a_week_after_the_group_is_empty() {
     harness
         .call(GroupRequest::Commit(commit("g", sender, "t", 1)))
         .unwrap();
+
     // As long as there are members, offsets stay.
     for _ in 0..(8 * 24 * 3600 / 5) {
         harness.advance_ms(5_000);
         assert!(is_done(&harness.heartbeat(&member)));
     }
     assert_eq!(harness.committed_offset("g", "t"), Some(1));
+
     harness.leave(&member.member).unwrap();
     harness.advance(DAY * 7 - Duration::from_secs(1));
     assert_eq!(harness.committed_offset("g", "t"), Some(1));
+
     // Expiry is checked every ten minutes.
     harness.advance(Duration::from_secs(601));
     assert_eq!(harness.committed_offset("g", "t"), None);
     assert_eq!(harness.classic_state("g"), Err(Error::GroupNotFound));
+
     harness.reload();
     assert_eq!(harness.classic_state("g"), Err(Error::GroupNotFound));
 }
@@ -129,11 +140,13 @@ fn a_clock_that_was_behind_when_the_broker_started_ages_nothing() {
     harness.steady_lag_ms = week;
     let request = commit("g", non_member(), "t", 1);
     harness.call(GroupRequest::Commit(request)).unwrap();
+
     // The clock is correct after the restart.
     harness.steady_lag_ms = 0;
     harness.reload();
     harness.advance(DAY);
     assert_eq!(harness.committed_offset("g", "t"), Some(1));
+
     harness.advance(DAY * 6);
     assert_eq!(harness.committed_offset("g", "t"), None);
 }
@@ -144,8 +157,10 @@ fn an_offset_may_have_an_expiry_of_its_own() {
     let mut request = commit("g", non_member(), "t", 1);
     request.retention_ms = Some(1_000);
     harness.call(GroupRequest::Commit(request)).unwrap();
+
     harness.reload();
     assert_eq!(harness.committed_offset("g", "t"), Some(1));
+
     harness.advance(Duration::from_secs(601));
     assert_eq!(harness.committed_offset("g", "t"), None);
 }
@@ -156,12 +171,14 @@ fn a_transaction_decides_about_its_offsets() {
         let mut harness = GroupHarness::new();
         let first = commit("g", non_member(), "t", 1);
         harness.call(GroupRequest::Commit(first)).unwrap();
+
         let request = GroupRequest::TransactionalCommit(TransactionalCommit {
             producer: producer(9),
             commit: commit("g", non_member(), "t", 5),
         });
         let reply = harness.call(request);
         assert_eq!(reply, Ok(GroupReply::Partitions(vec![Ok(())])));
+
         for _ in 0..2 {
             assert_eq!(harness.committed_offset("g", "t"), Some(1));
             assert_eq!(
@@ -170,6 +187,7 @@ fn a_transaction_decides_about_its_offsets() {
             );
             harness.reload();
         }
+
         harness.deliver(CoordinatorEvent::Marker(CoordinatorMarker {
             producer: producer(9),
             committed,
@@ -189,6 +207,7 @@ fn a_newer_commit_outside_of_the_transaction_stays() {
         commit: commit("g", non_member(), "t", 5),
     });
     harness.call(request).unwrap();
+
     harness
         .call(GroupRequest::Commit(commit("g", non_member(), "t", 6)))
         .unwrap();
@@ -196,6 +215,7 @@ fn a_newer_commit_outside_of_the_transaction_stays() {
         producer: producer(9),
         committed: true,
     }));
+
     assert_eq!(harness.committed_offset("g", "t"), Some(6));
     harness.reload();
     assert_eq!(harness.committed_offset("g", "t"), Some(6));
@@ -209,8 +229,10 @@ fn groups_and_offsets_are_deleted() {
     harness
         .call(GroupRequest::Commit(commit("g", sender, "t", 1)))
         .unwrap();
+
     let delete = || GroupRequest::Delete("g".to_owned());
     assert_eq!(harness.call(delete()), Err(Error::NonEmptyGroup));
+
     harness.leave(&member.member).unwrap();
     let offsets = DeleteOffsets {
         group: "g".to_owned(),
@@ -221,8 +243,10 @@ fn groups_and_offsets_are_deleted() {
         Ok(GroupReply::Partitions(vec![Ok(()), Ok(())]))
     );
     assert_eq!(harness.committed_offset("g", "t"), None);
+
     assert!(is_done(&harness.call(delete())));
     assert_eq!(harness.call(delete()), Err(Error::GroupNotFound));
+
     harness.reload();
     assert_eq!(harness.call(delete()), Err(Error::GroupNotFound));
 }
@@ -234,6 +258,7 @@ fn a_deleted_topic_takes_its_offsets_along() {
     let mut request = commit("g", non_member(), "t", 1);
     request.topics[0].id = id;
     harness.call(GroupRequest::Commit(request)).unwrap();
+
     // A recreated topic of the same name has another id.
     harness
         .topics
@@ -242,8 +267,10 @@ fn a_deleted_topic_takes_its_offsets_along() {
     assert_eq!(harness.committed_offset("g", "t"), None);
     harness.topics.0.insert("t".to_owned(), (id, 1));
     assert_eq!(harness.committed_offset("g", "t"), Some(1));
+
     harness.deliver(CoordinatorEvent::TopicsDeleted(vec![id]));
     assert_eq!(harness.committed_offset("g", "t"), None);
+
     harness.reload();
     assert_eq!(harness.committed_offset("g", "t"), None);
 }
@@ -255,13 +282,16 @@ fn offsets_of_a_quiet_group_survive_that_it_restarts() {
     harness.create_topic("t", 1);
     let mut a = TestConsumer::new("a");
     a.heartbeat(&mut harness).unwrap();
+
     let sender = membership(a.epoch, "a");
     let request = commit("g", sender, "t", 1);
     assert!(harness.call(GroupRequest::Commit(request)).is_ok());
+
     for _ in 0..16 {
         harness.advance(DAY / 2);
         a.heartbeat(&mut harness).unwrap();
     }
+
     let leave = ConsumerHeartbeat {
         epoch: -1,
         ..a.request()
@@ -269,6 +299,7 @@ fn offsets_of_a_quiet_group_survive_that_it_restarts() {
     send_consumer_heartbeat(&mut harness, leave).unwrap();
     harness.advance(Duration::from_secs(601));
     assert_eq!(harness.committed_offset("g", "t"), Some(1));
+
     // The offset also survives a classic member that is about to join, and a restart of the broker.
     let mut request = join("g", "", &["range"]);
     request.capabilities.supports_member_id_required = true;
@@ -278,6 +309,7 @@ fn offsets_of_a_quiet_group_survive_that_it_restarts() {
         assert_eq!(harness.committed_offset("g", "t"), Some(1));
         harness.reload();
     }
+
     harness.advance(DAY + Duration::from_secs(601));
     assert_eq!(harness.committed_offset("g", "t"), None);
 }
@@ -305,12 +337,15 @@ fn an_offset_with_a_staged_successor_does_not_expire() {
     let mut harness = GroupHarness::new();
     let first = commit("g", non_member(), "t", 1);
     harness.call(GroupRequest::Commit(first)).unwrap();
+
     harness.advance(DAY * 7 - Duration::from_secs(1));
     commit_in_transaction(&mut harness, "t", 2);
     harness.advance(Duration::from_secs(601));
     assert_eq!(harness.committed_offset("g", "t"), Some(1));
+
     end_transaction(&mut harness, true);
     assert_eq!(harness.committed_offset("g", "t"), Some(2));
+
     let log = compacted(&harness.log, harness.log.len(), true);
     assert_eq!(
         harness.fork_with_log(log).committed_offset("g", "t"),
@@ -323,6 +358,7 @@ fn what_is_deleted_does_not_come_back_with_a_transaction() {
     for deletes_group in [true, false] {
         let mut harness = GroupHarness::new();
         commit_in_transaction(&mut harness, "t", 2);
+
         let request = if deletes_group {
             GroupRequest::Delete("g".to_owned())
         } else {
@@ -332,6 +368,7 @@ fn what_is_deleted_does_not_come_back_with_a_transaction() {
             })
         };
         assert!(harness.call(request).is_ok());
+
         end_transaction(&mut harness, true);
         for _ in 0..2 {
             assert_eq!(harness.classic_state("g"), Err(Error::GroupNotFound));
@@ -349,6 +386,7 @@ fn an_offset_with_an_expiry_of_its_own_is_of_its_topic_alone() {
     request.topics[0].partitions[0].leader_epoch = corelog_base::LeaderEpoch(3);
     request.retention_ms = Some(1_000_000);
     harness.call(GroupRequest::Commit(request)).unwrap();
+
     let fetch_all = |harness: &mut GroupHarness| {
         let fetch = OffsetFetchParams {
             group: "g".to_owned(),
@@ -358,14 +396,17 @@ fn an_offset_with_an_expiry_of_its_own_is_of_its_topic_alone() {
         };
         harness.call(GroupRequest::Fetch(fetch))
     };
+
     let before = fetch_all(&mut harness);
     harness.reload();
     assert_eq!(fetch_all(&mut harness), before);
+
     harness
         .topics
         .0
         .insert("t".to_owned(), (TopicId([9; 16]), 1));
     assert_eq!(harness.committed_offset("g", "t"), None);
+
     harness.deliver(CoordinatorEvent::TopicsDeleted(vec![id]));
     harness.reload();
     harness.topics.0.insert("t".to_owned(), (id, 1));
@@ -394,16 +435,19 @@ fn a_transaction_without_its_marker_holds_nobody_up_for_ever() {
     let first = commit("g", non_member(), "t", 1);
     harness.call(GroupRequest::Commit(first)).unwrap();
     commit_in_transaction(&mut harness, "t", 2);
+
     harness.advance(Duration::from_secs(3_599));
     assert_eq!(
         harness.fetch_offset("g", "t", true),
         Err(Error::UnstableOffset)
     );
+
     harness.advance(Duration::from_secs(2));
     for _ in 0..2 {
         assert_eq!(harness.fetch_offset("g", "t", true), Ok(Some(1)));
         harness.reload();
     }
+
     // A marker that arrives late still takes effect.
     end_transaction(&mut harness, true);
     assert_eq!(harness.fetch_offset("g", "t", true), Ok(Some(2)));
@@ -416,6 +460,7 @@ fn a_transaction_decides_nothing_about_one_that_has_lost_its_marker() {
         let first = commit("g", non_member(), topic, 1);
         harness.call(GroupRequest::Commit(first)).unwrap();
     }
+
     // Each transaction has its epoch, and the first one may have been aborted.
     commit_in_epoch(&mut harness, 0, "a", 5);
     commit_in_epoch(&mut harness, 1, "b", 7);
@@ -424,11 +469,13 @@ fn a_transaction_decides_nothing_about_one_that_has_lost_its_marker() {
         committed: true,
     };
     harness.deliver(CoordinatorEvent::Marker(marker));
+
     for _ in 0..2 {
         assert_eq!(harness.fetch_offset("g", "a", true), Ok(Some(1)));
         assert_eq!(harness.fetch_offset("g", "b", true), Ok(Some(7)));
         harness.reload();
     }
+
     commit_in_epoch(&mut harness, 2, "a", 5);
     let marker = CoordinatorMarker {
         producer: producer_with_epoch(4),
@@ -441,6 +488,7 @@ fn a_transaction_decides_nothing_about_one_that_has_lost_its_marker() {
 #[test]
 fn many_groups_lose_the_offsets_of_a_deleted_topic_in_steps() {
     const GROUPS: usize = 2_500;
+
     let mut harness = GroupHarness::new();
     let ids = ["a", "b", "c"].map(|name| harness.create_topic(name, 1));
     for group in 0..GROUPS {
@@ -450,12 +498,14 @@ fn many_groups_lose_the_offsets_of_a_deleted_topic_in_steps() {
             harness.call(GroupRequest::Commit(request)).unwrap();
         }
     }
+
     let before = harness.log.len();
     for id in &ids[..2] {
         harness.deliver(CoordinatorEvent::TopicsDeleted(vec![*id]));
     }
     let tombstones = harness.log.len() - before;
     assert!(tombstones <= 2_000, "{tombstones} records in two steps");
+
     harness.advance_ms(1);
     assert_eq!(harness.log.len() - before, 2 * GROUPS);
     for group in 0..GROUPS {

@@ -23,6 +23,7 @@ pub(super) fn progress_page(
 ) -> ProgressPage {
     let mut rows = Vec::new();
     let mut steps = 0;
+
     let rest = (Included(from.group.as_str()), Unbounded);
     for (id, group) in groups.groups.range::<str, _>(rest) {
         let (first, consumed) = if *id == from.group {
@@ -45,6 +46,7 @@ pub(super) fn progress_page(
             .committed_from(first.0, first.1)
             .take_while(|_| consumed.is_empty());
         let partitions = assigned.chain(committed.map(|(topic, index, _)| (topic, index)));
+
         let name = Arc::<str>::from(id.as_str());
         let members = Some(member_count(group));
         // Each group counts as a step too, because many groups without offsets also take time.
@@ -60,6 +62,7 @@ pub(super) fn progress_page(
                 });
                 return ProgressPage { rows, next };
             }
+
             steps += 1;
             rows.extend(step.and_then(|(topic, partition)| {
                 // A client may commit -1 to mean that it has no offset.
@@ -78,6 +81,7 @@ pub(super) fn progress_page(
             }));
         }
     }
+
     ProgressPage { rows, next: None }
 }
 
@@ -133,12 +137,14 @@ mod tests {
             }
             rows
         };
+
         assert!(
             harness
                 .call(GroupRequest::Commit(commit("g", non_member(), "old", 5)))
                 .is_ok()
         );
         assert_eq!(collect_rows(&harness), [(old, true)]);
+
         TestConsumer::new("m").heartbeat(&mut harness).unwrap();
         assert_eq!(collect_rows(&harness), [(new, false); 300]);
     }
@@ -152,6 +158,7 @@ mod tests {
             ("a", harness.create_topic("a", 300)),
             ("b", harness.create_topic("b", 300)),
         ];
+
         for group in 0..10_000 {
             let name = format!("g{group:05}");
             let partitions = if group == 7 { 300 } else { 1 };
@@ -164,6 +171,7 @@ mod tests {
                 }
             }
         }
+
         let mut next = Some(ProgressCursor::default());
         while let Some(from) = next {
             let result = progress_page(&harness.groups, &from, &harness.topics);
@@ -177,6 +185,7 @@ mod tests {
             }
             next = result.next;
         }
+
         assert!(reported == expected);
     }
 }

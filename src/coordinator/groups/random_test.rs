@@ -76,6 +76,7 @@ impl SimulatedMember {
             self.owned.clear();
             self.tasks = TaskAssignment::default();
         }
+
         let client = StreamsClient {
             epoch: self.epoch,
             tasks: self.tasks.clone(),
@@ -115,6 +116,7 @@ impl GroupSimulation {
         harness.create_topic("between", PARTITIONS as u32);
         harness.create_topic("counts", PARTITIONS as u32);
         harness.settings.streams.standby_replicas = 1;
+
         Self {
             harness,
             random: Random::new(seed),
@@ -166,8 +168,10 @@ impl GroupSimulation {
             for index in 0..self.members.len() {
                 self.step_member(index);
             }
+
             self.collect_commit_replies();
             self.check_owners();
+
             let elapsed = if self.chance(20) {
                 Duration::from_secs(self.random.below(20))
             } else {
@@ -184,6 +188,7 @@ impl GroupSimulation {
             let protocol = self.random.below(PROTOCOLS.len() as u64);
             self.add_member(PROTOCOLS[protocol as usize]);
         }
+
         if self.chance(15) {
             let member_count = self.members.len() as u64;
             if member_count > 0 {
@@ -194,6 +199,7 @@ impl GroupSimulation {
                 self.members[index].tasks = TaskAssignment::default();
             }
         }
+
         if self.chance(10) {
             let uncommitted = (self.harness.log.len() - self.committed_len) as u64;
             let surviving_len = self.committed_len + self.random.below(uncommitted + 1) as usize;
@@ -204,9 +210,11 @@ impl GroupSimulation {
                 self.check_offset(group);
             }
         }
+
         if self.chance(60) {
             let group = ["g", "c", "s"][self.random.below(3) as usize];
             let next = self.sent.get(group).copied().unwrap_or(0) + 1;
+
             // Commit as a member if there is one, and otherwise as an admin tool.
             let member = self.members.iter().find(|m| m.alive && m.group == group);
             let sender = member.map_or_else(non_member, |m| {
@@ -216,6 +224,7 @@ impl GroupSimulation {
                 };
                 membership(generation, &m.id)
             });
+
             self.sent.insert(group, next);
             let token = self
                 .harness
@@ -253,6 +262,7 @@ impl GroupSimulation {
         let Some(acknowledged) = self.acknowledged.get(group).copied() else {
             return;
         };
+
         let stored = self.harness.committed_offset(group, "t").unwrap_or(-1);
         let sent = self.sent[group];
         assert!(
@@ -272,10 +282,12 @@ impl GroupSimulation {
             if !alive || member.protocol == MemberProtocol::Classic {
                 continue;
             }
+
             for partition in &member.owned {
                 let owned = (member.group, *partition);
                 assert!(partitions.insert(owned), "two own partition {partition}");
             }
+
             let tasks = &member.tasks;
             for task in tasks.active.iter().chain(&tasks.standby) {
                 let process_task = (&member.process, task);
@@ -292,6 +304,7 @@ impl GroupSimulation {
         if !self.members[index].alive {
             return;
         }
+
         let now = self.harness.now;
         if let Some((token, request, sent_at)) = self.members[index].in_flight.clone() {
             let available = self.harness.take_committed_reply(token, self.committed_len);
@@ -302,6 +315,7 @@ impl GroupSimulation {
                 self.apply_reply(index, reply, sent_at);
                 return;
             }
+
             if now.since(sent_at) > REQUEST_TIMEOUT {
                 // Retry, although the first attempt may have taken effect.
                 let token = self.harness.send(request.clone());
@@ -309,9 +323,11 @@ impl GroupSimulation {
             }
             return;
         }
+
         if self.chance(300) {
             return;
         }
+
         let request = self.next_request(index);
         let token = self.harness.send(request.clone());
         if self.chance(30) && !matches!(request, GroupRequest::Join(_)) {
@@ -328,12 +344,14 @@ impl GroupSimulation {
         let leaves = self.chance(10);
         let topic = self.topic;
         let member = &mut self.members[index];
+
         if member.protocol == MemberProtocol::Consumer {
             let leaves = leaves && member.epoch > 0;
             if leaves {
                 // A member revokes its partitions before it leaves.
                 member.owned.clear();
             }
+
             return GroupRequest::ConsumerHeartbeat(Box::new(ConsumerHeartbeat {
                 viewer: None,
                 // Every other member has its assignments pushed.
@@ -355,9 +373,11 @@ impl GroupSimulation {
                 }),
             }));
         }
+
         if member.protocol == MemberProtocol::Streams {
             return member.streams_heartbeat(leaves && member.epoch > 0);
         }
+
         match &member.phase {
             ClassicClientPhase::Unjoined | ClassicClientPhase::Rejoining => {
                 GroupRequest::Join(JoinGroupParams {
@@ -403,12 +423,14 @@ impl GroupSimulation {
                 let ClassicClientPhase::Syncing(joined) = member.phase.clone() else {
                     return;
                 };
+
                 member.owned = synced.assignment.iter().map(|p| i32::from(*p)).collect();
                 for partition in &member.owned {
                     let key = (member.group, joined.generation, *partition);
                     let owner = self.owners.entry(key).or_insert_with(|| member.id.clone());
                     assert_eq!(*owner, member.id, "two owners in a generation");
                 }
+
                 member.phase = ClassicClientPhase::Stable(joined);
             }
             Ok(GroupReply::Heartbeat(response)) => {
@@ -428,6 +450,7 @@ impl GroupSimulation {
                 if let Some(tasks) = response.tasks {
                     member.tasks = tasks;
                 }
+
                 // Track the tasks of the counting subtopology as the member's partitions.
                 let active = member.tasks.active.iter().filter(|(part, _)| part == "1");
                 member.owned = active.map(|(_, partition)| *partition).collect();
@@ -458,6 +481,7 @@ impl GroupSimulation {
             self.add_member(protocol);
         }
         self.run(600);
+
         for (group, protocol) in ["g", "c", "s"].into_iter().zip(PROTOCOLS) {
             let alive = |m: &&SimulatedMember| m.alive && m.protocol == protocol;
             let owned: Vec<i32> = self
@@ -471,6 +495,7 @@ impl GroupSimulation {
             assert_eq!(distinct.len(), PARTITIONS as usize);
             self.check_offset(group);
         }
+
         assert_eq!(self.harness.classic_state("g"), Ok("Stable"));
         self.harness.deliver(CoordinatorEvent::Tick);
     }

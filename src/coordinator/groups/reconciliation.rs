@@ -95,6 +95,7 @@ impl<H: AssignmentSet> ReconciliationState<H> {
             revoking: H::default(),
             assignment_epochs: BTreeMap::new(),
         };
+
         // Date the elements to epoch 0, so that they count in whichever epoch the successor begins.
         kept.with_assignment_epochs(0)
     }
@@ -127,6 +128,7 @@ impl<H: AssignmentSet> ReconciliationState<H> {
             }
             .with_assignment_epochs(target.epoch);
         }
+
         let missing = target.assigned.difference(&self.assigned);
         let granted = (target.filter_available)(&missing);
         Self {

@@ -47,6 +47,7 @@ pub(super) fn offset_record(
             .is_some_and(|stamp| stamp.committer == Committer::Mirror),
         ..Default::default()
     };
+
     CoordinatorRecord {
         key: offset_key(group, topic, partition),
         value: Some(expect_encoded(value.encode(OFFSET_COMMIT_VERSION))),

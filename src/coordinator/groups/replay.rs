@@ -27,8 +27,10 @@ impl GroupCoordinator {
             }
             return Ok(());
         };
+
         let value = OffsetCommitValue::decode(value)?;
         self.commit_sequence += 1;
+
         let committer = if value.is_mirrored {
             Committer::Mirror
         } else {
@@ -51,12 +53,14 @@ impl GroupCoordinator {
                 role_generation: generation,
             }),
         };
+
         let group = self.groups.entry(key.group.to_owned());
         let group = group.or_insert_with(|| CoordinatedGroup::new(key.group, env.wall));
         let Some(producer) = record.producer else {
             group.offsets.set(key.topic, key.partition, offset);
             return Ok(());
         };
+
         let offsets = &mut group.offsets;
         offsets.set_pending(producer, key.topic, key.partition, offset);
         let groups = self.groups_by_producer.entry(producer.id).or_default();
@@ -73,6 +77,7 @@ impl GroupCoordinator {
     ) -> std::result::Result<(), corelog_wire::Error> {
         let group = self.groups.entry(group_id.to_owned());
         let group = group.or_insert_with(|| CoordinatedGroup::new(group_id, env.wall));
+
         match (&group.members, value) {
             (_, Some(value)) => {
                 let value = GroupMetadataValue::decode(value)?;
@@ -87,6 +92,7 @@ impl GroupCoordinator {
                 None,
             ) => {}
         }
+
         Ok(())
     }
 
@@ -103,6 +109,7 @@ impl GroupCoordinator {
         let Some(group_id) = consumer_group.or(share_group).or(streams_group) else {
             return Ok(());
         };
+
         let group = self.groups.entry(group_id.to_owned());
         let group = group.or_insert_with(|| CoordinatedGroup::new(group_id, env.wall));
         match (share_group, streams_group) {

@@ -77,6 +77,7 @@ impl RandomHistory {
             members: Vec::new(),
             last_id: 0,
         };
+
         for name in TOPICS {
             history.create_topic(name);
         }
@@ -85,6 +86,7 @@ impl RandomHistory {
                 history.new_member(GROUPS[index % 3], [None, Some("i"), Some("j")][index / 3]);
             history.members.push(member);
         }
+
         history
     }
 
@@ -101,6 +103,7 @@ impl RandomHistory {
     ) -> ReplayTestMember {
         self.last_id += 1;
         let is_classic = self.random.chance(400);
+
         ReplayTestMember {
             group,
             instance,
@@ -172,6 +175,7 @@ impl RandomHistory {
                 _ => request,
             },
         };
+
         let token = self.send(request.clone());
         self.members[index].in_flight = Some((token, request));
     }
@@ -186,17 +190,20 @@ impl RandomHistory {
         let takes_id = self.random.chance(500);
         let is_full = self.random.chance(300);
         let pattern = self.pick(&[None, None, None, Some(""), Some("t.*"), Some("a(")]);
+
         let member = &self.members[index];
         let client = MemberClient {
             id: "c".to_owned(),
             host: host.to_owned(),
         };
+
         if !member.is_classic && member.group == "s" {
             return GroupRequest::StreamsHeartbeat(Box::new(StreamsHeartbeat {
                 client,
                 ..member.streams_heartbeat()
             }));
         }
+
         if !member.is_classic {
             let is_full = is_full || member.epoch == 0;
             return GroupRequest::ConsumerHeartbeat(Box::new(ConsumerHeartbeat {
@@ -215,6 +222,7 @@ impl RandomHistory {
                 owned: Some(member.owned.clone()),
             }));
         }
+
         let group = member.group.to_owned();
         let instance = member.instance.map(str::to_owned);
         let Some(joined) = &member.joined else {
@@ -229,6 +237,7 @@ impl RandomHistory {
                 ..join(&group, &member.id, &[])
             });
         };
+
         let membership = MemberIdentity {
             generation: joined.generation,
             member: joined.member.clone(),
@@ -237,6 +246,7 @@ impl RandomHistory {
         if member.synced {
             return GroupRequest::Heartbeat(ClassicHeartbeat { group, membership });
         }
+
         GroupRequest::Sync(SyncGroupParams {
             group,
             membership,
@@ -289,6 +299,7 @@ impl RandomHistory {
         let instance = self.members[index].instance;
         let successor = self.new_member(group, instance);
         let previous = std::mem::replace(&mut self.members[index], successor);
+
         let epoch = match instance {
             Some(_) => self.pick(&[-1, -2, -2]),
             None => -1,
@@ -296,6 +307,7 @@ impl RandomHistory {
         if self.random.chance(300) {
             return;
         }
+
         let instance = instance.map(str::to_owned);
         let leave = if previous.is_classic {
             GroupRequest::Leave(LeaveGroupParams {
@@ -320,6 +332,7 @@ impl RandomHistory {
                 ..TestConsumer::new("").request()
             }))
         };
+
         self.send(leave);
     }
 
@@ -327,6 +340,7 @@ impl RandomHistory {
     fn random_commit(&mut self, index: usize) -> OffsetCommitParams {
         let name = self.pick(&TOPICS);
         let offset = self.random.below(1_000) as i64;
+
         let member = &self.members[index];
         let generation = match &member.joined {
             Some(joined) => joined.generation,
@@ -337,6 +351,7 @@ impl RandomHistory {
         } else {
             membership(generation, &member.id)
         };
+
         let mut commit = commit(member.group, sender, name, offset);
         if let Some((id, _)) = self.harness.topics.0.get(name) {
             commit.topics[0].id = *id;
@@ -386,6 +401,7 @@ impl RandomHistory {
             }
             None => self.create_topic(name),
         }
+
         self.harness.deliver(CoordinatorEvent::TopicsChanged);
     }
 
@@ -393,6 +409,7 @@ impl RandomHistory {
     fn delete(&mut self) {
         let group = self.pick(&GROUPS).to_owned();
         let topics = vec![(self.pick(&TOPICS).to_owned(), vec![0, 1])];
+
         let request = if self.random.chance(500) {
             GroupRequest::Delete(group)
         } else {
@@ -421,9 +438,11 @@ impl RandomHistory {
                     },
                     _ => None,
                 };
+
                 *time = since.unwrap_or(*time);
             }
         }
+
         records
     }
 
@@ -434,6 +453,7 @@ impl RandomHistory {
         let unstored = groups.filter(|(_, group)| has_unstored_members(group));
         let unstored: BTreeSet<String> = unstored.map(|(id, _)| id.clone()).collect();
         let live = dump_state(&mut self.harness, &unstored);
+
         let log = self.harness.log.clone();
         let until = self.random.below(stable_len(&log) as u64 + 1) as usize;
         let logs = [
@@ -442,9 +462,11 @@ impl RandomHistory {
             log,
             self.snapshot_log(),
         ];
+
         for log in logs {
             let mut restored = self.harness.fork_with_log(log);
             assert_same_state(&live, &dump_state(&mut restored, &unstored));
+
             if self.random.chance(50) {
                 // Fail over to the restored coordinator, which loses the pending responses.
                 self.harness = restored;
@@ -475,6 +497,7 @@ fn stable_len(log: &[TestLogEntry]) -> usize {
             TestLogEntry::Record(..) => {}
         }
     }
+
     open.into_values().min().unwrap_or(log.len())
 }
 
@@ -486,6 +509,7 @@ fn check(seed: u64) {
             history.check();
         }
     }
+
     history.check();
 }
 

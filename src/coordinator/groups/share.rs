@@ -72,6 +72,7 @@ impl ShareGroup {
             if !self.members.contains_key(&request.member) {
                 return Err(Error::UnknownMember);
             }
+
             self.remove_member(&request.member, cx);
             self.bump_epoch(cx);
             return Ok(MemberHeartbeatResult {
@@ -80,6 +81,7 @@ impl ShareGroup {
                 assignment: None,
             });
         }
+
         self.validate_member(request, cx)?;
         let is_new = !self.members.contains_key(&request.member);
         let previous = self
@@ -87,6 +89,7 @@ impl ShareGroup {
             .get(&request.member)
             .cloned()
             .unwrap_or_default();
+
         let mut member = previous.clone();
         member.client = request.client.clone();
         if request.rack.is_some() {
@@ -95,11 +98,13 @@ impl ShareGroup {
         if let Some(topics) = &request.topics {
             member.subscribed_topics = topics.iter().cloned().collect_tree();
         }
+
         let has_new_subscription = member.subscribed_topics != previous.subscribed_topics;
         if is_new || member != previous {
             cx.store(records::member_record(&self.id, &request.member, &member));
         }
         self.members.insert(request.member.clone(), member);
+
         let have_topics_changed = std::mem::take(&mut self.topics_changed);
         if is_new
             || has_new_subscription
@@ -107,6 +112,7 @@ impl ShareGroup {
         {
             self.bump_epoch(cx);
         }
+
         Ok(self.reconcile_member(request, cx))
     }
 
@@ -146,10 +152,12 @@ impl ShareGroup {
         let session = cx.share_session_timeout();
         let deadline = cx.wake_in(session);
         let epoch = self.epoch;
+
         let mut sends_assignment = request.epoch == 0;
         if let Some(member) = self.members.get_mut(&request.member) {
             member.session_deadline = deadline;
             sends_assignment |= member.assigned != target || request.epoch != member.epoch;
+
             if member.epoch != epoch || member.assigned != target {
                 member.previous_epoch = member.epoch;
                 member.epoch = epoch;
@@ -161,6 +169,7 @@ impl ShareGroup {
                 ));
             }
         }
+
         MemberHeartbeatResult {
             member: request.member.clone(),
             epoch,
@@ -178,6 +187,7 @@ impl ShareGroup {
         self.topics_changed = false;
         self.epoch += 1;
         cx.store(records::group_epoch_record(&self.id, self.epoch));
+
         let target = self.compute_target(cx.env);
         for (id, assignment) in &target {
             if self.target.get(id) != Some(assignment) {
@@ -186,6 +196,7 @@ impl ShareGroup {
         }
         self.target = target;
         cx.store(records::target_epoch_record(&self.id, self.epoch));
+
         self.initialize_assigned_partitions(cx);
     }
 
@@ -200,6 +211,7 @@ impl ShareGroup {
         let topics: BTreeSet<&String> = members
             .flat_map(|member| &member.subscribed_topics)
             .collect_tree();
+
         for name in topics {
             let Some((topic, count)) = env.topics.by_name(name) else {
                 continue;
@@ -209,6 +221,7 @@ impl ShareGroup {
                 .iter()
                 .filter(|(_, m)| m.subscribed_topics.contains(name));
             let subscribers: Vec<&String> = subscribers.map(|(id, _)| id).collect();
+
             let count = count as usize;
             for turn in 0..count.max(subscribers.len()) {
                 let partition = turn % count.max(1);
@@ -221,6 +234,7 @@ impl ShareGroup {
                 }
             }
         }
+
         target
     }
 
@@ -234,6 +248,7 @@ impl ShareGroup {
                 entry.or_insert_with(|| (name.unwrap_or_default(), BTreeSet::new()));
             has_grown |= partitions.insert(partition);
         }
+
         if has_grown {
             cx.store(records::initialized_partitions_record(
                 &self.id,
@@ -255,10 +270,12 @@ impl ShareGroup {
                 entry.1.insert(*partition);
             }
         }
+
         cx.store(records::initialized_partitions_record(
             &self.id,
             &self.initialized_partitions,
         ));
+
         // A new group has no metadata record before its first epoch.
         if self.epoch == 0 {
             self.bump_epoch(cx);
@@ -292,12 +309,14 @@ impl ShareGroup {
             .iter()
             .filter(|(_, m)| m.session_deadline <= now);
         let expired: Vec<String> = expired.map(|(id, _)| id.clone()).collect();
+
         for id in &expired {
             self.remove_member(id, cx);
         }
         if !expired.is_empty() {
             self.bump_epoch(cx);
         }
+
         if let Some(next) = self.members.values().map(|m| m.session_deadline).min() {
             cx.wake_at(next);
         }
@@ -317,6 +336,7 @@ impl ShareGroup {
         for id in ids {
             self.remove_member(&id, cx);
         }
+
         cx.store(records::initialized_partitions_tombstone(&self.id));
         cx.store(records::target_epoch_tombstone(&self.id));
         cx.store(records::group_epoch_tombstone(&self.id));
@@ -327,15 +347,18 @@ impl ShareGroup {
         if self.epoch == 0 {
             return;
         }
+
         cx.store(records::group_epoch_record(&self.id, self.epoch));
         for (id, member) in &self.members {
             cx.store(records::member_record(&self.id, id, member));
             cx.store(records::current_assignment_record(&self.id, id, member));
         }
+
         for (id, target) in &self.target {
             cx.store(records::target_assignment_record(&self.id, id, target));
         }
         cx.store(records::target_epoch_record(&self.id, self.epoch));
+
         cx.store(records::initialized_partitions_record(
             &self.id,
             &self.initialized_partitions,
@@ -363,12 +386,14 @@ impl ShareGroup {
                     })
                     .collect(),
             });
+
         // The state of a deleted topic is gone with the topic.
         let initialized = self.initialized_partitions.iter();
         let initialized = initialized.filter(|(topic, _)| topics.by_id(**topic).is_some());
         let initialized = initialized.map(|(topic, (name, partitions))| {
             (*topic, name.clone(), partitions.iter().copied().collect())
         });
+
         ShareGroupDescription {
             state: self.state_name(),
             epoch: self.epoch,

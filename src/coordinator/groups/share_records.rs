@@ -120,6 +120,7 @@ pub(super) fn member_record(
             .map(String::as_str)
             .collect(),
     };
+
     new_record(
         member_key(group, member_id),
         Some(expect_encoded(value.encode(0))),
@@ -161,6 +162,7 @@ pub(super) fn current_assignment_record(
         state: 0,
         assigned_partitions: assignment_to_wire(&member.assigned),
     };
+
     new_record(
         current_key(group, member_id),
         Some(expect_encoded(value.encode(0))),
@@ -189,6 +191,7 @@ pub(super) fn initialized_partitions_record(
             .collect(),
         ..Default::default()
     };
+
     new_record(
         initialized_partitions_key(group),
         Some(expect_encoded(value.encode(0))),
@@ -267,6 +270,7 @@ impl ShareGroup {
             }
             _ => {}
         }
+
         Ok(())
     }
 }

@@ -13,6 +13,7 @@ impl ShareHeartbeat {
             .topics
             .as_ref()
             .is_some_and(|topics| !topics.is_empty());
+
         match self.epoch {
             _ if self.member.is_empty() => Some("the member's id is missing"),
             ..=-2 => Some("the member's epoch must be -1, 0 or above"),
@@ -37,10 +38,12 @@ impl GroupCoordinator {
         if request.epoch == 0 {
             self.ensure_group(&request.group, env.wall)?;
         }
+
         let result = self.with_group(&request.group, env, effects, |group, cx| {
             let response = group.share_heartbeat(request, cx);
             cx.reply(token, response.map(GroupReply::Heartbeat));
         });
+
         self.drop_if_disposable(&request.group);
         result
     }
@@ -56,10 +59,12 @@ impl GroupCoordinator {
         effects: &mut Vec<CoordinatorEffect>,
     ) -> Result<()> {
         self.ensure_group(group_id, env.wall)?;
+
         let result = self.with_group(group_id, env, effects, |group, cx| {
             let outcome = group.initialize_share_partitions(partitions, cx);
             cx.reply(token, outcome.map(|()| GroupReply::Done));
         });
+
         self.drop_if_disposable(group_id);
         result
     }
@@ -94,6 +99,7 @@ impl GroupCoordinator {
             GroupMembers::Share(_) => return Err(Error::NonEmptyGroup),
             _ => return Err(Error::GroupNotFound),
         }
+
         self.with_group(group_id, env, effects, |group, cx| {
             if let GroupMembers::Share(share) = &mut group.members {
                 share.remove_initialized_topic(topic, cx);

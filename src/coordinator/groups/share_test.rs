@@ -41,6 +41,7 @@ fn send_heartbeat(
 fn every_partition_has_a_reader_and_every_member_something_to_read() {
     let mut harness = GroupHarness::new();
     harness.create_topic("t", 2);
+
     assert_eq!(
         send_heartbeat(&mut harness, share_heartbeat("a", 0)),
         Ok((1, Some(vec![0, 1])))
@@ -53,6 +54,7 @@ fn every_partition_has_a_reader_and_every_member_something_to_read() {
         send_heartbeat(&mut harness, share_heartbeat("c", 0)),
         Ok((3, Some(vec![0])))
     );
+
     harness.reload();
     assert_eq!(
         send_heartbeat(&mut harness, share_heartbeat("a", 1)),
@@ -62,6 +64,7 @@ fn every_partition_has_a_reader_and_every_member_something_to_read() {
         send_heartbeat(&mut harness, share_heartbeat("a", 3)),
         Ok((3, None))
     );
+
     assert_eq!(
         send_heartbeat(&mut harness, share_heartbeat("a", 2)),
         Err(Error::FencedMemberEpoch)
@@ -70,9 +73,11 @@ fn every_partition_has_a_reader_and_every_member_something_to_read() {
         send_heartbeat(&mut harness, share_heartbeat("x", 3)),
         Err(Error::UnknownMember)
     );
+
     let id = harness.topics.0["t"].0;
     harness.topics.0.insert("t".to_owned(), (id, 5));
     harness.deliver(CoordinatorEvent::TopicsChanged);
+
     let mut covered = BTreeSet::new();
     for (member, epoch) in [("a", 3), ("b", 2), ("c", 3)] {
         let (_, assigned) = send_heartbeat(&mut harness, share_heartbeat(member, epoch)).unwrap();
@@ -87,6 +92,7 @@ fn members_leave_or_expire_and_the_group_keeps_its_partitions() {
     let topic = harness.create_topic("t", 2);
     send_heartbeat(&mut harness, share_heartbeat("a", 0)).unwrap();
     send_heartbeat(&mut harness, share_heartbeat("b", 0)).unwrap();
+
     assert_eq!(
         send_heartbeat(&mut harness, share_heartbeat("b", -1)),
         Ok((-1, None))
@@ -96,6 +102,7 @@ fn members_leave_or_expire_and_the_group_keeps_its_partitions() {
         send_heartbeat(&mut harness, share_heartbeat("a", 3)),
         Err(Error::UnknownMember)
     );
+
     harness.reload();
     let response = harness.call(GroupRequest::DescribeShare("g".to_owned()));
     let Ok(GroupReply::DescribedShare(response)) = response else {
@@ -106,16 +113,19 @@ fn members_leave_or_expire_and_the_group_keeps_its_partitions() {
         response.initialized_partitions,
         [(topic, "t".to_owned(), vec![0, 1])]
     );
+
     // An empty share group with state does not change its type.
     let classic_join = join("g", "", &["range"]);
     let refused = harness.call(GroupRequest::Join(classic_join));
     assert_eq!(refused, Err(Error::InconsistentProtocol));
+
     let forget = GroupRequest::RemoveShareTopic {
         group: "g".to_owned(),
         topic,
     };
     assert!(is_done(&harness.call(forget)));
     assert!(is_done(&harness.call(GroupRequest::Delete("g".to_owned()))));
+
     harness.reload();
     let gone = harness.call(GroupRequest::DescribeShare("g".to_owned()));
     assert_eq!(gone, Err(Error::GroupNotFound));
@@ -130,6 +140,7 @@ fn a_group_may_have_initialized_partitions_before_it_has_members() {
         group: "g".to_owned(),
         partitions: vec![(topic, 1)],
     };
+
     assert!(is_done(&harness.call(begin())));
     harness.reload();
     let response = describe(&mut harness).unwrap();
@@ -137,6 +148,7 @@ fn a_group_may_have_initialized_partitions_before_it_has_members() {
         response.initialized_partitions,
         [(topic, "t".to_owned(), vec![1])]
     );
+
     send_heartbeat(&mut harness, share_heartbeat("a", 0)).unwrap();
     assert_eq!(harness.call(begin()), Err(Error::NonEmptyGroup));
 }
@@ -155,10 +167,12 @@ fn compact(log: &mut Vec<TestLogEntry>) {
         TestLogEntry::Record(stored, ..) => stored.key.clone(),
         TestLogEntry::Marker(_) => panic!("share groups are in no transaction"),
     };
+
     let entries = log.iter().enumerate();
     let last: BTreeMap<_, usize> = entries
         .map(|(index, logged)| (key(logged), index))
         .collect();
+
     let mut indexes = 0..;
     log.retain(|logged| indexes.next() == last.get(&key(logged)).copied());
 }
@@ -172,6 +186,7 @@ fn replaying_the_records_restores_the_group() {
         let mut harness = GroupHarness::new();
         harness.create_topic("t", 2);
         harness.create_topic("u", 1);
+
         for step in 0..200 {
             let member = ["a", "b", "c", "d"][random.below(4) as usize];
             let described = describe(&mut harness).ok();
@@ -182,6 +197,7 @@ fn replaying_the_records_restores_the_group() {
                 1 => -1,
                 _ => described.map_or(0, |member| member.epoch),
             };
+
             let mut heartbeat = share_heartbeat(member, epoch);
             heartbeat.client.host = format!("/10.0.0.{}", random.below(2));
             heartbeat.rack = random.chance(300).then(|| random.below(2).to_string());
@@ -191,6 +207,7 @@ fn replaying_the_records_restores_the_group() {
                 _ => {}
             }
             let _ = send_heartbeat(&mut harness, heartbeat);
+
             match random.below(20) {
                 0 => harness.advance_ms(30_000),
                 1 => {
@@ -202,6 +219,7 @@ fn replaying_the_records_restores_the_group() {
                 2 => drop(harness.call(GroupRequest::Delete("g".to_owned()))),
                 _ => {}
             }
+
             if random.chance(200) {
                 let before = describe(&mut harness);
                 match random.below(4) {
@@ -225,6 +243,7 @@ fn partitions_of_deleted_topics_are_not_described() {
         describe(&mut harness).unwrap().initialized_partitions.len(),
         1
     );
+
     harness.topics.0.clear();
     assert_eq!(describe(&mut harness).unwrap().initialized_partitions, []);
 }
@@ -233,6 +252,7 @@ fn partitions_of_deleted_topics_are_not_described() {
 fn incomplete_heartbeats_are_refused() {
     let mut harness = GroupHarness::new();
     harness.create_topic("t", 2);
+
     for invalid in [
         share_heartbeat("", 0),
         share_heartbeat("a", -2),
@@ -246,6 +266,7 @@ fn incomplete_heartbeats_are_refused() {
             Err(Error::InvalidRequest)
         );
     }
+
     assert_eq!(
         send_heartbeat(&mut harness, share_heartbeat("a", 1)),
         Err(Error::GroupNotFound)
@@ -257,12 +278,14 @@ fn members_survive_a_stall_of_the_broker() {
     let mut harness = GroupHarness::new();
     harness.create_topic("t", 2);
     send_heartbeat(&mut harness, share_heartbeat("a", 0)).unwrap();
+
     harness.now = harness.now + std::time::Duration::from_secs(3_600);
     harness.deliver(CoordinatorEvent::Tick);
     assert_eq!(
         send_heartbeat(&mut harness, share_heartbeat("a", 1)),
         Ok((1, None))
     );
+
     harness.advance_ms(46_000);
     assert_eq!(
         send_heartbeat(&mut harness, share_heartbeat("a", 1)),

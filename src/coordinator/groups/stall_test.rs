@@ -25,6 +25,7 @@ fn consumers_survive_a_stall_and_expire_if_they_stay_silent() {
     let mut a = TestConsumer::new("a");
     let mut b = TestConsumer::new("b");
     a.heartbeat(&mut harness).unwrap();
+
     // Member `a` has yet to revoke the partitions that `b` is to receive.
     b.heartbeat(&mut harness).unwrap();
     a.send(
@@ -35,10 +36,12 @@ fn consumers_survive_a_stall_and_expire_if_they_stay_silent() {
         },
     )
     .unwrap();
+
     harness.stall();
     a.heartbeat(&mut harness).unwrap();
     b.heartbeat(&mut harness).unwrap();
     assert_eq!((a.owned.len(), b.owned.len()), (2, 2));
+
     harness.advance_ms(44_000);
     b.heartbeat(&mut harness).unwrap();
     harness.advance_ms(2_000);
@@ -52,6 +55,7 @@ fn streams_members_survive_a_stall_and_get_their_tasks() {
     let mut a = StreamsClient::new("a", "p");
     let mut b = StreamsClient::new("b", "q");
     a.heartbeat(&mut harness).unwrap();
+
     // The group still waits for more members.
     harness.stall();
     b.heartbeat(&mut harness).unwrap();
@@ -61,8 +65,10 @@ fn streams_members_survive_a_stall_and_get_their_tasks() {
         b.heartbeat(&mut harness).unwrap();
     }
     assert_eq!((a.tasks.active.len(), b.tasks.active.len()), (2, 2));
+
     harness.stall();
     a.heartbeat(&mut harness).unwrap();
+
     harness.advance_ms(44_000);
     a.heartbeat(&mut harness).unwrap();
     harness.advance_ms(2_000);
@@ -79,6 +85,7 @@ fn a_classic_group_completes_its_rebalance_after_a_stall() {
         &["range"],
     )));
     harness.stall();
+
     // The second member could not rejoin during the stall.
     let second = harness.send(GroupRequest::Join(join(
         "g",
@@ -88,10 +95,12 @@ fn a_classic_group_completes_its_rebalance_after_a_stall() {
     let first = harness.expect_joined(token);
     let second = harness.expect_joined(second);
     assert_eq!((first.generation, second.generation), (2, 2));
+
     harness.stall();
     harness.sync(&first, &[]);
     harness.sync(&second, &[]);
     assert_eq!(harness.classic_state("g"), Ok("Stable"));
+
     harness.stall();
     assert!(is_done(&harness.heartbeat(&first)));
     harness.advance_ms(11_000);

@@ -82,10 +82,12 @@ impl GroupCoordinator {
     ) -> Result<O> {
         let group = self.groups.get_mut(group_id).ok_or(Error::GroupNotFound)?;
         let mut cx = GroupContext::new(env, &mut self.random, group_id);
+
         let output = step(group, &mut cx);
         if let GroupMembers::Consumer(consumer) = &mut group.members {
             consumer.finish_step(&mut cx);
         }
+
         let wake = cx.next_tick;
         // A timer only moves earlier. If it fires too early, the tick schedules the next one.
         if let Some(wake) = wake
@@ -96,6 +98,7 @@ impl GroupCoordinator {
             }
             self.timers.insert((wake, group_id.to_owned()));
         }
+
         cx.finish(effects);
         Ok(output)
     }
@@ -196,6 +199,7 @@ impl GroupCoordinator {
                 self.delete_offsets(env, &delete, token, effects)
             }
         };
+
         if let Err(error) = reply {
             let reply = Err(error);
             effects.push(CoordinatorEffect::Reply { token, reply });
@@ -252,6 +256,7 @@ impl GroupCoordinator {
         if group_id.is_empty() {
             return Err(Error::InvalidGroupId);
         }
+
         let result = self.with_group(group_id, env, effects, step);
         result.map_err(|_| Error::UnknownMember)
     }
@@ -268,11 +273,13 @@ impl GroupCoordinator {
         if request.epoch == 0 {
             self.ensure_group(&request.group, env.wall)?;
         }
+
         let result = self.with_group(&request.group, env, effects, |group, cx| {
             if let Err(error) = group.consumer_heartbeat(request, token, cx) {
                 cx.reply(token, Err(error));
             }
         });
+
         self.drop_if_disposable(&request.group);
         result
     }
@@ -291,6 +298,7 @@ impl GroupCoordinator {
         if request.epoch == 0 {
             self.ensure_group(&request.group, env.wall)?;
         }
+
         let result = self.with_group(&request.group, env, effects, |group, cx| {
             let response = group.streams_heartbeat(request, cx);
             cx.reply(
@@ -298,6 +306,7 @@ impl GroupCoordinator {
                 response.map(|response| GroupReply::StreamsHeartbeat(Box::new(response))),
             );
         });
+
         self.drop_if_disposable(&request.group);
         // Streams clients shut down on `GroupNotFound`, but rejoin on `UnknownMember`.
         result.map_err(|_| Error::UnknownMember)
@@ -337,9 +346,11 @@ impl GroupCoordinator {
         if join.member.is_empty() {
             self.ensure_group(&join.group, env.wall)?;
         }
+
         let joined = self.with_group_of_member(&join.group, env, effects, |group, cx| {
             group.join(join, token, cx);
         });
+
         self.drop_if_disposable(&join.group);
         joined
     }
@@ -373,6 +384,7 @@ impl GroupCoordinator {
         if !group.is_empty() {
             return Err(Error::NonEmptyGroup);
         }
+
         self.with_group(group_id, env, effects, |group, cx| {
             group.write_tombstones(cx);
             cx.reply(token, Ok(GroupReply::Done));
@@ -406,6 +418,7 @@ impl GroupCoordinator {
                 _ => group.mark_topics_changed(),
             }
         }
+
         for group_id in waiting {
             let outcome = self.with_group(&group_id, env, effects, |group, _| {
                 group.mark_topics_changed()
@@ -423,6 +436,7 @@ impl GroupCoordinator {
             if let Some(group) = self.groups.get_mut(&group_id) {
                 group.next_tick = None;
             }
+
             // The group may no longer exist.
             let _ = self.with_group(&group_id, env, effects, |group, cx| {
                 // A late tick means that the broker has stalled. Members could not make contact
@@ -435,6 +449,7 @@ impl GroupCoordinator {
             });
             self.drop_if_disposable(&group_id);
         }
+
         self.sweep_deleted_topics(effects);
         if self.expiry.due.is_some_and(|due| due <= env.now) {
             self.expire_next_groups(env, effects);
@@ -449,6 +464,7 @@ impl GroupCoordinator {
         effects: &mut Vec<CoordinatorEffect>,
     ) {
         use std::ops::Bound::{Excluded, Unbounded};
+
         let after = self.expiry.last_group.take();
         let from = after.map_or(Unbounded, Excluded);
         let ids = self.groups.range::<String, _>((from, Unbounded));
@@ -456,6 +472,7 @@ impl GroupCoordinator {
             .map(|(group_id, _)| group_id.clone())
             .take(EXPIRY_GROUPS_PER_STEP)
             .collect();
+
         for group_id in &ids {
             let vacant = self.with_group(group_id, env, effects, |group, cx| {
                 group.expire_offsets(cx);
@@ -468,6 +485,7 @@ impl GroupCoordinator {
                 self.remove_group(group_id);
             }
         }
+
         let records = self
             .mirror_notes
             .expire_next_groups(env, |group_id| self.groups.contains_key(group_id));
@@ -477,6 +495,7 @@ impl GroupCoordinator {
                 producer: None,
             });
         }
+
         if ids.len() < EXPIRY_GROUPS_PER_STEP {
             self.expiry.due = Some(env.now + EXPIRY_INTERVAL);
         } else {
@@ -517,6 +536,7 @@ impl Coordinator for GroupCoordinator {
 
     fn loaded(&mut self, env: &CoordinatorEnv<'_>, effects: &mut Vec<CoordinatorEffect>) {
         self.expiry.due = Some(env.now + EXPIRY_INTERVAL);
+
         let ids: Vec<String> = self.groups.keys().cloned().collect();
         for group_id in ids {
             let resumed = self.with_group(&group_id, env, effects, |group, cx| group.resume(cx));

@@ -22,6 +22,7 @@ pub(super) fn assert_same_state(live: &StateDump, restored: &StateDump) {
         let restored = restored.unwrap_or_default();
         let live: Vec<_> = live.lines().collect();
         let restored: Vec<_> = restored.lines().collect();
+
         let same = live.iter().zip(&restored).take_while(|(a, b)| a == b);
         let from = same.count().saturating_sub(8);
         let excerpt = |lines: &[&str]| {
@@ -30,6 +31,7 @@ pub(super) fn assert_same_state(live: &StateDump, restored: &StateDump) {
         };
         let live_excerpt = excerpt(&live);
         let restored_excerpt = excerpt(&restored);
+
         assert!(
             live == restored,
             "{id} was\n{live_excerpt}\nand is\n{restored_excerpt}"
@@ -61,6 +63,7 @@ pub(super) fn dump_state(harness: &mut GroupHarness, offsets_only: &BTreeSet<Str
     else {
         panic!("groups are always listed");
     };
+
     for overview in listed {
         let id = overview.group.clone();
         let mut lines = Vec::new();
@@ -73,6 +76,7 @@ pub(super) fn dump_state(harness: &mut GroupHarness, offsets_only: &BTreeSet<Str
             }));
             lines.push(format!("{reply:?}"));
         }
+
         let group = &harness.groups.groups[&id];
         let mut offsets = group.offsets.clone();
         lines.extend(
@@ -80,6 +84,7 @@ pub(super) fn dump_state(harness: &mut GroupHarness, offsets_only: &BTreeSet<Str
                 .debug_lines()
                 .map(|(topic, line)| format!("{topic} {line}")),
         );
+
         // Commit all transactions in a copy, to expose the pending offsets.
         (0..PRODUCER_COUNT).for_each(|id| {
             offsets.complete_transaction(&CoordinatorMarker {
@@ -92,12 +97,14 @@ pub(super) fn dump_state(harness: &mut GroupHarness, offsets_only: &BTreeSet<Str
                 .debug_lines()
                 .map(|(topic, line)| format!("{topic} {line}")),
         );
+
         if offsets_only.contains(&id) {
             if offsets.debug_lines().next().is_some() {
                 dump.insert(id, lines);
             }
             continue;
         }
+
         lines.push(match &group.members {
             GroupMembers::Classic(classic) => format!("{:?}", classic.to_record()),
             GroupMembers::Consumer(consumer) => consumer.dump_state(),
@@ -112,7 +119,9 @@ pub(super) fn dump_state(harness: &mut GroupHarness, offsets_only: &BTreeSet<Str
         ] {
             lines.push(format!("{:?}", harness.call(request)));
         }
+
         dump.insert(id, lines);
     }
+
     dump
 }

@@ -43,6 +43,7 @@ fn statuses(response: &StreamsHeartbeatResult) -> Vec<StreamsCondition> {
 fn a_new_group_has_its_topics_made_and_waits_for_more_members() {
     let mut harness = GroupHarness::new();
     let mut a = StreamsClient::new("a", "p");
+
     let response = a.heartbeat(&mut harness).unwrap();
     assert_eq!(
         statuses(&response),
@@ -55,6 +56,7 @@ fn a_new_group_has_its_topics_made_and_waits_for_more_members() {
         (a.epoch, describe_streams_group(&mut harness).state),
         (1, "NotReady")
     );
+
     harness.create_topic("t", 2);
     harness.deliver(CoordinatorEvent::TopicsChanged);
     let response = a.heartbeat(&mut harness).unwrap();
@@ -70,11 +72,13 @@ fn a_new_group_has_its_topics_made_and_waits_for_more_members() {
         .iter()
         .map(|t| (t.name.as_str(), t.partitions));
     assert_eq!(names.collect::<Vec<_>>(), [("between", 2), ("counts", 2)]);
+
     let response = a.heartbeat(&mut harness).unwrap();
     assert_eq!(
         (statuses(&response), active_tasks(&a)),
         (vec![StreamsCondition::AssignmentDelayed], vec![])
     );
+
     // The initial delay is not stored, so a reloaded group assigns at once.
     harness.reload();
     a.heartbeat(&mut harness).unwrap();
@@ -91,8 +95,10 @@ fn tasks_move_once_their_owner_has_let_go() {
     a.heartbeat(&mut harness).unwrap();
     harness.advance_ms(3_000);
     converge(&mut harness, &mut [&mut a]);
+
     b.heartbeat(&mut harness).unwrap();
     assert_eq!(active_tasks(&b), []);
+
     let before = a.tasks.clone();
     a.heartbeat(&mut harness).unwrap();
     assert_eq!(a.tasks.active.len(), 2);
@@ -102,10 +108,12 @@ fn tasks_move_once_their_owner_has_let_go() {
         [],
         "the previous owner has not confirmed the revocation"
     );
+
     converge(&mut harness, &mut [&mut a, &mut b]);
     assert_eq!(b.tasks.active.len(), 2);
     let both = a.tasks.active.union(&b.tasks.active).cloned();
     assert_eq!(both.collect::<BTreeSet<_>>(), before.active);
+
     // Member `b` crashes, and its tasks move once its session has expired.
     harness.advance_ms(30_000);
     a.heartbeat(&mut harness).unwrap();
@@ -121,10 +129,12 @@ fn standby_tasks_are_in_other_processes_and_are_promoted() {
     harness.settings.streams.standby_replicas = 1;
     let mut a = StreamsClient::new("a", "p");
     let mut b = StreamsClient::new("b", "q");
+
     a.heartbeat(&mut harness).unwrap();
     b.heartbeat(&mut harness).unwrap();
     harness.advance_ms(3_000);
     converge(&mut harness, &mut [&mut a, &mut b]);
+
     let stateful = |tasks: &BTreeSet<StreamsTask>| -> BTreeSet<StreamsTask> {
         tasks
             .iter()
@@ -134,10 +144,12 @@ fn standby_tasks_are_in_other_processes_and_are_promoted() {
     };
     assert_eq!(a.tasks.standby, stateful(&b.tasks.active));
     assert_eq!(b.tasks.standby, stateful(&a.tasks.active));
+
     let response = harness.streams_heartbeat(a.request()).unwrap();
     let endpoints = response.endpoints.unwrap();
     assert_eq!(endpoints[0].endpoint, ("a".to_owned(), 1));
     assert_eq!(endpoints[0].standby["between"].len(), 1);
+
     let up_to_date = StreamsHeartbeat {
         endpoints_epoch: response.endpoints_epoch,
         ..a.request()
@@ -146,6 +158,7 @@ fn standby_tasks_are_in_other_processes_and_are_promoted() {
         harness.streams_heartbeat(up_to_date).unwrap().endpoints,
         None
     );
+
     b.epoch = -1;
     b.tasks = TaskAssignment::default();
     b.heartbeat(&mut harness).unwrap();
@@ -160,17 +173,20 @@ fn a_static_member_finds_its_tasks_again() {
     let mut a = StreamsClient::new("a", "p");
     let mut b = StreamsClient::new("b", "q");
     a.instance = Some("i".to_owned());
+
     a.heartbeat(&mut harness).unwrap();
     b.heartbeat(&mut harness).unwrap();
     harness.advance_ms(3_000);
     converge(&mut harness, &mut [&mut a, &mut b]);
     let epoch = describe_streams_group(&mut harness).epoch;
+
     let mut successor = StreamsClient::new("next", "p");
     successor.instance.clone_from(&a.instance);
     assert_eq!(
         successor.heartbeat(&mut harness),
         Err(Error::UnreleasedInstance)
     );
+
     let previous_tasks = a.tasks.clone();
     harness
         .streams_heartbeat(StreamsHeartbeat {
@@ -179,6 +195,7 @@ fn a_static_member_finds_its_tasks_again() {
         })
         .unwrap();
     harness.reload();
+
     successor.heartbeat(&mut harness).unwrap();
     assert_eq!(
         (&successor.tasks, successor.epoch),
@@ -195,6 +212,7 @@ fn offsets_are_committed_by_members_in_their_epoch_and_by_tools_once_all_have_le
     a.heartbeat(&mut harness).unwrap();
     harness.advance_ms(3_000);
     converge(&mut harness, &mut [&mut a]);
+
     let mut commit_offset =
         |sender| harness.call(GroupRequest::Commit(commit("g", sender, "t", 1)));
     assert!(commit_offset(membership(a.epoch, "a")).is_ok());
@@ -205,6 +223,7 @@ fn offsets_are_committed_by_members_in_their_epoch_and_by_tools_once_all_have_le
         "it had no task then"
     );
     assert_eq!(commit_offset(non_member()), Err(Error::UnknownMember));
+
     // Another member raises the epoch. The old epoch stays valid for the task that `a` keeps.
     let previous_epoch = a.epoch;
     let mut b = StreamsClient::new("b", "q");
@@ -214,6 +233,7 @@ fn offsets_are_committed_by_members_in_their_epoch_and_by_tools_once_all_have_le
         (active_tasks(&a), active_tasks(&b)),
         (vec![("1", 0)], vec![("0", 0)])
     );
+
     let mut commit_offset = |topic| {
         harness.call(GroupRequest::Commit(commit(
             "g",
@@ -224,6 +244,7 @@ fn offsets_are_committed_by_members_in_their_epoch_and_by_tools_once_all_have_le
     };
     assert!(commit_offset("between").is_ok());
     assert_eq!(commit_offset("t"), Err(Error::StaleMemberEpoch));
+
     let topics = vec![("t".to_owned(), vec![0])];
     let group = "g".to_owned();
     let delete = GroupRequest::DeleteOffsets(DeleteOffsets { group, topics });
@@ -233,6 +254,7 @@ fn offsets_are_committed_by_members_in_their_epoch_and_by_tools_once_all_have_le
         harness.call(GroupRequest::Delete("g".to_owned())),
         Err(Error::NonEmptyGroup)
     );
+
     for member in [&a, &b] {
         let leave = StreamsHeartbeat {
             epoch: -1,
@@ -241,6 +263,7 @@ fn offsets_are_committed_by_members_in_their_epoch_and_by_tools_once_all_have_le
         };
         harness.streams_heartbeat(leave).unwrap();
     }
+
     assert!(
         harness
             .call(GroupRequest::Commit(commit("g", non_member(), "t", 3)))
@@ -264,15 +287,19 @@ fn an_application_changes_its_protocol_and_keeps_its_offsets() {
     harness
         .call(GroupRequest::Commit(commit("g", sender, "t", 7)))
         .unwrap();
+
     let mut a = StreamsClient::new("a", "p");
     assert_eq!(a.heartbeat(&mut harness), Err(Error::GroupNotFound));
+
     harness.leave(&joined[0].member).unwrap();
     a.heartbeat(&mut harness).unwrap();
     harness.reload();
     assert_eq!(harness.committed_offset("g", "t"), Some(7));
     assert_eq!(describe_streams_group(&mut harness).members.len(), 1);
+
     let refused = harness.call(GroupRequest::Join(join("g", "", &["range"])));
     assert_eq!(refused, Err(Error::InconsistentProtocol));
+
     a.epoch = -1;
     a.heartbeat(&mut harness).unwrap();
     harness.form_stable_group(1);
@@ -288,12 +315,14 @@ fn another_topology_waits_until_all_have_left() {
     let mut a = StreamsClient::new("a", "p");
     let b = StreamsClient::new("b", "q");
     a.heartbeat(&mut harness).unwrap();
+
     let mut other = b.request();
     other.topology.as_mut().unwrap().subtopologies.pop();
     assert_eq!(
         harness.streams_heartbeat(other.clone()),
         Err(Error::OtherTopology)
     );
+
     a.epoch = -1;
     a.heartbeat(&mut harness).unwrap();
     harness.streams_heartbeat(other).unwrap();
@@ -314,11 +343,13 @@ fn one_member_stops_the_application() {
     let mut a = StreamsClient::new("a", "p");
     let b = StreamsClient::new("b", "q");
     a.heartbeat(&mut harness).unwrap();
+
     let stop = StreamsHeartbeat {
         shutdown: true,
         ..b.request()
     };
     harness.streams_heartbeat(stop).unwrap();
+
     let response = a.heartbeat(&mut harness).unwrap();
     assert!(statuses(&response).contains(&StreamsCondition::Shutdown));
 }
@@ -328,11 +359,13 @@ fn a_lone_static_member_comes_back_with_other_tasks_for_the_same_topics() {
     let mut harness = GroupHarness::new();
     harness.create_topic("t", 2);
     harness.create_topic("u", 2);
+
     let subtopology = |id: &str, sources: &[&str]| Subtopology {
         id: id.to_owned(),
         sources: sources.iter().map(|name| (*name).to_owned()).collect(),
         ..Subtopology::default()
     };
+
     let mut join = |member: &mut StreamsClient, parts| {
         member.instance = Some("i".to_owned());
         let join_request = StreamsHeartbeat {
@@ -345,12 +378,14 @@ fn a_lone_static_member_comes_back_with_other_tasks_for_the_same_topics() {
         member.apply_response(&harness.streams_heartbeat(join_request).unwrap());
         harness.advance_ms(3_000);
         converge(&mut harness, &mut [member]);
+
         let leave_request = StreamsHeartbeat {
             epoch: -2,
             ..member.request()
         };
         harness.streams_heartbeat(leave_request).unwrap();
     };
+
     let mut a = StreamsClient::new("a", "p");
     let mut successor = StreamsClient::new("next", "p");
     join(
@@ -358,6 +393,7 @@ fn a_lone_static_member_comes_back_with_other_tasks_for_the_same_topics() {
         vec![subtopology("0", &["t"]), subtopology("1", &["u"])],
     );
     assert_eq!(active_tasks(&a), [("0", 0), ("0", 1), ("1", 0), ("1", 1)]);
+
     join(&mut successor, vec![subtopology("0", &["t", "u"])]);
     assert_eq!(active_tasks(&successor), [("0", 0), ("0", 1)]);
 }
@@ -369,10 +405,12 @@ fn a_member_of_a_deleted_group_must_join_again() {
     harness.create_topic("t", 1);
     let mut a = StreamsClient::new("a", "p");
     a.heartbeat(&mut harness).unwrap();
+
     harness.advance_ms(30 * 60_000);
     let gone = harness.call(GroupRequest::DescribeStreams("g".to_owned()));
     assert_eq!(gone, Err(Error::GroupNotFound));
     assert_eq!(a.heartbeat(&mut harness), Err(Error::UnknownMember));
+
     harness.form_stable_group(1);
     assert_eq!(a.heartbeat(&mut harness), Err(Error::UnknownMember));
 }
@@ -389,6 +427,7 @@ fn an_application_that_was_stopped_can_start_again() {
     let mut b = member("b", "j");
     let mut c = StreamsClient::new("c", "c");
     converge(&mut harness, &mut [&mut a, &mut b, &mut c]);
+
     let leave = |member: &StreamsClient, epoch| StreamsHeartbeat {
         epoch,
         ..member.request()
@@ -398,10 +437,12 @@ fn an_application_that_was_stopped_can_start_again() {
         ..leave(&a, -2)
     };
     harness.streams_heartbeat(stops).unwrap();
+
     // The instance returns before the other members have received the shutdown.
     let mut early = member("a2", "i");
     let response = early.heartbeat(&mut harness).unwrap();
     assert!(statuses(&response).contains(&StreamsCondition::Shutdown));
+
     for (member, epoch) in [(&early, -2), (&b, -2), (&c, -1)] {
         harness.streams_heartbeat(leave(member, epoch)).unwrap();
     }
@@ -419,11 +460,13 @@ fn a_static_member_that_joins_without_reporting_tasks_owns_none() {
     a.heartbeat(&mut harness).unwrap();
     harness.advance_ms(3_000);
     converge(&mut harness, &mut [&mut a]);
+
     let leave_request = StreamsHeartbeat {
         epoch: -2,
         ..a.request()
     };
     harness.streams_heartbeat(leave_request).unwrap();
+
     // Half of the absent member's tasks now go to `b`.
     b.heartbeat(&mut harness).unwrap();
     let mut successor = StreamsClient::new("next", "p");
@@ -433,6 +476,7 @@ fn a_static_member_that_joins_without_reporting_tasks_owns_none() {
         ..successor.request()
     };
     successor.apply_response(&harness.streams_heartbeat(join_request).unwrap());
+
     assert_eq!(
         (successor.epoch, successor.tasks.active.len()),
         (b.epoch, 2)

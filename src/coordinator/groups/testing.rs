@@ -82,6 +82,7 @@ impl GroupHarness {
             last_token: 0,
             replies: BTreeMap::new(),
         };
+
         harness.reload();
         harness
     }
@@ -115,6 +116,7 @@ impl GroupHarness {
             settings: &self.settings,
         };
         step(&mut self.groups, &env, &mut effects);
+
         for effect in effects {
             match effect {
                 CoordinatorEffect::Append { records, producer } => {
@@ -144,6 +146,7 @@ impl GroupHarness {
     pub(super) fn reload(&mut self) {
         self.groups = GroupCoordinator::new(self.last_token + 2);
         self.replies.clear();
+
         let log = std::mem::take(&mut self.log);
         self.run_step(|groups, env, effects| {
             for logged in &log {
@@ -162,6 +165,7 @@ impl GroupHarness {
             }
             groups.loaded(env, effects);
         });
+
         assert!(
             self.log.is_empty(),
             "loading must not append, since the disk may be full"
@@ -182,6 +186,7 @@ impl GroupHarness {
             last_token: self.last_token,
             replies: BTreeMap::new(),
         };
+
         fork.reload();
         fork
     }
@@ -280,6 +285,7 @@ pub(super) fn compacted(
     let mut aborted = BTreeSet::new();
     let mut last = BTreeMap::new();
     let mut retained = Vec::new();
+
     // Walk backwards, so that each marker is seen before the records that it decides.
     for (index, logged) in log.iter().enumerate().rev() {
         let is_kept = match logged {
@@ -302,6 +308,7 @@ pub(super) fn compacted(
             retained.push(logged.clone());
         }
     }
+
     retained.reverse();
     retained
 }
@@ -392,6 +399,7 @@ impl GroupHarness {
             topics: Some(vec![(topic.to_owned(), vec![0])]),
             require_stable,
         };
+
         let Ok(GroupReply::Fetched(topics)) = self.call(GroupRequest::Fetch(fetch)) else {
             panic!("the request as a whole succeeds");
         };
@@ -464,9 +472,11 @@ impl GroupHarness {
             .into_iter()
             .map(|token| self.expect_joined(token))
             .collect();
+
         let leader = joined.iter().position(|j| j.leader == j.member).unwrap();
         let tokens: Vec<CoordinatorToken> = joined.iter().map(|j| self.sync(j, &[])).collect();
         assert!(tokens.iter().all(|token| self.take_reply(*token).is_some()));
+
         let mut joined = joined;
         joined.swap(0, leader);
         joined

@@ -80,6 +80,7 @@ impl ArchivingRecords {
         for offset in std::mem::take(&mut self.attempt_offsets).iter().take(count) {
             self.records.remove(offset);
         }
+
         self.failures = match count {
             0 => self.failures.saturating_add(1),
             _ => 0,

@@ -29,11 +29,13 @@ fn write(harness: &mut ShareHarness, count: usize) -> Vec<(i64, i16, DeadLetterC
 fn only_rejected_records_are_written_and_the_start_waits_for_them() {
     let mut harness = harness_with_dead_letters();
     harness.acquire("a", 4, AcquireLimitMode::Records);
+
     harness
         .acknowledge("a", 0, 3, &[GAP, ACCEPT, REJECT, RELEASE])
         .unwrap();
     assert_eq!(harness.position(), (2, 0));
     assert_eq!(harness.next_offset(), Some(3));
+
     assert_eq!(write(&mut harness, ALL), [(2, 1, Rejected)]);
     assert_eq!(harness.position(), (3, 0));
     assert_eq!(harness.writes, []);
@@ -51,6 +53,7 @@ fn each_way_to_end_the_last_delivery_makes_a_dead_letter() {
         |harness| harness.release("a", Some(ConnectionId(1))),
         |harness| harness.advance(Duration::from_secs(31)),
     ];
+
     for end in endings {
         let mut harness = harness_with_dead_letters();
         for count in 1..=2 {
@@ -61,6 +64,7 @@ fn each_way_to_end_the_last_delivery_makes_a_dead_letter() {
             );
             end(&mut harness);
         }
+
         assert_eq!(write(&mut harness, ALL), [(0, 2, DeliveryLimit)]);
     }
 }
@@ -75,8 +79,10 @@ fn the_next_coordinator_writes_what_is_not_stored_as_written() {
     harness.acquire("a", 1, AcquireLimitMode::Records);
     harness.release("a", None);
     assert_eq!(write(&mut harness, 1), [(0, 1, Rejected)]);
+
     harness.reload();
     assert_eq!(harness.position(), (1, 0));
+
     // The member got no reply, and acknowledges again.
     assert_eq!(
         harness.acknowledge("a", 1, 1, &[REJECT]),
@@ -90,6 +96,7 @@ fn the_next_coordinator_writes_what_is_not_stored_as_written() {
         write(&mut harness, ALL),
         [(1, 1, Rejected), (2, 2, DeliveryLimit)]
     );
+
     harness.reload();
     assert_eq!(harness.writes, []);
 }
@@ -100,6 +107,7 @@ fn a_failed_write_is_repeated_and_holds_new_records_back_at_the_bound() {
     harness.settings.shares.in_flight_records_max = 2;
     harness.acquire("a", 9, AcquireLimitMode::Records);
     harness.acknowledge("a", 0, 1, &[REJECT]).unwrap();
+
     for failures in 0..3 {
         assert_eq!(harness.writes[0].failures, failures);
         harness.write_dead_letters(0);
@@ -107,6 +115,7 @@ fn a_failed_write_is_repeated_and_holds_new_records_back_at_the_bound() {
         assert_eq!(harness.writes, []);
         harness.advance(Duration::from_secs(1));
     }
+
     assert_eq!(harness.write_dead_letters(ALL).len(), 2);
     assert_eq!(harness.next_offset(), Some(2));
 }
@@ -116,6 +125,7 @@ fn retention_of_the_source_drops_no_dead_letter() {
     let mut harness = harness_with_dead_letters();
     harness.acquire("a", 1, AcquireLimitMode::Records);
     harness.acknowledge("a", 0, 0, &[REJECT]).unwrap();
+
     let next = NextOffsetParams {
         key: key(),
         log_start: Offset(8),
@@ -128,6 +138,7 @@ fn retention_of_the_source_drops_no_dead_letter() {
         [(8, 8, 1)]
     );
     harness.acknowledge("a", 8, 8, &[ACCEPT]).unwrap();
+
     harness.reload();
     assert_eq!(harness.next_offset(), Some(9));
     assert_eq!(write(&mut harness, ALL), [(0, 1, Rejected)]);
@@ -146,6 +157,7 @@ fn a_write_from_before_a_reset_ends_no_later_dead_letter() {
         harness.acquire("a", 1, AcquireLimitMode::Records);
         harness.acknowledge("a", 0, 0, &[REJECT]).unwrap();
     }
+
     for start in [0, 1] {
         assert_eq!(harness.writes.len(), 1);
         assert_eq!(write(&mut harness, ALL), [(0, 1, Rejected)]);
@@ -166,6 +178,7 @@ fn partitions_take_turns() {
             start: first,
         };
         harness.request(begin).unwrap();
+
         // After a load, an acknowledgement is accepted without a lock.
         harness.reload();
         let batches = vec![AcknowledgedRange {
@@ -181,6 +194,7 @@ fn partitions_take_turns() {
             }))
             .unwrap();
     }
+
     let running = |harness: &ShareHarness| {
         harness
             .writes
@@ -189,6 +203,7 @@ fn partitions_take_turns() {
             .collect::<Vec<_>>()
     };
     assert_eq!(running(&harness), [1, 2, 3, 4]);
+
     harness.write_dead_letters(0);
     assert_eq!(running(&harness), [2, 3, 4, 5]);
 }

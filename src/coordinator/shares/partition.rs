@@ -111,6 +111,7 @@ impl SharePartitionState {
         if read <= end || self.next_fetch_offset(settings) != Some(read) {
             return false;
         }
+
         self.open.retain(|offset, _| *offset < end.0);
         self.archiving.truncate(end);
         self.end_offset = end.0;
@@ -138,6 +139,7 @@ impl SharePartitionState {
             // unknown.
             return acquired;
         }
+
         let lock = AcquisitionLock {
             member: request.member.as_str().into(),
             connection: request.connection,
@@ -146,10 +148,12 @@ impl SharePartitionState {
         let mut remaining = usize::try_from(request.records_max).unwrap_or(usize::MAX);
         let mut throttle = RedeliveryThrottle::new();
         let mut next_offset = request.from.0;
+
         for batch in &request.batches {
             if remaining == 0 {
                 break;
             }
+
             let first = batch.first.0;
             let last = batch.last.0;
             // Compaction has removed the offsets between two batches, and markers are never
@@ -159,6 +163,7 @@ impl SharePartitionState {
             if batch.is_skipped {
                 continue;
             }
+
             let limit = match request.mode {
                 AcquireLimitMode::Batches => usize::MAX,
                 AcquireLimitMode::Records => remaining,
@@ -178,11 +183,13 @@ impl SharePartitionState {
                     push_acquired(&mut acquired, *offset, record.delivery_count);
                 }
             }
+
             remaining = remaining.saturating_sub(taken.len());
             if self.end_offset <= last || throttle.is_closed {
                 break;
             }
         }
+
         self.advance_start();
         acquired
     }
@@ -193,11 +200,13 @@ impl SharePartitionState {
         if first > last {
             return;
         }
+
         let in_range = self.open.range(first..=last);
         let available = in_range.filter(|(_, record)| record.lock.is_none());
         for offset in available.map(|(offset, _)| *offset).collect::<Vec<_>>() {
             self.open.remove(&offset);
         }
+
         self.end_offset = self.end_offset.max(last.saturating_add(1));
     }
 
@@ -213,6 +222,7 @@ impl SharePartitionState {
     ) -> Vec<i64> {
         let span = usize::try_from(last.saturating_sub(first)).unwrap_or(usize::MAX);
         let span = span.saturating_add(1);
+
         let from = first.max(self.start_offset);
         let in_range = self.open.range(from.min(last)..=last);
         let available =
@@ -221,6 +231,7 @@ impl SharePartitionState {
         let admitted = available
             .take_while(|(_, record)| throttle.try_admit(record.delivery_count, span, settings));
         let mut taken: Vec<i64> = admitted.map(|(offset, _)| *offset).collect();
+
         while self.end_offset <= last
             && taken.len() < limit
             && self.has_capacity(settings)
@@ -237,6 +248,7 @@ impl SharePartitionState {
             taken.push(self.end_offset);
             self.end_offset += 1;
         }
+
         taken
     }
 
@@ -259,6 +271,7 @@ impl SharePartitionState {
         for batch in batches {
             batch.record_count()?;
         }
+
         let saved_ends = (self.end_offset, self.restored_end);
         for batch in batches {
             self.restore_locks(member, batch);
@@ -267,6 +280,7 @@ impl SharePartitionState {
             if trusts_member {
                 self.reopen_unrecorded(batch, settings);
             }
+
             if let Err(error) = self.check_ownership(member, batch, trusts_member) {
                 // Roll back. Otherwise the reopened records would count a delivery that never
                 // happened.
@@ -275,6 +289,7 @@ impl SharePartitionState {
                 return Err(error);
             }
         }
+
         let mut must_store = false;
         for batch in batches {
             let offsets: Vec<i64> = self
@@ -292,6 +307,7 @@ impl SharePartitionState {
                 );
             }
         }
+
         self.advance_start();
         Ok(must_store)
     }
@@ -336,11 +352,13 @@ impl SharePartitionState {
     ) -> Result<()> {
         let count = batch.record_count()?;
         let restored = self.restored_end.filter(|_| trusts_member);
+
         // Offsets below the start offset are complete already, or were deleted from the log.
         let below_start = self
             .start_offset
             .saturating_sub(batch.first.0)
             .clamp(0, count);
+
         let mut owned = 0;
         let mut restored_open = 0;
         for (offset, record) in self.open_records_in(batch) {
@@ -350,9 +368,11 @@ impl SharePartitionState {
             if !is_owner {
                 return Err(Error::InvalidRecordState);
             }
+
             owned += 1;
             restored_open += i64::from(restored.is_some_and(|next| *offset < next));
         }
+
         // Records that were complete at the load are accepted too. The reply to their
         // acknowledgement may have been lost.
         let end = batch.last.0.saturating_add(1);
@@ -362,6 +382,7 @@ impl SharePartitionState {
                 .saturating_sub(batch.first.0.max(self.start_offset));
             overlap.max(0)
         });
+
         if owned + restored_total - restored_open == count - below_start {
             Ok(())
         } else {
@@ -389,6 +410,7 @@ impl SharePartitionState {
             // `ACCEPT` and `GAP` complete the delivery.
             _ => drop(self.open.remove(&offset)),
         }
+
         true
     }
 
@@ -397,6 +419,7 @@ impl SharePartitionState {
         let Some(record) = self.open.get_mut(&offset) else {
             return;
         };
+
         (record.lock, record.may_be_acquired) = (None, false);
         if record.delivery_count >= settings.deliveries_max {
             self.archive(offset, DeadLetterCause::DeliveryLimit, settings);
@@ -476,6 +499,7 @@ impl SharePartitionState {
         let released =
             records.filter(|(_, record)| record.lock.as_ref().is_some_and(&should_release));
         let released: Vec<i64> = released.map(|(offset, _)| *offset).collect();
+
         for offset in &released {
             self.release_record(*offset, settings);
         }
@@ -494,6 +518,7 @@ impl SharePartitionState {
         let archiving = self.archiving.iter().next();
         let start = archiving.map_or(self.start_offset, |(first, _)| first.min(self.start_offset));
         let in_flight = i64::try_from(self.in_flight_count()).unwrap_or(i64::MAX);
+
         SharePosition {
             start: Offset(start),
             completed_count: self.end_offset - start - in_flight,

@@ -55,6 +55,7 @@ impl World {
         harness.settings.shares.in_flight_records_max = 12;
         harness.settings.shares.deliveries_max = 3;
         harness.settings.shares.has_dead_letter_topic = seed.is_multiple_of(3);
+
         Self {
             random: Random::new(seed),
             harness,
@@ -91,6 +92,7 @@ impl World {
             let count = usize::try_from(self.below(4)).unwrap();
             self.write_dead_letters(count);
         }
+
         match self.below(100) {
             0..15 => self.produce(),
             15..45 => self.read(),
@@ -116,6 +118,7 @@ impl World {
         let first = self.log_end;
         let last = self.log_end + count - 1;
         self.log_end += count;
+
         self.batches.push(BatchOffsets {
             is_skipped: control,
             ..batch(first, last)
@@ -159,6 +162,7 @@ impl World {
             };
             next = reported?.0;
         }
+
         assert!((self.log_start..=self.log_end).contains(&next), "{next}");
         let batches = self.batches.iter().filter(|batch| batch.last.0 >= next);
         Some(PendingRead {
@@ -177,6 +181,7 @@ impl World {
         if self.reads.is_empty() {
             return;
         }
+
         let index = self.below(self.reads.len() as i64);
         let read = self.reads.swap_remove(usize::try_from(index).unwrap());
         let mode = if self.random.chance(500) {
@@ -185,6 +190,7 @@ impl World {
             AcquireLimitMode::Batches
         };
         let limit = 1 + u32::try_from(self.below(9)).unwrap();
+
         let acquired = self.acquire_read(read, limit, mode);
         assert!(
             mode == AcquireLimitMode::Batches || acquired <= limit,
@@ -198,18 +204,21 @@ impl World {
         let acquired = self
             .harness
             .acquire_from(read.member, read.from, read.batches, limit, mode);
+
         let mut total = 0;
         for (first, last, count) in acquired {
             for offset in first..=last {
                 let record = self.records.get_mut(&offset).expect("no marker is given");
                 assert!(!record.is_done, "{offset} is done with");
                 assert_eq!(record.holder, None, "{offset} is held");
+
                 record.count = (record.count + 1).min(3);
                 assert_eq!(record.count, count, "{offset}");
                 record.holder = Some((read.member, read.connection, until));
                 total += 1;
             }
         }
+
         total
     }
 
@@ -221,6 +230,7 @@ impl World {
         if held.is_empty() {
             return;
         }
+
         // Usually acknowledge only records that the member holds, and sometimes more.
         let first = held[usize::try_from(self.below(held.len() as i64)).unwrap()];
         let mut last = first;
@@ -234,15 +244,18 @@ impl World {
         } else {
             (first..=last).map(|_| self.random_ack_type()).collect()
         };
+
         let start = self.harness.shares.partitions[&key()].first_open();
         let counts = (first..=last).filter(|offset| *offset >= start);
         let is_right = counts.clone().all(|offset| held.contains(&offset));
+
         let reply = self.harness.acknowledge(member, first, last, &types);
         if !is_right {
             assert_eq!(reply, Err(Error::InvalidRecordState));
             return;
         }
         assert_eq!(reply, Ok(ShareStateReply::Done));
+
         let until = self.harness.now + self.harness.settings.shares.lock_duration;
         for offset in counts {
             let index = usize::try_from(offset - first).unwrap();
@@ -285,6 +298,7 @@ impl World {
         let connection = self.connection();
         let only = self.random.chance(500).then_some(connection);
         self.harness.release(member, only);
+
         for record in self.records.values_mut() {
             if record
                 .holder
@@ -303,6 +317,7 @@ impl World {
             start: Offset(start),
         };
         assert_eq!(self.harness.request(set), Ok(ShareStateReply::Done));
+
         for (offset, record) in &mut self.records {
             *record = ModelRecord {
                 is_done: *offset < start,
@@ -314,11 +329,13 @@ impl World {
     /// Loads a new coordinator from the stored records, which drops all locks.
     fn reload(&mut self) {
         self.check();
+
         if self.random.chance(500) {
             self.harness.log = compacted(&self.harness.log);
         }
         self.harness.reload();
         self.is_loaded = true;
+
         let in_log = self.offsets_in_log();
         let partition = &self.harness.shares.partitions[&key()];
         for (offset, record) in &mut self.records {
@@ -330,6 +347,7 @@ impl World {
                     "{offset}: {record:?}"
                 );
             }
+
             *record = ModelRecord {
                 is_done: deliveries.is_none(),
                 is_dead: record.is_dead && deliveries.is_none(),
@@ -360,11 +378,13 @@ impl World {
     fn check_replay(&mut self) {
         self.advance(self.harness.settings.shares.lock_duration);
         self.check();
+
         let mut from_log = self.harness.replay(&self.harness.log);
         let from_snapshot = self
             .harness
             .replay(&self.harness.snapshot_of(&mut from_log));
         let from_compacted = self.harness.replay(&compacted(&self.harness.log));
+
         let live = &self.harness.shares.partitions[&key()];
         for offset in self.offsets_in_log() {
             for other in [&from_log, &from_compacted, &from_snapshot] {
@@ -385,6 +405,7 @@ impl World {
         while !self.harness.writes.is_empty() {
             self.write_dead_letters(usize::MAX);
         }
+
         let has_topic = self.harness.settings.shares.has_dead_letter_topic;
         for offset in self.offsets_in_log() {
             let is_missing = self.records[&offset].is_dead && !self.written.contains(&offset);
@@ -401,6 +422,7 @@ impl World {
             if read.batches.is_empty() {
                 break;
             }
+
             self.acquire_read(read, 100, AcquireLimitMode::Batches);
             for (offset, record) in &mut self.records {
                 if record.holder.take().is_some() {
@@ -410,6 +432,7 @@ impl World {
                 }
             }
         }
+
         let in_log = self.offsets_in_log();
         let left = in_log.iter().filter(|offset| !self.records[offset].is_done);
         assert_eq!(left.collect::<Vec<_>>(), [] as [&i64; 0]);
@@ -443,8 +466,10 @@ fn check(seed: u64) {
             world.check();
         }
     }
+
     world.check_replay();
     world.check_dead_letters();
+
     world.drain();
     world.produce();
     world.drain();

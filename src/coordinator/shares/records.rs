@@ -28,6 +28,7 @@ pub(super) fn state_batches(
         if offset > next_offset {
             batches.push(state_batch(next_offset, offset - 1, ACKNOWLEDGED, 1));
         }
+
         match batches.last_mut() {
             Some(last) if (last.delivery_state, last.delivery_count) == (state, count) => {
                 last.last_offset = offset
@@ -36,6 +37,7 @@ pub(super) fn state_batches(
         }
         next_offset = offset + 1;
     }
+
     if offsets.end > next_offset {
         batches.push(state_batch(next_offset, offsets.end - 1, ACKNOWLEDGED, 1));
     }

@@ -51,16 +51,19 @@ fn each_record_is_held_by_one_until_it_is_done_with() {
 fn who_does_not_answer_in_time_loses_its_records_and_who_renews_does_not() {
     let mut harness = ShareHarness::new();
     harness.acquire("a", 2, AcquireLimitMode::Records);
+
     harness.advance(Duration::from_secs(20));
     assert_eq!(
         harness.acknowledge("a", 1, 1, &[RENEW]),
         Ok(ShareStateReply::Done)
     );
+
     harness.advance(Duration::from_secs(11));
     assert_eq!(
         harness.acquire("b", 2, AcquireLimitMode::Records),
         [(0, 0, 2), (2, 2, 1)]
     );
+
     assert_eq!(
         harness.acknowledge("a", 0, 0, &[ACCEPT]),
         Err(Error::InvalidRecordState)
@@ -75,12 +78,14 @@ fn who_does_not_answer_in_time_loses_its_records_and_who_renews_does_not() {
 fn nobody_loses_records_while_the_broker_stands_still() {
     let mut harness = ShareHarness::new();
     harness.acquire("a", 2, AcquireLimitMode::Records);
+
     harness.now = harness.now + Duration::from_secs(3_600);
     harness.step(CoordinatorEvent::Tick);
     assert_eq!(
         harness.acknowledge("a", 0, 0, &[ACCEPT]),
         Ok(ShareStateReply::Done)
     );
+
     harness.advance(Duration::from_secs(31));
     assert_eq!(
         harness.acquire("b", 1, AcquireLimitMode::Records),
@@ -102,6 +107,7 @@ fn a_record_that_nobody_takes_is_given_up_after_five_times() {
         );
         harness.reload();
     }
+
     assert_eq!(
         harness.acquire("a", 1, AcquireLimitMode::Records),
         [(1, 1, 1)]
@@ -120,6 +126,7 @@ fn what_comes_back_often_goes_with_fewer_others() {
         harness.acknowledge("a", 0, last, &[RELEASE]).unwrap();
     }
     assert_eq!(harness.position().0, 1);
+
     // The rest of the first fifty are delivered alone too. The records after them go together.
     let read = || vec![batch(0, 99), batch(100, 109)];
     for offset in 1..50 {
@@ -127,6 +134,7 @@ fn what_comes_back_often_goes_with_fewer_others() {
         assert_eq!(acquired, [(offset, offset, 5)]);
         harness.acknowledge("a", offset, offset, &[ACCEPT]).unwrap();
     }
+
     let acquired = harness.acquire_from("a", 50, read(), 100, AcquireLimitMode::Batches);
     assert_eq!(acquired, [(50, 99, 4)]);
     let acquired = harness.acquire_from("a", 50, read(), 100, AcquireLimitMode::Batches);
@@ -139,10 +147,12 @@ fn what_was_acknowledged_outlives_the_coordinator_and_what_was_held_does_not() {
     harness.acquire("a", 100, AcquireLimitMode::Batches);
     harness.acknowledge("a", 0, 1, &[ACCEPT]).unwrap();
     harness.acknowledge("a", 4, 4, &[ACCEPT]).unwrap();
+
     harness.reload();
     assert_eq!(harness.position(), (2, 2));
     let again = harness.acquire("b", 100, AcquireLimitMode::Batches);
     assert_eq!(again, [(2, 3, 2), (6, 10, 2)]);
+
     harness.release("b", None);
     assert_eq!(
         harness.acquire("c", 1, AcquireLimitMode::Records),
@@ -154,6 +164,7 @@ fn what_was_acknowledged_outlives_the_coordinator_and_what_was_held_does_not() {
 fn what_the_log_has_lost_is_skipped() {
     let mut harness = ShareHarness::new();
     harness.acquire("a", 2, AcquireLimitMode::Records);
+
     let next = NextOffsetParams {
         key: key(),
         log_start: Offset(8),
@@ -162,6 +173,7 @@ fn what_the_log_has_lost_is_skipped() {
         harness.request(ShareStateRequest::NextOffset(next)),
         Ok(ShareStateReply::NextOffset(Some(Offset(8))))
     );
+
     assert_eq!(
         harness.acknowledge("a", 0, 1, &[ACCEPT]),
         Ok(ShareStateReply::Done)
@@ -179,6 +191,7 @@ fn not_more_are_held_than_may_be_and_the_rest_comes_later() {
     let acquired = harness.acquire_from("a", 0, read(), 100_000, AcquireLimitMode::Batches);
     assert_eq!(acquired, [(0, 1_999, 1)]);
     assert_eq!(harness.next_offset(), None);
+
     assert_eq!(
         harness.acknowledge("a", 0, i64::MAX, &[ACCEPT]),
         Err(Error::InvalidRequest)
@@ -195,6 +208,7 @@ fn not_more_are_held_than_may_be_and_the_rest_comes_later() {
         harness.acknowledge("a", i64::MIN, i64::MIN, &[ACCEPT]),
         Ok(ShareStateReply::Done)
     );
+
     harness.acknowledge("a", 0, 999, &[ACCEPT]).unwrap();
     assert_eq!(harness.next_offset(), Some(2_000));
     let acquired = harness.acquire_from(
@@ -214,11 +228,13 @@ fn what_compaction_has_removed_holds_nobody_up() {
     harness.acknowledge("a", 0, 4, &[RELEASE]).unwrap();
     harness.acknowledge("a", 7, 7, &[ACCEPT]).unwrap();
     assert_eq!(harness.next_offset(), Some(0));
+
     // Compaction has removed all batches before offset 20. Offsets 6 and 8 to 10 are locked.
     let acquired =
         harness.acquire_from("b", 0, vec![batch(20, 21)], 100, AcquireLimitMode::Batches);
     assert_eq!(acquired, [(20, 21, 1)]);
     assert_eq!(harness.position().0, 6);
+
     harness.release("a", None);
     assert_eq!(harness.next_offset(), Some(6));
     let acquired = harness.acquire_from(
@@ -244,6 +260,7 @@ fn the_end_of_a_connection_frees_what_came_through_it() {
         harness.acquire("a", 1, AcquireLimitMode::Records),
         [(2, 2, 1)]
     );
+
     harness.release("a", Some(ConnectionId(1)));
     assert_eq!(
         harness.acquire("b", 3, AcquireLimitMode::Records),
@@ -264,6 +281,7 @@ fn a_group_that_stands_behind_the_log_begins_at_its_end() {
     };
     harness.request(set(100)).unwrap();
     assert_eq!(harness.next_offset(), Some(100));
+
     let cut = || ShareStateRequest::Truncate {
         key: key(),
         read: Offset(100),
@@ -273,11 +291,14 @@ fn a_group_that_stands_behind_the_log_begins_at_its_end() {
     let acquired =
         harness.acquire_from("a", 11, vec![batch(11, 12)], 100, AcquireLimitMode::Batches);
     assert_eq!(acquired, [(11, 12, 1)]);
+
     // Another reader reports the same later.
     harness.request(cut()).unwrap();
     assert_eq!(harness.next_offset(), Some(13));
+
     harness.reload();
     assert_eq!(harness.next_offset(), Some(11));
+
     // A read that began before the reset must not skip the records before it.
     harness.request(set(0)).unwrap();
     let acquired =
@@ -295,6 +316,7 @@ fn the_next_coordinator_accepts_an_acknowledgement_too() {
         harness.acquire_from("a", 0, batches, 100, AcquireLimitMode::Batches),
         [(0, 4, 1)]
     );
+
     // Acquisitions are not stored.
     harness.reload();
     assert_eq!(
@@ -306,18 +328,21 @@ fn the_next_coordinator_accepts_an_acknowledgement_too() {
         harness.acknowledge("a", 2, 4, &[ACCEPT]),
         Ok(ShareStateReply::Done)
     );
+
     harness.reload();
     assert_eq!(
         harness.acknowledge("a", 2, 4, &[ACCEPT]),
         Ok(ShareStateReply::Done)
     );
     assert_eq!(harness.position(), (5, 0));
+
     // The first member cannot acknowledge records that another has acquired since.
     let after = vec![batch(6, 10)];
     assert_eq!(
         harness.acquire_from("a", 5, after.clone(), 100, AcquireLimitMode::Batches),
         [(6, 10, 1)]
     );
+
     harness.reload();
     assert_eq!(
         harness.acquire_from("b", 5, after, 100, AcquireLimitMode::Batches),
@@ -332,6 +357,7 @@ fn the_next_coordinator_accepts_an_acknowledgement_too() {
         harness.acknowledge("b", 6, 10, &[ACCEPT]),
         Ok(ShareStateReply::Done)
     );
+
     // No lock of an earlier coordinator is left.
     harness.advance(harness.settings.shares.lock_duration);
     assert_eq!(
@@ -347,6 +373,7 @@ fn a_new_leader_ends_locks_and_only_their_holders_may_take_them_up() {
         harness.acquire("a", 3, AcquireLimitMode::Records),
         [(0, 2, 1)]
     );
+
     harness.leader.0 += 1;
     assert_eq!(
         harness.acknowledge("b", 0, 0, &[REJECT]),
@@ -356,6 +383,7 @@ fn a_new_leader_ends_locks_and_only_their_holders_may_take_them_up() {
         harness.acknowledge("a", 0, 1, &[ACCEPT, RENEW]),
         Ok(ShareStateReply::Done)
     );
+
     assert_eq!(
         harness.acquire("b", 1, AcquireLimitMode::Records),
         [(2, 2, 2)]
@@ -382,6 +410,7 @@ fn no_record_is_given_up_because_leaders_change() {
         harness.leader.0 += 1;
         harness.advance(harness.settings.shares.lock_duration);
     }
+
     assert_eq!(harness.position(), (0, 0));
 }
 
@@ -397,6 +426,7 @@ fn a_record_that_kills_its_consumer_is_given_up_after_five_times() {
             harness.release("a", connection);
             harness.reload();
         }
+
         assert_eq!(harness.position(), (1, 0));
         assert_eq!(
             harness.acquire("a", 1, AcquireLimitMode::Records),
@@ -409,6 +439,7 @@ fn a_record_that_kills_its_consumer_is_given_up_after_five_times() {
 fn a_refused_acknowledgement_counts_no_delivery() {
     let mut harness = ShareHarness::new();
     harness.reload();
+
     let refused = harness.acknowledge("a", 0, 9_999, &[ACCEPT]);
     assert_eq!(refused, Ok(ShareStateReply::Unknown));
     assert_eq!(

@@ -27,12 +27,14 @@ impl SharePartitionState {
             start,
             completed_count: done,
         } = self.position();
+
         let open = self.open.iter();
         let open = open.map(|(offset, record)| (*offset, AVAILABLE, record.delivery_count));
         let archiving = self.archiving.iter();
         let archiving = archiving.map(|(offset, count)| (offset, ARCHIVING, count));
         let mut in_flight: Vec<(i64, i8, i16)> = open.chain(archiving).collect();
         in_flight.sort_unstable();
+
         let value = ShareSnapshotValue {
             snapshot_epoch: self.snapshot_epoch,
             state_epoch: 0,
@@ -53,11 +55,13 @@ impl SharePartitionState {
     pub(super) fn from_snapshot(value: &ShareSnapshotValue<'_>) -> Self {
         let mut partition = Self::new(Offset(value.start_offset));
         partition.snapshot_epoch = value.snapshot_epoch;
+
         for batch in value.state_batches.iter() {
             if !partition.restore_state_batch(&batch) {
                 break;
             }
         }
+
         partition.restored_end = Some(partition.end_offset);
         partition.advance_start();
         partition
@@ -72,6 +76,7 @@ impl SharePartitionState {
                     self.end_offset = offset;
                     return false;
                 }
+
                 let count = batch.delivery_count;
                 if batch.delivery_state == ARCHIVING {
                     self.archiving.add(offset, count, None);
@@ -86,6 +91,7 @@ impl SharePartitionState {
                 }
             }
         }
+
         self.end_offset = self.end_offset.max(batch.last_offset.saturating_add(1));
         true
     }

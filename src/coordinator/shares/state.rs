@@ -47,6 +47,7 @@ impl ShareCoordinator {
         records: &mut Vec<CoordinatorRecord>,
     ) -> Result<ShareStateReply> {
         self.check_leader_change(cx, request.key());
+
         match request {
             ShareStateRequest::Initialize { key, start } => {
                 if !self.partitions.contains_key(&key) {
@@ -138,6 +139,7 @@ impl ShareCoordinator {
         if !self.partitions.contains_key(key) {
             return Err(Error::InvalidRecordState);
         }
+
         let reply = self.with_partition(key, |partition| {
             match partition.acknowledge(member, batches, &share_settings(cx, key), cx.now) {
                 Ok(true) => records.push(partition.next_snapshot(key, cx.wall)),
@@ -150,6 +152,7 @@ impl ShareCoordinator {
             }
             Ok(ShareStateReply::Done)
         });
+
         self.schedule_work(key, cx.now);
         reply
     }
@@ -180,6 +183,7 @@ impl ShareCoordinator {
         if self.partitions.len() >= SHARE_PARTITIONS_MAX && !self.partitions.contains_key(&key) {
             return Err(Error::Unavailable);
         }
+
         let mut partition = SharePartitionState::new(start);
         records.push(partition.next_snapshot(&key, cx.wall));
         self.partitions.insert(key, partition);
@@ -202,9 +206,11 @@ impl ShareCoordinator {
         let Some(partition) = self.partitions.get_mut(key) else {
             return;
         };
+
         if !partition.archiving.is_empty() {
             self.dead_letter_queue.queue(key, now);
         }
+
         if let Some(due) = partition.next_lock_expiry()
             && partition.timer.is_none_or(|timer| due < timer)
         {
@@ -245,6 +251,7 @@ impl ShareCoordinator {
         let Some(partition) = self.partitions.get_mut(key) else {
             return;
         };
+
         partition.archiving.finish_attempt(count);
         match count {
             0 => self
@@ -252,6 +259,7 @@ impl ShareCoordinator {
                 .queue(key, cx.now + DEAD_LETTER_RETRY_DELAY),
             _ => records.push(partition.next_snapshot(key, cx.wall)),
         }
+
         self.schedule_work(key, cx.now);
     }
 
@@ -262,6 +270,7 @@ impl ShareCoordinator {
         {
             self.timers.pop_first();
             self.check_leader_change(cx, &key);
+
             // The group may have been reset since, and then has another timer.
             if let Some(partition) = self.partitions.get_mut(&key)
                 && partition.timer == Some(due)
@@ -289,11 +298,13 @@ impl Coordinator for ShareCoordinator {
             // This coordinator writes only snapshots, never Kafka's incremental updates.
             return Ok(());
         };
+
         let key = SharePartitionKey {
             group: key.group_id.to_owned(),
             topic: key.topic_id,
             partition: key.partition,
         };
+
         match record.value {
             Some(value) => {
                 let value = ShareSnapshotValue::decode(value)?;
@@ -316,6 +327,7 @@ impl Coordinator for ShareCoordinator {
                 self.dead_letter_queue.queue(key, cx.now);
             }
         }
+
         self.start_dead_letter_writes(cx, effects);
     }
 
@@ -359,6 +371,7 @@ impl Coordinator for ShareCoordinator {
             }
             _ => {}
         }
+
         if !records.is_empty() {
             effects.push(CoordinatorEffect::Append {
                 records,
@@ -385,6 +398,7 @@ impl Coordinator for ShareCoordinator {
             topic: from.topic_id,
             partition: from.partition,
         };
+
         let mut rest = self.partitions.range(first..);
         let rows = rest
             .by_ref()
@@ -402,6 +416,7 @@ impl Coordinator for ShareCoordinator {
                 }
             });
         let rows = rows.collect();
+
         let next = rest.next().map(|(key, _)| ProgressCursor {
             group: key.group.clone(),
             topic_id: key.topic,

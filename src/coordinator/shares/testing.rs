@@ -88,6 +88,7 @@ impl ShareHarness {
             connection: ConnectionId(1),
             leader: FixedLeaderEpoch(1),
         };
+
         let begin = ShareStateRequest::Initialize {
             key: key(),
             start: Offset(0),
@@ -121,6 +122,7 @@ impl ShareHarness {
                 }
             }
         }
+
         result
     }
 
@@ -135,6 +137,7 @@ impl ShareHarness {
     pub(super) fn reload(&mut self) {
         self.shares = self.replay(&self.log);
         self.writes.clear();
+
         let mut effects = Vec::new();
         self.shares.loaded(
             &step_env(self.now, &self.settings, &self.leader),
@@ -166,6 +169,7 @@ impl ShareHarness {
             };
             shares.replay(&cx, &replayed).unwrap();
         }
+
         shares
     }
 
@@ -227,6 +231,7 @@ impl ShareHarness {
             records_max,
             mode,
         };
+
         match self.request(ShareStateRequest::Acquire(acquire)) {
             Ok(ShareStateReply::Acquired(ranges)) => ranges
                 .iter()

@@ -41,6 +41,7 @@ impl RedeliveryThrottle {
     ) -> bool {
         let limit = acquisition_limit(deliveries, span, settings.deliveries_max);
         let fits = self.count < limit && self.limit.is_none_or(|current| current == limit);
+
         if fits {
             self.count += 1;
             self.limit = Some(limit);
@@ -76,6 +77,7 @@ fn acquisition_limit(deliveries: i16, span: usize, deliveries_max: i16) -> usize
     if deliveries.saturating_add(1) >= deliveries_max {
         return 1;
     }
+
     let halvings = u32::from((deliveries - threshold).unsigned_abs()) + 1;
     span.checked_shr(halvings).unwrap_or(0).max(1)
 }

@@ -61,6 +61,7 @@ impl ModelPartitions {
         if producer.epoch.0 < state.epoch {
             return false;
         }
+
         state.epoch = producer.epoch.0;
         if !state.open.contains(&transaction) {
             state.open.push(transaction);
@@ -76,9 +77,11 @@ impl ModelPartitions {
             if epoch < state.epoch {
                 continue;
             }
+
             let same = markers.protocol == TxnProtocol::EpochPerTransaction && epoch == state.epoch;
             assert!(!same || state.open.is_empty(), "a marker that is refused");
             state.epoch = epoch;
+
             for transaction in std::mem::take(&mut state.open) {
                 let ends = self.outcomes.entry(transaction).or_default();
                 ends.push(markers.committed);
@@ -114,6 +117,7 @@ impl RandomRun {
             }
         }
         harness.reload();
+
         let client = |client_index: u64| Client {
             id: format!("id{}", client_index % 2),
             incarnation: client_index,
@@ -153,6 +157,7 @@ impl RandomRun {
                 }
             }
         }
+
         for client_index in 0..self.clients.len() {
             self.receive_reply(client_index);
         }
@@ -166,6 +171,7 @@ impl RandomRun {
             Some(_) => return,
             None => self.choose_request(client_index),
         };
+
         let token = self.harness.send(request.clone());
         self.clients[client_index].pending = Some(PendingRequest { token, request });
     }
@@ -182,6 +188,7 @@ impl RandomRun {
             client.reset();
             return self.harness.init_request(&client.id, None);
         };
+
         match choice {
             1 => self.harness.init_request(&client.id, Some(producer)),
             2..8 if client.open.is_some() => {
@@ -201,10 +208,12 @@ impl RandomRun {
         if self.harness.markers.is_empty() {
             return;
         }
+
         let index = self.random.below(self.harness.markers.len() as u64);
         let index = usize::try_from(index).unwrap();
         let markers = self.harness.markers[index].clone();
         self.partitions.apply_markers(&markers);
+
         if self.random.chance(200) {
             return;
         }
@@ -224,6 +233,7 @@ impl RandomRun {
             return;
         };
         let pending = client.pending.take().expect("the request is pending");
+
         match (pending.request, reply) {
             (TxnRequest::InitProducer(_), Ok(TxnReply::Producer(producer))) => {
                 client.open = None;
@@ -246,6 +256,7 @@ impl RandomRun {
     fn assign_producer(&mut self, client_index: usize, producer: ProducerIdAndEpoch) {
         let client = &mut self.clients[client_index];
         client.producer = Some(producer);
+
         assert!(
             (0..=CLIENT_EPOCH_MAX).contains(&producer.epoch.0),
             "{producer:?}"
@@ -259,6 +270,7 @@ impl RandomRun {
         let client = &mut self.clients[client_index];
         let id = add.transactional_id.clone();
         let producer = add.producer;
+
         for index in add.partitions.values().flatten() {
             let partitions = vec![("t".to_owned(), *index)];
             let id = id.clone();
@@ -272,6 +284,7 @@ impl RandomRun {
             if verified != Some(Ok(TxnReply::Partitions(vec![Ok(())]))) {
                 continue;
             }
+
             self.last_number += 1;
             let transaction = *client.open.get_or_insert(self.last_number);
             if !self.partitions.write(producer, *index, transaction) {
@@ -290,14 +303,17 @@ impl RandomRun {
                     self.deliver();
                 }
                 self.harness.advance(Duration::from_secs(61));
+
                 let request = self.harness.init_request(id, None);
                 let token = self.harness.send(request);
                 while !self.harness.markers.is_empty() {
                     self.deliver();
                 }
+
                 let reply = self.harness.replies.remove(&token).expect("it is answered");
                 producer = reply.map(super::testing::producer_of);
             }
+
             let producer = producer.expect("alive");
             self.harness
                 .add(id, producer, self.protocol)
@@ -313,10 +329,12 @@ impl RandomRun {
             let open = &state.open;
             assert!(open.is_empty(), "{open:?} of {producer} hangs in {index}");
         }
+
         for (transaction, ends) in &self.partitions.outcomes {
             let same = ends.iter().all(|end| *end == ends[0]);
             assert!(same, "{transaction} is torn: {ends:?}");
         }
+
         for (transaction, committed) in &self.confirmed {
             let ends = &self.partitions.outcomes[transaction];
             assert_eq!(
@@ -352,12 +370,14 @@ fn a_random_run_keeps_every_confirmed_outcome() {
         for protocol in [TxnProtocol::EpochPerTransaction, TxnProtocol::Classic] {
             let _seed = SeedReporter(seed, protocol);
             let mut run = RandomRun::new(seed, protocol);
+
             for step in 0..STEPS {
                 run.step();
                 if step % 40 == 0 {
                     run.harness.check_replay();
                 }
             }
+
             run.finish_all();
             run.check();
             run.harness.check_replay();

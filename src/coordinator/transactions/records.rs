@@ -64,6 +64,7 @@ pub(super) fn encode_state(id: &str, transaction: &TxnMetadata) -> CoordinatorRe
             .last_epoch
             .map_or(NO_PRODUCER_EPOCH, |epoch| epoch.0),
     };
+
     let value = value.encode(VALUE_VERSION);
     CoordinatorRecord {
         key: record_key(id),
@@ -86,21 +87,25 @@ pub(super) fn decode_state(value: &TransactionLogValue<'_>) -> Option<TxnMetadat
         KIP_890_TRANSACTION_VERSION.. => TxnProtocol::EpochPerTransaction,
         _ => TxnProtocol::Classic,
     };
+
     for topic in value.transaction_partitions.iter().flat_map(|t| t.iter()) {
         let indexes: BTreeSet<i32> = topic.partition_ids.iter().collect_tree();
         transaction
             .partitions
             .insert(topic.topic.to_owned(), indexes);
     }
+
     transaction.started_at = TimestampMs(value.transaction_start_timestamp_ms);
     transaction.updated_at = TimestampMs(value.transaction_last_update_timestamp_ms);
     transaction.last_epoch = decode_last_epoch(value, &transaction);
+
     if value.producer_epoch < 0 {
         // A log may hold an epoch that has overflowed. Partitions then have the highest epoch, and
         // accept a marker with it under the classic protocol.
         transaction.producer.epoch = ProducerEpoch(i16::MAX);
         transaction.protocol = TxnProtocol::Classic;
     }
+
     Some(transaction)
 }
 

@@ -111,6 +111,7 @@ impl TransactionCoordinator {
             Ok(TxnTransition::Wait) => return self.wait_for_markers(&id, token, request, due),
             Err(error) => return push_reply(token, Err(error), effects),
         }
+
         let reply = self.success_reply(&id, &request);
         push_reply(token, Ok(reply), effects);
     }
@@ -152,12 +153,14 @@ impl TransactionCoordinator {
         if !timeout.is_ok_and(|timeout| !timeout.is_zero() && timeout <= timeout_max) {
             return Err(Error::InvalidTransactionTimeout);
         }
+
         if let Some(transaction) = self.transactions.get_mut(&init.transactional_id) {
             return transaction.init(init);
         }
         if self.transactions.len() >= TRANSACTIONAL_IDS_MAX {
             return Err(Error::Unavailable);
         }
+
         let mut transaction = TxnMetadata::new(ProducerIdAndEpoch {
             id: init.spare_id,
             epoch: ProducerEpoch(0),
@@ -176,6 +179,7 @@ impl TransactionCoordinator {
             .expect("the transactional id exists");
         transaction.updated_at = cx.wall;
         transaction.track_commits();
+
         push_append(records::encode_state(id, transaction), effects);
         self.set_timer(cx, id);
     }
@@ -193,6 +197,7 @@ impl TransactionCoordinator {
         if due == transaction.abort_at {
             return;
         }
+
         if let Some(scheduled) = std::mem::replace(&mut transaction.abort_at, due) {
             self.timers.remove(&(scheduled, id.to_owned()));
         }
@@ -244,8 +249,10 @@ impl TransactionCoordinator {
         if !transaction.is_prepared() || transaction.producer != written.producer {
             return;
         }
+
         transaction.complete();
         self.store(cx, &written.transactional_id, effects);
+
         for waiter in self
             .waiting
             .remove(&written.transactional_id)
@@ -263,6 +270,7 @@ impl TransactionCoordinator {
         if transaction.is_prepared() {
             return Err(Error::ConcurrentTransactions);
         }
+
         let requested = verify.partitions.iter();
         let results = requested.map(|(topic, partition)| {
             if transaction.has_partition(topic, *partition) {
@@ -332,6 +340,7 @@ impl TransactionCoordinator {
     fn describe(&self, id: &str) -> Result<TxnReply> {
         let transaction = self.transactions.get(id);
         let transaction = transaction.ok_or(Error::TransactionalIdNotFound)?;
+
         Ok(TxnReply::Described(TxnDescription {
             producer: transaction.producer,
             state: transaction.phase.name(),
@@ -377,6 +386,7 @@ impl TransactionCoordinator {
         {
             self.timers.pop_first();
             self.abort_if_timed_out(cx, &id, effects);
+
             let Some(waiting) = self.waiting.get_mut(&id) else {
                 continue;
             };
@@ -387,6 +397,7 @@ impl TransactionCoordinator {
                 self.waiting.remove(&id);
             }
         }
+
         if self.expiry.next_step_at.is_some_and(|due| due <= cx.now) {
             self.expire_next_ids(cx, effects);
         }
@@ -407,12 +418,14 @@ impl TransactionCoordinator {
         let Some(due) = passed.filter(|_| transaction.is_open()) else {
             return;
         };
+
         if cx.is_late(due) {
             let due = cx.now + STALL_GRACE_PERIOD;
             transaction.abort_at = Some(due);
             self.timers.insert((due, id.to_owned()));
             return;
         }
+
         transaction.abort_at = None;
         transaction.abort_and_fence();
         self.store_and_write_markers(cx, id, effects);
@@ -422,10 +435,12 @@ impl TransactionCoordinator {
     /// long.
     fn expire_next_ids(&mut self, cx: &CoordinatorEnv<'_>, effects: &mut Vec<CoordinatorEffect>) {
         use std::ops::Bound::{Excluded, Unbounded};
+
         let after = self.expiry.last_id.take();
         let from = after.as_deref().map_or(Unbounded, Excluded);
         let expiration = cx.settings.transactions.id_expiration;
         let expiration_ms = i64::try_from(expiration.as_millis()).unwrap_or(i64::MAX);
+
         let mut expired = Vec::new();
         let mut last = None;
         let mut count = 0;
@@ -442,6 +457,7 @@ impl TransactionCoordinator {
             last = Some(id.clone());
             count += 1;
         }
+
         for id in expired {
             self.transactions.remove(&id);
             push_append(records::tombstone(&id), effects);
@@ -500,6 +516,7 @@ impl Coordinator for TransactionCoordinator {
             Some(value) => records::decode_state(&TransactionLogValue::decode(value)?),
             None => None,
         };
+
         match transaction {
             Some(transaction) => drop(self.transactions.insert(id.to_owned(), transaction)),
             None => drop(self.transactions.remove(id)),
@@ -528,11 +545,13 @@ impl Coordinator for TransactionCoordinator {
         for id in ids {
             self.set_timer(cx, &id);
         }
+
         let markers = self
             .transactions
             .iter()
             .filter_map(|(id, t)| t.pending_markers(id));
         effects.extend(markers.map(CoordinatorEffect::WriteMarkers));
+
         self.expiry.next_step_at = Some(cx.now + EXPIRY_SCAN_INTERVAL);
     }
 

@@ -42,6 +42,7 @@ impl TxnHarness {
             last_token: 0,
             last_producer_id: 1000,
         };
+
         harness.reload();
         harness
     }
@@ -64,6 +65,7 @@ impl TxnHarness {
             settings: &self.settings,
         };
         step(&mut self.transactions, &cx, &mut effects);
+
         for effect in effects {
             match effect {
                 CoordinatorEffect::Append { records, .. } => self.log.extend(records),
@@ -104,10 +106,12 @@ impl TxnHarness {
         let mut indexes: Vec<usize> = last.into_values().collect();
         indexes.sort_unstable();
         let compacted = indexes.into_iter().map(|index| &self.log[index]);
+
         for log in [self.log.iter().collect::<Vec<_>>(), compacted.collect()] {
             let mut other = TransactionCoordinator::default();
             self.replay(log, &mut other);
             assert_eq!(other.states(), self.transactions.states());
+
             let mut third = TransactionCoordinator::default();
             self.replay(&self.snapshot_of(&mut other), &mut third);
             assert_eq!(third.states(), other.states());

@@ -140,6 +140,7 @@ impl TxnMetadata {
     pub(super) fn compute_abort_time(&self, cx: &CoordinatorEnv<'_>) -> Monotonic {
         let end_ms = self.started_at.0.saturating_add(i64::from(self.timeout_ms));
         let remaining_ms = u64::try_from(end_ms.saturating_sub(cx.steady.0)).unwrap_or(0);
+
         // The wall clock may have gone back, so never wait longer than the timeout.
         let timeout_ms = u64::try_from(self.timeout_ms).unwrap_or(0);
         cx.now + std::time::Duration::from_millis(remaining_ms.min(timeout_ms))
@@ -173,6 +174,7 @@ impl TxnMetadata {
         if let Some(current) = init.current {
             self.check_current(current)?;
         }
+
         match self.phase {
             TxnPhase::Prepared { .. } => return Ok(TxnTransition::Wait),
             TxnPhase::Ongoing => {
@@ -185,12 +187,14 @@ impl TxnMetadata {
             }
             TxnPhase::Empty | TxnPhase::Complete { .. } => {}
         }
+
         self.timeout_ms = init.timeout_ms;
         let is_repeat = init.current.is_some_and(|c| c != self.producer);
         // The epoch was bumped already, by the first attempt or by its abort.
         if is_repeat && !self.is_epoch_exhausted() {
             return Ok(TxnTransition::Changed);
         }
+
         self.last_epoch = init.current.map(|current| current.epoch);
         if self.producer.epoch.0 >= CLIENT_EPOCH_MAX {
             self.rotate_producer_id(init.spare_id);
@@ -241,11 +245,13 @@ impl TxnMetadata {
     /// unless another producer has taken the transactional id by then.
     pub(super) fn abort_and_fence(&mut self) {
         assert!(self.is_open(), "only an open transaction is aborted");
+
         if self.is_epoch_exhausted() {
             // There is no higher epoch. Only the classic protocol accepts a marker with the same
             // epoch.
             self.protocol = TxnProtocol::Classic;
         }
+
         self.last_epoch = match self.protocol {
             TxnProtocol::Classic => None,
             TxnProtocol::EpochPerTransaction => Some(self.producer.epoch),
@@ -301,6 +307,7 @@ impl TxnMetadata {
         if self.is_prepared() {
             return Ok(TxnTransition::Wait);
         }
+
         let is_added = |(topic, indexes): (&String, &std::collections::BTreeSet<i32>)| {
             let added = self.partitions.get(topic);
             added.is_some_and(|added| indexes.is_subset(added))
@@ -308,12 +315,14 @@ impl TxnMetadata {
         if self.is_open() && partitions.iter().all(is_added) {
             return Ok(TxnTransition::Unchanged);
         }
+
         if !self.is_open() {
             self.clear_transaction();
             self.phase = TxnPhase::Ongoing;
             self.started_at = now;
             self.protocol = protocol;
         }
+
         // Adding partitions never takes a transaction back to the classic protocol.
         self.protocol = self.protocol.max(protocol);
         for (topic, indexes) in partitions {
@@ -341,6 +350,7 @@ impl TxnMetadata {
     /// outcome succeeds.
     fn end_classic(&mut self, end: &EndTxnParams) -> Result<TxnTransition> {
         self.check_producer(end.producer)?;
+
         match self.phase {
             TxnPhase::Ongoing => {
                 // The epoch stays, whichever protocol has added the partitions. Under KIP-890 they
@@ -381,6 +391,7 @@ impl TxnMetadata {
                 (TxnPhase::Prepared { .. }, _) => Err(Error::ConcurrentTransactions),
             };
         }
+
         match self.phase {
             TxnPhase::Prepared { committed } if committed == end.committed => {
                 Ok(TxnTransition::Wait)
@@ -393,6 +404,7 @@ impl TxnMetadata {
                     // A recovery has retired the producer id.
                     return Err(Error::ProducerFenced);
                 }
+
                 // A timeout has aborted the transaction, and no spare producer id was available
                 // then.
                 self.rotate_producer_id(end.spare_id.ok_or(Error::Unavailable)?);
@@ -422,6 +434,7 @@ impl TxnMetadata {
         if self.producer.epoch.0 >= CLIENT_EPOCH_MAX {
             self.next_producer_id = Some(spare_id.ok_or(Error::Unavailable)?);
         }
+
         self.protocol = TxnProtocol::EpochPerTransaction;
         self.last_epoch = Some(self.producer.epoch);
         self.producer.epoch.0 += 1;
@@ -447,6 +460,7 @@ impl TxnMetadata {
         let TxnPhase::Prepared { committed } = self.phase else {
             panic!("only a prepared transaction is completed");
         };
+
         let next = self.next_producer_id;
         self.clear_transaction();
         self.phase = TxnPhase::Complete { committed };
@@ -529,6 +543,7 @@ impl TxnMetadata {
         let TxnPhase::Prepared { committed } = self.phase else {
             return None;
         };
+
         Some(PendingMarkers {
             transactional_id: id.to_owned(),
             producer: self.producer,

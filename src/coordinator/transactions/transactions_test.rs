@@ -16,14 +16,17 @@ fn a_transaction_of_the_older_protocol_keeps_its_epoch() {
     let mut harness = TxnHarness::new();
     let first = harness.init("a", None).unwrap();
     assert_eq!(first, producer(1001, 0));
+
     for committed in [true, false] {
         harness.add("a", first, TxnProtocol::Classic).unwrap();
         assert_eq!(harness.state("a"), "Ongoing");
+
         let token = harness.send(end("a", first, TxnProtocol::Classic, committed, None));
         assert_eq!(
             harness.replies.remove(&token),
             Some(Ok(TxnReply::Producer(first)))
         );
+
         let markers = harness.deliver_markers();
         assert_eq!(markers.len(), 1);
         assert_eq!(markers[0].committed, committed);
@@ -31,6 +34,7 @@ fn a_transaction_of_the_older_protocol_keeps_its_epoch() {
         assert_eq!(markers[0].partitions["t"], [0].into());
     }
     assert_eq!(harness.state("a"), "CompleteAbort");
+
     // A retry with the same outcome succeeds, and one with the other outcome fails.
     assert!(harness.end("a", first, TxnProtocol::Classic, false).is_ok());
     let other = harness.end("a", first, TxnProtocol::Classic, true);
@@ -45,6 +49,7 @@ fn the_request_that_ends_a_transaction_sets_the_protocol_of_its_markers() {
     harness
         .add("a", first, TxnProtocol::EpochPerTransaction)
         .unwrap();
+
     harness.send(end("a", first, TxnProtocol::Classic, false, None));
     let markers = harness.deliver_markers();
     let mark = (markers[0].producer, markers[0].protocol);
@@ -58,18 +63,22 @@ fn each_transaction_of_kip_890_has_its_epoch() {
     harness
         .add("a", first, TxnProtocol::EpochPerTransaction)
         .unwrap();
+
     let second = harness
         .end("a", first, TxnProtocol::EpochPerTransaction, true)
         .unwrap();
     assert_eq!((second.id, second.epoch.0), (first.id, 1));
+
     // A producer that has missed the reply retries.
     let again = harness.end("a", first, TxnProtocol::EpochPerTransaction, true);
     assert_eq!(again, Ok(second));
     let other = harness.end("a", first, TxnProtocol::EpochPerTransaction, false);
     assert_eq!(other, Err(Error::InvalidTransactionState));
+
     // A late first batch of the transaction that has ended opens none.
     let late = harness.add("a", first, TxnProtocol::EpochPerTransaction);
     assert_eq!(late, Err(Error::ProducerFenced));
+
     // Nothing to commit, but an abort still gets an epoch of its own.
     let empty = harness.end("a", second, TxnProtocol::EpochPerTransaction, true);
     assert_eq!(empty, Err(Error::InvalidTransactionState));
@@ -88,6 +97,7 @@ fn an_epoch_that_is_used_up_gives_way_to_another_id() {
             last = harness.init("a", None).unwrap();
         }
         assert_eq!(last.id.0, 1001);
+
         harness.add("a", last, protocol).unwrap();
         let next = harness.end("a", last, protocol, true).unwrap();
         if protocol == TxnProtocol::EpochPerTransaction {
@@ -121,12 +131,15 @@ fn whoever_goes_on_in_the_last_epoch_gets_another_id() {
     for protocol in [TxnProtocol::Classic, TxnProtocol::EpochPerTransaction] {
         let mut harness = TxnHarness::new();
         let last = with_last_epoch(&mut harness, protocol);
+
         // Its transaction is aborted under the epoch that no client gets.
         let next = harness.init("a", Some(last)).unwrap();
         assert!(next.id > last.id && next.epoch.0 == 0, "{next:?}");
+
         assert_eq!(harness.init("a", Some(last)), Ok(next), "a retry");
         harness.reload();
         assert_eq!(harness.init("a", Some(last)), Ok(next), "and again");
+
         harness.add("a", next, protocol).unwrap();
         harness.advance(61 * SECOND);
         harness.deliver_markers();
@@ -147,6 +160,7 @@ fn an_id_of_another_incarnation_is_not_given_to_the_old_one() {
 fn the_next_id_may_come_before_the_markers_are_there() {
     let mut harness = TxnHarness::new();
     let last = with_last_epoch(&mut harness, TxnProtocol::EpochPerTransaction);
+
     let fresh = Some(harness.next_producer_id());
     let token = harness.send(end(
         "a",
@@ -160,8 +174,10 @@ fn the_next_id_may_come_before_the_markers_are_there() {
         other => panic!("{other:?}"),
     };
     assert!(next.id > last.id && next.epoch.0 == 0, "{next:?}");
+
     let early = harness.send(add("a", next, TxnProtocol::EpochPerTransaction, &[1]));
     assert!(!harness.replies.contains_key(&early), "markers come first");
+
     harness.deliver_markers();
     assert_eq!(harness.replies.remove(&early), Some(Ok(TxnReply::Done)));
 }
@@ -179,15 +195,18 @@ fn a_log_in_which_a_client_has_the_very_last_epoch_loads() {
             transaction.partitions = [("t".to_owned(), [0].into())].into();
             harness.log.push(records::encode_state("a", &transaction));
             harness.reload();
+
             let old = producer(7, epoch);
             let more = harness.add("a", old, protocol);
             assert_eq!(more, Err(Error::ProducerFenced));
+
             harness.advance(61 * SECOND);
             let markers = harness.deliver_markers();
             // There is no higher epoch, and only the classic protocol accepts a marker with the
             // same one.
             assert_eq!(markers[0].producer, producer(7, i16::MAX));
             assert_eq!(markers[0].protocol, TxnProtocol::Classic);
+
             let next = harness.init("a", None).unwrap();
             assert!(next.id.0 > 7 && next.epoch.0 == 0, "{next:?}");
         }
@@ -199,25 +218,30 @@ fn who_takes_the_id_over_fences_and_aborts() {
     let mut harness = TxnHarness::new();
     let old = harness.init("a", None).unwrap();
     harness.add("a", old, TxnProtocol::Classic).unwrap();
+
     let request = harness.init_request("a", None);
     let token = harness.send(request);
     assert!(!harness.replies.contains_key(&token), "markers come first");
+
     let markers = harness.deliver_markers();
     assert!(!markers[0].committed);
     assert_eq!(
         markers[0].producer.epoch.0, 1,
         "above the one that it fences"
     );
+
     let new = match harness.replies.remove(&token) {
         Some(Ok(TxnReply::Producer(new))) => new,
         other => panic!("{other:?}"),
     };
     assert_eq!(new, producer(1001, 2));
+
     let fenced = harness.end("a", old, TxnProtocol::Classic, true);
     assert_eq!(fenced, Err(Error::ProducerFenced));
     let fenced = harness.add("a", old, TxnProtocol::Classic);
     assert_eq!(fenced, Err(Error::ProducerFenced));
     assert_eq!(harness.init("a", Some(old)), Err(Error::ProducerFenced));
+
     let stranger = harness.add("a", producer(7, 0), TxnProtocol::Classic);
     assert_eq!(stranger, Err(Error::UnknownProducer));
     let stranger = harness.add("b", old, TxnProtocol::Classic);
@@ -231,16 +255,20 @@ fn an_open_transaction_is_aborted_when_its_time_is_over() {
     harness
         .add("a", old, TxnProtocol::EpochPerTransaction)
         .unwrap();
+
     harness.advance(59 * SECOND);
     assert!(harness.markers.is_empty());
+
     // The timeout continues under the next coordinator.
     harness.reload();
     harness.advance(SECOND / 2);
     assert!(harness.markers.is_empty());
+
     harness.advance(SECOND);
     let markers = harness.deliver_markers();
     assert_eq!(markers.len(), 1);
     assert!(!markers[0].committed);
+
     let late = harness.end("a", old, TxnProtocol::EpochPerTransaction, true);
     assert_eq!(late, Err(Error::ProducerFenced), "clients recover from it");
     assert_eq!(harness.state("a"), "CompleteAbort");
@@ -259,6 +287,7 @@ fn what_ended_by_time_may_be_aborted_by_its_owner() {
             .add("a", old, TxnProtocol::EpochPerTransaction)
             .unwrap();
         harness.advance(61 * SECOND);
+
         // The markers are still being written.
         let fresh = Some(harness.next_producer_id());
         let token = harness.send(end(
@@ -269,12 +298,14 @@ fn what_ended_by_time_may_be_aborted_by_its_owner() {
             fresh,
         ));
         assert!(!harness.replies.contains_key(&token));
+
         harness.deliver_markers();
         let next = match harness.replies.remove(&token) {
             Some(Ok(TxnReply::Producer(next))) => next,
             other => panic!("{other:?}"),
         };
         assert!(next > old && next.epoch.0 <= CLIENT_EPOCH_MAX, "{next:?}");
+
         assert_eq!(
             harness.end("a", old, TxnProtocol::EpochPerTransaction, false),
             Ok(next)
@@ -284,6 +315,7 @@ fn what_ended_by_time_may_be_aborted_by_its_owner() {
             harness.end("a", old, TxnProtocol::EpochPerTransaction, false),
             Ok(next)
         );
+
         harness
             .add("a", next, TxnProtocol::EpochPerTransaction)
             .unwrap();
@@ -301,6 +333,7 @@ fn a_producer_may_end_its_transaction_after_the_broker_has_stood_still() {
         harness
             .add("a", old, TxnProtocol::EpochPerTransaction)
             .unwrap();
+
         harness.now = harness.now + 3_600 * SECOND;
         harness.tick();
         if commits {
@@ -311,6 +344,7 @@ fn a_producer_may_end_its_transaction_after_the_broker_has_stood_still() {
             );
             continue;
         }
+
         harness.advance(11 * SECOND);
         assert_eq!(harness.state("a"), "PrepareAbort");
     }
@@ -322,6 +356,7 @@ fn partitions_that_join_late_do_not_prolong_a_transaction() {
     // The broker has started with its clock a week behind.
     harness.behind_ms = 7 * 24 * 3_600_000;
     let old = harness.init("a", None).unwrap();
+
     for index in 0..4 {
         harness
             .request(add("a", old, TxnProtocol::EpochPerTransaction, &[index]))
@@ -329,6 +364,7 @@ fn partitions_that_join_late_do_not_prolong_a_transaction() {
         harness.advance(14 * SECOND);
     }
     assert_eq!(harness.state("a"), "Ongoing");
+
     harness.advance(5 * SECOND);
     assert_eq!(harness.state("a"), "PrepareAbort");
 }
@@ -348,15 +384,18 @@ fn what_is_decided_is_marked_by_the_next_coordinator() {
         None,
     ));
     assert_eq!(harness.markers.len(), 1);
+
     harness.reload();
     assert_eq!(harness.markers.len(), 1, "again");
     assert!(harness.markers[0].committed);
+
     let second = producer(first.id.0, 1);
     let token = harness.send(add("a", second, TxnProtocol::EpochPerTransaction, &[1]));
     assert!(harness.replies.is_empty());
     harness.advance(SECOND);
     let reply = harness.replies.remove(&token);
     assert_eq!(reply, Some(Err(Error::ConcurrentTransactions)));
+
     harness.deliver_markers();
     harness
         .add("a", second, TxnProtocol::EpochPerTransaction)
@@ -377,6 +416,7 @@ fn an_end_while_markers_are_pending_must_be_retried() {
         true,
         None,
     ));
+
     let second = producer(first.id.0, 1);
     let early = harness.send(end(
         "a",
@@ -387,6 +427,7 @@ fn an_end_while_markers_are_pending_must_be_retried() {
     ));
     let reply = harness.replies.remove(&early);
     assert_eq!(reply, Some(Err(Error::ConcurrentTransactions)));
+
     harness.deliver_markers();
     harness
         .add("a", second, TxnProtocol::EpochPerTransaction)
@@ -417,6 +458,7 @@ fn a_late_report_of_markers_completes_no_later_transaction() {
         false,
         None,
     ));
+
     harness.report_written(&PendingMarkers {
         transactional_id: "a".to_owned(),
         producer: second,
@@ -425,6 +467,7 @@ fn a_late_report_of_markers_completes_no_later_transaction() {
         partitions: TxnPartitionSet::new(),
     });
     assert_eq!(harness.markers.len(), 1, "its own are still on their way");
+
     let third = producer(first.id.0, 2);
     let token = harness.send(add("a", third, TxnProtocol::EpochPerTransaction, &[0]));
     assert!(!harness.replies.contains_key(&token));
@@ -433,6 +476,7 @@ fn a_late_report_of_markers_completes_no_later_transaction() {
 #[test]
 fn timeouts_have_bounds() {
     let mut harness = TxnHarness::new();
+
     for timeout_ms in [-1, 0, 900_001] {
         let fresh = harness.next_producer_id();
         let refused = harness.request(TxnRequest::InitProducer(InitProducerParams {
@@ -443,6 +487,7 @@ fn timeouts_have_bounds() {
         }));
         assert_eq!(refused, Err(Error::InvalidTransactionTimeout));
     }
+
     assert_eq!(harness.init("", None), Err(Error::InvalidRequest));
 }
 
@@ -453,6 +498,7 @@ fn lists_describes_and_verifies() {
     harness.init("bb", None).unwrap();
     harness.add("a", a, TxnProtocol::Classic).unwrap();
     harness.advance(10 * SECOND);
+
     let mut ids = |list: ListTxnsFilter| match harness.request(TxnRequest::List(list)).unwrap() {
         TxnReply::Listed(listed) => listed
             .into_iter()
@@ -473,6 +519,7 @@ fn lists_describes_and_verifies() {
         pattern: Some(pattern.to_owned()),
         ..ListTxnsFilter::default()
     };
+
     assert_eq!(ids(unfiltered), "abb");
     assert_eq!(ids(of_state("Ongoing")), "a");
     assert_eq!(ids(of_state("Empty")), "bb");
@@ -480,6 +527,7 @@ fn lists_describes_and_verifies() {
     assert_eq!(ids(open_for(11_000)), "");
     assert_eq!(ids(matching("b")), "");
     assert_eq!(ids(matching("b+")), "bb");
+
     let verified = harness.request(TxnRequest::Verify(VerifyPartitionsParams {
         transactional_id: "a".to_owned(),
         producer: a,
@@ -487,6 +535,7 @@ fn lists_describes_and_verifies() {
     }));
     let expected = vec![Ok(()), Err(Error::NotInTransaction)];
     assert_eq!(verified, Ok(TxnReply::Partitions(expected)));
+
     let id = "none".to_owned();
     let none = harness.request(TxnRequest::Describe(DescribeTxnParams {
         transactional_id: id,
@@ -501,6 +550,7 @@ fn ids_that_nobody_uses_expire() {
     harness.advance(7 * 24 * 3600 * SECOND);
     let open = harness.init("open", None).unwrap();
     harness.advance(2 * 3600 * SECOND);
+
     let id = "idle".to_owned();
     let expired = harness.request(TxnRequest::Describe(DescribeTxnParams {
         transactional_id: id,
@@ -512,6 +562,7 @@ fn ids_that_nobody_uses_expire() {
             .last()
             .is_some_and(|record| record.value.is_none())
     );
+
     harness.add("open", open, TxnProtocol::Classic).unwrap();
     harness.reload();
     assert_eq!(harness.state("open"), "Ongoing");

@@ -47,12 +47,14 @@ impl ClassicGroup {
     /// Returns all members, for a migration to the consumer protocol.
     pub(in super::super) fn export_members(&self) -> Vec<MigratingMember> {
         let selected = self.protocol.as_deref();
+
         let members = self.members.iter();
         members
             .map(|(id, member)| {
                 let mut protocols = member.protocols.clone();
                 // The sort is stable, so the other protocols keep their order of preference.
                 protocols.cold_sort_by_key(|(name, _)| Some(name.as_str()) != selected);
+
                 MigratingMember {
                     id: id.clone(),
                     instance_id: member.instance_id.clone(),
@@ -105,12 +107,14 @@ impl ClassicGroup {
         group.oldest_generation = *generations.start();
         group.generation = *generations.end();
         group.protocol_type = super::group::CONSUMER_PROTOCOL_TYPE.to_owned();
+
         for migrating in members {
             if let Some(instance) = &migrating.instance_id {
                 group
                     .static_members
                     .insert(instance.clone(), migrating.id.clone());
             }
+
             let member = ClassicGroupMember {
                 instance_id: migrating.instance_id,
                 client: migrating.client,
@@ -126,6 +130,7 @@ impl ClassicGroup {
             };
             group.members.insert(migrating.id, member);
         }
+
         group.protocol = group.select_protocol();
         group.transition_to(ClassicGroupState::Stable, cx);
         group

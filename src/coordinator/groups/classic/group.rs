@@ -144,6 +144,7 @@ impl ClassicGroup {
     pub(super) fn transition_to(&mut self, state: ClassicGroupState, cx: &GroupContext<'_>) {
         self.state = state;
         self.state_since = cx.wall();
+
         if state != ClassicGroupState::PreparingRebalance {
             self.join_phase = None;
         }
@@ -168,6 +169,7 @@ impl ClassicGroup {
                 Err(Error::FencedInstance)
             };
         }
+
         let entry = self.members.get_key_value(&membership.member);
         entry.map(|(id, _)| id.as_str()).ok_or(Error::UnknownMember)
     }
@@ -203,6 +205,7 @@ impl ClassicGroup {
     ) -> Result<GroupReply> {
         let member = self.validate_member(membership)?.to_owned();
         self.check_generation(membership)?;
+
         match self.state {
             ClassicGroupState::Empty => Err(Error::UnknownMember),
             ClassicGroupState::PreparingRebalance => {
@@ -307,6 +310,7 @@ impl ClassicGroup {
                     Bytes::new()
                 },
             });
+
         ClassicGroupDescription {
             state: self.state.name(),
             protocol_type: self.protocol_type.clone(),
@@ -338,6 +342,7 @@ impl ClassicGroup {
             .iter()
             .map(|(id, member)| (id, member, member.metadata(selected.unwrap_or_default())))
             .collect();
+
         let members: Vec<GroupMetadataMember<'_>> = subscriptions
             .iter()
             .map(|(id, member, metadata)| GroupMetadataMember {
@@ -351,6 +356,7 @@ impl ClassicGroup {
                 assignment: &member.assignment,
             })
             .collect();
+
         let value = GroupMetadataValue {
             protocol_type: &self.protocol_type,
             generation: self.generation,
@@ -373,6 +379,7 @@ impl ClassicGroup {
         group.protocol_type = value.protocol_type.to_owned();
         group.protocol = value.protocol.map(str::to_owned);
         group.leader = value.leader.map(str::to_owned);
+
         for stored in value.members.iter() {
             let protocol = value.protocol.unwrap_or_default().to_owned();
             let session_ms = stored.session_timeout;
@@ -396,12 +403,14 @@ impl ClassicGroup {
                 has_synced: true,
                 session_deadline: Monotonic(0),
             };
+
             if let Some(instance) = &member.instance_id {
                 let member_id = stored.member_id.to_owned();
                 group.static_members.insert(instance.clone(), member_id);
             }
             group.members.insert(stored.member_id.to_owned(), member);
         }
+
         if !group.members.is_empty() {
             group.state = ClassicGroupState::Stable;
         }
@@ -418,6 +427,7 @@ impl ClassicGroup {
         for deadline in self.pending_members.values_mut() {
             *deadline = cx.wake_in(cx.settings().session_timeout_min).max(*deadline);
         }
+
         let rebalance_timeout = self.rebalance_timeout();
         if let Some(join_phase) = &mut self.join_phase {
             join_phase.deadline = cx.wake_in(match join_phase.initial_delay_left {
@@ -426,6 +436,7 @@ impl ClassicGroup {
             });
         }
         self.sync_deadline = self.sync_deadline.map(|_| cx.wake_in(rebalance_timeout));
+
         if self.leader.is_none() && !self.members.is_empty() {
             // The group was stored during a rebalance, or has just migrated from KIP-848.
             self.rebalance(cx);

@@ -144,12 +144,14 @@ impl ClassicGroup {
         cx: &mut GroupContext<'_>,
     ) {
         let id = cx.generate_member_id(&join.client.id);
+
         if join.capabilities.supports_member_id_required {
             let session_ms = u64::try_from(join.session_timeout_ms).unwrap_or(0);
             let deadline = cx.wake_in(Duration::from_millis(session_ms));
             self.pending_members.insert(id.clone(), deadline);
             return cx.reply(token, Ok(GroupReply::MemberIdRequired(id)));
         }
+
         self.add_member(id, join, token, cx);
     }
 
@@ -184,6 +186,7 @@ impl ClassicGroup {
             self.add_member(join.member.clone(), join, token, cx);
             return Ok(());
         }
+
         let id = self.validate_member(&crate::groups::MemberIdentity {
             generation: self.generation,
             member: join.member.clone(),
@@ -229,6 +232,7 @@ impl ClassicGroup {
     ) {
         let mut member = ClassicGroupMember::new(join, cx.wake_in(NEW_MEMBER_JOIN_TIMEOUT));
         member.pending_join = Some(token);
+
         if let Some(instance) = &join.instance {
             self.static_members.insert(instance.clone(), id.clone());
         }
@@ -239,6 +243,7 @@ impl ClassicGroup {
             self.leader = Some(id.clone());
         }
         self.members.insert(id, member);
+
         if let Some(join_phase) = &mut self.join_phase {
             join_phase.has_new_member = true;
         }
@@ -258,10 +263,12 @@ impl ClassicGroup {
         let Some(mut member) = self.members.remove(old_id) else {
             return self.add_member(id, join, token, cx);
         };
+
         let waiting = [member.pending_join.take(), member.pending_sync.take()];
         for pending in waiting.into_iter().flatten() {
             cx.reply(pending, Err(Error::FencedInstance));
         }
+
         let previous_leader = self.leader.clone();
         member.update(join);
         if let Some(instance) = &member.instance_id {
@@ -271,6 +278,7 @@ impl ClassicGroup {
             self.leader = Some(id.clone());
         }
         self.members.insert(id.clone(), member);
+
         if self.state == ClassicGroupState::Stable && self.select_protocol() == self.protocol {
             let is_leader = self.leader.as_ref() == Some(&id);
             let skips_assignment = is_leader && join.capabilities.supports_skip_assignment;
@@ -281,10 +289,12 @@ impl ClassicGroup {
                 // is the leader.
                 joined.leader = previous_leader.unwrap_or_default();
             }
+
             self.renew_session(&id, cx);
             cx.store(self.to_record());
             return cx.reply(token, Ok(GroupReply::Joined(joined)));
         }
+
         if let Some(member) = self.members.get_mut(&id) {
             member.pending_join = Some(token);
         }
@@ -309,6 +319,7 @@ impl ClassicGroup {
         } else {
             Vec::new()
         };
+
         JoinGroupResult {
             generation: self.generation,
             protocol_type: self.protocol_type.clone(),

@@ -29,6 +29,7 @@ impl ClassicGroup {
                 cx.reply(token, Err(Error::RebalanceInProgress));
             }
         }
+
         let rebalance_timeout = self.rebalance_timeout();
         let was_empty = self.state == ClassicGroupState::Empty;
         let delay = cx.settings().initial_delay;
@@ -37,6 +38,7 @@ impl ClassicGroup {
         } else {
             (rebalance_timeout, None)
         };
+
         self.transition_to(ClassicGroupState::PreparingRebalance, cx);
         self.join_phase = Some(JoinPhase {
             deadline: cx.wake_in(wait),
@@ -51,6 +53,7 @@ impl ClassicGroup {
         let Some(join_phase) = self.join_phase else {
             return;
         };
+
         let have_all_joined = self.pending_members.is_empty()
             && self.members.values().all(|m| m.pending_join.is_some());
         let may_end_early = join_phase.initial_delay_left.is_none() || self.members.is_empty();
@@ -76,6 +79,7 @@ impl ClassicGroup {
             });
             return;
         }
+
         self.complete_join(cx);
     }
 
@@ -90,6 +94,7 @@ impl ClassicGroup {
         for id in late {
             self.remove_member(&id, Error::UnknownMember, cx);
         }
+
         if !self.members.is_empty() && !self.elect_leader() {
             // Only static members remain, and none has rejoined. Keep waiting until one does, or
             // their sessions expire.
@@ -100,15 +105,18 @@ impl ClassicGroup {
             });
             return;
         }
+
         // The generation wraps around to 1.
         self.generation = self.generation.checked_add(1).unwrap_or(1);
         self.oldest_generation = self.generation;
+
         if self.members.is_empty() {
             self.protocol = None;
             self.leader = None;
             self.transition_to(ClassicGroupState::Empty, cx);
             return cx.store(self.to_record());
         }
+
         self.protocol = self.select_protocol();
         self.transition_to(ClassicGroupState::CompletingRebalance, cx);
         self.send_join_responses(cx);
@@ -117,12 +125,14 @@ impl ClassicGroup {
     /// Responds to all waiting JoinGroup requests, and starts the deadline for SyncGroup.
     fn send_join_responses(&mut self, cx: &mut GroupContext<'_>) {
         self.sync_deadline = Some(cx.wake_in(self.rebalance_timeout()));
+
         let ids: Vec<String> = self.members.keys().cloned().collect();
         for id in ids {
             let joined = self.join_response(&id, true);
             let Some(member) = self.members.get_mut(&id) else {
                 continue;
             };
+
             member.is_new = false;
             // An absent static member must not be removed for failing to sync.
             member.has_synced = member.pending_join.is_none();
@@ -164,6 +174,7 @@ impl ClassicGroup {
                 *votes.entry(name).or_default() += 1;
             }
         }
+
         // A tie goes to the first name, so that the result is deterministic.
         let winner = votes.into_iter().rev().max_by_key(|(_, count)| *count);
         winner.map(|(name, _)| name.to_owned())
@@ -174,12 +185,14 @@ impl ClassicGroup {
         let Some(member) = self.members.remove(id) else {
             return;
         };
+
         for waiting in [member.pending_join, member.pending_sync]
             .into_iter()
             .flatten()
         {
             cx.reply(waiting, Err(error));
         }
+
         if let Some(instance) = &member.instance_id {
             self.static_members.remove(instance);
         }
@@ -200,6 +213,7 @@ impl ClassicGroup {
             .iter()
             .map(|leaver| self.remove_leaving_member(leaver, cx))
             .collect();
+
         self.rebalance_if_shrunk(previous_count, cx);
         cx.reply(token, Ok(GroupReply::Left(outcomes)));
     }
@@ -234,12 +248,14 @@ impl ClassicGroup {
             }
             None => leaver.member.clone(),
         };
+
         if self.pending_members.remove(&member).is_some() {
             return Ok(());
         }
         if !self.members.contains_key(&member) {
             return Err(Error::UnknownMember);
         }
+
         self.remove_member(&member, Error::UnknownMember, cx);
         Ok(())
     }
@@ -248,6 +264,7 @@ impl ClassicGroup {
     pub(in super::super) fn tick(&mut self, cx: &mut GroupContext<'_>) {
         let now = cx.now();
         let previous_count = self.members.len();
+
         self.pending_members.retain(|_, deadline| *deadline > now);
         for id in self.expired_members(now) {
             let Some(member) = self.members.get_mut(&id) else {
@@ -261,15 +278,18 @@ impl ClassicGroup {
             }
             self.remove_member(&id, Error::UnknownMember, cx);
         }
+
         if self.sync_deadline.is_some_and(|deadline| deadline <= now) {
             self.remove_unsynced_members(cx);
         }
+
         self.rebalance_if_shrunk(previous_count, cx);
         if let Some(join_phase) = self.join_phase
             && join_phase.deadline <= now
         {
             self.handle_join_deadline(join_phase, cx);
         }
+
         self.schedule_tick(cx);
     }
 
@@ -285,6 +305,7 @@ impl ClassicGroup {
     /// Removes the members that have not sent SyncGroup in this generation.
     fn remove_unsynced_members(&mut self, cx: &mut GroupContext<'_>) {
         self.sync_deadline = None;
+
         let unsynced: Vec<String> = self
             .members
             .iter()
@@ -305,6 +326,7 @@ impl ClassicGroup {
             .map(|p| p.deadline)
             .into_iter()
             .chain(self.sync_deadline);
+
         if let Some(next) = members.chain(pending).chain(phases).min() {
             cx.wake_at(next);
         }

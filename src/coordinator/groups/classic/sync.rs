@@ -35,6 +35,7 @@ impl ClassicGroup {
         if differs(&sync.protocol_type, &self.protocol_type) || differs(&sync.protocol, &protocol) {
             return Err(Error::InconsistentProtocol);
         }
+
         match self.state {
             ClassicGroupState::Empty => Err(Error::UnknownMember),
             ClassicGroupState::PreparingRebalance => Err(Error::RebalanceInProgress),
@@ -49,6 +50,7 @@ impl ClassicGroup {
                     member.has_synced = true;
                 }
                 self.renew_session(&id, cx);
+
                 if self.leader.as_ref() == Some(&id) {
                     self.apply_assignments(sync, cx);
                 }
@@ -68,12 +70,14 @@ impl ClassicGroup {
                 member.assignment = assignment.clone();
             }
         }
+
         let sync_deadline = self.sync_deadline;
         self.transition_to(ClassicGroupState::Stable, cx);
         // The transition clears the deadline, but it still applies to members that have not synced.
         self.sync_deadline =
             sync_deadline.filter(|_| self.members.values().any(|member| !member.has_synced));
         cx.store(self.to_record());
+
         let waiting: Vec<(String, CoordinatorToken)> = self
             .members
             .iter_mut()
@@ -91,6 +95,7 @@ impl ClassicGroup {
             return;
         };
         member.has_synced = true;
+
         let synced = SyncGroupResult {
             protocol_type: self.protocol_type.clone(),
             protocol: self.protocol.clone().unwrap_or_default(),

@@ -56,6 +56,7 @@ fn assign_range(input: &AssignorInput<'_>) -> BTreeMap<String, Assignment> {
         if subscribers.is_empty() {
             continue;
         }
+
         let quota = *count as usize / subscribers.len();
         let remainder = *count as usize % subscribers.len();
         let mut unassigned = partition_indexes(*count);
@@ -68,6 +69,7 @@ fn assign_range(input: &AssignorInput<'_>) -> BTreeMap<String, Assignment> {
             }
         }
     }
+
     target
 }
 
@@ -97,11 +99,13 @@ fn assign_uniform(input: &AssignorInput<'_>) -> BTreeMap<String, Assignment> {
             }
         }
     }
+
     let mut loads: BTreeMap<&String, usize> =
         input.subscriptions.keys().map(|id| (id, 0)).collect_tree();
     for owner in owners.values() {
         *loads.entry(owner).or_default() += 1;
     }
+
     let mut subscriptions = input.subscriptions.values();
     let first = subscriptions.next();
     let is_homogeneous = subscriptions.all(|topics| Some(topics) == first);
@@ -110,6 +114,7 @@ fn assign_uniform(input: &AssignorInput<'_>) -> BTreeMap<String, Assignment> {
     } else {
         balance_heterogeneous(input, &mut owners, &mut loads)
     }
+
     let mut target = empty_target(input);
     for ((topic, partition), owner) in owners {
         if let Some(assignment) = target.get_mut(owner) {
@@ -142,10 +147,12 @@ fn balance_homogeneous<'a>(
             }
         }
     }
+
     let mut owned: BTreeMap<&String, Vec<(TopicId, i32)>> = BTreeMap::new();
     for (partition, owner) in owners.iter() {
         owned.entry(owner).or_default().push(*partition);
     }
+
     while let (Some((min_load, to)), Some((max_load, from))) = (by_load.first(), by_load.last())
         && *max_load > *min_load + 1
     {
@@ -158,6 +165,7 @@ fn balance_homogeneous<'a>(
         };
         owned.entry(to).or_default().push(partition);
         owners.insert(partition, to);
+
         by_load.remove(&(min_load, to));
         by_load.remove(&(max_load, from));
         by_load.insert((min_load + 1, to));
@@ -194,6 +202,7 @@ fn balance_heterogeneous<'a>(
                 }
             }
         }
+
         if !moved {
             return;
         }

@@ -35,6 +35,7 @@ fn check(input: &AssignorInput<'_>, target: &BTreeMap<String, Assignment>) {
             assert!(input.subscriptions[id].contains(&topic), "not a reader");
         }
     }
+
     let is_subscribed = |topic: &TopicId| {
         input
             .subscriptions
@@ -64,8 +65,10 @@ fn range_gives_neighbours() {
         partition_counts: &partitions,
         previous_target: &previous,
     };
+
     let target = assign("range", &input);
     check(&input, &target);
+
     let first: Vec<_> = target["m0000"].iter().collect();
     assert_eq!(
         first,
@@ -79,6 +82,7 @@ fn uniform_moves_only_what_it_must() {
     let ten = members(&[&[0, 1][..]; 10]);
     let eleven = members(&[&[0, 1][..]; 11]);
     let empty = BTreeMap::new();
+
     let input = AssignorInput {
         subscriptions: &ten,
         partition_counts: &partitions,
@@ -88,6 +92,7 @@ fn uniform_moves_only_what_it_must() {
     check(&input, &first);
     let counts = sizes(&first);
     assert!(counts.iter().all(|n| (10..=11).contains(n)), "{counts:?}");
+
     let input = AssignorInput {
         subscriptions: &eleven,
         partition_counts: &partitions,
@@ -97,6 +102,7 @@ fn uniform_moves_only_what_it_must() {
     check(&input, &second);
     let counts = sizes(&second);
     assert!(counts.iter().all(|n| (9..=10).contains(n)), "{counts:?}");
+
     let lost: usize = first
         .iter()
         .map(|(id, a)| a.difference(&second[id]).len())
@@ -119,6 +125,7 @@ fn uniform_evens_out_among_readers_of_different_topics() {
             })
             .collect();
         let subscriptions: Vec<&[u8]> = subscriptions.iter().map(Vec::as_slice).collect();
+
         let members = members(&subscriptions);
         let partitions = topics(&counts);
         let previous = BTreeMap::new();
@@ -127,8 +134,10 @@ fn uniform_evens_out_among_readers_of_different_topics() {
             partition_counts: &partitions,
             previous_target: &previous,
         };
+
         let target = assign("uniform", &input);
         check(&input, &target);
+
         // No member could take a partition from one that has two more.
         for (id, assignment) in &target {
             for (topic, _) in assignment.iter() {

@@ -54,6 +54,7 @@ fn encode_classic_assignment(
     let version = subscription_version
         .unwrap_or(0)
         .clamp(0, PROTOCOL_VERSION_MAX);
+
     let named = assignment.topics().filter_map(|(id, partitions)| {
         Some(ConsumerProtocolPartitions {
             topic: topics.by_id(id)?.0,
@@ -72,6 +73,7 @@ fn encode_classic_assignment(
 fn metadata_from_classic(classic_member: &MigratingMember) -> Option<ConsumerMemberMetadata> {
     let (_, metadata) = classic_member.protocols.first()?;
     let subscription = ConsumerProtocolSubscription::decode(metadata).ok()?;
+
     Some(ConsumerMemberMetadata {
         instance: classic_member.instance_id.clone(),
         rack: subscription.rack_id.map(str::to_owned),
@@ -98,8 +100,10 @@ impl ConsumerGroup {
         if classic.state() == ClassicGroupState::Empty {
             return Some(group);
         }
+
         group.epoch = classic.generation();
         group.target_epoch = group.epoch;
+
         for classic_member in classic.export_members() {
             let metadata = metadata_from_classic(&classic_member)?;
             let decoded = ConsumerProtocolAssignment::decode(&classic_member.assignment);
@@ -108,10 +112,12 @@ impl ConsumerGroup {
             } else {
                 resolve_topic_ids(decoded.ok()?.assigned_partitions.iter(), topics)
             };
+
             group.set_metadata(&classic_member.id, metadata);
             group
                 .target
                 .insert(classic_member.id.clone(), assigned.clone());
+
             let current = CurrentPartitions {
                 epoch: group.epoch,
                 previous_epoch: group.epoch,
@@ -123,6 +129,7 @@ impl ConsumerGroup {
                 current.with_assignment_epochs(group.epoch),
             );
         }
+
         Some(group)
     }
 
@@ -137,6 +144,7 @@ impl ConsumerGroup {
         if classic.was_stored() {
             cx.store(classic_group_tombstone(&self.id));
         }
+
         if !self.members.is_empty() {
             self.epoch_bumped_at = cx.wall();
             self.store_members_and_assignments(cx);
@@ -149,7 +157,9 @@ impl ConsumerGroup {
         if !self.was_stored() {
             return;
         }
+
         self.store_members_and_assignments(cx);
+
         let wall = cx.wall().0;
         for (pattern, topics) in &self.resolved_patterns {
             cx.store(records::resolved_pattern(
@@ -168,10 +178,12 @@ impl ConsumerGroup {
             cx.store(records::member_metadata(&self.id, id, &member.metadata));
         }
         cx.store(records::group_epoch(&self.id, self.epoch, self.topics_hash));
+
         for (id, target) in &self.target {
             cx.store(records::target_assignment(&self.id, id, target));
         }
         cx.store(records::target_epoch(&self.id, self.target_epoch));
+
         for (id, member) in &self.members {
             cx.store(records::current_assignment(&self.id, id, &member.current));
         }
@@ -193,10 +205,12 @@ impl ConsumerGroup {
                 assignment: encode_classic_assignment(assigned, subscription, cx.env.topics),
             })
         });
+
         let epochs = self.members.values().map(|member| member.current.epoch);
         let oldest = epochs.clone().min();
         let newest = epochs.max();
         let generations = oldest.unwrap_or(self.epoch)..=newest.unwrap_or(self.epoch);
+
         ClassicGroup::from_migrating_members(&self.id, generations, classic_members.collect(), cx)
     }
 
@@ -216,6 +230,7 @@ impl ConsumerGroup {
                 cx.generate_member_id(&join.client.id),
             ));
         }
+
         let (protocol, metadata) = join.protocols.first().ok_or(Error::InconsistentProtocol)?;
         let subscription = ConsumerProtocolSubscription::decode(metadata);
         let subscription = subscription.map_err(|_| Error::InconsistentProtocol)?;
@@ -223,6 +238,7 @@ impl ConsumerGroup {
             return Err(Error::InconsistentProtocol);
         }
         let owned = resolve_topic_ids(subscription.owned_partitions.iter(), cx.env.topics);
+
         let holder = join.instance.as_ref().map(|i| self.static_members.get(i));
         match holder {
             Some(Some(holder)) if !join.member.is_empty() && *holder != join.member => {
@@ -231,12 +247,14 @@ impl ConsumerGroup {
             Some(None) if !join.member.is_empty() => return Err(Error::UnknownMember),
             _ => {}
         }
+
         let members_max = cx.settings().members_max;
         let is_full = u32::try_from(self.members.len()).is_ok_and(|n| n >= members_max);
         let is_member = matches!(holder, Some(Some(_))) || self.members.contains_key(&join.member);
         if is_full && !is_member {
             return Err(Error::GroupFull);
         }
+
         let id = if join.member.is_empty() {
             cx.generate_member_id(&join.client.id)
         } else {
@@ -245,6 +263,7 @@ impl ConsumerGroup {
         let classic_member = MigratingMember::from_join(&id, join);
         let member_metadata =
             metadata_from_classic(&classic_member).ok_or(Error::InconsistentProtocol)?;
+
         self.held_heartbeats.fail(&id, Error::FencedMemberEpoch, cx);
         let join_kind = self.add_member(&id, join.instance.as_deref(), cx);
         let subscription_changed = self.update_metadata(&id, member_metadata, join_kind, cx);
@@ -252,10 +271,12 @@ impl ConsumerGroup {
         if join_kind == JoinKind::New || subscription_changed || topics_changed {
             self.bump_epoch(cx);
         }
+
         self.update_target(cx);
         self.reconcile(&id, Some(&owned), cx);
         self.renew_session(&id, cx);
         self.start_rejoin_timer(&id, cx);
+
         let epoch = self.members.get(&id).map(|m| m.current.epoch);
         Ok(GroupReply::Joined(JoinGroupResult {
             generation: epoch.unwrap_or_default(),
@@ -280,9 +301,11 @@ impl ConsumerGroup {
                 return Err(Error::FencedInstance);
             }
         }
+
         let member = self.members.get(&membership.member);
         let member = member.filter(|member| member.metadata.classic.is_some());
         let member = member.ok_or(Error::UnknownMember)?;
+
         if membership.generation == member.current.epoch {
             Ok(member)
         } else {
@@ -309,6 +332,7 @@ impl ConsumerGroup {
         let (protocol, subscription) = classic
             .and_then(|classic| classic.protocols.first())
             .ok_or(Error::UnknownMember)?;
+
         let synced = SyncGroupResult {
             protocol_type: crate::groups::classic::CONSUMER_PROTOCOL_TYPE.to_owned(),
             protocol: protocol.clone(),
@@ -318,6 +342,7 @@ impl ConsumerGroup {
                 cx.env.topics,
             ),
         };
+
         self.renew_session(&membership.member, cx);
         if let Some(member) = self.members.get_mut(&membership.member) {
             member.rejoin_by = None;
@@ -336,6 +361,7 @@ impl ConsumerGroup {
     ) -> Result<GroupReply> {
         self.validate_classic_member(membership)?;
         self.renew_session(&membership.member, cx);
+
         let member = self.validate_classic_member(membership)?;
         let current = &member.current;
         let waits_for_others = || {
@@ -355,6 +381,7 @@ impl ConsumerGroup {
         if !must_rejoin {
             return Ok(GroupReply::Done);
         }
+
         if member.rejoin_by.is_none() {
             self.start_rejoin_timer(&membership.member, cx);
         }
@@ -390,6 +417,7 @@ impl ConsumerGroup {
             });
             outcomes.push(member_id.map(|id| self.remove_member(&id, cx)));
         }
+
         if outcomes.iter().any(Result::is_ok) {
             self.on_members_removed(cx);
         }

@@ -181,6 +181,7 @@ impl ConsumerGroup {
         for id in ids {
             self.remove_member(&id, cx);
         }
+
         for pattern in std::mem::take(&mut self.resolved_patterns).into_keys() {
             cx.store(records::resolved_pattern_tombstone(&self.id, &pattern));
         }
@@ -216,6 +217,7 @@ impl ConsumerGroup {
                 is_classic: metadata.classic.is_some(),
             }
         });
+
         ConsumerGroupDescription {
             state: self.state(),
             epoch: self.epoch,

@@ -34,6 +34,7 @@ impl ConsumerHeartbeat {
         // first.
         let has_subscription = self.topics.is_some() || self.pattern.is_some();
         let owns_nothing = self.owned.as_ref().is_some_and(Vec::is_empty);
+
         match self.epoch {
             0 if self.rebalance_timeout_ms.is_none() => {
                 Some("a member that joins (epoch 0) must send its rebalance timeout")
@@ -73,6 +74,7 @@ impl ConsumerGroup {
         cx: &mut GroupContext<'_>,
     ) -> Result<()> {
         self.end_hold(&request.member, cx);
+
         let reply = match request.epoch {
             0.. => {
                 self.check_admission(request, cx)?;
@@ -80,6 +82,7 @@ impl ConsumerGroup {
             }
             _ => self.leave(request, cx)?,
         };
+
         if !request.hold_max.is_zero() && self.is_up_to_date(request) {
             self.held_heartbeats
                 .add(reply.member, token, request.hold_max, cx)
@@ -144,20 +147,25 @@ impl ConsumerGroup {
         } else {
             request.member.clone()
         };
+
         let join_kind = self.add_member(&id, request.instance.as_deref(), cx);
         let subscription_changed =
             self.update_metadata(&id, self.updated_metadata(request, &id), join_kind, cx);
+
         let revision =
             |viewer: &Option<TopicViewer>| viewer.as_ref().map(|viewer| viewer.acl_revision);
         self.topics_changed |= revision(&self.viewer) != revision(&request.viewer);
         self.viewer.clone_from(&request.viewer);
+
         let topics_changed = self.refresh_topics(cx);
         if join_kind == JoinKind::New || subscription_changed || topics_changed {
             self.bump_epoch(cx);
         }
+
         self.update_target(cx);
         let assignment_changed = self.reconcile(&id, owned.as_ref(), cx);
         self.renew_session(&id, cx);
+
         let is_full_request = request.rebalance_timeout_ms.is_some()
             && (request.topics.is_some() || request.pattern.is_some())
             && request.owned.is_some();
@@ -178,6 +186,7 @@ impl ConsumerGroup {
         let previous = previous.unwrap_or_default();
         let topics = request.topics.as_ref();
         let topics = topics.map(|topics| topics.iter().cloned().collect_tree::<BTreeSet<_>>());
+
         ConsumerMemberMetadata {
             instance: request.instance.clone().or(previous.instance),
             rack: request.rack.clone().or(previous.rack),
@@ -214,6 +223,7 @@ impl ConsumerGroup {
             .members
             .get(&request.member)
             .ok_or(Error::UnknownMember)?;
+
         if request.epoch == STATIC_LEAVE_EPOCH {
             // A static member keeps its assignment until its session expires.
             let current = member.current.after_static_leave(STATIC_LEAVE_EPOCH);
@@ -222,6 +232,7 @@ impl ConsumerGroup {
             self.remove_member(&request.member, cx);
             self.on_members_removed(cx);
         }
+
         Ok(MemberHeartbeatResult {
             member: request.member.clone(),
             epoch: request.epoch,

@@ -41,6 +41,7 @@ impl HeldHeartbeats {
         let interval = settings.consumer_heartbeat_interval;
         let spare = settings.consumer_session_timeout.saturating_sub(interval);
         let deadline = cx.now() + limit.min(interval).min(spare / 2);
+
         self.by_deadline.insert((deadline, id.clone()));
         let previous = self.by_member.insert(id, (token, deadline));
         assert!(previous.is_none(), "a heartbeat ends the hold before it");
@@ -81,12 +82,14 @@ impl ConsumerGroup {
             }
             self.update_target(cx);
         }
+
         if std::mem::take(&mut self.held_heartbeats.needs_reconcile) {
             let waiting: Vec<String> = self.held_heartbeats.by_member.keys().cloned().collect();
             for id in waiting {
                 self.push_assignment(&id, cx);
             }
         }
+
         // Up to this point, only the deadlines of members have set the timer.
         self.earliest_expiry = self.earliest_expiry.into_iter().chain(cx.next_tick).min();
         let deadline = self

@@ -38,6 +38,7 @@ impl ConsumerGroup {
         if member.current.is_reconciled(self.target_epoch) {
             return false;
         }
+
         let empty = Assignment::default();
         let previous = &member.current;
         let next = previous.reconcile(&ReconciliationInput {
@@ -51,6 +52,7 @@ impl ConsumerGroup {
         if next == *previous {
             return false;
         }
+
         let changed = next.assigned != previous.assigned;
         self.update_assignment(id, next, cx);
         changed
@@ -73,6 +75,7 @@ impl ConsumerGroup {
             self.held_heartbeats.request_reconcile();
         }
         self.set_assignment(id, next);
+
         let Some(member) = self.members.get_mut(id) else {
             return;
         };
@@ -88,6 +91,7 @@ impl ConsumerGroup {
         let Some(member) = self.members.get_mut(id) else {
             return;
         };
+
         member.current = next;
         for partition in member.owned_partitions() {
             self.owners.insert(partition, id.to_owned());
@@ -99,6 +103,7 @@ impl ConsumerGroup {
         let Some(member) = self.members.get(id) else {
             return;
         };
+
         for partition in member.owned_partitions() {
             if self.owners.get(&partition).is_some_and(|owner| owner == id) {
                 self.owners.remove(&partition);
@@ -125,20 +130,24 @@ impl ConsumerGroup {
                 JoinKind::New
             };
         };
+
         if is_member {
             // The member id was in use without this instance id. That membership ends first.
             self.remove_member(id, cx);
         }
+
         let member = self.members.get(&previous).cloned().unwrap_or_default();
         let target = self.target.get(&previous).cloned().unwrap_or_default();
         self.held_heartbeats
             .fail(&previous, Error::FencedInstance, cx);
         self.remove_member(&previous, cx);
+
         cx.store(records::target_assignment(&self.id, id, &target));
         self.target.insert(id.to_owned(), target);
         let inherited = member.current.after_static_leave(0);
         self.members.insert(id.to_owned(), member);
         self.update_assignment(id, inherited, cx);
+
         if is_member {
             JoinKind::New
         } else {
@@ -160,6 +169,7 @@ impl ConsumerGroup {
         if join_kind == JoinKind::Existing && metadata == previous {
             return false;
         }
+
         cx.store(records::member_metadata(&self.id, id, &metadata));
         let changed = metadata.topics != previous.topics
             || metadata.pattern != previous.pattern
@@ -176,6 +186,7 @@ impl ConsumerGroup {
         if let Some(instance) = &metadata.instance {
             self.static_members.insert(instance.clone(), id.to_owned());
         }
+
         let member = self.members.entry(id.to_owned()).or_default();
         member.metadata = metadata;
         // A classic member's timeout starts only when it has to rejoin or to sync.
@@ -209,10 +220,12 @@ impl ConsumerGroup {
         if !self.drop_member(id) {
             return;
         }
+
         self.held_heartbeats.fail(id, Error::UnknownMember, cx);
         self.target.remove(id);
         // The member's pattern may now be unused.
         self.topics_changed = true;
+
         cx.store(records::current_assignment_tombstone(&self.id, id));
         cx.store(records::target_assignment_tombstone(&self.id, id));
         cx.store(records::member_metadata_tombstone(&self.id, id));
@@ -238,6 +251,7 @@ impl ConsumerGroup {
         {
             self.remove_expired_members(cx);
         }
+
         self.end_due_holds(cx);
     }
 
@@ -250,12 +264,14 @@ impl ConsumerGroup {
             .filter(|(_, member)| member.expires_at() <= now)
             .map(|(id, _)| id.clone())
             .collect();
+
         for id in &expired {
             self.remove_member(id, cx);
         }
         if !expired.is_empty() {
             self.on_members_removed(cx);
         }
+
         if let Some(next) = self.members.values().map(ConsumerMember::expires_at).min() {
             cx.wake_at(next);
         }
@@ -268,15 +284,18 @@ impl ConsumerGroup {
     pub(in super::super) fn restart_timers(&mut self, cx: &mut GroupContext<'_>) {
         self.earliest_expiry = None;
         self.end_due_holds(cx);
+
         self.assignments_without_member.clear();
         let members = &self.members;
         self.target.retain(|id, _| members.contains_key(id));
+
         let ids: Vec<String> = self.members.keys().cloned().collect();
         for id in ids {
             self.renew_session(&id, cx);
             let Some(member) = self.members.get_mut(&id) else {
                 continue;
             };
+
             let timeout = member.rebalance_timeout();
             if member.current.phase == ReconciliationPhase::Unrevoked {
                 member.revoke_by = Some(cx.wake_in(timeout));
@@ -290,6 +309,7 @@ impl ConsumerGroup {
         let Some(member) = self.members.get_mut(id) else {
             return;
         };
+
         let session = match &member.metadata.classic {
             Some(classic) => std::time::Duration::from_millis(
                 u64::try_from(classic.session_timeout_ms).unwrap_or(0),

@@ -18,6 +18,7 @@ pub(super) fn matching_topics(
     topics: &dyn TopicCatalog,
 ) -> Result<BTreeSet<String>> {
     let regex = compile_anchored(pattern)?;
+
     let mut matched = BTreeSet::new();
     topics.for_each_topic(&mut |name, _, _| {
         let is_visible = || viewer.is_none_or(|viewer| topics.is_visible(viewer, name));

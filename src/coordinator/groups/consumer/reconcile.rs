@@ -53,6 +53,7 @@ mod tests {
                 filter_available: &|wanted| available_partitions(wanted, current, owners),
             })
         };
+
         let first = reconcile(&current, None, &owners);
         assert_eq!(
             (first.phase, first.epoch),
@@ -62,17 +63,20 @@ mod tests {
             (&first.assigned, &first.revoking),
             (&assignment(&[1]), &assignment(&[0]))
         );
+
         assert_eq!(reconcile(&first, None, &owners), first);
         assert_eq!(
             reconcile(&first, Some(&assignment(&[0, 1])), &owners),
             first
         );
+
         let second = reconcile(&first, Some(&assignment(&[1])), &owners);
         assert_eq!(
             (second.phase, second.epoch, second.previous_epoch),
             (ReconciliationPhase::Unreleased, 2, 1)
         );
         assert_eq!(second.assigned, assignment(&[1, 3]));
+
         let owners: BTreeMap<_, _> = [owned_by_member(1), owned_by_member(3)].into();
         let third = reconcile(&second, None, &owners);
         assert_eq!(

@@ -98,6 +98,7 @@ pub(super) fn member_metadata(
                 })
                 .collect(),
         });
+
     let value = ConsumerGroupMemberMetadataValue {
         instance_id: metadata.instance.as_deref(),
         rack_id: metadata.rack.as_deref(),
@@ -109,6 +110,7 @@ pub(super) fn member_metadata(
         server_assignor: metadata.assignor.as_deref(),
         classic_member_metadata: classic,
     };
+
     record(
         member_key(group, member),
         Some(expect_encoded(value.encode(0))),
@@ -187,6 +189,7 @@ pub(super) fn current_assignment(
         assigned_partitions: encode_partitions_with_epochs(&current.assigned, current),
         partitions_pending_revocation: encode_partitions_with_epochs(&current.revoking, current),
     };
+
     record(
         current_assignment_key(group, member),
         Some(expect_encoded(value.encode(0))),

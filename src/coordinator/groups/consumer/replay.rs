@@ -114,6 +114,7 @@ impl ConsumerGroup {
             },
             _ => {}
         }
+
         Ok(())
     }
 
@@ -127,6 +128,7 @@ impl ConsumerGroup {
             self.drop_member(id);
             return Ok(());
         };
+
         let value = ConsumerGroupMemberMetadataValue::decode(value)?;
         let classic = value.classic_member_metadata.as_ref();
         let metadata = ConsumerMemberMetadata {
@@ -153,6 +155,7 @@ impl ConsumerGroup {
                     .collect(),
             }),
         };
+
         self.set_metadata(id, metadata);
         if let Some(current) = self.assignments_without_member.remove(id) {
             self.set_assignment(id, current);
@@ -168,6 +171,7 @@ impl ConsumerGroup {
         value: Option<&[u8]>,
     ) -> Result<(), corelog_wire::Error> {
         self.assignments_without_member.remove(id);
+
         let current = match value {
             Some(value) => {
                 let value = ConsumerGroupCurrentMemberAssignmentValue::decode(value)?;
@@ -192,6 +196,7 @@ impl ConsumerGroup {
             }
             None => CurrentPartitions::default(),
         };
+
         if self.members.contains_key(id) {
             self.set_assignment(id, current);
         } else if value.is_some() {
@@ -211,6 +216,7 @@ impl ConsumerGroup {
         let members: Vec<_> = members
             .map(|(id, member)| (id, &member.metadata, &member.current))
             .collect();
+
         format!(
             "{members:#?} {:#?} {:#?}",
             (

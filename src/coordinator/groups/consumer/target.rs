@@ -30,6 +30,7 @@ impl ConsumerGroup {
         if !std::mem::take(&mut self.topics_changed) {
             return false;
         }
+
         let used: BTreeSet<String> = self
             .members
             .values()
@@ -43,6 +44,7 @@ impl ConsumerGroup {
             self.resolved_patterns.remove(&pattern);
             cx.store(records::resolved_pattern_tombstone(&self.id, &pattern));
         }
+
         for pattern in used {
             // The pattern was validated when the member sent it.
             let matched = pattern::matching_topics(&pattern, self.viewer.as_ref(), cx.env.topics);
@@ -58,6 +60,7 @@ impl ConsumerGroup {
                 self.resolved_patterns.insert(pattern, matched);
             }
         }
+
         let hash = self.compute_topics_hash(cx.env.topics);
         let changed = hash != self.topics_hash;
         self.topics_hash = hash;
@@ -79,6 +82,7 @@ impl ConsumerGroup {
         if self.target_epoch >= self.epoch {
             return;
         }
+
         let mut partitions = BTreeMap::new();
         let mut members = BTreeMap::new();
         for id in self.members.keys() {
@@ -92,17 +96,20 @@ impl ConsumerGroup {
             );
             partitions.extend(subscribed);
         }
+
         let input = AssignorInput {
             subscriptions: &members,
             partition_counts: &partitions,
             previous_target: &self.target,
         };
         let target = assignor::assign(self.assignor(), &input);
+
         for (id, assignment) in &target {
             if self.target.get(id) != Some(assignment) {
                 cx.store(records::target_assignment(&self.id, id, assignment));
             }
         }
+
         self.target = target;
         self.held_heartbeats.request_reconcile();
         self.target_epoch = self.epoch;
@@ -118,6 +125,7 @@ impl ConsumerGroup {
                 .map(|m| m.metadata.assignor.as_deref());
             preferred.filter(|assignor| *assignor == Some(name)).count()
         };
+
         let [default, other] = assignor::ASSIGNOR_NAMES;
         if votes(other) > votes(default) {
             other
@@ -139,6 +147,7 @@ pub(in super::super) fn hash_of_topics(
             hash = (hash ^ u64::from(*byte)).wrapping_mul(FNV_PRIME);
         }
     };
+
     for name in names {
         if let Some((id, count)) = topics.by_name(name) {
             mix(name.as_bytes());
@@ -146,6 +155,7 @@ pub(in super::super) fn hash_of_topics(
             mix(&count.to_be_bytes());
         }
     }
+
     match i64::from_be_bytes(hash.to_be_bytes()) {
         0 => 1,
         hash => hash,

@@ -78,11 +78,13 @@ impl<'a> TaskAssignor<'a> {
         let process_indexes: BTreeMap<&str, usize> = names.into_iter().zip(0..).collect_tree();
         let mut processes: Vec<ProcessLoad> = Vec::new();
         processes.resize_with(process_indexes.len(), ProcessLoad::default);
+
         let mut members = Vec::new();
         let mut previous_owners: BTreeMap<&StreamsTask, Vec<(usize, bool)>> = BTreeMap::new();
         for (id, process_id) in &input.members {
             let process = process_indexes.get(process_id).copied().unwrap_or(0);
             processes[process].member_count += 1;
+
             for task in input
                 .previous_target
                 .get(*id)
@@ -93,12 +95,14 @@ impl<'a> TaskAssignor<'a> {
                 let owners = previous_owners.entry(task).or_default();
                 owners.push((members.len(), was_active));
             }
+
             members.push(MemberLoad {
                 id,
                 process,
                 tasks: TaskAssignment::default(),
             });
         }
+
         Self {
             members,
             processes,
@@ -128,6 +132,7 @@ impl<'a> TaskAssignor<'a> {
         let above_quota = self.members.iter().filter(|member| active(member) > quota);
         // The number of members that may still get one task more than the quota.
         let mut extra_slots = (total % count).saturating_sub(above_quota.count());
+
         let mut unassigned: Vec<&StreamsTask> = tasks.iter().collect();
         // Round 0 tries the member where the task was active, round 1 also those with a standby of
         // it, and round 2 any member.
@@ -148,6 +153,7 @@ impl<'a> TaskAssignor<'a> {
                 let Some(index) = chosen else {
                     return true;
                 };
+
                 extra_slots -= usize::from(active(&self.members[index]) == quota);
                 let member = &mut self.members[index];
                 member.tasks.active.insert((*task).clone());
@@ -155,6 +161,7 @@ impl<'a> TaskAssignor<'a> {
                 false
             });
         }
+
         debug_assert!(unassigned.is_empty(), "there is room for every task");
     }
 
@@ -164,6 +171,7 @@ impl<'a> TaskAssignor<'a> {
         let replicas = (replicas as usize).min(self.processes.len() - 1);
         let placed: usize = self.members.iter().map(|member| member.tasks.len()).sum();
         let fair_share = (placed + replicas * tasks.len()).div_ceil(self.members.len());
+
         for task in tasks.iter().cycle().take(replicas * tasks.len()) {
             let processes = self.processes.iter();
             let lacks_task: Vec<bool> = processes.map(|p| !p.tasks.contains(task)).collect();

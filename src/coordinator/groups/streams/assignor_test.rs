@@ -38,6 +38,7 @@ fn assign_and_check(members: &[(String, String)], before: &Target, standbys: u32
         previous_target: before,
         standby_replicas: standbys,
     });
+
     check(&target, &parts);
     target
 }
@@ -51,6 +52,7 @@ fn check(target: &Target, parts: &BTreeMap<String, SubtopologyPlan>) {
     }
     let count: u32 = parts.values().map(|part| part.task_count).sum();
     assert_eq!(active.len(), count as usize);
+
     let stateful = |tasks: &TaskAssignment| {
         tasks
             .active
@@ -62,6 +64,7 @@ fn check(target: &Target, parts: &BTreeMap<String, SubtopologyPlan>) {
         target.values().map(|tasks| tasks.active.len()).collect(),
         target.values().map(stateful).collect(),
     ];
+
     for loads in loads_by_kind {
         let least = loads.iter().min().unwrap();
         let most = loads.iter().max().unwrap();
@@ -74,14 +77,17 @@ fn tasks_are_balanced_and_standbys_are_in_other_processes() {
     let mut random = Random::new(1);
     let mut members: Vec<(String, String)> = vec![("m".to_owned(), "p".to_owned())];
     let mut target = Target::new();
+
     for step in 0..300 {
         if members.len() > 1 && random.chance(450) {
             members.remove(random.below(members.len() as u64) as usize);
         } else if members.len() < 25 {
             members.push((format!("m{step}"), format!("p{}", random.below(5))));
         }
+
         let standbys = random.below(3) as u32;
         target = assign_and_check(&members, &target, standbys);
+
         let processes: BTreeSet<&String> = members.iter().map(|(_, process)| process).collect();
         let mut hosts: BTreeMap<&StreamsTask, BTreeSet<&String>> = BTreeMap::new();
         for (id, process) in &members {
@@ -92,6 +98,7 @@ fn tasks_are_balanced_and_standbys_are_in_other_processes() {
                 );
             }
         }
+
         let replicas = (standbys as usize + 1).min(processes.len());
         for (task, processes) in hosts {
             let expected = if task.0 == "1" { replicas } else { 1 };
@@ -106,10 +113,12 @@ fn a_task_only_moves_if_it_must() {
         (0..4).map(|i| (format!("m{i}"), format!("p{i}"))).collect();
     let first = assign_and_check(&four_members, &Target::new(), 1);
     assert_eq!(assign_and_check(&four_members, &first, 1), first);
+
     let next = assign_and_check(&four_members[..3], &first, 1);
     for (id, tasks) in &next {
         assert!(first[id].active.is_subset(&tasks.active), "{id}");
     }
+
     // A stateful task goes to a member with its standby, if that member may have one more.
     let lost = first["m3"].active.iter().filter(|(part, _)| part == "1");
     let promoted = lost.filter(|task| {

@@ -43,6 +43,7 @@ impl StreamsGroup {
                 }
             }
         }
+
         by_topic
     }
 }

@@ -184,6 +184,7 @@ impl StreamsGroup {
         for id in ids {
             self.remove_member(&id, cx);
         }
+
         if self.was_stored() {
             cx.store(records::topology_tombstone(&self.id));
             cx.store(records::target_epoch_tombstone(&self.id));
@@ -196,14 +197,17 @@ impl StreamsGroup {
         if !self.was_stored() {
             return;
         }
+
         if let Some(topology) = &self.topology {
             cx.store(records::topology(&self.id, topology));
         }
         cx.store(records::group_epoch(self));
+
         for (id, member) in &self.members {
             cx.store(records::member_metadata(&self.id, id, &member.metadata));
             cx.store(records::current_assignment(&self.id, id, &member.current));
         }
+
         for (id, target) in &self.target {
             cx.store(records::target_assignment(&self.id, id, target));
         }
@@ -231,6 +235,7 @@ impl StreamsGroup {
                 target: self.target.get(id).cloned().unwrap_or_default(),
             }
         });
+
         let mut topology = self.topology.clone();
         let subtopologies = topology
             .iter_mut()
@@ -245,6 +250,7 @@ impl StreamsGroup {
                 topic.partitions = i32::try_from(count).unwrap_or(i32::MAX);
             }
         }
+
         StreamsGroupDescription {
             state: self.state(),
             epoch: self.epoch,

@@ -14,6 +14,7 @@ impl StreamsHeartbeat {
     /// Returns why the request is invalid, or `None` if it is valid.
     pub fn validation_error(&self) -> Option<&'static str> {
         let owns_tasks = self.owned.as_ref().is_some_and(|owned| !owned.is_empty());
+
         match self.epoch {
             _ if self.member.is_empty() => Some("the member's id is missing"),
             _ if self.instance.as_deref() == Some("") => {
@@ -108,6 +109,7 @@ impl StreamsGroup {
         let id = request.member.as_str();
         self.start_initial_delay(cx);
         let join_kind = self.add_member(id, request.instance.as_deref(), cx);
+
         let process_changed =
             self.update_metadata(id, self.updated_metadata(request), join_kind, cx);
         let topology = request.topology.as_ref();
@@ -126,6 +128,7 @@ impl StreamsGroup {
             self.bump_epoch(cx);
         }
         self.update_target(cx);
+
         // A joining member owns no task, even if it omits the list.
         let empty = TaskAssignment::default();
         let owned = request.owned.as_ref();
@@ -136,6 +139,7 @@ impl StreamsGroup {
         if request.shutdown {
             self.shutdown_requester = Some(id.to_owned());
         }
+
         let statuses = self.statuses(id);
         let member = self.members.get_mut(id).ok_or(Error::UnknownMember)?;
         if let Some(offsets) = &request.offsets {
@@ -144,6 +148,7 @@ impl StreamsGroup {
         if let Some(offsets) = &request.end_offsets {
             member.end_offsets.clone_from(offsets);
         }
+
         let epoch = member.current.epoch;
         let assigned = member.current.assigned.clone();
         // If an earlier reply was lost, the member's epoch or tasks differ. Then send the tasks
@@ -151,6 +156,7 @@ impl StreamsGroup {
         let is_outdated =
             request.epoch != epoch || request.owned.as_ref().is_some_and(|o| *o != assigned);
         let plan = self.plan.as_ref();
+
         Ok(StreamsHeartbeatResult {
             member: id.to_owned(),
             epoch,
@@ -175,6 +181,7 @@ impl StreamsGroup {
         if self.topology.as_ref() == Some(topology) || is_older && self.members.len() > 1 {
             return false;
         }
+
         cx.store(super::records::topology(&self.id, topology));
         self.topology = Some(topology.clone());
         self.topics_changed = true;
@@ -194,6 +201,7 @@ impl StreamsGroup {
             process: request.member.clone(),
             ..StreamsMemberMetadata::default()
         });
+
         let topology = request.topology.as_ref();
         StreamsMemberMetadata {
             instance: request.instance.clone().or(previous.instance),
@@ -212,6 +220,7 @@ impl StreamsGroup {
     /// Returns the conditions to report to a member, each with a message.
     fn statuses(&self, id: &str) -> Vec<(StreamsCondition, String)> {
         let mut statuses = Vec::new();
+
         let member_epoch = self
             .members
             .get(id)
@@ -223,6 +232,7 @@ impl StreamsGroup {
             );
             statuses.push((StreamsCondition::StaleTopology, message));
         }
+
         statuses.extend(self.plan.as_ref().and_then(|plan| plan.problem.clone()));
         if self.initial_delay_end.is_some() {
             let message = "the group is new, and waits for more members";
@@ -232,6 +242,7 @@ impl StreamsGroup {
             let message = format!("member {id} has requested that the application stop");
             statuses.push((StreamsCondition::Shutdown, message));
         }
+
         statuses
     }
 
@@ -254,9 +265,11 @@ impl StreamsGroup {
             .members
             .get(&request.member)
             .ok_or(Error::UnknownMember)?;
+
         if request.shutdown {
             self.shutdown_requester = Some(request.member.clone());
         }
+
         if request.epoch == STATIC_LEAVE_EPOCH {
             // A static member keeps its tasks until its session expires.
             let current = member.current.after_static_leave(STATIC_LEAVE_EPOCH);
@@ -266,6 +279,7 @@ impl StreamsGroup {
             self.remove_member(&request.member, cx);
             self.on_members_removed(cx);
         }
+
         Ok(StreamsHeartbeatResult {
             member: request.member.clone(),
             epoch: request.epoch,

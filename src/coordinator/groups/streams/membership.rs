@@ -54,6 +54,7 @@ impl StreamsGroup {
         let Some(topology) = &self.topology else {
             return false;
         };
+
         self.plan = Some(TopologyPlan::new(topology, cx.env.topics));
         let hash = hash_of_topics(&topology.topics().collect_tree(), cx.env.topics);
         std::mem::replace(&mut self.topics_hash, hash) != hash
@@ -65,6 +66,7 @@ impl StreamsGroup {
         if self.target_epoch >= self.epoch {
             return;
         }
+
         let members = self.members.iter();
         let empty = TopologyPlan::default();
         let plan = self.plan.as_ref().filter(|_| self.can_assign_tasks());
@@ -76,11 +78,13 @@ impl StreamsGroup {
             previous_target: &self.target,
             standby_replicas: self.standby_replicas,
         });
+
         for (id, tasks) in &target {
             if self.target.get(id) != Some(tasks) {
                 cx.store(records::target_assignment(&self.id, id, tasks));
             }
         }
+
         self.target = target;
         self.target_epoch = self.epoch;
         cx.store(records::target_epoch(&self.id, self.target_epoch));
@@ -132,6 +136,7 @@ impl StreamsGroup {
         if next == member.current {
             return false;
         }
+
         let changed = next.assigned != member.current.assigned;
         self.update_assignment(id, next, cx);
         changed
@@ -148,9 +153,11 @@ impl StreamsGroup {
         let Some(member) = self.members.get_mut(id) else {
             return;
         };
+
         if member.metadata.endpoint.is_some() && member.current.assigned != next.assigned {
             self.endpoints_epoch = self.endpoints_epoch.wrapping_add(1).max(1);
         }
+
         member.current = next;
         member.revoke_by = match member.current.phase {
             ReconciliationPhase::Unrevoked => Some(cx.wake_in(member.rebalance_timeout())),
@@ -177,18 +184,22 @@ impl StreamsGroup {
                 JoinKind::New
             };
         };
+
         if is_member {
             // The member id was in use without this instance id. That membership ends first.
             self.remove_member(id, cx);
         }
+
         let member = self.members.get(&previous).cloned().unwrap_or_default();
         let target = self.target.get(&previous).cloned().unwrap_or_default();
         self.remove_member(&previous, cx);
+
         cx.store(records::target_assignment(&self.id, id, &target));
         self.target.insert(id.to_owned(), target);
         let inherited = member.current.after_static_leave(0);
         self.members.insert(id.to_owned(), member);
         self.update_assignment(id, inherited, cx);
+
         if is_member {
             JoinKind::New
         } else {
@@ -210,6 +221,7 @@ impl StreamsGroup {
         if join_kind == JoinKind::Existing && metadata == previous {
             return false;
         }
+
         cx.store(records::member_metadata(&self.id, id, &metadata));
         if metadata.endpoint != previous.endpoint {
             self.endpoints_epoch = self.endpoints_epoch.wrapping_add(1).max(1);
@@ -249,6 +261,7 @@ impl StreamsGroup {
         if member.metadata.endpoint.is_some() {
             self.endpoints_epoch = self.endpoints_epoch.wrapping_add(1).max(1);
         }
+
         self.target.remove(id);
         cx.store(records::current_assignment_tombstone(&self.id, id));
         cx.store(records::target_assignment_tombstone(&self.id, id));
@@ -270,6 +283,7 @@ impl StreamsGroup {
             self.initial_delay_end = None;
         }
         self.clear_shutdown_if_stopped();
+
         self.refresh_topics(cx);
         self.bump_epoch(cx);
     }
@@ -283,11 +297,13 @@ impl StreamsGroup {
         for id in &expired {
             self.remove_member(id, cx);
         }
+
         // After the delay, the next heartbeat bumps the epoch.
         self.initial_delay_end.take_if(|until| *until <= now);
         if !expired.is_empty() {
             self.on_members_removed(cx);
         }
+
         self.schedule_tick(cx);
     }
 
@@ -307,14 +323,17 @@ impl StreamsGroup {
         self.assignments_without_member.clear();
         let members = &self.members;
         self.target.retain(|id, _| members.contains_key(id));
+
         if self.endpoints_epoch == 0 {
             // Members may have an epoch from the previous coordinator. A random one is unlikely to
             // equal it.
             let epoch = cx.random.below(INITIAL_ENDPOINTS_EPOCH_END);
             self.endpoints_epoch = i32::try_from(epoch).unwrap_or(0);
         }
+
         let delay = cx.streams_settings().initial_delay;
         self.initial_delay_end = self.initial_delay_end.map(|_| cx.wake_in(delay));
+
         let ids: Vec<String> = self.members.keys().cloned().collect();
         for id in ids {
             self.renew_session(&id, cx);
@@ -324,6 +343,7 @@ impl StreamsGroup {
                 member.revoke_by = Some(cx.wake_in(member.rebalance_timeout()));
             }
         }
+
         self.schedule_tick(cx);
     }
 

@@ -98,6 +98,7 @@ fn resolve_topology(
     for subtopology in &topology.subtopologies {
         counts.enforce_copartitioning(subtopology)?;
     }
+
     let mut subtopologies = BTreeMap::new();
     let mut missing = Vec::new();
     for subtopology in &topology.subtopologies {
@@ -106,16 +107,19 @@ fn resolve_topology(
             .filter_map(|name| counts.get(name))
             .max();
         let tasks = tasks.unwrap_or(0);
+
         for topic in &subtopology.repartition_sources {
             let required = counts.planned.get(topic.name.as_str()).copied();
             counts.check_internal_topic(topic, required, &mut missing)?;
         }
+
         // A table may use its source topic as its changelog. That needs no internal topic.
         let inputs: BTreeSet<&String> = subtopology.inputs().collect_tree();
         let is_internal = |topic: &&InternalTopic| !inputs.contains(&topic.name);
         for topic in subtopology.changelogs.iter().filter(is_internal) {
             counts.check_internal_topic(topic, Some(tasks), &mut missing)?;
         }
+
         let stateful = !subtopology.changelogs.is_empty();
         subtopologies.insert(
             subtopology.id.clone(),
@@ -125,6 +129,7 @@ fn resolve_topology(
             },
         );
     }
+
     let tasks: u64 = subtopologies
         .values()
         .map(|subtopology| u64::from(subtopology.task_count))
@@ -185,12 +190,14 @@ impl<'a> PartitionCounts<'a> {
                 self.planned.insert(&topic.name, count);
             }
         }
+
         let mut readers: BTreeMap<&String, Vec<&Subtopology>> = BTreeMap::new();
         for subtopology in &topology.subtopologies {
             for name in subtopology.inputs() {
                 readers.entry(name).or_default().push(subtopology);
             }
         }
+
         let mut resolved = BTreeSet::new();
         let mut queue: VecDeque<&Subtopology> = topology.subtopologies.iter().collect();
         while let Some(subtopology) = queue.pop_front() {
@@ -201,6 +208,7 @@ impl<'a> PartitionCounts<'a> {
                 // The subtopology is queued again once one of its inputs has a count.
                 continue;
             };
+
             resolved.insert(&subtopology.id);
             for sink in &subtopology.repartition_sinks {
                 if self.get(sink).is_none() {
@@ -229,10 +237,12 @@ impl<'a> PartitionCounts<'a> {
             .iter()
             .filter(|t| t.partitions == 0);
         let derived: BTreeSet<&String> = derived.map(|topic| &topic.name).collect_tree();
+
         for group in &subtopology.copartition_groups {
             let names = subtopology.copartitioned_topics(group);
             let (flexible, fixed): (Vec<&String>, Vec<&String>) =
                 names.into_iter().partition(|name| derived.contains(name));
+
             let mut fixed_counts = fixed.iter().filter_map(|name| self.get(name));
             let count = fixed_counts.next();
             if fixed_counts.any(|other| Some(other) != count) {
@@ -247,6 +257,7 @@ impl<'a> PartitionCounts<'a> {
                 );
                 return Err((StreamsCondition::IncorrectlyPartitioned, message));
             }
+
             let largest = || flexible.iter().filter_map(|name| self.get(name)).max();
             if let Some(count) = count.or_else(largest) {
                 for name in flexible {
@@ -254,6 +265,7 @@ impl<'a> PartitionCounts<'a> {
                 }
             }
         }
+
         Ok(())
     }
 
@@ -266,6 +278,7 @@ impl<'a> PartitionCounts<'a> {
         missing: &mut Vec<InternalTopic>,
     ) -> Result<(), PlanProblem> {
         let actual = self.topics.by_name(&topic.name).map(|(_, count)| count);
+
         match (actual, required) {
             (Some(actual), Some(required)) if actual != required => {
                 let message = format!(

@@ -39,6 +39,7 @@ fn check(
         },
         &TestTopics(topics.collect(), None),
     );
+
     let missing = plan
         .missing_topics
         .iter()
@@ -49,6 +50,7 @@ fn check(
         _ => Ok(missing.as_slice()),
     };
     assert_eq!(actual, expected, "{:?}", plan.problem);
+
     let subtopologies = plan.subtopologies.into_iter();
     subtopologies
         .map(|(id, subtopology)| (id, subtopology.task_count))
@@ -75,6 +77,7 @@ fn join_topology(partitions: i32) -> Vec<Subtopology> {
         }],
         ..Subtopology::default()
     };
+
     vec![first, second]
 }
 
@@ -83,9 +86,11 @@ fn topics_follow_from_each_other() {
     let existing = [("a", 3), ("b", 5)];
     check(join_topology(0), &existing, Ok(&[("r", 5), ("c", 5)]));
     check(join_topology(5), &existing, Ok(&[("r", 5), ("c", 5)]));
+
     let all_topics = [("a", 3), ("b", 5), ("r", 5), ("c", 5)];
     let tasks = check(join_topology(0), &all_topics, Ok(&[]));
     assert_eq!(tasks.into_values().collect::<Vec<_>>(), [3, 5]);
+
     // Without the join, the count follows from the writer's input.
     let mut alone = join_topology(0);
     alone[1].sources.clear();
@@ -100,11 +105,13 @@ fn each_problem_is_reported_with_its_status() {
         &[("b", 5)],
         Err(StreamsCondition::MissingSourceTopics),
     );
+
     let wrong = Err(StreamsCondition::IncorrectlyPartitioned);
     check(join_topology(4), &[("a", 3), ("b", 5)], wrong);
     check(join_topology(0), &[("a", 3), ("b", 5), ("r", 4)], wrong);
     check(join_topology(0), &[("a", 3), ("b", 5), ("c", 4)], wrong);
     check(join_topology(0), &[("a", 3), ("b", 50_000)], wrong);
+
     let mut unwritten = join_topology(0);
     unwritten[0].repartition_sinks.clear();
     unwritten[1].copartition_groups.clear();
@@ -141,6 +148,7 @@ impl TopicCatalog for CountingTopics {
 #[test]
 fn a_long_chain_is_followed_from_its_end_in_one_go() {
     const LEN: usize = 1_000;
+
     let name = |index: usize| format!("r{index}");
     let subtopology = |index: usize| Subtopology {
         id: index.to_string(),
@@ -155,6 +163,7 @@ fn a_long_chain_is_followed_from_its_end_in_one_go() {
         repartition_sinks: vec![name(LEN)],
         ..Subtopology::default()
     });
+
     let topics = CountingTopics(Cell::new(0));
     let plan = TopologyPlan::new(
         &Topology {
@@ -163,6 +172,7 @@ fn a_long_chain_is_followed_from_its_end_in_one_go() {
         },
         &topics,
     );
+
     assert_eq!(plan.missing_topics.len(), LEN);
     assert!(
         plan.missing_topics
@@ -187,6 +197,7 @@ fn a_topology_has_bounds() {
         }
         .validation_error()
     };
+
     assert_eq!(error_of(subtopology(100, 9_999)), None);
     assert!(error_of(subtopology(101, 1)).unwrap().contains("100 bytes"));
     assert!(
@@ -194,6 +205,7 @@ fn a_topology_has_bounds() {
             .unwrap()
             .contains("10,000 topics")
     );
+
     let group = CopartitionGroup {
         sources: vec![0; 10_000],
         ..CopartitionGroup::default()

@@ -191,6 +191,7 @@ pub(super) fn member_metadata(
         user_endpoint: endpoint.map(|(host, port)| StreamsEndpoint { host, port: *port }),
         client_tags: tags.map(|(key, value)| KeyValue { key, value }).collect(),
     };
+
     record(
         member_key(group, member),
         Some(expect_encoded(value.encode(0))),
@@ -248,6 +249,7 @@ pub(super) fn current_assignment(
     let assigned = &current.assigned;
     let revoking = &current.revoking;
     let since = Some(&current.assignment_epochs);
+
     let value = StreamsGroupCurrentMemberAssignmentValue {
         member_epoch: current.epoch,
         previous_member_epoch: current.previous_epoch,
@@ -263,6 +265,7 @@ pub(super) fn current_assignment(
         standby_tasks_pending_revocation: encode_tasks_with_epochs(&revoking.standby, None),
         warmup_tasks_pending_revocation: encode_tasks_with_epochs(&revoking.warmup, None),
     };
+
     record(
         current_assignment_key(group, member),
         Some(expect_encoded(value.encode(0))),

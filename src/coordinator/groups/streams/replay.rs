@@ -61,6 +61,7 @@ fn decode_tasks_with_epochs(
             decoded.insert(task);
         }
     }
+
     decoded
 }
 
@@ -79,6 +80,7 @@ fn decode_current_assignment(value: &StreamsGroupCurrentMemberAssignmentValue<'_
         standby: decode(&value.standby_tasks_pending_revocation),
         warmup: decode(&value.warmup_tasks_pending_revocation),
     };
+
     CurrentTasks {
         epoch: value.member_epoch,
         previous_epoch: value.previous_member_epoch,
@@ -108,6 +110,7 @@ impl StreamsGroup {
                 self.topics_hash = value.metadata_hash;
                 self.validated = value.validated_topology_epoch >= 0;
                 self.epoch_bumped_at = record.timestamp;
+
                 let settings = value.last_assignment_configs.iter();
                 let mut settings = settings.flat_map(|settings| settings.iter());
                 let standbys = settings.find(|setting| setting.key == STANDBY_REPLICAS_KEY);
@@ -151,6 +154,7 @@ impl StreamsGroup {
             }
             _ => {}
         }
+
         Ok(())
     }
 
@@ -178,6 +182,7 @@ impl StreamsGroup {
                 .map(|tag| (tag.key.to_owned(), tag.value.to_owned()))
                 .collect_tree(),
         };
+
         self.set_metadata(id, metadata);
         if let Some(current) = self.assignments_without_member.remove(id)
             && let Some(member) = self.members.get_mut(id)
@@ -218,6 +223,7 @@ impl StreamsGroup {
         let members: Vec<_> = members
             .map(|(id, member)| (id, &member.metadata, &member.current))
             .collect();
+
         format!(
             "{members:#?} {:#?} {:#?}",
             (
