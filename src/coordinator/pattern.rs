@@ -17,16 +17,17 @@ pub(crate) fn compile_anchored(pattern: &str) -> Result<Regex> {
     if pattern.len() > PATTERN_BYTES_MAX {
         return Err(Error::InvalidRegularExpression);
     }
+
     // Also compile the pattern alone. Otherwise one such as `a)|(b` could close the enclosing
     // group.
-    let compile = |text: &str| {
-        let mut builder = RegexBuilder::new(text);
-        builder.size_limit(COMPILED_BYTES_MAX).build()
-    };
-    let alone = compile(pattern);
-    let anchored = compile(&format!("^(?:{pattern})$"));
-    match (alone, anchored) {
-        (Ok(_), Ok(anchored)) => Ok(anchored),
-        _ => Err(Error::InvalidRegularExpression),
-    }
+    compile(pattern)?;
+    compile(&format!("^(?:{pattern})$"))
+}
+
+/// Compiles a pattern as it is, within the limit on memory.
+fn compile(pattern: &str) -> Result<Regex> {
+    RegexBuilder::new(pattern)
+        .size_limit(COMPILED_BYTES_MAX)
+        .build()
+        .map_err(|_| Error::InvalidRegularExpression)
 }

@@ -240,6 +240,18 @@ pub struct OffsetCommitParams {
     pub topics: Vec<CommitTopic>,
 }
 
+impl OffsetCommitParams {
+    /// Returns each partition with its topic, in the order of the request.
+    pub(crate) fn partitions(&self) -> impl Iterator<Item = (&CommitTopic, &CommitPartition)> {
+        self.topics.iter().flat_map(|topic| {
+            topic
+                .partitions
+                .iter()
+                .map(move |partition| (topic, partition))
+        })
+    }
+}
+
 /// An offset commit that is part of a producer's transaction.
 #[derive(Clone, PartialEq, Debug)]
 pub struct TransactionalCommit {

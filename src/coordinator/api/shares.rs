@@ -195,13 +195,20 @@ impl AcknowledgedRange {
     /// wrong number.
     pub(crate) fn record_count(&self) -> Result<i64> {
         let span = self.last.0.checked_sub(self.first.0);
-        let count = span.and_then(|span| span.checked_add(1)).filter(|n| *n > 0);
-        let count = count.ok_or(Error::InvalidRequest)?;
+        let Some(count @ 1..) = span.and_then(|span| span.checked_add(1)) else {
+            return Err(Error::InvalidRequest);
+        };
+
         let type_count = i64::try_from(self.types.len()).unwrap_or(i64::MAX);
-        let is_valid = |ack_type: &i8| matches!(*ack_type, GAP | ACCEPT | RELEASE | REJECT | RENEW);
-        if type_count != 1 && type_count != count || !self.types.iter().all(is_valid) {
+        if type_count != 1 && type_count != count {
             return Err(Error::InvalidRequest);
         }
+        for &ack_type in &self.types {
+            if !matches!(ack_type, GAP | ACCEPT | RELEASE | REJECT | RENEW) {
+                return Err(Error::InvalidRequest);
+            }
+        }
+
         Ok(count)
     }
 }
@@ -217,8 +224,10 @@ impl SharePartitionKey {
 /// Encodes a topic id as 22 characters of URL-safe Base64, without padding (RFC 4648, section 5).
 fn base64(id: TopicId) -> String {
     const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
+
     let bits = u128::from_be_bytes(id.0);
-    let digit = |index: u32| {
+    let mut text = String::with_capacity(22);
+    for index in 0..22u32 {
         // Each digit has 6 of the 128 bits, highest first. The last has the remaining 2, followed
         // by 4 zeros.
         let digit = match index {
@@ -226,9 +235,9 @@ fn base64(id: TopicId) -> String {
             _ => bits >> (122 - index * 6) & 0x3f,
         };
         let digit = usize::try_from(digit).unwrap_or(0);
-        char::from(ALPHABET.get(digit).copied().unwrap_or(b'A'))
-    };
-    (0..22).map(digit).collect()
+        text.push(char::from(ALPHABET.get(digit).copied().unwrap_or(b'A')));
+    }
+    text
 }
 
 impl ShareStateRequest {

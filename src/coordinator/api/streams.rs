@@ -162,8 +162,8 @@ pub(crate) fn partitions_by_subtopology(tasks: &BTreeSet<StreamsTask>) -> BTreeM
 
 /// Converts tasks to their form in Kafka's protocol, grouped by subtopology.
 pub fn task_ids(tasks: &BTreeSet<StreamsTask>) -> Array<'_, StreamsTaskIds<'_>> {
-    let subtopologies = partitions_by_subtopology(tasks).into_iter();
-    subtopologies
+    partitions_by_subtopology(tasks)
+        .into_iter()
         .map(|(subtopology_id, partitions)| StreamsTaskIds {
             subtopology_id,
             partitions: partitions.into(),

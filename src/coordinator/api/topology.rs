@@ -56,13 +56,12 @@ pub struct InternalTopic {
 impl Topology {
     /// Returns why the topology is invalid, or `None` if it is valid.
     pub(crate) fn validation_error(&self) -> Option<&'static str> {
-        if self
+        let element_count: usize = self
             .subtopologies
             .iter()
             .map(Subtopology::element_count)
-            .sum::<usize>()
-            > TOPOLOGY_ELEMENTS_MAX
-        {
+            .sum();
+        if element_count > TOPOLOGY_ELEMENTS_MAX {
             return Some("the topology names more than 10,000 topics");
         }
 
@@ -82,6 +81,13 @@ impl Topology {
             .find_map(Subtopology::validation_error)
     }
 
+    /// Returns the repartition topics that the subtopologies read.
+    pub(crate) fn repartition_sources(&self) -> impl Iterator<Item = &InternalTopic> {
+        self.subtopologies
+            .iter()
+            .flat_map(|subtopology| &subtopology.repartition_sources)
+    }
+
     /// Returns the names of all input and changelog topics.
     pub(crate) fn topics(&self) -> impl Iterator<Item = &String> {
         self.subtopologies.iter().flat_map(|subtopology| {
@@ -95,39 +101,48 @@ impl Subtopology {
     /// Returns the subtopology's size for the limit: one for itself, and one per topic, copartition
     /// group and index.
     fn element_count(&self) -> usize {
-        let groups = self.copartition_groups.iter();
-        let indexes = groups.map(|group| 1 + group.sources.len() + group.repartition_sources.len());
-        let internal = self.changelogs.len() + self.repartition_sources.len();
-        1 + self.sources.len() + self.repartition_sinks.len() + internal + indexes.sum::<usize>()
+        let topic_count = self.sources.len()
+            + self.changelogs.len()
+            + self.repartition_sinks.len()
+            + self.repartition_sources.len();
+        let index_count: usize = self
+            .copartition_groups
+            .iter()
+            .map(|group| group.sources.len() + group.repartition_sources.len())
+            .sum();
+
+        1 + topic_count + self.copartition_groups.len() + index_count
     }
 
     /// Returns why the subtopology is invalid, or `None` if it is valid.
     fn validation_error(&self) -> Option<&'static str> {
-        let groups = self.copartition_groups.iter();
-        let lists = groups.flat_map(|group| {
-            [
-                (&group.sources, self.sources.len()),
-                (&group.repartition_sources, self.repartition_sources.len()),
-            ]
-        });
-        let mut indexes = lists.flat_map(|(list, len)| list.iter().map(move |index| (*index, len)));
         if self.id.len() > ID_BYTES_MAX {
-            Some("the id of a subtopology is longer than 100 bytes")
-        } else if self.changelogs.iter().any(|topic| topic.partitions != 0) {
-            Some("a changelog topic must not specify its partitions: they follow from the input")
-        } else if self
+            return Some("the id of a subtopology is longer than 100 bytes");
+        }
+        if self.changelogs.iter().any(|topic| topic.partitions != 0) {
+            return Some(
+                "a changelog topic must not specify its partitions: they follow from the input",
+            );
+        }
+        if self
             .repartition_sources
             .iter()
             .any(|topic| topic.partitions < 0)
         {
-            Some("a repartition topic has a negative number of partitions")
-        } else if indexes
-            .any(|(index, len)| usize::try_from(index).map_or(true, |index| index >= len))
-        {
-            Some("a copartition group names a topic that the subtopology does not read")
-        } else {
-            None
+            return Some("a repartition topic has a negative number of partitions");
         }
+
+        for group in &self.copartition_groups {
+            if !are_in_bounds(&group.sources, self.sources.len())
+                || !are_in_bounds(&group.repartition_sources, self.repartition_sources.len())
+            {
+                return Some(
+                    "a copartition group names a topic that the subtopology does not read",
+                );
+            }
+        }
+
+        None
     }
 
     /// Returns the names of the source and repartition topics that the subtopology reads.
@@ -141,16 +156,25 @@ impl Subtopology {
         &'a self,
         group: &'a CopartitionGroup,
     ) -> BTreeSet<&'a String> {
-        let to_usize = |index: &i16| usize::try_from(*index).ok();
-        let sources = group.sources.iter();
-        let sources = sources.filter_map(|index| self.sources.get(to_usize(index)?));
-        let repartitions = group.repartition_sources.iter();
-        let repartitions =
-            repartitions.filter_map(|index| self.repartition_sources.get(to_usize(index)?));
-        sources
-            .chain(repartitions.map(|topic| &topic.name))
-            .collect_tree()
+        let sources = group
+            .sources
+            .iter()
+            .filter_map(|&index| self.sources.get(usize::try_from(index).ok()?));
+        let repartitions = group
+            .repartition_sources
+            .iter()
+            .filter_map(|&index| self.repartition_sources.get(usize::try_from(index).ok()?))
+            .map(|topic| &topic.name);
+
+        sources.chain(repartitions).collect_tree()
     }
+}
+
+/// Returns whether all indexes point into a list of `len` topics.
+fn are_in_bounds(indexes: &[i16], len: usize) -> bool {
+    indexes
+        .iter()
+        .all(|&index| usize::try_from(index).is_ok_and(|index| index < len))
 }
 
 impl From<&StreamsTopology<'_>> for Topology {

@@ -237,7 +237,11 @@ impl StreamsClient {
             epoch: self.epoch,
             instance: self.instance.clone(),
             rebalance_timeout_ms: Some(60_000),
-            topology: (self.epoch == 0).then(counting_topology),
+            topology: if self.epoch == 0 {
+                Some(counting_topology())
+            } else {
+                None
+            },
             owned: Some(self.tasks.clone()),
             process: Some(self.process.clone()),
             endpoint: Some((self.id.clone(), 1)),

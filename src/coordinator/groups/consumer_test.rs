@@ -297,6 +297,7 @@ fn a_topic_that_grows_is_noticed() {
     let mut a = TestConsumer::new("a");
     a.heartbeat(&mut harness).unwrap();
 
+    // The group notices nothing until the coordinator is notified.
     harness.topics.0.insert("t".to_owned(), (id, 3));
     a.heartbeat(&mut harness).unwrap();
     assert_eq!(a.owned.len(), 1);

@@ -82,10 +82,9 @@ impl<'a> GroupContext<'a> {
 
     /// Schedules a tick for the group at `deadline`, unless an earlier one is scheduled.
     pub(super) fn wake_at(&mut self, deadline: Monotonic) {
-        self.next_tick = Some(
-            self.next_tick
-                .map_or(deadline, |earlier| earlier.min(deadline)),
-        );
+        if self.next_tick.is_none_or(|next_tick| deadline < next_tick) {
+            self.next_tick = Some(deadline);
+        }
     }
 
     /// Returns a random version 4 UUID (RFC 9562), for member ids.
@@ -93,6 +92,7 @@ impl<'a> GroupContext<'a> {
         let high = self.random.next_u64();
         let low = self.random.next_u64();
 
+        // The digit 4 is the version, and 0x8000 sets the two bits of the variant.
         format!(
             "{:08x}-{:04x}-4{:03x}-{:04x}-{:012x}",
             high >> 32,
@@ -105,10 +105,9 @@ impl<'a> GroupContext<'a> {
 
     /// Returns a new member id: `name`, truncated if necessary, followed by a random UUID.
     pub(super) fn generate_member_id(&mut self, name: &str) -> String {
-        let ends = (0..=MEMBER_ID_PREFIX_BYTES_MAX.min(name.len())).rev();
-        let end = ends.into_iter().find(|end| name.is_char_boundary(*end));
-        let name = name.get(..end.unwrap_or(0)).unwrap_or_default();
-        format!("{name}-{}", self.random_uuid())
+        let end = name.floor_char_boundary(MEMBER_ID_PREFIX_BYTES_MAX);
+        let prefix = name.get(..end).unwrap_or_default();
+        format!("{prefix}-{}", self.random_uuid())
     }
 
     /// Emits the step's effects: one append of all its records, and then its replies.

@@ -6,7 +6,7 @@ use corelog_wire::kafka::internal::OffsetsKey;
 use super::classic::{ClassicGroup, ClassicGroupState};
 use super::consumer::ConsumerGroup;
 use super::cx::GroupContext;
-use super::offsets::{GroupOffsets, StoredOffset, has_expired};
+use super::offsets::{GroupOffsets, StoredOffset};
 use super::share::ShareGroup;
 use super::streams::StreamsGroup;
 use super::{
@@ -35,6 +35,36 @@ pub(super) enum GroupMembers {
     Share(ShareGroup),
     /// The Kafka Streams protocol (KIP-1071).
     Streams(StreamsGroup),
+}
+
+impl GroupMembers {
+    /// Returns the time from which an offset ages: its commit, or when the group became empty if
+    /// that is later. Returns `None` for a topic that may be subscribed, whose offsets never
+    /// expire.
+    fn retention_start(&self, topic: &str, offset: &StoredOffset) -> Option<TimestampMs> {
+        let empty_since = match self {
+            GroupMembers::Classic(classic) if classic.protocol_type.is_empty() => None,
+            GroupMembers::Classic(classic) => match classic.state() {
+                ClassicGroupState::Empty => Some(classic.state_since),
+                ClassicGroupState::Stable
+                    if classic.has_consumer_protocol_type() && !classic.is_subscribed_to(topic) =>
+                {
+                    None
+                }
+                _ => return None,
+            },
+            GroupMembers::Consumer(consumer) if consumer.subscribes(topic) => return None,
+            GroupMembers::Consumer(consumer) => consumer.empty_since(),
+            GroupMembers::Streams(streams) if streams.subscribes(topic) => return None,
+            GroupMembers::Streams(streams) => streams.empty_since(),
+            GroupMembers::Share(_) => None,
+        };
+
+        match empty_since {
+            Some(empty_since) => Some(empty_since.max(offset.commit_time)),
+            None => Some(offset.commit_time),
+        }
+    }
 }
 
 impl CoordinatedGroup {
@@ -90,13 +120,11 @@ impl CoordinatedGroup {
         if let Some((epoch, Some(since))) = other_protocol {
             // No member of the other protocol is left. Validate before converting, so that a
             // refused request changes nothing.
+            if !join.member.is_empty() {
+                return cx.reply(token, Err(Error::UnknownMember));
+            }
             let classic = ClassicGroup::new_empty_at_generation(&self.id, epoch, since);
-            let validation = if join.member.is_empty() {
-                classic.validate_join(join, cx)
-            } else {
-                Err(Error::UnknownMember)
-            };
-            if let Err(error) = validation {
+            if let Err(error) = classic.validate_join(join, cx) {
                 return cx.reply(token, Err(error));
             }
 
@@ -190,8 +218,9 @@ impl CoordinatedGroup {
                 classic.check_convertible(cx.settings().members_max)?;
             }
 
-            let consumer = ConsumerGroup::from_classic(classic, cx.env.topics);
-            let mut consumer = consumer.ok_or(Error::GroupNotFound)?;
+            let Some(mut consumer) = ConsumerGroup::from_classic(classic, cx.env.topics) else {
+                return Err(Error::GroupNotFound);
+            };
             // Validate before converting, so that a refused request changes nothing.
             consumer.check_admission(request, cx)?;
 
@@ -224,14 +253,16 @@ impl CoordinatedGroup {
         cx: &mut GroupContext<'_>,
     ) -> Result<()> {
         self.convert_to_share_if_vacant(cx);
-        match &mut self.members {
-            GroupMembers::Share(share) if share.members.is_empty() => {
-                share.initialize_partitions(partitions, cx);
-                Ok(())
-            }
-            GroupMembers::Share(_) => Err(Error::NonEmptyGroup),
-            _ => Err(Error::GroupNotFound),
+
+        let GroupMembers::Share(share) = &mut self.members else {
+            return Err(Error::GroupNotFound);
+        };
+        if !share.members.is_empty() {
+            return Err(Error::NonEmptyGroup);
         }
+
+        share.initialize_partitions(partitions, cx);
+        Ok(())
     }
 
     /// Handles ShareGroupHeartbeat. A joining member turns a vacant group into a share group.
@@ -266,6 +297,7 @@ impl CoordinatedGroup {
 
         if is_convertible && request.epoch == 0 {
             let streams = StreamsGroup::new(&self.id);
+            // Validate before converting, so that a refused request changes nothing.
             streams.check_admission(request, cx)?;
             self.write_membership_tombstones(cx);
             self.members = GroupMembers::Streams(streams);
@@ -315,14 +347,14 @@ impl CoordinatedGroup {
     /// Checks the member and epoch of an OffsetFetch request, if it has any. Only consumer and
     /// Streams groups validate them.
     pub(super) fn check_fetch(&self, membership: Option<&MemberIdentity>) -> Result<()> {
-        match (&self.members, membership) {
-            (GroupMembers::Consumer(consumer), Some(membership)) => {
-                consumer.validate_member(membership)
-            }
-            (GroupMembers::Streams(streams), Some(membership)) => {
-                streams.validate_member(membership)
-            }
-            _ => Ok(()),
+        let Some(membership) = membership else {
+            return Ok(());
+        };
+
+        match &self.members {
+            GroupMembers::Consumer(consumer) => consumer.validate_member(membership),
+            GroupMembers::Streams(streams) => streams.validate_member(membership),
+            GroupMembers::Classic(_) | GroupMembers::Share(_) => Ok(()),
         }
     }
 
@@ -428,38 +460,15 @@ impl CoordinatedGroup {
             .renew_mirrored(&self.id, cx.env, &mut cx.records);
 
         let retention = cx.settings().offsets_retention;
-        let expiry_clock = cx.env.deletion_time;
-        let members = &self.members;
-        let is_expired = |topic: &str, offset: &StoredOffset| {
-            // Offsets of subscribed topics never expire. Others age from their commit, or from when
-            // the group became empty if that is later.
-            let since = match members {
-                GroupMembers::Classic(classic) => match classic.state() {
-                    _ if classic.protocol_type.is_empty() => offset.commit_time,
-                    ClassicGroupState::Empty => classic.state_since.max(offset.commit_time),
-                    ClassicGroupState::Stable
-                        if classic.has_consumer_protocol_type()
-                            && !classic.is_subscribed_to(topic) =>
-                    {
-                        offset.commit_time
-                    }
-                    _ => return false,
-                },
-                GroupMembers::Consumer(consumer) if consumer.subscribes(topic) => return false,
-                GroupMembers::Consumer(consumer) => match consumer.empty_since() {
-                    Some(since) => since.max(offset.commit_time),
-                    None => offset.commit_time,
-                },
-                GroupMembers::Streams(streams) if streams.subscribes(topic) => return false,
-                GroupMembers::Streams(streams) => match streams.empty_since() {
-                    Some(since) => since.max(offset.commit_time),
-                    None => offset.commit_time,
-                },
-                GroupMembers::Share(_) => offset.commit_time,
-            };
-            has_expired(offset, since, retention, expiry_clock)
-        };
-        self.offsets.expire(&self.id, is_expired, &mut cx.records);
+        let deletion_time = cx.env.deletion_time;
+        self.offsets.expire(
+            &self.id,
+            |topic, offset| match self.members.retention_start(topic, offset) {
+                Some(since) => offset.has_expired(since, retention, deletion_time),
+                None => false,
+            },
+            &mut cx.records,
+        );
     }
 
     /// Writes the tombstones that delete the group and all its offsets.
@@ -533,6 +542,7 @@ impl CoordinatedGroup {
                 Ok(())
             }
             GroupMembers::Share(share) => share.replay(key, value),
+            // The tombstone belongs to an earlier group of this id.
             _ if value.is_none() => Ok(()),
             _ => {
                 let mut share = ShareGroup::new(&self.id);
@@ -560,6 +570,7 @@ impl CoordinatedGroup {
                 Ok(())
             }
             GroupMembers::Streams(streams) => streams.replay(key, record),
+            // The tombstone belongs to an earlier group of this id.
             _ if is_tombstone => Ok(()),
             _ => {
                 let mut streams = StreamsGroup::new(&self.id);

@@ -60,6 +60,7 @@ fn group_of_two() -> (GroupHarness, TestConsumer, TestConsumer) {
     let token = b.send_and_expect_held(&mut harness);
     let committed = harness.log.len();
     a.heartbeat(&mut harness).unwrap();
+    // The push waits until the records of the release have committed.
     assert_eq!(harness.take_committed_reply(token, committed), None);
     assert_eq!(b.receive(&mut harness, token), (2, 3));
 

@@ -54,11 +54,14 @@ impl MirrorNotes {
         group: &str,
         change: &NoteChange,
     ) -> Option<CoordinatorRecord> {
-        let partition = (change.topic, change.partition);
         let group_notes = self.groups.get(group);
-        let is_full = group_notes.is_none() && self.groups.len() >= GROUPS_MAX;
+        if group_notes.is_none() && self.groups.len() >= GROUPS_MAX {
+            return None;
+        }
+
+        let partition = (change.topic, change.partition);
         let current = group_notes.and_then(|group_notes| group_notes.notes.get(&partition));
-        if is_full || current.map_or(&[][..], Vec::as_slice) != change.expected {
+        if current.map(Vec::as_slice).unwrap_or_default() != change.expected {
             return None;
         }
 
@@ -111,17 +114,23 @@ impl MirrorNotes {
 
         let mut expired = Vec::new();
         for (index, (group, group_notes)) in batch.enumerate() {
+            // After a shorter batch, the next call starts again at the first group.
             if index + 1 == EXPIRY_GROUPS_PER_STEP {
                 self.expired_through = Some(group.clone());
             }
 
             let is_group_deleted = !has_group(group);
-            let partitions = group_notes.notes.keys();
-            let mut orphans = partitions
+            let mut orphans = group_notes
+                .notes
+                .keys()
                 .filter(|(topic, _)| is_group_deleted || env.topics.by_id(*topic).is_none())
                 .peekable();
-            let since = group_notes.orphaned_since.unwrap_or(env.now);
-            group_notes.orphaned_since = orphans.peek().map(|_| since);
+            if orphans.peek().is_none() {
+                group_notes.orphaned_since = None;
+                continue;
+            }
+
+            let since = *group_notes.orphaned_since.get_or_insert(env.now);
             if env.now.since(since) >= env.settings.groups.offsets_retention {
                 expired.extend(orphans.map(|partition| (group.clone(), *partition)));
                 group_notes.orphaned_since = None;
@@ -158,8 +167,14 @@ fn note_record(group: &str, topic_id: TopicId, partition: i32, note: &[u8]) -> C
         topic_id,
         partition,
     };
+    let value = if note.is_empty() {
+        None
+    } else {
+        Some(expect_encoded(MirrorNoteValue { note }.encode(0)))
+    };
+
     CoordinatorRecord {
         key: expect_encoded(key.encode()),
-        value: (!note.is_empty()).then(|| expect_encoded(MirrorNoteValue { note }.encode(0))),
+        value,
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use corelog_base::{CollectTree, TopicId};
 
 use super::group::GroupMembers;
-use super::offsets::{Committer, GroupOffsets, StoredOffset};
+use super::offsets::{Committer, GroupOffsets};
 use super::state::emit_reply;
 use super::{
     DeleteOffsets, FetchedTopicOffsets, GroupCoordinator, GroupReply, OffsetCommitParams,
@@ -75,6 +75,7 @@ impl GroupCoordinator {
             Ok(())
         });
 
+        // A refused commit must not leave behind the group that it has created.
         self.drop_if_disposable(group_id);
         result?
     }
@@ -106,12 +107,14 @@ impl GroupCoordinator {
                 GroupOffsets::accepted_offsets(commit, &outcomes, Committer::Client, env, sequence)
             {
                 pending_records.push(records::offset_record(group_id, topic, partition, &offset));
-                let offsets = &mut group.offsets;
-                offsets.set_pending(*producer, topic, partition, offset);
+                group
+                    .offsets
+                    .set_pending(*producer, topic, partition, offset);
             }
             Ok(outcomes)
         });
 
+        // A refused commit must not leave behind the group that it has created.
         self.drop_if_disposable(group_id);
         let outcomes = result??;
 
@@ -149,11 +152,14 @@ impl GroupCoordinator {
             return Ok(GroupReply::Fetched(group.offsets.fetch(fetch, env)));
         }
 
-        let without_offsets = |(name, partitions): &(String, Vec<i32>)| FetchedTopicOffsets {
-            name: name.clone(),
-            partitions: partitions.iter().map(|index| (*index, Ok(None))).collect(),
-        };
-        let topics = fetch.topics.iter().flatten().map(without_offsets);
+        let topics = fetch
+            .topics
+            .iter()
+            .flatten()
+            .map(|(name, partitions)| FetchedTopicOffsets {
+                name: name.clone(),
+                partitions: partitions.iter().map(|index| (*index, Ok(None))).collect(),
+            });
         Ok(GroupReply::Fetched(topics.collect()))
     }
 
@@ -180,14 +186,15 @@ impl GroupCoordinator {
             for (topic, partitions) in &delete.topics {
                 let is_subscribed = !group.is_empty() && group.is_subscribed_to(topic);
                 for partition in partitions {
-                    if !is_subscribed && group.offsets.remove(topic, *partition) {
+                    if is_subscribed {
+                        outcomes.push(Err(Error::SubscribedTopic));
+                        continue;
+                    }
+
+                    if group.offsets.remove(topic, *partition) {
                         cx.store(records::offset_tombstone(group_id, topic, *partition));
                     }
-                    outcomes.push(if is_subscribed {
-                        Err(Error::SubscribedTopic)
-                    } else {
-                        Ok(())
-                    });
+                    outcomes.push(Ok(()));
                 }
             }
 
@@ -206,16 +213,15 @@ impl GroupCoordinator {
     ) {
         // Only a sweep that has not begun can take more topics, since it will still visit every
         // group.
-        match self
-            .deleted_topic_sweeps
-            .back_mut()
-            .filter(|sweep| sweep.last_group.is_none())
+        if let Some(sweep) = self.deleted_topic_sweeps.back_mut()
+            && sweep.last_group.is_none()
         {
-            Some(sweep) => sweep.topics.extend(topics),
-            None => self.deleted_topic_sweeps.push_back(DeletedTopicsSweep {
+            sweep.topics.extend(topics);
+        } else {
+            self.deleted_topic_sweeps.push_back(DeletedTopicsSweep {
                 topics: topics.into_iter().collect_tree(),
                 last_group: None,
-            }),
+            });
         }
 
         self.sweep_deleted_topics(effects);
@@ -226,17 +232,15 @@ impl GroupCoordinator {
     pub(super) fn sweep_deleted_topics(&mut self, effects: &mut Vec<CoordinatorEffect>) {
         use std::ops::Bound::{Excluded, Unbounded};
 
-        let Some(DeletedTopicsSweep {
-            topics,
-            last_group: after,
-        }) = self.deleted_topic_sweeps.pop_front()
+        let Some(DeletedTopicsSweep { topics, last_group }) = self.deleted_topic_sweeps.pop_front()
         else {
             return;
         };
 
-        let from = after.map_or(Unbounded, Excluded);
-        let ids = self.groups.range::<String, _>((from, Unbounded));
-        let ids: Vec<String> = ids
+        let from = last_group.map_or(Unbounded, Excluded);
+        let ids: Vec<String> = self
+            .groups
+            .range::<String, _>((from, Unbounded))
             .map(|(group_id, _)| group_id.clone())
             .take(PRUNE_GROUPS_PER_STEP)
             .collect();
@@ -244,19 +248,20 @@ impl GroupCoordinator {
         let mut records = Vec::new();
         for group_id in &ids {
             if let Some(group) = self.groups.get_mut(group_id) {
-                let is_deleted = |_: &str, offset: &StoredOffset| topics.contains(&offset.topic_id);
-                group
-                    .offsets
-                    .remove_matching(group_id, is_deleted, &mut records);
+                group.offsets.remove_matching(
+                    group_id,
+                    |_, offset| topics.contains(&offset.topic_id),
+                    &mut records,
+                );
             }
             self.drop_if_disposable(group_id);
         }
 
+        // More groups may follow a full batch.
         if ids.len() == PRUNE_GROUPS_PER_STEP {
-            let after = ids.last().cloned();
             self.deleted_topic_sweeps.push_front(DeletedTopicsSweep {
                 topics,
-                last_group: after,
+                last_group: ids.last().cloned(),
             });
         }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::time::Duration;
 
-use corelog_base::{CollectTree, MirrorRole, ProducerEpoch, ProducerId, TimestampMs, TopicId};
+use corelog_base::{MirrorRole, ProducerEpoch, ProducerId, TimestampMs, TopicId};
 use corelog_wire::kafka::OffsetAuthor;
 
 use super::records;
@@ -50,7 +50,7 @@ impl StoredOffset {
     /// Returns whether a client or the mirror committed the offset, or whether it predates the
     /// topic's current role.
     pub(super) fn author(&self, env: &CoordinatorEnv<'_>) -> OffsetAuthor {
-        let Some((origin, role)) = self.origin.zip(env.topics.role(self.topic_id)) else {
+        let (Some(origin), Some(role)) = (self.origin, env.topics.role(self.topic_id)) else {
             return OffsetAuthor::Unknown;
         };
 
@@ -68,6 +68,22 @@ impl StoredOffset {
     pub(super) fn belongs_to(&self, topic: TopicId) -> bool {
         self.topic_id == TopicId::ZERO || self.topic_id == topic
     }
+
+    /// Returns whether the offset's explicit expiry has passed or, if it has none, `retention` has
+    /// passed after `since`.
+    pub(super) fn has_expired(
+        &self,
+        since: TimestampMs,
+        retention: Duration,
+        wall: TimestampMs,
+    ) -> bool {
+        if self.expire_time.0 >= 0 {
+            return wall >= self.expire_time;
+        }
+
+        let retention_ms = i64::try_from(retention.as_millis()).unwrap_or(i64::MAX);
+        wall.0 >= since.0.saturating_add(retention_ms)
+    }
 }
 
 /// Offsets by topic name and partition.
@@ -78,12 +94,29 @@ type OffsetsByTopic = BTreeMap<String, BTreeMap<i32, StoredOffset>>;
 const LOST_MARKER_TIMEOUT_FACTOR: u32 = 4;
 /// The number of times that a mirrored offset's commit time is renewed per retention period.
 const RENEWALS_PER_RETENTION: u32 = 8;
+/// The limit on the metadata that one OffsetFetch returns more than once. A request may repeat a
+/// partition at four bytes each time, which would multiply its metadata.
+const REPEATED_METADATA_BYTES_MAX: usize = 1 << 20;
 
 /// The offsets that one open transaction has written for a group.
 #[derive(Clone)]
 struct TransactionOffsets {
     epoch: ProducerEpoch,
     topics: OffsetsByTopic,
+}
+
+impl TransactionOffsets {
+    fn new(epoch: ProducerEpoch) -> Self {
+        Self {
+            epoch,
+            topics: OffsetsByTopic::new(),
+        }
+    }
+
+    /// Returns whether the transaction has written an offset for the partition.
+    fn contains(&self, topic: &str, partition: i32) -> bool {
+        find_offset(&self.topics, topic, partition).is_some()
+    }
 }
 
 /// The committed offsets of one group, and those pending in open transactions.
@@ -109,13 +142,15 @@ impl GroupOffsets {
         offsets.map(|(topic, (partition, offset))| {
             let StoredOffset {
                 committed,
-                commit_time: time,
-                expire_time: expires,
-                topic_id: id,
+                commit_time,
+                expire_time,
+                topic_id,
                 sequence: _,
-                origin: stamp,
+                origin,
             } = offset;
-            let line = format!("{partition} {committed:?} {time:?} {expires:?} {id:?} {stamp:?}");
+            let line = format!(
+                "{partition} {committed:?} {commit_time:?} {expire_time:?} {topic_id:?} {origin:?}"
+            );
             (topic, line)
         })
     }
@@ -129,8 +164,10 @@ impl GroupOffsets {
         let rest = (Bound::Included(topic), Bound::Unbounded);
         let topics = self.committed.range::<str, _>(rest);
         topics.flat_map(move |(name, partitions)| {
-            let rest = partitions.range(if name == topic { partition } else { 0 }..);
-            rest.map(|(index, offset)| (name.as_str(), *index, offset))
+            let first = if name == topic { partition } else { 0 };
+            partitions
+                .range(first..)
+                .map(|(index, offset)| (name.as_str(), *index, offset))
         })
     }
 
@@ -154,17 +191,13 @@ impl GroupOffsets {
         partition: i32,
         offset: StoredOffset,
     ) {
-        let new_transaction = || TransactionOffsets {
-            epoch: producer.epoch,
-            topics: OffsetsByTopic::new(),
-        };
         let staged = self
             .pending
             .entry(producer.id)
-            .or_insert_with(new_transaction);
+            .or_insert_with(|| TransactionOffsets::new(producer.epoch));
         if staged.epoch < producer.epoch {
             // The previous transaction has ended, and its marker was lost.
-            *staged = new_transaction();
+            *staged = TransactionOffsets::new(producer.epoch);
         }
 
         let partitions = staged.topics.entry(topic.to_owned()).or_default();
@@ -192,7 +225,9 @@ impl GroupOffsets {
         let Some(staged) = self.pending.remove(&id) else {
             return;
         };
-        if !marker.committed || staged.epoch.0.saturating_add(1) < epoch.0 {
+
+        let has_lost_marker = staged.epoch.0.saturating_add(1) < epoch.0;
+        if !marker.committed || has_lost_marker {
             return;
         }
 
@@ -215,8 +250,11 @@ impl GroupOffsets {
         env: &CoordinatorEnv<'_>,
     ) -> Vec<Result<()>> {
         let bytes_max = env.settings.groups.offset_metadata_bytes_max as usize;
-        let partitions = commit.topics.iter().flat_map(|topic| &topic.partitions);
-        partitions
+
+        commit
+            .topics
+            .iter()
+            .flat_map(|topic| &topic.partitions)
             .map(|partition| {
                 if partition.metadata.len() > bytes_max {
                     Err(Error::OffsetMetadataTooLarge)
@@ -262,12 +300,14 @@ impl GroupOffsets {
         env: &'c CoordinatorEnv<'c>,
         sequence: u64,
     ) -> impl Iterator<Item = (&'c str, i32, StoredOffset)> {
-        let wall = env.wall;
-        let expires = commit.retention_ms.map(|ms| wall.0.saturating_add(ms));
-        let expires = TimestampMs(expires.unwrap_or(-1));
-        let topics = commit.topics.iter();
-        let partitions = topics.flat_map(|topic| topic.partitions.iter().map(move |p| (topic, p)));
-        let accepted = partitions
+        let commit_time = env.wall;
+        let expire_time = match commit.retention_ms {
+            Some(retention_ms) => TimestampMs(commit_time.0.saturating_add(retention_ms)),
+            None => TimestampMs(-1),
+        };
+
+        let accepted = commit
+            .partitions()
             .zip(outcomes)
             .filter(|(_, outcome)| outcome.is_ok());
 
@@ -279,8 +319,8 @@ impl GroupOffsets {
             };
             let offset = StoredOffset {
                 committed,
-                commit_time: wall,
-                expire_time: expires,
+                commit_time,
+                expire_time,
                 topic_id: topic.id,
                 sequence,
                 origin: env.topics.role(topic.id).map(|role| OffsetOrigin {
@@ -299,49 +339,56 @@ impl GroupOffsets {
         fetch: &OffsetFetchParams,
         env: &CoordinatorEnv<'_>,
     ) -> Vec<FetchedTopicOffsets> {
-        let all_partitions = || {
-            let topics = self.committed.iter();
-            let pending = self.pending.values().flat_map(|staged| &staged.topics);
-            let mut by_topic: BTreeMap<&str, BTreeSet<i32>> = BTreeMap::new();
-            for (topic, partitions) in topics.chain(pending) {
-                let indexes = by_topic.entry(topic).or_default();
-                indexes.extend(partitions.keys().copied());
-            }
-            let entries = by_topic.into_iter();
-            entries
-                .map(|(topic, partitions)| (topic.to_owned(), partitions.into_iter().collect()))
-                .collect()
+        let requested = match &fetch.topics {
+            Some(topics) => topics,
+            None => &self.all_partitions(),
         };
-        let requested: Vec<(String, Vec<i32>)> =
-            fetch.topics.clone().unwrap_or_else(all_partitions);
-        // A request may repeat a partition at four bytes each time, so bound the metadata that it
-        // can multiply.
-        const REPEATED_METADATA_BYTES_MAX: usize = 1 << 20;
+
         let mut returned = BTreeSet::new();
         let mut repeated_bytes = 0;
-        let topics = requested.iter().map(|(name, partitions)| {
-            let mut fetch_bounded = |partition: i32| {
-                let committed = self.fetch_partition(name, partition, fetch, env)?;
-                let bytes = committed
-                    .as_ref()
-                    .map_or(0, |committed| committed.metadata.len());
-                if bytes > 0 && !returned.insert((name, partition)) {
-                    repeated_bytes += bytes;
-                    if repeated_bytes > REPEATED_METADATA_BYTES_MAX {
-                        return Err(Error::InvalidRequest);
+        let mut topics = Vec::with_capacity(requested.len());
+        for (name, indexes) in requested {
+            let mut partitions = Vec::with_capacity(indexes.len());
+            for &index in indexes {
+                let mut result = self.fetch_partition(name, index, fetch, env);
+
+                // Bound the metadata that a request can multiply by repeating a partition.
+                if let Ok(Some(committed)) = &result
+                    && !committed.metadata.is_empty()
+                {
+                    let is_repeated = !returned.insert((name, index));
+                    if is_repeated {
+                        repeated_bytes += committed.metadata.len();
+                        if repeated_bytes > REPEATED_METADATA_BYTES_MAX {
+                            result = Err(Error::InvalidRequest);
+                        }
                     }
                 }
-                Ok(committed)
-            };
-            FetchedTopicOffsets {
-                name: name.clone(),
-                partitions: partitions
-                    .iter()
-                    .map(|index| (*index, fetch_bounded(*index)))
-                    .collect(),
+
+                partitions.push((index, result));
             }
-        });
-        topics.collect()
+            topics.push(FetchedTopicOffsets {
+                name: name.clone(),
+                partitions,
+            });
+        }
+
+        topics
+    }
+
+    /// Returns the partitions that have a committed or a pending offset, by topic.
+    fn all_partitions(&self) -> Vec<(String, Vec<i32>)> {
+        let pending = self.pending.values().flat_map(|staged| &staged.topics);
+        let mut by_topic: BTreeMap<&str, BTreeSet<i32>> = BTreeMap::new();
+        for (topic, partitions) in self.committed.iter().chain(pending) {
+            let indexes = by_topic.entry(topic).or_default();
+            indexes.extend(partitions.keys().copied());
+        }
+
+        by_topic
+            .into_iter()
+            .map(|(topic, partitions)| (topic.to_owned(), partitions.into_iter().collect()))
+            .collect()
     }
 
     /// Returns a partition's committed offset, unless it belongs to a deleted topic of the same
@@ -360,13 +407,16 @@ impl GroupOffsets {
             return Err(Error::UnstableOffset);
         }
 
-        let stored = find_offset(&self.committed, topic, partition).cloned();
-        let stored = stored.filter(|offset| {
-            env.topics
-                .by_name(topic)
-                .is_none_or(|(id, _)| offset.belongs_to(id))
-        });
-        Ok(stored.map(|offset| offset.committed))
+        let Some(offset) = self.get(topic, partition) else {
+            return Ok(None);
+        };
+        if let Some((topic_id, _)) = env.topics.by_name(topic)
+            && !offset.belongs_to(topic_id)
+        {
+            return Ok(None);
+        }
+
+        Ok(Some(offset.committed.clone()))
     }
 
     /// Returns whether an open transaction has a pending offset for the partition. One whose marker
@@ -378,10 +428,10 @@ impl GroupOffsets {
         env: &CoordinatorEnv<'_>,
     ) -> bool {
         let age_max = env.settings.transactions.timeout_max * LOST_MARKER_TIMEOUT_FACTOR;
-        let age_max = i64::try_from(age_max.as_millis()).unwrap_or(i64::MAX);
-        let is_open =
-            |offset: &StoredOffset| env.steady.0.saturating_sub(offset.commit_time.0) <= age_max;
-        self.pending_offsets(topic, partition).any(is_open)
+        let age_ms_max = i64::try_from(age_max.as_millis()).unwrap_or(i64::MAX);
+
+        self.pending_offsets(topic, partition)
+            .any(|offset| env.steady.0.saturating_sub(offset.commit_time.0) <= age_ms_max)
     }
 
     /// Resets the commit time of aging mirrored offsets, and adds their records to `new_records`.
@@ -398,21 +448,27 @@ impl GroupOffsets {
 
         for (topic, partitions) in &mut self.committed {
             for (partition, offset) in partitions {
-                // After a replay, the new record would take precedence over a pending offset.
-                let is_staged = |staged: &TransactionOffsets| {
-                    find_offset(&staged.topics, topic, *partition).is_some()
-                };
-                if has_expired(offset, offset.commit_time, age_max, env.wall)
-                    && offset.author(env) == OffsetAuthor::Mirror
-                    && env
-                        .topics
-                        .role(offset.topic_id)
-                        .is_some_and(|role| role.role == MirrorRole::Mirror)
-                    && !self.pending.values().any(is_staged)
-                {
-                    offset.commit_time = env.wall;
-                    new_records.push(records::offset_record(group, topic, *partition, offset));
+                let is_aging = offset.has_expired(offset.commit_time, age_max, env.wall);
+                if !is_aging || offset.author(env) != OffsetAuthor::Mirror {
+                    continue;
                 }
+
+                let role = env.topics.role(offset.topic_id);
+                if role.is_none_or(|role| role.role != MirrorRole::Mirror) {
+                    continue;
+                }
+
+                // After a replay, the new record would take precedence over a pending offset.
+                if self
+                    .pending
+                    .values()
+                    .any(|staged| staged.contains(topic, *partition))
+                {
+                    continue;
+                }
+
+                offset.commit_time = env.wall;
+                new_records.push(records::offset_record(group, topic, *partition, offset));
             }
         }
     }
@@ -426,21 +482,22 @@ impl GroupOffsets {
         new_records: &mut Vec<CoordinatorRecord>,
     ) {
         let pending = self.pending.values().map(|staged| &staged.topics);
-        let sources = pending.chain([&self.committed]);
-        let matches = sources.flatten().flat_map(|(topic, partitions)| {
-            let matching = partitions
-                .iter()
-                .filter(|(_, offset)| should_remove(topic, offset));
-            matching.map(|(partition, _)| (topic.clone(), *partition))
-        });
-        let candidates: BTreeSet<(String, i32)> = matches.collect_tree();
+        let mut candidates = BTreeSet::new();
+        for (topic, partitions) in pending.chain([&self.committed]).flatten() {
+            for (partition, offset) in partitions {
+                if should_remove(topic, offset) {
+                    candidates.insert((topic.clone(), *partition));
+                }
+            }
+        }
 
+        // One tombstone deletes the committed offset and the pending ones, so all must match.
         for (topic, partition) in candidates {
-            let is_removable = |offset: &StoredOffset| should_remove(&topic, offset);
-            let committed = find_offset(&self.committed, &topic, partition);
-            if committed.is_none_or(is_removable)
-                && self.pending_offsets(&topic, partition).all(is_removable)
-            {
+            let all_match = self
+                .pending_offsets(&topic, partition)
+                .chain(self.get(&topic, partition))
+                .all(|offset| should_remove(&topic, offset));
+            if all_match {
                 self.remove(&topic, partition);
                 new_records.push(records::offset_tombstone(group, &topic, partition));
             }
@@ -462,14 +519,13 @@ impl GroupOffsets {
         is_expired: impl Fn(&str, &StoredOffset) -> bool,
         new_records: &mut Vec<CoordinatorRecord>,
     ) {
-        let pending = &self.pending;
-        let is_pending = |topic: &String, partition: &i32| {
-            let mut transactions = pending.values();
-            transactions.any(|staged| find_offset(&staged.topics, topic, *partition).is_some())
-        };
         self.committed.retain(|topic, partitions| {
             partitions.retain(|partition, offset| {
-                let is_removed = is_expired(topic, offset) && !is_pending(topic, partition);
+                let is_removed = is_expired(topic, offset)
+                    && !self
+                        .pending
+                        .values()
+                        .any(|staged| staged.contains(topic, *partition));
                 if is_removed {
                     new_records.push(records::offset_tombstone(group, topic, *partition));
                 }
@@ -500,19 +556,4 @@ fn remove_offset(topics: &mut OffsetsByTopic, topic: &str, partition: i32) -> bo
         topics.remove(topic);
     }
     removed
-}
-
-/// Returns whether an offset's explicit expiry has passed or, if it has none, `retention` has
-/// passed after `since`.
-pub(super) fn has_expired(
-    offset: &StoredOffset,
-    since: TimestampMs,
-    retention: Duration,
-    wall: TimestampMs,
-) -> bool {
-    if offset.expire_time.0 >= 0 {
-        return wall >= offset.expire_time;
-    }
-    let retention = i64::try_from(retention.as_millis()).unwrap_or(i64::MAX);
-    wall.0 >= since.0.saturating_add(retention)
 }

@@ -12,107 +12,138 @@ use crate::{
     GroupPartitionProgress, PROGRESS_PAGE_STEPS, ProgressCursor, ProgressPage, TopicCatalog,
 };
 
-/// Returns the page of group offsets that begins at the bookmark `from`.
-///
-/// A group has a row for each partition of the topics that its members read. If they read none, it
-/// has a row for each committed offset.
-pub(super) fn progress_page(
-    groups: &GroupCoordinator,
-    from: &ProgressCursor,
-    topics: &dyn TopicCatalog,
-) -> ProgressPage {
-    let mut rows = Vec::new();
-    let mut steps = 0;
+impl GroupCoordinator {
+    /// Returns the page of group offsets that begins at the bookmark `from`.
+    ///
+    /// A group has a row for each partition of the topics that its members read. If they read none,
+    /// it has a row for each committed offset.
+    pub(super) fn progress_page(
+        &self,
+        from: &ProgressCursor,
+        topics: &dyn TopicCatalog,
+    ) -> ProgressPage {
+        let mut rows = Vec::new();
+        let mut steps = 0;
 
-    let rest = (Included(from.group.as_str()), Unbounded);
-    for (id, group) in groups.groups.range::<str, _>(rest) {
-        let (first, consumed) = if *id == from.group {
-            (
-                (from.topic.as_str(), from.partition),
-                from.consumed_topics.clone(),
-            )
-        } else {
-            (("", 0), None)
-        };
-        let consumed = consumed.unwrap_or_else(|| Arc::new(consumed_topics(group, topics)));
-        let names = consumed.range::<str, _>((Included(first.0), Unbounded));
-        let assigned = names.flat_map(|topic| {
-            let count = topics.by_name(topic).map_or(0, |(_, count)| count);
-            let start = if topic == first.0 { first.1 } else { 0 };
-            (start..count.cast_signed()).map(move |index| (topic.as_str(), index))
-        });
-        let committed = group
-            .offsets
-            .committed_from(first.0, first.1)
-            .take_while(|_| consumed.is_empty());
-        let partitions = assigned.chain(committed.map(|(topic, index, _)| (topic, index)));
+        let rest = (Included(from.group.as_str()), Unbounded);
+        for (id, group) in self.groups.range::<str, _>(rest) {
+            // Only the cursor's own group continues where the last page has ended.
+            let start = if *id == from.group {
+                from
+            } else {
+                &ProgressCursor::default()
+            };
+            let consumed_topics = match &start.consumed_topics {
+                Some(consumed_topics) => Arc::clone(consumed_topics),
+                None => Arc::new(group.consumed_topics(topics)),
+            };
 
-        let name = Arc::<str>::from(id.as_str());
-        let members = Some(member_count(group));
-        // Each group counts as a step too, because many groups without offsets also take time.
-        for step in std::iter::once(None).chain(partitions.map(Some)) {
-            if steps == PROGRESS_PAGE_STEPS {
-                let (topic, partition) = step.unwrap_or(first);
-                let next = Some(ProgressCursor {
-                    group: id.clone(),
-                    topic: topic.to_owned(),
-                    topic_id: TopicId::ZERO,
-                    partition,
-                    consumed_topics: Some(Arc::clone(&consumed)),
-                });
-                return ProgressPage { rows, next };
-            }
+            let partitions: &mut dyn Iterator<Item = (&str, i32)> = if consumed_topics.is_empty() {
+                let committed = group.offsets.committed_from(&start.topic, start.partition);
+                &mut committed.map(|(topic, index, _)| (topic, index))
+            } else {
+                &mut partitions_from(&consumed_topics, start, topics)
+            };
 
-            steps += 1;
-            rows.extend(step.and_then(|(topic, partition)| {
+            let name = Arc::<str>::from(id.as_str());
+            let member_count = Some(group.member_count());
+            // Each group counts as a step too, because many groups without offsets also take time.
+            for step in std::iter::once(None).chain(partitions.map(Some)) {
+                if steps == PROGRESS_PAGE_STEPS {
+                    let (topic, partition) = step.unwrap_or((&start.topic, start.partition));
+                    let next = Some(ProgressCursor {
+                        group: id.clone(),
+                        topic: topic.to_owned(),
+                        topic_id: TopicId::ZERO,
+                        partition,
+                        consumed_topics: Some(Arc::clone(&consumed_topics)),
+                    });
+                    return ProgressPage { rows, next };
+                }
+
+                steps += 1;
+                let Some((topic, partition)) = step else {
+                    continue;
+                };
+                let Some((topic_id, _)) = topics.by_name(topic) else {
+                    continue;
+                };
+
                 // A client may commit -1 to mean that it has no offset.
-                let offset = group.offsets.get(topic, partition);
-                let offset = offset.filter(|offset| offset.committed.offset.0 >= 0);
-                let (topic, _) = topics.by_name(topic)?;
-                (offset.is_some() || !consumed.is_empty()).then(|| GroupPartitionProgress {
+                let offset = group
+                    .offsets
+                    .get(topic, partition)
+                    .filter(|offset| offset.committed.offset.0 >= 0);
+                if offset.is_none() && consumed_topics.is_empty() {
+                    continue;
+                }
+
+                rows.push(GroupPartitionProgress {
                     group: Arc::clone(&name),
-                    member_count: members,
-                    topic,
+                    member_count,
+                    topic: topic_id,
                     partition: PartitionIndex(partition),
                     offset: offset.map(|offset| offset.committed.offset),
                     committed_at: offset.map(|offset| offset.commit_time),
                     completed_count: 0,
-                })
-            }));
+                });
+            }
         }
-    }
 
-    ProgressPage { rows, next: None }
-}
-
-/// Returns the names of the topics that the group's members read.
-///
-/// They come from the assignments, whose size matches the rows. Subscriptions would repeat all
-/// topics for each member.
-fn consumed_topics(group: &CoordinatedGroup, topics: &dyn TopicCatalog) -> BTreeSet<String> {
-    match &group.members {
-        GroupMembers::Classic(classic) => {
-            classic.assigned_topics().map(str::to_owned).collect_tree()
-        }
-        GroupMembers::Consumer(consumer) => {
-            let ids = BTreeSet::from_iter(consumer.assigned_topics()).into_iter();
-            ids.filter_map(|id| Some(topics.by_id(id)?.0.to_owned()))
-                .collect_tree()
-        }
-        GroupMembers::Streams(streams) => streams.input_topics().cloned().collect_tree(),
-        // The share coordinator reports the progress of share groups.
-        GroupMembers::Share(_) => BTreeSet::new(),
+        ProgressPage { rows, next: None }
     }
 }
 
-fn member_count(group: &CoordinatedGroup) -> u32 {
-    let count = match &group.members {
-        GroupMembers::Classic(classic) => classic.member_count(),
-        GroupMembers::Consumer(consumer) => consumer.member_count(),
-        GroupMembers::Share(share) => share.members.len(),
-        GroupMembers::Streams(streams) => streams.member_count(),
-    };
-    u32::try_from(count).unwrap_or(u32::MAX)
+/// Iterates over all partitions of the named topics in order, starting at the cursor.
+fn partitions_from<'a>(
+    names: &'a BTreeSet<String>,
+    start: &ProgressCursor,
+    topics: &dyn TopicCatalog,
+) -> impl Iterator<Item = (&'a str, i32)> {
+    let rest = (Included(start.topic.as_str()), Unbounded);
+    names.range::<str, _>(rest).flat_map(|name| {
+        let count = topics.by_name(name).map_or(0, |(_, count)| count);
+        let first = if *name == start.topic {
+            start.partition
+        } else {
+            0
+        };
+        (first..count.cast_signed()).map(move |index| (name.as_str(), index))
+    })
+}
+
+impl CoordinatedGroup {
+    /// Returns the names of the topics that the group's members read.
+    ///
+    /// They come from the assignments, whose size matches the rows. Subscriptions would repeat all
+    /// topics for each member.
+    fn consumed_topics(&self, topics: &dyn TopicCatalog) -> BTreeSet<String> {
+        match &self.members {
+            GroupMembers::Classic(classic) => classic
+                .assigned_topics()
+                .into_iter()
+                .map(str::to_owned)
+                .collect_tree(),
+            GroupMembers::Consumer(consumer) => {
+                let ids = BTreeSet::from_iter(consumer.assigned_topics()).into_iter();
+                ids.filter_map(|id| Some(topics.by_id(id)?.0.to_owned()))
+                    .collect_tree()
+            }
+            GroupMembers::Streams(streams) => streams.input_topics().cloned().collect_tree(),
+            // The share coordinator reports the progress of share groups.
+            GroupMembers::Share(_) => BTreeSet::new(),
+        }
+    }
+
+    fn member_count(&self) -> u32 {
+        let count = match &self.members {
+            GroupMembers::Classic(classic) => classic.member_count(),
+            GroupMembers::Consumer(consumer) => consumer.member_count(),
+            GroupMembers::Share(share) => share.members.len(),
+            GroupMembers::Streams(streams) => streams.member_count(),
+        };
+        u32::try_from(count).unwrap_or(u32::MAX)
+    }
 }
 
 #[cfg(test)]
@@ -131,7 +162,7 @@ mod tests {
             let mut next = Some(ProgressCursor::default());
             let mut rows = Vec::new();
             while let Some(from) = next {
-                let result = progress_page(&harness.groups, &from, &harness.topics);
+                let result = harness.groups.progress_page(&from, &harness.topics);
                 rows.extend(result.rows.iter().map(|r| (r.topic, r.offset.is_some())));
                 next = result.next;
             }
@@ -174,7 +205,7 @@ mod tests {
 
         let mut next = Some(ProgressCursor::default());
         while let Some(from) = next {
-            let result = progress_page(&harness.groups, &from, &harness.topics);
+            let result = harness.groups.progress_page(&from, &harness.topics);
             assert!(result.rows.len() < PROGRESS_PAGE_STEPS);
             for row in result.rows {
                 assert_eq!(

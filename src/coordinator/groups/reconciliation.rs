@@ -69,6 +69,13 @@ impl<H: AssignmentSet> ReconciliationState<H> {
         self.phase == ReconciliationPhase::Stable && self.epoch == epoch
     }
 
+    /// Returns whether the member has owned an element without interruption since `epoch`.
+    pub(super) fn has_owned_since(&self, element: &H::Element, epoch: i32) -> bool {
+        self.assignment_epochs
+            .get(element)
+            .is_some_and(|since| *since <= epoch)
+    }
+
     /// Updates the assignment epochs: new elements get `epoch`, and those no longer owned are
     /// dropped.
     pub(super) fn with_assignment_epochs(mut self, epoch: i32) -> Self {
@@ -77,9 +84,12 @@ impl<H: AssignmentSet> ReconciliationState<H> {
             .assigned
             .tracked_elements()
             .chain(self.revoking.tracked_elements());
-        let since = |element: &H::Element| previous.get(element).copied().unwrap_or(epoch);
+
         self.assignment_epochs = elements
-            .map(|element| (element.clone(), since(&element)))
+            .map(|element| {
+                let since = previous.get(&element).copied().unwrap_or(epoch);
+                (element, since)
+            })
             .collect_tree();
         self
     }
@@ -105,13 +115,13 @@ impl<H: AssignmentSet> ReconciliationState<H> {
     /// Revocations come first, and the member stays in its epoch until it confirms them. It then
     /// receives the part of its target that is available.
     pub(super) fn reconcile(&self, target: &ReconciliationInput<'_, H>) -> Self {
-        match self.phase {
-            _ if self.is_reconciled(target.epoch) => self.clone(),
-            ReconciliationPhase::Unrevoked if may_still_own(&self.revoking, target.owned) => {
-                self.clone()
-            }
-            _ => self.advance(target),
+        let awaits_revocation = self.phase == ReconciliationPhase::Unrevoked
+            && may_still_own(&self.revoking, target.owned);
+        if self.is_reconciled(target.epoch) || awaits_revocation {
+            return self.clone();
         }
+
+        self.advance(target)
     }
 
     /// Starts a revocation if the member owns elements outside its target. Otherwise moves it to
@@ -131,18 +141,21 @@ impl<H: AssignmentSet> ReconciliationState<H> {
 
         let missing = target.assigned.difference(&self.assigned);
         let granted = (target.filter_available)(&missing);
+        let phase = if granted == missing {
+            ReconciliationPhase::Stable
+        } else {
+            ReconciliationPhase::Unreleased
+        };
+        let previous_epoch = if self.epoch == target.epoch {
+            self.previous_epoch
+        } else {
+            self.epoch
+        };
+
         Self {
             epoch: target.epoch,
-            previous_epoch: if self.epoch == target.epoch {
-                self.previous_epoch
-            } else {
-                self.epoch
-            },
-            phase: if granted == missing {
-                ReconciliationPhase::Stable
-            } else {
-                ReconciliationPhase::Unreleased
-            },
+            previous_epoch,
+            phase,
             assigned: retained.union(&granted),
             revoking: H::default(),
             assignment_epochs: self.assignment_epochs.clone(),
@@ -164,7 +177,7 @@ pub(super) struct HeartbeatSender<'a> {
     pub(super) epoch: i32,
 }
 
-/// A member of a consumer or Streams group, as [`validate_sender`] needs to see it.
+/// A member of a consumer or Streams group, as [`HeartbeatSender::validate`] needs to see it.
 pub(super) trait ReconciledMember {
     /// The type of the member's assignment.
     type Assigned: AssignmentSet;
@@ -178,53 +191,66 @@ pub(super) trait ReconciledMember {
     }
 }
 
-/// Checks a heartbeat's member id, instance id and epoch, and the group's capacity for a new
-/// member.
-///
-/// `static_members` maps instance ids to member ids. `owned` returns the elements that the
-/// heartbeat reports.
-pub(super) fn validate_sender<M: ReconciledMember>(
-    sender: &HeartbeatSender<'_>,
-    members: &BTreeMap<String, M>,
-    static_members: &BTreeMap<String, String>,
-    members_max: u32,
-    owned: impl FnOnce() -> Option<M::Assigned>,
-) -> Result<()> {
-    let epoch = sender.epoch;
-    match sender
-        .instance_id
-        .map(|instance| static_members.get(instance))
-    {
-        Some(Some(current_id)) if *current_id != sender.member_id => {
-            return if epoch != 0 {
-                Err(Error::FencedInstance)
-            } else if members
-                .get(current_id)
-                .is_none_or(ReconciledMember::is_replaceable)
-            {
-                Ok(())
-            } else {
-                Err(Error::UnreleasedInstance)
-            };
+impl HeartbeatSender<'_> {
+    /// Checks a heartbeat's member id, instance id and epoch, and the group's capacity for a new
+    /// member.
+    ///
+    /// `static_members` maps instance ids to member ids. `owned` returns the elements that the
+    /// heartbeat reports.
+    pub(super) fn validate<M: ReconciledMember>(
+        &self,
+        members: &BTreeMap<String, M>,
+        static_members: &BTreeMap<String, String>,
+        members_max: u32,
+        owned: impl FnOnce() -> Option<M::Assigned>,
+    ) -> Result<()> {
+        let is_joining = self.epoch == 0;
+
+        if let Some(instance_id) = self.instance_id {
+            match static_members.get(instance_id) {
+                Some(current_id) if current_id != self.member_id => {
+                    if !is_joining {
+                        return Err(Error::FencedInstance);
+                    }
+                    if let Some(current) = members.get(current_id)
+                        && !current.is_replaceable()
+                    {
+                        return Err(Error::UnreleasedInstance);
+                    }
+                    // The sender replaces a member, so the group does not grow.
+                    return Ok(());
+                }
+                None if !is_joining => return Err(Error::UnknownMember),
+                Some(_) | None => {}
+            }
         }
-        Some(None) if epoch != 0 => return Err(Error::UnknownMember),
-        _ => {}
-    }
-    let Some(member) = members.get(sender.member_id) else {
-        return match epoch {
-            0 if u32::try_from(members.len()).is_ok_and(|count| count < members_max) => Ok(()),
-            0 => Err(Error::GroupFull),
-            _ => Err(Error::UnknownMember),
+
+        let Some(member) = members.get(self.member_id) else {
+            if !is_joining {
+                return Err(Error::UnknownMember);
+            }
+            if members.len() >= members_max as usize {
+                return Err(Error::GroupFull);
+            }
+            return Ok(());
         };
-    };
-    let state = member.reconciliation();
-    // A member that rejoins with epoch 0 owns nothing. A member that missed the last response has
-    // its previous epoch, and may own no more than it is assigned.
-    let is_subset = |owned: M::Assigned| owned.difference(&state.assigned).is_empty();
-    let missed_last_response = || epoch == state.previous_epoch && owned().is_some_and(is_subset);
-    if epoch == 0 || epoch == state.epoch || epoch < state.epoch && missed_last_response() {
-        Ok(())
-    } else {
+
+        // A member that rejoins with epoch 0 owns nothing.
+        let state = member.reconciliation();
+        if is_joining || self.epoch == state.epoch {
+            return Ok(());
+        }
+
+        // A member that missed the last response has its previous epoch, and may own no more than
+        // it is assigned.
+        if self.epoch < state.epoch
+            && self.epoch == state.previous_epoch
+            && let Some(owned) = owned()
+            && owned.difference(&state.assigned).is_empty()
+        {
+            return Ok(());
+        }
+
         Err(Error::FencedMemberEpoch)
     }
 }

@@ -41,10 +41,10 @@ pub(super) fn offset_record(
         expires: offset.expire_time.0,
         role_generation: offset
             .origin
-            .map_or(-1, |stamp| stamp.role_generation.cast_signed()),
+            .map_or(-1, |origin| origin.role_generation.cast_signed()),
         is_mirrored: offset
             .origin
-            .is_some_and(|stamp| stamp.committer == Committer::Mirror),
+            .is_some_and(|origin| origin.committer == Committer::Mirror),
         ..Default::default()
     };
 

@@ -36,7 +36,13 @@ impl GroupCoordinator {
         } else {
             Committer::Client
         };
-        let generation = u32::try_from(value.role_generation).ok();
+        // An offset without an origin is stored with the generation -1.
+        let origin = u32::try_from(value.role_generation)
+            .ok()
+            .map(|role_generation| OffsetOrigin {
+                committer,
+                role_generation,
+            });
         let offset = StoredOffset {
             committed: FetchedOffset {
                 offset: corelog_base::Offset(value.offset),
@@ -48,21 +54,18 @@ impl GroupCoordinator {
             expire_time: TimestampMs(value.expire_timestamp.max(value.expires)),
             topic_id: value.topic_id,
             sequence: self.commit_sequence,
-            origin: generation.map(|generation| OffsetOrigin {
-                committer,
-                role_generation: generation,
-            }),
+            origin,
         };
 
-        let group = self.groups.entry(key.group.to_owned());
-        let group = group.or_insert_with(|| CoordinatedGroup::new(key.group, env.wall));
+        let group = self.get_or_create_group(key.group, env.wall);
         let Some(producer) = record.producer else {
             group.offsets.set(key.topic, key.partition, offset);
             return Ok(());
         };
 
-        let offsets = &mut group.offsets;
-        offsets.set_pending(producer, key.topic, key.partition, offset);
+        group
+            .offsets
+            .set_pending(producer, key.topic, key.partition, offset);
         let groups = self.groups_by_producer.entry(producer.id).or_default();
         groups.insert(key.group.to_owned());
         Ok(())
@@ -75,8 +78,7 @@ impl GroupCoordinator {
         group_id: &str,
         value: Option<&[u8]>,
     ) -> std::result::Result<(), corelog_wire::Error> {
-        let group = self.groups.entry(group_id.to_owned());
-        let group = group.or_insert_with(|| CoordinatedGroup::new(group_id, env.wall));
+        let group = self.get_or_create_group(group_id, env.wall);
 
         match (&group.members, value) {
             (_, Some(value)) => {
@@ -103,19 +105,24 @@ impl GroupCoordinator {
         key: &OffsetsKey<'_>,
         record: &ReplayedRecord<'_>,
     ) -> std::result::Result<(), corelog_wire::Error> {
-        let consumer_group = consumer::consumer_group_id(key);
-        let share_group = share_records::group_id_of(key);
-        let streams_group = streams::streams_group_id(key);
-        let Some(group_id) = consumer_group.or(share_group).or(streams_group) else {
-            return Ok(());
-        };
-
-        let group = self.groups.entry(group_id.to_owned());
-        let group = group.or_insert_with(|| CoordinatedGroup::new(group_id, env.wall));
-        match (share_group, streams_group) {
-            (Some(_), _) => group.replay_share(key, record.value, env.wall),
-            (_, Some(_)) => group.replay_streams(key, record, env.wall),
-            _ => group.replay_consumer(key, record, env.wall),
+        if let Some(group_id) = consumer::consumer_group_id(key) {
+            let group = self.get_or_create_group(group_id, env.wall);
+            group.replay_consumer(key, record, env.wall)
+        } else if let Some(group_id) = share_records::group_id_of(key) {
+            let group = self.get_or_create_group(group_id, env.wall);
+            group.replay_share(key, record.value, env.wall)
+        } else if let Some(group_id) = streams::streams_group_id(key) {
+            let group = self.get_or_create_group(group_id, env.wall);
+            group.replay_streams(key, record, env.wall)
+        } else {
+            Ok(())
         }
+    }
+
+    /// Returns the group of a replayed record. Its first record creates it.
+    fn get_or_create_group(&mut self, group_id: &str, wall: TimestampMs) -> &mut CoordinatedGroup {
+        self.groups
+            .entry(group_id.to_owned())
+            .or_insert_with(|| CoordinatedGroup::new(group_id, wall))
     }
 }

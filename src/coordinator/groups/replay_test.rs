@@ -304,6 +304,7 @@ impl RandomHistory {
             Some(_) => self.pick(&[-1, -2, -2]),
             None => -1,
         };
+        // The old member crashes without leaving the group.
         if self.random.chance(300) {
             return;
         }

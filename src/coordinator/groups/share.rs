@@ -68,6 +68,7 @@ impl ShareGroup {
         request: &ShareHeartbeat,
         cx: &mut GroupContext<'_>,
     ) -> Result<MemberHeartbeatResult> {
+        // A negative epoch means that the member leaves.
         if request.epoch < 0 {
             if !self.members.contains_key(&request.member) {
                 return Err(Error::UnknownMember);
@@ -108,7 +109,7 @@ impl ShareGroup {
         let have_topics_changed = std::mem::take(&mut self.topics_changed);
         if is_new
             || has_new_subscription
-            || have_topics_changed && self.compute_target(cx.env) != self.target
+            || (have_topics_changed && self.compute_target(cx.env) != self.target)
         {
             self.bump_epoch(cx);
         }
@@ -119,21 +120,21 @@ impl ShareGroup {
     /// Checks an existing member's epoch, or that a new member is joining and the group has
     /// capacity.
     fn validate_member(&self, request: &ShareHeartbeat, cx: &GroupContext<'_>) -> Result<()> {
-        match self.members.get(&request.member) {
-            None if request.epoch > 0 => Err(Error::UnknownMember),
-            None => {
-                let member_count = u32::try_from(self.members.len());
-                if member_count.is_ok_and(|count| count < cx.settings().members_max) {
-                    Ok(())
-                } else {
-                    Err(Error::GroupFull)
-                }
+        let Some(member) = self.members.get(&request.member) else {
+            if request.epoch > 0 {
+                return Err(Error::UnknownMember);
             }
-            Some(member) => match request.epoch {
-                0 => Ok(()),
-                epoch if epoch == member.epoch || epoch == member.previous_epoch => Ok(()),
-                _ => Err(Error::FencedMemberEpoch),
-            },
+            if self.members.len() >= cx.settings().members_max as usize {
+                return Err(Error::GroupFull);
+            }
+            return Ok(());
+        };
+
+        let is_rejoining = request.epoch == 0;
+        if is_rejoining || request.epoch == member.epoch || request.epoch == member.previous_epoch {
+            Ok(())
+        } else {
+            Err(Error::FencedMemberEpoch)
         }
     }
 
@@ -149,8 +150,7 @@ impl ShareGroup {
             .get(&request.member)
             .cloned()
             .unwrap_or_default();
-        let session = cx.share_session_timeout();
-        let deadline = cx.wake_in(session);
+        let deadline = cx.wake_in(cx.share_session_timeout());
         let epoch = self.epoch;
 
         let mut sends_assignment = request.epoch == 0;
@@ -173,12 +173,11 @@ impl ShareGroup {
         MemberHeartbeatResult {
             member: request.member.clone(),
             epoch,
-            assignment: sends_assignment.then(|| {
-                let topics = target.topics();
-                topics
-                    .map(|(topic, partitions)| (topic, partitions.iter().copied().collect()))
-                    .collect()
-            }),
+            assignment: if sends_assignment {
+                Some(target.to_topic_list())
+            } else {
+                None
+            },
         }
     }
 
@@ -203,12 +202,14 @@ impl ShareGroup {
     /// Assigns each topic's partitions to its subscribers round-robin, until every partition has a
     /// member and every member has a partition.
     fn compute_target(&self, env: &CoordinatorEnv<'_>) -> BTreeMap<String, Assignment> {
-        let ids = self.members.keys();
-        let mut target: BTreeMap<String, Assignment> = ids
+        let mut target: BTreeMap<String, Assignment> = self
+            .members
+            .keys()
             .map(|id| (id.clone(), Assignment::default()))
             .collect_tree();
-        let members = self.members.values();
-        let topics: BTreeSet<&String> = members
+        let topics: BTreeSet<&String> = self
+            .members
+            .values()
             .flat_map(|member| &member.subscribed_topics)
             .collect_tree();
 
@@ -216,11 +217,12 @@ impl ShareGroup {
             let Some((topic, count)) = env.topics.by_name(name) else {
                 continue;
             };
-            let subscribers = self
+            let subscribers: Vec<&String> = self
                 .members
                 .iter()
-                .filter(|(_, m)| m.subscribed_topics.contains(name));
-            let subscribers: Vec<&String> = subscribers.map(|(id, _)| id).collect();
+                .filter(|(_, member)| member.subscribed_topics.contains(name))
+                .map(|(id, _)| id)
+                .collect();
 
             let count = count as usize;
             for turn in 0..count.max(subscribers.len()) {
@@ -243,9 +245,10 @@ impl ShareGroup {
         let mut has_grown = false;
         for (topic, partition) in self.target.values().flat_map(Assignment::iter) {
             let name = cx.env.topics.by_id(topic).map(|(name, _)| name.to_owned());
-            let entry = self.initialized_partitions.entry(topic);
-            let (_, partitions) =
-                entry.or_insert_with(|| (name.unwrap_or_default(), BTreeSet::new()));
+            let (_, partitions) = self
+                .initialized_partitions
+                .entry(topic)
+                .or_insert_with(|| (name.unwrap_or_default(), BTreeSet::new()));
             has_grown |= partitions.insert(partition);
         }
 
@@ -265,9 +268,11 @@ impl ShareGroup {
     ) {
         for (topic, partition) in partitions {
             if let Some((name, _)) = cx.env.topics.by_id(*topic) {
-                let entry = self.initialized_partitions.entry(*topic);
-                let entry = entry.or_insert_with(|| (name.to_owned(), BTreeSet::new()));
-                entry.1.insert(*partition);
+                let (_, initialized) = self
+                    .initialized_partitions
+                    .entry(*topic)
+                    .or_insert_with(|| (name.to_owned(), BTreeSet::new()));
+                initialized.insert(*partition);
             }
         }
 
@@ -304,11 +309,12 @@ impl ShareGroup {
     /// Removes the members whose session has expired, and schedules the next tick.
     pub(super) fn tick(&mut self, cx: &mut GroupContext<'_>) {
         let now = cx.now();
-        let expired = self
+        let expired: Vec<String> = self
             .members
             .iter()
-            .filter(|(_, m)| m.session_deadline <= now);
-        let expired: Vec<String> = expired.map(|(id, _)| id.clone()).collect();
+            .filter(|(_, member)| member.session_deadline <= now)
+            .map(|(id, _)| id.clone())
+            .collect();
 
         for id in &expired {
             self.remove_member(id, cx);
@@ -344,6 +350,7 @@ impl ShareGroup {
 
     /// Writes the records from which a replay restores the group.
     pub(super) fn write_snapshot(&self, cx: &mut GroupContext<'_>) {
+        // A group has no records before its first epoch.
         if self.epoch == 0 {
             return;
         }
@@ -376,23 +383,17 @@ impl ShareGroup {
                 epoch: member.epoch,
                 client: member.client.clone(),
                 topics: member.subscribed_topics.iter().cloned().collect(),
-                assigned: member
-                    .assigned
-                    .topics()
-                    .map(|(topic, partitions)| {
-                        let name = topics.by_id(topic).map(|(name, _)| name);
-                        let name = name.unwrap_or_default().to_owned();
-                        (topic, name, partitions.iter().copied().collect())
-                    })
-                    .collect(),
+                assigned: member.assigned.describe(topics),
             });
 
         // The state of a deleted topic is gone with the topic.
-        let initialized = self.initialized_partitions.iter();
-        let initialized = initialized.filter(|(topic, _)| topics.by_id(**topic).is_some());
-        let initialized = initialized.map(|(topic, (name, partitions))| {
-            (*topic, name.clone(), partitions.iter().copied().collect())
-        });
+        let initialized = self
+            .initialized_partitions
+            .iter()
+            .filter(|(topic, _)| topics.by_id(**topic).is_some())
+            .map(|(topic, (name, partitions))| {
+                (*topic, name.clone(), partitions.iter().copied().collect())
+            });
 
         ShareGroupDescription {
             state: self.state_name(),

@@ -59,8 +59,8 @@ member_key!(current_key, ShareGroupCurrentMemberAssignmentKey);
 
 /// Converts an assignment to the form in which records store it.
 fn assignment_to_wire(assignment: &Assignment) -> Array<'static, MemberTopicPartitions<'static>> {
-    let topics = assignment.topics();
-    topics
+    assignment
+        .topics()
         .map(|(topic_id, partitions)| MemberTopicPartitions {
             topic_id,
             partitions: partitions.iter().copied().collect(),

@@ -14,11 +14,14 @@ impl ShareHeartbeat {
             .as_ref()
             .is_some_and(|topics| !topics.is_empty());
 
-        match self.epoch {
-            _ if self.member.is_empty() => Some("the member's id is missing"),
-            ..=-2 => Some("the member's epoch must be -1, 0 or above"),
-            0 if !has_topics => Some("a member that joins (epoch 0) must subscribe to topics"),
-            _ => None,
+        if self.member.is_empty() {
+            Some("the member's id is missing")
+        } else if self.epoch < -1 {
+            Some("the member's epoch must be -1, 0 or above")
+        } else if self.epoch == 0 && !has_topics {
+            Some("a member that joins (epoch 0) must subscribe to topics")
+        } else {
+            None
         }
     }
 }
@@ -94,10 +97,11 @@ impl GroupCoordinator {
         effects: &mut Vec<CoordinatorEffect>,
     ) -> Result<()> {
         let existing = self.groups.get(group_id).ok_or(Error::GroupNotFound)?;
-        match &existing.members {
-            GroupMembers::Share(_) if existing.is_empty() => {}
-            GroupMembers::Share(_) => return Err(Error::NonEmptyGroup),
-            _ => return Err(Error::GroupNotFound),
+        if !matches!(existing.members, GroupMembers::Share(_)) {
+            return Err(Error::GroupNotFound);
+        }
+        if !existing.is_empty() {
+            return Err(Error::NonEmptyGroup);
         }
 
         self.with_group(group_id, env, effects, |group, cx| {

@@ -88,15 +88,16 @@ impl GroupCoordinator {
             consumer.finish_step(&mut cx);
         }
 
-        let wake = cx.next_tick;
         // A timer only moves earlier. If it fires too early, the tick schedules the next one.
-        if let Some(wake) = wake
-            && group.next_tick.is_none_or(|scheduled| wake < scheduled)
+        if let Some(next_tick) = cx.next_tick
+            && group
+                .next_tick
+                .is_none_or(|scheduled| next_tick < scheduled)
         {
-            if let Some(scheduled) = group.next_tick.replace(wake) {
+            if let Some(scheduled) = group.next_tick.replace(next_tick) {
                 self.timers.remove(&(scheduled, group_id.to_owned()));
             }
-            self.timers.insert((wake, group_id.to_owned()));
+            self.timers.insert((next_tick, group_id.to_owned()));
         }
 
         cx.finish(effects);
@@ -111,27 +112,25 @@ impl GroupCoordinator {
         if group_id.is_empty() {
             return Err(Error::InvalidGroupId);
         }
-        if !self.groups.contains_key(group_id) {
-            if self.groups.len() >= GROUPS_MAX {
-                return Err(Error::Unavailable);
-            }
-            self.groups
-                .insert(group_id.to_owned(), CoordinatedGroup::new(group_id, wall));
+        if self.groups.contains_key(group_id) {
+            return Ok(());
         }
+        if self.groups.len() >= GROUPS_MAX {
+            return Err(Error::Unavailable);
+        }
+
+        self.groups
+            .insert(group_id.to_owned(), CoordinatedGroup::new(group_id, wall));
         Ok(())
     }
 
     /// Drops a group that has no members, offsets or records, such as one that a refused request
     /// has created.
     pub(super) fn drop_if_disposable(&mut self, group_id: &str) {
-        if self
-            .groups
-            .get(group_id)
-            .is_some_and(CoordinatedGroup::is_disposable)
-            && let Some(group) = self.groups.remove(group_id)
-            && let Some(deadline) = group.next_tick
+        if let Some(group) = self.groups.get(group_id)
+            && group.is_disposable()
         {
-            self.timers.remove(&(deadline, group_id.to_owned()));
+            self.remove_group(group_id);
         }
     }
 
@@ -143,7 +142,7 @@ impl GroupCoordinator {
         request: GroupRequest,
         effects: &mut Vec<CoordinatorEffect>,
     ) {
-        let reply = match request {
+        let handled = match request {
             GroupRequest::Join(join) => self.join(env, &join, token, effects),
             GroupRequest::Sync(sync) => self.sync(env, &sync, token, effects),
             GroupRequest::Leave(leave) => self.leave(env, &leave, token, effects),
@@ -200,7 +199,7 @@ impl GroupCoordinator {
             }
         };
 
-        if let Err(error) = reply {
+        if let Err(error) = handled {
             let reply = Err(error);
             effects.push(CoordinatorEffect::Reply { token, reply });
         }
@@ -351,18 +350,19 @@ impl GroupCoordinator {
             group.join(join, token, cx);
         });
 
+        // A refused request must not leave behind the group that it has created.
         self.drop_if_disposable(&join.group);
         joined
     }
 
     /// Handles ListGroups. The filters ignore case, and an empty one matches every group.
     fn list_groups(&self, list: &ListGroupsFilter) -> GroupReply {
-        let passes = |filter: &[String], value: &str| {
-            filter.is_empty() || filter.iter().any(|name| name.eq_ignore_ascii_case(value))
-        };
-        let listings = self.groups.values().map(CoordinatedGroup::to_listing);
-        let matching =
-            listings.filter(|g| passes(&list.states, g.state) && passes(&list.types, g.kind));
+        let matching = self
+            .groups
+            .values()
+            .map(CoordinatedGroup::to_listing)
+            .filter(|group| passes_filter(&list.states, group.state))
+            .filter(|group| passes_filter(&list.types, group.kind));
         GroupReply::Listed(matching.collect())
     }
 
@@ -419,6 +419,7 @@ impl GroupCoordinator {
             }
         }
 
+        // These groups need a whole step, whose end pushes the new assignments.
         for group_id in waiting {
             let outcome = self.with_group(&group_id, env, effects, |group, _| {
                 group.mark_topics_changed()
@@ -465,10 +466,10 @@ impl GroupCoordinator {
     ) {
         use std::ops::Bound::{Excluded, Unbounded};
 
-        let after = self.expiry.last_group.take();
-        let from = after.map_or(Unbounded, Excluded);
-        let ids = self.groups.range::<String, _>((from, Unbounded));
-        let ids: Vec<String> = ids
+        let from = self.expiry.last_group.take().map_or(Unbounded, Excluded);
+        let ids: Vec<String> = self
+            .groups
+            .range::<String, _>((from, Unbounded))
             .map(|(group_id, _)| group_id.clone())
             .take(EXPIRY_GROUPS_PER_STEP)
             .collect();
@@ -496,12 +497,18 @@ impl GroupCoordinator {
             });
         }
 
+        // A short batch ends the scan. After a full one, the scan stays due.
         if ids.len() < EXPIRY_GROUPS_PER_STEP {
             self.expiry.due = Some(env.now + EXPIRY_INTERVAL);
         } else {
             self.expiry.last_group = ids.last().cloned();
         }
     }
+}
+
+/// Returns whether a filter of ListGroups is empty, or has the value in any case.
+fn passes_filter(filter: &[String], value: &str) -> bool {
+    filter.is_empty() || filter.iter().any(|name| name.eq_ignore_ascii_case(value))
 }
 
 /// Emits a successful reply directly, without a group's context. An error is returned for the
@@ -576,17 +583,16 @@ impl Coordinator for GroupCoordinator {
     }
 
     fn progress(&self, from: &ProgressCursor, topics: &dyn TopicCatalog) -> ProgressPage {
-        super::progress::progress_page(self, from, topics)
+        self.progress_page(from, topics)
     }
 
     fn deadline(&self) -> Option<Monotonic> {
-        let next_timer = self.timers.first().map(|(deadline, _)| *deadline);
         // An unfinished sweep needs a tick at once.
-        let sweep_due = (!self.deleted_topic_sweeps.is_empty()).then_some(Monotonic(0));
-        next_timer
-            .into_iter()
-            .chain(self.expiry.due)
-            .chain(sweep_due)
-            .min()
+        if !self.deleted_topic_sweeps.is_empty() {
+            return Some(Monotonic(0));
+        }
+
+        let next_timer = self.timers.first().map(|(deadline, _)| *deadline);
+        [next_timer, self.expiry.due].into_iter().flatten().min()
     }
 }

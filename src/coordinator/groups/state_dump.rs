@@ -15,13 +15,8 @@ pub(super) type StateDump = BTreeMap<String, Vec<String>>;
 /// Asserts that two dumps are equal, and shows the lines around their first difference.
 pub(super) fn assert_same_state(live: &StateDump, restored: &StateDump) {
     for id in live.keys().chain(restored.keys()) {
-        let text_of = |dump: &StateDump| dump.get(id).map(|lines| lines.join("\n"));
-        let live = text_of(live);
-        let restored = text_of(restored);
-        let live = live.unwrap_or_default();
-        let restored = restored.unwrap_or_default();
-        let live: Vec<_> = live.lines().collect();
-        let restored: Vec<_> = restored.lines().collect();
+        let live = lines_of(live, id);
+        let restored = lines_of(restored, id);
 
         let same = live.iter().zip(&restored).take_while(|(a, b)| a == b);
         let from = same.count().saturating_sub(8);
@@ -37,6 +32,12 @@ pub(super) fn assert_same_state(live: &StateDump, restored: &StateDump) {
             "{id} was\n{live_excerpt}\nand is\n{restored_excerpt}"
         );
     }
+}
+
+/// Returns the single lines of one group's dump. An entry of the dump may span several.
+fn lines_of<'a>(dump: &'a StateDump, id: &str) -> Vec<&'a str> {
+    let entries = dump.get(id).into_iter().flatten();
+    entries.flat_map(|entry| entry.lines()).collect()
 }
 
 /// Returns whether a classic group's members may differ from its record, because it is rebalancing

@@ -56,19 +56,25 @@ impl ArchivingRecords {
         settings: &ShareSettings,
     ) -> Option<DeadLetters> {
         let oldest = self.records.iter().take(LETTERS_PER_ATTEMPT_MAX);
-        let letters = oldest.map(|(offset, (deliveries, cause))| DeadLetter {
-            offset: Offset(*offset),
-            delivery_count: *deliveries,
-            // After a load, infer the cause from the delivery count, as Kafka does.
-            cause: cause.unwrap_or(if *deliveries >= settings.deliveries_max {
-                DeadLetterCause::DeliveryLimit
-            } else {
-                DeadLetterCause::Rejected
-            }),
-        });
-        let letters: Vec<DeadLetter> = letters.collect();
+        let letters: Vec<DeadLetter> = oldest
+            .map(|(offset, (deliveries, cause))| DeadLetter {
+                offset: Offset(*offset),
+                delivery_count: *deliveries,
+                // After a load, infer the cause from the delivery count, as Kafka does.
+                cause: cause.unwrap_or(if *deliveries >= settings.deliveries_max {
+                    DeadLetterCause::DeliveryLimit
+                } else {
+                    DeadLetterCause::Rejected
+                }),
+            })
+            .collect();
+
         self.attempt_offsets = letters.iter().map(|letter| letter.offset.0).collect();
-        (!letters.is_empty()).then(|| DeadLetters {
+        if letters.is_empty() {
+            return None;
+        }
+
+        Some(DeadLetters {
             key: key.clone(),
             letters,
             failures: self.failures,

@@ -30,17 +30,22 @@ impl DeadLetterQueue {
     /// Returns when the next attempt may start. Returns `None` if none is queued, or if too many
     /// are running.
     pub(super) fn deadline(&self) -> Option<Monotonic> {
-        let has_capacity = self.queued_or_running.len() - self.queued.len() < RUNNING_ATTEMPTS_MAX;
-        self.queued
-            .first()
-            .filter(|_| has_capacity)
-            .map(|(due, _)| *due)
+        let running_count = self.queued_or_running.len() - self.queued.len();
+        if running_count >= RUNNING_ATTEMPTS_MAX {
+            return None;
+        }
+
+        self.queued.first().map(|(due, _)| *due)
     }
 
     /// Returns a partition whose attempt may start now. It counts as running until
     /// [`DeadLetterQueue::finish`].
     pub(super) fn start(&mut self, now: Monotonic) -> Option<SharePartitionKey> {
-        self.deadline().filter(|due| *due <= now)?;
+        let due = self.deadline()?;
+        if due > now {
+            return None;
+        }
+
         self.queued.pop_first().map(|(_, key)| key)
     }
 

@@ -86,9 +86,13 @@ impl SharePartitionState {
     /// in-flight limit is reached.
     pub(super) fn next_fetch_offset(&self, settings: &ShareSettings) -> Option<Offset> {
         let available = self.open.iter().find(|(_, record)| record.lock.is_none());
-        let available = available.map(|(offset, _)| *offset);
-        let fresh = self.has_capacity(settings).then_some(self.end_offset);
-        available.or(fresh).map(Offset)
+        if let Some((offset, _)) = available {
+            Some(Offset(*offset))
+        } else if self.has_capacity(settings) {
+            Some(Offset(self.end_offset))
+        } else {
+            None
+        }
     }
 
     /// Drops the records before `log_start`. This is not stored, because the first fetch after a
@@ -158,7 +162,8 @@ impl SharePartitionState {
             let last = batch.last.0;
             // Compaction has removed the offsets between two batches, and markers are never
             // delivered.
-            self.skip_range(next_offset, if batch.is_skipped { last } else { first - 1 });
+            let last_skipped = if batch.is_skipped { last } else { first - 1 };
+            self.skip_range(next_offset, last_skipped);
             next_offset = last.saturating_add(1);
             if batch.is_skipped {
                 continue;
@@ -170,22 +175,27 @@ impl SharePartitionState {
             };
             let taken = self.select_available(first, last, limit, &mut throttle, settings);
             for offset in &taken {
-                if let Some(record) = self.open.get_mut(offset) {
-                    // If a new leader or coordinator has interrupted the last allowed delivery,
-                    // repeat it with the same count.
-                    let is_interrupted =
-                        record.suspended_lock.take().is_some() || record.may_be_acquired;
-                    if !is_interrupted || record.delivery_count < settings.deliveries_max {
-                        record.delivery_count = record.delivery_count.saturating_add(1);
-                    }
-                    record.lock = Some(lock.clone());
-                    record.may_be_acquired = false;
-                    push_acquired(&mut acquired, *offset, record.delivery_count);
+                let Some(record) = self.open.get_mut(offset) else {
+                    continue;
+                };
+                debug_assert!(record.lock.is_none(), "one member at most holds a record");
+
+                // If a new leader or coordinator has interrupted the last allowed delivery, repeat
+                // it with the same count.
+                let is_interrupted = record.suspended_lock.is_some() || record.may_be_acquired;
+                if !is_interrupted || record.delivery_count < settings.deliveries_max {
+                    record.delivery_count = record.delivery_count.saturating_add(1);
                 }
+
+                record.lock = Some(lock.clone());
+                record.suspended_lock = None;
+                record.may_be_acquired = false;
+                push_acquired(&mut acquired, *offset, record.delivery_count);
             }
 
             remaining = remaining.saturating_sub(taken.len());
-            if self.end_offset <= last || throttle.is_closed {
+            let is_batch_unfinished = self.end_offset <= last || throttle.is_closed;
+            if is_batch_unfinished {
                 break;
             }
         }
@@ -201,9 +211,13 @@ impl SharePartitionState {
             return;
         }
 
-        let in_range = self.open.range(first..=last);
-        let available = in_range.filter(|(_, record)| record.lock.is_none());
-        for offset in available.map(|(offset, _)| *offset).collect::<Vec<_>>() {
+        let available: Vec<i64> = self
+            .open
+            .range(first..=last)
+            .filter(|(_, record)| record.lock.is_none())
+            .map(|(offset, _)| *offset)
+            .collect();
+        for offset in available {
             self.open.remove(&offset);
         }
 
@@ -220,24 +234,33 @@ impl SharePartitionState {
         throttle: &mut RedeliveryThrottle,
         settings: &ShareSettings,
     ) -> Vec<i64> {
-        let span = usize::try_from(last.saturating_sub(first)).unwrap_or(usize::MAX);
-        let span = span.saturating_add(1);
+        let span = usize::try_from(last.saturating_sub(first))
+            .unwrap_or(usize::MAX)
+            .saturating_add(1);
 
+        // Redeliveries come first, because they have the lower offsets.
         let from = first.max(self.start_offset);
-        let in_range = self.open.range(from.min(last)..=last);
-        let available =
-            in_range.filter(|(offset, record)| **offset >= from && record.lock.is_none());
-        let available = available.take(limit);
-        let admitted = available
-            .take_while(|(_, record)| throttle.try_admit(record.delivery_count, span, settings));
-        let mut taken: Vec<i64> = admitted.map(|(offset, _)| *offset).collect();
+        let available = self
+            .open
+            .range(from.min(last)..=last)
+            .filter(|(offset, record)| **offset >= from && record.lock.is_none());
+        let mut taken = Vec::new();
+        for (offset, record) in available.take(limit) {
+            if !throttle.try_admit(record.delivery_count, span, settings) {
+                break;
+            }
+            taken.push(*offset);
+        }
 
         while self.end_offset <= last
             && taken.len() < limit
             && self.has_capacity(settings)
             && !throttle.is_closed
-            && throttle.try_admit(0, span, settings)
         {
+            if !throttle.try_admit(0, span, settings) {
+                break;
+            }
+
             let fresh = InFlightRecord {
                 delivery_count: 0,
                 lock: None,
@@ -268,11 +291,13 @@ impl SharePartitionState {
         settings: &ShareSettings,
         now: Monotonic,
     ) -> Result<bool> {
+        // Refuse a malformed range before anything changes.
         for batch in batches {
             batch.record_count()?;
         }
 
-        let saved_ends = (self.end_offset, self.restored_end);
+        let saved_end_offset = self.end_offset;
+        let saved_restored_end = self.restored_end;
         for batch in batches {
             self.restore_locks(member, batch);
             // Only a lock that exists can be renewed.
@@ -284,8 +309,9 @@ impl SharePartitionState {
             if let Err(error) = self.check_ownership(member, batch, trusts_member) {
                 // Roll back. Otherwise the reopened records would count a delivery that never
                 // happened.
-                self.open.split_off(&saved_ends.0);
-                (self.end_offset, self.restored_end) = saved_ends;
+                self.open.split_off(&saved_end_offset);
+                self.end_offset = saved_end_offset;
+                self.restored_end = saved_restored_end;
                 return Err(error);
             }
         }
@@ -297,14 +323,14 @@ impl SharePartitionState {
                 .map(|(offset, _)| *offset)
                 .collect();
             for offset in offsets {
+                // A range has one type per record, or one for all.
                 let index = usize::try_from(offset - batch.first.0).unwrap_or(0);
-                let ack_type = batch.types.get(index).or(batch.types.first());
-                must_store |= self.apply_acknowledgement(
-                    offset,
-                    ack_type.copied().unwrap_or(GAP),
-                    settings,
-                    now,
-                );
+                let ack_type = *batch
+                    .types
+                    .get(index)
+                    .or(batch.types.first())
+                    .unwrap_or(&GAP);
+                must_store |= self.apply_acknowledgement(offset, ack_type, settings, now);
             }
         }
 
@@ -351,7 +377,11 @@ impl SharePartitionState {
         trusts_member: bool,
     ) -> Result<()> {
         let count = batch.record_count()?;
-        let restored = self.restored_end.filter(|_| trusts_member);
+        let restored_end = if trusts_member {
+            self.restored_end
+        } else {
+            None
+        };
 
         // Offsets below the start offset are complete already, or were deleted from the log.
         let below_start = self
@@ -362,28 +392,30 @@ impl SharePartitionState {
         let mut owned = 0;
         let mut restored_open = 0;
         for (offset, record) in self.open_records_in(batch) {
-            let lock = record.lock.as_ref();
-            let may_be_owner = trusts_member && record.may_be_acquired;
-            let is_owner = lock.map_or(may_be_owner, |lock| *lock.member == *member);
+            let is_owner = match &record.lock {
+                Some(lock) => *lock.member == *member,
+                None => trusts_member && record.may_be_acquired,
+            };
             if !is_owner {
                 return Err(Error::InvalidRecordState);
             }
 
             owned += 1;
-            restored_open += i64::from(restored.is_some_and(|next| *offset < next));
+            if restored_end.is_some_and(|end| *offset < end) {
+                restored_open += 1;
+            }
         }
 
         // Records that were complete at the load are accepted too. The reply to their
         // acknowledgement may have been lost.
-        let end = batch.last.0.saturating_add(1);
-        let restored_total = restored.map_or(0, |next| {
-            let overlap = next
-                .min(end)
-                .saturating_sub(batch.first.0.max(self.start_offset));
-            overlap.max(0)
-        });
+        let mut restored_complete = 0;
+        if let Some(restored_end) = restored_end {
+            let start = batch.first.0.max(self.start_offset);
+            let end = batch.last.0.saturating_add(1).min(restored_end);
+            restored_complete = end.saturating_sub(start).max(0) - restored_open;
+        }
 
-        if owned + restored_total - restored_open == count - below_start {
+        if owned + restored_complete == count - below_start {
             Ok(())
         } else {
             Err(Error::InvalidRecordState)
@@ -420,7 +452,8 @@ impl SharePartitionState {
             return;
         };
 
-        (record.lock, record.may_be_acquired) = (None, false);
+        record.lock = None;
+        record.may_be_acquired = false;
         if record.delivery_count >= settings.deliveries_max {
             self.archive(offset, DeadLetterCause::DeliveryLimit, settings);
         }
@@ -428,9 +461,11 @@ impl SharePartitionState {
 
     /// Ends the delivery of a record, and queues its dead letter if the group has a topic for them.
     fn archive(&mut self, offset: i64, cause: DeadLetterCause, settings: &ShareSettings) {
-        if let Some(record) = self.open.remove(&offset)
-            && settings.has_dead_letter_topic
-        {
+        let Some(record) = self.open.remove(&offset) else {
+            return;
+        };
+
+        if settings.has_dead_letter_topic {
             self.archiving
                 .add(offset, record.delivery_count, Some(cause));
         }
@@ -446,32 +481,29 @@ impl SharePartitionState {
         connection: Option<ConnectionId>,
         settings: &ShareSettings,
     ) -> bool {
-        let is_affected = |lock: &AcquisitionLock| {
-            *lock.member == *member && connection.is_none_or(|only| lock.connection == only)
-        };
-        self.release_where(is_affected, settings)
+        self.release_where(
+            |lock| *lock.member == *member && connection.is_none_or(|only| lock.connection == only),
+            settings,
+        )
     }
 
     /// Makes all locked records available, after a change of leader. A member may still acknowledge
     /// its records until another one acquires them.
     pub(super) fn suspend_locks(&mut self) {
-        for record in self
-            .open
-            .values_mut()
-            .filter(|record| record.lock.is_some())
-        {
-            record.suspended_lock = record.lock.take();
+        for record in self.open.values_mut() {
+            if record.lock.is_some() {
+                record.suspended_lock = record.lock.take();
+            }
         }
     }
 
     /// Restores a member's suspended locks within a range that it acknowledges.
     fn restore_locks(&mut self, member: &str, batch: &AcknowledgedRange) {
         for (_, record) in self.open.range_mut(batch.first.0..=batch.last.0) {
-            if let Some(lock) = record
-                .suspended_lock
-                .take_if(|former| *former.member == *member)
+            if let Some(lock) = &record.suspended_lock
+                && *lock.member == *member
             {
-                record.lock = Some(lock);
+                record.lock = record.suspended_lock.take();
             }
         }
     }
@@ -495,10 +527,12 @@ impl SharePartitionState {
         should_release: impl Fn(&AcquisitionLock) -> bool,
         settings: &ShareSettings,
     ) -> bool {
-        let records = self.open.iter();
-        let released =
-            records.filter(|(_, record)| record.lock.as_ref().is_some_and(&should_release));
-        let released: Vec<i64> = released.map(|(offset, _)| *offset).collect();
+        let released: Vec<i64> = self
+            .open
+            .iter()
+            .filter(|(_, record)| record.lock.as_ref().is_some_and(&should_release))
+            .map(|(offset, _)| *offset)
+            .collect();
 
         for offset in &released {
             self.release_record(*offset, settings);
@@ -515,8 +549,10 @@ impl SharePartitionState {
 
     /// Returns the group's progress. Records that wait for their dead letters count as incomplete.
     pub(super) fn position(&self) -> SharePosition {
-        let archiving = self.archiving.iter().next();
-        let start = archiving.map_or(self.start_offset, |(first, _)| first.min(self.start_offset));
+        let start = match self.archiving.iter().next() {
+            Some((first_archiving, _)) => first_archiving.min(self.start_offset),
+            None => self.start_offset,
+        };
         let in_flight = i64::try_from(self.in_flight_count()).unwrap_or(i64::MAX);
 
         SharePosition {
@@ -535,7 +571,8 @@ impl SharePartitionState {
     pub(super) fn deliveries(&self, offset: i64) -> Option<i16> {
         match self.open.get(&offset) {
             Some(record) => Some(record.delivery_count),
-            None => (offset >= self.end_offset).then_some(0),
+            None if offset >= self.end_offset => Some(0),
+            None => None,
         }
     }
 }

@@ -25,13 +25,17 @@ impl SharePartitionState {
         self.snapshot_epoch = self.snapshot_epoch.checked_add(1).unwrap_or(0);
         let SharePosition {
             start,
-            completed_count: done,
+            completed_count,
         } = self.position();
 
-        let open = self.open.iter();
-        let open = open.map(|(offset, record)| (*offset, AVAILABLE, record.delivery_count));
-        let archiving = self.archiving.iter();
-        let archiving = archiving.map(|(offset, count)| (offset, ARCHIVING, count));
+        let open = self
+            .open
+            .iter()
+            .map(|(offset, record)| (*offset, AVAILABLE, record.delivery_count));
+        let archiving = self
+            .archiving
+            .iter()
+            .map(|(offset, count)| (offset, ARCHIVING, count));
         let mut in_flight: Vec<(i64, i8, i16)> = open.chain(archiving).collect();
         in_flight.sort_unstable();
 
@@ -43,7 +47,7 @@ impl SharePartitionState {
             create_timestamp: wall.0,
             write_timestamp: wall.0,
             state_batches: state_batches(start.0..self.end_offset, &in_flight).into(),
-            delivery_complete_count: i32::try_from(done).unwrap_or(-1),
+            delivery_complete_count: i32::try_from(completed_count).unwrap_or(-1),
         };
         CoordinatorRecord {
             key: snapshot_key(key),
@@ -77,12 +81,12 @@ impl SharePartitionState {
                     return false;
                 }
 
-                let count = batch.delivery_count;
+                let delivery_count = batch.delivery_count;
                 if batch.delivery_state == ARCHIVING {
-                    self.archiving.add(offset, count, None);
+                    self.archiving.add(offset, delivery_count, None);
                 } else {
                     let record = InFlightRecord {
-                        delivery_count: count,
+                        delivery_count,
                         lock: None,
                         may_be_acquired: true,
                         suspended_lock: None,

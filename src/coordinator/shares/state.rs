@@ -84,7 +84,7 @@ impl ShareCoordinator {
                 self.schedule_work(&acquire.key, cx.now);
                 reply
             }
-            ShareStateRequest::Acknowledge(acquire) => self.acknowledge(cx, &acquire, records),
+            ShareStateRequest::Acknowledge(request) => self.acknowledge(cx, &request, records),
             ShareStateRequest::Release {
                 key,
                 member,
@@ -114,12 +114,14 @@ impl ShareCoordinator {
         let epoch = cx
             .topics
             .leader_epoch(key.topic, PartitionIndex(key.partition));
-        if let Some(partition) = self.partitions.get_mut(key)
-            && partition.tenure.observe_leader_epoch(epoch)
-        {
-            partition
-                .tenure
-                .begin(cx.now, share_settings(cx, key).lock_duration);
+        let Some(partition) = self.partitions.get_mut(key) else {
+            return;
+        };
+
+        let has_new_leader = partition.tenure.observe_leader_epoch(epoch);
+        if has_new_leader {
+            let lock_duration = share_settings(cx, key).lock_duration;
+            partition.tenure.begin(cx.now, lock_duration);
             partition.suspend_locks();
         }
     }
@@ -228,9 +230,14 @@ impl ShareCoordinator {
         effects: &mut Vec<CoordinatorEffect>,
     ) {
         while let Some(key) = self.dead_letter_queue.start(cx.now) {
-            let partition = self.partitions.get_mut(&key);
-            match partition.and_then(|p| p.archiving.begin_attempt(&key, &share_settings(cx, &key)))
-            {
+            let letters = match self.partitions.get_mut(&key) {
+                Some(partition) => partition
+                    .archiving
+                    .begin_attempt(&key, &share_settings(cx, &key)),
+                None => None,
+            };
+
+            match letters {
                 Some(letters) => effects.push(CoordinatorEffect::WriteDeadLetters(letters)),
                 // The group was deleted or reset meanwhile.
                 None => self.dead_letter_queue.finish(&key),
@@ -253,11 +260,11 @@ impl ShareCoordinator {
         };
 
         partition.archiving.finish_attempt(count);
-        match count {
-            0 => self
-                .dead_letter_queue
-                .queue(key, cx.now + DEAD_LETTER_RETRY_DELAY),
-            _ => records.push(partition.next_snapshot(key, cx.wall)),
+        if count == 0 {
+            self.dead_letter_queue
+                .queue(key, cx.now + DEAD_LETTER_RETRY_DELAY);
+        } else {
+            records.push(partition.next_snapshot(key, cx.wall));
         }
 
         self.schedule_work(key, cx.now);
@@ -345,18 +352,10 @@ impl Coordinator for ShareCoordinator {
                 request: CoordinatorRequest::Share(request),
             } => {
                 let result = self.handle_request(cx, request, &mut records);
-                let result = result.map(CoordinatorReply::Share);
-                reply = Some(CoordinatorEffect::Reply {
-                    token,
-                    reply: result,
-                });
+                reply = Some((token, result.map(CoordinatorReply::Share)));
             }
             CoordinatorEvent::Request { token, .. } => {
-                let result = Err(Error::InvalidRequest);
-                reply = Some(CoordinatorEffect::Reply {
-                    token,
-                    reply: result,
-                });
+                reply = Some((token, Err(Error::InvalidRequest)));
             }
             CoordinatorEvent::Tick => self.tick(cx, &mut records),
             CoordinatorEvent::DeadLettersWritten { key, count } => {
@@ -369,16 +368,22 @@ impl Coordinator for ShareCoordinator {
                     self.delete(&key, &mut records);
                 }
             }
-            _ => {}
+            CoordinatorEvent::TopicsChanged
+            | CoordinatorEvent::PartitionRecovered(..)
+            | CoordinatorEvent::Marker(_)
+            | CoordinatorEvent::MarkersWritten(_) => {}
         }
 
+        // The records come first, because a reply or a dead letter waits only for earlier appends.
         if !records.is_empty() {
             effects.push(CoordinatorEffect::Append {
                 records,
                 producer: None,
             });
         }
-        effects.extend(reply);
+        if let Some((token, reply)) = reply {
+            effects.push(CoordinatorEffect::Reply { token, reply });
+        }
         self.start_dead_letter_writes(cx, effects);
     }
 
@@ -414,8 +419,8 @@ impl Coordinator for ShareCoordinator {
                     committed_at: None,
                     completed_count: u64::try_from(position.completed_count).unwrap_or(0),
                 }
-            });
-        let rows = rows.collect();
+            })
+            .collect();
 
         let next = rest.next().map(|(key, _)| ProgressCursor {
             group: key.group.clone(),
@@ -427,9 +432,8 @@ impl Coordinator for ShareCoordinator {
     }
 
     fn deadline(&self) -> Option<Monotonic> {
-        let lock = self.timers.first().map(|(due, _)| *due);
-        lock.into_iter()
-            .chain(self.dead_letter_queue.deadline())
-            .min()
+        let lock_expiry = self.timers.first().map(|(due, _)| *due);
+        let next_attempt = self.dead_letter_queue.deadline();
+        [lock_expiry, next_attempt].into_iter().flatten().min()
     }
 }

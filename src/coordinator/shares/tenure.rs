@@ -34,6 +34,6 @@ impl LeaderTenure {
     /// Returns whether a member may have lost an unexpired lock in a change of leader or
     /// coordinator.
     pub(super) fn is_in_grace_period(&self, now: Monotonic) -> bool {
-        Some(now) < self.earlier_locks_end
+        self.earlier_locks_end.is_some_and(|end| now < end)
     }
 }

@@ -45,8 +45,9 @@ impl RedeliveryThrottle {
         if fits {
             self.count += 1;
             self.limit = Some(limit);
+        } else {
+            self.is_closed = true;
         }
-        self.is_closed |= !fits;
         fits
     }
 }

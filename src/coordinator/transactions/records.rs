@@ -40,18 +40,22 @@ pub(super) fn encode_state(id: &str, transaction: &TxnMetadata) -> CoordinatorRe
         topic,
         partition_ids: indexes.iter().copied().collect(),
     });
-    let has_partitions = !matches!(transaction.phase, TxnPhase::Empty);
-    let encode_id = |id: Option<ProducerId>| id.map_or(NO_PRODUCER_ID, |id| id.0);
+    let transaction_partitions = if transaction.phase == TxnPhase::Empty {
+        None
+    } else {
+        Some(partitions.collect())
+    };
+
     let value = TransactionLogValue {
         producer_id: transaction.producer.id.0,
         producer_epoch: transaction.producer.epoch.0,
         transaction_timeout_ms: transaction.timeout_ms,
         transaction_status: encode_status(transaction.phase),
-        transaction_partitions: has_partitions.then(|| partitions.collect()),
+        transaction_partitions,
         transaction_last_update_timestamp_ms: transaction.updated_at.0,
         transaction_start_timestamp_ms: transaction.started_at.0,
-        previous_producer_id: encode_id(transaction.previous_producer_id),
-        next_producer_id: encode_id(transaction.next_producer_id),
+        previous_producer_id: encode_producer_id(transaction.previous_producer_id),
+        next_producer_id: encode_producer_id(transaction.next_producer_id),
         client_transaction_version: match transaction.protocol {
             TxnProtocol::Classic => 0,
             TxnProtocol::EpochPerTransaction => KIP_890_TRANSACTION_VERSION,
@@ -65,23 +69,22 @@ pub(super) fn encode_state(id: &str, transaction: &TxnMetadata) -> CoordinatorRe
             .map_or(NO_PRODUCER_EPOCH, |epoch| epoch.0),
     };
 
-    let value = value.encode(VALUE_VERSION);
+    let encoded = value.encode(VALUE_VERSION);
     CoordinatorRecord {
         key: record_key(id),
-        value: Some(value.expect("the fields of requests fit into a record")),
+        value: Some(encoded.expect("the fields of requests fit into a record")),
     }
 }
 
 /// Restores the state of a transactional id from its record. Returns `None` if the id has expired.
 pub(super) fn decode_state(value: &TransactionLogValue<'_>) -> Option<TxnMetadata> {
-    let decode_id = |id: i64| (id >= 0).then_some(ProducerId(id));
     let mut transaction = TxnMetadata::new(ProducerIdAndEpoch {
         id: ProducerId(value.producer_id),
         epoch: ProducerEpoch(value.producer_epoch),
     });
     transaction.phase = decode_status(value.transaction_status)?;
-    transaction.previous_producer_id = decode_id(value.previous_producer_id);
-    transaction.next_producer_id = decode_id(value.next_producer_id);
+    transaction.previous_producer_id = decode_producer_id(value.previous_producer_id);
+    transaction.next_producer_id = decode_producer_id(value.next_producer_id);
     transaction.timeout_ms = value.transaction_timeout_ms;
     transaction.protocol = match value.client_transaction_version {
         KIP_890_TRANSACTION_VERSION.. => TxnProtocol::EpochPerTransaction,
@@ -117,21 +120,33 @@ fn decode_last_epoch(
     value: &TransactionLogValue<'_>,
     transaction: &TxnMetadata,
 ) -> Option<ProducerEpoch> {
-    let ended = matches!(
+    if value.last_producer_epoch >= 0 {
+        return Some(ProducerEpoch(value.last_producer_epoch));
+    }
+
+    let has_ended = matches!(
         transaction.phase,
         TxnPhase::Prepared { .. } | TxnPhase::Complete { .. }
     );
-    let last = match (value.last_producer_epoch, value.producer_epoch) {
-        (NO_PRODUCER_EPOCH, _) if !ended || transaction.protocol == TxnProtocol::Classic => {
-            return None;
-        }
-        (NO_PRODUCER_EPOCH, 0) => transaction
-            .previous_producer_id
-            .map_or(NO_PRODUCER_EPOCH, |_| CLIENT_EPOCH_MAX),
-        (NO_PRODUCER_EPOCH, epoch) => epoch.saturating_sub(1),
-        (stored, _) => stored,
-    };
-    (last >= 0).then_some(ProducerEpoch(last))
+    let was_bumped = has_ended && transaction.protocol == TxnProtocol::EpochPerTransaction;
+    if !was_bumped || value.last_producer_epoch != NO_PRODUCER_EPOCH {
+        return None;
+    }
+
+    match value.producer_epoch {
+        1.. => Some(ProducerEpoch(value.producer_epoch - 1)),
+        // The bump has exhausted the epochs of the previous producer id.
+        0 if transaction.previous_producer_id.is_some() => Some(ProducerEpoch(CLIENT_EPOCH_MAX)),
+        _ => None,
+    }
+}
+
+fn encode_producer_id(id: Option<ProducerId>) -> i64 {
+    id.map_or(NO_PRODUCER_ID, |id| id.0)
+}
+
+fn decode_producer_id(id: i64) -> Option<ProducerId> {
+    if id >= 0 { Some(ProducerId(id)) } else { None }
 }
 
 /// Returns Kafka's number for the state of a transaction.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use corelog_base::{Monotonic, PartitionIndex, ProducerEpoch, TimestampMs, TopicId};
 use corelog_wire::kafka::internal::{TransactionLogKey, TransactionLogValue};
 
-use super::transaction::{TxnMetadata, TxnPhase, TxnTransition};
+use super::transaction::{CLIENT_EPOCH_MAX, TxnMetadata, TxnPhase, TxnTransition};
 use super::{
     DescribeTxnParams, InitProducerParams, ListTxnsFilter, TxnDescription, TxnOverview, TxnReply,
     TxnRequest, TxnResolution, WrittenMarkers, records,
@@ -59,56 +59,52 @@ struct ExpiryScan {
 }
 
 impl TransactionCoordinator {
-    /// Handles a request and replies, or lets it wait for markers until `due`.
+    /// Handles a request and replies, or lets it wait for markers until `deadline`.
     fn handle_request(
         &mut self,
         cx: &CoordinatorEnv<'_>,
         token: CoordinatorToken,
         request: TxnRequest,
-        due: Monotonic,
+        deadline: Monotonic,
         effects: &mut Vec<CoordinatorEffect>,
     ) {
-        let step = match &request {
+        let (id, transition) = match &request {
             TxnRequest::List(list) => return push_reply(token, self.list(cx, list), effects),
-            TxnRequest::Describe(DescribeTxnParams {
-                transactional_id: id,
-            }) => return push_reply(token, self.describe(id), effects),
+            TxnRequest::Describe(DescribeTxnParams { transactional_id }) => {
+                return push_reply(token, self.describe(transactional_id), effects);
+            }
             TxnRequest::Verify(verify) => return push_reply(token, self.verify(verify), effects),
             TxnRequest::Resolve(producer) => {
                 let resolution = self.resolve(cx, *producer, effects);
                 return push_reply(token, Ok(TxnReply::Resolved(resolution)), effects);
             }
-            TxnRequest::InitProducer(init) => self.init_producer(cx, init),
-            TxnRequest::AddPartitions(add) => {
-                self.with_transaction(&add.transactional_id, |transaction| {
-                    transaction.add_partitions(add.producer, add.protocol, &add.partitions, cx.wall)
-                })
+            TxnRequest::InitProducer(init) => {
+                let transition = self.init_producer(cx, init);
+                (init.transactional_id.clone(), transition)
             }
-            TxnRequest::End(end) => self.with_transaction(&end.transactional_id, |transaction| {
-                transaction.end_txn(end)
-            }),
+            TxnRequest::AddPartitions(add) => {
+                let transition = self.with_transaction(&add.transactional_id, |transaction| {
+                    transaction.add_partitions(add.producer, add.protocol, &add.partitions, cx.wall)
+                });
+                (add.transactional_id.clone(), transition)
+            }
+            TxnRequest::End(end) => {
+                let transition = self.with_transaction(&end.transactional_id, |transaction| {
+                    transaction.end_txn(end)
+                });
+                (end.transactional_id.clone(), transition)
+            }
         };
-        let id = match &request {
-            TxnRequest::InitProducer(InitProducerParams {
-                transactional_id: id,
-                ..
-            }) => id.clone(),
-            TxnRequest::AddPartitions(add) => add.transactional_id.clone(),
-            TxnRequest::End(end) => end.transactional_id.clone(),
-            TxnRequest::List(_)
-            | TxnRequest::Describe(_)
-            | TxnRequest::Verify(_)
-            | TxnRequest::Resolve(_) => return,
-        };
-        match step {
+
+        match transition {
             Ok(TxnTransition::Unchanged) => {}
             Ok(TxnTransition::Changed) => self.store(cx, &id, effects),
             Ok(TxnTransition::Prepared) => self.store_and_write_markers(cx, &id, effects),
             Ok(TxnTransition::Aborted) => {
                 self.store_and_write_markers(cx, &id, effects);
-                return self.wait_for_markers(&id, token, request, due);
+                return self.wait_for_markers(&id, token, request, deadline);
             }
-            Ok(TxnTransition::Wait) => return self.wait_for_markers(&id, token, request, due),
+            Ok(TxnTransition::Wait) => return self.wait_for_markers(&id, token, request, deadline),
             Err(error) => return push_reply(token, Err(error), effects),
         }
 
@@ -122,11 +118,17 @@ impl TransactionCoordinator {
             .transactions
             .get(id)
             .expect("the transactional id exists");
-        match request {
-            TxnRequest::InitProducer(_) => TxnReply::Producer(transaction.producer),
-            TxnRequest::End(_) => TxnReply::Producer(transaction.effective_producer()),
-            _ => TxnReply::Done,
-        }
+        let producer = match request {
+            TxnRequest::InitProducer(_) => transaction.producer,
+            TxnRequest::End(_) => transaction.effective_producer(),
+            _ => return TxnReply::Done,
+        };
+
+        assert!(
+            producer.epoch.0 <= CLIENT_EPOCH_MAX,
+            "no client gets the last epoch, because a marker may need it"
+        );
+        TxnReply::Producer(producer)
     }
 
     /// Runs `step` on the state of a transactional id. Fails with `UnknownProducer` if it has none.
@@ -148,9 +150,8 @@ impl TransactionCoordinator {
         if init.transactional_id.is_empty() {
             return Err(Error::InvalidRequest);
         }
-        let timeout = u64::try_from(init.timeout_ms).map(Duration::from_millis);
-        let timeout_max = cx.settings.transactions.timeout_max;
-        if !timeout.is_ok_and(|timeout| !timeout.is_zero() && timeout <= timeout_max) {
+        let timeout = Duration::from_millis(u64::try_from(init.timeout_ms).unwrap_or(0));
+        if timeout.is_zero() || timeout > cx.settings.transactions.timeout_max {
             return Err(Error::InvalidTransactionTimeout);
         }
 
@@ -190,18 +191,19 @@ impl TransactionCoordinator {
         let Some(transaction) = self.transactions.get_mut(id) else {
             return;
         };
-        let due = transaction.is_open().then(|| {
-            let scheduled = transaction.abort_at;
-            scheduled.unwrap_or_else(|| transaction.compute_abort_time(cx))
-        });
-        if due == transaction.abort_at {
+
+        if !transaction.is_open() {
+            if let Some(abort_at) = transaction.abort_at.take() {
+                self.timers.remove(&(abort_at, id.to_owned()));
+            }
             return;
         }
 
-        if let Some(scheduled) = std::mem::replace(&mut transaction.abort_at, due) {
-            self.timers.remove(&(scheduled, id.to_owned()));
+        if transaction.abort_at.is_none() {
+            let abort_at = transaction.compute_abort_time(cx);
+            transaction.abort_at = Some(abort_at);
+            self.timers.insert((abort_at, id.to_owned()));
         }
-        self.timers.extend(due.map(|due| (due, id.to_owned())));
     }
 
     /// Stores a prepared transaction, and requests its markers.
@@ -212,25 +214,28 @@ impl TransactionCoordinator {
         effects: &mut Vec<CoordinatorEffect>,
     ) {
         self.store(cx, id, effects);
-        let transaction = self.transactions.get(id);
-        let markers = transaction.and_then(|transaction| transaction.pending_markers(id));
-        effects.extend(markers.map(CoordinatorEffect::WriteMarkers));
+
+        // The markers wait for the record above, whose commit decides the outcome.
+        let markers = self.transactions[id]
+            .pending_markers(id)
+            .expect("only a prepared transaction gets markers");
+        effects.push(CoordinatorEffect::WriteMarkers(markers));
     }
 
-    /// Parks a request until the markers of its transactional id are written, or until `due`.
+    /// Parks a request until the markers of its transactional id are written, or until `deadline`.
     fn wait_for_markers(
         &mut self,
         id: &str,
         token: CoordinatorToken,
         request: TxnRequest,
-        due: Monotonic,
+        deadline: Monotonic,
     ) {
-        self.timers.insert((due, id.to_owned()));
+        self.timers.insert((deadline, id.to_owned()));
         let waiting = self.waiting.entry(id.to_owned()).or_default();
         waiting.push(WaitingRequest {
             token,
             request,
-            deadline: due,
+            deadline,
         });
     }
 
@@ -253,26 +258,23 @@ impl TransactionCoordinator {
         transaction.complete();
         self.store(cx, &written.transactional_id, effects);
 
-        for waiter in self
-            .waiting
-            .remove(&written.transactional_id)
-            .unwrap_or_default()
-        {
+        let waiting = self.waiting.remove(&written.transactional_id);
+        for waiter in waiting.unwrap_or_default() {
             self.handle_request(cx, waiter.token, waiter.request, waiter.deadline, effects);
         }
     }
 
     /// Checks for each partition whether it is part of the producer's open transaction.
     fn verify(&self, verify: &super::VerifyPartitionsParams) -> Result<TxnReply> {
-        let transaction = self.transactions.get(&verify.transactional_id);
-        let transaction = transaction.ok_or(Error::UnknownProducer)?;
+        let Some(transaction) = self.transactions.get(&verify.transactional_id) else {
+            return Err(Error::UnknownProducer);
+        };
         transaction.check_producer(verify.producer)?;
         if transaction.is_prepared() {
             return Err(Error::ConcurrentTransactions);
         }
 
-        let requested = verify.partitions.iter();
-        let results = requested.map(|(topic, partition)| {
+        let results = verify.partitions.iter().map(|(topic, partition)| {
             if transaction.has_partition(topic, *partition) {
                 Ok(())
             } else {
@@ -338,8 +340,9 @@ impl TransactionCoordinator {
 
     /// Describes a transactional id for DescribeTransactions.
     fn describe(&self, id: &str) -> Result<TxnReply> {
-        let transaction = self.transactions.get(id);
-        let transaction = transaction.ok_or(Error::TransactionalIdNotFound)?;
+        let Some(transaction) = self.transactions.get(id) else {
+            return Err(Error::TransactionalIdNotFound);
+        };
 
         Ok(TxnReply::Described(TxnDescription {
             producer: transaction.producer,
@@ -356,26 +359,34 @@ impl TransactionCoordinator {
             None | Some("") => None,
             Some(pattern) => Some(crate::pattern::compile_anchored(pattern)?),
         };
-        let matches = |id: &str, transaction: &TxnMetadata| {
-            let open_for = match transaction.started_at {
+
+        let mut listed = Vec::new();
+        for (id, transaction) in &self.transactions {
+            let state = transaction.phase.name();
+            let producer = transaction.producer.id;
+            let open_for_ms = match transaction.started_at {
                 TimestampMs(..0) => -1,
                 TimestampMs(started) => cx.wall.0.saturating_sub(started),
             };
-            let state = transaction.phase.name();
-            (filter.states.is_empty() || filter.states.iter().any(|name| name == state))
-                && (filter.producers.is_empty()
-                    || filter.producers.contains(&transaction.producer.id))
-                && filter.open_for_ms.is_none_or(|min_ms| open_for > min_ms)
-                && pattern.as_ref().is_none_or(|p| p.is_match(id))
-        };
-        let entries = self.transactions.iter();
-        let listed = entries.filter(|(id, transaction)| matches(id, transaction));
-        let listed = listed.map(|(id, transaction)| TxnOverview {
-            transactional_id: id.clone(),
-            producer: transaction.producer.id,
-            state: transaction.phase.name(),
-        });
-        Ok(TxnReply::Listed(listed.collect()))
+
+            let has_state =
+                filter.states.is_empty() || filter.states.iter().any(|name| name == state);
+            let has_producer = filter.producers.is_empty() || filter.producers.contains(&producer);
+            let is_old_enough = filter.open_for_ms.is_none_or(|min_ms| open_for_ms > min_ms);
+            if has_state
+                && has_producer
+                && is_old_enough
+                && pattern.as_ref().is_none_or(|pattern| pattern.is_match(id))
+            {
+                listed.push(TxnOverview {
+                    transactional_id: id.clone(),
+                    producer,
+                    state,
+                });
+            }
+        }
+
+        Ok(TxnReply::Listed(listed))
     }
 
     /// Aborts transactions that have timed out, fails requests that have waited too long, and
@@ -414,15 +425,17 @@ impl TransactionCoordinator {
         let Some(transaction) = self.transactions.get_mut(id) else {
             return;
         };
-        let passed = transaction.abort_at.filter(|due| *due <= cx.now);
-        let Some(due) = passed.filter(|_| transaction.is_open()) else {
+        let Some(abort_at) = transaction.abort_at else {
             return;
         };
+        if abort_at > cx.now || !transaction.is_open() {
+            return;
+        }
 
-        if cx.is_late(due) {
-            let due = cx.now + STALL_GRACE_PERIOD;
-            transaction.abort_at = Some(due);
-            self.timers.insert((due, id.to_owned()));
+        if cx.is_late(abort_at) {
+            let grace_end = cx.now + STALL_GRACE_PERIOD;
+            transaction.abort_at = Some(grace_end);
+            self.timers.insert((grace_end, id.to_owned()));
             return;
         }
 
@@ -442,7 +455,7 @@ impl TransactionCoordinator {
         let expiration_ms = i64::try_from(expiration.as_millis()).unwrap_or(i64::MAX);
 
         let mut expired = Vec::new();
-        let mut last = None;
+        let mut last_id = None;
         let mut count = 0;
         let entries = self.transactions.range::<str, _>((from, Unbounded));
         for (id, transaction) in entries.take(EXPIRY_IDS_PER_STEP) {
@@ -450,11 +463,11 @@ impl TransactionCoordinator {
                 transaction.phase,
                 TxnPhase::Empty | TxnPhase::Complete { .. }
             );
-            if ended && cx.deletion_time.0.saturating_sub(transaction.updated_at.0) > expiration_ms
-            {
+            let unused_ms = cx.deletion_time.0.saturating_sub(transaction.updated_at.0);
+            if ended && unused_ms > expiration_ms {
                 expired.push(id.clone());
             }
-            last = Some(id.clone());
+            last_id = Some(id.clone());
             count += 1;
         }
 
@@ -462,15 +475,14 @@ impl TransactionCoordinator {
             self.transactions.remove(&id);
             push_append(records::tombstone(&id), effects);
         }
-        let wait = if count < EXPIRY_IDS_PER_STEP {
-            EXPIRY_SCAN_INTERVAL
+
+        // A short step ends the scan, and the next scan starts at the first id.
+        if count < EXPIRY_IDS_PER_STEP {
+            self.expiry.next_step_at = Some(cx.now + EXPIRY_SCAN_INTERVAL);
         } else {
-            EXPIRY_STEP_PAUSE
-        };
-        self.expiry = ExpiryScan {
-            next_step_at: Some(cx.now + wait),
-            last_id: last.filter(|_| count == EXPIRY_IDS_PER_STEP),
-        };
+            self.expiry.next_step_at = Some(cx.now + EXPIRY_STEP_PAUSE);
+            self.expiry.last_id = last_id;
+        }
     }
 }
 
@@ -546,11 +558,12 @@ impl Coordinator for TransactionCoordinator {
             self.set_timer(cx, &id);
         }
 
-        let markers = self
-            .transactions
-            .iter()
-            .filter_map(|(id, t)| t.pending_markers(id));
-        effects.extend(markers.map(CoordinatorEffect::WriteMarkers));
+        // The previous coordinator may not have written all markers. A duplicate does no harm.
+        for (id, transaction) in &self.transactions {
+            if let Some(markers) = transaction.pending_markers(id) {
+                effects.push(CoordinatorEffect::WriteMarkers(markers));
+            }
+        }
 
         self.expiry.next_step_at = Some(cx.now + EXPIRY_SCAN_INTERVAL);
     }
@@ -586,7 +599,9 @@ impl Coordinator for TransactionCoordinator {
                 CoordinatorRequest::Transaction(request) => {
                     self.handle_request(cx, token, request, cx.now + MARKER_WAIT_MAX, effects);
                 }
-                _ => push_reply(token, Err(Error::InvalidRequest), effects),
+                CoordinatorRequest::Group(_) | CoordinatorRequest::Share(_) => {
+                    push_reply(token, Err(Error::InvalidRequest), effects)
+                }
             },
             CoordinatorEvent::Tick => self.tick(cx, effects),
             CoordinatorEvent::MarkersWritten(written) => {

@@ -280,7 +280,9 @@ impl TxnMetadata {
                 self.complete();
             }
             TxnPhase::Ongoing => self.phase = TxnPhase::Prepared { committed: false },
-            _ => {}
+            TxnPhase::Empty
+            | TxnPhase::Prepared { committed: false }
+            | TxnPhase::Complete { .. } => {}
         }
 
         // Only a commit remains a proof, because an abort may replace a lost commit. At epoch 0,
@@ -308,15 +310,15 @@ impl TxnMetadata {
             return Ok(TxnTransition::Wait);
         }
 
-        let is_added = |(topic, indexes): (&String, &std::collections::BTreeSet<i32>)| {
-            let added = self.partitions.get(topic);
-            added.is_some_and(|added| indexes.is_subset(added))
-        };
-        if self.is_open() && partitions.iter().all(is_added) {
-            return Ok(TxnTransition::Unchanged);
-        }
-
-        if !self.is_open() {
+        if self.is_open() {
+            let are_all_added = partitions.iter().all(|(topic, indexes)| {
+                let added = self.partitions.get(topic);
+                added.is_some_and(|added| indexes.is_subset(added))
+            });
+            if are_all_added {
+                return Ok(TxnTransition::Unchanged);
+            }
+        } else {
             self.clear_transaction();
             self.phase = TxnPhase::Ongoing;
             self.started_at = now;
@@ -367,7 +369,9 @@ impl TxnMetadata {
             TxnPhase::Prepared { committed } if committed == end.committed => {
                 Ok(TxnTransition::Wait)
             }
-            _ => Err(Error::InvalidTransactionState),
+            TxnPhase::Empty | TxnPhase::Prepared { .. } | TxnPhase::Complete { .. } => {
+                Err(Error::InvalidTransactionState)
+            }
         }
     }
 
@@ -376,22 +380,26 @@ impl TxnMetadata {
     /// A retry carries the epoch before the bump. A request with the current epoch concerns the
     /// next transaction, which may be aborted before it has any partition.
     fn end_with_epoch_bump(&mut self, end: &EndTxnParams) -> Result<TxnTransition> {
-        if !self.is_repeated_end(end.producer) {
-            self.check_producer(end.producer)?;
-            return match (self.phase, end.committed) {
-                (TxnPhase::Ongoing, committed) => self.prepare(committed, end.spare_id),
-                (TxnPhase::Empty | TxnPhase::Complete { .. }, false) => {
-                    self.prepare(false, end.spare_id)
-                }
-                (TxnPhase::Empty | TxnPhase::Complete { .. }, true) => {
-                    Err(Error::InvalidTransactionState)
-                }
-                // The Java client may end a transaction before its records arrive. Don't fence it:
-                // it retries, and the records have arrived by then.
-                (TxnPhase::Prepared { .. }, _) => Err(Error::ConcurrentTransactions),
-            };
+        if self.is_repeated_end(end.producer) {
+            return self.handle_repeated_end(end);
         }
+        self.check_producer(end.producer)?;
 
+        match self.phase {
+            TxnPhase::Empty | TxnPhase::Complete { .. } if end.committed => {
+                Err(Error::InvalidTransactionState)
+            }
+            TxnPhase::Empty | TxnPhase::Complete { .. } | TxnPhase::Ongoing => {
+                self.prepare(end.committed, end.spare_id)
+            }
+            // The Java client may end a transaction before its records arrive. Don't fence it: it
+            // retries, and the records have arrived by then.
+            TxnPhase::Prepared { .. } => Err(Error::ConcurrentTransactions),
+        }
+    }
+
+    /// Handles an EndTxn under KIP-890 that concerns the transaction that has already ended.
+    fn handle_repeated_end(&mut self, end: &EndTxnParams) -> Result<TxnTransition> {
         match self.phase {
             TxnPhase::Prepared { committed } if committed == end.committed => {
                 Ok(TxnTransition::Wait)

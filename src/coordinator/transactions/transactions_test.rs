@@ -459,6 +459,7 @@ fn a_late_report_of_markers_completes_no_later_transaction() {
         None,
     ));
 
+    // This repeats the report of the first transaction, whose markers have the second epoch.
     harness.report_written(&PendingMarkers {
         transactional_id: "a".to_owned(),
         producer: second,

@@ -48,8 +48,8 @@ impl ClassicGroup {
     pub(in super::super) fn export_members(&self) -> Vec<MigratingMember> {
         let selected = self.protocol.as_deref();
 
-        let members = self.members.iter();
-        members
+        self.members
+            .iter()
             .map(|(id, member)| {
                 let mut protocols = member.protocols.clone();
                 // The sort is stable, so the other protocols keep their order of preference.
@@ -139,11 +139,10 @@ impl ClassicGroup {
     /// Checks that the group can migrate to the consumer protocol: it has the protocol type
     /// `consumer`, and capacity for one more member.
     pub(in super::super) fn check_convertible(&self, members_max: u32) -> Result<()> {
-        let has_capacity = u32::try_from(self.members.len()).is_ok_and(|count| count < members_max);
         if !self.has_consumer_protocol_type() {
             return Err(Error::GroupNotFound);
         }
-        if !has_capacity {
+        if self.members.len() >= members_max as usize {
             return Err(Error::GroupFull);
         }
         Ok(())

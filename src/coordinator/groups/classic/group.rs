@@ -186,14 +186,16 @@ impl ClassicGroup {
     /// Restarts a member's session timeout. A new member that waits for its first generation cannot
     /// send heartbeats, so it gets [`NEW_MEMBER_JOIN_TIMEOUT`] instead.
     pub(super) fn renew_session(&mut self, member: &str, cx: &mut GroupContext<'_>) {
-        if let Some(member) = self.members.get_mut(member) {
-            member.session_deadline =
-                cx.wake_in(if member.is_new && member.pending_join.is_some() {
-                    NEW_MEMBER_JOIN_TIMEOUT
-                } else {
-                    member.session_timeout()
-                });
-        }
+        let Some(member) = self.members.get_mut(member) else {
+            return;
+        };
+
+        let timeout = if member.is_new && member.pending_join.is_some() {
+            NEW_MEMBER_JOIN_TIMEOUT
+        } else {
+            member.session_timeout()
+        };
+        member.session_deadline = cx.wake_in(timeout);
     }
 
     /// Handles Heartbeat: renews the session, and returns `RebalanceInProgress` if the member must
@@ -229,57 +231,57 @@ impl ClassicGroup {
         is_transactional: bool,
         cx: &mut GroupContext<'_>,
     ) -> Result<()> {
-        let has_no_generation = membership.generation < 0;
-        // Admin tools and consumers with manual assignment commit without a generation.
-        if has_no_generation && self.state == ClassicGroupState::Empty {
+        // Admin tools and consumers with manual assignment commit without a generation. Producers
+        // from before KIP-447 send no member id.
+        let is_empty = self.state == ClassicGroupState::Empty;
+        if membership.may_commit_as_non_member(is_empty, is_transactional) {
             return Ok(());
         }
+
         let names_member = !membership.member.is_empty() || membership.instance.is_some();
-        if !has_no_generation || names_member {
-            let member = self.validate_member(membership)?.to_owned();
-            self.check_generation(membership)?;
-            if self.state == ClassicGroupState::CompletingRebalance && !is_transactional {
-                return Err(Error::RebalanceInProgress);
-            }
-            self.renew_session(&member, cx);
-            return Ok(());
+        if membership.generation < 0 && !names_member {
+            return Err(Error::UnknownMember);
         }
-        if is_transactional {
-            // Producers from before KIP-447 send no member id.
-            Ok(())
-        } else {
-            Err(Error::UnknownMember)
+
+        let member = self.validate_member(membership)?.to_owned();
+        self.check_generation(membership)?;
+        if self.state == ClassicGroupState::CompletingRebalance && !is_transactional {
+            return Err(Error::RebalanceInProgress);
         }
+
+        self.renew_session(&member, cx);
+        Ok(())
     }
 
     /// Returns whether any member subscribes to the topic. A subscription that cannot be decoded
     /// counts as including every topic.
     pub(in super::super) fn is_subscribed_to(&self, topic: &str) -> bool {
+        let protocol = self.protocol.as_deref().unwrap_or_default();
+
         self.members.values().any(|member| {
-            let selected = self.protocol.as_deref();
-            let metadata = member.metadata(selected.unwrap_or_default());
-            let subscription = ConsumerProtocolSubscription::decode(&metadata);
-            subscription.map_or(true, |s| s.topics.iter().any(|name| name == topic))
+            match ConsumerProtocolSubscription::decode(&member.metadata(protocol)) {
+                Ok(subscription) => subscription.topics.iter().any(|name| name == topic),
+                Err(_) => true,
+            }
         })
     }
 
     /// Returns the topics in the members' assignments, with duplicates. Returns none unless the
     /// members are consumers.
-    pub(in super::super) fn assigned_topics(&self) -> impl Iterator<Item = &str> {
-        let members = self
-            .members
-            .values()
-            .filter(|_| self.has_consumer_protocol_type());
-        let assignments =
-            members.filter_map(|m| ConsumerProtocolAssignment::decode(&m.assignment).ok());
-        assignments.flat_map(|assignment| {
-            Vec::from_iter(
-                assignment
-                    .assigned_partitions
-                    .iter()
-                    .map(|partitions| partitions.topic),
-            )
-        })
+    pub(in super::super) fn assigned_topics(&self) -> Vec<&str> {
+        if !self.has_consumer_protocol_type() {
+            return Vec::new();
+        }
+
+        let mut topics = Vec::new();
+        for member in self.members.values() {
+            if let Ok(assignment) = ConsumerProtocolAssignment::decode(&member.assignment) {
+                for partitions in assignment.assigned_partitions.iter() {
+                    topics.push(partitions.topic);
+                }
+            }
+        }
+        topics
     }
 
     pub(in super::super) fn has_consumer_protocol_type(&self) -> bool {
@@ -290,8 +292,12 @@ impl ClassicGroup {
     /// unless the group is stable.
     pub(in super::super) fn describe(&self) -> ClassicGroupDescription {
         let is_stable = self.state == ClassicGroupState::Stable;
-        let selected = self.protocol.clone().filter(|_| is_stable);
-        let protocol = selected.unwrap_or_default();
+        let protocol = if is_stable {
+            self.protocol.clone().unwrap_or_default()
+        } else {
+            String::new()
+        };
+
         let members = self
             .members
             .iter()
@@ -327,11 +333,12 @@ impl ClassicGroup {
     /// Returns a `GroupMetadata` record that is valid even during a rebalance. It then has no
     /// leader, so loading it makes the members rejoin.
     pub(in super::super) fn to_snapshot_record(&self) -> CoordinatorRecord {
-        let is_at_rest = matches!(
-            self.state,
-            ClassicGroupState::Empty | ClassicGroupState::Stable
-        );
-        self.record_with_leader(self.leader.as_deref().filter(|_| is_at_rest))
+        match self.state {
+            ClassicGroupState::Empty | ClassicGroupState::Stable => self.to_record(),
+            ClassicGroupState::PreparingRebalance | ClassicGroupState::CompletingRebalance => {
+                self.record_with_leader(None)
+            }
+        }
     }
 
     /// Encodes the group's `GroupMetadata` record with the given leader.
@@ -435,7 +442,9 @@ impl ClassicGroup {
                 None => rebalance_timeout,
             });
         }
-        self.sync_deadline = self.sync_deadline.map(|_| cx.wake_in(rebalance_timeout));
+        if let Some(sync_deadline) = &mut self.sync_deadline {
+            *sync_deadline = cx.wake_in(rebalance_timeout);
+        }
 
         if self.leader.is_none() && !self.members.is_empty() {
             // The group was stored during a rebalance, or has just migrated from KIP-848.

@@ -10,23 +10,16 @@ use crate::{CoordinatorToken, Error, Result};
 /// The time that a new member may wait for its first generation before it is removed.
 pub(super) const NEW_MEMBER_JOIN_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
-/// The effect of a JoinGroup request from an existing member.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum RejoinOutcome {
-    /// The member receives the current generation at once.
-    SameGeneration,
-    /// The member waits for a new generation.
-    Rebalance,
-}
-
 impl JoinGroupParams {
     /// Checks that the requested session timeout lies within the configured bounds.
     pub(in super::super) fn check_session_timeout(&self, cx: &GroupContext<'_>) -> Result<()> {
-        let session =
-            u64::try_from(self.session_timeout_ms).map_err(|_| Error::InvalidSessionTimeout)?;
-        let session = Duration::from_millis(session);
+        let Ok(timeout_ms) = u64::try_from(self.session_timeout_ms) else {
+            return Err(Error::InvalidSessionTimeout);
+        };
+
+        let timeout = Duration::from_millis(timeout_ms);
         let settings = cx.settings();
-        if session < settings.session_timeout_min || session > settings.session_timeout_max {
+        if timeout < settings.session_timeout_min || timeout > settings.session_timeout_max {
             Err(Error::InvalidSessionTimeout)
         } else {
             Ok(())
@@ -72,36 +65,40 @@ impl ClassicGroup {
         cx: &mut GroupContext<'_>,
     ) -> Result<()> {
         self.validate_join(join, cx)?;
-        match (join.member.is_empty(), &join.instance) {
-            (true, Some(instance)) => self.join_new_static(join, instance, token, cx),
-            (true, None) => self.join_new_dynamic(join, token, cx),
-            (false, _) => self.join_with_member_id(join, token, cx)?,
+
+        if !join.member.is_empty() {
+            return self.join_with_member_id(join, token, cx);
+        }
+
+        match &join.instance {
+            Some(instance) => self.join_new_static(join, instance, token, cx),
+            None => self.join_new_dynamic(join, token, cx),
         }
         Ok(())
     }
 
     /// Returns `GroupFull` if accepting this member would exceed `members_max`.
     fn check_capacity(&self, join: &JoinGroupParams, members_max: u32) -> Result<()> {
-        let is_full =
-            |members: usize| members >= usize::try_from(members_max).unwrap_or(usize::MAX);
+        // A known static member takes its own slot again.
+        if let Some(instance) = &join.instance
+            && self.static_members.contains_key(instance)
+        {
+            return Ok(());
+        }
+
         let existing = self.members.get(&join.member);
-        let instance_id = join.instance.as_ref();
-        let is_known_instance =
-            instance_id.is_some_and(|instance| self.static_members.contains_key(instance));
-        let has_capacity = match (self.state, existing) {
-            (ClassicGroupState::Empty, _) => true,
+        let has_capacity = match self.state {
+            ClassicGroupState::Empty => true,
             // During a rebalance, the members that join first get the available slots.
-            (ClassicGroupState::PreparingRebalance, Some(member))
-                if member.pending_join.is_some() =>
-            {
-                true
+            ClassicGroupState::PreparingRebalance => {
+                let has_joined = existing.is_some_and(|member| member.pending_join.is_some());
+                has_joined || self.joining_count() < members_max as usize
             }
-            (ClassicGroupState::PreparingRebalance, _) if !is_known_instance => {
-                !is_full(self.joining_count())
+            ClassicGroupState::CompletingRebalance | ClassicGroupState::Stable => {
+                existing.is_some() || self.members.len() < members_max as usize
             }
-            (_, Some(_)) => true,
-            _ => is_known_instance || !is_full(self.members.len()),
         };
+
         if has_capacity {
             Ok(())
         } else {
@@ -124,15 +121,17 @@ impl ClassicGroup {
         if self.members.is_empty() {
             return true;
         }
+        if self.protocol_type != join.protocol_type {
+            return false;
+        }
+
         // A member that rejoins is not bound by its own earlier protocols.
-        let others = self.members.iter().filter(|(id, _)| **id != join.member);
-        let is_common = |name: &str| {
-            others
-                .clone()
+        join.protocols.iter().any(|(name, _)| {
+            self.members
+                .iter()
+                .filter(|(id, _)| **id != join.member)
                 .all(|(_, member)| member.supports_protocol(name))
-        };
-        self.protocol_type == join.protocol_type
-            && join.protocols.iter().any(|(name, _)| is_common(name))
+        })
     }
 
     /// Handles a dynamic member without an id. A client that supports KIP-394 only receives an id,
@@ -180,6 +179,7 @@ impl ClassicGroup {
         cx: &mut GroupContext<'_>,
     ) -> Result<()> {
         if self.pending_members.remove(&join.member).is_some() {
+            // Only dynamic members get a pending id.
             if join.instance.is_some() {
                 return Err(Error::InvalidRequest);
             }
@@ -187,38 +187,42 @@ impl ClassicGroup {
             return Ok(());
         }
 
-        let id = self.validate_member(&crate::groups::MemberIdentity {
-            generation: self.generation,
-            member: join.member.clone(),
-            instance: join.instance.clone(),
-        })?;
-        let id = id.to_owned();
-        let has_same_protocols = self.members.get(&id).map(|m| m.protocols == join.protocols);
+        let id = self
+            .validate_member(&crate::groups::MemberIdentity {
+                generation: self.generation,
+                member: join.member.clone(),
+                instance: join.instance.clone(),
+            })?
+            .to_owned();
+
+        // The member may have missed its response, or changed nothing. But a stable group's leader
+        // rejoins to trigger a rebalance.
+        let has_same_protocols = self
+            .members
+            .get(&id)
+            .is_some_and(|member| member.protocols == join.protocols);
         let is_leader = self.leader.as_ref() == Some(&id);
-        let outcome = match (self.state, has_same_protocols) {
-            (ClassicGroupState::Empty, _) => return Err(Error::UnknownMember),
-            // The member has missed its response, or has changed nothing. But a stable group's
-            // leader rejoins to trigger a rebalance.
-            (ClassicGroupState::CompletingRebalance, Some(true)) => RejoinOutcome::SameGeneration,
-            (ClassicGroupState::Stable, Some(true)) if !is_leader => RejoinOutcome::SameGeneration,
-            _ => RejoinOutcome::Rebalance,
+        let keeps_generation = match self.state {
+            ClassicGroupState::Empty => return Err(Error::UnknownMember),
+            ClassicGroupState::PreparingRebalance => false,
+            ClassicGroupState::CompletingRebalance => has_same_protocols,
+            ClassicGroupState::Stable => has_same_protocols && !is_leader,
         };
-        match outcome {
-            RejoinOutcome::SameGeneration => {
-                self.renew_session(&id, cx);
-                let includes_members = self.state == ClassicGroupState::CompletingRebalance;
-                let joined = self.join_response(&id, includes_members);
-                cx.reply(token, Ok(GroupReply::Joined(joined)));
-            }
-            RejoinOutcome::Rebalance => {
-                if let Some(member) = self.members.get_mut(&id) {
-                    member.update(join);
-                    park_request(&mut member.pending_join, token, cx);
-                }
-                self.renew_session(&id, cx);
-                self.rebalance(cx);
-            }
+
+        if keeps_generation {
+            self.renew_session(&id, cx);
+            let includes_members = self.state == ClassicGroupState::CompletingRebalance;
+            let joined = self.join_response(&id, includes_members);
+            cx.reply(token, Ok(GroupReply::Joined(joined)));
+            return Ok(());
         }
+
+        if let Some(member) = self.members.get_mut(&id) {
+            member.update(join);
+            park_request(&mut member.pending_join, token, cx);
+        }
+        self.renew_session(&id, cx);
+        self.rebalance(cx);
         Ok(())
     }
 

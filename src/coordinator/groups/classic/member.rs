@@ -37,7 +37,7 @@ fn duration_from_ms(ms: i32) -> Duration {
 }
 
 impl ClassicGroupMember {
-    pub(super) fn new(join: &JoinGroupParams, deadline: Monotonic) -> Self {
+    pub(super) fn new(join: &JoinGroupParams, session_deadline: Monotonic) -> Self {
         Self {
             instance_id: join.instance.clone(),
             client: join.client.clone(),
@@ -49,7 +49,7 @@ impl ClassicGroupMember {
             pending_sync: None,
             is_new: true,
             has_synced: false,
-            session_deadline: deadline,
+            session_deadline,
         }
     }
 
@@ -72,8 +72,10 @@ impl ClassicGroupMember {
     /// Returns the member's metadata for a protocol, which is empty if it doesn't support the
     /// protocol.
     pub(super) fn metadata(&self, protocol: &str) -> Bytes {
-        let entry = self.protocols.iter().find(|(name, _)| name == protocol);
-        entry.map_or_else(Bytes::new, |(_, metadata)| metadata.clone())
+        match self.protocols.iter().find(|(name, _)| name == protocol) {
+            Some((_, metadata)) => metadata.clone(),
+            None => Bytes::new(),
+        }
     }
 
     pub(super) fn supports_protocol(&self, protocol: &str) -> bool {

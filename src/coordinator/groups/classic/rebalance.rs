@@ -33,7 +33,7 @@ impl ClassicGroup {
         let rebalance_timeout = self.rebalance_timeout();
         let was_empty = self.state == ClassicGroupState::Empty;
         let delay = cx.settings().initial_delay;
-        let (wait, initial) = if was_empty {
+        let (wait, initial_delay_left) = if was_empty {
             (delay, Some(rebalance_timeout.saturating_sub(delay)))
         } else {
             (rebalance_timeout, None)
@@ -42,7 +42,7 @@ impl ClassicGroup {
         self.transition_to(ClassicGroupState::PreparingRebalance, cx);
         self.join_phase = Some(JoinPhase {
             deadline: cx.wake_in(wait),
-            initial_delay_left: initial,
+            initial_delay_left,
             has_new_member: false,
         });
     }
@@ -95,7 +95,8 @@ impl ClassicGroup {
             self.remove_member(&id, Error::UnknownMember, cx);
         }
 
-        if !self.members.is_empty() && !self.elect_leader() {
+        let has_leader = self.elect_leader();
+        if !has_leader && !self.members.is_empty() {
             // Only static members remain, and none has rejoined. Keep waiting until one does, or
             // their sessions expire.
             self.join_phase = Some(JoinPhase {
@@ -146,30 +147,32 @@ impl ClassicGroup {
     /// Keeps the leader if it has rejoined, and otherwise elects a member that has. Returns false
     /// if no member has.
     fn elect_leader(&mut self) -> bool {
-        let has_joined = |id: &String| {
-            self.members
-                .get(id)
-                .is_some_and(|m| m.pending_join.is_some())
-        };
-        if self.leader.as_ref().is_some_and(has_joined) {
+        if let Some(id) = &self.leader
+            && let Some(leader) = self.members.get(id)
+            && leader.pending_join.is_some()
+        {
             return true;
         }
-        let first = self.members.keys().find(|id| has_joined(id)).cloned();
-        let is_elected = first.is_some();
-        self.leader = first.or_else(|| self.leader.take());
-        is_elected
+
+        for (id, member) in &self.members {
+            if member.pending_join.is_some() {
+                self.leader = Some(id.clone());
+                return true;
+            }
+        }
+
+        false
     }
 
     /// Returns the protocol that most members prefer, among those that all support.
     pub(super) fn select_protocol(&self) -> Option<String> {
-        let is_common = |name: &str| {
-            self.members
-                .values()
-                .all(|member| member.supports_protocol(name))
-        };
         let mut votes: BTreeMap<&str, u32> = BTreeMap::new();
         for member in self.members.values() {
-            let preferred = member.protocols.iter().find(|(name, _)| is_common(name));
+            let preferred = member.protocols.iter().find(|(name, _)| {
+                self.members
+                    .values()
+                    .all(|other| other.supports_protocol(name))
+            });
             if let Some((name, _)) = preferred {
                 *votes.entry(name).or_default() += 1;
             }
@@ -270,7 +273,8 @@ impl ClassicGroup {
             let Some(member) = self.members.get_mut(&id) else {
                 continue;
             };
-            if !member.is_new && (member.pending_join.is_some() || member.pending_sync.is_some()) {
+            let is_waiting = member.pending_join.is_some() || member.pending_sync.is_some();
+            if is_waiting && !member.is_new {
                 // The member waits for a response, and cannot send heartbeats meanwhile.
                 member.session_deadline =
                     now + member.session_timeout().max(Duration::from_millis(1));
@@ -295,11 +299,11 @@ impl ClassicGroup {
 
     /// Returns the ids of the members whose session deadline has passed.
     fn expired_members(&self, now: Monotonic) -> Vec<String> {
-        let expired = self
-            .members
+        self.members
             .iter()
-            .filter(|(_, m)| m.session_deadline <= now);
-        expired.map(|(id, _)| id.clone()).collect()
+            .filter(|(_, member)| member.session_deadline <= now)
+            .map(|(id, _)| id.clone())
+            .collect()
     }
 
     /// Removes the members that have not sent SyncGroup in this generation.
@@ -321,11 +325,8 @@ impl ClassicGroup {
     fn schedule_tick(&self, cx: &mut GroupContext<'_>) {
         let members = self.members.values().map(|m| m.session_deadline);
         let pending = self.pending_members.values().copied();
-        let phases = self
-            .join_phase
-            .map(|p| p.deadline)
-            .into_iter()
-            .chain(self.sync_deadline);
+        let join_deadline = self.join_phase.map(|join_phase| join_phase.deadline);
+        let phases = [join_deadline, self.sync_deadline].into_iter().flatten();
 
         if let Some(next) = members.chain(pending).chain(phases).min() {
             cx.wake_at(next);

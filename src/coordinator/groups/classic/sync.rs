@@ -28,11 +28,15 @@ impl ClassicGroup {
     ) -> Result<()> {
         let id = self.validate_member(&sync.membership)?.to_owned();
         self.check_generation(&sync.membership)?;
-        let differs = |requested: &Option<String>, actual: &str| {
-            requested.as_deref().is_some_and(|s| s != actual)
-        };
-        let protocol = self.protocol.clone().unwrap_or_default();
-        if differs(&sync.protocol_type, &self.protocol_type) || differs(&sync.protocol, &protocol) {
+
+        if let Some(protocol_type) = &sync.protocol_type
+            && *protocol_type != self.protocol_type
+        {
+            return Err(Error::InconsistentProtocol);
+        }
+        if let Some(protocol) = &sync.protocol
+            && protocol != self.protocol.as_deref().unwrap_or_default()
+        {
             return Err(Error::InconsistentProtocol);
         }
 
@@ -74,8 +78,9 @@ impl ClassicGroup {
         let sync_deadline = self.sync_deadline;
         self.transition_to(ClassicGroupState::Stable, cx);
         // The transition clears the deadline, but it still applies to members that have not synced.
-        self.sync_deadline =
-            sync_deadline.filter(|_| self.members.values().any(|member| !member.has_synced));
+        if self.members.values().any(|member| !member.has_synced) {
+            self.sync_deadline = sync_deadline;
+        }
         cx.store(self.to_record());
 
         let waiting: Vec<(String, CoordinatorToken)> = self

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use corelog_base::TopicId;
 
+use crate::TopicCatalog;
+use crate::groups::TopicPartitions;
 use crate::groups::reconciliation::AssignmentSet;
 
 /// A set of partitions, grouped by topic. It has no topic without partitions.
@@ -34,9 +36,19 @@ impl Assignment {
     }
 
     /// Returns the partitions by topic, in the form of a heartbeat's reply.
-    pub(super) fn to_topic_list(&self) -> Vec<(TopicId, Vec<i32>)> {
+    pub(in super::super) fn to_topic_list(&self) -> Vec<(TopicId, Vec<i32>)> {
         self.topics()
             .map(|(topic, partitions)| (topic, partitions.iter().copied().collect()))
+            .collect()
+    }
+
+    /// Returns the partitions by topic, with the topics' names, for the description of a group.
+    pub(in super::super) fn describe(&self, topics: &dyn TopicCatalog) -> Vec<TopicPartitions> {
+        self.topics()
+            .map(|(id, partitions)| {
+                let name = topics.by_id(id).map_or("", |(name, _)| name);
+                (id, name.to_owned(), partitions.iter().copied().collect())
+            })
             .collect()
     }
 

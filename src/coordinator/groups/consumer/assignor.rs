@@ -27,8 +27,8 @@ pub(super) struct AssignorInput<'a> {
 /// `uniform`.
 pub(super) fn assign(name: &str, input: &AssignorInput<'_>) -> BTreeMap<String, Assignment> {
     match name {
-        "range" => assign_range(input),
-        _ => assign_uniform(input),
+        "range" => input.assign_range(),
+        _ => input.assign_uniform(),
     }
 }
 
@@ -36,175 +36,176 @@ fn partition_indexes(count: u32) -> impl Iterator<Item = i32> {
     (0..count).filter_map(|index| i32::try_from(index).ok())
 }
 
-/// Returns the ids of the members that subscribe to a topic.
-fn subscribers_of<'a>(
-    input: &'a AssignorInput<'_>,
-    topic: TopicId,
-) -> impl Iterator<Item = &'a String> + Clone {
-    let members = input.subscriptions.iter();
-    members
-        .filter(move |(_, topics)| topics.contains(&topic))
-        .map(|(id, _)| id)
-}
+impl<'a> AssignorInput<'a> {
+    /// Returns the ids of the members that subscribe to a topic.
+    fn subscribers_of(&self, topic: TopicId) -> impl Iterator<Item = &'a String> {
+        self.subscriptions
+            .iter()
+            .filter(move |(_, topics)| topics.contains(&topic))
+            .map(|(id, _)| id)
+    }
 
-/// Assigns a contiguous range of each topic to each subscriber. Topics with the same size and
-/// subscribers are divided in the same way.
-fn assign_range(input: &AssignorInput<'_>) -> BTreeMap<String, Assignment> {
-    let mut target = empty_target(input);
-    for (topic, count) in input.partition_counts {
-        let subscribers: Vec<&String> = subscribers_of(input, *topic).collect();
-        if subscribers.is_empty() {
-            continue;
-        }
+    /// Assigns a contiguous range of each topic to each subscriber. Topics with the same size and
+    /// subscribers are divided in the same way.
+    fn assign_range(&self) -> BTreeMap<String, Assignment> {
+        let mut target = self.empty_target();
+        for (topic, count) in self.partition_counts {
+            let subscribers: Vec<&String> = self.subscribers_of(*topic).collect();
+            if subscribers.is_empty() {
+                continue;
+            }
 
-        let quota = *count as usize / subscribers.len();
-        let remainder = *count as usize % subscribers.len();
-        let mut unassigned = partition_indexes(*count);
-        for (index, subscriber) in subscribers.into_iter().enumerate() {
-            let share = quota + usize::from(index < remainder);
-            for partition in unassigned.by_ref().take(share) {
-                if let Some(assignment) = target.get_mut(subscriber) {
-                    assignment.insert(*topic, partition);
+            // If the partitions don't divide evenly, the first subscribers get one more.
+            let quota = *count as usize / subscribers.len();
+            let remainder = *count as usize % subscribers.len();
+            let mut unassigned = partition_indexes(*count);
+            for (index, subscriber) in subscribers.into_iter().enumerate() {
+                let share = quota + usize::from(index < remainder);
+                for partition in unassigned.by_ref().take(share) {
+                    if let Some(assignment) = target.get_mut(subscriber) {
+                        assignment.insert(*topic, partition);
+                    }
                 }
             }
         }
+
+        target
     }
 
-    target
-}
+    /// Returns an empty assignment for each member.
+    fn empty_target(&self) -> BTreeMap<String, Assignment> {
+        self.subscriptions
+            .keys()
+            .map(|id| (id.clone(), Assignment::default()))
+            .collect_tree()
+    }
 
-/// Returns an empty assignment for each member.
-fn empty_target(input: &AssignorInput<'_>) -> BTreeMap<String, Assignment> {
-    let members = input.subscriptions.keys();
-    members
-        .map(|id| (id.clone(), Assignment::default()))
-        .collect_tree()
-}
-
-/// Spreads the partitions evenly over the members, and moves as few as possible.
-fn assign_uniform(input: &AssignorInput<'_>) -> BTreeMap<String, Assignment> {
-    let mut owners: BTreeMap<(TopicId, i32), &String> = BTreeMap::new();
-    // Start from the previous target, as far as it is still valid.
-    for (id, topics) in input.subscriptions {
-        let previous = input
-            .previous_target
-            .get(id)
-            .into_iter()
-            .flat_map(Assignment::iter);
-        for (topic, partition) in previous {
-            let count = input.partition_counts.get(&topic).copied().unwrap_or(0);
-            let exists = u32::try_from(partition).is_ok_and(|index| index < count);
-            if exists && topics.contains(&topic) {
-                owners.entry((topic, partition)).or_insert(id);
+    /// Spreads the partitions evenly over the members, and moves as few as possible.
+    fn assign_uniform(&self) -> BTreeMap<String, Assignment> {
+        // Start from the previous target, as far as it is still valid.
+        let mut owners: BTreeMap<(TopicId, i32), &String> = BTreeMap::new();
+        for (id, topics) in self.subscriptions {
+            let Some(previous) = self.previous_target.get(id) else {
+                continue;
+            };
+            for (topic, partition) in previous.iter() {
+                let count = self.partition_counts.get(&topic).copied().unwrap_or(0);
+                let exists = u32::try_from(partition).is_ok_and(|index| index < count);
+                if exists && topics.contains(&topic) {
+                    owners.entry((topic, partition)).or_insert(id);
+                }
             }
         }
-    }
 
-    let mut loads: BTreeMap<&String, usize> =
-        input.subscriptions.keys().map(|id| (id, 0)).collect_tree();
-    for owner in owners.values() {
-        *loads.entry(owner).or_default() += 1;
-    }
-
-    let mut subscriptions = input.subscriptions.values();
-    let first = subscriptions.next();
-    let is_homogeneous = subscriptions.all(|topics| Some(topics) == first);
-    if is_homogeneous {
-        balance_homogeneous(input, &mut owners, &loads)
-    } else {
-        balance_heterogeneous(input, &mut owners, &mut loads)
-    }
-
-    let mut target = empty_target(input);
-    for ((topic, partition), owner) in owners {
-        if let Some(assignment) = target.get_mut(owner) {
-            assignment.insert(topic, partition);
+        let mut loads: BTreeMap<&String, usize> =
+            self.subscriptions.keys().map(|id| (id, 0)).collect_tree();
+        for owner in owners.values() {
+            *loads.entry(owner).or_default() += 1;
         }
-    }
-    target
-}
 
-/// Balances members that all have the same subscription. The least loaded gets the unassigned
-/// partitions, and then partitions of the most loaded.
-fn balance_homogeneous<'a>(
-    input: &'a AssignorInput<'_>,
-    owners: &mut BTreeMap<(TopicId, i32), &'a String>,
-    loads: &BTreeMap<&'a String, usize>,
-) {
-    let mut by_load: BTreeSet<(usize, &String)> =
-        loads.iter().map(|(id, n)| (*n, *id)).collect_tree();
-    let subscription = input.subscriptions.values().next();
-    for (topic, count) in input.partition_counts {
-        if !subscription.is_some_and(|topics| topics.contains(topic)) {
-            continue;
+        let mut subscriptions = self.subscriptions.values();
+        let first = subscriptions.next();
+        let is_homogeneous = subscriptions.all(|topics| Some(topics) == first);
+        if is_homogeneous {
+            self.balance_homogeneous(&mut owners, &loads)
+        } else {
+            self.balance_heterogeneous(&mut owners, &mut loads)
         }
-        for partition in partition_indexes(*count) {
-            if !owners.contains_key(&(*topic, partition))
-                && let Some((load, id)) = by_load.pop_first()
-            {
-                owners.insert((*topic, partition), id);
-                by_load.insert((load + 1, id));
+
+        let mut target = self.empty_target();
+        for ((topic, partition), owner) in owners {
+            if let Some(assignment) = target.get_mut(owner) {
+                assignment.insert(topic, partition);
             }
         }
+        target
     }
 
-    let mut owned: BTreeMap<&String, Vec<(TopicId, i32)>> = BTreeMap::new();
-    for (partition, owner) in owners.iter() {
-        owned.entry(owner).or_default().push(*partition);
-    }
+    /// Balances members that all have the same subscription. The least loaded gets the unassigned
+    /// partitions, and then partitions of the most loaded.
+    fn balance_homogeneous(
+        &self,
+        owners: &mut BTreeMap<(TopicId, i32), &'a String>,
+        loads: &BTreeMap<&'a String, usize>,
+    ) {
+        let mut by_load: BTreeSet<(usize, &String)> =
+            loads.iter().map(|(id, n)| (*n, *id)).collect_tree();
 
-    while let (Some((min_load, to)), Some((max_load, from))) = (by_load.first(), by_load.last())
-        && *max_load > *min_load + 1
-    {
-        let min_load = *min_load;
-        let to = *to;
-        let max_load = *max_load;
-        let from = *from;
-        let Some(partition) = owned.get_mut(from).and_then(Vec::pop) else {
-            break;
-        };
-        owned.entry(to).or_default().push(partition);
-        owners.insert(partition, to);
-
-        by_load.remove(&(min_load, to));
-        by_load.remove(&(max_load, from));
-        by_load.insert((min_load + 1, to));
-        by_load.insert((max_load - 1, from));
-    }
-}
-
-/// Balances members with different subscriptions, by moving each partition to the least loaded
-/// subscriber of its topic.
-fn balance_heterogeneous<'a>(
-    input: &'a AssignorInput<'_>,
-    owners: &mut BTreeMap<(TopicId, i32), &'a String>,
-    loads: &mut BTreeMap<&'a String, usize>,
-) {
-    for _ in 0..BALANCING_PASSES_MAX {
-        let mut moved = false;
-        for (topic, count) in input.partition_counts {
-            let subscribers: Vec<&String> = subscribers_of(input, *topic).collect();
+        let subscription = self.subscriptions.values().next();
+        for (topic, count) in self.partition_counts {
+            if !subscription.is_some_and(|topics| topics.contains(topic)) {
+                continue;
+            }
             for partition in partition_indexes(*count) {
-                let load_key = |id: &&String| (loads.get(*id).copied().unwrap_or(0), (*id).clone());
-                let Some(least_loaded) = subscribers.iter().copied().min_by_key(load_key) else {
-                    continue;
-                };
-                let owner = owners.get(&(*topic, partition)).copied();
-                let load_of = |id: &String| loads.get(id).copied().unwrap_or(0);
-                // A move between loads that differ by one would only swap them.
-                if owner.is_none_or(|owner| load_of(owner) > load_of(least_loaded) + 1) {
-                    if let Some(load) = owner.and_then(|owner| loads.get_mut(owner)) {
-                        *load -= 1;
+                if !owners.contains_key(&(*topic, partition))
+                    && let Some((load, id)) = by_load.pop_first()
+                {
+                    owners.insert((*topic, partition), id);
+                    by_load.insert((load + 1, id));
+                }
+            }
+        }
+
+        let mut owned: BTreeMap<&String, Vec<(TopicId, i32)>> = BTreeMap::new();
+        for (partition, owner) in owners.iter() {
+            owned.entry(owner).or_default().push(*partition);
+        }
+
+        // A move between loads that differ by one would only swap them.
+        while let Some(&(min_load, to)) = by_load.first()
+            && let Some(&(max_load, from)) = by_load.last()
+            && max_load > min_load + 1
+        {
+            let Some(partition) = owned.get_mut(from).and_then(Vec::pop) else {
+                break;
+            };
+            owned.entry(to).or_default().push(partition);
+            owners.insert(partition, to);
+
+            by_load.remove(&(min_load, to));
+            by_load.remove(&(max_load, from));
+            by_load.insert((min_load + 1, to));
+            by_load.insert((max_load - 1, from));
+        }
+    }
+
+    /// Balances members with different subscriptions, by moving each partition to the least loaded
+    /// subscriber of its topic.
+    fn balance_heterogeneous(
+        &self,
+        owners: &mut BTreeMap<(TopicId, i32), &'a String>,
+        loads: &mut BTreeMap<&'a String, usize>,
+    ) {
+        for _ in 0..BALANCING_PASSES_MAX {
+            let mut moved = false;
+            for (topic, count) in self.partition_counts {
+                let subscribers: Vec<&String> = self.subscribers_of(*topic).collect();
+                for partition in partition_indexes(*count) {
+                    let candidates = subscribers
+                        .iter()
+                        .map(|&id| (loads.get(id).copied().unwrap_or(0), id));
+                    let Some((min_load, least_loaded)) = candidates.min() else {
+                        continue;
+                    };
+
+                    if let Some(&owner) = owners.get(&(*topic, partition)) {
+                        // A move between loads that differ by one would only swap them.
+                        let owner_load = loads.entry(owner).or_default();
+                        if *owner_load <= min_load + 1 {
+                            continue;
+                        }
+                        *owner_load -= 1;
                     }
+
                     *loads.entry(least_loaded).or_default() += 1;
                     owners.insert((*topic, partition), least_loaded);
                     moved = true;
                 }
             }
-        }
 
-        if !moved {
-            return;
+            if !moved {
+                return;
+            }
         }
     }
 }

@@ -50,6 +50,7 @@ fn encode_classic_assignment(
     subscription: &[u8],
     topics: &dyn TopicCatalog,
 ) -> Bytes {
+    // A subscription begins with its version.
     let subscription_version = subscription.first_chunk().copied().map(i16::from_be_bytes);
     let version = subscription_version
         .unwrap_or(0)
@@ -68,25 +69,27 @@ fn encode_classic_assignment(
     expect_encoded(value.encode(version))
 }
 
-/// Builds a classic member's metadata from the subscription in its first protocol. Returns `None`
-/// if that cannot be decoded.
-fn metadata_from_classic(classic_member: &MigratingMember) -> Option<ConsumerMemberMetadata> {
-    let (_, metadata) = classic_member.protocols.first()?;
-    let subscription = ConsumerProtocolSubscription::decode(metadata).ok()?;
+impl ConsumerMemberMetadata {
+    /// Builds a classic member's metadata from the subscription in its first protocol. Returns
+    /// `None` if that cannot be decoded.
+    fn from_classic(classic_member: &MigratingMember) -> Option<Self> {
+        let (_, metadata) = classic_member.protocols.first()?;
+        let subscription = ConsumerProtocolSubscription::decode(metadata).ok()?;
 
-    Some(ConsumerMemberMetadata {
-        instance: classic_member.instance_id.clone(),
-        rack: subscription.rack_id.map(str::to_owned),
-        client: classic_member.client.clone(),
-        topics: subscription.topics.iter().map(str::to_owned).collect_tree(),
-        pattern: None,
-        rebalance_timeout_ms: classic_member.rebalance_timeout_ms,
-        assignor: None,
-        classic: Some(ClassicJoinMetadata {
-            session_timeout_ms: classic_member.session_timeout_ms,
-            protocols: classic_member.protocols.clone(),
-        }),
-    })
+        Some(ConsumerMemberMetadata {
+            instance: classic_member.instance_id.clone(),
+            rack: subscription.rack_id.map(str::to_owned),
+            client: classic_member.client.clone(),
+            topics: subscription.topics.iter().map(str::to_owned).collect_tree(),
+            pattern: None,
+            rebalance_timeout_ms: classic_member.rebalance_timeout_ms,
+            assignor: None,
+            classic: Some(ClassicJoinMetadata {
+                session_timeout_ms: classic_member.session_timeout_ms,
+                protocols: classic_member.protocols.clone(),
+            }),
+        })
+    }
 }
 
 impl ConsumerGroup {
@@ -105,12 +108,13 @@ impl ConsumerGroup {
         group.target_epoch = group.epoch;
 
         for classic_member in classic.export_members() {
-            let metadata = metadata_from_classic(&classic_member)?;
-            let decoded = ConsumerProtocolAssignment::decode(&classic_member.assignment);
+            let metadata = ConsumerMemberMetadata::from_classic(&classic_member)?;
             let assigned = if classic_member.assignment.is_empty() {
                 Assignment::default()
             } else {
-                resolve_topic_ids(decoded.ok()?.assigned_partitions.iter(), topics)
+                let decoded =
+                    ConsumerProtocolAssignment::decode(&classic_member.assignment).ok()?;
+                resolve_topic_ids(decoded.assigned_partitions.iter(), topics)
             };
 
             group.set_metadata(&classic_member.id, metadata);
@@ -206,10 +210,11 @@ impl ConsumerGroup {
             })
         });
 
+        // The members may be in different epochs, and each uses its own as the generation.
         let epochs = self.members.values().map(|member| member.current.epoch);
-        let oldest = epochs.clone().min();
-        let newest = epochs.max();
-        let generations = oldest.unwrap_or(self.epoch)..=newest.unwrap_or(self.epoch);
+        let oldest = epochs.clone().min().unwrap_or(self.epoch);
+        let newest = epochs.max().unwrap_or(self.epoch);
+        let generations = oldest..=newest;
 
         ClassicGroup::from_migrating_members(&self.id, generations, classic_members.collect(), cx)
     }
@@ -232,25 +237,32 @@ impl ConsumerGroup {
         }
 
         let (protocol, metadata) = join.protocols.first().ok_or(Error::InconsistentProtocol)?;
-        let subscription = ConsumerProtocolSubscription::decode(metadata);
-        let subscription = subscription.map_err(|_| Error::InconsistentProtocol)?;
+        let Ok(subscription) = ConsumerProtocolSubscription::decode(metadata) else {
+            return Err(Error::InconsistentProtocol);
+        };
         if join.protocol_type != crate::groups::classic::CONSUMER_PROTOCOL_TYPE {
             return Err(Error::InconsistentProtocol);
         }
         let owned = resolve_topic_ids(subscription.owned_partitions.iter(), cx.env.topics);
 
-        let holder = join.instance.as_ref().map(|i| self.static_members.get(i));
-        match holder {
-            Some(Some(holder)) if !join.member.is_empty() && *holder != join.member => {
+        if let Some(instance) = &join.instance
+            && !join.member.is_empty()
+        {
+            let holder = self
+                .static_members
+                .get(instance)
+                .ok_or(Error::UnknownMember)?;
+            if *holder != join.member {
                 return Err(Error::FencedInstance);
             }
-            Some(None) if !join.member.is_empty() => return Err(Error::UnknownMember),
-            _ => {}
         }
 
-        let members_max = cx.settings().members_max;
-        let is_full = u32::try_from(self.members.len()).is_ok_and(|n| n >= members_max);
-        let is_member = matches!(holder, Some(Some(_))) || self.members.contains_key(&join.member);
+        let is_full = self.members.len() >= cx.settings().members_max as usize;
+        let is_known_instance = join
+            .instance
+            .as_ref()
+            .is_some_and(|instance| self.static_members.contains_key(instance));
+        let is_member = is_known_instance || self.members.contains_key(&join.member);
         if is_full && !is_member {
             return Err(Error::GroupFull);
         }
@@ -261,8 +273,8 @@ impl ConsumerGroup {
             join.member.clone()
         };
         let classic_member = MigratingMember::from_join(&id, join);
-        let member_metadata =
-            metadata_from_classic(&classic_member).ok_or(Error::InconsistentProtocol)?;
+        let member_metadata = ConsumerMemberMetadata::from_classic(&classic_member)
+            .ok_or(Error::InconsistentProtocol)?;
 
         self.held_heartbeats.fail(&id, Error::FencedMemberEpoch, cx);
         let join_kind = self.add_member(&id, join.instance.as_deref(), cx);
@@ -302,15 +314,18 @@ impl ConsumerGroup {
             }
         }
 
-        let member = self.members.get(&membership.member);
-        let member = member.filter(|member| member.metadata.classic.is_some());
-        let member = member.ok_or(Error::UnknownMember)?;
-
-        if membership.generation == member.current.epoch {
-            Ok(member)
-        } else {
-            Err(Error::IllegalGeneration)
+        let member = self
+            .members
+            .get(&membership.member)
+            .ok_or(Error::UnknownMember)?;
+        if member.metadata.classic.is_none() {
+            return Err(Error::UnknownMember);
         }
+        if membership.generation != member.current.epoch {
+            return Err(Error::IllegalGeneration);
+        }
+
+        Ok(member)
     }
 
     /// Starts the rebalance timeout within which a classic member must join again or request its
@@ -363,22 +378,7 @@ impl ConsumerGroup {
         self.renew_session(&membership.member, cx);
 
         let member = self.validate_classic_member(membership)?;
-        let current = &member.current;
-        let waits_for_others = || {
-            let empty = Assignment::default();
-            let target = self.target.get(&membership.member).unwrap_or(&empty);
-            let pending = target.difference(&current.assigned);
-            pending
-                .iter()
-                .all(|partition| self.owners.contains_key(&partition))
-        };
-        let must_rejoin = match current.phase {
-            _ if current.epoch < self.epoch => true,
-            ReconciliationPhase::Stable => false,
-            ReconciliationPhase::Unrevoked => true,
-            ReconciliationPhase::Unreleased => !waits_for_others(),
-        };
-        if !must_rejoin {
+        if !self.must_rejoin(&membership.member, &member.current) {
             return Ok(GroupReply::Done);
         }
 
@@ -386,6 +386,28 @@ impl ConsumerGroup {
             self.start_rejoin_timer(&membership.member, cx);
         }
         Err(Error::RebalanceInProgress)
+    }
+
+    /// Returns whether a classic member can move towards its target by joining again.
+    fn must_rejoin(&self, id: &str, current: &CurrentPartitions) -> bool {
+        if current.epoch < self.epoch {
+            return true;
+        }
+
+        match current.phase {
+            ReconciliationPhase::Stable => false,
+            ReconciliationPhase::Unrevoked => true,
+            // Joining is of no use until another member has released a missing partition.
+            ReconciliationPhase::Unreleased => {
+                let Some(target) = self.target.get(id) else {
+                    return false;
+                };
+                let missing = target.difference(&current.assigned);
+                missing
+                    .iter()
+                    .any(|partition| !self.owners.contains_key(&partition))
+            }
+        }
     }
 
     /// Handles LeaveGroup, and returns the outcome for each member.
@@ -396,31 +418,39 @@ impl ConsumerGroup {
     ) -> GroupReply {
         let mut outcomes = Vec::new();
         for leaving in members {
-            let holder = leaving
-                .instance
-                .as_ref()
-                .map(|i| self.static_members.get(i).cloned());
-            let id = match holder {
-                Some(None) => Err(Error::UnknownMember),
-                Some(Some(holder)) if leaving.member.is_empty() || holder == leaving.member => {
-                    Ok(holder)
-                }
-                Some(Some(_)) => Err(Error::FencedInstance),
-                None => Ok(leaving.member.clone()),
-            };
-            let member_id = id.and_then(|id| {
-                if self.members.contains_key(&id) {
-                    Ok(id)
-                } else {
-                    Err(Error::UnknownMember)
-                }
-            });
-            outcomes.push(member_id.map(|id| self.remove_member(&id, cx)));
+            outcomes.push(self.remove_leaving_member(leaving, cx));
         }
 
         if outcomes.iter().any(Result::is_ok) {
             self.on_members_removed(cx);
         }
         GroupReply::Left(outcomes)
+    }
+
+    /// Removes one member. A static member may be identified by its instance id alone.
+    fn remove_leaving_member(
+        &mut self,
+        leaving: &MemberToRemove,
+        cx: &mut GroupContext<'_>,
+    ) -> Result<()> {
+        let id = match &leaving.instance {
+            Some(instance) => {
+                let holder = self
+                    .static_members
+                    .get(instance)
+                    .ok_or(Error::UnknownMember)?;
+                if !leaving.member.is_empty() && *holder != leaving.member {
+                    return Err(Error::FencedInstance);
+                }
+                holder.clone()
+            }
+            None => leaving.member.clone(),
+        };
+        if !self.members.contains_key(&id) {
+            return Err(Error::UnknownMember);
+        }
+
+        self.remove_member(&id, cx);
+        Ok(())
     }
 }

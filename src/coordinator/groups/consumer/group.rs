@@ -122,15 +122,17 @@ impl ConsumerGroup {
 
     /// Checks that an offset commit or fetch comes from a member in its current epoch.
     pub(in super::super) fn validate_member(&self, membership: &MemberIdentity) -> Result<()> {
-        let member = self.members.get(&membership.member);
-        let member = member.ok_or(Error::UnknownMember)?;
-        match (
-            &member.metadata.classic,
-            membership.generation == member.current.epoch,
-        ) {
-            (_, true) => Ok(()),
-            (Some(_), false) => Err(Error::IllegalGeneration),
-            (None, false) => Err(Error::StaleMemberEpoch),
+        let member = self
+            .members
+            .get(&membership.member)
+            .ok_or(Error::UnknownMember)?;
+
+        if membership.generation == member.current.epoch {
+            Ok(())
+        } else if member.metadata.classic.is_some() {
+            Err(Error::IllegalGeneration)
+        } else {
+            Err(Error::StaleMemberEpoch)
         }
     }
 
@@ -147,28 +149,31 @@ impl ConsumerGroup {
         if membership.may_commit_as_non_member(self.is_empty(), transactional) {
             return Ok(());
         }
-        let checked = self.validate_member(membership);
-        let Some(member) = self.members.get(&membership.member) else {
-            return checked;
-        };
-        let epoch = membership.generation;
-        let mut partitions = commit.topics.iter().flat_map(|topic| {
-            let partitions = topic.partitions.iter();
-            partitions.map(|partition| (topic.id, partition.partition))
-        });
-        let epochs = &member.current.assignment_epochs;
-        let was_owned = |partition| epochs.get(&partition).is_some_and(|since| *since <= epoch);
-        if epoch < member.current.epoch && partitions.all(was_owned) {
-            Ok(())
-        } else {
-            checked
+
+        if let Some(member) = self.members.get(&membership.member)
+            && membership.generation < member.current.epoch
+        {
+            let were_all_owned = commit.partitions().all(|(topic, partition)| {
+                member
+                    .current
+                    .has_owned_since(&(topic.id, partition.partition), membership.generation)
+            });
+            if were_all_owned {
+                return Ok(());
+            }
         }
+
+        self.validate_member(membership)
     }
 
     /// Returns when the last member left, or `None` if the group has members. Offset retention
     /// counts from then.
     pub(in super::super) fn empty_since(&self) -> Option<TimestampMs> {
-        self.members.is_empty().then_some(self.epoch_bumped_at)
+        if self.members.is_empty() {
+            Some(self.epoch_bumped_at)
+        } else {
+            None
+        }
     }
 
     pub(in super::super) fn epoch(&self) -> i32 {
@@ -191,16 +196,6 @@ impl ConsumerGroup {
 
     /// Describes the group and its members for ConsumerGroupDescribe.
     pub(in super::super) fn describe(&self, topics: &dyn TopicCatalog) -> ConsumerGroupDescription {
-        let with_names = |assignment: &Assignment| {
-            let named = assignment.topics();
-            named
-                .map(|(id, partitions)| {
-                    let name = topics.by_id(id).map(|(name, _)| name);
-                    let name = name.unwrap_or_default().to_owned();
-                    (id, name, partitions.iter().copied().collect())
-                })
-                .collect()
-        };
         let empty = Assignment::default();
         let members = self.members.iter().map(|(id, member)| {
             let metadata = &member.metadata;
@@ -212,8 +207,8 @@ impl ConsumerGroup {
                 client: metadata.client.clone(),
                 topics: metadata.topics.iter().cloned().collect(),
                 pattern: metadata.pattern.clone(),
-                assigned: with_names(&member.current.assigned),
-                target: with_names(self.target.get(id).unwrap_or(&empty)),
+                assigned: member.current.assigned.describe(topics),
+                target: self.target.get(id).unwrap_or(&empty).describe(topics),
                 is_classic: metadata.classic.is_some(),
             }
         });

@@ -1,7 +1,5 @@
 //! Handles ConsumerGroupHeartbeat, with which a member joins, stays and leaves.
 
-use std::collections::BTreeSet;
-
 use corelog_base::CollectTree;
 
 use super::group::ConsumerGroup;
@@ -9,8 +7,8 @@ use super::member::ConsumerMemberMetadata;
 use super::membership::JoinKind;
 use super::{Assignment, assignor};
 use crate::groups::cx::GroupContext;
-use crate::groups::reconciliation::{HeartbeatSender, STATIC_LEAVE_EPOCH, validate_sender};
-use crate::groups::{ConsumerHeartbeat, GroupReply, MemberHeartbeatResult, TopicViewer};
+use crate::groups::reconciliation::{HeartbeatSender, STATIC_LEAVE_EPOCH};
+use crate::groups::{ConsumerHeartbeat, GroupReply, MemberHeartbeatResult};
 use crate::pattern::compile_anchored;
 use crate::{CoordinatorToken, Error, Result};
 
@@ -24,8 +22,11 @@ impl ConsumerHeartbeat {
         if assignor.is_some_and(|name| !assignor::ASSIGNOR_NAMES.contains(&name)) {
             return Err(Error::UnsupportedAssignor);
         }
-        self.validation_error()
-            .map_or(Ok(()), |_| Err(Error::InvalidRequest))
+        if self.validation_error().is_some() {
+            return Err(Error::InvalidRequest);
+        }
+
+        Ok(())
     }
 
     /// Returns why the request is invalid, or `None` if it is valid.
@@ -73,14 +74,14 @@ impl ConsumerGroup {
         token: CoordinatorToken,
         cx: &mut GroupContext<'_>,
     ) -> Result<()> {
+        // A member has at most one held heartbeat, so this one ends the previous hold.
         self.end_hold(&request.member, cx);
 
-        let reply = match request.epoch {
-            0.. => {
-                self.check_admission(request, cx)?;
-                self.join_or_update(request, cx)?
-            }
-            _ => self.leave(request, cx)?,
+        let reply = if request.epoch < 0 {
+            self.leave(request, cx)?
+        } else {
+            self.check_admission(request, cx)?;
+            self.join_or_update(request, cx)?
         };
 
         if !request.hold_max.is_zero() && self.is_up_to_date(request) {
@@ -94,15 +95,16 @@ impl ConsumerGroup {
 
     /// Returns whether the heartbeat already has the member's current epoch and assignment.
     fn is_up_to_date(&self, request: &ConsumerHeartbeat) -> bool {
-        let member = self
-            .members
-            .get(&request.member)
-            .filter(|_| request.epoch > 0);
-        member.is_some_and(|member| {
-            let current = &member.current;
-            current.epoch == request.epoch
-                && request.owned_partitions().as_ref() == Some(&current.assigned)
-        })
+        // The member joins or leaves.
+        if request.epoch <= 0 {
+            return false;
+        }
+        let Some(member) = self.members.get(&request.member) else {
+            return false;
+        };
+
+        member.current.epoch == request.epoch
+            && request.owned_partitions().as_ref() == Some(&member.current.assigned)
     }
 
     /// Checks whether the member may join or stay, and whether its pattern is valid. Changes
@@ -112,26 +114,25 @@ impl ConsumerGroup {
         request: &ConsumerHeartbeat,
         cx: &GroupContext<'_>,
     ) -> Result<()> {
-        let claim = HeartbeatSender {
+        let sender = HeartbeatSender {
             member_id: &request.member,
             instance_id: request.instance.as_deref(),
             epoch: request.epoch,
         };
         let members_max = cx.settings().members_max;
-        validate_sender(
-            &claim,
-            &self.members,
-            &self.static_members,
-            members_max,
-            || request.owned_partitions(),
-        )?;
-        match request.pattern.as_deref().filter(|text| !text.is_empty()) {
-            // A member may repeat its pattern in each heartbeat, and compiling is slow.
-            Some(text) if !self.resolved_patterns.contains_key(text) => {
-                compile_anchored(text).map(drop)
-            }
-            _ => Ok(()),
+        sender.validate(&self.members, &self.static_members, members_max, || {
+            request.owned_partitions()
+        })?;
+
+        // A member may repeat its pattern in each heartbeat, and compiling is slow.
+        if let Some(pattern) = &request.pattern
+            && !pattern.is_empty()
+            && !self.resolved_patterns.contains_key(pattern)
+        {
+            compile_anchored(pattern)?;
         }
+
+        Ok(())
     }
 
     /// Handles the heartbeat of a member that joins or stays: updates its metadata and the target,
@@ -152,9 +153,10 @@ impl ConsumerGroup {
         let subscription_changed =
             self.update_metadata(&id, self.updated_metadata(request, &id), join_kind, cx);
 
-        let revision =
-            |viewer: &Option<TopicViewer>| viewer.as_ref().map(|viewer| viewer.acl_revision);
-        self.topics_changed |= revision(&self.viewer) != revision(&request.viewer);
+        // Under other ACLs, a pattern may match other topics.
+        let previous_acl_revision = self.viewer.as_ref().map(|viewer| viewer.acl_revision);
+        let acl_revision = request.viewer.as_ref().map(|viewer| viewer.acl_revision);
+        self.topics_changed |= acl_revision != previous_acl_revision;
         self.viewer.clone_from(&request.viewer);
 
         let topics_changed = self.refresh_topics(cx);
@@ -170,30 +172,38 @@ impl ConsumerGroup {
             && (request.topics.is_some() || request.pattern.is_some())
             && request.owned.is_some();
         let current = &self.members.get(&id).ok_or(Error::UnknownMember)?.current;
-        let sends_assignment = assignment_changed || is_full_request || request.epoch == 0;
+        let assignment = if assignment_changed || is_full_request || request.epoch == 0 {
+            Some(current.assigned.to_topic_list())
+        } else {
+            None
+        };
+
         Ok(MemberHeartbeatResult {
             member: id,
             epoch: current.epoch,
-            assignment: sends_assignment.then(|| current.assigned.to_topic_list()),
+            assignment,
         })
     }
 
     /// Returns the member's metadata with a heartbeat applied. Omitted fields keep their values,
     /// unless the member joins with epoch 0.
     fn updated_metadata(&self, request: &ConsumerHeartbeat, id: &str) -> ConsumerMemberMetadata {
-        let existing = self.members.get(id).filter(|_| request.epoch != 0);
-        let previous = existing.map(|member| member.metadata.clone());
-        let previous = previous.unwrap_or_default();
-        let topics = request.topics.as_ref();
-        let topics = topics.map(|topics| topics.iter().cloned().collect_tree::<BTreeSet<_>>());
+        let previous = match self.members.get(id) {
+            Some(member) if request.epoch != 0 => member.metadata.clone(),
+            _ => ConsumerMemberMetadata::default(),
+        };
 
         ConsumerMemberMetadata {
             instance: request.instance.clone().or(previous.instance),
             rack: request.rack.clone().or(previous.rack),
             client: request.client.clone(),
-            topics: topics.unwrap_or(previous.topics),
+            topics: match &request.topics {
+                Some(topics) => topics.iter().cloned().collect_tree(),
+                None => previous.topics,
+            },
             pattern: match &request.pattern {
-                Some(pattern) => Some(pattern.clone()).filter(|pattern| !pattern.is_empty()),
+                Some(pattern) if pattern.is_empty() => None,
+                Some(pattern) => Some(pattern.clone()),
                 None => previous.pattern,
             },
             rebalance_timeout_ms: request

@@ -91,40 +91,43 @@ impl ConsumerGroup {
         }
 
         // Up to this point, only the deadlines of members have set the timer.
-        self.earliest_expiry = self.earliest_expiry.into_iter().chain(cx.next_tick).min();
-        let deadline = self
-            .held_heartbeats
-            .by_deadline
-            .first()
-            .map(|(deadline, _)| *deadline);
-        if let Some(next) = self.earliest_expiry.into_iter().chain(deadline).min() {
-            cx.wake_at(next);
+        if let Some(earliest_expiry) = self.earliest_expiry {
+            cx.wake_at(earliest_expiry);
+        }
+        self.earliest_expiry = cx.next_tick;
+
+        if let Some((hold_deadline, _)) = self.held_heartbeats.by_deadline.first() {
+            cx.wake_at(*hold_deadline);
         }
     }
 
     /// Reconciles a waiting member, and replies if its assignment or epoch changes. The member has
     /// sent nothing new, so it releases no partition and its session is not extended.
     fn push_assignment(&mut self, id: &str, cx: &mut GroupContext<'_>) {
-        let epoch = |group: &Self| group.members.get(id).map(|member| member.current.epoch);
-        let previous = epoch(self);
-        if self.reconcile(id, None, cx) || epoch(self) != previous {
+        let previous_epoch = self.members.get(id).map(|member| member.current.epoch);
+        let assignment_changed = self.reconcile(id, None, cx);
+        let epoch = self.members.get(id).map(|member| member.current.epoch);
+
+        if assignment_changed || epoch != previous_epoch {
             self.end_hold(id, cx);
         }
     }
 
     /// Replies to the member's held heartbeat, if it has one, with its current assignment.
     pub(super) fn end_hold(&mut self, id: &str, cx: &mut GroupContext<'_>) {
-        if let Some(token) = self.held_heartbeats.take(id) {
-            let reply = self.members.get(id).map(|member| MemberHeartbeatResult {
-                member: id.to_owned(),
-                epoch: member.current.epoch,
-                assignment: Some(member.current.assigned.to_topic_list()),
-            });
-            cx.reply(
-                token,
-                reply.map(GroupReply::Heartbeat).ok_or(Error::UnknownMember),
-            );
-        }
+        let Some(token) = self.held_heartbeats.take(id) else {
+            return;
+        };
+        let Some(member) = self.members.get(id) else {
+            return cx.reply(token, Err(Error::UnknownMember));
+        };
+
+        let reply = MemberHeartbeatResult {
+            member: id.to_owned(),
+            epoch: member.current.epoch,
+            assignment: Some(member.current.assigned.to_topic_list()),
+        };
+        cx.reply(token, Ok(GroupReply::Heartbeat(reply)));
     }
 
     /// Replies to the held heartbeats whose deadline has passed.

@@ -53,6 +53,13 @@ impl ConsumerGroup {
             return false;
         }
 
+        debug_assert!(
+            next.assigned
+                .iter()
+                .all(|partition| previous.owns(partition) || !self.owners.contains_key(&partition)),
+            "a member gets no partition that another member still owns"
+        );
+
         let changed = next.assigned != previous.assigned;
         self.update_assignment(id, next, cx);
         changed
@@ -66,12 +73,13 @@ impl ConsumerGroup {
         cx: &mut GroupContext<'_>,
     ) {
         cx.store(records::current_assignment(&self.id, id, &next));
-        let keeps = |(topic, partition)| {
-            next.assigned.contains(topic, partition) || next.revoking.contains(topic, partition)
-        };
-        let previous = self.members.get(id);
+
         // A waiting member may get a partition that this one releases.
-        if previous.is_some_and(|member| !member.owned_partitions().all(keeps)) {
+        if let Some(member) = self.members.get(id)
+            && member
+                .owned_partitions()
+                .any(|partition| !next.owns(partition))
+        {
             self.held_heartbeats.request_reconcile();
         }
         self.set_assignment(id, next);
@@ -81,7 +89,7 @@ impl ConsumerGroup {
         };
         member.revoke_by = match member.current.phase {
             ReconciliationPhase::Unrevoked => Some(cx.wake_in(member.rebalance_timeout())),
-            _ => None,
+            ReconciliationPhase::Stable | ReconciliationPhase::Unreleased => None,
         };
     }
 
@@ -164,8 +172,11 @@ impl ConsumerGroup {
         join_kind: JoinKind,
         cx: &mut GroupContext<'_>,
     ) -> bool {
-        let previous = self.members.get(id).map(|member| member.metadata.clone());
-        let previous = previous.unwrap_or_default();
+        let previous = self
+            .members
+            .get(id)
+            .map(|member| member.metadata.clone())
+            .unwrap_or_default();
         if join_kind == JoinKind::Existing && metadata == previous {
             return false;
         }
@@ -244,11 +255,8 @@ impl ConsumerGroup {
 
     /// Removes expired members, and ends the held heartbeats that are due.
     pub(in super::super) fn tick(&mut self, cx: &mut GroupContext<'_>) {
-        if self
-            .earliest_expiry
-            .take_if(|due| *due <= cx.now())
-            .is_some()
-        {
+        if self.earliest_expiry.is_some_and(|due| due <= cx.now()) {
+            self.earliest_expiry = None;
             self.remove_expired_members(cx);
         }
 
@@ -286,8 +294,7 @@ impl ConsumerGroup {
         self.end_due_holds(cx);
 
         self.assignments_without_member.clear();
-        let members = &self.members;
-        self.target.retain(|id, _| members.contains_key(id));
+        self.target.retain(|id, _| self.members.contains_key(id));
 
         let ids: Vec<String> = self.members.keys().cloned().collect();
         for id in ids {
@@ -300,7 +307,9 @@ impl ConsumerGroup {
             if member.current.phase == ReconciliationPhase::Unrevoked {
                 member.revoke_by = Some(cx.wake_in(timeout));
             }
-            member.rejoin_by = member.rejoin_by.map(|_| cx.wake_in(timeout));
+            if member.rejoin_by.is_some() {
+                member.rejoin_by = Some(cx.wake_in(timeout));
+            }
         }
     }
 

@@ -21,8 +21,11 @@ pub(super) fn matching_topics(
 
     let mut matched = BTreeSet::new();
     topics.for_each_topic(&mut |name, _, _| {
-        let is_visible = || viewer.is_none_or(|viewer| topics.is_visible(viewer, name));
-        if CoordinatorKind::from_topic(name).is_none() && regex.is_match(name) && is_visible() {
+        let is_internal = CoordinatorKind::from_topic(name).is_some();
+        if is_internal || !regex.is_match(name) {
+            return;
+        }
+        if viewer.is_none_or(|viewer| topics.is_visible(viewer, name)) {
             matched.insert(name.to_owned());
         }
     });

@@ -7,16 +7,25 @@ use corelog_base::TopicId;
 use super::Assignment;
 use super::member::CurrentPartitions;
 
+impl CurrentPartitions {
+    /// Returns whether the partition is assigned, or not yet revoked.
+    pub(super) fn owns(&self, (topic, partition): (TopicId, i32)) -> bool {
+        self.assigned.contains(topic, partition) || self.revoking.contains(topic, partition)
+    }
+}
+
 /// Returns the partitions in `wanted` that no member owns, or that this member itself was revoking.
 pub(super) fn available_partitions(
     wanted: &Assignment,
     current: &CurrentPartitions,
     owners: &BTreeMap<(TopicId, i32), String>,
 ) -> Assignment {
-    let is_free = |partition: &(TopicId, i32)| {
-        !owners.contains_key(partition) || current.revoking.contains(partition.0, partition.1)
-    };
-    wanted.iter().filter(is_free).collect()
+    wanted
+        .iter()
+        .filter(|&(topic, partition)| {
+            !owners.contains_key(&(topic, partition)) || current.revoking.contains(topic, partition)
+        })
+        .collect()
 }
 
 #[cfg(test)]
@@ -64,6 +73,7 @@ mod tests {
             (&assignment(&[1]), &assignment(&[0]))
         );
 
+        // Nothing moves until the member reports that it has given up partition 0.
         assert_eq!(reconcile(&first, None, &owners), first);
         assert_eq!(
             reconcile(&first, Some(&assignment(&[0, 1])), &owners),
@@ -77,6 +87,7 @@ mod tests {
         );
         assert_eq!(second.assigned, assignment(&[1, 3]));
 
+        // The other member releases partition 2.
         let owners: BTreeMap<_, _> = [owned_by_member(1), owned_by_member(3)].into();
         let third = reconcile(&second, None, &owners);
         assert_eq!(

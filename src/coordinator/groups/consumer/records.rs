@@ -23,8 +23,8 @@ fn record(key: Bytes, value: Option<Bytes>) -> CoordinatorRecord {
 
 /// Converts an assignment to its form in a record.
 fn encode_partitions(assignment: &Assignment) -> Array<'static, MemberTopicPartitions<'static>> {
-    let topics = assignment.topics();
-    topics
+    assignment
+        .topics()
         .map(|(topic_id, partitions)| MemberTopicPartitions {
             topic_id,
             partitions: partitions.iter().copied().collect(),
@@ -38,11 +38,13 @@ fn encode_partitions_with_epochs(
     assignment: &Assignment,
     current: &CurrentPartitions,
 ) -> Array<'static, HeldTopicPartitions<'static>> {
-    let topics = assignment.topics();
-    topics
+    assignment
+        .topics()
         .map(|(topic_id, partitions)| {
-            let since = |partition: &i32| current.assignment_epochs.get(&(topic_id, *partition));
-            let epochs = partitions.iter().map(|p| since(p).copied().unwrap_or(0));
+            let epochs = partitions.iter().map(|&partition| {
+                let since = current.assignment_epochs.get(&(topic_id, partition));
+                since.copied().unwrap_or(0)
+            });
             HeldTopicPartitions {
                 topic_id,
                 partitions: partitions.iter().copied().collect(),
@@ -84,7 +86,7 @@ pub(super) fn member_metadata(
     member: &str,
     metadata: &ConsumerMemberMetadata,
 ) -> CoordinatorRecord {
-    let classic = metadata
+    let classic_member_metadata = metadata
         .classic
         .as_ref()
         .map(|classic| ClassicMemberMetadata {
@@ -108,7 +110,7 @@ pub(super) fn member_metadata(
         subscribed_topic_regex: metadata.pattern.as_deref(),
         rebalance_timeout_ms: metadata.rebalance_timeout_ms,
         server_assignor: metadata.assignor.as_deref(),
-        classic_member_metadata: classic,
+        classic_member_metadata,
     };
 
     record(

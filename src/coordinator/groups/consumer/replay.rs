@@ -40,19 +40,20 @@ fn decode_partitions_with_epochs(
     epoch: i32,
     since: &mut BTreeMap<(TopicId, i32), i32>,
 ) -> Assignment {
+    let mut assignment = Assignment::default();
     for topic in topics.iter() {
-        let epochs = topic.assignment_epochs.iter();
-        let mut epochs = epochs.flat_map(|epochs| epochs.iter());
+        let mut epochs = topic
+            .assignment_epochs
+            .iter()
+            .flat_map(|epochs| epochs.iter());
         for partition in topic.partitions.iter() {
             let assigned_in = epochs.next().unwrap_or(epoch.max(0));
             since.insert((topic.topic_id, partition), assigned_in);
+            assignment.insert(topic.topic_id, partition);
         }
     }
-    let pairs = topics.iter().flat_map(|topic| {
-        let partitions: Vec<i32> = topic.partitions.iter().collect();
-        partitions.into_iter().map(move |p| (topic.topic_id, p))
-    });
-    pairs.collect()
+
+    assignment
 }
 
 /// Decodes the partitions of a target assignment.
@@ -176,7 +177,7 @@ impl ConsumerGroup {
             Some(value) => {
                 let value = ConsumerGroupCurrentMemberAssignmentValue::decode(value)?;
                 let epoch = value.member_epoch;
-                let mut since = BTreeMap::new();
+                let mut assignment_epochs = BTreeMap::new();
                 CurrentPartitions {
                     epoch,
                     previous_epoch: value.previous_member_epoch,
@@ -184,14 +185,14 @@ impl ConsumerGroup {
                     assigned: decode_partitions_with_epochs(
                         &value.assigned_partitions,
                         epoch,
-                        &mut since,
+                        &mut assignment_epochs,
                     ),
                     revoking: decode_partitions_with_epochs(
                         &value.partitions_pending_revocation,
                         epoch,
-                        &mut since,
+                        &mut assignment_epochs,
                     ),
-                    assignment_epochs: since,
+                    assignment_epochs,
                 }
             }
             None => CurrentPartitions::default(),

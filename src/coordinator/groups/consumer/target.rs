@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use corelog_base::{CollectTree, TopicId};
+use corelog_base::CollectTree;
 
 use super::assignor::{self, AssignorInput};
 use super::group::ConsumerGroup;
@@ -47,8 +47,8 @@ impl ConsumerGroup {
 
         for pattern in used {
             // The pattern was validated when the member sent it.
-            let matched = pattern::matching_topics(&pattern, self.viewer.as_ref(), cx.env.topics);
-            let matched = matched.unwrap_or_default();
+            let matched = pattern::matching_topics(&pattern, self.viewer.as_ref(), cx.env.topics)
+                .unwrap_or_default();
             if self.resolved_patterns.get(&pattern) != Some(&matched) {
                 let wall = cx.wall().0;
                 cx.store(records::resolved_pattern(
@@ -83,23 +83,22 @@ impl ConsumerGroup {
             return;
         }
 
-        let mut partitions = BTreeMap::new();
-        let mut members = BTreeMap::new();
+        let mut partition_counts = BTreeMap::new();
+        let mut subscriptions = BTreeMap::new();
         for id in self.members.keys() {
-            let subscribed = self
-                .subscribed_topics(id)
-                .filter_map(|name| cx.env.topics.by_name(name));
-            let subscribed: Vec<(TopicId, u32)> = subscribed.collect();
-            members.insert(
-                id.clone(),
-                subscribed.iter().map(|(id, _)| *id).collect_tree(),
-            );
-            partitions.extend(subscribed);
+            let mut subscribed = BTreeSet::new();
+            for name in self.subscribed_topics(id) {
+                if let Some((topic, count)) = cx.env.topics.by_name(name) {
+                    subscribed.insert(topic);
+                    partition_counts.insert(topic, count);
+                }
+            }
+            subscriptions.insert(id.clone(), subscribed);
         }
 
         let input = AssignorInput {
-            subscriptions: &members,
-            partition_counts: &partitions,
+            subscriptions: &subscriptions,
+            partition_counts: &partition_counts,
             previous_target: &self.target,
         };
         let target = assignor::assign(self.assignor(), &input);
@@ -118,20 +117,20 @@ impl ConsumerGroup {
 
     /// Returns the assignor that most members prefer, or the default on a tie.
     pub(super) fn assignor(&self) -> &'static str {
-        let votes = |name: &str| {
-            let preferred = self
-                .members
-                .values()
-                .map(|m| m.metadata.assignor.as_deref());
-            preferred.filter(|assignor| *assignor == Some(name)).count()
-        };
-
         let [default, other] = assignor::ASSIGNOR_NAMES;
-        if votes(other) > votes(default) {
+        if self.votes_for(other) > self.votes_for(default) {
             other
         } else {
             default
         }
+    }
+
+    /// Returns the number of members that prefer an assignor.
+    fn votes_for(&self, assignor: &str) -> usize {
+        self.members
+            .values()
+            .filter(|member| member.metadata.assignor.as_deref() == Some(assignor))
+            .count()
     }
 }
 

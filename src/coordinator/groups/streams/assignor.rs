@@ -48,26 +48,31 @@ struct TaskAssignor<'a> {
 /// Computes each member's target tasks: first the stateful active ones, then the stateless ones,
 /// then the standbys.
 pub(super) fn assign(input: &TaskAssignorInput<'_>) -> BTreeMap<String, TaskAssignment> {
-    let tasks = |is_stateful: bool| -> Vec<StreamsTask> {
-        let subtopologies = input.subtopologies.iter();
-        let subtopologies =
-            subtopologies.filter(|(_, subtopology)| subtopology.stateful == is_stateful);
-        let tasks_of_kind = subtopologies.flat_map(|(id, subtopology)| {
-            let partitions =
-                (0..subtopology.task_count).filter_map(|index| i32::try_from(index).ok());
-            partitions.map(|partition| (id.clone(), partition))
-        });
-        tasks_of_kind.collect()
-    };
-    let mut assignor = TaskAssignor::new(input);
-    if !input.members.is_empty() {
-        let stateful = tasks(true);
-        assignor.place_active(&stateful);
-        assignor.place_active(&tasks(false));
-        assignor.place_standbys(&stateful, input.standby_replicas);
+    if input.members.is_empty() {
+        return BTreeMap::new();
     }
-    let members = assignor.members.into_iter();
-    members
+
+    let mut stateful = Vec::new();
+    let mut stateless = Vec::new();
+    for (id, subtopology) in input.subtopologies {
+        let tasks = (0..subtopology.task_count)
+            .filter_map(|index| i32::try_from(index).ok())
+            .map(|partition| (id.clone(), partition));
+        if subtopology.stateful {
+            stateful.extend(tasks);
+        } else {
+            stateless.extend(tasks);
+        }
+    }
+
+    let mut assignor = TaskAssignor::new(input);
+    assignor.place_active(&stateful);
+    assignor.place_active(&stateless);
+    assignor.place_standbys(&stateful, input.standby_replicas);
+
+    assignor
+        .members
+        .into_iter()
         .map(|member| (member.id.to_owned(), member.tasks))
         .collect_tree()
 }
@@ -85,15 +90,12 @@ impl<'a> TaskAssignor<'a> {
             let process = process_indexes.get(process_id).copied().unwrap_or(0);
             processes[process].member_count += 1;
 
-            for task in input
-                .previous_target
-                .get(*id)
-                .into_iter()
-                .flat_map(TaskAssignment::iter)
-            {
-                let was_active = input.previous_target[*id].active.contains(task);
-                let owners = previous_owners.entry(task).or_default();
-                owners.push((members.len(), was_active));
+            if let Some(previous) = input.previous_target.get(*id) {
+                for task in previous.iter() {
+                    let was_active = previous.active.contains(task);
+                    let owners = previous_owners.entry(task).or_default();
+                    owners.push((members.len(), was_active));
+                }
             }
 
             members.push(MemberLoad {
@@ -126,10 +128,10 @@ impl<'a> TaskAssignor<'a> {
     /// balance.
     fn place_active(&mut self, tasks: &[StreamsTask]) {
         let count = self.members.len();
-        let active = |member: &MemberLoad<'_>| member.tasks.active.len();
-        let total = self.members.iter().map(active).sum::<usize>() + tasks.len();
+        let active_counts = self.members.iter().map(|member| member.tasks.active.len());
+        let total = active_counts.clone().sum::<usize>() + tasks.len();
         let quota = total / count;
-        let above_quota = self.members.iter().filter(|member| active(member) > quota);
+        let above_quota = active_counts.filter(|active| *active > quota);
         // The number of members that may still get one task more than the quota.
         let mut extra_slots = (total % count).saturating_sub(above_quota.count());
 
@@ -139,23 +141,29 @@ impl<'a> TaskAssignor<'a> {
         for round in 0..3 {
             unassigned.retain(|task| {
                 let has_capacity = |index: &usize| {
-                    let active = active(&self.members[*index]);
-                    active < quota || active == quota && extra_slots > 0
+                    let active = self.members[*index].tasks.active.len();
+                    active < quota || (active == quota && extra_slots > 0)
                 };
-                let owners = self.previous_owners.get(task).into_iter().flatten();
-                let owners = owners.filter(|(_, was_active)| *was_active || round > 0);
-                let chosen = match round {
-                    0 | 1 => {
-                        self.least_loaded(owners.map(|(index, _)| *index).filter(has_capacity))
-                    }
-                    _ => self.least_loaded((0..count).filter(has_capacity)),
+                let chosen = if round < 2 {
+                    let owners = self
+                        .previous_owners
+                        .get(task)
+                        .into_iter()
+                        .flatten()
+                        .filter(|(_, was_active)| *was_active || round > 0)
+                        .map(|(index, _)| *index);
+                    self.least_loaded(owners.filter(has_capacity))
+                } else {
+                    self.least_loaded((0..count).filter(has_capacity))
                 };
                 let Some(index) = chosen else {
                     return true;
                 };
 
-                extra_slots -= usize::from(active(&self.members[index]) == quota);
                 let member = &mut self.members[index];
+                if member.tasks.active.len() == quota {
+                    extra_slots -= 1;
+                }
                 member.tasks.active.insert((*task).clone());
                 self.processes[member.process].tasks.insert((*task).clone());
                 false
@@ -168,6 +176,7 @@ impl<'a> TaskAssignor<'a> {
     /// Assigns up to `replicas` standbys of each task, each in a process that does not have the
     /// task yet. Prefers previous owners that are below their fair share.
     fn place_standbys(&mut self, tasks: &[StreamsTask], replicas: u32) {
+        // One process has the active task, and each other one can have one standby of it.
         let replicas = (replicas as usize).min(self.processes.len() - 1);
         let placed: usize = self.members.iter().map(|member| member.tasks.len()).sum();
         let fair_share = (placed + replicas * tasks.len()).div_ceil(self.members.len());
@@ -176,14 +185,25 @@ impl<'a> TaskAssignor<'a> {
             let processes = self.processes.iter();
             let lacks_task: Vec<bool> = processes.map(|p| !p.tasks.contains(task)).collect();
             let is_eligible = |index: &usize| lacks_task[self.members[*index].process];
-            let owners = self.previous_owners.get(task).into_iter().flatten();
-            let sticky = owners.map(|(index, _)| *index).filter(is_eligible);
-            let sticky = sticky.filter(|index| self.members[*index].tasks.len() < fair_share);
-            let any_member = || self.least_loaded((0..self.members.len()).filter(is_eligible));
-            if let Some(index) = self.least_loaded(sticky).or_else(any_member) {
+
+            let sticky = self
+                .previous_owners
+                .get(task)
+                .into_iter()
+                .flatten()
+                .map(|(index, _)| *index)
+                .filter(is_eligible)
+                .filter(|index| self.members[*index].tasks.len() < fair_share);
+            let eligible = (0..self.members.len()).filter(is_eligible);
+            let chosen = self
+                .least_loaded(sticky)
+                .or_else(|| self.least_loaded(eligible));
+
+            if let Some(index) = chosen {
                 let member = &mut self.members[index];
                 member.tasks.standby.insert(task.clone());
-                self.processes[member.process].tasks.insert(task.clone());
+                let is_new = self.processes[member.process].tasks.insert(task.clone());
+                debug_assert!(is_new, "a process has a task in one role at most");
             }
         }
     }

@@ -27,16 +27,13 @@ impl StreamsGroup {
         topics: &dyn TopicCatalog,
     ) -> BTreeMap<String, Vec<i32>> {
         let mut by_topic: BTreeMap<String, Vec<i32>> = BTreeMap::new();
-        let subtopologies = || {
-            self.topology
-                .iter()
-                .flat_map(|topology| &topology.subtopologies)
-        };
         for (id, partition) in tasks {
-            for name in subtopologies()
+            let inputs = self
+                .subtopologies()
+                .iter()
                 .filter(|subtopology| subtopology.id == *id)
-                .flat_map(|subtopology| subtopology.inputs())
-            {
+                .flat_map(|subtopology| subtopology.inputs());
+            for name in inputs {
                 let count = topics.by_name(name).map_or(0, |(_, count)| count);
                 if u32::try_from(*partition).is_ok_and(|partition| partition < count) {
                     by_topic.entry(name.clone()).or_default().push(*partition);

@@ -6,7 +6,10 @@ use corelog_base::{Monotonic, TimestampMs};
 
 use super::member::{CurrentTasks, StreamsMember};
 use super::plan::TopologyPlan;
-use super::{StreamsGroupDescription, StreamsMemberDescription, TaskAssignment, Topology, records};
+use super::{
+    StreamsGroupDescription, StreamsMemberDescription, Subtopology, TaskAssignment, Topology,
+    records,
+};
 use crate::groups::cx::GroupContext;
 use crate::groups::{MemberIdentity, OffsetCommitParams};
 use crate::{Error, Result, TopicCatalog};
@@ -78,7 +81,11 @@ impl StreamsGroup {
     /// Returns when the last member left, or `None` if the group has members. Offset retention
     /// counts from then.
     pub(in super::super) fn empty_since(&self) -> Option<TimestampMs> {
-        self.members.is_empty().then_some(self.epoch_bumped_at)
+        if self.members.is_empty() {
+            Some(self.epoch_bumped_at)
+        } else {
+            None
+        }
     }
 
     /// Marks the plan as needing a refresh.
@@ -120,17 +127,28 @@ impl StreamsGroup {
 
     /// Returns the topics that the topology reads, or none if the group is empty.
     pub(in super::super) fn input_topics(&self) -> impl Iterator<Item = &String> {
-        let topology = self.topology.iter().filter(|_| !self.members.is_empty());
-        let subtopologies = topology.flat_map(|topology| &topology.subtopologies);
-        subtopologies.flat_map(|subtopology| subtopology.inputs())
+        let subtopologies = if self.members.is_empty() {
+            &[]
+        } else {
+            self.subtopologies()
+        };
+        subtopologies.iter().flat_map(Subtopology::inputs)
+    }
+
+    /// Returns the parts of the topology, or none if the group has no topology yet.
+    pub(super) fn subtopologies(&self) -> &[Subtopology] {
+        match &self.topology {
+            Some(topology) => &topology.subtopologies,
+            None => &[],
+        }
     }
 
     /// Checks that an offset commit or fetch comes from a member in its current epoch.
     pub(in super::super) fn validate_member(&self, membership: &MemberIdentity) -> Result<()> {
-        let member = self.members.get(&membership.member);
-        match member.ok_or(Error::UnknownMember)?.current.epoch {
-            epoch if epoch == membership.generation => Ok(()),
-            _ => Err(Error::StaleMemberEpoch),
+        match self.members.get(&membership.member) {
+            Some(member) if member.current.epoch == membership.generation => Ok(()),
+            Some(_) => Err(Error::StaleMemberEpoch),
+            None => Err(Error::UnknownMember),
         }
     }
 
@@ -147,35 +165,23 @@ impl StreamsGroup {
         if membership.may_commit_as_non_member(self.is_empty(), transactional) {
             return Ok(());
         }
-        let checked = self.validate_member(membership);
-        let Some(member) = self.members.get(&membership.member) else {
-            return checked;
-        };
-        let current = &member.current;
-        let was_owned = |topic: &str, partition: i32| {
-            let mut subtopologies = self
-                .topology
-                .iter()
-                .flat_map(|topology| &topology.subtopologies);
-            subtopologies.any(|subtopology| {
-                let since = current
-                    .assignment_epochs
-                    .get(&(subtopology.id.clone(), partition));
-                since.is_some_and(|since| *since <= membership.generation)
-                    && subtopology.inputs().any(|name| name == topic)
-            })
-        };
-        let is_older_epoch = (0..current.epoch).contains(&membership.generation);
-        let mut topics = commit.topics.iter();
-        let were_all_owned = |topic: &crate::groups::CommitTopic| {
-            let mut partitions = topic.partitions.iter();
-            partitions.all(|partition| was_owned(&topic.name, partition.partition))
-        };
-        if is_older_epoch && topics.all(were_all_owned) {
-            Ok(())
-        } else {
-            checked
+
+        if let Some(member) = self.members.get(&membership.member)
+            && (0..member.current.epoch).contains(&membership.generation)
+        {
+            let were_all_owned = commit.partitions().all(|(topic, partition)| {
+                self.subtopologies().iter().any(|subtopology| {
+                    let task = (subtopology.id.clone(), partition.partition);
+                    member.current.has_owned_since(&task, membership.generation)
+                        && subtopology.inputs().any(|name| *name == topic.name)
+                })
+            });
+            if were_all_owned {
+                return Ok(());
+            }
         }
+
+        self.validate_member(membership)
     }
 
     /// Removes all members, and emits the tombstones that delete the group.
@@ -236,18 +242,16 @@ impl StreamsGroup {
             }
         });
 
+        // Report the actual partition counts of the internal topics that exist.
         let mut topology = self.topology.clone();
-        let subtopologies = topology
-            .iter_mut()
-            .flat_map(|topology| &mut topology.subtopologies);
-        for topic in subtopologies.flat_map(|subtopology| {
-            subtopology
-                .repartition_sources
-                .iter_mut()
-                .chain(&mut subtopology.changelogs)
-        }) {
-            if let Some((_, count)) = topics.by_name(&topic.name) {
-                topic.partitions = i32::try_from(count).unwrap_or(i32::MAX);
+        if let Some(topology) = &mut topology {
+            for subtopology in &mut topology.subtopologies {
+                let repartitions = subtopology.repartition_sources.iter_mut();
+                for topic in repartitions.chain(&mut subtopology.changelogs) {
+                    if let Some((_, count)) = topics.by_name(&topic.name) {
+                        topic.partitions = i32::try_from(count).unwrap_or(i32::MAX);
+                    }
+                }
             }
         }
 

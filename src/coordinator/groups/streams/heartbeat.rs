@@ -5,9 +5,7 @@ use super::member::StreamsMemberMetadata;
 use super::membership::JoinKind;
 use super::{StreamsCondition, StreamsHeartbeat, StreamsHeartbeatResult, TaskAssignment, Topology};
 use crate::groups::cx::GroupContext;
-use crate::groups::reconciliation::{
-    AssignmentSet, HeartbeatSender, STATIC_LEAVE_EPOCH, validate_sender,
-};
+use crate::groups::reconciliation::{AssignmentSet, HeartbeatSender, STATIC_LEAVE_EPOCH};
 use crate::{Error, Result};
 
 impl StreamsHeartbeat {
@@ -47,13 +45,12 @@ impl StreamsGroup {
         request: &StreamsHeartbeat,
         cx: &mut GroupContext<'_>,
     ) -> Result<StreamsHeartbeatResult> {
-        match request.epoch {
-            0.. => {
-                self.check_admission(request, cx)?;
-                self.join_or_update(request, cx)
-            }
-            _ => self.leave(request, cx),
+        if request.epoch < 0 {
+            return self.leave(request, cx);
         }
+
+        self.check_admission(request, cx)?;
+        self.join_or_update(request, cx)
     }
 
     /// Checks whether the member may join or stay, and whether its topology is acceptable. Changes
@@ -63,30 +60,27 @@ impl StreamsGroup {
         request: &StreamsHeartbeat,
         cx: &GroupContext<'_>,
     ) -> Result<()> {
-        let claim = HeartbeatSender {
+        let sender = HeartbeatSender {
             member_id: &request.member,
             instance_id: request.instance.as_deref(),
             epoch: request.epoch,
         };
         let members_max = cx.settings().members_max;
-        validate_sender(
-            &claim,
-            &self.members,
-            &self.static_members,
-            members_max,
-            || request.owned.clone(),
-        )?;
-        match (&request.topology, &self.topology) {
-            // A member with an older topology is admitted, and gets the status `StaleTopology`.
-            (Some(requested), Some(existing))
-                if requested != existing
-                    && requested.epoch >= existing.epoch
-                    && !self.is_alone(request) =>
-            {
-                Err(Error::OtherTopology)
-            }
-            _ => Ok(()),
+        sender.validate(&self.members, &self.static_members, members_max, || {
+            request.owned.clone()
+        })?;
+
+        // A member with an older topology is admitted, and gets the status `StaleTopology`.
+        if let Some(requested) = &request.topology
+            && let Some(existing) = &self.topology
+            && requested != existing
+            && requested.epoch >= existing.epoch
+            && !self.is_alone(request)
+        {
+            return Err(Error::OtherTopology);
         }
+
+        Ok(())
     }
 
     /// Returns whether the group has no other member, so that the sender may replace the topology.
@@ -112,8 +106,10 @@ impl StreamsGroup {
 
         let process_changed =
             self.update_metadata(id, self.updated_metadata(request), join_kind, cx);
-        let topology = request.topology.as_ref();
-        let topology_changed = topology.is_some_and(|topology| self.adopt_topology(topology, cx));
+        let topology_changed = match &request.topology {
+            Some(topology) => self.adopt_topology(topology, cx),
+            None => false,
+        };
         let standbys = cx.streams_settings().standby_replicas;
         let standbys_changed = std::mem::replace(&mut self.standby_replicas, standbys) != standbys;
         let topics_changed = self.refresh_topics(cx);
@@ -130,9 +126,10 @@ impl StreamsGroup {
         self.update_target(cx);
 
         // A joining member owns no task, even if it omits the list.
-        let empty = TaskAssignment::default();
-        let owned = request.owned.as_ref();
-        let owned = owned.or((request.epoch == 0).then_some(&empty));
+        let owned = match &request.owned {
+            None if request.epoch == 0 => Some(&TaskAssignment::default()),
+            owned => owned.as_ref(),
+        };
         let tasks_changed = self.reconcile(id, owned, cx);
         self.renew_session(id, cx);
         self.schedule_tick(cx);
@@ -149,37 +146,42 @@ impl StreamsGroup {
             member.end_offsets.clone_from(offsets);
         }
 
-        let epoch = member.current.epoch;
-        let assigned = member.current.assigned.clone();
         // If an earlier reply was lost, the member's epoch or tasks differ. Then send the tasks
         // again.
-        let is_outdated =
-            request.epoch != epoch || request.owned.as_ref().is_some_and(|o| *o != assigned);
-        let plan = self.plan.as_ref();
+        let current = &member.current;
+        let is_outdated = request.epoch != current.epoch
+            || request
+                .owned
+                .as_ref()
+                .is_some_and(|owned| *owned != current.assigned);
 
-        Ok(StreamsHeartbeatResult {
+        let mut reply = StreamsHeartbeatResult {
             member: id.to_owned(),
-            epoch,
-            tasks: (tasks_changed || is_outdated).then_some(assigned),
+            epoch: current.epoch,
             statuses,
             endpoints_epoch: self.endpoints_epoch,
-            endpoints: (request.endpoints_epoch != self.endpoints_epoch)
-                .then(|| self.endpoints(cx.env.topics)),
-            missing_topics: plan
-                .map(|plan| plan.missing_topics.clone())
-                .unwrap_or_default(),
-        })
+            ..StreamsHeartbeatResult::default()
+        };
+        if tasks_changed || is_outdated {
+            reply.tasks = Some(current.assigned.clone());
+        }
+        if request.endpoints_epoch != self.endpoints_epoch {
+            reply.endpoints = Some(self.endpoints(cx.env.topics));
+        }
+        if let Some(plan) = &self.plan {
+            reply.missing_topics.clone_from(&plan.missing_topics);
+        }
+        Ok(reply)
     }
 
     /// Stores a joining member's topology as the group's, unless other members run a newer one.
     /// Returns whether it has changed, which may change the tasks even for the same topics.
     fn adopt_topology(&mut self, topology: &Topology, cx: &mut GroupContext<'_>) -> bool {
-        let is_older = self
-            .topology
-            .as_ref()
-            .is_some_and(|existing| existing.epoch > topology.epoch);
-        if self.topology.as_ref() == Some(topology) || is_older && self.members.len() > 1 {
-            return false;
+        if let Some(existing) = &self.topology {
+            let others_run_newer = existing.epoch > topology.epoch && self.members.len() > 1;
+            if existing == topology || others_run_newer {
+                return false;
+            }
         }
 
         cx.store(super::records::topology(&self.id, topology));
@@ -191,16 +193,14 @@ impl StreamsGroup {
     /// Returns the member's metadata with a heartbeat applied. Omitted fields keep their values,
     /// unless the member joins with epoch 0.
     fn updated_metadata(&self, request: &StreamsHeartbeat) -> StreamsMemberMetadata {
-        let existing = self
-            .members
-            .get(&request.member)
-            .filter(|_| request.epoch != 0);
-        let previous = existing.map(|member| member.metadata.clone());
-        let previous = previous.unwrap_or_else(|| StreamsMemberMetadata {
-            // Without a process id, the member counts as a process of its own.
-            process: request.member.clone(),
-            ..StreamsMemberMetadata::default()
-        });
+        let previous = match self.members.get(&request.member) {
+            Some(member) if request.epoch != 0 => member.metadata.clone(),
+            _ => StreamsMemberMetadata {
+                // Without a process id, the member counts as a process of its own.
+                process: request.member.clone(),
+                ..StreamsMemberMetadata::default()
+            },
+        };
 
         let topology = request.topology.as_ref();
         StreamsMemberMetadata {
@@ -233,7 +233,11 @@ impl StreamsGroup {
             statuses.push((StreamsCondition::StaleTopology, message));
         }
 
-        statuses.extend(self.plan.as_ref().and_then(|plan| plan.problem.clone()));
+        if let Some(plan) = &self.plan
+            && let Some(problem) = &plan.problem
+        {
+            statuses.push(problem.clone());
+        }
         if self.initial_delay_end.is_some() {
             let message = "the group is new, and waits for more members";
             statuses.push((StreamsCondition::AssignmentDelayed, message.to_owned()));

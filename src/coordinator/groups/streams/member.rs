@@ -1,6 +1,6 @@
 //! A member of a Kafka Streams group, which is one thread of the application.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use corelog_base::Monotonic;
@@ -50,9 +50,10 @@ impl StreamsMember {
 
     /// Returns the earliest of the deadlines at which the member is removed.
     pub(super) fn expires_at(&self) -> Monotonic {
-        self.revoke_by.map_or(self.session_deadline, |deadline| {
-            deadline.min(self.session_deadline)
-        })
+        match self.revoke_by {
+            Some(revoke_by) => revoke_by.min(self.session_deadline),
+            None => self.session_deadline,
+        }
     }
 
     /// Returns whether the member has a task in any role, or has not yet revoked it.
@@ -62,10 +63,7 @@ impl StreamsMember {
 
     /// Returns whether the member has a task as active, or has not yet revoked that role.
     pub(super) fn owns_active(&self, task: &StreamsTask) -> bool {
-        let current = &self.current;
-        let active: [&BTreeSet<StreamsTask>; 2] =
-            [&current.assigned.active, &current.revoking.active];
-        active.iter().any(|tasks| tasks.contains(task))
+        self.current.assigned.active.contains(task) || self.current.revoking.active.contains(task)
     }
 }
 

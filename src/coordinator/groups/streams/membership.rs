@@ -1,14 +1,12 @@
 //! The life cycle of a Kafka Streams group's members: joining, reconciliation, leaving and expiry.
 
-use std::collections::BTreeSet;
-
 use corelog_base::{CollectTree, Monotonic};
 
 use super::assignor::{self, TaskAssignorInput};
 use super::group::StreamsGroup;
 use super::member::{CurrentTasks, StreamsMember, StreamsMemberMetadata};
 use super::plan::TopologyPlan;
-use super::{StreamsTask, TaskAssignment, records};
+use super::{TaskAssignment, records};
 use crate::groups::consumer::hash_of_topics;
 use crate::groups::cx::GroupContext;
 use crate::groups::reconciliation::{ReconciliationInput, ReconciliationPhase, STATIC_LEAVE_EPOCH};
@@ -57,7 +55,10 @@ impl StreamsGroup {
 
         self.plan = Some(TopologyPlan::new(topology, cx.env.topics));
         let hash = hash_of_topics(&topology.topics().collect_tree(), cx.env.topics);
-        std::mem::replace(&mut self.topics_hash, hash) != hash
+
+        let hash_changed = hash != self.topics_hash;
+        self.topics_hash = hash;
+        hash_changed
     }
 
     /// Computes and stores the target assignment for the current epoch, unless that is done
@@ -67,14 +68,18 @@ impl StreamsGroup {
             return;
         }
 
-        let members = self.members.iter();
-        let empty = TopologyPlan::default();
-        let plan = self.plan.as_ref().filter(|_| self.can_assign_tasks());
+        // Until tasks can be assigned, the target is that no member has any.
+        let plan = match &self.plan {
+            Some(plan) if self.can_assign_tasks() => plan,
+            _ => &TopologyPlan::default(),
+        };
         let target = assignor::assign(&TaskAssignorInput {
-            members: members
+            members: self
+                .members
+                .iter()
                 .map(|(id, member)| (id.as_str(), member.metadata.process.as_str()))
                 .collect_tree(),
-            subtopologies: &plan.unwrap_or(&empty).subtopologies,
+            subtopologies: &plan.subtopologies,
             previous_target: &self.target,
             standby_replicas: self.standby_replicas,
         });
@@ -104,34 +109,13 @@ impl StreamsGroup {
         if member.current.is_reconciled(self.target_epoch) {
             return false;
         }
-        let others = || self.members.iter().filter(|(other, _)| *other != id);
-        // The threads of a process share a state directory, so only one may have a task in any
-        // role.
-        let state_is_free = |task: &StreamsTask| {
-            let process = &member.metadata.process;
-            !others().any(|(_, other)| other.metadata.process == *process && other.owns(task))
-        };
-        let active_is_free = |task: &StreamsTask| {
-            state_is_free(task) && !others().any(|(_, other)| other.owns_active(task))
-        };
-        let free_replicas = |tasks: &BTreeSet<StreamsTask>| {
-            let free = tasks.iter().filter(|task| state_is_free(task));
-            free.cloned().collect_tree()
-        };
-        let free = |wanted: &TaskAssignment| TaskAssignment {
-            active: {
-                let free = wanted.active.iter().filter(|task| active_is_free(task));
-                free.cloned().collect_tree()
-            },
-            standby: free_replicas(&wanted.standby),
-            warmup: free_replicas(&wanted.warmup),
-        };
+
         let empty = TaskAssignment::default();
         let next = member.current.reconcile(&ReconciliationInput {
             epoch: self.target_epoch,
             assigned: self.target.get(id).unwrap_or(&empty),
             owned,
-            filter_available: &free,
+            filter_available: &|wanted| self.available_tasks(id, member, wanted),
         });
         if next == member.current {
             return false;
@@ -140,6 +124,34 @@ impl StreamsGroup {
         let changed = next.assigned != member.current.assigned;
         self.update_assignment(id, next, cx);
         changed
+    }
+
+    /// Returns the tasks in `wanted` that the member may take, given what the others still own.
+    fn available_tasks(
+        &self,
+        id: &str,
+        member: &StreamsMember,
+        wanted: &TaskAssignment,
+    ) -> TaskAssignment {
+        let mut available = wanted.clone();
+        for (other_id, other) in &self.members {
+            if other_id == id {
+                continue;
+            }
+
+            if other.metadata.process == member.metadata.process {
+                // The threads of a process share a state directory, so only one may have a task in
+                // any role.
+                available.active.retain(|task| !other.owns(task));
+                available.standby.retain(|task| !other.owns(task));
+                available.warmup.retain(|task| !other.owns(task));
+            } else {
+                // A task is active at one member at most.
+                available.active.retain(|task| !other.owns_active(task));
+            }
+        }
+
+        available
     }
 
     /// Stores and applies a member's new assignment, and starts or stops its revocation timeout.
@@ -161,7 +173,7 @@ impl StreamsGroup {
         member.current = next;
         member.revoke_by = match member.current.phase {
             ReconciliationPhase::Unrevoked => Some(cx.wake_in(member.rebalance_timeout())),
-            _ => None,
+            ReconciliationPhase::Stable | ReconciliationPhase::Unreleased => None,
         };
     }
 
@@ -216,8 +228,11 @@ impl StreamsGroup {
         join_kind: JoinKind,
         cx: &mut GroupContext<'_>,
     ) -> bool {
-        let previous = self.members.get(id).map(|member| member.metadata.clone());
-        let previous = previous.unwrap_or_default();
+        let previous = self
+            .members
+            .get(id)
+            .map(|member| member.metadata.clone())
+            .unwrap_or_default();
         if join_kind == JoinKind::Existing && metadata == previous {
             return false;
         }
@@ -292,14 +307,20 @@ impl StreamsGroup {
     /// delay when it is over.
     pub(in super::super) fn tick(&mut self, cx: &mut GroupContext<'_>) {
         let now = cx.now();
-        let expired = self.members.iter().filter(|(_, m)| m.expires_at() <= now);
-        let expired: Vec<String> = expired.map(|(id, _)| id.clone()).collect();
+        let expired: Vec<String> = self
+            .members
+            .iter()
+            .filter(|(_, member)| member.expires_at() <= now)
+            .map(|(id, _)| id.clone())
+            .collect();
         for id in &expired {
             self.remove_member(id, cx);
         }
 
         // After the delay, the next heartbeat bumps the epoch.
-        self.initial_delay_end.take_if(|until| *until <= now);
+        if self.initial_delay_end.is_some_and(|end| end <= now) {
+            self.initial_delay_end = None;
+        }
         if !expired.is_empty() {
             self.on_members_removed(cx);
         }
@@ -321,8 +342,7 @@ impl StreamsGroup {
     /// superseded if that member ever joins.
     pub(in super::super) fn restart_timers(&mut self, cx: &mut GroupContext<'_>) {
         self.assignments_without_member.clear();
-        let members = &self.members;
-        self.target.retain(|id, _| members.contains_key(id));
+        self.target.retain(|id, _| self.members.contains_key(id));
 
         if self.endpoints_epoch == 0 {
             // Members may have an epoch from the previous coordinator. A random one is unlikely to
@@ -331,8 +351,9 @@ impl StreamsGroup {
             self.endpoints_epoch = i32::try_from(epoch).unwrap_or(0);
         }
 
-        let delay = cx.streams_settings().initial_delay;
-        self.initial_delay_end = self.initial_delay_end.map(|_| cx.wake_in(delay));
+        if let Some(end) = &mut self.initial_delay_end {
+            *end = cx.wake_in(cx.streams_settings().initial_delay);
+        }
 
         let ids: Vec<String> = self.members.keys().cloned().collect();
         for id in ids {

@@ -48,26 +48,22 @@ struct PartitionCounts<'a> {
 impl TopologyPlan {
     /// Plans a topology against the existing topics.
     pub(super) fn new(topology: &Topology, topics: &dyn TopicCatalog) -> TopologyPlan {
-        let with_problem = |problem| TopologyPlan {
-            problem: Some(problem),
-            ..TopologyPlan::default()
-        };
-        let (subtopologies, missing) = match resolve_topology(topology, topics) {
-            Ok(resolved) => resolved,
-            Err(problem) => return with_problem(problem),
-        };
-        if missing.is_empty() {
-            return TopologyPlan {
-                subtopologies,
-                ..TopologyPlan::default()
-            };
+        let mut plan = TopologyPlan::default();
+
+        match resolve_topology(topology, topics) {
+            Ok((subtopologies, missing_topics)) if missing_topics.is_empty() => {
+                plan.subtopologies = subtopologies;
+            }
+            Ok((_, missing_topics)) => {
+                let names = missing_topics.iter().map(|topic| topic.name.as_str());
+                let message = format!("internal topics are missing: {}", join_names(names));
+                plan.problem = Some((StreamsCondition::MissingInternalTopics, message));
+                plan.missing_topics = missing_topics;
+            }
+            Err(problem) => plan.problem = Some(problem),
         }
-        let names = missing.iter().map(|topic| topic.name.as_str());
-        let message = format!("internal topics are missing: {}", join_names(names));
-        TopologyPlan {
-            missing_topics: missing,
-            ..with_problem((StreamsCondition::MissingInternalTopics, message))
-        }
+
+        plan
     }
 
     /// Returns whether the tasks can run.
@@ -102,11 +98,11 @@ fn resolve_topology(
     let mut subtopologies = BTreeMap::new();
     let mut missing = Vec::new();
     for subtopology in &topology.subtopologies {
-        let tasks = subtopology
+        let task_count = subtopology
             .inputs()
             .filter_map(|name| counts.get(name))
-            .max();
-        let tasks = tasks.unwrap_or(0);
+            .max()
+            .unwrap_or(0);
 
         for topic in &subtopology.repartition_sources {
             let required = counts.planned.get(topic.name.as_str()).copied();
@@ -115,16 +111,17 @@ fn resolve_topology(
 
         // A table may use its source topic as its changelog. That needs no internal topic.
         let inputs: BTreeSet<&String> = subtopology.inputs().collect_tree();
-        let is_internal = |topic: &&InternalTopic| !inputs.contains(&topic.name);
-        for topic in subtopology.changelogs.iter().filter(is_internal) {
-            counts.check_internal_topic(topic, Some(tasks), &mut missing)?;
+        for topic in &subtopology.changelogs {
+            if !inputs.contains(&topic.name) {
+                counts.check_internal_topic(topic, Some(task_count), &mut missing)?;
+            }
         }
 
         let stateful = !subtopology.changelogs.is_empty();
         subtopologies.insert(
             subtopology.id.clone(),
             SubtopologyPlan {
-                task_count: tasks,
+                task_count,
                 stateful,
             },
         );
@@ -136,57 +133,52 @@ fn resolve_topology(
         .sum();
     if tasks > TASKS_MAX {
         let message = format!("{tasks} tasks are more than the {TASKS_MAX} that a group may have");
-        Err((StreamsCondition::IncorrectlyPartitioned, message))
-    } else {
-        Ok((subtopologies, missing))
+        return Err((StreamsCondition::IncorrectlyPartitioned, message));
     }
+
+    Ok((subtopologies, missing))
 }
 
 impl<'a> PartitionCounts<'a> {
     /// Returns a topic's partition count: the actual one if it exists, or else the planned one.
     fn get(&self, name: &str) -> Option<u32> {
-        let actual = self.topics.by_name(name).map(|(_, count)| count);
-        actual.or_else(|| self.planned.get(name).copied())
+        match self.topics.by_name(name) {
+            Some((_, actual)) => Some(actual),
+            None => self.planned.get(name).copied(),
+        }
     }
 
     /// Checks that every source topic exists, or is one of the topology's repartition topics.
     fn check_sources_exist(&self, topology: &Topology) -> Result<(), PlanProblem> {
-        let repartitions = topology
+        let repartitions: BTreeSet<&String> = topology
+            .repartition_sources()
+            .map(|topic| &topic.name)
+            .collect_tree();
+        let mut missing: Vec<&str> = topology
             .subtopologies
             .iter()
-            .flat_map(|subtopology| &subtopology.repartition_sources);
-        let repartitions: BTreeSet<&String> = repartitions.map(|topic| &topic.name).collect_tree();
-        let sources = topology
-            .subtopologies
-            .iter()
-            .flat_map(|subtopology| &subtopology.sources);
-        let missing =
-            sources.filter(|name| self.get(name).is_none() && !repartitions.contains(name));
-        let mut missing: Vec<&str> = missing.map(String::as_str).collect();
+            .flat_map(|subtopology| &subtopology.sources)
+            .filter(|name| self.get(name).is_none() && !repartitions.contains(name))
+            .map(String::as_str)
+            .collect();
+        if missing.is_empty() {
+            return Ok(());
+        }
+
         missing.sort_unstable();
         missing.dedup();
-        if missing.is_empty() {
-            Ok(())
-        } else {
-            let message = format!(
-                "source topics are missing: {}",
-                join_names(missing.into_iter())
-            );
-            Err((StreamsCondition::MissingSourceTopics, message))
-        }
+        let message = format!("source topics are missing: {}", missing.join(", "));
+        Err((StreamsCondition::MissingSourceTopics, message))
     }
 
     /// Derives the partition count of each repartition topic from the inputs of its writer. Counts
     /// propagate along chains of such topics.
     fn size_repartition_topics(&mut self, topology: &'a Topology) -> Result<(), PlanProblem> {
-        let repartitions = || {
-            topology
-                .subtopologies
-                .iter()
-                .flat_map(|subtopology| &subtopology.repartition_sources)
-        };
-        for topic in repartitions() {
-            if let Some(count) = u32::try_from(topic.partitions).ok().filter(|n| *n > 0) {
+        // Start with the counts that the application has specified.
+        for topic in topology.repartition_sources() {
+            if let Ok(count) = u32::try_from(topic.partitions)
+                && count > 0
+            {
                 self.planned.insert(&topic.name, count);
             }
         }
@@ -217,26 +209,28 @@ impl<'a> PartitionCounts<'a> {
                 }
             }
         }
-        match repartitions().find(|topic| self.get(&topic.name).is_none()) {
-            None => Ok(()),
-            Some(topic) => {
+
+        for topic in topology.repartition_sources() {
+            if self.get(&topic.name).is_none() {
                 let message = format!(
                     "the number of partitions of {} cannot be determined",
                     topic.name
                 );
-                Err((StreamsCondition::IncorrectlyPartitioned, message))
+                return Err((StreamsCondition::IncorrectlyPartitioned, message));
             }
         }
+        Ok(())
     }
 
     /// Plans the same partition count for all topics of each copartition group. Topics with a fixed
     /// count must already agree.
     fn enforce_copartitioning(&mut self, subtopology: &'a Subtopology) -> Result<(), PlanProblem> {
-        let derived = subtopology
+        let derived: BTreeSet<&String> = subtopology
             .repartition_sources
             .iter()
-            .filter(|t| t.partitions == 0);
-        let derived: BTreeSet<&String> = derived.map(|topic| &topic.name).collect_tree();
+            .filter(|topic| topic.partitions == 0)
+            .map(|topic| &topic.name)
+            .collect_tree();
 
         for group in &subtopology.copartition_groups {
             let names = subtopology.copartitioned_topics(group);
@@ -244,22 +238,21 @@ impl<'a> PartitionCounts<'a> {
                 names.into_iter().partition(|name| derived.contains(name));
 
             let mut fixed_counts = fixed.iter().filter_map(|name| self.get(name));
-            let count = fixed_counts.next();
-            if fixed_counts.any(|other| Some(other) != count) {
-                let details = fixed.iter().map(|name| {
-                    let count = self.get(name).unwrap_or(0);
-                    format!("{name} has {count}")
-                });
-                let details: Vec<String> = details.collect();
+            let fixed_count = fixed_counts.next();
+            if fixed_counts.any(|other| Some(other) != fixed_count) {
+                let details: Vec<String> = fixed
+                    .iter()
+                    .map(|name| format!("{name} has {}", self.get(name).unwrap_or(0)))
+                    .collect();
                 let message = format!(
                     "topics that are joined need the same number of partitions: {}",
-                    join_names(details.iter().map(String::as_str)),
+                    details.join(", "),
                 );
                 return Err((StreamsCondition::IncorrectlyPartitioned, message));
             }
 
-            let largest = || flexible.iter().filter_map(|name| self.get(name)).max();
-            if let Some(count) = count.or_else(largest) {
+            let largest_count = flexible.iter().filter_map(|name| self.get(name)).max();
+            if let Some(count) = fixed_count.or(largest_count) {
                 for name in flexible {
                     self.planned.insert(name, count);
                 }
@@ -277,24 +270,24 @@ impl<'a> PartitionCounts<'a> {
         required: Option<u32>,
         missing: &mut Vec<InternalTopic>,
     ) -> Result<(), PlanProblem> {
-        let actual = self.topics.by_name(&topic.name).map(|(_, count)| count);
+        let Some((_, actual)) = self.topics.by_name(&topic.name) else {
+            missing.push(InternalTopic {
+                partitions: i32::try_from(required.unwrap_or(0)).unwrap_or(i32::MAX),
+                ..topic.clone()
+            });
+            return Ok(());
+        };
 
-        match (actual, required) {
-            (Some(actual), Some(required)) if actual != required => {
-                let message = format!(
-                    "the internal topic {} has {actual} partitions, and {required} are needed",
-                    topic.name,
-                );
-                Err((StreamsCondition::IncorrectlyPartitioned, message))
-            }
-            (None, required) => {
-                missing.push(InternalTopic {
-                    partitions: i32::try_from(required.unwrap_or(0)).unwrap_or(i32::MAX),
-                    ..topic.clone()
-                });
-                Ok(())
-            }
-            _ => Ok(()),
+        if let Some(required) = required
+            && actual != required
+        {
+            let message = format!(
+                "the internal topic {} has {actual} partitions, and {required} are needed",
+                topic.name,
+            );
+            return Err((StreamsCondition::IncorrectlyPartitioned, message));
         }
+
+        Ok(())
     }
 }

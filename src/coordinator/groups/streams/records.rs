@@ -108,11 +108,15 @@ pub(super) fn group_epoch(group: &StreamsGroup) -> CoordinatorRecord {
         key: STANDBY_REPLICAS_KEY,
         value: &standbys,
     }];
-    let topology = group.topology.as_ref().filter(|_| group.validated);
+    let validated_topology_epoch = match &group.topology {
+        Some(topology) if group.validated => topology.epoch,
+        _ => -1,
+    };
+
     let value = StreamsGroupMetadataValue {
         epoch: group.epoch,
         metadata_hash: group.topics_hash,
-        validated_topology_epoch: topology.map_or(-1, |topology| topology.epoch),
+        validated_topology_epoch,
         last_assignment_configs: Some(settings.into()),
         ..Default::default()
     };
@@ -221,19 +225,20 @@ fn encode_tasks_with_epochs<'a>(
     tasks: &'a BTreeSet<StreamsTask>,
     since: Option<&BTreeMap<StreamsTask, i32>>,
 ) -> Array<'a, HeldStreamsTaskIds<'a>> {
-    let subtopologies = partitions_by_subtopology(tasks).into_iter();
-    subtopologies
+    partitions_by_subtopology(tasks)
+        .into_iter()
         .map(|(subtopology_id, partitions)| {
-            let epoch = |since: &BTreeMap<StreamsTask, i32>, partition: i32| {
-                let task = (subtopology_id.to_owned(), partition);
-                since.get(&task).copied().unwrap_or(0)
-            };
-            let epochs = since
-                .iter()
-                .flat_map(|since| partitions.iter().map(|p| epoch(since, *p)));
+            let mut epochs = Vec::new();
+            if let Some(since) = since {
+                for &partition in &partitions {
+                    let task = (subtopology_id.to_owned(), partition);
+                    epochs.push(since.get(&task).copied().unwrap_or(0));
+                }
+            }
+
             HeldStreamsTaskIds {
                 subtopology_id,
-                assignment_epochs: Some(epochs.collect()),
+                assignment_epochs: Some(epochs.into()),
                 partitions: partitions.into(),
             }
         })

@@ -36,9 +36,9 @@ pub(in super::super) fn streams_group_id<'k>(key: &OffsetsKey<'k>) -> Option<&'k
 fn decode_tasks(subtopologies: &Array<'_, StreamsTaskIds<'_>>) -> BTreeSet<StreamsTask> {
     let mut decoded = BTreeSet::new();
     for subtopology in subtopologies.iter() {
-        let partitions = subtopology.partitions.iter();
-        decoded
-            .extend(partitions.map(|partition| (subtopology.subtopology_id.to_owned(), partition)));
+        for partition in subtopology.partitions.iter() {
+            decoded.insert((subtopology.subtopology_id.to_owned(), partition));
+        }
     }
     decoded
 }
@@ -51,8 +51,10 @@ fn decode_tasks_with_epochs(
 ) -> BTreeSet<StreamsTask> {
     let mut decoded = BTreeSet::new();
     for subtopology in subtopologies.iter() {
-        let epochs = subtopology.assignment_epochs.iter();
-        let mut epochs = epochs.flat_map(|epochs| epochs.iter());
+        let mut epochs = subtopology
+            .assignment_epochs
+            .iter()
+            .flat_map(|epochs| epochs.iter());
         for partition in subtopology.partitions.iter() {
             let task = (subtopology.subtopology_id.to_owned(), partition);
             if let Some(epoch) = epochs.next() {
@@ -68,8 +70,8 @@ fn decode_tasks_with_epochs(
 /// Decodes a member's current assignment. Active tasks without a recorded epoch get the member's
 /// epoch.
 fn decode_current_assignment(value: &StreamsGroupCurrentMemberAssignmentValue<'_>) -> CurrentTasks {
-    let mut since = BTreeMap::new();
-    let mut decode = |subtopologies| decode_tasks_with_epochs(subtopologies, &mut since);
+    let mut assignment_epochs = BTreeMap::new();
+    let mut decode = |tasks| decode_tasks_with_epochs(tasks, &mut assignment_epochs);
     let assigned = TaskAssignment {
         active: decode(&value.active_tasks),
         standby: decode(&value.standby_tasks),
@@ -91,7 +93,7 @@ fn decode_current_assignment(value: &StreamsGroupCurrentMemberAssignmentValue<'_
         },
         assigned,
         revoking,
-        assignment_epochs: since,
+        assignment_epochs,
     }
     .with_assignment_epochs(value.member_epoch.max(0))
 }
@@ -111,9 +113,11 @@ impl StreamsGroup {
                 self.validated = value.validated_topology_epoch >= 0;
                 self.epoch_bumped_at = record.timestamp;
 
-                let settings = value.last_assignment_configs.iter();
-                let mut settings = settings.flat_map(|settings| settings.iter());
-                let standbys = settings.find(|setting| setting.key == STANDBY_REPLICAS_KEY);
+                let standbys = value
+                    .last_assignment_configs
+                    .iter()
+                    .flat_map(|settings| settings.iter())
+                    .find(|setting| setting.key == STANDBY_REPLICAS_KEY);
                 self.standby_replicas = standbys.and_then(|s| s.value.parse().ok()).unwrap_or(0);
             }
             (OffsetsKey::StreamsGroupTopology(_), Some(value)) => {
@@ -200,16 +204,21 @@ impl StreamsGroup {
         value: Option<&[u8]>,
     ) -> Result<(), corelog_wire::Error> {
         self.assignments_without_member.remove(id);
-        let value = value.map(StreamsGroupCurrentMemberAssignmentValue::decode);
-        let current = value.transpose()?.as_ref().map(decode_current_assignment);
-        match (self.members.get_mut(id), current) {
-            (Some(member), current) => member.current = current.unwrap_or_default(),
+
+        let current = match value {
+            Some(value) => {
+                let value = StreamsGroupCurrentMemberAssignmentValue::decode(value)?;
+                decode_current_assignment(&value)
+            }
+            None => CurrentTasks::default(),
+        };
+
+        if let Some(member) = self.members.get_mut(id) {
+            member.current = current;
+        } else if value.is_some() {
             // Compaction keeps the last record of each key, so the member's metadata may follow.
-            (None, Some(current)) => drop(
-                self.assignments_without_member
-                    .insert(id.to_owned(), current),
-            ),
-            (None, None) => {}
+            self.assignments_without_member
+                .insert(id.to_owned(), current);
         }
         Ok(())
     }
