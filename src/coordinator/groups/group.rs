@@ -7,6 +7,7 @@ use super::classic::{ClassicGroup, ClassicGroupState};
 use super::consumer::ConsumerGroup;
 use super::cx::GroupContext;
 use super::offsets::{GroupOffsets, StoredOffset};
+use super::reconciled_group::ReconciledGroup;
 use super::share::ShareGroup;
 use super::streams::StreamsGroup;
 use super::{

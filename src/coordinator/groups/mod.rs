@@ -16,6 +16,7 @@ mod mirror_requests;
 mod offset_requests;
 mod offsets;
 mod progress;
+mod reconciled_group;
 mod reconciliation;
 mod records;
 mod replay;

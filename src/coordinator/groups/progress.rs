@@ -7,6 +7,7 @@ use std::sync::Arc;
 use corelog_base::{CollectTree, PartitionIndex, TopicId};
 
 use super::group::{CoordinatedGroup, GroupMembers};
+use super::reconciled_group::ReconciledGroup;
 use super::state::GroupCoordinator;
 use crate::{
     GroupPartitionProgress, PROGRESS_PAGE_STEPS, ProgressCursor, ProgressPage, TopicCatalog,

@@ -2,10 +2,9 @@
 //! assigns. An assignment consists of partitions (KIP-848), or of tasks in their roles (KIP-1071).
 
 use std::collections::BTreeMap;
+use std::fmt::Debug;
 
-use corelog_base::CollectTree;
-
-use crate::{Error, Result};
+use corelog_base::{CollectTree, Monotonic};
 
 /// The epoch of a static member that has left temporarily, and keeps its assignment.
 pub(super) const STATIC_LEAVE_EPOCH: i32 = -2;
@@ -23,9 +22,9 @@ pub(super) enum ReconciliationPhase {
 }
 
 /// A set of partitions or tasks that can be assigned to a member.
-pub(super) trait AssignmentSet: Clone + Default + PartialEq {
+pub(super) trait AssignmentSet: Clone + Debug + Default + PartialEq {
     /// A partition or task, for which the epoch of its assignment is tracked.
-    type Element: Clone + Ord;
+    type Element: Clone + Debug + Default + Ord;
 
     fn is_empty(&self) -> bool;
     fn intersection(&self, other: &Self) -> Self;
@@ -177,10 +176,17 @@ pub(super) struct HeartbeatSender<'a> {
     pub(super) epoch: i32,
 }
 
-/// A member of a consumer or Streams group, as [`HeartbeatSender::validate`] needs to see it.
-pub(super) trait ReconciledMember {
+/// A member of a consumer or Streams group, as their common code needs to see it.
+pub(super) trait ReconciledMember: Clone + Default {
     /// The type of the member's assignment.
     type Assigned: AssignmentSet;
+    /// The identity and the settings that the member has last sent.
+    type Metadata: Clone + Default + Debug;
+
+    fn metadata(&self) -> &Self::Metadata;
+
+    /// Returns the earliest of the deadlines at which the member is removed.
+    fn expires_at(&self) -> Monotonic;
 
     /// Returns the member's epoch and current assignment.
     fn reconciliation(&self) -> &ReconciliationState<Self::Assigned>;
@@ -188,69 +194,5 @@ pub(super) trait ReconciledMember {
     /// Returns whether another member may take over this static member's instance id.
     fn is_replaceable(&self) -> bool {
         self.reconciliation().epoch == STATIC_LEAVE_EPOCH
-    }
-}
-
-impl HeartbeatSender<'_> {
-    /// Checks a heartbeat's member id, instance id and epoch, and the group's capacity for a new
-    /// member.
-    ///
-    /// `static_members` maps instance ids to member ids. `owned` returns the elements that the
-    /// heartbeat reports.
-    pub(super) fn validate<M: ReconciledMember>(
-        &self,
-        members: &BTreeMap<String, M>,
-        static_members: &BTreeMap<String, String>,
-        members_max: u32,
-        owned: impl FnOnce() -> Option<M::Assigned>,
-    ) -> Result<()> {
-        let is_joining = self.epoch == 0;
-
-        if let Some(instance_id) = self.instance_id {
-            match static_members.get(instance_id) {
-                Some(current_id) if current_id != self.member_id => {
-                    if !is_joining {
-                        return Err(Error::FencedInstance);
-                    }
-                    if let Some(current) = members.get(current_id)
-                        && !current.is_replaceable()
-                    {
-                        return Err(Error::UnreleasedInstance);
-                    }
-                    // The sender replaces a member, so the group does not grow.
-                    return Ok(());
-                }
-                None if !is_joining => return Err(Error::UnknownMember),
-                Some(_) | None => {}
-            }
-        }
-
-        let Some(member) = members.get(self.member_id) else {
-            if !is_joining {
-                return Err(Error::UnknownMember);
-            }
-            if members.len() >= members_max as usize {
-                return Err(Error::GroupFull);
-            }
-            return Ok(());
-        };
-
-        // A member that rejoins with epoch 0 owns nothing.
-        let state = member.reconciliation();
-        if is_joining || self.epoch == state.epoch {
-            return Ok(());
-        }
-
-        // A member that missed the last response has its previous epoch, and may own no more than
-        // it is assigned.
-        if self.epoch < state.epoch
-            && self.epoch == state.previous_epoch
-            && let Some(owned) = owned()
-            && owned.difference(&state.assigned).is_empty()
-        {
-            return Ok(());
-        }
-
-        Err(Error::FencedMemberEpoch)
     }
 }

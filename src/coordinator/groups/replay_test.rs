@@ -15,6 +15,7 @@ use corelog_wire::kafka::internal::OffsetsKey;
 
 use super::clients::*;
 use super::group::GroupMembers;
+use super::reconciled_group::ReconciledGroup;
 use super::state_dump::{assert_same_state, dump_state, has_unstored_members};
 use super::testing::*;
 use super::*;

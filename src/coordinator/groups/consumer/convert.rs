@@ -14,10 +14,10 @@ use super::member::{
     ClassicJoinMetadata, ConsumerMember, ConsumerMemberMetadata, CurrentPartitions,
     ReconciliationPhase,
 };
-use super::membership::JoinKind;
 use super::records;
 use crate::groups::classic::{ClassicGroup, ClassicGroupState, MigratingMember};
 use crate::groups::cx::GroupContext;
+use crate::groups::reconciled_group::{JoinKind, ReconciledGroup};
 use crate::groups::reconciliation::AssignmentSet;
 use crate::groups::records::{classic_group_tombstone, expect_encoded};
 use crate::groups::{
@@ -104,8 +104,8 @@ impl ConsumerGroup {
             return Some(group);
         }
 
-        group.epoch = classic.generation();
-        group.target_epoch = group.epoch;
+        group.common.epoch = classic.generation();
+        group.common.target_epoch = group.common.epoch;
 
         for classic_member in classic.export_members() {
             let metadata = ConsumerMemberMetadata::from_classic(&classic_member)?;
@@ -119,18 +119,19 @@ impl ConsumerGroup {
 
             group.set_metadata(&classic_member.id, metadata);
             group
+                .common
                 .target
                 .insert(classic_member.id.clone(), assigned.clone());
 
             let current = CurrentPartitions {
-                epoch: group.epoch,
-                previous_epoch: group.epoch,
+                epoch: group.common.epoch,
+                previous_epoch: group.common.epoch,
                 assigned,
                 ..CurrentPartitions::default()
             };
             group.set_assignment(
                 &classic_member.id,
-                current.with_assignment_epochs(group.epoch),
+                current.with_assignment_epochs(group.common.epoch),
             );
         }
 
@@ -149,8 +150,8 @@ impl ConsumerGroup {
             cx.store(classic_group_tombstone(&self.id));
         }
 
-        if !self.members.is_empty() {
-            self.epoch_bumped_at = cx.wall();
+        if !self.common.members.is_empty() {
+            self.common.epoch_bumped_at = cx.wall();
             self.store_members_and_assignments(cx);
             self.restart_timers(cx);
         }
@@ -178,24 +179,28 @@ impl ConsumerGroup {
     /// Emits the records of the group's epochs, and of each member's metadata, target and current
     /// assignment.
     fn store_members_and_assignments(&self, cx: &mut GroupContext<'_>) {
-        for (id, member) in &self.members {
+        for (id, member) in &self.common.members {
             cx.store(records::member_metadata(&self.id, id, &member.metadata));
         }
-        cx.store(records::group_epoch(&self.id, self.epoch, self.topics_hash));
+        cx.store(records::group_epoch(
+            &self.id,
+            self.common.epoch,
+            self.topics_hash,
+        ));
 
-        for (id, target) in &self.target {
+        for (id, target) in &self.common.target {
             cx.store(records::target_assignment(&self.id, id, target));
         }
-        cx.store(records::target_epoch(&self.id, self.target_epoch));
+        cx.store(records::target_epoch(&self.id, self.common.target_epoch));
 
-        for (id, member) in &self.members {
+        for (id, member) in &self.common.members {
             cx.store(records::current_assignment(&self.id, id, &member.current));
         }
     }
 
     /// Builds the classic group that replaces this one once only classic members remain.
     pub(in super::super) fn to_classic(&self, cx: &GroupContext<'_>) -> ClassicGroup {
-        let classic_members = self.members.iter().filter_map(|(id, member)| {
+        let classic_members = self.common.members.iter().filter_map(|(id, member)| {
             let classic = member.metadata.classic.as_ref()?;
             let (_, subscription) = classic.protocols.first()?;
             let assigned = &member.current.assigned;
@@ -211,9 +216,13 @@ impl ConsumerGroup {
         });
 
         // The members may be in different epochs, and each uses its own as the generation.
-        let epochs = self.members.values().map(|member| member.current.epoch);
-        let oldest = epochs.clone().min().unwrap_or(self.epoch);
-        let newest = epochs.max().unwrap_or(self.epoch);
+        let epochs = self
+            .common
+            .members
+            .values()
+            .map(|member| member.current.epoch);
+        let oldest = epochs.clone().min().unwrap_or(self.common.epoch);
+        let newest = epochs.max().unwrap_or(self.common.epoch);
         let generations = oldest..=newest;
 
         ClassicGroup::from_migrating_members(&self.id, generations, classic_members.collect(), cx)
@@ -248,21 +257,15 @@ impl ConsumerGroup {
         if let Some(instance) = &join.instance
             && !join.member.is_empty()
         {
-            let holder = self
-                .static_members
-                .get(instance)
-                .ok_or(Error::UnknownMember)?;
-            if *holder != join.member {
-                return Err(Error::FencedInstance);
-            }
+            self.common.check_instance(instance, &join.member)?;
         }
 
-        let is_full = self.members.len() >= cx.settings().members_max as usize;
+        let is_full = self.common.members.len() >= cx.settings().members_max as usize;
         let is_known_instance = join
             .instance
             .as_ref()
-            .is_some_and(|instance| self.static_members.contains_key(instance));
-        let is_member = is_known_instance || self.members.contains_key(&join.member);
+            .is_some_and(|instance| self.common.static_members.contains_key(instance));
+        let is_member = is_known_instance || self.common.members.contains_key(&join.member);
         if is_full && !is_member {
             return Err(Error::GroupFull);
         }
@@ -289,7 +292,7 @@ impl ConsumerGroup {
         self.renew_session(&id, cx);
         self.start_rejoin_timer(&id, cx);
 
-        let epoch = self.members.get(&id).map(|m| m.current.epoch);
+        let epoch = self.common.members.get(&id).map(|m| m.current.epoch);
         Ok(GroupReply::Joined(JoinGroupResult {
             generation: epoch.unwrap_or_default(),
             protocol_type: join.protocol_type.clone(),
@@ -305,16 +308,11 @@ impl ConsumerGroup {
     /// id, and has the right generation.
     fn validate_classic_member(&self, membership: &MemberIdentity) -> Result<&ConsumerMember> {
         if let Some(instance) = &membership.instance {
-            let holder = self
-                .static_members
-                .get(instance)
-                .ok_or(Error::UnknownMember)?;
-            if *holder != membership.member {
-                return Err(Error::FencedInstance);
-            }
+            self.common.check_instance(instance, &membership.member)?;
         }
 
         let member = self
+            .common
             .members
             .get(&membership.member)
             .ok_or(Error::UnknownMember)?;
@@ -331,7 +329,7 @@ impl ConsumerGroup {
     /// Starts the rebalance timeout within which a classic member must join again or request its
     /// assignment.
     fn start_rejoin_timer(&mut self, id: &str, cx: &mut GroupContext<'_>) {
-        if let Some(member) = self.members.get_mut(id) {
+        if let Some(member) = self.common.members.get_mut(id) {
             member.rejoin_by = Some(cx.wake_in(member.rebalance_timeout()));
         }
     }
@@ -359,7 +357,7 @@ impl ConsumerGroup {
         };
 
         self.renew_session(&membership.member, cx);
-        if let Some(member) = self.members.get_mut(&membership.member) {
+        if let Some(member) = self.common.members.get_mut(&membership.member) {
             member.rejoin_by = None;
         }
         Ok(GroupReply::Synced(synced))
@@ -390,7 +388,7 @@ impl ConsumerGroup {
 
     /// Returns whether a classic member can move towards its target by joining again.
     fn must_rejoin(&self, id: &str, current: &CurrentPartitions) -> bool {
-        if current.epoch < self.epoch {
+        if current.epoch < self.common.epoch {
             return true;
         }
 
@@ -399,7 +397,7 @@ impl ConsumerGroup {
             ReconciliationPhase::Unrevoked => true,
             // Joining is of no use until another member has released a missing partition.
             ReconciliationPhase::Unreleased => {
-                let Some(target) = self.target.get(id) else {
+                let Some(target) = self.common.target.get(id) else {
                     return false;
                 };
                 let missing = target.difference(&current.assigned);
@@ -436,6 +434,7 @@ impl ConsumerGroup {
         let id = match &leaving.instance {
             Some(instance) => {
                 let holder = self
+                    .common
                     .static_members
                     .get(instance)
                     .ok_or(Error::UnknownMember)?;
@@ -446,7 +445,7 @@ impl ConsumerGroup {
             }
             None => leaving.member.clone(),
         };
-        if !self.members.contains_key(&id) {
+        if !self.common.members.contains_key(&id) {
             return Err(Error::UnknownMember);
         }
 

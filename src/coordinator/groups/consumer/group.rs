@@ -3,12 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use corelog_base::{Monotonic, TimestampMs, TopicId};
+use corelog_base::{Monotonic, TopicId};
 
 use super::holds::HeldHeartbeats;
-use super::member::{ConsumerMember, CurrentPartitions};
+use super::member::ConsumerMember;
 use super::{Assignment, records};
 use crate::groups::cx::GroupContext;
+use crate::groups::reconciled_group::{CommonGroupState, ReconciledGroup};
 use crate::groups::{
     ConsumerGroupDescription, ConsumerMemberDescription, MemberIdentity, OffsetCommitParams,
     TopicViewer,
@@ -19,19 +20,9 @@ use crate::{Error, Result, TopicCatalog};
 #[derive(Default)]
 pub(in super::super) struct ConsumerGroup {
     pub(in super::super) id: String,
-    /// The group epoch, which every change that affects the target assignment bumps.
-    pub(super) epoch: i32,
-    /// The time of the last epoch bump. In an empty group, that is when the last member left.
-    pub(super) epoch_bumped_at: TimestampMs,
+    pub(super) common: CommonGroupState<ConsumerMember>,
     /// The hash of the subscribed topics' names, ids and sizes at the current epoch.
     pub(super) topics_hash: i64,
-    /// The group epoch for which the target assignment was computed.
-    pub(super) target_epoch: i32,
-    /// The target assignment, by member id.
-    pub(super) target: BTreeMap<String, Assignment>,
-    pub(super) members: BTreeMap<String, ConsumerMember>,
-    /// The member id of each static member, by instance id.
-    pub(super) static_members: BTreeMap<String, String>,
     /// The topics that each subscribed pattern matched when it was last resolved.
     pub(super) resolved_patterns: BTreeMap<String, BTreeSet<String>>,
     /// The id of the member that owns each partition, including partitions that it still has to
@@ -42,9 +33,6 @@ pub(in super::super) struct ConsumerGroup {
     /// The client identity of the last heartbeat. As in Kafka, patterns are matched with the ACLs
     /// of the member whose heartbeat triggers the refresh.
     pub(super) viewer: Option<TopicViewer>,
-    /// The current assignments that were replayed before their member's metadata. Used only while
-    /// loading.
-    pub(super) assignments_without_member: BTreeMap<String, CurrentPartitions>,
     pub(super) held_heartbeats: HeldHeartbeats,
     /// A lower bound of all members' deadlines. With it, the end of a held heartbeat needs no scan
     /// of the members.
@@ -60,34 +48,19 @@ impl ConsumerGroup {
         }
     }
 
-    pub(in super::super) fn member_count(&self) -> usize {
-        self.members.len()
-    }
-
-    pub(in super::super) fn is_empty(&self) -> bool {
-        self.members.is_empty()
-    }
-
-    /// Returns whether the group has records in the log, which is so from its first epoch on.
-    pub(in super::super) fn was_stored(&self) -> bool {
-        self.epoch > 0
-    }
-
     /// Returns whether the group has members, and all use the classic protocol.
     pub(in super::super) fn has_only_classic_members(&self) -> bool {
-        let mut members = self.members.values();
-        !self.members.is_empty() && members.all(|member| member.metadata.classic.is_some())
+        let mut members = self.common.members.values();
+        !self.common.members.is_empty() && members.all(|member| member.metadata.classic.is_some())
     }
 
     /// Returns Kafka's name of the group's state.
     pub(in super::super) fn state(&self) -> &'static str {
-        let is_reconciled =
-            |member: &ConsumerMember| member.current.is_reconciled(self.target_epoch);
-        if self.members.is_empty() {
+        if self.common.members.is_empty() {
             "Empty"
-        } else if self.epoch > self.target_epoch {
+        } else if self.common.epoch > self.common.target_epoch {
             "Assigning"
-        } else if !self.members.values().all(is_reconciled) {
+        } else if !self.common.are_all_reconciled() {
             "Reconciling"
         } else {
             "Stable"
@@ -101,7 +74,8 @@ impl ConsumerGroup {
 
     /// Returns whether any member subscribes to a topic, by name or by pattern.
     pub(in super::super) fn subscribes(&self, topic: &str) -> bool {
-        self.members
+        self.common
+            .members
             .keys()
             .any(|id| self.subscribed_topics(id).any(|name| name == topic))
     }
@@ -113,7 +87,7 @@ impl ConsumerGroup {
 
     /// Returns the names of the topics to which a member subscribes, by name or by pattern.
     pub(super) fn subscribed_topics(&self, id: &str) -> impl Iterator<Item = &String> {
-        let metadata = self.members.get(id).map(|member| &member.metadata);
+        let metadata = self.common.members.get(id).map(|member| &member.metadata);
         let named = metadata.into_iter().flat_map(|metadata| &metadata.topics);
         let pattern = metadata.and_then(|metadata| metadata.pattern.as_ref());
         let matched = pattern.and_then(|pattern| self.resolved_patterns.get(pattern));
@@ -123,6 +97,7 @@ impl ConsumerGroup {
     /// Checks that an offset commit or fetch comes from a member in its current epoch.
     pub(in super::super) fn validate_member(&self, membership: &MemberIdentity) -> Result<()> {
         let member = self
+            .common
             .members
             .get(&membership.member)
             .ok_or(Error::UnknownMember)?;
@@ -150,7 +125,7 @@ impl ConsumerGroup {
             return Ok(());
         }
 
-        if let Some(member) = self.members.get(&membership.member)
+        if let Some(member) = self.common.members.get(&membership.member)
             && membership.generation < member.current.epoch
         {
             let were_all_owned = commit.partitions().all(|(topic, partition)| {
@@ -166,26 +141,9 @@ impl ConsumerGroup {
         self.validate_member(membership)
     }
 
-    /// Returns when the last member left, or `None` if the group has members. Offset retention
-    /// counts from then.
-    pub(in super::super) fn empty_since(&self) -> Option<TimestampMs> {
-        if self.members.is_empty() {
-            Some(self.epoch_bumped_at)
-        } else {
-            None
-        }
-    }
-
-    pub(in super::super) fn epoch(&self) -> i32 {
-        self.epoch
-    }
-
     /// Removes all members, and emits the tombstones that delete the group.
     pub(in super::super) fn store_tombstones(&mut self, cx: &mut GroupContext<'_>) {
-        let ids: Vec<String> = self.members.keys().cloned().collect();
-        for id in ids {
-            self.remove_member(&id, cx);
-        }
+        self.remove_all_members(cx);
 
         for pattern in std::mem::take(&mut self.resolved_patterns).into_keys() {
             cx.store(records::resolved_pattern_tombstone(&self.id, &pattern));
@@ -197,7 +155,7 @@ impl ConsumerGroup {
     /// Describes the group and its members for ConsumerGroupDescribe.
     pub(in super::super) fn describe(&self, topics: &dyn TopicCatalog) -> ConsumerGroupDescription {
         let empty = Assignment::default();
-        let members = self.members.iter().map(|(id, member)| {
+        let members = self.common.members.iter().map(|(id, member)| {
             let metadata = &member.metadata;
             ConsumerMemberDescription {
                 id: id.clone(),
@@ -208,15 +166,20 @@ impl ConsumerGroup {
                 topics: metadata.topics.iter().cloned().collect(),
                 pattern: metadata.pattern.clone(),
                 assigned: member.current.assigned.describe(topics),
-                target: self.target.get(id).unwrap_or(&empty).describe(topics),
+                target: self
+                    .common
+                    .target
+                    .get(id)
+                    .unwrap_or(&empty)
+                    .describe(topics),
                 is_classic: metadata.classic.is_some(),
             }
         });
 
         ConsumerGroupDescription {
             state: self.state(),
-            epoch: self.epoch,
-            assignment_epoch: self.target_epoch,
+            epoch: self.common.epoch,
+            assignment_epoch: self.common.target_epoch,
             assignor: self.assignor(),
             members: members.collect(),
         }

@@ -4,9 +4,9 @@ use corelog_base::CollectTree;
 
 use super::group::ConsumerGroup;
 use super::member::ConsumerMemberMetadata;
-use super::membership::JoinKind;
 use super::{Assignment, assignor};
 use crate::groups::cx::GroupContext;
+use crate::groups::reconciled_group::{JoinKind, ReconciledGroup};
 use crate::groups::reconciliation::{HeartbeatSender, STATIC_LEAVE_EPOCH};
 use crate::groups::{ConsumerHeartbeat, GroupReply, MemberHeartbeatResult};
 use crate::pattern::compile_anchored;
@@ -64,6 +64,15 @@ impl ConsumerHeartbeat {
         let pairs = owned.flat_map(|(topic, partitions)| partitions.iter().map(|p| (*topic, *p)));
         Some(pairs.collect())
     }
+
+    /// Returns the identity and the epoch that the heartbeat states.
+    fn sender(&self) -> HeartbeatSender<'_> {
+        HeartbeatSender {
+            member_id: &self.member,
+            instance_id: self.instance.as_deref(),
+            epoch: self.epoch,
+        }
+    }
 }
 
 impl ConsumerGroup {
@@ -99,7 +108,7 @@ impl ConsumerGroup {
         if request.epoch <= 0 {
             return false;
         }
-        let Some(member) = self.members.get(&request.member) else {
+        let Some(member) = self.common.members.get(&request.member) else {
             return false;
         };
 
@@ -114,15 +123,8 @@ impl ConsumerGroup {
         request: &ConsumerHeartbeat,
         cx: &GroupContext<'_>,
     ) -> Result<()> {
-        let sender = HeartbeatSender {
-            member_id: &request.member,
-            instance_id: request.instance.as_deref(),
-            epoch: request.epoch,
-        };
-        let members_max = cx.settings().members_max;
-        sender.validate(&self.members, &self.static_members, members_max, || {
-            request.owned_partitions()
-        })?;
+        self.common
+            .validate_sender(&request.sender(), cx, || request.owned_partitions())?;
 
         // A member may repeat its pattern in each heartbeat, and compiling is slow.
         if let Some(pattern) = &request.pattern
@@ -171,7 +173,8 @@ impl ConsumerGroup {
         let is_full_request = request.rebalance_timeout_ms.is_some()
             && (request.topics.is_some() || request.pattern.is_some())
             && request.owned.is_some();
-        let current = &self.members.get(&id).ok_or(Error::UnknownMember)?.current;
+        let member = self.common.members.get(&id).ok_or(Error::UnknownMember)?;
+        let current = &member.current;
         let assignment = if assignment_changed || is_full_request || request.epoch == 0 {
             Some(current.assigned.to_topic_list())
         } else {
@@ -188,7 +191,7 @@ impl ConsumerGroup {
     /// Returns the member's metadata with a heartbeat applied. Omitted fields keep their values,
     /// unless the member joins with epoch 0.
     fn updated_metadata(&self, request: &ConsumerHeartbeat, id: &str) -> ConsumerMemberMetadata {
-        let previous = match self.members.get(id) {
+        let previous = match self.common.members.get(id) {
             Some(member) if request.epoch != 0 => member.metadata.clone(),
             _ => ConsumerMemberMetadata::default(),
         };
@@ -220,28 +223,8 @@ impl ConsumerGroup {
         request: &ConsumerHeartbeat,
         cx: &mut GroupContext<'_>,
     ) -> Result<MemberHeartbeatResult> {
-        if let Some(instance) = &request.instance {
-            let holder = self
-                .static_members
-                .get(instance)
-                .ok_or(Error::UnknownMember)?;
-            if *holder != request.member {
-                return Err(Error::FencedInstance);
-            }
-        }
-        let member = self
-            .members
-            .get(&request.member)
-            .ok_or(Error::UnknownMember)?;
-
-        if request.epoch == STATIC_LEAVE_EPOCH {
-            // A static member keeps its assignment until its session expires.
-            let current = member.current.after_static_leave(STATIC_LEAVE_EPOCH);
-            self.update_assignment(&request.member, current, cx);
-        } else {
-            self.remove_member(&request.member, cx);
-            self.on_members_removed(cx);
-        }
+        self.common.validate_leaving(&request.sender())?;
+        self.apply_leave(&request.sender(), cx);
 
         Ok(MemberHeartbeatResult {
             member: request.member.clone(),

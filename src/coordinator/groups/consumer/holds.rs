@@ -11,6 +11,7 @@ use corelog_base::Monotonic;
 
 use super::group::ConsumerGroup;
 use crate::groups::cx::GroupContext;
+use crate::groups::reconciled_group::ReconciledGroup;
 use crate::groups::{GroupReply, MemberHeartbeatResult};
 use crate::{CoordinatorToken, Error};
 
@@ -104,9 +105,17 @@ impl ConsumerGroup {
     /// Reconciles a waiting member, and replies if its assignment or epoch changes. The member has
     /// sent nothing new, so it releases no partition and its session is not extended.
     fn push_assignment(&mut self, id: &str, cx: &mut GroupContext<'_>) {
-        let previous_epoch = self.members.get(id).map(|member| member.current.epoch);
+        let previous_epoch = self
+            .common
+            .members
+            .get(id)
+            .map(|member| member.current.epoch);
         let assignment_changed = self.reconcile(id, None, cx);
-        let epoch = self.members.get(id).map(|member| member.current.epoch);
+        let epoch = self
+            .common
+            .members
+            .get(id)
+            .map(|member| member.current.epoch);
 
         if assignment_changed || epoch != previous_epoch {
             self.end_hold(id, cx);
@@ -118,7 +127,7 @@ impl ConsumerGroup {
         let Some(token) = self.held_heartbeats.take(id) else {
             return;
         };
-        let Some(member) = self.members.get(id) else {
+        let Some(member) = self.common.members.get(id) else {
             return cx.reply(token, Err(Error::UnknownMember));
         };
 

@@ -78,12 +78,6 @@ impl ConsumerMember {
         Duration::from_millis(u64::try_from(self.metadata.rebalance_timeout_ms).unwrap_or(0))
     }
 
-    /// Returns the earliest of the deadlines at which the member is removed.
-    pub(super) fn expires_at(&self) -> Monotonic {
-        let rebalance_deadlines = self.revoke_by.into_iter().chain(self.rejoin_by);
-        rebalance_deadlines.fold(self.session_deadline, Monotonic::min)
-    }
-
     /// Returns the partitions that no other member may get: those assigned, and those not yet
     /// revoked.
     pub(super) fn owned_partitions(&self) -> impl Iterator<Item = (TopicId, i32)> + '_ {
@@ -94,6 +88,16 @@ impl ConsumerMember {
 
 impl ReconciledMember for ConsumerMember {
     type Assigned = Assignment;
+    type Metadata = ConsumerMemberMetadata;
+
+    fn metadata(&self) -> &ConsumerMemberMetadata {
+        &self.metadata
+    }
+
+    fn expires_at(&self) -> Monotonic {
+        let rebalance_deadlines = self.revoke_by.into_iter().chain(self.rejoin_by);
+        rebalance_deadlines.fold(self.session_deadline, Monotonic::min)
+    }
 
     fn reconciliation(&self) -> &CurrentPartitions {
         &self.current

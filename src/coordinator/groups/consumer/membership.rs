@@ -1,4 +1,4 @@
-//! The life cycle of a consumer group's members: joining, reconciliation, leaving and expiry.
+//! The parts of a member's life cycle that are specific to consumer groups.
 
 use corelog_base::Monotonic;
 
@@ -9,106 +9,13 @@ use super::member::{
 use super::{Assignment, reconcile, records};
 use crate::Error;
 use crate::groups::cx::GroupContext;
-use crate::groups::reconciliation::ReconciliationInput;
-
-/// The way in which the sender of a request has become a member of the group.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum JoinKind {
-    /// The sender was a member already.
-    Existing,
-    /// The sender is an additional member, so the group needs a new target.
-    New,
-    /// The sender replaces a static member and inherits its assignment. Nothing changes for the
-    /// others.
-    StaticReplacement,
-}
+use crate::groups::reconciled_group::{CommonGroupState, JoinKind, ReconciledGroup};
+use crate::groups::reconciliation::ReconciledMember;
 
 impl ConsumerGroup {
-    /// Moves a member one step towards its target assignment. `owned` has the partitions that it
-    /// reports. Returns whether its assigned partitions have changed.
-    pub(super) fn reconcile(
-        &mut self,
-        id: &str,
-        owned: Option<&Assignment>,
-        cx: &mut GroupContext<'_>,
-    ) -> bool {
-        let Some(member) = self.members.get(id) else {
-            return false;
-        };
-        if member.current.is_reconciled(self.target_epoch) {
-            return false;
-        }
-
-        let empty = Assignment::default();
-        let previous = &member.current;
-        let next = previous.reconcile(&ReconciliationInput {
-            epoch: self.target_epoch,
-            assigned: self.target.get(id).unwrap_or(&empty),
-            owned,
-            filter_available: &|wanted| {
-                reconcile::available_partitions(wanted, previous, &self.owners)
-            },
-        });
-        if next == *previous {
-            return false;
-        }
-
-        debug_assert!(
-            next.assigned
-                .iter()
-                .all(|partition| previous.owns(partition) || !self.owners.contains_key(&partition)),
-            "a member gets no partition that another member still owns"
-        );
-
-        let changed = next.assigned != previous.assigned;
-        self.update_assignment(id, next, cx);
-        changed
-    }
-
-    /// Stores and applies a member's new assignment, and starts or stops its revocation timeout.
-    pub(super) fn update_assignment(
-        &mut self,
-        id: &str,
-        next: CurrentPartitions,
-        cx: &mut GroupContext<'_>,
-    ) {
-        cx.store(records::current_assignment(&self.id, id, &next));
-
-        // A waiting member may get a partition that this one releases.
-        if let Some(member) = self.members.get(id)
-            && member
-                .owned_partitions()
-                .any(|partition| !next.owns(partition))
-        {
-            self.held_heartbeats.request_reconcile();
-        }
-        self.set_assignment(id, next);
-
-        let Some(member) = self.members.get_mut(id) else {
-            return;
-        };
-        member.revoke_by = match member.current.phase {
-            ReconciliationPhase::Unrevoked => Some(cx.wake_in(member.rebalance_timeout())),
-            ReconciliationPhase::Stable | ReconciliationPhase::Unreleased => None,
-        };
-    }
-
-    /// Sets a member's assignment and the owners of its partitions, without storing a record.
-    pub(super) fn set_assignment(&mut self, id: &str, next: CurrentPartitions) {
-        self.release_partitions(id);
-        let Some(member) = self.members.get_mut(id) else {
-            return;
-        };
-
-        member.current = next;
-        for partition in member.owned_partitions() {
-            self.owners.insert(partition, id.to_owned());
-        }
-    }
-
     /// Removes a member as the owner of its partitions.
     pub(super) fn release_partitions(&mut self, id: &str) {
-        let Some(member) = self.members.get(id) else {
+        let Some(member) = self.common.members.get(id) else {
             return;
         };
 
@@ -116,50 +23,6 @@ impl ConsumerGroup {
             if self.owners.get(&partition).is_some_and(|owner| owner == id) {
                 self.owners.remove(&partition);
             }
-        }
-    }
-
-    /// Adds a member, unless it exists. A static member takes over the assignment and the target of
-    /// the previous member with its instance id.
-    pub(super) fn add_member(
-        &mut self,
-        id: &str,
-        instance: Option<&str>,
-        cx: &mut GroupContext<'_>,
-    ) -> JoinKind {
-        let holder = instance.and_then(|instance| self.static_members.get(instance));
-        let previous = holder.filter(|holder| *holder != id).cloned();
-        let is_member = self.members.contains_key(id);
-        let Some(previous) = previous else {
-            self.members.entry(id.to_owned()).or_default();
-            return if is_member {
-                JoinKind::Existing
-            } else {
-                JoinKind::New
-            };
-        };
-
-        if is_member {
-            // The member id was in use without this instance id. That membership ends first.
-            self.remove_member(id, cx);
-        }
-
-        let member = self.members.get(&previous).cloned().unwrap_or_default();
-        let target = self.target.get(&previous).cloned().unwrap_or_default();
-        self.held_heartbeats
-            .fail(&previous, Error::FencedInstance, cx);
-        self.remove_member(&previous, cx);
-
-        cx.store(records::target_assignment(&self.id, id, &target));
-        self.target.insert(id.to_owned(), target);
-        let inherited = member.current.after_static_leave(0);
-        self.members.insert(id.to_owned(), member);
-        self.update_assignment(id, inherited, cx);
-
-        if is_member {
-            JoinKind::New
-        } else {
-            JoinKind::StaticReplacement
         }
     }
 
@@ -172,11 +35,7 @@ impl ConsumerGroup {
         join_kind: JoinKind,
         cx: &mut GroupContext<'_>,
     ) -> bool {
-        let previous = self
-            .members
-            .get(id)
-            .map(|member| member.metadata.clone())
-            .unwrap_or_default();
+        let previous = self.common.metadata_or_default(id);
         if join_kind == JoinKind::Existing && metadata == previous {
             return false;
         }
@@ -195,10 +54,12 @@ impl ConsumerGroup {
     pub(super) fn set_metadata(&mut self, id: &str, metadata: ConsumerMemberMetadata) {
         self.unregister_instance(id);
         if let Some(instance) = &metadata.instance {
-            self.static_members.insert(instance.clone(), id.to_owned());
+            self.common
+                .static_members
+                .insert(instance.clone(), id.to_owned());
         }
 
-        let member = self.members.entry(id.to_owned()).or_default();
+        let member = self.common.members.entry(id.to_owned()).or_default();
         member.metadata = metadata;
         // A classic member's timeout starts only when it has to rejoin or to sync.
         member.rejoin_by = None;
@@ -206,14 +67,12 @@ impl ConsumerGroup {
 
     /// Frees a member's instance id, unless another member has taken it over.
     fn unregister_instance(&mut self, id: &str) {
-        let member = self.members.get(id);
-        if let Some(instance) = member.and_then(|member| member.metadata.instance.as_ref())
-            && self
-                .static_members
-                .get(instance)
-                .is_some_and(|holder| holder == id)
+        if let Some(member) = self.common.members.get(id)
+            && let Some(instance) = &member.metadata.instance
+            && let Some(holder) = self.common.static_members.get(instance)
+            && holder == id
         {
-            self.static_members.remove(instance);
+            self.common.static_members.remove(instance);
         }
     }
 
@@ -222,65 +81,28 @@ impl ConsumerGroup {
     pub(super) fn drop_member(&mut self, id: &str) -> bool {
         self.release_partitions(id);
         self.unregister_instance(id);
-        self.members.remove(id).is_some()
-    }
-
-    /// Removes a member, and emits its tombstones. After the last removal, the caller must call
-    /// [`ConsumerGroup::on_members_removed`].
-    pub(super) fn remove_member(&mut self, id: &str, cx: &mut GroupContext<'_>) {
-        if !self.drop_member(id) {
-            return;
-        }
-
-        self.held_heartbeats.fail(id, Error::UnknownMember, cx);
-        self.target.remove(id);
-        // The member's pattern may now be unused.
-        self.topics_changed = true;
-
-        cx.store(records::current_assignment_tombstone(&self.id, id));
-        cx.store(records::target_assignment_tombstone(&self.id, id));
-        cx.store(records::member_metadata_tombstone(&self.id, id));
-    }
-
-    /// Bumps the epoch after members were removed, so that their partitions are reassigned.
-    ///
-    /// Does nothing if only classic members remain. The group then becomes a classic one, whose
-    /// members reassign the partitions themselves.
-    pub(super) fn on_members_removed(&mut self, cx: &mut GroupContext<'_>) {
-        if !self.has_only_classic_members() {
-            self.refresh_topics(cx);
-            self.bump_epoch(cx);
-        }
+        self.common.members.remove(id).is_some()
     }
 
     /// Removes expired members, and ends the held heartbeats that are due.
     pub(in super::super) fn tick(&mut self, cx: &mut GroupContext<'_>) {
         if self.earliest_expiry.is_some_and(|due| due <= cx.now()) {
             self.earliest_expiry = None;
-            self.remove_expired_members(cx);
+            self.expire_members(cx);
         }
 
         self.end_due_holds(cx);
     }
 
     /// Removes the members whose session or rebalance timeout has expired, and sets the next timer.
-    fn remove_expired_members(&mut self, cx: &mut GroupContext<'_>) {
-        let now = cx.now();
-        let expired: Vec<String> = self
-            .members
-            .iter()
-            .filter(|(_, member)| member.expires_at() <= now)
-            .map(|(id, _)| id.clone())
-            .collect();
-
-        for id in &expired {
-            self.remove_member(id, cx);
-        }
-        if !expired.is_empty() {
+    fn expire_members(&mut self, cx: &mut GroupContext<'_>) {
+        let removed_count = self.remove_expired_members(cx);
+        if removed_count > 0 {
             self.on_members_removed(cx);
         }
 
-        if let Some(next) = self.members.values().map(ConsumerMember::expires_at).min() {
+        let deadlines = self.common.members.values().map(ConsumerMember::expires_at);
+        if let Some(next) = deadlines.min() {
             cx.wake_at(next);
         }
     }
@@ -293,13 +115,12 @@ impl ConsumerGroup {
         self.earliest_expiry = None;
         self.end_due_holds(cx);
 
-        self.assignments_without_member.clear();
-        self.target.retain(|id, _| self.members.contains_key(id));
+        self.common.drop_assignments_without_member();
 
-        let ids: Vec<String> = self.members.keys().cloned().collect();
+        let ids: Vec<String> = self.common.members.keys().cloned().collect();
         for id in ids {
             self.renew_session(&id, cx);
-            let Some(member) = self.members.get_mut(&id) else {
+            let Some(member) = self.common.members.get_mut(&id) else {
                 continue;
             };
 
@@ -315,7 +136,7 @@ impl ConsumerGroup {
 
     /// Restarts a member's session timeout.
     pub(super) fn renew_session(&mut self, id: &str, cx: &mut GroupContext<'_>) {
-        let Some(member) = self.members.get_mut(id) else {
+        let Some(member) = self.common.members.get_mut(id) else {
             return;
         };
 
@@ -327,5 +148,94 @@ impl ConsumerGroup {
         };
         member.session_deadline = cx.wake_in(session);
         debug_assert!(member.session_deadline > Monotonic(0));
+    }
+}
+
+impl ReconciledGroup for ConsumerGroup {
+    type Member = ConsumerMember;
+
+    fn common(&self) -> &CommonGroupState<ConsumerMember> {
+        &self.common
+    }
+
+    fn common_mut(&mut self) -> &mut CommonGroupState<ConsumerMember> {
+        &mut self.common
+    }
+
+    fn filter_available(
+        &self,
+        _id: &str,
+        member: &ConsumerMember,
+        wanted: &Assignment,
+    ) -> Assignment {
+        reconcile::available_partitions(wanted, &member.current, &self.owners)
+    }
+
+    fn store_target(&self, id: &str, target: &Assignment, cx: &mut GroupContext<'_>) {
+        cx.store(records::target_assignment(&self.id, id, target));
+    }
+
+    fn update_assignment(&mut self, id: &str, next: CurrentPartitions, cx: &mut GroupContext<'_>) {
+        cx.store(records::current_assignment(&self.id, id, &next));
+
+        // A waiting member may get a partition that this one releases.
+        if let Some(member) = self.common.members.get(id)
+            && member
+                .owned_partitions()
+                .any(|partition| !next.owns(partition))
+        {
+            self.held_heartbeats.request_reconcile();
+        }
+        self.set_assignment(id, next);
+
+        let Some(member) = self.common.members.get_mut(id) else {
+            return;
+        };
+        member.revoke_by = match member.current.phase {
+            ReconciliationPhase::Unrevoked => Some(cx.wake_in(member.rebalance_timeout())),
+            ReconciliationPhase::Stable | ReconciliationPhase::Unreleased => None,
+        };
+    }
+
+    fn remove_member(&mut self, id: &str, cx: &mut GroupContext<'_>) {
+        if !self.drop_member(id) {
+            return;
+        }
+
+        self.held_heartbeats.fail(id, Error::UnknownMember, cx);
+        self.common.target.remove(id);
+        // The member's pattern may now be unused.
+        self.topics_changed = true;
+
+        cx.store(records::current_assignment_tombstone(&self.id, id));
+        cx.store(records::target_assignment_tombstone(&self.id, id));
+        cx.store(records::member_metadata_tombstone(&self.id, id));
+    }
+
+    /// Does nothing if only classic members remain. The group then becomes a classic one, whose
+    /// members reassign the partitions themselves.
+    fn on_members_removed(&mut self, cx: &mut GroupContext<'_>) {
+        if !self.has_only_classic_members() {
+            self.refresh_topics(cx);
+            self.bump_epoch(cx);
+        }
+    }
+
+    /// Sets a member's assignment and the owners of its partitions, without storing a record.
+    fn set_assignment(&mut self, id: &str, next: CurrentPartitions) {
+        self.release_partitions(id);
+        let Some(member) = self.common.members.get_mut(id) else {
+            return;
+        };
+
+        member.current = next;
+        for partition in member.owned_partitions() {
+            self.owners.insert(partition, id.to_owned());
+        }
+    }
+
+    fn fence_member(&mut self, id: &str, cx: &mut GroupContext<'_>) {
+        self.held_heartbeats.fail(id, Error::FencedInstance, cx);
+        self.remove_member(id, cx);
     }
 }

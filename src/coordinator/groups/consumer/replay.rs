@@ -19,6 +19,7 @@ use super::member::{
 };
 use crate::ReplayedRecord;
 use crate::groups::MemberClient;
+use crate::groups::reconciled_group::ReconciledGroup;
 
 /// Returns the group id in a key, if the key is that of a consumer group's record.
 pub(in super::super) fn consumer_group_id<'k>(key: &OffsetsKey<'k>) -> Option<&'k str> {
@@ -67,6 +68,30 @@ fn decode_partitions(topics: &Array<'_, MemberTopicPartitions<'_>>) -> Assignmen
     decoded
 }
 
+/// Decodes a member's current assignment.
+fn decode_current_assignment(bytes: &[u8]) -> Result<CurrentPartitions, corelog_wire::Error> {
+    let value = ConsumerGroupCurrentMemberAssignmentValue::decode(bytes)?;
+
+    let epoch = value.member_epoch;
+    let mut assignment_epochs = BTreeMap::new();
+    Ok(CurrentPartitions {
+        epoch,
+        previous_epoch: value.previous_member_epoch,
+        phase: ReconciliationPhase::from_consumer_code(value.state),
+        assigned: decode_partitions_with_epochs(
+            &value.assigned_partitions,
+            epoch,
+            &mut assignment_epochs,
+        ),
+        revoking: decode_partitions_with_epochs(
+            &value.partitions_pending_revocation,
+            epoch,
+            &mut assignment_epochs,
+        ),
+        assignment_epochs,
+    })
+}
+
 impl ConsumerGroup {
     /// Applies one of this group's records while loading.
     pub(in super::super) fn replay(
@@ -79,9 +104,9 @@ impl ConsumerGroup {
             OffsetsKey::ConsumerGroupMetadata(_) => {
                 if let Some(value) = value {
                     let value = ConsumerGroupMetadataValue::decode(value)?;
-                    self.epoch = value.epoch;
+                    self.common.epoch = value.epoch;
                     self.topics_hash = value.metadata_hash;
-                    self.epoch_bumped_at = record.timestamp;
+                    self.common.epoch_bumped_at = record.timestamp;
                 }
             }
             OffsetsKey::ConsumerGroupMemberMetadata(key) => {
@@ -90,19 +115,19 @@ impl ConsumerGroup {
             OffsetsKey::ConsumerGroupTargetAssignmentMetadata(_) => {
                 if let Some(value) = value {
                     let value = ConsumerGroupTargetAssignmentMetadataValue::decode(value)?;
-                    self.target_epoch = value.assignment_epoch;
+                    self.common.target_epoch = value.assignment_epoch;
                 }
             }
             OffsetsKey::ConsumerGroupTargetAssignmentMember(key) => match value {
                 Some(value) => {
                     let value = ConsumerGroupTargetAssignmentMemberValue::decode(value)?;
                     let target = decode_partitions(&value.topic_partitions);
-                    self.target.insert(key.member_id.to_owned(), target);
+                    self.common.target.insert(key.member_id.to_owned(), target);
                 }
-                None => drop(self.target.remove(key.member_id)),
+                None => drop(self.common.target.remove(key.member_id)),
             },
             OffsetsKey::ConsumerGroupCurrentMemberAssignment(key) => {
-                self.replay_current_assignment(key.member_id, value)?;
+                self.replay_assignment(key.member_id, value, decode_current_assignment)?;
             }
             OffsetsKey::ConsumerGroupRegularExpression(key) => match value {
                 Some(value) => {
@@ -158,53 +183,7 @@ impl ConsumerGroup {
         };
 
         self.set_metadata(id, metadata);
-        if let Some(current) = self.assignments_without_member.remove(id) {
-            self.set_assignment(id, current);
-        }
-        Ok(())
-    }
-
-    /// Applies a member's current assignment record, or keeps it until the member's metadata is
-    /// replayed.
-    fn replay_current_assignment(
-        &mut self,
-        id: &str,
-        value: Option<&[u8]>,
-    ) -> Result<(), corelog_wire::Error> {
-        self.assignments_without_member.remove(id);
-
-        let current = match value {
-            Some(value) => {
-                let value = ConsumerGroupCurrentMemberAssignmentValue::decode(value)?;
-                let epoch = value.member_epoch;
-                let mut assignment_epochs = BTreeMap::new();
-                CurrentPartitions {
-                    epoch,
-                    previous_epoch: value.previous_member_epoch,
-                    phase: ReconciliationPhase::from_consumer_code(value.state),
-                    assigned: decode_partitions_with_epochs(
-                        &value.assigned_partitions,
-                        epoch,
-                        &mut assignment_epochs,
-                    ),
-                    revoking: decode_partitions_with_epochs(
-                        &value.partitions_pending_revocation,
-                        epoch,
-                        &mut assignment_epochs,
-                    ),
-                    assignment_epochs,
-                }
-            }
-            None => CurrentPartitions::default(),
-        };
-
-        if self.members.contains_key(id) {
-            self.set_assignment(id, current);
-        } else if value.is_some() {
-            // Compaction keeps the last record of each key, so the member's metadata may follow.
-            self.assignments_without_member
-                .insert(id.to_owned(), current);
-        }
+        self.adopt_replayed_assignment(id);
         Ok(())
     }
 }
@@ -213,24 +192,7 @@ impl ConsumerGroup {
 impl ConsumerGroup {
     /// Formats all state that the group's replies depend on, except for timers.
     pub(in super::super) fn dump_state(&self) -> String {
-        let members = self.members.iter();
-        let members: Vec<_> = members
-            .map(|(id, member)| (id, &member.metadata, &member.current))
-            .collect();
-
-        format!(
-            "{members:#?} {:#?} {:#?}",
-            (
-                self.epoch,
-                self.target_epoch,
-                self.topics_hash,
-                &self.target
-            ),
-            (
-                &self.static_members,
-                &self.resolved_patterns,
-                self.empty_since()
-            ),
-        )
+        let own = (self.topics_hash, &self.resolved_patterns);
+        format!("{} {own:#?}", self.dump_common_state())
     }
 }

@@ -9,6 +9,7 @@ use super::group::ConsumerGroup;
 use super::{pattern, records};
 use crate::TopicCatalog;
 use crate::groups::cx::GroupContext;
+use crate::groups::reconciled_group::ReconciledGroup;
 
 /// The initial value of a 64-bit FNV-1a hash.
 const FNV_OFFSET_BASIS: u64 = 0xcbf2_9ce4_8422_2325;
@@ -19,9 +20,13 @@ impl ConsumerGroup {
     /// Increments and stores the group epoch. The next heartbeat computes a new target, or this
     /// step does if a heartbeat is held.
     pub(super) fn bump_epoch(&mut self, cx: &mut GroupContext<'_>) {
-        self.epoch += 1;
-        self.epoch_bumped_at = cx.wall();
-        cx.store(records::group_epoch(&self.id, self.epoch, self.topics_hash));
+        self.common.epoch += 1;
+        self.common.epoch_bumped_at = cx.wall();
+        cx.store(records::group_epoch(
+            &self.id,
+            self.common.epoch,
+            self.topics_hash,
+        ));
     }
 
     /// Resolves the subscriptions again if they or the topics may have changed. Returns whether the
@@ -32,6 +37,7 @@ impl ConsumerGroup {
         }
 
         let used: BTreeSet<String> = self
+            .common
             .members
             .values()
             .filter_map(|member| member.metadata.pattern.clone())
@@ -70,7 +76,7 @@ impl ConsumerGroup {
     /// Hashes all topics to which any member subscribes.
     fn compute_topics_hash(&self, topics: &dyn TopicCatalog) -> i64 {
         let mut names: BTreeSet<&String> = BTreeSet::new();
-        for id in self.members.keys() {
+        for id in self.common.members.keys() {
             names.extend(self.subscribed_topics(id));
         }
         hash_of_topics(&names, topics)
@@ -79,13 +85,13 @@ impl ConsumerGroup {
     /// Computes and stores the target assignment for the current epoch, unless that is done
     /// already.
     pub(super) fn update_target(&mut self, cx: &mut GroupContext<'_>) {
-        if self.target_epoch >= self.epoch {
+        if self.common.target_epoch >= self.common.epoch {
             return;
         }
 
         let mut partition_counts = BTreeMap::new();
         let mut subscriptions = BTreeMap::new();
-        for id in self.members.keys() {
+        for id in self.common.members.keys() {
             let mut subscribed = BTreeSet::new();
             for name in self.subscribed_topics(id) {
                 if let Some((topic, count)) = cx.env.topics.by_name(name) {
@@ -99,20 +105,13 @@ impl ConsumerGroup {
         let input = AssignorInput {
             subscriptions: &subscriptions,
             partition_counts: &partition_counts,
-            previous_target: &self.target,
+            previous_target: &self.common.target,
         };
         let target = assignor::assign(self.assignor(), &input);
 
-        for (id, assignment) in &target {
-            if self.target.get(id) != Some(assignment) {
-                cx.store(records::target_assignment(&self.id, id, assignment));
-            }
-        }
-
-        self.target = target;
+        self.replace_target(target, cx);
         self.held_heartbeats.request_reconcile();
-        self.target_epoch = self.epoch;
-        cx.store(records::target_epoch(&self.id, self.target_epoch));
+        cx.store(records::target_epoch(&self.id, self.common.target_epoch));
     }
 
     /// Returns the assignor that most members prefer, or the default on a tie.
@@ -127,7 +126,8 @@ impl ConsumerGroup {
 
     /// Returns the number of members that prefer an assignor.
     fn votes_for(&self, assignor: &str) -> usize {
-        self.members
+        self.common
+            .members
             .values()
             .filter(|member| member.metadata.assignor.as_deref() == Some(assignor))
             .count()

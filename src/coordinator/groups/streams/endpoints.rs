@@ -9,7 +9,7 @@ use crate::TopicCatalog;
 impl StreamsGroup {
     /// Returns the active and standby partitions of each member that has an endpoint.
     pub(super) fn endpoints(&self, topics: &dyn TopicCatalog) -> Vec<EndpointPartitions> {
-        let members = self.members.values().filter_map(|member| {
+        let members = self.common.members.values().filter_map(|member| {
             let assigned = &member.current.assigned;
             Some(EndpointPartitions {
                 endpoint: member.metadata.endpoint.clone()?,

@@ -1,16 +1,12 @@
 //! The state of a Kafka Streams group: its topology, its members and its target assignment.
 
-use std::collections::BTreeMap;
+use corelog_base::Monotonic;
 
-use corelog_base::{Monotonic, TimestampMs};
-
-use super::member::{CurrentTasks, StreamsMember};
+use super::member::StreamsMember;
 use super::plan::TopologyPlan;
-use super::{
-    StreamsGroupDescription, StreamsMemberDescription, Subtopology, TaskAssignment, Topology,
-    records,
-};
+use super::{StreamsGroupDescription, StreamsMemberDescription, Subtopology, Topology, records};
 use crate::groups::cx::GroupContext;
+use crate::groups::reconciled_group::{CommonGroupState, ReconciledGroup};
 use crate::groups::{MemberIdentity, OffsetCommitParams};
 use crate::{Error, Result, TopicCatalog};
 
@@ -18,23 +14,13 @@ use crate::{Error, Result, TopicCatalog};
 #[derive(Default)]
 pub(in super::super) struct StreamsGroup {
     pub(super) id: String,
-    /// The group epoch, which every change that affects the target assignment bumps.
-    pub(super) epoch: i32,
-    /// The time of the last epoch bump. In an empty group, that is when the last member left.
-    pub(super) epoch_bumped_at: TimestampMs,
+    pub(super) common: CommonGroupState<StreamsMember>,
     /// The hash of the names, ids and sizes of the topology's topics at the current epoch.
     pub(super) topics_hash: i64,
     /// Whether tasks could be assigned when the current epoch began.
     pub(super) validated: bool,
     /// The number of standbys per stateful task for which the target was computed.
     pub(super) standby_replicas: u32,
-    /// The group epoch for which the target assignment was computed.
-    pub(super) target_epoch: i32,
-    /// The target assignment, by member id.
-    pub(super) target: BTreeMap<String, TaskAssignment>,
-    pub(super) members: BTreeMap<String, StreamsMember>,
-    /// The member id of each static member, by instance id.
-    pub(super) static_members: BTreeMap<String, String>,
     pub(super) topology: Option<Topology>,
     /// The tasks and the missing topics that follow from the topology. `None` until the topics are
     /// first refreshed.
@@ -48,9 +34,6 @@ pub(in super::super) struct StreamsGroup {
     /// The epoch of the endpoint information, bumped when an endpoint or its tasks change. It is
     /// not stored.
     pub(super) endpoints_epoch: i32,
-    /// The current assignments that were replayed before their member's metadata. Used only while
-    /// loading.
-    pub(super) assignments_without_member: BTreeMap<String, CurrentTasks>,
 }
 
 impl StreamsGroup {
@@ -58,33 +41,6 @@ impl StreamsGroup {
         Self {
             id: id.to_owned(),
             ..Self::default()
-        }
-    }
-
-    pub(in super::super) fn member_count(&self) -> usize {
-        self.members.len()
-    }
-
-    pub(in super::super) fn is_empty(&self) -> bool {
-        self.members.is_empty()
-    }
-
-    /// Returns whether the group has records in the log, which is so from its first epoch on.
-    pub(in super::super) fn was_stored(&self) -> bool {
-        self.epoch > 0
-    }
-
-    pub(in super::super) fn epoch(&self) -> i32 {
-        self.epoch
-    }
-
-    /// Returns when the last member left, or `None` if the group has members. Offset retention
-    /// counts from then.
-    pub(in super::super) fn empty_since(&self) -> Option<TimestampMs> {
-        if self.members.is_empty() {
-            Some(self.epoch_bumped_at)
-        } else {
-            None
         }
     }
 
@@ -105,15 +61,13 @@ impl StreamsGroup {
 
     /// Returns Kafka's name of the group's state.
     pub(in super::super) fn state(&self) -> &'static str {
-        let is_reconciled =
-            |member: &StreamsMember| member.current.is_reconciled(self.target_epoch);
-        if self.members.is_empty() {
+        if self.common.members.is_empty() {
             "Empty"
         } else if !self.validated {
             "NotReady"
-        } else if self.epoch > self.target_epoch {
+        } else if self.common.epoch > self.common.target_epoch {
             "Assigning"
-        } else if !self.members.values().all(is_reconciled) {
+        } else if !self.common.are_all_reconciled() {
             "Reconciling"
         } else {
             "Stable"
@@ -127,7 +81,7 @@ impl StreamsGroup {
 
     /// Returns the topics that the topology reads, or none if the group is empty.
     pub(in super::super) fn input_topics(&self) -> impl Iterator<Item = &String> {
-        let subtopologies = if self.members.is_empty() {
+        let subtopologies = if self.common.members.is_empty() {
             &[]
         } else {
             self.subtopologies()
@@ -145,7 +99,7 @@ impl StreamsGroup {
 
     /// Checks that an offset commit or fetch comes from a member in its current epoch.
     pub(in super::super) fn validate_member(&self, membership: &MemberIdentity) -> Result<()> {
-        match self.members.get(&membership.member) {
+        match self.common.members.get(&membership.member) {
             Some(member) if member.current.epoch == membership.generation => Ok(()),
             Some(_) => Err(Error::StaleMemberEpoch),
             None => Err(Error::UnknownMember),
@@ -166,7 +120,7 @@ impl StreamsGroup {
             return Ok(());
         }
 
-        if let Some(member) = self.members.get(&membership.member)
+        if let Some(member) = self.common.members.get(&membership.member)
             && (0..member.current.epoch).contains(&membership.generation)
         {
             let were_all_owned = commit.partitions().all(|(topic, partition)| {
@@ -186,10 +140,7 @@ impl StreamsGroup {
 
     /// Removes all members, and emits the tombstones that delete the group.
     pub(in super::super) fn store_tombstones(&mut self, cx: &mut GroupContext<'_>) {
-        let ids: Vec<String> = self.members.keys().cloned().collect();
-        for id in ids {
-            self.remove_member(&id, cx);
-        }
+        self.remove_all_members(cx);
 
         if self.was_stored() {
             cx.store(records::topology_tombstone(&self.id));
@@ -209,20 +160,20 @@ impl StreamsGroup {
         }
         cx.store(records::group_epoch(self));
 
-        for (id, member) in &self.members {
+        for (id, member) in &self.common.members {
             cx.store(records::member_metadata(&self.id, id, &member.metadata));
             cx.store(records::current_assignment(&self.id, id, &member.current));
         }
 
-        for (id, target) in &self.target {
+        for (id, target) in &self.common.target {
             cx.store(records::target_assignment(&self.id, id, target));
         }
-        cx.store(records::target_epoch(&self.id, self.target_epoch));
+        cx.store(records::target_epoch(&self.id, self.common.target_epoch));
     }
 
     /// Describes the group, its topology and its members for StreamsGroupDescribe.
     pub(in super::super) fn describe(&self, topics: &dyn TopicCatalog) -> StreamsGroupDescription {
-        let members = self.members.iter().map(|(id, member)| {
+        let members = self.common.members.iter().map(|(id, member)| {
             let metadata = member.metadata.clone();
             let current = &member.current;
             StreamsMemberDescription {
@@ -238,7 +189,7 @@ impl StreamsGroup {
                 offsets: member.offsets.clone(),
                 end_offsets: member.end_offsets.clone(),
                 assigned: current.assigned.clone(),
-                target: self.target.get(id).cloned().unwrap_or_default(),
+                target: self.common.target.get(id).cloned().unwrap_or_default(),
             }
         });
 
@@ -257,8 +208,8 @@ impl StreamsGroup {
 
         StreamsGroupDescription {
             state: self.state(),
-            epoch: self.epoch,
-            assignment_epoch: self.target_epoch,
+            epoch: self.common.epoch,
+            assignment_epoch: self.common.target_epoch,
             ready: self
                 .topology
                 .as_ref()

@@ -2,9 +2,9 @@
 
 use super::group::StreamsGroup;
 use super::member::StreamsMemberMetadata;
-use super::membership::JoinKind;
 use super::{StreamsCondition, StreamsHeartbeat, StreamsHeartbeatResult, TaskAssignment, Topology};
 use crate::groups::cx::GroupContext;
+use crate::groups::reconciled_group::{JoinKind, ReconciledGroup};
 use crate::groups::reconciliation::{AssignmentSet, HeartbeatSender, STATIC_LEAVE_EPOCH};
 use crate::{Error, Result};
 
@@ -36,6 +36,15 @@ impl StreamsHeartbeat {
             _ => Some("the member's epoch is -2, -1, 0 or above"),
         }
     }
+
+    /// Returns the identity and the epoch that the heartbeat states.
+    fn sender(&self) -> HeartbeatSender<'_> {
+        HeartbeatSender {
+            member_id: &self.member,
+            instance_id: self.instance.as_deref(),
+            epoch: self.epoch,
+        }
+    }
 }
 
 impl StreamsGroup {
@@ -60,15 +69,8 @@ impl StreamsGroup {
         request: &StreamsHeartbeat,
         cx: &GroupContext<'_>,
     ) -> Result<()> {
-        let sender = HeartbeatSender {
-            member_id: &request.member,
-            instance_id: request.instance.as_deref(),
-            epoch: request.epoch,
-        };
-        let members_max = cx.settings().members_max;
-        sender.validate(&self.members, &self.static_members, members_max, || {
-            request.owned.clone()
-        })?;
+        self.common
+            .validate_sender(&request.sender(), cx, || request.owned.clone())?;
 
         // A member with an older topology is admitted, and gets the status `StaleTopology`.
         if let Some(requested) = &request.topology
@@ -88,8 +90,8 @@ impl StreamsGroup {
         let holder = request
             .instance
             .as_ref()
-            .and_then(|i| self.static_members.get(i));
-        let mut members = self.members.keys();
+            .and_then(|i| self.common.static_members.get(i));
+        let mut members = self.common.members.keys();
         members.all(|id| *id == request.member || Some(id) == holder)
     }
 
@@ -138,7 +140,11 @@ impl StreamsGroup {
         }
 
         let statuses = self.statuses(id);
-        let member = self.members.get_mut(id).ok_or(Error::UnknownMember)?;
+        let member = self
+            .common
+            .members
+            .get_mut(id)
+            .ok_or(Error::UnknownMember)?;
         if let Some(offsets) = &request.offsets {
             member.offsets.clone_from(offsets);
         }
@@ -178,7 +184,7 @@ impl StreamsGroup {
     /// Returns whether it has changed, which may change the tasks even for the same topics.
     fn adopt_topology(&mut self, topology: &Topology, cx: &mut GroupContext<'_>) -> bool {
         if let Some(existing) = &self.topology {
-            let others_run_newer = existing.epoch > topology.epoch && self.members.len() > 1;
+            let others_run_newer = existing.epoch > topology.epoch && self.common.members.len() > 1;
             if existing == topology || others_run_newer {
                 return false;
             }
@@ -193,7 +199,7 @@ impl StreamsGroup {
     /// Returns the member's metadata with a heartbeat applied. Omitted fields keep their values,
     /// unless the member joins with epoch 0.
     fn updated_metadata(&self, request: &StreamsHeartbeat) -> StreamsMemberMetadata {
-        let previous = match self.members.get(&request.member) {
+        let previous = match self.common.members.get(&request.member) {
             Some(member) if request.epoch != 0 => member.metadata.clone(),
             _ => StreamsMemberMetadata {
                 // Without a process id, the member counts as a process of its own.
@@ -222,6 +228,7 @@ impl StreamsGroup {
         let mut statuses = Vec::new();
 
         let member_epoch = self
+            .common
             .members
             .get(id)
             .map_or(0, |m| m.metadata.topology_epoch);
@@ -256,33 +263,13 @@ impl StreamsGroup {
         request: &StreamsHeartbeat,
         cx: &mut GroupContext<'_>,
     ) -> Result<StreamsHeartbeatResult> {
-        if let Some(instance) = &request.instance {
-            let holder = self
-                .static_members
-                .get(instance)
-                .ok_or(Error::UnknownMember)?;
-            if *holder != request.member {
-                return Err(Error::FencedInstance);
-            }
-        }
-        let member = self
-            .members
-            .get(&request.member)
-            .ok_or(Error::UnknownMember)?;
+        self.common.validate_leaving(&request.sender())?;
 
         if request.shutdown {
             self.shutdown_requester = Some(request.member.clone());
         }
-
-        if request.epoch == STATIC_LEAVE_EPOCH {
-            // A static member keeps its tasks until its session expires.
-            let current = member.current.after_static_leave(STATIC_LEAVE_EPOCH);
-            self.update_assignment(&request.member, current, cx);
-            self.clear_shutdown_if_stopped();
-        } else {
-            self.remove_member(&request.member, cx);
-            self.on_members_removed(cx);
-        }
+        self.apply_leave(&request.sender(), cx);
+        self.clear_shutdown_if_stopped();
 
         Ok(StreamsHeartbeatResult {
             member: request.member.clone(),

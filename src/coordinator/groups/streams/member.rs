@@ -11,7 +11,7 @@ use crate::groups::reconciliation::{self, ReconciledMember};
 
 /// The identity and the settings that a member has last sent.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(super) struct StreamsMemberMetadata {
+pub(in super::super) struct StreamsMemberMetadata {
     /// The `group.instance.id` of a static member.
     pub(super) instance: Option<String>,
     pub(super) rack: Option<String>,
@@ -30,7 +30,7 @@ pub(super) type CurrentTasks = reconciliation::ReconciliationState<TaskAssignmen
 
 /// A member of a Kafka Streams group, with its tasks and its deadlines.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(super) struct StreamsMember {
+pub(in super::super) struct StreamsMember {
     pub(super) metadata: StreamsMemberMetadata,
     pub(super) current: CurrentTasks,
     /// The time at which the member is removed unless it sends a heartbeat.
@@ -48,14 +48,6 @@ impl StreamsMember {
         Duration::from_millis(u64::try_from(self.metadata.rebalance_timeout_ms).unwrap_or(0))
     }
 
-    /// Returns the earliest of the deadlines at which the member is removed.
-    pub(super) fn expires_at(&self) -> Monotonic {
-        match self.revoke_by {
-            Some(revoke_by) => revoke_by.min(self.session_deadline),
-            None => self.session_deadline,
-        }
-    }
-
     /// Returns whether the member has a task in any role, or has not yet revoked it.
     pub(super) fn owns(&self, task: &StreamsTask) -> bool {
         self.current.assigned.contains(task) || self.current.revoking.contains(task)
@@ -69,6 +61,18 @@ impl StreamsMember {
 
 impl ReconciledMember for StreamsMember {
     type Assigned = TaskAssignment;
+    type Metadata = StreamsMemberMetadata;
+
+    fn metadata(&self) -> &StreamsMemberMetadata {
+        &self.metadata
+    }
+
+    fn expires_at(&self) -> Monotonic {
+        match self.revoke_by {
+            Some(revoke_by) => revoke_by.min(self.session_deadline),
+            None => self.session_deadline,
+        }
+    }
 
     fn reconciliation(&self) -> &CurrentTasks {
         &self.current

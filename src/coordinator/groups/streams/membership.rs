@@ -1,4 +1,4 @@
-//! The life cycle of a Kafka Streams group's members: joining, reconciliation, leaving and expiry.
+//! The parts of a member's life cycle that are specific to Kafka Streams groups.
 
 use corelog_base::{CollectTree, Monotonic};
 
@@ -9,27 +9,17 @@ use super::plan::TopologyPlan;
 use super::{TaskAssignment, records};
 use crate::groups::consumer::hash_of_topics;
 use crate::groups::cx::GroupContext;
-use crate::groups::reconciliation::{ReconciliationInput, ReconciliationPhase, STATIC_LEAVE_EPOCH};
+use crate::groups::reconciled_group::{CommonGroupState, JoinKind, ReconciledGroup};
+use crate::groups::reconciliation::{ReconciledMember, ReconciliationPhase, STATIC_LEAVE_EPOCH};
 
 /// The exclusive bound of the random epoch with which a loaded group's endpoint information starts.
 const INITIAL_ENDPOINTS_EPOCH_END: u64 = 1 << 30;
 
-/// The way in which the sender of a heartbeat has become a member of the group.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum JoinKind {
-    /// The sender was a member already.
-    Existing,
-    /// The sender is an additional member, so the group needs a new target.
-    New,
-    /// The sender replaces a static member and inherits its tasks. Nothing changes for the others.
-    StaticReplacement,
-}
-
 impl StreamsGroup {
     /// Increments and stores the group epoch. The next heartbeat computes a new target.
     pub(super) fn bump_epoch(&mut self, cx: &mut GroupContext<'_>) {
-        self.epoch += 1;
-        self.epoch_bumped_at = cx.wall();
+        self.common.epoch += 1;
+        self.common.epoch_bumped_at = cx.wall();
         self.validated = self.can_assign_tasks();
         cx.store(records::group_epoch(self));
     }
@@ -37,7 +27,7 @@ impl StreamsGroup {
     /// Starts the wait for more members, if the group is still empty.
     pub(super) fn start_initial_delay(&mut self, cx: &mut GroupContext<'_>) {
         let delay = cx.streams_settings().initial_delay;
-        if self.members.is_empty() && !delay.is_zero() {
+        if self.common.members.is_empty() && !delay.is_zero() {
             self.initial_delay_end = Some(cx.wake_in(delay));
         }
     }
@@ -64,7 +54,7 @@ impl StreamsGroup {
     /// Computes and stores the target assignment for the current epoch, unless that is done
     /// already.
     pub(super) fn update_target(&mut self, cx: &mut GroupContext<'_>) {
-        if self.target_epoch >= self.epoch {
+        if self.common.target_epoch >= self.common.epoch {
             return;
         }
 
@@ -75,66 +65,161 @@ impl StreamsGroup {
         };
         let target = assignor::assign(&TaskAssignorInput {
             members: self
+                .common
                 .members
                 .iter()
                 .map(|(id, member)| (id.as_str(), member.metadata.process.as_str()))
                 .collect_tree(),
             subtopologies: &plan.subtopologies,
-            previous_target: &self.target,
+            previous_target: &self.common.target,
             standby_replicas: self.standby_replicas,
         });
 
-        for (id, tasks) in &target {
-            if self.target.get(id) != Some(tasks) {
-                cx.store(records::target_assignment(&self.id, id, tasks));
+        self.replace_target(target, cx);
+        cx.store(records::target_epoch(&self.id, self.common.target_epoch));
+    }
+
+    /// Applies and stores a member's metadata, if that is new. Returns whether its process id has
+    /// changed.
+    pub(super) fn update_metadata(
+        &mut self,
+        id: &str,
+        metadata: StreamsMemberMetadata,
+        join_kind: JoinKind,
+        cx: &mut GroupContext<'_>,
+    ) -> bool {
+        let previous = self.common.metadata_or_default(id);
+        if join_kind == JoinKind::Existing && metadata == previous {
+            return false;
+        }
+
+        cx.store(records::member_metadata(&self.id, id, &metadata));
+        if metadata.endpoint != previous.endpoint {
+            self.endpoints_epoch = self.endpoints_epoch.wrapping_add(1).max(1);
+        }
+        let process_changed = metadata.process != previous.process;
+        self.set_metadata(id, metadata);
+        process_changed
+    }
+
+    /// Sets a member's metadata and registers its instance id, without storing a record. Creates
+    /// the member if needed.
+    pub(super) fn set_metadata(&mut self, id: &str, metadata: StreamsMemberMetadata) {
+        self.unregister_instance(id);
+        if let Some(instance) = &metadata.instance {
+            self.common
+                .static_members
+                .insert(instance.clone(), id.to_owned());
+        }
+
+        let member = self.common.members.entry(id.to_owned()).or_default();
+        member.metadata = metadata;
+    }
+
+    /// Frees the instance id of the member `id`, if it has one.
+    fn unregister_instance(&mut self, id: &str) {
+        self.common.static_members.retain(|_, holder| holder != id);
+    }
+
+    /// Removes a member from memory, which releases its tasks, without storing a record.
+    pub(super) fn drop_member(&mut self, id: &str) -> Option<StreamsMember> {
+        self.unregister_instance(id);
+        self.common.members.remove(id)
+    }
+
+    /// Clears the shutdown request once every member has left, so that the application may start
+    /// again.
+    pub(super) fn clear_shutdown_if_stopped(&mut self) {
+        let mut members = self.common.members.values();
+        if members.all(|member| member.current.epoch == STATIC_LEAVE_EPOCH) {
+            self.shutdown_requester = None;
+        }
+    }
+
+    /// Removes the members whose session or rebalance timeout has expired, and ends the initial
+    /// delay when it is over.
+    pub(in super::super) fn tick(&mut self, cx: &mut GroupContext<'_>) {
+        let removed_count = self.remove_expired_members(cx);
+
+        // After the delay, the next heartbeat bumps the epoch.
+        if self.initial_delay_end.is_some_and(|end| end <= cx.now()) {
+            self.initial_delay_end = None;
+        }
+        if removed_count > 0 {
+            self.on_members_removed(cx);
+        }
+
+        self.schedule_tick(cx);
+    }
+
+    /// Requests a tick at the earliest deadline of a member, or at the end of the initial delay.
+    pub(super) fn schedule_tick(&self, cx: &mut GroupContext<'_>) {
+        let members = self.common.members.values().map(StreamsMember::expires_at);
+        if let Some(next) = members.chain(self.initial_delay_end).min() {
+            cx.wake_at(next);
+        }
+    }
+
+    /// Restarts the session and rebalance timeouts of all members, after loading or after a stall.
+    ///
+    /// Also drops assignments that have no member metadata. Their records stay in the log, and are
+    /// superseded if that member ever joins.
+    pub(in super::super) fn restart_timers(&mut self, cx: &mut GroupContext<'_>) {
+        self.common.drop_assignments_without_member();
+
+        if self.endpoints_epoch == 0 {
+            // Members may have an epoch from the previous coordinator. A random one is unlikely to
+            // equal it.
+            let epoch = cx.random.below(INITIAL_ENDPOINTS_EPOCH_END);
+            self.endpoints_epoch = i32::try_from(epoch).unwrap_or(0);
+        }
+
+        if let Some(end) = &mut self.initial_delay_end {
+            *end = cx.wake_in(cx.streams_settings().initial_delay);
+        }
+
+        let ids: Vec<String> = self.common.members.keys().cloned().collect();
+        for id in ids {
+            self.renew_session(&id, cx);
+            if let Some(member) = self.common.members.get_mut(&id)
+                && member.current.phase == ReconciliationPhase::Unrevoked
+            {
+                member.revoke_by = Some(cx.wake_in(member.rebalance_timeout()));
             }
         }
 
-        self.target = target;
-        self.target_epoch = self.epoch;
-        cx.store(records::target_epoch(&self.id, self.target_epoch));
+        self.schedule_tick(cx);
     }
 
-    /// Moves a member one step towards its target assignment. `owned` has the tasks that it
-    /// reports. Returns whether its assigned tasks have changed.
-    pub(super) fn reconcile(
-        &mut self,
-        id: &str,
-        owned: Option<&TaskAssignment>,
-        cx: &mut GroupContext<'_>,
-    ) -> bool {
-        let Some(member) = self.members.get(id) else {
-            return false;
-        };
-        if member.current.is_reconciled(self.target_epoch) {
-            return false;
+    /// Restarts a member's session timeout.
+    pub(super) fn renew_session(&mut self, id: &str, cx: &mut GroupContext<'_>) {
+        let session = cx.streams_settings().session_timeout;
+        if let Some(member) = self.common.members.get_mut(id) {
+            member.session_deadline = cx.wake_in(session);
+            debug_assert!(member.session_deadline > Monotonic(0));
         }
+    }
+}
 
-        let empty = TaskAssignment::default();
-        let next = member.current.reconcile(&ReconciliationInput {
-            epoch: self.target_epoch,
-            assigned: self.target.get(id).unwrap_or(&empty),
-            owned,
-            filter_available: &|wanted| self.available_tasks(id, member, wanted),
-        });
-        if next == member.current {
-            return false;
-        }
+impl ReconciledGroup for StreamsGroup {
+    type Member = StreamsMember;
 
-        let changed = next.assigned != member.current.assigned;
-        self.update_assignment(id, next, cx);
-        changed
+    fn common(&self) -> &CommonGroupState<StreamsMember> {
+        &self.common
     }
 
-    /// Returns the tasks in `wanted` that the member may take, given what the others still own.
-    fn available_tasks(
+    fn common_mut(&mut self) -> &mut CommonGroupState<StreamsMember> {
+        &mut self.common
+    }
+
+    fn filter_available(
         &self,
         id: &str,
         member: &StreamsMember,
         wanted: &TaskAssignment,
     ) -> TaskAssignment {
         let mut available = wanted.clone();
-        for (other_id, other) in &self.members {
+        for (other_id, other) in &self.common.members {
             if other_id == id {
                 continue;
             }
@@ -154,15 +239,13 @@ impl StreamsGroup {
         available
     }
 
-    /// Stores and applies a member's new assignment, and starts or stops its revocation timeout.
-    pub(super) fn update_assignment(
-        &mut self,
-        id: &str,
-        next: CurrentTasks,
-        cx: &mut GroupContext<'_>,
-    ) {
+    fn store_target(&self, id: &str, target: &TaskAssignment, cx: &mut GroupContext<'_>) {
+        cx.store(records::target_assignment(&self.id, id, target));
+    }
+
+    fn update_assignment(&mut self, id: &str, next: CurrentTasks, cx: &mut GroupContext<'_>) {
         cx.store(records::current_assignment(&self.id, id, &next));
-        let Some(member) = self.members.get_mut(id) else {
+        let Some(member) = self.common.members.get_mut(id) else {
             return;
         };
 
@@ -177,99 +260,7 @@ impl StreamsGroup {
         };
     }
 
-    /// Adds a member, unless it exists. A static member takes over the tasks and the target of the
-    /// previous member with its instance id.
-    pub(super) fn add_member(
-        &mut self,
-        id: &str,
-        instance: Option<&str>,
-        cx: &mut GroupContext<'_>,
-    ) -> JoinKind {
-        let holder = instance.and_then(|instance| self.static_members.get(instance));
-        let previous = holder.filter(|holder| *holder != id).cloned();
-        let is_member = self.members.contains_key(id);
-        let Some(previous) = previous else {
-            self.members.entry(id.to_owned()).or_default();
-            return if is_member {
-                JoinKind::Existing
-            } else {
-                JoinKind::New
-            };
-        };
-
-        if is_member {
-            // The member id was in use without this instance id. That membership ends first.
-            self.remove_member(id, cx);
-        }
-
-        let member = self.members.get(&previous).cloned().unwrap_or_default();
-        let target = self.target.get(&previous).cloned().unwrap_or_default();
-        self.remove_member(&previous, cx);
-
-        cx.store(records::target_assignment(&self.id, id, &target));
-        self.target.insert(id.to_owned(), target);
-        let inherited = member.current.after_static_leave(0);
-        self.members.insert(id.to_owned(), member);
-        self.update_assignment(id, inherited, cx);
-
-        if is_member {
-            JoinKind::New
-        } else {
-            JoinKind::StaticReplacement
-        }
-    }
-
-    /// Applies and stores a member's metadata, if that is new. Returns whether its process id has
-    /// changed.
-    pub(super) fn update_metadata(
-        &mut self,
-        id: &str,
-        metadata: StreamsMemberMetadata,
-        join_kind: JoinKind,
-        cx: &mut GroupContext<'_>,
-    ) -> bool {
-        let previous = self
-            .members
-            .get(id)
-            .map(|member| member.metadata.clone())
-            .unwrap_or_default();
-        if join_kind == JoinKind::Existing && metadata == previous {
-            return false;
-        }
-
-        cx.store(records::member_metadata(&self.id, id, &metadata));
-        if metadata.endpoint != previous.endpoint {
-            self.endpoints_epoch = self.endpoints_epoch.wrapping_add(1).max(1);
-        }
-        let process_changed = metadata.process != previous.process;
-        self.set_metadata(id, metadata);
-        process_changed
-    }
-
-    /// Sets a member's metadata and registers its instance id, without storing a record. Creates
-    /// the member if needed.
-    pub(super) fn set_metadata(&mut self, id: &str, metadata: StreamsMemberMetadata) {
-        self.unregister_instance(id);
-        if let Some(instance) = &metadata.instance {
-            self.static_members.insert(instance.clone(), id.to_owned());
-        }
-        self.members.entry(id.to_owned()).or_default().metadata = metadata;
-    }
-
-    /// Frees the instance id of the member `id`, if it has one.
-    fn unregister_instance(&mut self, id: &str) {
-        self.static_members.retain(|_, holder| holder != id);
-    }
-
-    /// Removes a member from memory, which releases its tasks, without storing a record.
-    pub(super) fn drop_member(&mut self, id: &str) -> Option<StreamsMember> {
-        self.unregister_instance(id);
-        self.members.remove(id)
-    }
-
-    /// Removes a member, and emits its tombstones. After the last removal, the caller must call
-    /// [`StreamsGroup::on_members_removed`].
-    pub(super) fn remove_member(&mut self, id: &str, cx: &mut GroupContext<'_>) {
+    fn remove_member(&mut self, id: &str, cx: &mut GroupContext<'_>) {
         let Some(member) = self.drop_member(id) else {
             return;
         };
@@ -277,24 +268,14 @@ impl StreamsGroup {
             self.endpoints_epoch = self.endpoints_epoch.wrapping_add(1).max(1);
         }
 
-        self.target.remove(id);
+        self.common.target.remove(id);
         cx.store(records::current_assignment_tombstone(&self.id, id));
         cx.store(records::target_assignment_tombstone(&self.id, id));
         cx.store(records::member_metadata_tombstone(&self.id, id));
     }
 
-    /// Clears the shutdown request once every member has left, so that the application may start
-    /// again.
-    pub(super) fn clear_shutdown_if_stopped(&mut self) {
-        let mut members = self.members.values();
-        if members.all(|member| member.current.epoch == STATIC_LEAVE_EPOCH) {
-            self.shutdown_requester = None;
-        }
-    }
-
-    /// Bumps the epoch after members were removed, so that their tasks are reassigned.
-    pub(super) fn on_members_removed(&mut self, cx: &mut GroupContext<'_>) {
-        if self.members.is_empty() {
+    fn on_members_removed(&mut self, cx: &mut GroupContext<'_>) {
+        if self.common.members.is_empty() {
             self.initial_delay_end = None;
         }
         self.clear_shutdown_if_stopped();
@@ -303,77 +284,9 @@ impl StreamsGroup {
         self.bump_epoch(cx);
     }
 
-    /// Removes the members whose session or rebalance timeout has expired, and ends the initial
-    /// delay when it is over.
-    pub(in super::super) fn tick(&mut self, cx: &mut GroupContext<'_>) {
-        let now = cx.now();
-        let expired: Vec<String> = self
-            .members
-            .iter()
-            .filter(|(_, member)| member.expires_at() <= now)
-            .map(|(id, _)| id.clone())
-            .collect();
-        for id in &expired {
-            self.remove_member(id, cx);
-        }
-
-        // After the delay, the next heartbeat bumps the epoch.
-        if self.initial_delay_end.is_some_and(|end| end <= now) {
-            self.initial_delay_end = None;
-        }
-        if !expired.is_empty() {
-            self.on_members_removed(cx);
-        }
-
-        self.schedule_tick(cx);
-    }
-
-    /// Requests a tick at the earliest deadline of a member, or at the end of the initial delay.
-    pub(super) fn schedule_tick(&self, cx: &mut GroupContext<'_>) {
-        let members = self.members.values().map(StreamsMember::expires_at);
-        if let Some(next) = members.chain(self.initial_delay_end).min() {
-            cx.wake_at(next);
-        }
-    }
-
-    /// Restarts the session and rebalance timeouts of all members, after loading or after a stall.
-    ///
-    /// Also drops assignments that have no member metadata. Their records stay in the log, and are
-    /// superseded if that member ever joins.
-    pub(in super::super) fn restart_timers(&mut self, cx: &mut GroupContext<'_>) {
-        self.assignments_without_member.clear();
-        self.target.retain(|id, _| self.members.contains_key(id));
-
-        if self.endpoints_epoch == 0 {
-            // Members may have an epoch from the previous coordinator. A random one is unlikely to
-            // equal it.
-            let epoch = cx.random.below(INITIAL_ENDPOINTS_EPOCH_END);
-            self.endpoints_epoch = i32::try_from(epoch).unwrap_or(0);
-        }
-
-        if let Some(end) = &mut self.initial_delay_end {
-            *end = cx.wake_in(cx.streams_settings().initial_delay);
-        }
-
-        let ids: Vec<String> = self.members.keys().cloned().collect();
-        for id in ids {
-            self.renew_session(&id, cx);
-            if let Some(member) = self.members.get_mut(&id)
-                && member.current.phase == ReconciliationPhase::Unrevoked
-            {
-                member.revoke_by = Some(cx.wake_in(member.rebalance_timeout()));
-            }
-        }
-
-        self.schedule_tick(cx);
-    }
-
-    /// Restarts a member's session timeout.
-    pub(super) fn renew_session(&mut self, id: &str, cx: &mut GroupContext<'_>) {
-        let session = cx.streams_settings().session_timeout;
-        if let Some(member) = self.members.get_mut(id) {
-            member.session_deadline = cx.wake_in(session);
-            debug_assert!(member.session_deadline > Monotonic(0));
+    fn set_assignment(&mut self, id: &str, next: CurrentTasks) {
+        if let Some(member) = self.common.members.get_mut(id) {
+            member.current = next;
         }
     }
 }

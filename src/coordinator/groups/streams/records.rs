@@ -114,7 +114,7 @@ pub(super) fn group_epoch(group: &StreamsGroup) -> CoordinatorRecord {
     };
 
     let value = StreamsGroupMetadataValue {
-        epoch: group.epoch,
+        epoch: group.common.epoch,
         metadata_hash: group.topics_hash,
         validated_topology_epoch,
         last_assignment_configs: Some(settings.into()),

@@ -17,6 +17,7 @@ use super::records::{STANDBY_REPLICAS_KEY, STATE_UNRELEASED, STATE_UNREVOKED};
 use super::{StreamsTask, TaskAssignment, Topology};
 use crate::ReplayedRecord;
 use crate::groups::MemberClient;
+use crate::groups::reconciled_group::ReconciledGroup;
 use crate::groups::reconciliation::ReconciliationPhase;
 
 /// Returns the group id in a key, if the key is that of a Kafka Streams group's record.
@@ -69,7 +70,9 @@ fn decode_tasks_with_epochs(
 
 /// Decodes a member's current assignment. Active tasks without a recorded epoch get the member's
 /// epoch.
-fn decode_current_assignment(value: &StreamsGroupCurrentMemberAssignmentValue<'_>) -> CurrentTasks {
+fn decode_current_assignment(bytes: &[u8]) -> Result<CurrentTasks, corelog_wire::Error> {
+    let value = StreamsGroupCurrentMemberAssignmentValue::decode(bytes)?;
+
     let mut assignment_epochs = BTreeMap::new();
     let mut decode = |tasks| decode_tasks_with_epochs(tasks, &mut assignment_epochs);
     let assigned = TaskAssignment {
@@ -83,7 +86,7 @@ fn decode_current_assignment(value: &StreamsGroupCurrentMemberAssignmentValue<'_
         warmup: decode(&value.warmup_tasks_pending_revocation),
     };
 
-    CurrentTasks {
+    let current = CurrentTasks {
         epoch: value.member_epoch,
         previous_epoch: value.previous_member_epoch,
         phase: match value.state {
@@ -94,8 +97,8 @@ fn decode_current_assignment(value: &StreamsGroupCurrentMemberAssignmentValue<'_
         assigned,
         revoking,
         assignment_epochs,
-    }
-    .with_assignment_epochs(value.member_epoch.max(0))
+    };
+    Ok(current.with_assignment_epochs(value.member_epoch.max(0)))
 }
 
 impl StreamsGroup {
@@ -108,10 +111,10 @@ impl StreamsGroup {
         match (key, record.value) {
             (OffsetsKey::StreamsGroupMetadata(_), Some(value)) => {
                 let value = StreamsGroupMetadataValue::decode(value)?;
-                self.epoch = value.epoch;
+                self.common.epoch = value.epoch;
                 self.topics_hash = value.metadata_hash;
                 self.validated = value.validated_topology_epoch >= 0;
-                self.epoch_bumped_at = record.timestamp;
+                self.common.epoch_bumped_at = record.timestamp;
 
                 let standbys = value
                     .last_assignment_configs
@@ -133,7 +136,7 @@ impl StreamsGroup {
             (OffsetsKey::StreamsGroupTopology(_), None) => self.topology = None,
             (OffsetsKey::StreamsGroupTargetAssignmentMetadata(_), Some(value)) => {
                 let value = StreamsGroupTargetAssignmentMetadataValue::decode(value)?;
-                self.target_epoch = value.assignment_epoch;
+                self.common.target_epoch = value.assignment_epoch;
             }
             (OffsetsKey::StreamsGroupTargetAssignmentMember(key), Some(value)) => {
                 let value = StreamsGroupTargetAssignmentMemberValue::decode(value)?;
@@ -142,10 +145,10 @@ impl StreamsGroup {
                     standby: decode_tasks(&value.standby_tasks),
                     warmup: decode_tasks(&value.warmup_tasks),
                 };
-                self.target.insert(key.member_id.to_owned(), target);
+                self.common.target.insert(key.member_id.to_owned(), target);
             }
             (OffsetsKey::StreamsGroupTargetAssignmentMember(key), None) => {
-                self.target.remove(key.member_id);
+                self.common.target.remove(key.member_id);
             }
             (OffsetsKey::StreamsGroupMemberMetadata(key), Some(value)) => {
                 self.replay_member_metadata(key.member_id, value)?;
@@ -154,7 +157,7 @@ impl StreamsGroup {
                 self.drop_member(key.member_id);
             }
             (OffsetsKey::StreamsGroupCurrentMemberAssignment(key), value) => {
-                self.replay_current_assignment(key.member_id, value)?;
+                self.replay_assignment(key.member_id, value, decode_current_assignment)?;
             }
             _ => {}
         }
@@ -188,38 +191,7 @@ impl StreamsGroup {
         };
 
         self.set_metadata(id, metadata);
-        if let Some(current) = self.assignments_without_member.remove(id)
-            && let Some(member) = self.members.get_mut(id)
-        {
-            member.current = current;
-        }
-        Ok(())
-    }
-
-    /// Applies a member's current assignment record, or keeps it until the member's metadata is
-    /// replayed.
-    fn replay_current_assignment(
-        &mut self,
-        id: &str,
-        value: Option<&[u8]>,
-    ) -> Result<(), corelog_wire::Error> {
-        self.assignments_without_member.remove(id);
-
-        let current = match value {
-            Some(value) => {
-                let value = StreamsGroupCurrentMemberAssignmentValue::decode(value)?;
-                decode_current_assignment(&value)
-            }
-            None => CurrentTasks::default(),
-        };
-
-        if let Some(member) = self.members.get_mut(id) {
-            member.current = current;
-        } else if value.is_some() {
-            // Compaction keeps the last record of each key, so the member's metadata may follow.
-            self.assignments_without_member
-                .insert(id.to_owned(), current);
-        }
+        self.adopt_replayed_assignment(id);
         Ok(())
     }
 }
@@ -228,26 +200,12 @@ impl StreamsGroup {
 impl StreamsGroup {
     /// Formats all state that the group's replies depend on, except for timers.
     pub(in super::super) fn dump_state(&self) -> String {
-        let members = self.members.iter();
-        let members: Vec<_> = members
-            .map(|(id, member)| (id, &member.metadata, &member.current))
-            .collect();
-
-        format!(
-            "{members:#?} {:#?} {:#?}",
-            (
-                self.epoch,
-                self.target_epoch,
-                self.topics_hash,
-                self.validated,
-                self.standby_replicas
-            ),
-            (
-                &self.target,
-                &self.static_members,
-                &self.topology,
-                self.empty_since()
-            ),
-        )
+        let own = (
+            self.topics_hash,
+            self.validated,
+            self.standby_replicas,
+            &self.topology,
+        );
+        format!("{} {own:#?}", self.dump_common_state())
     }
 }
