@@ -165,10 +165,12 @@ impl fmt::Display for Error {
         if let Some(range) = &self.range {
             write!(f, ", offsets {}..{}", range.start, range.end)?;
         }
+
         let Some(source) = &self.source else {
             return write!(f, ": {}", self.kind);
         };
         write!(f, ": {source}")?;
+
         match source.kind() {
             io::ErrorKind::PermissionDenied => {
                 f.write_str("; the user that runs corelog must own all files of the data directory")
@@ -199,6 +201,7 @@ mod tests {
             let text = Error::io("open file", Path::new("/d/f"), source).to_string();
             assert_eq!(text, format!("open file /d/f: {expected}"));
         };
+
         check(
             13,
             "Permission denied (os error 13); the user that runs corelog must own all files of the data directory",
@@ -208,6 +211,7 @@ mod tests {
             "Input/output error (os error 5); check the disk, and replace it if this repeats",
         );
         check(28, "No space left on device (os error 28)");
+
         let corrupt = Error::corrupt("read", GroupId(7), Offset(1)..Offset(3));
         assert!(corrupt.to_string().ends_with("offsets 1..3: corrupt data"));
     }
@@ -218,6 +222,7 @@ mod tests {
         for code in [61, 5] {
             assert!(is_data_loss(&io::Error::from_raw_os_error(code)), "{code}");
         }
+
         // ENOMEM, EMFILE.
         for code in [12, 24] {
             assert!(!is_data_loss(&io::Error::from_raw_os_error(code)), "{code}");

@@ -66,6 +66,7 @@ fn bug_from_environment() -> Option<PlantedBug> {
         PlantedBug::SweepsToLocalStart,
         PlantedBug::SkipsDownloadedBatch,
     ];
+
     let bug = bugs.into_iter().find(|bug| format!("{bug:?}") == name);
     assert!(bug.is_some(), "PLANTED_BUG: there is no bug {name}");
     bug

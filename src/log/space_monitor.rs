@@ -58,6 +58,7 @@ pub(crate) async fn monitor_space(log: Log) {
         if log.with(|core| core.journal.is_closed() || core.disk.is_fenced()) {
             return;
         }
+
         let dir = log.with(|core| core.options.dir.clone());
         let mut interval = CHECK_INTERVAL;
         match log.rt.space(&dir).await {
@@ -74,6 +75,7 @@ pub(crate) async fn monitor_space(log: Log) {
                     }
                     last_probe = log.rt.now();
                 }
+
                 // Work that runs out of space wakes this task. Retrying it at once would spin.
                 let now = log.rt.now();
                 let retries_stalled_work = now.since(last_retry) >= LOW_SPACE_CHECK_INTERVAL;
@@ -82,6 +84,7 @@ pub(crate) async fn monitor_space(log: Log) {
                 } else {
                     interval = LOW_SPACE_CHECK_INTERVAL;
                 }
+
                 let margin = log.with(|core| {
                     core.disk.record_space(space);
                     core.apply_free_space(space.free_bytes, retries_stalled_work)
@@ -89,6 +92,7 @@ pub(crate) async fn monitor_space(log: Log) {
                 if margin == SpaceMargin::Narrow {
                     interval = LOW_SPACE_CHECK_INTERVAL;
                 }
+
                 if log.with(|core| core.is_nearly_full(space.free_bytes)) {
                     FormerLog::set_all_aside(&log);
                 }
@@ -96,6 +100,7 @@ pub(crate) async fn monitor_space(log: Log) {
             }
             Err(error) => tracing::warn!("could not measure the free disk space: {error}"),
         }
+
         // The disk may have run out of space since the writer last checked the backlog.
         if log.with(|core| core.journal.is_blocked() && core.overtake_backlog()) {
             log.wake.write.notify();
@@ -103,6 +108,7 @@ pub(crate) async fn monitor_space(log: Log) {
         log.wake.grow.notify();
         log.wake.settle.notify();
         log.wake.release.notify();
+
         // A notification only brings the next check forward.
         let _ = timeout(&log.rt, interval, log.wake.monitor.notified()).await;
     }
@@ -115,6 +121,7 @@ async fn probe_disk(log: &Log, dir: &Path, bytes: u64) -> io::Result<()> {
     let path = dir.join(format!(".space-probe-{}", rt.core().0));
     let file = open_or_create(rt, &path, true).await?;
     rt.remove_file(&path).await?;
+
     let job = log
         .scheduler
         .begin_job(WorkKind::JournalGrowth, None, Urgency::Awaited);
@@ -156,12 +163,14 @@ pub(crate) async fn wait_for_space(
     if error.kind != ErrorKind::DiskFull {
         return Err(error);
     }
+
     // A file system needs some of its free space for itself, so allow a margin.
     let plenty_bytes = FULL_DISK_FREE_BYTES.max(2 * bytes);
     let free_bytes = match rt.space(dir).await {
         Ok(space) if space.free_bytes <= plenty_bytes => space.free_bytes,
         _ => return Err(error),
     };
+
     tracing::warn!(
         "{}: the start waits for space: {free_bytes} bytes are free, and it needs {bytes}",
         dir.display()
@@ -181,10 +190,12 @@ mod tests {
             let bytes = journal_file_bytes_for_disk(&options, total, cores);
             assert_eq!(bytes, mib << 20, "{total} bytes, {cores} cores");
         };
+
         check(1 << 40, 32, 256);
         check(900 << 20, 2, 28);
         check(3 << 30, 8, 24);
         check(256 << 20, 8, 4);
+
         let small = JournalOptions {
             file_bytes: 1 << 20,
             ..options

@@ -73,6 +73,7 @@ impl<'a> SpillFiles<'a> {
         bytes.extend_from_slice(&VERSION.to_le_bytes());
         bytes.extend_from_slice(&crc32c(data).to_le_bytes());
         bytes.extend_from_slice(data);
+
         let path = spill_path(dir, name);
         let written = self.log.rt.write_small(&path, bytes).await;
         written.map_err(|e| Error::io("write list of aborted transactions", &path, e))
@@ -84,6 +85,7 @@ impl<'a> SpillFiles<'a> {
         let mut names: Vec<Offset> = files_by_offset(&files, SUFFIX)
             .map(|(name, _)| name)
             .collect();
+
         for file in self.expected_files(Offset(0)..Offset(i64::MAX)) {
             // The file may have been written since the directory was listed.
             if let Err(insert_index) = names.binary_search(&file.last)
@@ -92,6 +94,7 @@ impl<'a> SpillFiles<'a> {
                 names.insert(insert_index, file.last);
             }
         }
+
         Ok(names)
     }
 
@@ -105,6 +108,7 @@ impl<'a> SpillFiles<'a> {
     pub(crate) async fn read(&self, name: Offset) -> Result<Option<Bytes>, Error> {
         let path = spill_path(&self.dir()?, name);
         let mut loaded = load_spill_file(&self.log.rt, &path).await?;
+
         if loaded.is_err() {
             // The directory is briefly absent while a snapshot is installed. Retry under the hold,
             // which waits for that.
@@ -113,6 +117,7 @@ impl<'a> SpillFiles<'a> {
             self.log.release_hold(hold);
             loaded = reloaded?;
         }
+
         match loaded {
             Ok(data) => {
                 self.log.with(|core| {
@@ -142,10 +147,12 @@ impl<'a> SpillFiles<'a> {
         if name < needed_from {
             return Ok(());
         }
+
         let expected = self.expected_files(name..name.plus(1));
         let Some(file) = expected.into_iter().find(|file| file.last == name) else {
             return Err(Error::new(ErrorKind::OutOfRange, CONTEXT).with_group(group));
         };
+
         let is_newly_lost = self.log.with(|core| {
             let state = core.groups.get_mut(&group);
             state.is_some_and(|state| state.repair.mark_spill_lost(name))
@@ -154,6 +161,7 @@ impl<'a> SpillFiles<'a> {
             let path = path.display();
             tracing::warn!("{path}: this list of aborted transactions {defect}");
         }
+
         let error = Error::corrupt(CONTEXT, group, file.offsets_from(needed_from)).with_path(path);
         self.log.report_corruption(&error);
         Err(error)
@@ -166,6 +174,7 @@ impl<'a> SpillFiles<'a> {
             if self.log.with(|core| core.disk.is_closing()) {
                 return Err(Error::new(ErrorKind::Closed, "check files").with_group(self.group));
             }
+
             match self.read(file.last).await {
                 Err(error) if error.kind == ErrorKind::Corrupt => outcome = outcome.and(Err(error)),
                 Err(error) if error.kind != ErrorKind::OutOfRange => return Err(error),
@@ -199,11 +208,13 @@ impl<'a> SpillFiles<'a> {
         let group = self.group;
         let dir = self.dir()?;
         let files = list_dir(&self.log.rt, &dir).await?;
+
         // The caller's bound may come from a log that was compacted further, and that a snapshot
         // has since replaced.
         let needed_from = self
             .log
             .with(|core| core.group(group).map(GroupState::spill_needed_from))?;
+
         let names = files_by_offset(&files, SUFFIX).map(|(name, _)| name);
         for name in names.filter(|name| *name <= through && *name < needed_from) {
             let path = spill_path(&dir, name);
@@ -243,6 +254,7 @@ pub(crate) async fn load_spill_file(
         Err(error) if is_data_loss(&error) => return Ok(Err(SpillFileDefect::Corrupt)),
         Err(error) => return Err(Error::io("read list of aborted transactions", path, error)),
     };
+
     let Some((header, data)) = bytes.split_first_chunk::<HEADER_BYTES>() else {
         return Ok(Err(SpillFileDefect::Corrupt));
     };
@@ -250,5 +262,6 @@ pub(crate) async fn load_spill_file(
     if header[..8] != MAGIC || header[8..12] != VERSION.to_le_bytes() || header[12..] != checksum {
         return Ok(Err(SpillFileDefect::Corrupt));
     }
+
     Ok(Ok(bytes.slice(HEADER_BYTES..)))
 }

@@ -38,6 +38,7 @@ impl Log {
             if core.groups.contains_key(&group) {
                 return Err(Error::new(ErrorKind::GroupExists, "create group").with_group(group));
             }
+
             core.groups.insert(
                 group,
                 GroupState::new(&core.options.dir, topic, partition, config),
@@ -57,6 +58,7 @@ impl Log {
         partition: PartitionIndex,
     ) -> Result<(), Error> {
         self.create_group(group, topic, partition, GroupConfig::default())?;
+
         self.with(|core| {
             if let Some(state) = core.groups.get_mut(&group) {
                 state.corruption.push(CorruptRange {
@@ -69,6 +71,7 @@ impl Log {
             core.queue_group_record(group);
             core.fill_frame();
         });
+
         self.wake.write.notify();
         Ok(())
     }
@@ -93,6 +96,7 @@ impl Log {
         if has_changed {
             self.wake.write.notify();
         }
+
         // The log from before the last snapshot is only kept in place until the replica is
         // repaired.
         if !has_lost_state && self.with(|core| core.release_former_log(group)) {
@@ -109,6 +113,7 @@ impl Log {
             let Some(state) = core.groups.get_mut(&group) else {
                 return false;
             };
+
             let previous = std::mem::replace(&mut state.replica, replica);
             let is_taken_over = previous != 0 && previous != replica;
             if is_taken_over {
@@ -117,6 +122,7 @@ impl Log {
             }
             is_taken_over
         });
+
         if is_taken_over {
             self.wake.write.notify();
         }
@@ -145,6 +151,7 @@ impl Log {
             let Some(state) = core.groups.get_mut(&group) else {
                 return;
             };
+
             let last_index = state.last().index;
             if let Some((index, members)) = &mut state.members
                 && *index > last_index
@@ -155,6 +162,7 @@ impl Log {
                 core.fill_frame();
             }
         });
+
         self.wake.write.notify();
     }
 

@@ -36,6 +36,7 @@ impl Log {
         if !self.flush().await {
             return Ok(());
         }
+
         let mark = self.with(|core| core.journal.dir().join(incomplete::INCOMPLETE_MARK));
         remove_dir_durably(&self.rt, &mark).await
     }
@@ -70,6 +71,7 @@ impl Log {
     pub fn force_term_and_members(&self, group: GroupId, term: Term, members: (LogIndex, Bytes)) {
         self.forbid_batch_repair(group);
         self.set_members(group, Some(members));
+
         self.with(|core| {
             if let Some(state) = core.groups.get_mut(&group) {
                 state.hard_state.term = term;
@@ -78,6 +80,7 @@ impl Log {
             core.queue_group_record(group);
             core.fill_frame();
         });
+
         self.wake.write.notify();
     }
 }

@@ -24,6 +24,7 @@ impl Log {
         let Some(receiver) = flushed else {
             return;
         };
+
         self.wake.write.notify();
         let log = self.clone();
         self.spawn(async move {
@@ -75,6 +76,7 @@ impl Log {
             }
             Some((new_start, has_unknown_ends, is_trim_due))
         })?;
+
         if is_trim_due {
             // Retry the segments that could not be deleted.
             self.wake.settle.notify();
@@ -124,6 +126,7 @@ impl Log {
         }) else {
             return Vec::new();
         };
+
         if has_unknown_ends {
             GroupReader::new(self, group).load_ends_in_background();
         }
@@ -175,6 +178,7 @@ impl Log {
             if state.has_unknown_closed_ends() || state.has_lost_data() {
                 return None;
             }
+
             let newest_first = state.segments.older().iter().rev();
             newest_first
                 .filter_map(|segment| Some(segment.summary?.last.next_offset))

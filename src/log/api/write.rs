@@ -54,6 +54,7 @@ impl Log {
                 core.claim_space(bytes),
             ))
         })?;
+
         if is_space_check_due {
             self.wake.monitor.notify();
         }

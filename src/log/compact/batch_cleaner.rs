@@ -117,6 +117,7 @@ impl RecordFilter {
         let Ok(Some(_)) = EndMarker::parse(header, batch) else {
             return BatchRetention::Keep;
         };
+
         let is_transaction_empty = !self.open_transactions.remove(&header.producer_id);
         // A marker that is its producer's only write in this epoch is the only trace of that epoch.
         let is_last = last_write
@@ -131,6 +132,7 @@ impl RecordFilter {
         if !is_transaction_empty || header.next_offset() > self.indexed_end {
             return BatchRetention::Keep;
         }
+
         match header.delete_horizon() {
             Some(horizon) if horizon <= self.now && !is_last => BatchRetention::Remove,
             Some(_) => BatchRetention::Keep,
@@ -146,6 +148,7 @@ impl RecordFilter {
                         Err(_) => return BatchRetention::Keep,
                     }
                 }
+
                 match thinning.finish(batch, &section, Some(self.delete_horizon)) {
                     Ok(with_horizon) => BatchRetention::Replace(with_horizon.freeze()),
                     Err(_) => BatchRetention::Keep,
@@ -167,6 +170,7 @@ impl RecordFilter {
         if record.offset >= self.indexed_end {
             return true;
         }
+
         // A record without a key was written before the topic became compacted.
         let Some(key_hash) = key_hash else {
             return false;
@@ -178,6 +182,7 @@ impl RecordFilter {
         {
             return false;
         }
+
         let is_expired = header
             .delete_horizon()
             .is_some_and(|horizon| horizon <= self.now);
@@ -245,6 +250,7 @@ impl BatchCleaner {
                 Ok(false) => return false,
             }
         }
+
         self.filter.indexed_end = self.filter.indexed_end.max(header.next_offset());
         true
     }
@@ -256,18 +262,21 @@ impl BatchCleaner {
         batch: &Bytes,
     ) -> Result<bool, UnreadableBatch> {
         use super::key_table::InsertOutcome;
+
         let section = self.decompress_records(header, batch).await?;
         for record in CompactionRecords::new(header, &section) {
             let record = record?;
             if record.offset < self.filter.indexed_end {
                 continue;
             }
+
             if let Some(hash) = self.hash_record_key(record.key).await?
                 && self.filter.key_table.insert(hash, record.offset) == InsertOutcome::TableFull
             {
                 self.filter.indexed_end = record.offset;
                 return Ok(false);
             }
+
             if self.time_slice.count_step() {
                 self.time_slice.yield_now().await;
             }
@@ -314,6 +323,7 @@ impl BatchCleaner {
         if header.attributes.is_control() {
             return self.filter.filter_marker(header, batch, last_write);
         }
+
         let is_below_start = header.next_offset() <= self.filter.log_start;
         if header.attributes.is_transactional() && !is_below_start {
             self.filter.open_transactions.insert(producer);
@@ -348,6 +358,7 @@ impl BatchCleaner {
         batch: &Bytes,
     ) -> Result<BatchRetention, UnreadableBatch> {
         let section = self.decompress_records(header, batch).await?;
+
         let mut thinning = BatchCompactor::new(header);
         let mut record_count = 0;
         for record in CompactionRecords::new(header, &section) {
@@ -358,13 +369,16 @@ impl BatchCleaner {
             } else {
                 None
             };
+
             if self.filter.should_retain(header, &record, hash) {
                 thinning.keep(&record);
             }
+
             if self.time_slice.count_step() {
                 self.time_slice.yield_now().await;
             }
         }
+
         if thinning.kept_count() == 0 {
             return Ok(BatchRetention::Remove);
         }
@@ -373,6 +387,7 @@ impl BatchCleaner {
         if thinning.keeps_all() && horizon.is_none() {
             return Ok(BatchRetention::Keep);
         }
+
         self.filter.removed_records +=
             u64::try_from(record_count - thinning.kept_count()).unwrap_or(0);
         let codec = header.attributes.codec()?;
@@ -383,6 +398,7 @@ impl BatchCleaner {
             let work = move || thinning.finish(&batch, &section, horizon);
             self.time_slice.wait_for(self.log.rt.compute(work)).await?
         };
+
         if self.time_slice.is_expired() {
             self.time_slice.yield_now().await;
         }
@@ -399,6 +415,7 @@ impl BatchCleaner {
         if codec == Codec::None {
             return Ok(batch.slice(BatchHeader::BYTES..));
         }
+
         // The decompressed size is not known in advance, so try on the core with a small limit
         // first.
         match records_section(batch, inline_codec_bytes_max(codec)) {
@@ -412,6 +429,7 @@ impl BatchCleaner {
             Err(error) if error.kind == RecordErrorKind::TooLarge => {}
             Err(_) => return Err(UnreadableBatch),
         }
+
         let compressed = batch.clone();
         let work =
             move || records_section(&compressed, DECOMPRESSED_BYTES_MAX).map(Cow::into_owned);
@@ -430,10 +448,12 @@ impl BatchCleaner {
         let Some(key) = key else {
             return Ok(None);
         };
+
         let hash_key = self.filter.key_table.hash_key;
         if key.len() <= INLINE_KEY_BYTES_MAX {
             return Ok(Some(siphash(hash_key, key)));
         }
+
         let key = key.to_vec();
         let work = move || siphash(hash_key, &key);
         Ok(Some(

@@ -57,17 +57,20 @@ impl UncachedBatchReader {
         if self.next_position >= segment_bytes {
             return Ok(None);
         }
+
         let header_bytes = to_u64(SegmentFraming::Kafka.header_bytes());
         self.fill_window(header_bytes, time_slice).await?;
         let head = self.peek(header_bytes);
         let Some(header) = head.and_then(|head| BatchHeader::parse(&head).ok()) else {
             return Err(self.segment.report_corrupt_chunk(self.next_position));
         };
+
         let batch_bytes = u64::from(header.batch_bytes);
         self.fill_window(batch_bytes, time_slice).await?;
         let Some(batch) = self.peek(batch_bytes) else {
             return Err(self.segment.report_corrupt_chunk(self.next_position));
         };
+
         self.next_position += batch_bytes;
         Ok(Some((header, batch)))
     }
@@ -91,11 +94,13 @@ impl UncachedBatchReader {
         if self.log.with(|core| core.disk.is_stopping()) {
             return Err(Error::new(ErrorKind::Closed, "compact"));
         }
+
         let first_chunk = self.next_position / CHUNK_BYTES;
         let start = first_chunk * CHUNK_BYTES;
         let wanted_bytes = (self.next_position - start).saturating_add(bytes_min);
         let length = round_up(wanted_bytes.max(WINDOW_BYTES), CHUNK_BYTES);
         let length = length.min(self.segment.map().file_bytes.saturating_sub(start));
+
         // Free the old window before the new one is allocated.
         self.window = Bytes::new();
         let data = time_slice
@@ -103,6 +108,7 @@ impl UncachedBatchReader {
             .await?;
         self.log
             .with(|core| core.stats.compaction.read_bytes += to_u64(data.len()));
+
         self.window = self.segment.verify_chunks(first_chunk, &data)?;
         self.window_position = start;
         match self.peek(bytes_min) {

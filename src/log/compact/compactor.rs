@@ -28,6 +28,7 @@ impl<'a> Compactor<'a> {
         stable_end: Offset,
     ) -> Option<LogStart> {
         roll_if_due(self.log, group, now);
+
         match self.next_step(group, now, stable_end)? {
             CompactionStep::Idle => None,
             CompactionStep::MoveLogStart(start) => Some(start),
@@ -64,12 +65,14 @@ impl<'a> Compactor<'a> {
         self.log.with(|core| {
             let state = core.groups.get_mut(&group)?;
             let step = CompactionPlanner::new(state).next_step(group, now, stable_end);
+
             // When disk space is short, compaction doesn't wait for a replica that copies segments.
             if matches!(step, CompactionStep::Idle | CompactionStep::LoadSegmentEnds)
                 || core.disk.is_short_of_space()
             {
                 return Some(step);
             }
+
             let log_bytes = state.segments.total_bytes();
             let must_wait = state.compaction_delay.delays_pass(monotonic_now, log_bytes);
             if must_wait && matches!(step, CompactionStep::RunPass(_)) {
@@ -112,11 +115,13 @@ impl<'a> Compactor<'a> {
             stable_end,
             job,
         } = request;
+
         // Plan again, because the segments may have changed while the request was queued.
         let Some(CompactionStep::RunPass(mut plan)) = self.next_step(group, now, stable_end) else {
             return;
         };
         plan.horizon_base = self.log.clamp_timestamp(now);
+
         match CompactionPass::new(self.log, &plan, job).run().await {
             Ok(()) => self.log.with(|core| {
                 core.stats.compaction.passes += 1;

@@ -27,6 +27,7 @@ mod tests {
             let actual = [first.to_le_bytes(), second.to_le_bytes()].concat();
             assert_eq!(actual, expected, "{length}");
         };
+
         check(
             0,
             [

@@ -55,6 +55,7 @@ impl KeyOffsetTable {
         // Multiplying and shifting maps the hash to a slot without a division.
         let scaled_hash = u128::from(hash[0]) * u128::from(to_u64(slot_count));
         let mut slot_index = to_usize((scaled_hash >> 64) as u64);
+
         // The probing ends, because a quarter of the slots is always empty.
         loop {
             let slot = &self.slots[slot_index];
@@ -70,6 +71,7 @@ impl KeyOffsetTable {
         let slot_index = self.find_slot(hash);
         let capacity = to_u64(self.slots.len()) / 4 * 3;
         let slot = &mut self.slots[slot_index];
+
         if slot[2] == 0 {
             if self.used_slots >= capacity {
                 return InsertOutcome::TableFull;
@@ -77,6 +79,7 @@ impl KeyOffsetTable {
             self.used_slots += 1;
             *slot = [hash[0], hash[1], 0];
         }
+
         slot[2] = slot[2].max(offset.0.cast_unsigned() + 1);
         InsertOutcome::Inserted
     }
@@ -109,6 +112,7 @@ mod tests {
                 );
             }
         }
+
         for n in 0..1000 {
             assert_eq!(
                 table.last_offset(hash(&table, n)),
@@ -130,6 +134,7 @@ mod tests {
             }
         }
         assert_eq!(fitted, 75);
+
         let existing_key = hash(&table, 10);
         assert_eq!(
             table.insert(existing_key, Offset(500)),

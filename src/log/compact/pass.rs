@@ -60,11 +60,13 @@ impl<'a> CompactionPass<'a> {
                 .all(|segment| segment.summary.is_some()),
             "the ends of all planned segments are known"
         );
+
         let bytes_max = log.with(|core| core.options.compaction_bytes_max);
         let dirty_offsets = plan.end_offset.0.saturating_sub(plan.clean_offset.0);
         let keys_max = u64::try_from(dirty_offsets).unwrap_or(0);
         let hash_key = SipHashKey(log.rt.random(), log.rt.random());
         let table = KeyOffsetTable::new(keys_max, bytes_max, hash_key);
+
         Self {
             plan,
             cleaner: BatchCleaner::new(log, plan, RecordFilter::new(plan, table), job),
@@ -82,6 +84,7 @@ impl<'a> CompactionPass<'a> {
             ..
         } = self.cleaner;
         log.with(|core| core.stats.compaction.removed_records += filter.removed_records);
+
         // Freeing the table takes long, so the blocking thread does it. If that thread refuses the
         // job, the table is freed all the same.
         drop(
@@ -111,6 +114,7 @@ impl<'a> CompactionPass<'a> {
             indexed_end >= self.plan.clean_offset,
             "indexing only moves on"
         );
+
         self.phase = PassPhase::Rewriting {
             indexed_end,
             next_segment: 0,
@@ -128,6 +132,7 @@ impl<'a> CompactionPass<'a> {
         else {
             panic!("keys are indexed before segments are rewritten");
         };
+
         assert_eq!(
             self.cleaner.filter.indexed_end, *indexed_end,
             "the table is closed"
@@ -136,6 +141,7 @@ impl<'a> CompactionPass<'a> {
             self.plan.segments[*next_segment..].starts_with(segments),
             "segments are rewritten in order"
         );
+
         *next_segment += segments.len();
         let next = self.plan.segments.get(*next_segment);
         // Offsets are clean only when every record below them was compared with the table.
@@ -187,8 +193,10 @@ impl<'a> CompactionPass<'a> {
     /// Adds the dirty keys of one segment to the table. Returns `Break` if the table is full.
     async fn index_segment(&mut self, segment: &SegmentMeta) -> Result<ControlFlow<()>, Error> {
         assert_eq!(self.phase, PassPhase::Indexing, "the table is still open");
+
         let mut batches = self.open_segment(segment).await?;
         batches.skip_to(self.plan.clean_offset);
+
         while let Some((header, batch)) = batches.next_batch(&mut self.cleaner.time_slice).await? {
             if !self.cleaner.index_batch(&header, &batch).await {
                 return Ok(ControlFlow::Break(()));
@@ -197,6 +205,7 @@ impl<'a> CompactionPass<'a> {
                 self.cleaner.time_slice.yield_now().await;
             }
         }
+
         let end = batches.segment.map().settled.next_offset;
         self.cleaner.filter.indexed_end = self.cleaner.filter.indexed_end.max(end);
         Ok(ControlFlow::Continue(()))
@@ -213,6 +222,7 @@ impl<'a> CompactionPass<'a> {
         let (Some(first), Some(last)) = (segments.first(), segments.last()) else {
             return Ok(());
         };
+
         let first_map = self.open_segment(first).await?.segment.map().clone();
         let last_map = self.open_segment(last).await?.segment.map().clone();
         let generation = first.generation.checked_add(1);
@@ -221,6 +231,7 @@ impl<'a> CompactionPass<'a> {
                 .with_group(self.plan.group)
         })?;
         let map = SegmentMap::new_compacted(&first_map, &last_map, generation, clean_offset);
+
         let path = self.plan.dir.segment_path(first.base_offset, generation);
         let file = self.create_segment_file(segments, &path).await?;
         let mut writer =
@@ -232,12 +243,14 @@ impl<'a> CompactionPass<'a> {
             }
             Err(error) => Err(error),
         };
+
         let replaced = match written {
             Ok(map) => {
                 replace_segments(&log, self.plan, segments, map, &mut self.cleaner.time_slice).await
             }
             Err(error) => Err(error),
         };
+
         if let Err(error) = replaced {
             // Another log may have replaced the group's log, and have a file of this name. After a
             // fence, it is unknown whether the new map counts, so the file must stay.
@@ -258,6 +271,7 @@ impl<'a> CompactionPass<'a> {
                     .wait_for(remove_unused_file(&log.rt, &path))
                     .await;
             }
+
             log.release_hold(hold);
             return Err(error);
         }
@@ -279,6 +293,7 @@ impl<'a> CompactionPass<'a> {
             .time_slice
             .wait_for(log.hold_in_background(self.plan.group))
             .await;
+
         let unchanged = log.with(|core| core.check_segments_unchanged(self.plan.group, segments));
         let created = match unchanged {
             Ok(()) => self
@@ -289,6 +304,7 @@ impl<'a> CompactionPass<'a> {
                 .map_err(|e| Error::io("create compacted segment", path, e)),
             Err(error) => Err(error),
         };
+
         log.release_hold(hold);
         created
     }
@@ -315,6 +331,7 @@ impl<'a> CompactionPass<'a> {
                             .await?
                     }
                 }
+
                 if self.cleaner.time_slice.count_step() {
                     self.cleaner.time_slice.yield_now().await;
                 }
@@ -336,6 +353,7 @@ impl<'a> CompactionPass<'a> {
         if map.generation != segment.generation || !map.sealed {
             return Err(Error::new(ErrorKind::OutOfRange, "compact").with_group(self.plan.group));
         }
+
         let start = map.base_offset;
         let end = map.settled.next_offset;
         let (mut aborted, files) = log.checkpoints.with(|checkpoints| {
@@ -345,6 +363,7 @@ impl<'a> CompactionPass<'a> {
                 checkpoints.spill_files(self.plan.group, start, end),
             )
         });
+
         let spill_files = SpillFiles::new(&log, self.plan.group);
         for file in files {
             let read = spill_files.read(file.last);
@@ -355,6 +374,7 @@ impl<'a> CompactionPass<'a> {
                 aborted.extend(from_file);
             }
         }
+
         self.cleaner.filter.set_aborted_transactions(aborted);
         Ok(UncachedBatchReader::new(
             &log,

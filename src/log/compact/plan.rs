@@ -82,12 +82,14 @@ impl<'a> CompactionPlanner<'a> {
         if self.state.has_unknown_closed_ends() {
             return CompactionStep::LoadSegmentEnds;
         }
+
         // A merged segment would cover a gap, which would then look like records that compaction
         // has removed. Without the list of aborted transactions, aborted records would replace
         // committed ones.
         if self.state.has_lost_data() {
             return CompactionStep::Idle;
         }
+
         let older_segments = self.state.segments.older();
         let mut segments = self.compactable_segments(older_segments, config, now, stable_end);
         if !self.needs_pass(&segments, config, now) {
@@ -99,6 +101,7 @@ impl<'a> CompactionPlanner<'a> {
         else {
             return CompactionStep::Idle;
         };
+
         // Moving the log start takes time, and producers fill more segments meanwhile. So a pass
         // takes the segments that the start has already passed. If it requested a newer start
         // first, it would never run under a steady load.
@@ -125,6 +128,7 @@ impl<'a> CompactionPlanner<'a> {
                 CompactionStep::Idle
             };
         };
+
         CompactionStep::RunPass(CompactionPlan {
             group,
             dir: self.state.segments.dir(),
@@ -174,6 +178,7 @@ impl<'a> CompactionPlanner<'a> {
                 summary.last.next_offset > self.state.segments.clean_offset()
             })
         };
+
         let total_bytes: u64 = segments.iter().map(|segment| segment.bytes).sum();
         let dirty_bytes: u64 = segments
             .iter()
@@ -183,9 +188,11 @@ impl<'a> CompactionPlanner<'a> {
         if dirty_bytes == 0 {
             return false;
         }
+
         let scaled_dirty_bytes = u128::from(dirty_bytes) * PARTS_PER_MILLION;
         let is_dirty_enough =
             scaled_dirty_bytes > u128::from(total_bytes) * u128::from(config.dirty_ppm_min);
+
         let oldest_dirty = segments
             .iter()
             .find(is_dirty)
@@ -194,6 +201,7 @@ impl<'a> CompactionPlanner<'a> {
             (Some(lag), Some(summary)) => summary.created_at <= time_before(now, lag),
             _ => false,
         };
+
         is_dirty_enough || is_overdue
     }
 }
@@ -230,6 +238,7 @@ impl CompactionPlan {
             .segments
             .iter()
             .take_while(|segment| segment.base_offset < indexed_end);
+
         for segment in indexed {
             let first = lists.last().and_then(|list| list.first());
             let fits = first.is_some_and(|first| {
@@ -240,6 +249,7 @@ impl CompactionPlan {
                 list_bytes + segment.bytes <= self.segment_bytes_max
                     && span <= MERGED_OFFSET_SPAN_MAX
             });
+
             match lists.last_mut() {
                 Some(list) if fits => {
                     list_bytes += segment.bytes;

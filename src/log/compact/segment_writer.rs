@@ -52,6 +52,7 @@ impl CompactedSegmentWriter {
         if let Some(unit) = SegmentFraming::Kafka.parse(batch) {
             self.map.add_compacted_batch(&unit);
         }
+
         let mut rest = batch;
         while !rest.is_empty() {
             let free_bytes = WRITE_BUFFER_BYTES - self.buf.len();
@@ -83,9 +84,11 @@ impl CompactedSegmentWriter {
             .wait_for(self.job.write(&self.file, buf, self.written_bytes))
             .await;
         result.map_err(|e| self.write_error(e))?;
+
         self.written_bytes += bytes;
         self.log
             .with(|core| core.stats.compaction.written_bytes += bytes);
+
         buf.set_len(0);
         self.buf = buf;
         Ok(())
@@ -109,10 +112,12 @@ impl CompactedSegmentWriter {
         if !buf.is_empty() {
             self.write_buffer(buf, time_slice).await?;
         }
+
         assert_eq!(
             self.map.file_bytes, self.map.settled_bytes,
             "all retained batches are written"
         );
+
         #[cfg(debug_assertions)]
         if crate::planted::is_enabled(crate::planted::PlantedBug::ReplacesEarly) {
             let truncation = self.file.set_len(self.map.file_bytes);
@@ -122,6 +127,7 @@ impl CompactedSegmentWriter {
                 .map_err(|e| self.write_error(e))?;
             return Ok(self.map);
         }
+
         let sealed = time_slice
             .wait_for(seal_segment_file(&self.file, self.map.file_bytes))
             .await;

@@ -39,15 +39,18 @@ async fn replace_segments_held(
     time_slice: &mut TimeSlice,
 ) -> Result<(), Error> {
     log.with(|core| core.check_segments_unchanged(plan.group, old_segments))?;
+
     let path = plan.dir.map_path(map.base_offset);
     // The new file's name must be durable before a map refers to it.
     let synced = time_slice.wait_for(log.rt.sync_dir(&plan.dir)).await;
     synced.map_err(|e| Error::io("flush directory", &plan.dir, e))?;
+
     let block_bytes = log.with(|core| core.block_bytes);
     let written = time_slice
         .wait_for(write_replacement_map(&log.rt, &mut map, &path, block_bytes))
         .await;
     written.map_err(|e| Error::io("write compacted map", &path, e))?;
+
     if let Err(error) = time_slice
         .wait_for(install_replacement_map(&log.rt, &path))
         .await
@@ -57,6 +60,7 @@ async fn replace_segments_held(
         log.wake.events.notify();
         return Err(error);
     }
+
     log.with(|core| core.apply_compacted(plan.group, old_segments, map));
     let deletion = SegmentDeletion::begin(log, plan.group, old_segments);
     for (segment_index, old_segment) in old_segments.iter().enumerate() {
@@ -67,6 +71,7 @@ async fn replace_segments_held(
                 .wait_for(remove_unused_file(&log.rt, &map_path))
                 .await;
         }
+
         let segment_path = plan
             .dir
             .segment_path(old_segment.base_offset, old_segment.generation);

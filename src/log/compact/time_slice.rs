@@ -62,6 +62,7 @@ impl TimeSlice {
             let stats = &mut core.stats.compaction;
             stats.held_us_max = stats.held_us_max.max(elapsed_us);
         });
+
         let output = future.await;
         self.started_at = self.log.rt.now();
         self.steps = 0;

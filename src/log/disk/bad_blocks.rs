@@ -54,6 +54,7 @@ async fn read_block_by_block(
     let end = file.bytes().await?.min(position + to_u64(buf.capacity()));
     let mut block = AlignedBuf::uninitialised(file.alignment() as usize);
     let mut block_position = position;
+
     while block_position < end {
         let mut attempts = 0;
         let read = loop {
@@ -65,6 +66,7 @@ async fn read_block_by_block(
                 result => break result,
             }
         };
+
         match read {
             // The file was truncated after its length was read.
             Ok(0) => break,
@@ -81,6 +83,7 @@ async fn read_block_by_block(
             }
             Err(error) => return Err(error),
         }
+
         block_position += to_u64(block.capacity());
     }
     Ok(())

@@ -64,6 +64,7 @@ impl FileBackend for FaultyFile {
         if self.take_failure(from / BLOCK_BYTES..to.div_ceil(BLOCK_BYTES)) {
             return ready((Err(io::Error::from_raw_os_error(ENODATA)), buf));
         }
+
         buf.set_len(0);
         let bytes = (from..to).map(|byte_position| (byte_position / BLOCK_BYTES) as u8);
         buf.extend_from_slice(&bytes.collect::<Vec<u8>>());
@@ -97,6 +98,7 @@ fn read_eight_blocks(file: &FaultyFile) -> Option<(Vec<u64>, Vec<u8>)> {
     let mut bad_blocks = Vec::new();
     let buf = AlignedBuf::uninitialised(8 * BLOCK_BYTES);
     let file = &File::new(file.clone());
+
     let (result, buf) = {
         let reading = pin!(read_zeroing_bad_blocks(
             file,
@@ -110,6 +112,7 @@ fn read_eight_blocks(file: &FaultyFile) -> Option<(Vec<u64>, Vec<u8>)> {
         }
     };
     result.ok()?;
+
     let bad_blocks = bad_blocks
         .iter()
         .map(|position| position / BLOCK_BYTES as u64);
@@ -129,6 +132,7 @@ fn a_bad_sector_costs_its_own_block() {
         read_eight_blocks(&file),
         Some((vec![3, 8], vec![1, 2, 0, 4, 5, 6, 7, 0]))
     );
+
     // The end of the file.
     let file = FaultyFile::new(5 * BLOCK_BYTES, &[(4, always)]);
     assert_eq!(read_eight_blocks(&file), Some((vec![4], vec![1, 2, 3, 0])));
@@ -149,6 +153,7 @@ fn too_many_bad_blocks_fail_the_read() {
     let mut bad_blocks = vec![u64::MAX; BAD_BLOCKS_MAX - 7];
     let buf = AlignedBuf::uninitialised(8 * BLOCK_BYTES);
     let file = File::new(file);
+
     let mut reading = pin!(read_zeroing_bad_blocks(&file, buf, 0, &mut bad_blocks));
     let read = reading
         .as_mut()

@@ -28,6 +28,7 @@ pub(crate) async fn create_dir_durably(rt: &Runtime, path: &Path) -> Result<(), 
         other => other,
     };
     created.map_err(|e| Error::io("create directory", path, e))?;
+
     for parent in path.ancestors().skip(1).take(FLUSHED_PARENTS_MAX) {
         // The last ancestor of a relative path is empty.
         let parent = if parent.as_os_str().is_empty() {
@@ -47,6 +48,7 @@ pub(crate) async fn remove_dir_durably(rt: &Runtime, path: &Path) -> Result<(), 
     rt.remove_dir_all(path)
         .await
         .map_err(|e| Error::io("remove directory", path, e))?;
+
     let Some(parent) = path.parent() else {
         return Ok(());
     };

@@ -81,6 +81,7 @@ pub(crate) async fn rewrite_range(
     let buf = AlignedBuf::with_capacity(to_usize(
         round_up(position + bytes, block_bytes) - aligned_start,
     ));
+
     let mut bad_blocks = Vec::new();
     let (result, mut buf) =
         read_zeroing_bad_blocks(file, buf, aligned_start, &mut bad_blocks).await;
@@ -91,6 +92,7 @@ pub(crate) async fn rewrite_range(
     if aligned_start + to_u64(buf.len()) < position + bytes {
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
+
     buf.pad_to(to_usize(block_bytes));
     file.commit(buf, aligned_start)
         .await

@@ -15,6 +15,7 @@ pub(super) fn checksum_entry(bytes: &[u8], data_position: usize) -> (u32, Option
     if data.len() < SEPARATE_CRC_BYTES_MIN {
         return (crc32c(bytes), None);
     }
+
     let data_crc = crc32c(data);
     let entry_crc = crc32c_combine(crc32c(header), data_crc, to_u64(data.len()));
     (entry_crc, Some(data_crc))

@@ -99,6 +99,7 @@ impl Journal {
         if self.is_growing() || !self.may_frame_extend_file(bytes) {
             return false;
         }
+
         let current = self
             .files
             .back()
@@ -131,6 +132,7 @@ impl Journal {
         old_file.prewritten_bytes = before.prewritten_bytes;
         old_file.last_sequence = before.last_sequence;
         let old_file = old_file.file.clone();
+
         let mut new_file = self.free.remove(0);
         new_file.used_bytes = bytes;
         new_file.first_sequence = frame.sequence;
@@ -138,6 +140,7 @@ impl Journal {
         frame.file = new_file.file.clone();
         frame.file_number = new_file.number;
         frame.position = 0;
+
         // Unflushed frames stay in the old file, so that file must be flushed with this frame.
         if let Some(other_files) = &mut frame.other_unflushed_files {
             other_files.push(old_file.clone());

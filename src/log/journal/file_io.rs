@@ -66,6 +66,7 @@ pub(crate) async fn create_journal_file(
         }
         other => other?,
     };
+
     if let Err(error) = write_zeros(&file, 0..bytes, job).await {
         drop(file);
         // The removal may fail, because the next attempt reuses the file.
@@ -75,6 +76,7 @@ pub(crate) async fn create_journal_file(
     if let Some(dir) = path.parent() {
         rt.sync_dir(dir).await?;
     }
+
     Ok(JournalFile {
         number,
         file,
@@ -90,6 +92,7 @@ pub(crate) async fn write_zeros(file: &File, range: Range<u64>, job: &DiskJob) -
     job.raise_backlog_to(range.end - range.start);
     let mut buf = AlignedBuf::uninitialised(to_usize(ZEROS_BYTES_MAX.min(range.end - range.start)));
     let mut position = range.start;
+
     while position < range.end {
         let turn = job
             .next_turn(
@@ -97,6 +100,7 @@ pub(crate) async fn write_zeros(file: &File, range: Range<u64>, job: &DiskJob) -
                 ZEROS_BYTES_MAX.min(range.end - position),
             )
             .await;
+
         let bytes = turn.bytes();
         buf.extend_zeros(to_usize(bytes).saturating_sub(buf.len()));
         buf.set_len(to_usize(bytes));
@@ -105,6 +109,7 @@ pub(crate) async fn write_zeros(file: &File, range: Range<u64>, job: &DiskJob) -
         buf = returned_buf;
         position += bytes;
     }
+
     job.next_turn(DiskOperation::Metadata, 0)
         .await
         .run(file.sync_all())

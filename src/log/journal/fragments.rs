@@ -25,6 +25,7 @@ pub(crate) fn find_fragments<'a>(
 ) -> FrameFragments<'a> {
     let seed = checksum_seed(generation, sequence);
     let mut fragments = FrameFragments::default();
+
     let mut position = 0;
     while position < bytes.len() {
         let rest = &bytes[position..];
@@ -35,11 +36,13 @@ pub(crate) fn find_fragments<'a>(
         {
             fragments.header = Some(header);
         }
+
         if let Some(entry) = parse_entry(rest, seed, sequence) {
             position += entry.stride;
             fragments.entries.push(entry);
             continue;
         }
+
         if let Some(rows) = parse_directory(rest, seed, sequence) {
             fragments.rows = Some(rows);
         }

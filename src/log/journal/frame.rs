@@ -257,6 +257,7 @@ impl FrameBuilder {
         let end = start + ENTRY_HEADER_BYTES + data.len();
         self.buf.extend_zeros(ENTRY_HEADER_BYTES);
         self.buf.extend_from_slice(data);
+
         let bytes = &mut self.buf[start..end];
         put(bytes, 4, to_u32(data.len()).to_le_bytes());
         put(bytes, 8, header.group.0.to_le_bytes());
@@ -276,10 +277,12 @@ impl FrameBuilder {
             }],
         );
         put(bytes, 56, self.sequence.to_le_bytes());
+
         // The checksum covers everything after its own four bytes.
         let (crc, data_crc) = checksum_entry(&bytes[4..], ENTRY_HEADER_BYTES - 4);
         put(bytes, 0, (crc ^ self.seed).to_le_bytes());
         self.buf.pad_to(ENTRY_ALIGNMENT);
+
         self.entry_count += 1;
         self.update_directory(header, hint);
         data_crc
@@ -294,6 +297,7 @@ impl FrameBuilder {
                 carried_row: None,
             };
         }
+
         let slot = if header.carried {
             &mut hint.carried_row
         } else {
@@ -314,6 +318,7 @@ impl FrameBuilder {
             });
             to_u32(self.rows.len() - 1)
         });
+
         let row = &mut self.rows[row_index as usize];
         assert_eq!(row.group, header.group);
         row.entry_count += 1;
@@ -321,6 +326,7 @@ impl FrameBuilder {
             row.has_group_record = true;
             return;
         }
+
         if row.first_index == LogIndex(0) || header.index < row.first_index {
             row.first_index = header.index;
             row.base_offset = header.base_offset;
@@ -354,6 +360,7 @@ impl FrameBuilder {
         self.reserve((end + stamp.previous_directory_bytes).next_multiple_of(block));
         self.buf
             .extend_zeros(directory_bytes + stamp.previous_directory_bytes);
+
         let directory = &mut self.buf[directory_position..end];
         put(directory, 0, *DIRECTORY_MAGIC);
         put(directory, 4, to_u32(self.rows.len()).to_le_bytes());
@@ -368,6 +375,7 @@ impl FrameBuilder {
         let crc = crc32c(&directory[16..]) ^ self.seed;
         put(directory, 8, crc.to_le_bytes());
         self.buf.pad_to(block);
+
         let header = FrameHeader {
             flags: stamp.flags,
             journal: stamp.journal,
@@ -397,6 +405,7 @@ fn encode_row(row: &DirectoryRow, bytes: &mut [u8]) {
     if row.carried {
         flags |= ROW_FLAG_CARRIED;
     }
+
     put(bytes, 0, row.group.0.to_le_bytes());
     put(bytes, 8, row.first_index.0.to_le_bytes());
     put(bytes, 16, row.last_index.0.to_le_bytes());
@@ -425,6 +434,7 @@ fn encode_header(header: &FrameHeader, bytes: &mut [u8]) {
     put(bytes, 80, header.directory_position.to_le_bytes());
     put(bytes, 84, header.row_count.to_le_bytes());
     put(bytes, 88, header.last_metadata_frame.0.to_le_bytes());
+
     let crc = crc32c(bytes);
     put(bytes, 12, crc.to_le_bytes());
 }
@@ -435,12 +445,14 @@ pub(crate) fn parse_header(bytes: &[u8]) -> Option<FrameHeader> {
     if &copy[..8] != MAGIC {
         return None;
     }
+
     let crc = get_u32(&copy, 12)?;
     // The checksum was computed with its own field set to zero.
     put(&mut copy, 12, [0; 4]);
     if crc32c(&copy) != crc || get_u16(&copy, 8)? != VERSION {
         return None;
     }
+
     let header = FrameHeader {
         flags: get_u16(&copy, 10)?,
         journal: JournalId(get_u64(&copy, 16)?),
@@ -456,6 +468,7 @@ pub(crate) fn parse_header(bytes: &[u8]) -> Option<FrameHeader> {
         row_count: get_u32(&copy, 84)?,
         last_metadata_frame: LastMetadataFrame(get_u64(&copy, 88)?),
     };
+
     let is_consistent = header.bytes as usize >= FRAME_HEADER_BYTES + DIRECTORY_HEADER_BYTES
         && header.directory_position as usize >= FRAME_HEADER_BYTES
         && header.directory_position < header.bytes
@@ -482,12 +495,14 @@ pub(crate) fn parse_entry(
     if get_u64(bytes, 56)? != sequence {
         return None;
     }
+
     let data_bytes = get_u32(bytes, 4)? as usize;
     let end = ENTRY_HEADER_BYTES.checked_add(data_bytes)?;
     let checksummed = bytes.get(4..end)?;
     if !matches_checksum(checksummed, get_u32(bytes, 0)? ^ seed) {
         return None;
     }
+
     let [kind, flags] = get(bytes, 52)?;
     let header = JournalEntryHeader {
         group: GroupId(get_u64(bytes, 8)?),
@@ -512,6 +527,7 @@ pub(crate) fn parse_directory(bytes: &[u8], seed: u32, sequence: u64) -> Option<
     if get::<4>(bytes, 0)? != *DIRECTORY_MAGIC || get_u64(bytes, 16)? != sequence {
         return None;
     }
+
     let row_count = get_u32(bytes, 4)? as usize;
     let end = row_count
         .checked_mul(ROW_BYTES)?
@@ -520,6 +536,7 @@ pub(crate) fn parse_directory(bytes: &[u8], seed: u32, sequence: u64) -> Option<
     if crc32c(checksummed) ^ seed != get_u32(bytes, 8)? {
         return None;
     }
+
     bytes
         .get(DIRECTORY_HEADER_BYTES..end)?
         .chunks_exact(ROW_BYTES)
@@ -551,6 +568,7 @@ pub(crate) fn parse_frame<'a>(
     header: &FrameHeader,
 ) -> Option<Vec<ParsedJournalEntry<'a>>> {
     assert_eq!(to_u64(bytes.len()), u64::from(header.bytes));
+
     let seed = checksum_seed(header.generation, header.sequence);
     let directory_position = to_usize(u64::from(header.directory_position));
     let rows = parse_directory(bytes.get(directory_position..)?, seed, header.sequence)?;
@@ -560,6 +578,7 @@ pub(crate) fn parse_frame<'a>(
     {
         return None;
     }
+
     let mut entries = Vec::new();
     let mut position = FRAME_HEADER_BYTES;
     while position < directory_position {

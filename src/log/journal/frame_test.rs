@@ -24,6 +24,7 @@ fn build_frame() -> Vec<u8> {
     builder.add_entry(&batch_header(1, 5), b"five", &mut first_hint);
     builder.add_entry(&batch_header(2, 1), &[9; 700], &mut second_hint);
     builder.add_entry(&batch_header(1, 6), b"sixth one", &mut first_hint);
+
     let stamp = FrameStamp {
         flags: 0,
         journal: JournalId(3),
@@ -36,6 +37,7 @@ fn build_frame() -> Vec<u8> {
         previous_directory_bytes: 0,
     };
     let (buf, rows) = builder.finish(&stamp);
+
     assert_eq!(rows.len(), 2);
     assert_eq!(
         (rows[0].first_index, rows[0].last_index),
@@ -69,6 +71,7 @@ fn round_trip() {
 fn every_flipped_bit_is_seen_or_harmless() {
     let bytes = build_frame();
     let original = parse_intact(&bytes).unwrap();
+
     for position in 0..bytes.len() {
         for bit in 0..8 {
             let mut flipped = bytes.clone();

@@ -73,6 +73,7 @@ impl GroupRecord {
     /// Encodes the record in the lowest format version that can hold it.
     pub(crate) fn encode(&self) -> Vec<u8> {
         assert!(self.corruption.len() <= CORRUPT_RANGES_MAX);
+
         let mut bytes = vec![0u8; FIXED_BYTES + self.corruption.len() * CORRUPT_RANGE_BYTES];
         // This keeps a group whose members have never changed readable by the first release.
         let version = if self.replica == 0 && self.members.is_none() {
@@ -93,6 +94,7 @@ impl GroupRecord {
             bytes.extend_from_slice(&last.term.0.to_le_bytes());
             bytes.extend_from_slice(&last.next_offset.0.to_le_bytes());
         }
+
         put(&mut bytes, 0, version.to_le_bytes());
         let removed = u16::from(self.removed) * FLAG_REMOVED;
         let replaced = u16::from(self.replaced) * FLAG_REPLACED;
@@ -112,6 +114,7 @@ impl GroupRecord {
         put(&mut bytes, 80, self.settled.term.0.to_le_bytes());
         put(&mut bytes, 88, self.settled.next_offset.0.to_le_bytes());
         put(&mut bytes, 96, to_u32(self.corruption.len()).to_le_bytes());
+
         for (range, position) in self
             .corruption
             .iter()
@@ -132,6 +135,7 @@ impl GroupRecord {
             VERSION_WITH_MEMBERS => true,
             _ => return None,
         };
+
         let range_count = get_u32(bytes, 96)? as usize;
         if range_count > CORRUPT_RANGES_MAX {
             return None;
@@ -148,6 +152,7 @@ impl GroupRecord {
                 })
             })
             .collect::<Option<Vec<_>>>()?;
+
         let position = FIXED_BYTES + range_count * CORRUPT_RANGE_BYTES;
         let (replica, members, end) = match (has_members, get_u32(bytes, 100)? as usize) {
             (false, _) => (0, None, position),
@@ -159,11 +164,13 @@ impl GroupRecord {
                 (get_u64(bytes, position)?, Some((index, members)), end)
             }
         };
+
         let flags = get_u16(bytes, 2)?;
         let last = match flags & FLAG_HAS_LAST {
             0 => None,
             _ => Some(get_log_position(bytes, end)?),
         };
+
         Some(Self {
             topic: TopicId(get(bytes, 8)?),
             partition: PartitionIndex(get_i32(bytes, 4)?),
@@ -252,6 +259,7 @@ mod tests {
                 next_offset: Offset(950),
             }),
         };
+
         let bytes = record.encode();
         for (replica, length) in [(0, 136), (7, 144)] {
             let minimal = GroupRecord {
@@ -263,6 +271,7 @@ mod tests {
             assert_eq!(minimal.encode().len(), length);
             assert_eq!(GroupRecord::decode(&minimal.encode()), Some(minimal));
         }
+
         assert_eq!(GroupRecord::decode(&bytes), Some(record));
         for cut in 0..bytes.len() {
             assert_eq!(GroupRecord::decode(&bytes[..cut]), None, "cut at {cut}");

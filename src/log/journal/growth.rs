@@ -112,6 +112,7 @@ impl Journal {
         let Some(current) = self.files.back() else {
             return 0;
         };
+
         let end = match self.free.first() {
             Some(next) if current.prewritten_bytes >= self.file_bytes() => {
                 current.prewritten_bytes + next.prewritten_bytes
@@ -147,6 +148,7 @@ impl Journal {
         } else {
             spare_bytes < file_bytes
         };
+
         self.allowance.spare_bytes = spare_bytes;
         self.allowance.is_growth_paused = false;
     }
@@ -215,6 +217,7 @@ impl Journal {
     pub(crate) fn next_growth_step(&mut self, now: Monotonic) -> GrowthStep {
         self.reset_sizes_if_idle(now);
         self.allowance.is_growing = false;
+
         if let Some(shorten) = self.plan_loan() {
             self.allowance.is_growing = true;
             return shorten;
@@ -240,6 +243,7 @@ impl Journal {
                 path: self.file_path(file.number),
             });
         }
+
         let ahead = self.initial_file_bytes();
         let is_short = self.allowance.is_short_of_space;
         // A blocked frame may need all of the current file.
@@ -254,6 +258,7 @@ impl Journal {
         let (to, file) = free
             .chain(current)
             .find(|(keep_bytes, file)| file.prewritten_bytes > *keep_bytes)?;
+
         // Lower the length now, so that no frame is placed in the range that is being truncated.
         file.prewritten_bytes = to;
         Some(GrowthStep::Shorten {
@@ -273,10 +278,12 @@ impl Journal {
         {
             return Some(self.prewrite_step(free, required_bytes));
         }
+
         let blocked_bytes = self.blocked_frame_bytes();
         if self.extension.is_some() || self.may_frame_extend_file(blocked_bytes) {
             return None;
         }
+
         let file_bytes = self.file_bytes();
         let current = self.files.back()?;
         // A frame that is larger than a file has one of its own.
@@ -286,6 +293,7 @@ impl Journal {
         };
         let fits = current.used_bytes + blocked_bytes <= end;
         let ahead_bytes = current.prewritten_bytes.saturating_sub(current.used_bytes);
+
         // Large frames only need zeros until there is a free file.
         let is_due = if self.frame_sizes.are_large {
             ahead_bytes < EXTEND_BYTES_MAX && !self.is_new_file_due()
@@ -302,9 +310,11 @@ impl Journal {
                 return Some(self.prewrite_step(current, to));
             }
         }
+
         if self.frame_sizes.are_large {
             return None;
         }
+
         // Prewrite the next file gradually, while the second half of this one fills. Writing it all
         // at once would delay every flush meanwhile.
         let target_bytes =

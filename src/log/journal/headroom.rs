@@ -52,6 +52,7 @@ impl Journal {
         let Some(free) = self.free.first() else {
             return false;
         };
+
         let bytes = self.open_frame_bytes_with(data_bytes)
             + self.initial_file_bytes() / 8 * HEADROOM_EIGHTHS;
         self.allowance.free_file_bytes_min = bytes
@@ -81,6 +82,7 @@ impl Journal {
         let bytes = LOAN_BYTES_MAX
             .min(self.initial_file_bytes() / 4)
             .next_multiple_of(u64::from(lender.file.alignment()));
+
         // The shortened file must still have the part that new entries may fill.
         let stays_usable =
             lender.prewritten_bytes >= bytes + self.initial_file_bytes() / 4 * USABLE_QUARTERS;
@@ -106,6 +108,7 @@ impl Journal {
             return None;
         }
         let bytes = self.loan_bytes()?;
+
         // Otherwise the grower would allocate the space again.
         self.pause_growth();
         let JournalFile {

@@ -36,6 +36,7 @@ impl LastDirectory {
         let Some(header) = parse_header(frame) else {
             return;
         };
+
         let directory = header.directory_range();
         let directory_copy = frame[directory.clone()].to_vec();
         if reserved_bytes > 0 {
@@ -83,6 +84,7 @@ mod tests {
             };
             builder.add_entry(&header, b"some", &mut RowHint::default());
         }
+
         let reserved_bytes = last.bytes_to_repeat(builder.bytes_with_entry(0), 4096);
         let stamp = FrameStamp {
             flags: 0,
@@ -95,6 +97,7 @@ mod tests {
             block_bytes: 4096,
             previous_directory_bytes: reserved_bytes,
         };
+
         let (mut buf, _) = builder.finish(&stamp);
         last.repeat_in(&mut buf, reserved_bytes);
         buf
@@ -109,10 +112,12 @@ mod tests {
             previous_frame_rows(&first, &header).is_none(),
             "nothing is before"
         );
+
         let second = build_frame(&mut last, 2, second_groups);
         let header = parse_header(&second).unwrap();
         let entries = parse_frame(&second, &header).map(|entries| entries.len() as u64);
         assert_eq!(entries, Some(second_groups), "the frame is valid");
+
         let rows = previous_frame_rows(&second, &header);
         assert!(
             rows.iter()

@@ -42,6 +42,7 @@ impl JournalFileReader {
             .bytes()
             .await
             .map_err(|e| Error::io("measure journal file", path, e))?;
+
         Ok(Self {
             file,
             path: path.to_path_buf(),
@@ -101,10 +102,12 @@ impl JournalFileReader {
             let start = round_down(from, block);
             let read_bytes = round_up(length + (from - start), block).max(self.window_bytes);
             let capacity = to_usize(read_bytes.min(round_up(self.file_bytes - start, block)));
+
             let mut buf = std::mem::replace(&mut self.buf, AlignedBuf::with_capacity(1));
             if buf.capacity() != capacity {
                 buf = AlignedBuf::with_capacity(capacity);
             }
+
             let (result, buf) = match &mut self.bad_blocks {
                 Some(bad_blocks) => {
                     read_zeroing_bad_blocks(&self.file, buf, start, bad_blocks).await
@@ -115,6 +118,7 @@ impl JournalFileReader {
             self.window_start = start;
             result.map_err(|e| Error::io("read journal file", &self.path, e))?;
         }
+
         let buf_position = to_usize(from - self.window_start);
         let available = self.buf.get(buf_position..).unwrap_or_default();
         Ok(available.get(..to_usize(length)).unwrap_or(available))

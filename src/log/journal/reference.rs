@@ -63,6 +63,7 @@ impl PlacedLocation {
         put(&mut bytes, 28, to_u32(inline).to_le_bytes());
         put(&mut bytes, 32, self.base_offset.0.to_le_bytes());
         put(&mut bytes, 40, self.position.to_le_bytes());
+
         bytes.extend_from_slice(&data[data.len() - inline..]);
         bytes
     }
@@ -96,6 +97,7 @@ impl SegmentReference {
             position: get_u64(bytes, 40)?,
             inline: bytes.slice(FIXED_BYTES..),
         };
+
         let inline = to_u64(reference.inline.len());
         let is_consistent = u64::from(get_u32(bytes, 28)?) == inline
             && inline <= reference.data_bytes
@@ -140,9 +142,11 @@ mod tests {
             crc: crc32c(&data),
             condition: PlacedCondition::Intact,
         };
+
         let bytes =
             Bytes::from(location.encode_reference(TopicId([3; 16]), PartitionIndex(5), &data));
         assert_eq!(bytes.len(), location.reference_bytes(&data));
+
         let decoded = SegmentReference::decode(&bytes).unwrap();
         assert_eq!(decoded.inline, data.slice(10 - inline..));
         assert_eq!(decoded.file_end(), position + 10 - inline as u64);
@@ -150,6 +154,7 @@ mod tests {
             (decoded.topic, decoded.partition),
             (TopicId([3; 16]), PartitionIndex(5))
         );
+
         for cut in 0..bytes.len() {
             assert!(
                 SegmentReference::decode(&bytes.slice(..cut)).is_none(),

@@ -44,6 +44,7 @@ impl Journal {
                 _ => self.files.push_back(file),
             }
         }
+
         if let Some(current) = self.files.back_mut() {
             current.prewritten_bytes = current.prewritten_bytes.max(current.used_bytes);
         }

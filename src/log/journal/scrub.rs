@@ -54,6 +54,7 @@ impl Journal {
         intact.sequences.sort_unstable();
         let generations = &mut intact.generations;
         generations.insert(self.generation_first, self.continues_after);
+
         // Frames that a recovery dropped as a torn tail are not expected on disk.
         let is_void = |sequence: u64| {
             let mut generations = generations.iter();
@@ -62,6 +63,7 @@ impl Journal {
         let is_intact = |sequence: &u64| intact.sequences.binary_search(sequence).is_ok();
         let mut written = (self.live_from..=last_sequence).rev();
         let lost = written.find(|sequence| !is_intact(sequence) && !is_void(*sequence));
+
         // After a restart, the missing frames may precede the oldest file's first known frame. Mark
         // that file anyway.
         let first = self.files.front().map_or(0, |file| file.first_sequence);

@@ -234,6 +234,7 @@ impl Journal {
                 <= self.initial_file_bytes() / 8 * NEW_ENTRY_EIGHTHS
                 || self.open_frame.is_none() && self.prepare_for_large_entry(data_bytes);
         }
+
         let bytes = self
             .frame_bytes_max()
             .max(data_bytes + FRAME_OVERHEAD_BYTES);
@@ -322,6 +323,7 @@ impl Journal {
     /// counts as in flight. `block_bytes` is the alignment of the files.
     pub(crate) fn next_writer_step(&mut self, block_bytes: u32, now: Monotonic) -> WriterStep {
         assert!(!self.in_flight, "only one frame is in flight at a time");
+
         let closing_seal = self.closing && !self.closed && !self.has_work();
         // The current file can't be released. If it is corrupt, an empty frame rolls to the next
         // one.
@@ -330,6 +332,7 @@ impl Journal {
             self.begin_frame();
             self.attachments.needs_flush = true;
         }
+
         let Some(open) = &self.open_frame else {
             self.blocked_frame_bytes = 0;
             self.blocked = self.has_work();
@@ -341,6 +344,7 @@ impl Journal {
                 }
             };
         };
+
         let frame_bytes = open.bytes_with_entry(0);
         let previous_directory_bytes = self
             .last_directory
@@ -353,6 +357,7 @@ impl Journal {
         if self.blocked {
             return WriterStep::Blocked;
         }
+
         if !is_seal {
             self.record_frame_size(bytes);
         }
@@ -380,6 +385,7 @@ impl Journal {
         // A frame that is larger than a file has one of its own.
         let is_full = current.is_none_or(|f| f.used_bytes > 0 && f.used_bytes + bytes > end(f))
             || self.is_corrupt(current);
+
         // While space is short, the free file may never grow long enough. So stay if the frame fits
         // here.
         let stays = self.is_short_of_space()
@@ -389,6 +395,7 @@ impl Journal {
                 .free
                 .first()
                 .is_some_and(|f| f.prewritten_bytes < bytes);
+
         if is_full && !stays && !self.free.is_empty() {
             let mut file = self.free.remove(0);
             file.used_bytes = 0;
@@ -396,6 +403,7 @@ impl Journal {
             file.last_sequence = 0;
             self.files.push_back(file);
         }
+
         self.files
             .back()
             .is_some_and(|f| f.used_bytes + bytes <= f.prewritten_bytes)
@@ -415,6 +423,7 @@ impl Journal {
                 self.closed = true;
             }
         }
+
         let stamp = FrameStamp {
             flags,
             journal: self.id,
@@ -426,6 +435,7 @@ impl Journal {
             block_bytes,
             previous_directory_bytes,
         };
+
         let is_seal = open.is_empty();
         let (mut buf, rows) = open.finish(&stamp);
         self.last_directory
@@ -433,6 +443,7 @@ impl Journal {
         if rows.iter().any(|row| row.group == GroupId::METADATA) {
             self.last_metadata_frame = LastMetadataFrame::from_sequence(sequence);
         }
+
         let file = self
             .files
             .back_mut()
@@ -444,6 +455,7 @@ impl Journal {
             file.first_sequence = sequence;
         }
         file.last_sequence = sequence;
+
         self.attachments.needs_flush |= self.seal_now;
         let attached = std::mem::take(&mut self.attachments);
         let handle = file.file.clone();
@@ -486,10 +498,12 @@ impl Journal {
         self.in_flight = false;
         self.in_flight_bytes = 0;
         self.extension = None;
+
         if self.spare_buffers.len() < SPARE_BUFFERS_MAX && buf.capacity() <= SPARE_BUFFER_BYTES_MAX
         {
             self.spare_buffers.push(buf);
         }
+
         match flushed_live_from {
             Some(live_from) => {
                 assert!(sequence > self.flushed_through);
@@ -517,10 +531,12 @@ impl Journal {
         let oldest = self.files.pop_front().expect("a file to release");
         assert_eq!(oldest.last_sequence, last_sequence);
         self.retired.push_back(oldest);
+
         let next = self.files.front().expect("the file being filled stays");
         // The disk may have misdirected an early frame into the next file, so its first sequence
         // can be too low.
         self.live_from = next.first_sequence.max(last_sequence + 1);
+
         // The file becomes free only once a frame records the new `live_from`. Items that wait for
         // this very file produce no frame, so request a seal.
         if self.open_frame.is_none() {

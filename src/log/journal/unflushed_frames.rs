@@ -52,6 +52,7 @@ mod tests {
     fn each_file_is_flushed_once_and_the_own_one_with_its_frame() {
         let mut unflushed = UnflushedFrames::new();
         assert_eq!(unflushed.take_files_except(1), None);
+
         for number in [1, 1, 2, 2, 2] {
             unflushed.push(number, number);
         }
@@ -61,6 +62,7 @@ mod tests {
             (unflushed.frame_count(), unflushed.take_files_except(2)),
             (0, None)
         );
+
         unflushed.push(2, 2);
         assert_eq!(
             unflushed.take_files_except(2),

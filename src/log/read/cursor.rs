@@ -62,6 +62,7 @@ impl<'a> SegmentCursor<'a> {
         if position >= map.settled_bytes {
             return Ok(None);
         }
+
         if self.window.unit_at(map.framing, position).is_none() {
             let header_bytes = to_u64(map.framing.header_bytes());
             self.move_window(header_bytes, wanted_bytes).await?;
@@ -69,6 +70,7 @@ impl<'a> SegmentCursor<'a> {
         let Some(unit) = self.window.unit_at(map.framing, position) else {
             return Err(self.report_corrupt_unit());
         };
+
         let end = position + unit.bytes;
         if self.window.slice(position, end).is_none()
             && end <= map.settled_bytes
@@ -79,6 +81,7 @@ impl<'a> SegmentCursor<'a> {
         if self.window.slice(position, end).is_none() {
             return Err(self.report_corrupt_unit());
         }
+
         self.unit_position = Some(position);
         self.next_position = end;
         Ok(Some(unit))
@@ -155,14 +158,17 @@ impl<'a> EntryCursor<'a> {
             return Ok(None);
         }
         self.next_index = index.next();
+
         // Entries that take no offset are stored in the map, and not in the segment's file.
         if let Some(entry) = map.bare_entry_at(index) {
             return Ok(Some(entry.clone()));
         }
+
         let position = self.units.next_position;
         let Some(unit) = self.units.next_unit(wanted_bytes).await? else {
             return Err(segment.report_corrupt_chunk(position));
         };
+
         let data_position = position + to_u64(unit.data_start);
         let data = self
             .units
@@ -171,6 +177,7 @@ impl<'a> EntryCursor<'a> {
         let (Some(data), Some(term)) = (data, map.term_at(index)) else {
             return Err(segment.report_corrupt_chunk(position));
         };
+
         Ok(Some(LogEntry {
             index,
             term,

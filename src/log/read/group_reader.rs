@@ -38,6 +38,7 @@ impl<'a> GroupReader<'a> {
         let group = self.group;
         self.log.with(|core| {
             let state = core.group(group)?;
+
             // Check this before the range, because corruption may extend beyond the last entry in
             // the log.
             if let Some(range) = state.corruption_at(from)
@@ -48,6 +49,7 @@ impl<'a> GroupReader<'a> {
             if from < state.start.offset || from > state.last().next_offset {
                 return Err(Error::new(ErrorKind::OutOfRange, "read").with_group(group));
             }
+
             let end = state
                 .corruption_after(from)
                 .map_or(end, |corrupt_start| end.min(corrupt_start));
@@ -55,6 +57,7 @@ impl<'a> GroupReader<'a> {
             if from >= end {
                 return Ok(BatchRead::Ready(Vec::new()));
             }
+
             let tail = state.batches_from_tail(
                 from,
                 end,
@@ -65,6 +68,7 @@ impl<'a> GroupReader<'a> {
             if let Some(parts) = tail {
                 return Ok(BatchRead::Ready(parts));
             }
+
             Ok(BatchRead::Disk(ReadPlan {
                 group,
                 from,
@@ -96,6 +100,7 @@ impl<'a> GroupReader<'a> {
                 let range = corruption.base_offset..corruption.next_offset;
                 return Err(Error::corrupt("read entries", group, range));
             }
+
             if let Some(entries) = state.entries_from_tail(from, to, u64::from(bytes_max)) {
                 return Ok(EntryRead::Ready(entries));
             }
@@ -119,11 +124,13 @@ impl<'a> GroupReader<'a> {
             if start.index > last.index {
                 return Ok((start, last.next_offset));
             }
+
             let result = match self.read_entries(start.index, start.index.next(), 1) {
                 Ok(EntryRead::Ready(entries)) => Ok(entries),
                 Ok(EntryRead::Disk(plan)) => plan.run(self.log).await,
                 Err(error) => Err(error),
             };
+
             // The start may have moved during the read, which makes the result or the error
             // obsolete.
             if self
@@ -168,6 +175,7 @@ impl<'a> GroupReader<'a> {
         if let Some(map) = cached {
             return Ok(map);
         }
+
         self.log.with(|core| core.stats.disk_reads += 1);
         let map = match read_map(&self.log.rt, &dir, base_offset).await {
             Ok(Some(map)) => map,
@@ -180,10 +188,12 @@ impl<'a> GroupReader<'a> {
             }
         };
         let map = Arc::new(map);
+
         let missing_offsets = self.log.with(|core| {
             let state = core.groups.get_mut(&group)?;
             let previous_meta = state.segments.on_map_read(&map)?;
             core.cache.put_map(map.id(), map.clone());
+
             // Until its map is read, a segment's size is the length that its file had at startup.
             let is_short = previous_meta.summary.is_none() && previous_meta.bytes < map.file_bytes;
             is_short.then(|| map.offsets_in(previous_meta.bytes, map.file_bytes))
@@ -217,6 +227,7 @@ impl<'a> GroupReader<'a> {
         if let Some(file) = cached {
             return Ok(file);
         }
+
         let file = self.open_segment_file(map).await?;
         self.log.with(|core| core.cache.put_file(id, file.clone()));
         Ok(file)
@@ -231,6 +242,7 @@ impl<'a> GroupReader<'a> {
             let dir = state.segments.dir();
             Ok(dir.segment_path(id.base_offset, id.generation))
         })?;
+
         let file = self.log.rt.open(&path, OpenMode::Read).await.map_err(|e| {
             if is_data_loss(&e) {
                 // A reader or the bulk writer may still have the unlinked file open. Make them open
@@ -242,6 +254,7 @@ impl<'a> GroupReader<'a> {
             }
             Error::io("open segment", &path, e).with_group(group)
         })?;
+
         // If a snapshot was installed meanwhile, this may be another segment of the same name.
         if self.log.with(|core| core.has_segment_of(map)) {
             Ok(file)
@@ -284,6 +297,7 @@ impl<'a> GroupReader<'a> {
         if !is_claimed {
             return;
         }
+
         let log = self.log.clone();
         self.log.spawn(async move {
             if let Err(error) = GroupReader::new(&log, group).load_segment_ends().await {
@@ -292,6 +306,7 @@ impl<'a> GroupReader<'a> {
                     "cannot read the maps of older segments: {error}"
                 );
             }
+
             log.with(|core| {
                 if let Some(state) = core.groups.get_mut(&group) {
                     state.reads.finish_loading_ends();
@@ -314,6 +329,7 @@ impl<'a> GroupReader<'a> {
                 .filter(|segment| segment.summary.is_none());
             Ok(list.map(|segment| segment.base_offset).collect::<Vec<_>>())
         })?;
+
         let mut result = Ok(());
         for base_offset in base_offsets {
             let loaded = self.segment_map(base_offset).await;

@@ -77,6 +77,7 @@ impl ReadPlan {
         let read = reader
             .retry_if_replaced(async || self.read_segments(log, FillerPolicy::Last, job).await);
         let result = read.await;
+
         let start = log.with(|core| core.group(self.group).map(|state| state.start.offset))?;
         if self.from < start {
             return Err(Error::new(ErrorKind::OutOfRange, "read").with_group(self.group));
@@ -95,6 +96,7 @@ impl ReadPlan {
         let mut batches = Vec::new();
         let mut read_bytes = 0;
         let mut remaining = *self;
+
         loop {
             let segment_read = match remaining
                 .read_first_segment(log, fillers.after_reading(read_bytes), job)
@@ -111,6 +113,7 @@ impl ReadPlan {
                 .map(|part| to_u64(part.len()))
                 .sum::<u64>();
             batches.extend(segment_read.batches);
+
             // A read that stopped before the segment's end has met a batch that doesn't fit. Later
             // batches must not be returned in its place.
             let is_enough = read_bytes > 0 && read_bytes >= self.early_return_bytes();
@@ -127,6 +130,7 @@ impl ReadPlan {
                     Ok(batches)
                 };
             }
+
             remaining = Self {
                 from: end,
                 bytes_max: to_u32(to_usize(
@@ -185,6 +189,7 @@ impl ReadPlan {
                 state.reads.continues_batches(self.from, log.rt.now()),
             ))
         })?;
+
         let Some(base_offset) = base_offset else {
             let start = log.with(|core| core.group(self.group).map(|state| state.start.offset))?;
             return Err(if self.from < start {
@@ -194,6 +199,7 @@ impl ReadPlan {
                 log.report_missing_segment(self.group, self.from)?
             });
         };
+
         let segment = GroupReader::new(log, self.group)
             .open_segment(base_offset)
             .await?
@@ -212,9 +218,11 @@ impl ReadPlan {
         let began = segment.log.rt.now();
         let position = segment.search_start(self.from);
         let mut cursor = SegmentCursor::new(segment, position).with_read_ahead(reads_ahead);
+
         let mut batches = CollectedBatches::default();
         let mut pinned_bytes = 0;
         let mut segment_end = None;
+
         loop {
             let remaining_bytes = bytes_max.saturating_sub(batches.total_bytes);
             let previous_start = cursor.window_range().start;
@@ -225,6 +233,7 @@ impl ReadPlan {
             if window.start != previous_start || pinned_bytes == 0 {
                 pinned_bytes += window.end - window.start;
             }
+
             let unit = match unit {
                 Ok(Some(unit)) => unit,
                 Ok(None) => {
@@ -235,12 +244,14 @@ impl ReadPlan {
                 Err(error) if batches.is_empty() => return Err(error),
                 Err(_) => break,
             };
+
             if unit.next_offset <= self.from {
                 continue;
             }
             if unit.base_offset >= self.end {
                 break;
             }
+
             let data = cursor.unit_data();
             if fillers
                 .after_reading(batches.total_bytes)
@@ -248,6 +259,7 @@ impl ReadPlan {
             {
                 continue;
             }
+
             let bytes = batches.total_bytes + unit.bytes;
             if bytes > bytes_max && !(batches.is_empty() && self.at_least_one) {
                 #[cfg(debug_assertions)]
@@ -257,6 +269,7 @@ impl ReadPlan {
                 break;
             }
             batches.push(data, unit.next_offset);
+
             // With enough bytes, continue only as long as that needs no wait for the disk.
             if let Some(next) = cursor.next_unbuffered_range()
                 && batches.total_bytes >= self.early_return_bytes()
@@ -396,6 +409,7 @@ impl EntryReadPlan {
         let reader = GroupReader::new(log, self.group);
         let read = reader.retry_if_replaced(async || self.read_entries(log, &job).await);
         let result = log.scheduler.timed(job.kind(), read).await;
+
         let start = log.with(|core| core.group(self.group).map(|state| state.start.index))?;
         if self.from < start {
             return Err(Error::new(ErrorKind::OutOfRange, "read entries").with_group(self.group));
@@ -411,6 +425,7 @@ impl EntryReadPlan {
             .mark_for_index(self.from)
             .map_or((0, map.base_index), |mark| (mark.position, mark.index));
         let bytes_max = u64::from(self.bytes_max);
+
         let reads_ahead = log.with(|core| {
             core.group(self.group)
                 .map(|state| state.reads.continues_entries(self.from))
@@ -419,6 +434,7 @@ impl EntryReadPlan {
             // A follower that catches up won't read the earlier blocks again.
             log.with(|core| core.cache.evict_passed_blocks(map.id(), position));
         }
+
         let units = SegmentCursor::new(&segment, position).with_read_ahead(reads_ahead);
         let mut cursor = EntryCursor::new(units, first_index);
         let mut entries: Vec<LogEntry> = Vec::new();
@@ -432,6 +448,7 @@ impl EntryReadPlan {
                 // Return the valid entries before the failure.
                 Err(_) => break,
             };
+
             if entry.index < self.from {
                 continue;
             }
@@ -463,6 +480,7 @@ impl EntryReadPlan {
                 .map(|segment| segment.base_offset)
                 .collect::<Vec<_>>())
         })?;
+
         let mut low = 0;
         let mut high = base_offsets.len();
         // The end of the last segment that is known to lie before the entry.
@@ -481,6 +499,7 @@ impl EntryReadPlan {
                 return Ok(segment);
             }
         }
+
         let start = log.with(|core| core.group(self.group).map(|state| state.start))?;
         Err(if self.from < start.index {
             Error::new(ErrorKind::OutOfRange, "find entry").with_group(self.group)
@@ -504,11 +523,13 @@ mod tests {
         let parts = batches.buffers.concat();
         assert_eq!(parts, block.slice(100..100 + bytes));
         drop(batches);
+
         let mut batches = CollectedBatches::default();
         batches.push(block.slice(..bytes), Offset(1));
         drop(block);
         batches.copy_if_sparse(1000);
         let part = batches.buffers.remove(0);
+
         // The only owner of an allocation can take it back, and so see its capacity.
         let is_pinned = part
             .try_into_mut()

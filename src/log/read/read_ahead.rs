@@ -79,6 +79,7 @@ impl SegmentReader {
         let id = self.map.id();
         let mut parts = Vec::new();
         let mut next_position = position;
+
         while next_position < end_min.max(position + 1) {
             let mut block = self.log.with(|core| core.cache.block(id, next_position));
             if block.is_none() {
@@ -92,14 +93,17 @@ impl SegmentReader {
                 completion.notified().await;
                 block = self.log.with(|core| core.cache.block(id, next_position));
             }
+
             let part = block?.slice_from(next_position);
             next_position += to_u64(part.len());
             parts.push(part);
         }
+
         let last = parts.pop()?;
         if parts.is_empty() {
             return Some(last);
         }
+
         // A unit or its header spans several blocks. Copy no more than the caller needs.
         parts.push(last.slice(..last.len() - to_usize(next_position - end_min)));
         Some(parts.concat().into())
@@ -118,12 +122,14 @@ async fn prefetch(segment: SegmentReader, range: Range<u64>, wanted: Range<u64>)
             range.start.is_multiple_of(CHUNK_BYTES),
             "checksums cover whole chunks"
         );
+
         let length = range.end - range.start;
         let read = segment.read_file(range.start, length).await;
         let first_chunk = range.start / CHUNK_BYTES;
         let verified = read.map(|bytes| segment.valid_prefix(first_chunk, &bytes));
         let verified = verified.unwrap_or_default();
         let is_complete = to_u64(verified.len()) == length;
+
         let waiters = segment.log.with(|core| {
             if !verified.is_empty() && core.has_segment_of(&segment.map) {
                 core.cache.put_block(
@@ -134,6 +140,7 @@ async fn prefetch(segment: SegmentReader, range: Range<u64>, wanted: Range<u64>)
             core.cache.inflight_reads.complete(id, range.start)
         });
         waiters.iter().for_each(Notify::notify);
+
         next = if is_complete {
             segment.claim_prefetch(range.end..wanted.end, wanted.start)
         } else {

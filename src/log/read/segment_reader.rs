@@ -89,6 +89,7 @@ impl SegmentReader {
             map.file_bytes > 0,
             "a file with data is open"
         );
+
         Self {
             log: log.clone(),
             map,
@@ -137,11 +138,13 @@ impl SegmentReader {
         if position >= map.file_bytes {
             return Ok(SegmentWindow::intact(map.file_bytes, map.tail.clone()));
         }
+
         let first_chunk = position / CHUNK_BYTES;
         let disk_end = end.min(map.file_bytes);
         let mut window = self
             .read_through_cache(first_chunk, end_min, disk_end, reads_ahead)
             .await?;
+
         let read_end = window.position + to_u64(window.bytes.len());
         // The last bytes of an unsealed segment are in its map, and not in its file.
         if end > map.file_bytes
@@ -208,6 +211,7 @@ impl SegmentReader {
         let position = first_chunk * CHUNK_BYTES;
         let end = end.min(end_min.max(position + INFLIGHT_READ_BYTES_MAX));
         let read_end = round_up(end, CHUNK_BYTES).min(self.map.file_bytes);
+
         let (bytes, read_end) = match self.read_file(position, read_end - position).await {
             // One bad block fails the whole read. The chunks before it may be all that the caller
             // needs.
@@ -217,14 +221,17 @@ impl SegmentReader {
             }
             bytes => (bytes?, read_end),
         };
+
         let verified = self.verify_chunks(first_chunk, &bytes)?;
         let ends_at_corruption = position + to_u64(verified.len()) < read_end;
         let block = CachedBlock::new(position, verified.clone());
+
         self.log.with(|core| {
             if core.has_segment_of(&self.map) {
                 core.cache.put_block(self.map.id(), block);
             }
         });
+
         Ok(SegmentWindow {
             position,
             bytes: verified,
@@ -248,6 +255,7 @@ impl SegmentReader {
         let Some(file) = &self.file else {
             return Err(self.report_corrupt_chunk(position));
         };
+
         let block_bytes = u64::from(file.alignment());
         let buf = AlignedBuf::uninitialised(to_usize(round_up(length, block_bytes)));
         let (result, buf) = read_paced(self.job.as_ref(), file, buf, position).await;
@@ -255,6 +263,7 @@ impl SegmentReader {
             let path = self.path();
             return Err(Error::io("read segment", &path, error).with_group(self.map.group));
         }
+
         // Deletion truncates a segment's file, so a short read of a deleted segment is not
         // corruption.
         if to_u64(buf.len()) < length && !self.log.with(|core| core.has_segment_of(&self.map)) {
@@ -262,6 +271,7 @@ impl SegmentReader {
                 Error::new(ErrorKind::OutOfRange, "read segment").with_group(self.map.group)
             );
         }
+
         let mut bytes = buf.into_bytes();
         bytes.truncate(to_usize(length));
         Ok(bytes)

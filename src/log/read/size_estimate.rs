@@ -13,10 +13,12 @@ pub(crate) fn estimate_bytes_from(state: &GroupState, offset: Offset, bytes_max:
     let last_committed = state.tail.get(state.tail_index(state.committed));
     let committed_end = last_committed.map_or(end, |last| last.entry.next_offset);
     let mut bytes = share_from(offset, end..committed_end, state.settleable_bytes);
+
     for segment in state.segments.list().iter().rev() {
         if end <= offset || bytes >= bytes_max {
             break;
         }
+
         let mut offsets = segment.base_offset..end;
         let mut positions = 0..segment.bytes;
         // The newest segment's index is in memory, and narrows the estimate to one chunk.
@@ -31,6 +33,7 @@ pub(crate) fn estimate_bytes_from(state: &GroupState, offset: Offset, bytes_max:
                 (offsets.end, positions.end) = (mark.offset, mark.position);
             }
         }
+
         bytes += segment.bytes.saturating_sub(positions.end);
         bytes += share_from(
             offset,

@@ -38,12 +38,14 @@ impl TimestampQuery {
     fn candidate_segments(&self, group: &GroupState, search_from: Offset) -> (Vec<Offset>, Offset) {
         let list = group.segments.list();
         let search_from = search_from.max(self.from);
+
         // The last segment that begins at or before that offset may contain it.
         let first = list.partition_point(|segment| segment.base_offset <= search_from);
         let candidates = list[first.saturating_sub(1)..].iter().filter(|segment| {
             let may_match = |end: SegmentSummary| end.max_timestamp >= self.timestamp_min;
             segment.base_offset < self.end && segment.summary.is_none_or(may_match)
         });
+
         (
             candidates.map(|segment| segment.base_offset).collect(),
             group.settled.next_offset,
@@ -75,6 +77,7 @@ fn find_record(
         let range = base_offset..Offset(base_offset.0 + 1);
         Error::corrupt("decode records of batch", group, range)
     };
+
     let batch = read_records(batch, DECOMPRESSED_BYTES_MAX).map_err(corrupt)?;
     for record in &batch {
         let record = record.map_err(corrupt)?;
@@ -129,9 +132,11 @@ impl<'a> TimeLookup<'a> {
                 from: from.max(offsets.start),
                 end: offsets.end,
             };
+
             let reader = self.reader();
             let search = reader.retry_if_replaced(async || self.search(&query).await);
             let result = search.await;
+
             // If the log start has moved, the error may come from a deleted segment, so search
             // again.
             let start = self
@@ -168,6 +173,7 @@ impl<'a> TimeLookup<'a> {
                 let state = core.group(query.group)?;
                 Ok(query.candidate_segments(state, search_from))
             })?;
+
             for base_offset in base_offsets {
                 let result = self.search_segment(query, base_offset).await;
                 // Ignore the result or error of a segment that was deleted meanwhile.
@@ -178,6 +184,7 @@ impl<'a> TimeLookup<'a> {
                     return Ok(Some(record));
                 }
             }
+
             // More entries may have been settled and evicted from memory meanwhile.
             match self.search_tail(query, settled_end)? {
                 Some(record) => return Ok(record),
@@ -219,6 +226,7 @@ impl<'a> TimeLookup<'a> {
             if unit.max_timestamp < query.timestamp_min || unit.next_offset <= query.from {
                 continue;
             }
+
             let batch = cursor.unit_data();
             if let Some(record) = query.find_in_batch(&batch, unit.base_offset)? {
                 return Ok(Some(record));
@@ -243,6 +251,7 @@ impl<'a> TimeLookup<'a> {
             if tail_start.unwrap_or(state.settled.next_offset) > search_from {
                 return Ok(None);
             }
+
             let first_slot = state
                 .tail
                 .partition_point(|tail_entry| tail_entry.entry.next_offset <= search_from);
@@ -254,6 +263,7 @@ impl<'a> TimeLookup<'a> {
                 .filter(|entry| {
                     !is_bare(entry) && max_timestamp(framing, entry) >= query.timestamp_min
                 });
+
             Ok(Some(
                 candidates
                     .map(|entry| (entry.base_offset, entry.data.clone()))
@@ -263,6 +273,7 @@ impl<'a> TimeLookup<'a> {
         let Some(batches) = batches else {
             return Ok(None);
         };
+
         for (base_offset, batch) in batches {
             if let Some(record) = query.find_in_batch(&batch, base_offset)? {
                 return Ok(Some(Some(record)));
@@ -276,10 +287,12 @@ impl<'a> TimeLookup<'a> {
         let group = self.group;
         let end_offset = offsets.end;
         self.reader().load_segment_ends().await?;
+
         let (mut largest, partial_segments, start, partial_batch) = self.log.with(|core| {
             let state = core.group(group)?;
             let framing = SegmentFraming::for_group(group);
             let start = state.start.offset.max(offsets.start);
+
             let mut largest = TimestampMs::NONE;
             let mut partial_segments = Vec::new();
             for segment in state.segments.list() {
@@ -288,6 +301,7 @@ impl<'a> TimeLookup<'a> {
                 if is_outside {
                     continue;
                 }
+
                 // A segment's own maximum applies only if all of its records are in the range.
                 if segment.base_offset >= start && end.last.next_offset <= end_offset {
                     largest = largest.max(end.max_timestamp);
@@ -295,6 +309,7 @@ impl<'a> TimeLookup<'a> {
                     partial_segments.push(segment.base_offset);
                 }
             }
+
             let first_unsettled = state.tail_index(state.settled.index.next());
             let mut partial_batch: Option<LogEntry> = None;
             for tail_entry in state.tail.range(first_unsettled..) {
@@ -308,14 +323,17 @@ impl<'a> TimeLookup<'a> {
                     largest = largest.max(max_timestamp(framing, entry));
                 }
             }
+
             Ok((largest, partial_segments, start, partial_batch))
         })?;
+
         if let Some(LogEntry {
             data, base_offset, ..
         }) = partial_batch
         {
             largest = largest.max(max_timestamp_in_batch(group, &data, base_offset, start)?);
         }
+
         for base_offset in partial_segments {
             let result = self
                 .max_timestamp_in_segment(base_offset, start, end_offset)
@@ -338,6 +356,7 @@ impl<'a> TimeLookup<'a> {
         let segment = self.reader().open_segment(base_offset).await?;
         let mark = segment.map.mark_for_offset(from);
         let mut cursor = SegmentCursor::new(&segment, mark.map_or(0, |mark| mark.position));
+
         let mut largest = TimestampMs::NONE;
         while let Some(unit) = cursor.next_unit(SEARCH_READ_BYTES).await? {
             if unit.next_offset > end {
@@ -346,6 +365,7 @@ impl<'a> TimeLookup<'a> {
             if unit.next_offset <= from {
                 continue;
             }
+
             let time = if unit.base_offset >= from {
                 unit.max_timestamp
             } else {

@@ -87,10 +87,12 @@ impl UploadReader {
                 }
             }
         };
+
         let bytes: usize = batches.iter().map(Bytes::len).sum();
         if bytes == 0 || to_u64(bytes) > u64::from(plan.bytes_max) && !plan.at_least_one {
             return Ok(Vec::new());
         }
+
         // These batches are slices of cached blocks or of producers' requests, of unknown size.
         Ok(vec![self.copy(&batches).await])
     }
@@ -104,11 +106,13 @@ impl UploadReader {
         let segment = reader.open_segment(meta.base_offset).await.ok()?;
         let segment = segment.with_job(Some(&self.job));
         let map = segment.map();
+
         let positions = window_positions(map, &plan)?;
         let first_chunk = positions.start / CHUNK_BYTES;
         let start = first_chunk * CHUNK_BYTES;
         let length = round_up(positions.end, CHUNK_BYTES).min(map.file_bytes) - start;
         let window = segment.read_file_uncounted(start, length).await.ok()?;
+
         let mut valid_bytes = 0;
         for (index, chunk) in (first_chunk..).zip(window.chunks(to_usize(CHUNK_BYTES))) {
             if !map.is_chunk_valid(index, chunk) {
@@ -119,6 +123,7 @@ impl UploadReader {
                 self.yield_if_due().await;
             }
         }
+
         let skipped_bytes = to_usize(positions.start - start).min(valid_bytes);
         let valid = window.slice(skipped_bytes..valid_bytes);
         let mut buffers = self.split_at_batches(map, valid, &plan).await;
@@ -142,6 +147,7 @@ impl UploadReader {
         let mut buffers = Vec::new();
         let mut free_bytes = u64::from(plan.bytes_max);
         let mut length = 0;
+
         while let Some(header) = rest.get(length..length + map.framing.header_bytes())
             && let Some(batch) = map.framing.parse(header)
             && batch.base_offset < plan.end
@@ -152,6 +158,7 @@ impl UploadReader {
                 rest = rest.slice(bytes..);
                 continue;
             }
+
             if length > 0 && length + bytes > STEP_BYTES {
                 buffers.push(rest.split_to(std::mem::take(&mut length)));
                 self.yield_if_due().await;
@@ -172,6 +179,7 @@ impl UploadReader {
                 self.yield_if_due().await;
             }
         }
+
         self.yield_if_due().await;
         joined.into()
     }
@@ -186,6 +194,7 @@ fn window_positions(map: &SegmentMap, plan: &ReadPlan) -> Option<Range<u64>> {
         let mark_count = map.marks.partition_point(|mark| mark.position <= end);
         end = map.marks.get(mark_count.checked_sub(1)?)?.position;
     }
+
     let wanted_count = map.marks.partition_point(|mark| mark.offset < plan.end);
     let wanted_end = map
         .marks

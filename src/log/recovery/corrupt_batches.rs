@@ -24,6 +24,7 @@ pub(super) fn extract_corrupt_batches(group: &mut RestoredGroup, scanned: &mut S
         clear_locations_in_sealed_segments(scanned);
         return;
     }
+
     let is_repairable = group.corruption.is_empty() && are_contiguous_after_map(group, scanned);
     let mut corruption = std::mem::take(&mut group.corruption);
     let entries = std::mem::take(&mut group.entries).into_iter();
@@ -33,6 +34,7 @@ pub(super) fn extract_corrupt_batches(group: &mut RestoredGroup, scanned: &mut S
             scanned.entry_locations.push((sequence, location));
             continue;
         };
+
         match corruption.last_mut() {
             Some(range) if range.last.0 == entry.index.0 - 1 => {
                 (range.last, range.next_offset) = (entry.index, entry.next_offset);
@@ -44,6 +46,7 @@ pub(super) fn extract_corrupt_batches(group: &mut RestoredGroup, scanned: &mut S
                 next_offset: entry.next_offset,
             }),
         }
+
         if is_repairable {
             // Zeros stand for the lost bytes. The reference holds the end of the batch.
             let mut data = vec![0; to_usize(location.written_end - location.position)];
@@ -54,6 +57,7 @@ pub(super) fn extract_corrupt_batches(group: &mut RestoredGroup, scanned: &mut S
                 .push((LogEntry { data, ..entry }, sequence, location));
         }
     }
+
     group.corruption = merge_corrupt_ranges(corruption);
     // Entries are lost, and these files may hold records that are needed. So keep the files.
     scanned.orphans.clear();
@@ -68,6 +72,7 @@ fn clear_locations_in_sealed_segments(scanned: &mut ScannedGroup) {
     let Some(map) = scanned.newest_map.as_deref() else {
         return;
     };
+
     for (_, location) in &mut scanned.entry_locations {
         location.take_if(|placed| {
             placed.base_offset < map.base_offset
@@ -81,6 +86,7 @@ fn are_contiguous_after_map(group: &RestoredGroup, scanned: &ScannedGroup) -> bo
     let Some(map) = scanned.newest_map.as_deref().filter(|map| !map.sealed) else {
         return false;
     };
+
     let mut end = Some(map.settled_bytes);
     for (entry, (_, location)) in group.entries.iter().zip(&scanned.entry_locations) {
         end = match location {

@@ -36,6 +36,7 @@ impl PartialFrame {
             self.is_complete = fragments.has_all_entries();
         }
         self.gap_count += u32::from(has_entries);
+
         self.entries
             .extend(fragments.entries.iter().map(|e| JournalEntry {
                 head: e.header,
@@ -51,6 +52,7 @@ impl PartialFrame {
         let rows = self.rows.iter().flatten();
         let expected_entries: u64 = rows.map(|row| u64::from(row.entry_count)).sum();
         let has_all_entries = self.rows.is_some() && expected_entries == to_u64(self.entries.len());
+
         // If all entries are present, only the frame's header or directory is corrupt.
         if self.gap_count <= 1 && (self.is_complete || has_all_entries) {
             FrameContent::Complete(self.entries)
@@ -76,21 +78,25 @@ pub(crate) async fn recover_corrupt_frames(
     if corrupt.is_empty() {
         return Ok(());
     }
+
     let frames = journal.files.iter().flat_map(|file| &file.frames);
     // Each start writes under a new generation. If a sequence was used again, the frame that an
     // earlier generation wrote under it is ignored.
     let generations = frames.map(|(_, header)| (header.generation_first, header.generation));
     let generations: BTreeMap<u64, u64> = generations.collect();
+
     let mut partial_frames: BTreeMap<u64, PartialFrame> = BTreeMap::new();
     for file in &journal.files {
         let mut window = JournalFileReader::open(rt, &file.path, WINDOW_BYTES)
             .await?
             .tolerate_bad_blocks();
+
         for gap in &file.gaps {
             let bytes = window.read_range(gap.start, gap.end - gap.start).await?;
             if bytes.iter().all(|b| *b == 0) {
                 continue;
             }
+
             for sequence in corrupt {
                 let Some((_, generation)) = generations.range(..=sequence).next_back() else {
                     continue;
@@ -105,6 +111,7 @@ pub(crate) async fn recover_corrupt_frames(
                 }
             }
         }
+
         // A frame may repeat the directory of the frame before it.
         for (position, header) in &file.frames {
             let previous = header.sequence.wrapping_sub(1);
@@ -119,6 +126,7 @@ pub(crate) async fn recover_corrupt_frames(
             }
         }
     }
+
     let contents = partial_frames
         .into_iter()
         .map(|(sequence, frame)| (sequence, frame.into_content()));

@@ -39,6 +39,7 @@ pub(crate) async fn open_journal(
     if share.is_incomplete {
         incomplete::mark_incomplete(rt, &dir).await?;
     }
+
     let mut journal = Journal::new(
         share.journal,
         dir.clone(),
@@ -49,6 +50,7 @@ pub(crate) async fn open_journal(
     if let Some(scanned) = &share.scanned_journal {
         resume_journal(rt, &mut journal, scanned, options.journal.files_max).await?;
     }
+
     // The log and its scheduler don't exist yet.
     let scheduler = DiskScheduler::new(rt.clone(), Arc::default());
     let job = scheduler.begin_job(WorkKind::JournalGrowth, None, Urgency::Awaited);
@@ -64,6 +66,7 @@ pub(crate) async fn open_journal(
             }
         }
     }
+
     let block_bytes = journal.alignment().unwrap_or(DEFAULT_BLOCK_BYTES);
     Ok((journal, block_bytes))
 }
@@ -78,6 +81,7 @@ async fn fit_to_file_system(
 ) -> Result<(), Error> {
     let space = rt.space(&options.dir).await;
     let space = space.map_err(|e| Error::io("check the free space of", &options.dir, e))?;
+
     let bytes = journal_file_bytes_for_disk(&options.journal, space.total_bytes, cores);
     if bytes < options.journal.file_bytes {
         let dir = options.dir.display();
@@ -85,6 +89,7 @@ async fn fit_to_file_system(
         tracing::info!("{dir}: this file system is small: journal files take {mib} MiB each");
     }
     journal.set_file_bytes(bytes);
+
     // A new journal must not grow into the disk's reserve before the space monitor has run.
     let spare_bytes = space.free_bytes.saturating_sub(options.disk_reserve_bytes);
     journal.set_spare_bytes(spare_bytes / cores.max(1));
@@ -106,10 +111,12 @@ async fn resume_journal(
         );
         journal.mark_files_lost();
     }
+
     // The name of a file that was created just before the process died may not be durable.
     rt.sync_dir(journal.dir())
         .await
         .map_err(|e| Error::io("flush directory", journal.dir(), e))?;
+
     let (files, surplus) = split_off_surplus_files(scanned, files_max);
     let mut opened = Vec::new();
     let mut corrupt_through = 0;
@@ -119,6 +126,7 @@ async fn resume_journal(
         // A frame that has become unreadable is not lost: the scan has read its entries into
         // memory.
         corrupt_through = corrupt_through.max(last_unreadable);
+
         // Frames may have been written when the file had a smaller alignment.
         let block_bytes = u64::from(file.alignment());
         let aligned_bytes = round_down(scanned_file.bytes, block_bytes);
@@ -132,6 +140,7 @@ async fn resume_journal(
         });
     }
     journal.adopt_files(opened, corrupt_through);
+
     // Remove them last. The frame that releases them may not have been durable until now.
     for file in surplus {
         rt.remove_file(&file.path)
@@ -158,6 +167,7 @@ async fn open_and_reflush(
     file.sync_all()
         .await
         .map_err(|e| Error::io("flush journal file", path, e))?;
+
     let frames = scanned.frames.iter();
     let mut last_unreadable = 0;
     for (position, header) in frames.filter(|(_, header)| unconfirmed.contains(&header.sequence)) {
@@ -186,6 +196,7 @@ pub(crate) async fn reflush_journal(
     rt.sync_dir(dir)
         .await
         .map_err(|e| Error::io("flush directory", dir, e))?;
+
     let unconfirmed = scanned.unconfirmed_sequences();
     for file in scanned.files.iter().filter(|f| f.last_sequence > 0) {
         let (_, last_unreadable) = open_and_reflush(rt, file, &unconfirmed).await?;
@@ -208,10 +219,12 @@ fn split_off_surplus_files(
 ) -> (Vec<ScannedJournalFile>, Vec<ScannedJournalFile>) {
     let (mut unused, used): (Vec<_>, Vec<_>) =
         (scanned.files.iter().cloned()).partition(|f| f.last_sequence == 0);
+
     // Keep the largest unused files, and at least one.
     unused.cold_sort_by_key(|f| (std::cmp::Reverse(f.bytes), f.number));
     let unused_max = (files_max as usize).saturating_sub(used.len());
     let surplus = unused.split_off(unused_max.max(1).min(unused.len()));
+
     unused.extend(used);
     unused.cold_sort_by_key(|f| (f.last_sequence, f.number));
     (unused, surplus)
@@ -243,6 +256,7 @@ impl RecoveryScan {
         let replacing = groups.filter(|(_, details)| details.is_staged);
         let journals: BTreeSet<JournalId> =
             replacing.map(|(group, _)| group.journal).collect_tree();
+
         for id in journals {
             if let Some(scanned) = self.journals.get(&id) {
                 reflush_journal(rt, &journal_dir_path(data_dir, id), scanned).await?;

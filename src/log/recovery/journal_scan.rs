@@ -56,9 +56,11 @@ impl ScannedJournalFile {
             .frames
             .iter()
             .filter(|(_, header)| header.sequence >= live_from);
+
         let sequences = live.clone().map(|(_, header)| header.sequence);
         self.first_sequence = sequences.clone().min().unwrap_or(0);
         self.last_sequence = sequences.max().unwrap_or(0);
+
         let ends = live.map(|(position, header)| position + u64::from(header.bytes));
         self.live_end = ends.max().unwrap_or(0);
     }
@@ -75,6 +77,7 @@ impl ScannedJournalFile {
         if self.bad_blocks.len() < 2 || is_closed || self.live_end + SCAN_STEP_BYTES > self.bytes {
             return Ok(0);
         }
+
         let mut window = JournalFileReader::open(rt, &self.path, SCAN_STEP_BYTES)
             .await?
             .tolerate_bad_blocks();
@@ -132,6 +135,7 @@ pub(crate) async fn read_journal(
             .iter()
             .any(|entry| entry.name == Path::new(incomplete::INCOMPLETE_MARK)),
     };
+
     let mut valid_frames = ValidFrames::new();
     for (number, path) in journal_file_paths(&dir, &dir_entries) {
         let file = scan_journal_file(rt, id, number, &path, needs_data, &mut valid_frames).await?;
@@ -139,6 +143,7 @@ pub(crate) async fn read_journal(
         journal.files.push(file);
     }
     drop_superseded_frames(&mut journal.files, &mut valid_frames);
+
     let frames = journal.files.iter().flat_map(|file| &file.frames);
     journal.verdict = classify_frames(frames.map(|(_, header)| header));
     // A new journal has a file 0, so one without frames and without that file was lost. The same
@@ -146,6 +151,7 @@ pub(crate) async fn read_journal(
     if journal.verdict.highest_sequence == 0 && journal.files.iter().all(|file| file.number > 0) {
         journal.verdict = JournalVerdict::for_lost_journal();
     }
+
     for sequence in &journal.verdict.live {
         if let Some((_, entries)) = valid_frames.remove(sequence) {
             journal
@@ -153,9 +159,11 @@ pub(crate) async fn read_journal(
                 .insert(*sequence, FrameContent::Complete(entries));
         }
     }
+
     for file in &mut journal.files {
         file.locate_live_frames(journal.verdict.live_from);
     }
+
     let highest = journal.verdict.highest_sequence;
     let last = journal.files.iter().find(|f| f.last_sequence == highest);
     if let Some(last) = last {
@@ -163,6 +171,7 @@ pub(crate) async fn read_journal(
             journal.verdict.mark_next_corrupt();
         }
     }
+
     recover_corrupt_frames(rt, &mut journal).await?;
     resolve_references(rt, data_dir, &mut journal.contents, needs_data).await?;
     Ok(journal)
@@ -183,6 +192,7 @@ fn drop_superseded_frames(files: &mut [ScannedJournalFile], valid_frames: &mut V
         let last = generation_starts.range(..=sequence).next_back();
         last.is_none_or(|last| *last <= generation_first)
     };
+
     for file in files {
         file.frames
             .retain(|(_, header)| is_current(header.sequence, header.generation_first));
@@ -225,6 +235,7 @@ async fn scan_journal_file(
         bad_blocks: Vec::new(),
         block_bytes: u64::from(window.alignment()),
     };
+
     let mut position = 0;
     while position < bytes {
         if let Some((header, entries)) = window.read_frame(position, id).await? {
@@ -238,6 +249,7 @@ async fn scan_journal_file(
                     Bytes::new()
                 }),
             });
+
             // If a sequence was used twice, the later generation wins.
             let first = header.generation_first;
             if valid_frames
@@ -246,10 +258,12 @@ async fn scan_journal_file(
             {
                 valid_frames.insert(header.sequence, (first, copied.collect()));
             }
+
             scanned.frames.push((position, header));
             position += u64::from(header.bytes);
             continue;
         }
+
         // The length in an invalid frame is not trusted, so advance by one step.
         match scanned.gaps.last_mut() {
             Some(gap) if gap.end == position => gap.end = position + step,
@@ -257,6 +271,7 @@ async fn scan_journal_file(
         }
         position += step;
     }
+
     scanned.bad_blocks = window.into_bad_blocks();
     Ok(scanned)
 }

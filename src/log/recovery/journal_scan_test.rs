@@ -22,6 +22,7 @@ fn file(frames: &[(u64, u64)]) -> ScannedJournalFile {
         last_metadata_frame: LastMetadataFrame::NONE,
     };
     let frames = frames.iter().copied().map(header);
+
     ScannedJournalFile {
         number: 0,
         path: PathBuf::new(),
@@ -59,6 +60,7 @@ fn what_a_start_has_missed_does_not_come_back() {
     ];
     let mut valid_frames =
         ValidFrames::from([(2, (1, vec![])), (4, (3, vec![])), (5, (1, vec![]))]);
+
     drop_superseded_frames(&mut files, &mut valid_frames);
     assert_eq!(files.map(|file| file.frames.len()), [4, 0]);
     assert_eq!(valid_frames.into_keys().collect::<Vec<_>>(), [2, 4]);

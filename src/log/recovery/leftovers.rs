@@ -59,6 +59,7 @@ pub(crate) async fn scan_compacted_segments(
     let uncompacted: BTreeSet<Offset> = files_by_offset(entries, ".log")
         .map(|(base, _)| base)
         .collect();
+
     // A segment that begins below this offset was merged into an earlier compacted segment.
     let mut covered_end = Offset(0);
     for base in bases {
@@ -89,6 +90,7 @@ pub(crate) async fn scan_compacted_segments(
         if uncompacted.contains(&base) {
             scan.obsolete_files.push(segment_path(dir, base, 0));
         }
+
         covered_end = map.settled.next_offset;
         scan.clean_offset = scan.clean_offset.max(map.clean_offset);
         for part in maps.range(base.plus(1)..).take_while(|b| **b < covered_end) {
@@ -100,6 +102,7 @@ pub(crate) async fn scan_compacted_segments(
         {
             scan.obsolete_files.push(segment_path(dir, *part, 0));
         }
+
         let path = segment_path(dir, base, map.generation);
         let bytes = file_bytes(entries, &path);
         if bytes < map.file_bytes {
@@ -113,6 +116,7 @@ pub(crate) async fn scan_compacted_segments(
         }
         scan.segments.push(SegmentMeta::from_map(&map));
     }
+
     scan.obsolete_files.cold_sort();
     scan.obsolete_files.dedup();
     Ok(scan)
@@ -131,6 +135,7 @@ async fn find_corrupt_offsets(
         let buf = AlignedBuf::with_capacity(VERIFY_READ_BYTES);
         let (result, buf) = read_zeroing_bad_blocks(&file, buf, position, &mut Vec::new()).await;
         result?;
+
         let bytes = &buf[..buf.len().min(to_usize(map.file_bytes - position))];
         for (number, chunk) in (position / CHUNK_BYTES..).zip(bytes.chunks(to_usize(CHUNK_BYTES))) {
             if !map.is_chunk_valid(number, chunk) {
@@ -138,6 +143,7 @@ async fn find_corrupt_offsets(
             }
         }
     }
+
     corrupt.dedup();
     Ok(corrupt)
 }
@@ -166,6 +172,7 @@ pub(crate) fn removable_files(
     let Some(scanned) = scanned else {
         return Default::default();
     };
+
     let is_removable = |path: &&PathBuf| {
         let name = path.file_name().and_then(|name| name.to_str());
         let base = name.and_then(|name| name.get(..OFFSET_DIGITS)?.parse().ok());
@@ -176,6 +183,7 @@ pub(crate) fn removable_files(
         })
     };
     let orphans = scanned.orphans.iter().filter(is_removable).cloned();
+
     // If a compacted file is missing, the files that it replaced may hold the only copy of its
     // records.
     let is_intact = scanned

@@ -27,6 +27,7 @@ pub(crate) fn find_lost_settled(
     replayed: &ReplayedGroup,
 ) -> Option<(CorruptRange, LogPosition)> {
     let mut end = record.settled;
+
     // The data of bulk entries is in the segment whose map is lost.
     let has_bulk_entries = replayed
         .entries

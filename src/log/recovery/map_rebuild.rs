@@ -49,6 +49,7 @@ pub(crate) async fn rebuild_compacted_maps(
     let Ok(entries) = list_dir(rt, dir).await else {
         return;
     };
+
     let replaced = scanned
         .obsolete_files
         .iter()
@@ -58,6 +59,7 @@ pub(crate) async fn rebuild_compacted_maps(
         .iter()
         .filter(|e| !replaced.contains(&e.name.as_os_str()));
     let bases: BTreeSet<Offset> = files.filter_map(segment_base_offset).collect();
+
     // Go from the last segment to the first. Each ends where the next begins, and needs the index
     // and the term from the next segment's map.
     unmapped.cold_sort_by_key(|(base, generation)| (Reverse(*base), *generation));
@@ -69,6 +71,7 @@ pub(crate) async fn rebuild_compacted_maps(
         let Some(next) = next.filter(|next| next_mapped != Some(base) && *next > log_start) else {
             continue;
         };
+
         let path = segment_path(dir, base, generation);
         if next_mapped != Some(next) {
             let path = path.display();
@@ -77,6 +80,7 @@ pub(crate) async fn rebuild_compacted_maps(
             );
             continue;
         }
+
         let rebuilt = match read_map_unless_lost(rt, dir, next).await {
             Ok(Some(next_map)) => {
                 rebuild_map(rt, dir, base, generation, &next_map, block_bytes).await
@@ -119,6 +123,7 @@ pub(crate) fn rebuild_newest_map(
     {
         return;
     }
+
     let terms = group
         .terms
         .iter()
@@ -127,6 +132,7 @@ pub(crate) fn rebuild_newest_map(
         checkpoint: group.checkpoint.clone(),
         ..SegmentMap::new(group.group, group.settled, terms.copied().collect(), now)
     };
+
     let files = [segment_path(dir, base, 0), map_path(dir, base)];
     tracing::warn!(
         "the map of {} was missing and is rebuilt",
@@ -155,12 +161,14 @@ async fn rebuild_map(
 ) -> io::Result<Option<SegmentMap>> {
     let file = rt.open(&segment_path(dir, base, generation), OpenMode::Read);
     let file = file.await?;
+
     let Some(mut map) = empty_map_before(base, generation, next) else {
         return Ok(None);
     };
     if !add_batches_from_file(&file, &mut map).await? {
         return Ok(None);
     }
+
     replace_map(rt, &mut map, &map_path(dir, base), block_bytes).await?;
     Ok(Some(map))
 }
@@ -174,6 +182,7 @@ fn empty_map_before(base_offset: Offset, generation: u32, next: &SegmentMap) -> 
         term: next.term_at(last)?,
         next_offset: next.base_offset,
     };
+
     let terms = next.terms.iter().filter(|term| term.index <= last);
     let terms: Vec<TermStart> = terms.copied().collect();
     Some(SegmentMap {
@@ -191,6 +200,7 @@ fn empty_map_before(base_offset: Offset, generation: u32, next: &SegmentMap) -> 
 async fn add_batches_from_file(file: &File, map: &mut SegmentMap) -> io::Result<bool> {
     let length = file.bytes().await?;
     let block_bytes = u64::from(file.alignment());
+
     let mut unparsed = BytesMut::new();
     let mut next_offset = map.base_offset;
     while map.file_bytes < length {
@@ -205,6 +215,7 @@ async fn add_batches_from_file(file: &File, map: &mut SegmentMap) -> io::Result<
         if !bad_blocks.is_empty() || to_u64(buf.len()) != bytes {
             return Ok(false);
         }
+
         map.extend(&buf);
         unparsed.extend_from_slice(&buf);
         while let Some((header, batch)) = parse_valid_batch(&unparsed) {
@@ -219,6 +230,7 @@ async fn add_batches_from_file(file: &File, map: &mut SegmentMap) -> io::Result<
             let batch_bytes = batch.len();
             unparsed.advance(batch_bytes);
         }
+
         if unparsed.len() > BATCH_BYTES_MAX {
             return Ok(false);
         }

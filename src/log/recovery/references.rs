@@ -55,6 +55,7 @@ pub(crate) async fn resolve_references(
             let JournalEntryData::Inline(bytes) = &entry.data else {
                 continue;
             };
+
             let reference = SegmentReference::decode(bytes);
             // The entry counts as lost until its data has been read and verified.
             entry.data = JournalEntryData::Lost;
@@ -70,12 +71,14 @@ pub(crate) async fn resolve_references(
                     // matter.
                     JournalEntryData::InSegment(reference.inline.clone(), reference.location())
                 };
+
                 let segment = (reference.topic, reference.partition, reference.base_offset);
                 let segment_references = by_segment.entry(segment).or_default();
                 segment_references.push((reference, &mut entry.data));
             }
         }
     }
+
     for ((topic, partition, base_offset), references) in by_segment {
         let path = segment_path(
             &partition_dir_path(data_dir, topic, partition),
@@ -123,6 +126,7 @@ impl ReferencedSegment {
             if self.file_bytes < end {
                 return Ok(None);
             }
+
             if from < self.buffer_position || end > self.buffer_position + to_u64(self.buffer.len())
             {
                 self.fill_buffer(from, end).await?;
@@ -133,6 +137,7 @@ impl ReferencedSegment {
             };
             from_file = read;
         }
+
         let data = [from_file, &reference.inline].concat();
         let is_valid = crc32c(&data) == reference.crc;
         Ok(is_valid.then(|| Bytes::from(data)))
@@ -144,6 +149,7 @@ impl ReferencedSegment {
         let start = round_down(from, block_bytes);
         let bytes = round_up((end - start).max(READ_BYTES_MIN), block_bytes);
         let buf = AlignedBuf::uninitialised(to_usize(bytes));
+
         // An unreadable block reads as zeros, so the caller's checksum fails.
         let (result, buf) = read_zeroing_bad_blocks(&self.file, buf, start, &mut Vec::new()).await;
         result?;

@@ -95,6 +95,7 @@ impl GroupReplay {
             self.slots.entry(last.index).or_insert(lost);
             self.recorded_ends.insert(last.index, (sequence, last.term));
         }
+
         self.record = Some((sequence, record));
     }
 
@@ -108,6 +109,7 @@ impl GroupReplay {
         let (_, ReplaySlot::Entry(entry, _)) = self.slots.get(&head.index)? else {
             return None;
         };
+
         let is_wanted = location.condition == PlacedCondition::Lost && entry.term == head.term;
         (is_wanted && crc32c(&entry.data) == location.crc).then(|| entry.data.clone())
     }
@@ -126,6 +128,7 @@ impl GroupReplay {
         if unknown_frames.is_empty() {
             return;
         }
+
         let mut slots = self.slots.range(settled.next()..).rev();
         let suspect = slots.find(|(_, (sequence, slot))| match slot {
             ReplaySlot::Entry(entry, _) => self.may_be_replaced(entry, *sequence, unknown_frames),
@@ -134,6 +137,7 @@ impl GroupReplay {
         let Some(last) = suspect.map(|(index, _)| *index) else {
             return;
         };
+
         for (_, (_, slot)) in self.slots.range_mut(settled.next()..=last) {
             if let ReplaySlot::Entry(entry, _) = slot {
                 let next_offset = entry.next_offset;
@@ -208,6 +212,7 @@ impl JournalReplay {
                     self.apply_entries(sequence, entries);
                     return;
                 };
+
                 // Mark all that the directory lists as lost, then restore the entries that are
                 // valid.
                 rows.iter()
@@ -220,6 +225,7 @@ impl JournalReplay {
     /// Records a corrupt frame whose contents are unknown.
     pub(crate) fn record_unknown_frame(&mut self, sequence: u64) {
         self.unknown_frames.insert(sequence);
+
         // The next valid frame may show that this one held no metadata.
         let next = self.metadata_before.range(sequence + 1..).next();
         if !next.is_some_and(|(_, before)| before.is_before(sequence)) {
@@ -253,6 +259,7 @@ impl JournalReplay {
     fn apply_entry(&mut self, sequence: u64, entry: JournalEntry, truncates: bool) {
         let JournalEntry { head, data } = entry;
         let group = self.group_mut(head.group, head.placement_epoch);
+
         let kind = match (head.kind, &data) {
             (JournalEntryKind::Entry(kind), _) => kind,
             (JournalEntryKind::Reference, _) => EntryKind::Batch,
@@ -264,6 +271,7 @@ impl JournalReplay {
             }
             (JournalEntryKind::GroupRecord, _) => return,
         };
+
         #[cfg(debug_assertions)]
         let truncates =
             truncates && !crate::planted::is_enabled(crate::planted::PlantedBug::KeepsConflicts);
@@ -273,6 +281,7 @@ impl JournalReplay {
         if truncates && !head.carried {
             group.slots.split_off(&head.index);
         }
+
         let (data, location) = match data {
             JournalEntryData::Inline(data) => (data, None),
             JournalEntryData::InSegment(data, location) => {
@@ -294,6 +303,7 @@ impl JournalReplay {
                 return;
             }
         };
+
         let entry = LogEntry {
             index: head.index,
             term: head.term,
@@ -322,14 +332,17 @@ impl JournalReplay {
         if row.has_group_record {
             group.lost_record_sequence = sequence;
         }
+
         // Index 0 means that the row has only a group record.
         if row.first_index == LogIndex(0) {
             return;
         }
+
         if !row.carried {
             group.log_end_sequence = sequence;
             group.slots.split_off(&row.first_index);
         }
+
         let last = row
             .last_index
             .0
@@ -388,6 +401,7 @@ impl JournalReplay {
         let mut group = self.groups.remove(&id)?;
         group.mark_possibly_replaced_lost(settled.index, self.unknown_frames_for(id));
         let may_have_lost_end = self.may_have_lost_end(id, &group);
+
         let slots = group.slots.range(..=settled.index);
         let settled_entries = slots.filter_map(|(_, (_, slot))| match slot {
             ReplaySlot::Entry(entry, _) => Some(entry),
@@ -402,6 +416,7 @@ impl JournalReplay {
             log_start: highest_log_start(settled_entries.clone()),
             compaction_bound: highest_compaction_bound(settled_entries),
         };
+
         let mut previous = settled;
         for (index, (sequence, slot)) in group.slots.range(settled.index.next()..) {
             // Terms never decrease in a log. So a frame that is lost has truncated this entry.
@@ -411,6 +426,7 @@ impl JournalReplay {
             {
                 continue;
             }
+
             match slot {
                 ReplaySlot::Lost { next_offset } => {
                     replayed.mark_lost(previous, *index, *next_offset);
@@ -427,6 +443,7 @@ impl JournalReplay {
                     replayed.entries.push((*sequence, entry.clone(), *location));
                 }
             }
+
             previous = match slot {
                 ReplaySlot::Entry(entry, _) => LogPosition {
                     index: entry.index,
@@ -439,6 +456,7 @@ impl JournalReplay {
                 },
             };
         }
+
         if may_have_lost_end {
             replayed.mark_lost_after(previous);
         }
@@ -485,6 +503,7 @@ impl ReplayedGroup {
             range.next_offset = range.next_offset.max(next_offset);
             return;
         }
+
         self.corruption.push(CorruptRange {
             first: previous.index.next(),
             last,
@@ -498,6 +517,7 @@ impl ReplayedGroup {
 /// merged into the last one.
 pub(crate) fn merge_corrupt_ranges(mut ranges: Vec<CorruptRange>) -> Vec<CorruptRange> {
     ranges.cold_sort_by_key(|d| (d.first, d.last));
+
     let mut merged: Vec<CorruptRange> = Vec::new();
     for range in ranges {
         let is_full = merged.len() == CORRUPT_RANGES_MAX;
@@ -529,6 +549,7 @@ pub(crate) fn collect_term_starts(
             });
         }
     }
+
     prune_terms(&mut terms, start);
     terms
 }

@@ -61,6 +61,7 @@ fn group_record(removed: bool, last: Option<u64>) -> JournalEntry {
             next_offset: Offset(last as i64),
         }),
     };
+
     JournalEntry {
         head: JournalEntryHeader {
             kind: JournalEntryKind::GroupRecord,
@@ -93,6 +94,7 @@ fn check(frames: Vec<FrameContent>, expected: ReplayOutcome) {
     for (sequence, content) in (1..).zip(frames) {
         replay.apply_frame(sequence, content);
     }
+
     let replayed = replay.finish_group(GROUP, LogPosition::default()).unwrap();
     let entries = replayed.entries.iter();
     let entries = entries.map(|(frame, e, _)| (e.index.0, e.term.0, *frame));
@@ -132,10 +134,12 @@ fn a_corrupt_frame_loses_the_listed_entries_that_no_later_frame_repeats() {
         rows: Some(vec![row(2, 4)]),
     };
     let first = || FrameContent::Complete(vec![record(false), entry(1, 1)]);
+
     check(
         vec![first(), partial(vec![entry(3, 1)])],
         (vec![(1, 1, 1), (3, 1, 2)], vec![(2, 2), (4, 4)]),
     );
+
     // Entries that a later frame carries or replaces are not lost.
     check(
         vec![
@@ -171,6 +175,7 @@ fn what_a_lost_frame_has_cut_off_does_not_come_back() {
         entries: vec![],
         rows: None,
     };
+
     check(
         vec![
             FrameContent::Complete([record(false)].into_iter().chain(old).collect()),
@@ -218,6 +223,7 @@ fn entries_that_a_lost_frame_may_have_replaced_are_corrupt() {
         around_a_lost_frame(vec![record_in_term_2(3)]),
         (vec![], vec![(1, 3)]),
     );
+
     // The lost frame had one more entry than it replaced.
     check(
         around_a_lost_frame(vec![entry(5, 2), record_in_term_2(5)]),
@@ -251,10 +257,12 @@ fn a_record_reveals_the_entries_that_were_lost_before_it() {
         let frames = vec![first(), lost(), FrameContent::Complete(last)];
         check(frames, (vec![(1, 1, 1)], corruption));
     };
+
     check_with(vec![record_ending_at(3)], vec![(2, 3)]);
     check_with(vec![record_ending_at(1)], vec![]);
     // Records of the first releases don't contain the log's end.
     check_with(vec![record(false)], vec![(2, u64::MAX)]);
+
     // A later entry either follows the lost ones or truncates them.
     let frames = |next| {
         vec![
@@ -281,6 +289,7 @@ fn metadata_is_suspect(reported_by_frame_3: LastMetadataFrame) -> bool {
         entry.head.group = GroupId::METADATA;
         entry
     };
+
     let first = vec![
         metadata(record(false)),
         metadata(entry(1, 1)),
@@ -289,6 +298,7 @@ fn metadata_is_suspect(reported_by_frame_3: LastMetadataFrame) -> bool {
     replay.apply_frame(1, FrameContent::Complete(first));
     replay.record_unknown_frame(2);
     replay.apply_frame(3, FrameContent::Complete(vec![]));
+
     let other = replay.finish_group(GROUP, LogPosition::default()).unwrap();
     assert_eq!(other.corruption.len(), 1, "headers track only the metadata");
     let replayed = replay.finish_group(GroupId::METADATA, LogPosition::default());
@@ -329,10 +339,12 @@ fn a_rebuilt_log_has_nothing_of_the_old_one() {
         (record.replaced, record.settled) = (true, settled);
         *data = Bytes::from(record.encode());
     }
+
     let mut replay = JournalReplay::default();
     let old = (1..=5).map(|index| entry(index, 7)).collect();
     replay.apply_frame(1, FrameContent::Complete(old));
     replay.apply_frame(2, FrameContent::Complete(vec![replacement]));
+
     let by_map = LogPosition {
         index: LogIndex(4),
         ..settled

@@ -23,6 +23,7 @@ pub fn remove_retired_journals<'a>(
             let Ok(id) = u64::from_str_radix(name, 16) else {
                 continue;
             };
+
             if !keep.contains(&JournalId(id)) {
                 let path = journals_dir.join(&entry.name);
                 rt.remove_dir_all(&path)

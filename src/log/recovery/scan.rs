@@ -146,6 +146,7 @@ pub(crate) async fn scan_read_only(
         .filter_map(|s| s.newest_map.as_ref())
         .map(|map| (map.group, map.settled.index))
         .collect();
+
     // The data of settled entries is not needed, except for configurations and log starts. The
     // group record has those too, but may be older than the entries.
     let needs_data = |head: &JournalEntryHeader| {
@@ -159,12 +160,14 @@ pub(crate) async fn scan_read_only(
     for id in journals {
         contents.push(read_journal(rt, data_dir, *id, &needs_data, on_progress).await?);
     }
+
     let mut scan = restore_groups(contents, segments);
     for (group, details) in scan.groups.iter().zip(&mut scan.group_details) {
         details.has_former_log = former_logs
             .remove(&(group.topic, group.partition))
             .is_some();
     }
+
     // The remaining former logs belong to deleted partitions, unless the journals have lost groups.
     if !scan.is_incomplete && scan.groups_without_record.is_empty() {
         scan.obsolete_dirs.extend(former_logs.into_values());
@@ -187,6 +190,7 @@ fn restore_groups(
         is_incomplete: false,
         groups_without_record: Vec::new(),
     };
+
     let mut by_group = BTreeMap::new();
     let mut current_dirs = BTreeMap::new();
     let mut staged_dirs = BTreeMap::new();
@@ -201,6 +205,7 @@ fn restore_groups(
             partition_dir,
         );
     }
+
     let settled: BTreeMap<GroupId, LogPosition> = current_dirs
         .values()
         .filter_map(|f| f.newest_map.as_ref())
@@ -209,6 +214,7 @@ fn restore_groups(
     for journal in journals {
         scan.replay_journal(journal, &settled, &mut by_group);
     }
+
     for (id, (journal, replayed)) in by_group {
         if let Some((sequence, record)) = &replayed.record {
             let key = (record.topic, record.partition);
@@ -227,11 +233,13 @@ fn restore_groups(
             scan.groups_without_record.push(id);
         }
     }
+
     for partition_dir in current_dirs.into_values() {
         scan.add_group_without_record(partition_dir);
     }
     scan.obsolete_dirs
         .extend(staged_dirs.into_values().map(|f| f.path));
+
     for (group, details) in scan.groups.iter_mut().zip(&mut scan.group_details) {
         extract_corrupt_batches(group, details);
     }
@@ -267,6 +275,7 @@ impl RecoveryScan {
         let metadata_before =
             frames.map(|(_, header)| (header.sequence, header.last_metadata_frame));
         let mut replay = JournalReplay::new(metadata_before.collect_tree());
+
         for sequence in &journal.verdict.corrupt {
             if !journal.contents.contains_key(sequence) {
                 replay.record_unknown_frame(*sequence);
@@ -275,10 +284,12 @@ impl RecoveryScan {
         if journal.verdict.has_more_corrupt {
             replay.record_unknown_frame(journal.verdict.last_sequence);
         }
+
         for (sequence, content) in journal.contents {
             replay.apply_frame(sequence, content);
         }
         self.is_incomplete |= replay.is_incomplete() || journal.has_incomplete_mark;
+
         let ids: Vec<GroupId> = replay.groups.keys().copied().collect();
         for id in ids {
             let group_settled = replay.settled_position(id, settled.get(&id).copied());
@@ -286,6 +297,7 @@ impl RecoveryScan {
                 keep_newest_placement(by_group, id, journal.id, replayed);
             }
         }
+
         self.journals.insert(
             journal.id,
             ScannedJournal {
@@ -314,10 +326,12 @@ impl RecoveryScan {
         // Ignore a map that belongs to another group.
         let newest = newest.filter(|map| map.group == id);
         let settled = newest.map_or(LogPosition::default(), |map| map.settled);
+
         let mut corruption = [&record.corruption[..], &replayed.corruption[..]].concat();
         let lost = find_lost_settled(&record, settled, &replayed);
         let settled_end = lost.map_or(settled, |(_, end)| end);
         corruption.extend(lost.map(|(range, _)| range));
+
         let live = replayed.entries.into_iter();
         let live = live.filter(|(_, entry, _)| entry.index > settled_end.index);
         let (entries, locations): (Vec<_>, Vec<_>) = live
@@ -325,6 +339,7 @@ impl RecoveryScan {
             .unzip();
         let last = entries.last().map_or(settled_end, LogPosition::after_entry);
         let start = record.recovered_log_start(last, &corruption);
+
         let terms = newest.map(|map| map.terms.clone()).unwrap_or_default();
         let bare = || newest.into_iter().flat_map(|map| &map.bare_entries);
         let members = record.members.max(replayed.members);
@@ -351,9 +366,11 @@ impl RecoveryScan {
                 .compaction_bound
                 .max(highest_compaction_bound(bare())),
         };
+
         let lost_end = find_lost_committed(&restored, &corruption);
         corruption.extend(lost_end);
         restored.corruption = merge_corrupt_ranges(corruption);
+
         // If entries are lost, a file without a map may hold records that are needed. So keep it.
         let is_intact = restored.corruption.is_empty();
         let (replaced, orphans) =
@@ -389,6 +406,7 @@ impl RecoveryScan {
             });
             return;
         };
+
         self.groups.push(RestoredGroup {
             group: map.group,
             topic: dir.topic,
@@ -418,6 +436,7 @@ impl RecoveryScan {
             settled_log_start: highest_log_start(map.bare_entries.iter()),
             settled_compaction_bound: highest_compaction_bound(map.bare_entries.iter()),
         });
+
         self.group_details.push(ScannedGroup {
             segments: dir.segments,
             newest_map: Some(Arc::new(map)),
@@ -519,6 +538,7 @@ impl RecoveryScan {
                 is_incomplete: self.is_incomplete,
             })
             .collect();
+
         for (group, details) in self.groups.into_iter().zip(self.group_details) {
             let core = usize::from(owner(&group).0);
             let share = shares
@@ -527,6 +547,7 @@ impl RecoveryScan {
             share.groups.push(group);
             share.group_details.push(details);
         }
+
         // Core 0 cleans up the directories that belong to no group.
         if let Some(first) = shares.first_mut() {
             first.obsolete_dirs = self.obsolete_dirs;

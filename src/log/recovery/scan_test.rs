@@ -29,6 +29,7 @@ fn scan_with_entry(start: LogStart, settled: LogPosition, entry: LogEntry) -> Re
         entries: vec![(1, entry, None)],
         corruption: Vec::new(),
     };
+
     let mut scan = restore_groups(Vec::new(), Vec::new());
     scan.add_group(GroupId(1), JournalId(1), replayed, 1, record, None);
     scan
@@ -50,6 +51,7 @@ fn a_log_start_behind_the_end_is_cut() {
         next_offset: Offset(5),
         data: Default::default(),
     };
+
     for (recorded, expected) in [
         (start(9, 3, 40), start(2, 2, 5)),
         (start(1, 0, 40), start(1, 0, 5)),
@@ -77,6 +79,7 @@ fn settled_entries_stay_in_the_journal_if_their_map_is_lost() {
         LogPosition::after_entry(&entry),
         entry.clone(),
     );
+
     let group = &scan.groups()[0];
     assert_eq!(group.entries, [entry]);
     assert_eq!(

@@ -62,6 +62,7 @@ pub(crate) async fn scan_partition_dirs(
         let Some(id) = topic.name.to_str().and_then(|n| n.parse::<TopicId>().ok()) else {
             continue;
         };
+
         for partition in list_dir(rt, &topics_dir.join(&topic.name)).await? {
             let name = partition.name.to_str().filter(|_| partition.is_dir);
             let name = name.unwrap_or_default();
@@ -70,11 +71,13 @@ pub(crate) async fn scan_partition_dirs(
             let Ok(number) = staged_name.or(former_name).unwrap_or(name).parse::<i32>() else {
                 continue;
             };
+
             let path = topics_dir.join(&topic.name).join(&partition.name);
             if former_name.is_some() {
                 former_logs.insert((id, PartitionIndex(number)), path);
                 continue;
             }
+
             let mut segments = scan_partition_dir(rt, &path, id, PartitionIndex(number)).await?;
             segments.is_staged = staged_name.is_some();
             scanned.push(segments);
@@ -92,6 +95,7 @@ async fn scan_partition_dir(
 ) -> Result<ScannedPartitionDir, Error> {
     let entries = list_dir(rt, path).await?;
     let compacted = scan_compacted_segments(rt, path, &entries).await?;
+
     let unmapped = compacted.unmapped.iter();
     let mut scanned = ScannedPartitionDir {
         topic,
@@ -109,8 +113,10 @@ async fn scan_partition_dir(
         obsolete_files: compacted.obsolete_files,
         clean_offset: compacted.clean_offset,
     };
+
     add_uncompacted_segments(rt, &entries, &mut scanned).await?;
     scanned.segments.cold_sort_by_key(|s| s.base_offset);
+
     while let Some(last) = scanned.segments.last_mut() {
         if let Some(map) = read_map_unless_lost(rt, path, last.base_offset).await? {
             if last.summary.is_none() && last.bytes < map.file_bytes {
@@ -124,6 +130,7 @@ async fn scan_partition_dir(
             scanned.newest_map = Some(map);
             break;
         }
+
         // The map has no valid record. Assume that a crash interrupted its creation. If entries
         // were settled in it, the group record reveals the loss.
         let file = segment_path(path, last.base_offset, last.generation);
@@ -148,12 +155,14 @@ async fn add_uncompacted_segments(
     let maps: Vec<Offset> = maps
         .filter(|offset| !is_obsolete(&map_path(&dir, *offset)) && !is_compacted(*offset))
         .collect();
+
     let meta = |base_offset, bytes| SegmentMeta {
         base_offset,
         generation: 0,
         bytes,
         summary: None,
     };
+
     let mut uncompacted = Vec::new();
     for (base_offset, bytes) in files_by_offset(entries, ".log") {
         let path = segment_path(&dir, base_offset, 0);
@@ -163,6 +172,7 @@ async fn add_uncompacted_segments(
             scanned.orphans.push(path);
         }
     }
+
     // A map whose segment file is missing still records which offsets were settled.
     for base_offset in maps {
         if uncompacted.iter().any(|s| s.base_offset == base_offset) {
@@ -174,6 +184,7 @@ async fn add_uncompacted_segments(
         scanned.losses.missing_offsets.extend(lost);
         uncompacted.push(map.map_or(meta(base_offset, 0), |map| SegmentMeta::from_map(&map)));
     }
+
     scanned.segments.append(&mut uncompacted);
     Ok(())
 }

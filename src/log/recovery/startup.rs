@@ -50,6 +50,7 @@ pub(crate) async fn open_log(
 ) -> Result<Log, Error> {
     validate_journal_options(&options.journal)?;
     finish_log_replacements(&rt, &options.dir, &share).await?;
+
     let (journal, block_bytes) = open_journal(&rt, &options, &share).await?;
     let mut core = Core::new(
         options,
@@ -58,6 +59,7 @@ pub(crate) async fn open_log(
         journal,
         block_bytes,
     );
+
     let mut orphans = Vec::new();
     let mut to_reflush = Vec::new();
     let mut obsolete_files = Vec::new();
@@ -69,6 +71,7 @@ pub(crate) async fn open_log(
         let start = restored.start.offset;
         rebuild_compacted_maps(&rt, &partition_dir, start, block_bytes, &mut scanned).await;
         rebuild_newest_map(&partition_dir, &restored, &mut scanned, rt.wall());
+
         let moved = restored.journal != journal_id;
         orphans.extend(scanned.orphans.iter().cloned());
         obsolete_files.extend(scanned.obsolete_files.iter().cloned());
@@ -78,6 +81,7 @@ pub(crate) async fn open_log(
         if scanned.has_former_log && scanned.record_sequence > 0 && !restored.has_lost_state {
             repaired.push(group);
         }
+
         adopt_group(&mut core, restored, scanned, moved);
         if moved
             && core
@@ -88,26 +92,31 @@ pub(crate) async fn open_log(
             to_reflush.push(group);
         }
     }
+
     remove_orphans(&rt, orphans).await?;
     remove_compaction_leftovers(&rt, obsolete_files).await?;
     remove_obsolete_dirs(&rt, share.obsolete_dirs).await?;
     set_forks_aside(&rt, share.unknown_logs).await?;
+
     let log = Log::new(rt.clone(), core, checkpoints);
     // Start the space monitor first, because the following steps may wait for space.
     log.spawn_journal_task(monitor_space(log.clone()));
     reflush_moved_groups(&log, to_reflush).await?;
+
     log.spawn_journal_task(write_frames(log.clone()));
     log.spawn_journal_task(
         log.scheduler
             .timed(WorkKind::JournalGrowth, grow_files(log.clone())),
     );
     wait_for_carried_entries(&log).await?;
+
     log.spawn(dispatch_bulk_writers(log.clone()));
     log.spawn_timed(WorkKind::Settling, Settler::new(log.clone()).run());
     log.spawn_journal_task(
         log.scheduler
             .timed(WorkKind::Settling, release_journal_files(log.clone())),
     );
+
     for group in repaired {
         log.with(|c| c.release_former_log(group));
         FormerLog::new(&log, group).set_aside_in_background();
@@ -167,6 +176,7 @@ pub(crate) fn adopt_group(
 ) {
     let id = restored.group;
     let mut group = group_from_restored(&core.options.dir, &mut restored);
+
     // The disk has lost the last records of a map, and the journal still has their entries.
     let is_map_behind = restored.settled.index < scanned.record_settled.index;
     // Only a group record proves that a map was flushed. No record covers a segment in which
@@ -185,8 +195,10 @@ pub(crate) fn adopt_group(
         list: scanned.segments,
         newest_map: scanned.newest_map,
     });
+
     let may_have_former = restored.has_lost_state || scanned.has_former_log;
     group.repair = RepairState::new(scanned.losses.missing_offsets, may_have_former);
+
     for (entry, (sequence, location)) in merge_unsettled_entries(
         restored.entries,
         scanned.entry_locations,
@@ -208,6 +220,7 @@ pub(crate) fn adopt_group(
             crc: None,
         });
     }
+
     if !moved {
         // A moved group is trimmed by the next start, because its old journal may still come into
         // use.
@@ -221,6 +234,7 @@ pub(crate) fn adopt_group(
     let is_record_outdated =
         moved || is_map_behind || scanned.is_start_clamped || scanned.is_replacement;
     let write_record = is_record_outdated || !group.corruption.is_empty();
+
     // Don't restore the commit index in two cases. A checkpoint would skip the producers of corrupt
     // batches that may still be repaired. And nothing may be settled after a lost map.
     let has_gap = group
@@ -259,6 +273,7 @@ fn group_from_restored(data_dir: &Path, restored: &mut RestoredGroup) -> GroupSt
         restored.partition,
         GroupConfig::default(),
     );
+
     group.hard_state = restored.hard_state;
     group.start = restored.start;
     group.flushed_start = restored.start;
@@ -294,6 +309,7 @@ async fn remove_compaction_leftovers(rt: &Runtime, leftovers: Vec<PathBuf>) -> R
             .await
             .map_err(|e| Error::io("flush directory", dir, e))?;
     }
+
     remove_orphans(rt, leftovers).await
 }
 
@@ -319,6 +335,7 @@ async fn wait_for_carried_entries(log: &Log) -> Result<(), Error> {
     if !must_wait {
         return Ok(());
     }
+
     log.wake.write.notify();
     match receiver.await {
         Some(()) => Ok(()),

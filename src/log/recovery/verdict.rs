@@ -68,12 +68,14 @@ pub(crate) fn classify_frames<'a>(frames: impl Iterator<Item = &'a FrameHeader>)
         generations.insert(frame.generation_first, frame.continues_after);
         valid.insert(frame.sequence);
     }
+
     // A sequence between those two is void: that start has dropped it as a torn tail.
     let is_void = |sequence: u64| {
         generations
             .iter()
             .any(|(first, after)| *after < sequence && sequence < *first)
     };
+
     let mut expected = verdict.live_from.max(1);
     verdict.last_sequence = expected - 1;
     for sequence in valid.range(expected..).copied().filter(|s| !is_void(*s)) {
@@ -86,10 +88,12 @@ pub(crate) fn classify_frames<'a>(frames: impl Iterator<Item = &'a FrameHeader>)
             verdict.torn_tail_from = Some(*first);
             return verdict;
         }
+
         verdict.live.push(sequence);
         verdict.last_sequence = sequence;
         expected = sequence + 1;
     }
+
     let missing_at_end: Vec<u64> = (expected..=verdict.flushed_through)
         .filter(|s| !is_void(*s))
         .take(missing_frames_max())
@@ -113,6 +117,7 @@ fn add_corrupt_frames(verdict: &mut JournalVerdict, corrupt: &[u64]) {
             verdict.has_more_corrupt = true;
         }
     }
+
     if let Some(last) = corrupt.last() {
         verdict.last_sequence = verdict.last_sequence.max(*last);
     }
@@ -145,6 +150,7 @@ mod tests {
                 last_metadata_frame: LastMetadataFrame::NONE,
             })
             .collect();
+
         let verdict = classify_frames(headers.iter());
         let actual = (
             &verdict.live[..],

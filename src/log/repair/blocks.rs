@@ -56,6 +56,7 @@ impl SegmentHole {
         let to = map.file_bytes.min(end_chunk * CHUNK_BYTES);
         let offsets = map.offsets_in(from, to);
         let first_mark = map.mark_for_offset(offsets.start);
+
         Self {
             skip_bytes: from - first_mark.map_or(0, |mark| mark.position),
             bytes: to_u32(to_usize(to - from)),
@@ -103,6 +104,7 @@ impl SegmentHole {
                 Err(error) if error.kind == ErrorKind::Io => Bytes::new(),
                 data => data?,
             };
+
             let is_valid = |chunk_index: u64| {
                 let from = to_usize((chunk_index - start) * CHUNK_BYTES);
                 let chunk = data.get(from..from + to_usize(segment.map().chunk_bytes(chunk_index)));
@@ -160,6 +162,7 @@ impl<'a> BlockRepair<'a> {
                 None => Ok(Vec::new()),
             };
         };
+
         let segment = GroupReader::new(self.log, group)
             .open_segment(meta.base_offset)
             .await?;
@@ -185,6 +188,7 @@ impl<'a> BlockRepair<'a> {
         let end_chunk = end_chunk.min(map.file_bytes.div_ceil(CHUNK_BYTES));
         let first_chunk = position(offsets.start) / CHUNK_BYTES;
         let mut holes = SegmentHole::find_in(&segment, first_chunk, end_chunk).await?;
+
         let start = self
             .log
             .with(|core| core.group(group).map(|state| state.start))?;
@@ -213,6 +217,7 @@ impl<'a> BlockRepair<'a> {
         {
             return result;
         }
+
         let (current_dir, former) = self.log.with(|core| {
             let state = core.group(self.group)?;
             let dir = state.segments.dir();
@@ -222,6 +227,7 @@ impl<'a> BlockRepair<'a> {
                 .then(|| former_log_path(&dir));
             Ok((dir.to_path_buf(), former))
         })?;
+
         // The current log may have lost only a map, so try its files without maps. Then try the log
         // from before the last snapshot.
         let is_corrupt = result
@@ -251,12 +257,14 @@ impl<'a> BlockRepair<'a> {
         if last.is_none_or(|last| from >= last.next_offset) {
             return Err(Error::new(ErrorKind::OutOfRange, "read for repair").with_group(group));
         }
+
         let mut from = from;
         while !collector.is_full() {
             let parts = self.read_ignoring_log_start(from).await?;
             if parts.is_empty() {
                 break;
             }
+
             for batch in parts.iter().flat_map(|part| iter_batches(part)) {
                 let Ok((header, batch)) = batch else {
                     return Err(Error::corrupt("read for repair", group, from..from.plus(1)));
@@ -292,6 +300,7 @@ impl<'a> BlockRepair<'a> {
         if let Some(batches_in_memory) = batches_in_memory {
             return Ok(batches_in_memory);
         }
+
         let plan = ReadPlan {
             group,
             from,
@@ -312,6 +321,7 @@ impl<'a> BlockRepair<'a> {
         if self.log.with(|core| core.disk.is_closing()) {
             return Err(closed());
         }
+
         let (sender, receiver) = oneshot();
         let log = self.log.clone();
         self.log.spawn(async move {
@@ -324,6 +334,7 @@ impl<'a> BlockRepair<'a> {
             // The caller may have been dropped.
             let _ = sender.send(repaired);
         });
+
         receiver.await.unwrap_or_else(|| Err(closed()))
     }
 
@@ -337,6 +348,7 @@ impl<'a> BlockRepair<'a> {
         let Self { log, group } = *self;
         assert_eq!(hold.group(), hole.group(), "only the holder writes");
         let refused = |kind| Error::new(kind, "repair segment").with_group(group);
+
         let map = GroupReader::new(log, group)
             .open_segment(hole.segment.base_offset)
             .await?
@@ -348,10 +360,12 @@ impl<'a> BlockRepair<'a> {
         if !hole.is_filled_by(&map, bytes) {
             return Err(refused(ErrorKind::Corrupt));
         }
+
         if !map.sealed {
             // The bulk writer has the file open, and must be its only writer while it runs.
             log.leave_bulk_and_wait(group).await;
         }
+
         let (path, open_file) = log.with(|core| {
             let state = core.group(group)?;
             let dir = state.segments.dir();
@@ -365,15 +379,18 @@ impl<'a> BlockRepair<'a> {
                 .await
                 .map_err(io_error)?,
         };
+
         let block_bytes = file.alignment() as usize;
         if !map.sealed && !bytes.len().is_multiple_of(block_bytes) {
             // The next settle cycle writes to the same block.
             return Err(refused(ErrorKind::OutOfRange));
         }
+
         let mut buf = AlignedBuf::with_capacity(bytes.len().next_multiple_of(block_bytes));
         buf.extend_from_slice(bytes);
         buf.pad_to(block_bytes);
         file.write(buf, hole.position).await.0.map_err(io_error)?;
+
         let flushed = if map.sealed {
             seal_segment_file(&file, map.file_bytes).await
         } else {
@@ -385,6 +402,7 @@ impl<'a> BlockRepair<'a> {
                 // the checksums.
                 return Err(io_error(error));
             }
+
             log.with(|core| {
                 core.fence(format!(
                     "flush repaired segment {}: {error}",
@@ -394,6 +412,7 @@ impl<'a> BlockRepair<'a> {
             log.wake.events.notify();
             return Err(refused(ErrorKind::Fenced));
         }
+
         let chunks = to_u64(bytes.len()).div_ceil(CHUNK_BYTES);
         log.with(|core| core.stats.scrub.repaired += chunks);
         Ok(())

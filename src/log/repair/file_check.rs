@@ -43,6 +43,7 @@ impl<'a> FileCheck<'a> {
             with_segments.map(|(id, _)| *id).collect()
         });
         groups.sort_unstable();
+
         for group in groups {
             let check = FileCheck::new(log, group);
             let older_files = check.check_maps_and_spill_files().await;
@@ -69,6 +70,7 @@ impl<'a> FileCheck<'a> {
             Ok(newest
                 .filter(|map| map.file_bytes > 0 && map.settled.next_offset > state.start.offset))
         })?;
+
         // The error of the open is ignored, because the reader itself reports a lost file.
         if let Some(map) = newest
             && let Ok(file) = self.reader().open_segment_file(&map).await
@@ -86,6 +88,7 @@ impl<'a> FileCheck<'a> {
         if self.check_maps_and_spill_files().await.is_err() || self.check_no_gaps().is_err() {
             return false;
         }
+
         // Settling, compaction and retention change the directory and the list of segments in
         // separate steps. The two agree only while this task holds the group.
         let hold = self.log.hold(self.group).await;
@@ -115,10 +118,12 @@ impl<'a> FileCheck<'a> {
             });
             Ok::<_, Error>((dir, needed.collect::<Vec<_>>()))
         })?;
+
         let files = list_dir(&self.log.rt, &dir).await?.into_iter();
         let lengths: BTreeMap<PathBuf, u64> = files
             .map(|file| (dir.join(file.name), file.bytes))
             .collect();
+
         let mut has_all = true;
         for (segment, end, file_bytes) in segments {
             let base_offset = segment.base_offset;
@@ -130,6 +135,7 @@ impl<'a> FileCheck<'a> {
                 // wrong.
                 self.log
                     .with(|core| core.cache.evict_segment(segment.id(group)));
+
                 // The map of the newest segment is in memory, and the next cycle writes it again.
                 if is_short || self.reader().segment_map(base_offset).await.is_err() {
                     self.log.report_corruption(&Error::corrupt(
@@ -160,6 +166,7 @@ impl<'a> FileCheck<'a> {
             // records.
             drop(self.reader().segment_map(base_offset).await);
         }
+
         let gaps: Vec<Range<Offset>> = self
             .log
             .with(|core| core.group(group).map(|state| state.gaps().collect()))?;
@@ -167,6 +174,7 @@ impl<'a> FileCheck<'a> {
             self.log
                 .report_corruption(&Error::corrupt("find segment", group, gap));
         }
+
         SpillFiles::new(self.log, group)
             .check(Offset(0)..Offset(i64::MAX))
             .await
@@ -183,6 +191,7 @@ impl<'a> FileCheck<'a> {
         else {
             return Ok(());
         };
+
         let error = Error::corrupt("find segment", self.group, gap);
         self.log.report_corruption(&error);
         Err(error)

@@ -41,6 +41,7 @@ impl<'a> FormerLog<'a> {
         let Some(topic) = topic else {
             return Ok(());
         };
+
         let result = set_aside(&self.log.rt, &former_log_path(dir), dir).await;
         self.log.report_kept_log(topic);
         result
@@ -52,12 +53,14 @@ impl<'a> FormerLog<'a> {
         if self.log.with(|core| core.disk.is_closing()) {
             return;
         }
+
         let log = self.log.clone();
         self.log.spawn(async move {
             // Flush first, so that a restart that finds a part of the former log also finds that
             // the replica is in sync. The wait is bounded, because a full disk may flush nothing
             // until this frees space.
             let _ = timeout(&log.rt, JOURNAL_FLUSH_TIMEOUT, log.flush()).await;
+
             let hold = log.hold(group).await;
             // The group may have installed another snapshot.
             let current_dir = log.with(|core| {
@@ -87,6 +90,7 @@ impl<'a> FormerLog<'a> {
             let with_former_log = groups.filter(|(_, state)| state.repair.may_have_former_log());
             with_former_log.map(|(id, _)| *id).collect::<Vec<GroupId>>()
         });
+
         for group in group_ids {
             log.with(|core| core.release_former_log(group));
             FormerLog::new(log, group).set_aside_in_background();

@@ -23,6 +23,7 @@ impl ScrubPass {
             self.scrub_journal_file(&expected, path, *end, &mut valid_frames)
                 .await?;
         }
+
         let is_corrupt = log.with(|core| {
             let is_corrupt = core
                 .journal
@@ -30,6 +31,7 @@ impl ScrubPass {
             core.stats.scrub.corrupt += u64::from(is_corrupt);
             is_corrupt
         });
+
         if is_corrupt {
             let journal = expected.id;
             tracing::warn!(
@@ -57,6 +59,7 @@ impl ScrubPass {
             return Ok(());
         };
         window.set_job(self.job.clone());
+
         let mut position = 0;
         let mut throttled_position = 0;
         while position < end {
@@ -76,6 +79,7 @@ impl ScrubPass {
                 }
                 Ok(None) => position += SCAN_STEP_BYTES,
             }
+
             if position - throttled_position >= SCRUB_READ_BYTES {
                 self.throttle(position - throttled_position).await?;
                 throttled_position = position;

@@ -103,6 +103,7 @@ impl<'a> KeptLogs<'a> {
             Ok(()) => remove_held_group(self.log, &hold, topic, partition).await,
             failed => failed,
         };
+
         self.log.report_kept_log(topic);
         self.log.release_hold(hold);
         self.log.wake.release.notify();
@@ -120,6 +121,7 @@ impl<'a> KeptLogs<'a> {
         if self.log.with(|core| core.disk.is_fenced()) {
             return Err(Error::new(ErrorKind::Fenced, "set log aside").with_group(group));
         }
+
         set_aside(&self.log.rt, &former_log_path(dir), dir).await?;
         if confirmed.is_some()
             && !forked::is_marked(&self.log.rt, dir).await?
@@ -127,6 +129,7 @@ impl<'a> KeptLogs<'a> {
         {
             return Ok(());
         }
+
         // The bulk writer opens the segment by its path, which the rename changes.
         self.log.leave_bulk_and_wait(group).await;
         self.keep_unsettled(group, dir, Offset(0)).await?;
@@ -151,6 +154,7 @@ impl<'a> KeptLogs<'a> {
         let Some((last, (base_offset, bytes))) = unsettled else {
             return Ok(());
         };
+
         let LogIndex(index) = last.index;
         let Term(term) = last.term;
         let kept_dir = path_with_suffix(dir, &format!(".{index}-{term}{KEPT_LOG_SUFFIX}"));
@@ -158,6 +162,7 @@ impl<'a> KeptLogs<'a> {
         if is_forked {
             forked::mark(&self.log.rt, &kept_dir).await?;
         }
+
         let path = segment_path(&kept_dir, base_offset, 0);
         let written = self.log.rt.write_small(&path, bytes).await;
         written.map_err(|e| Error::io("keep records of the journal", &path, e))
@@ -193,6 +198,7 @@ impl<'a> KeptLogs<'a> {
         else {
             return Ok(Some(LogEnd::default()));
         };
+
         let path = segment_path(&kept.path, *base_offset, *generation);
         if let Ok(Some(map)) = read_map(&self.log.rt, &kept.path, *base_offset).await {
             if !map.sealed
@@ -200,6 +206,7 @@ impl<'a> KeptLogs<'a> {
             {
                 return Ok(Some(end));
             }
+
             let end = map.settled.next_offset;
             return Ok(Some(if end == *first_offset {
                 LogEnd::default()
@@ -207,6 +214,7 @@ impl<'a> KeptLogs<'a> {
                 LogEnd::from_offset(end, &map.terms)
             }));
         }
+
         scan_log_end(self.log, &path).await
     }
 
@@ -220,6 +228,7 @@ impl<'a> KeptLogs<'a> {
         let Some((group, end)) = confirmed else {
             return remove_dir_durably(&self.log.rt, &kept.path).await;
         };
+
         // Another log may have taken this name since the confirmation, so read the end again.
         let hold: GroupHold = self.log.hold(group).await;
         let removed = match self.kept_end(kept).await {
@@ -243,6 +252,7 @@ pub(super) async fn set_aside(
     if list_dir(rt, source_dir).await?.is_empty() {
         return remove_dir_durably(rt, source_dir).await;
     }
+
     let mut kept_dir = path_with_suffix(partition_dir, KEPT_LOG_SUFFIX);
     for number in 2u32.. {
         if list_dir(rt, &kept_dir).await?.is_empty() {
@@ -250,6 +260,7 @@ pub(super) async fn set_aside(
         }
         kept_dir = path_with_suffix(partition_dir, &format!(".{number}{KEPT_LOG_SUFFIX}"));
     }
+
     // A crash may have left an empty directory of this name.
     remove_dir_durably(rt, &kept_dir).await?;
     let renamed = rt.rename(source_dir, &kept_dir).await;
@@ -284,6 +295,7 @@ pub async fn has_unconfirmed_logs(rt: &Runtime, data_dir: &Path) -> Result<bool,
             return Ok(true);
         }
     }
+
     let metadata_dir = partition_dir_path(data_dir, TopicId::METADATA, PartitionIndex(0));
     Ok(forked::is_marked(rt, &metadata_dir).await?
         || !list_earlier_logs(rt, data_dir, Some(TopicId::METADATA))
@@ -307,6 +319,7 @@ pub(crate) async fn list_earlier_logs(
             names.filter_map(|name| name.parse().ok()).collect()
         }
     };
+
     let mut logs = Vec::new();
     for topic in topic_ids {
         let path = topics_dir.join(topic.to_string());

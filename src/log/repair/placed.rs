@@ -105,6 +105,7 @@ impl<'a> PlacedBatchRepair<'a> {
         if corrupt.is_empty() || !has_all || !has_state {
             return false;
         }
+
         self.log
             .with(|core| core.restore_batches(self.group, entries));
         self.log.wake.settle.notify();
@@ -143,6 +144,7 @@ impl<'a> PlacedBatchRepair<'a> {
         ) else {
             return Err(Error::new(ErrorKind::OutOfRange, "give up batches").with_group(group));
         };
+
         placed
             .entries
             .retain(|(entry, _)| entry.index <= last_corrupt.index);
@@ -150,6 +152,7 @@ impl<'a> PlacedBatchRepair<'a> {
         let (mut map, corrupt_chunks) =
             built.map_err(|e| Error::io("read segment", &placed.segment_path(), e))?;
         map.checkpoint = Some(checkpoint);
+
         let path = placed.dir.map_path(map.base_offset);
         self.log.with(|core| core.cache.evict_segment(map.id()));
         let written = replace_map(
@@ -160,6 +163,7 @@ impl<'a> PlacedBatchRepair<'a> {
         )
         .await;
         written.map_err(|e| Error::io("write segment map", &path, e))?;
+
         for chunk in corrupt_chunks {
             let offsets = map.offsets_in(chunk * CHUNK_BYTES, (chunk + 1) * CHUNK_BYTES);
             self.log
@@ -182,6 +186,7 @@ impl<'a> PlacedBatchRepair<'a> {
         if placed.expected_contents().is_empty() {
             return Ok(());
         }
+
         let written = write_placed_from_memory(self.log, &placed).await;
         written.map_err(|e| Error::io("repair segment", &placed.segment_path(), e))
     }
@@ -204,6 +209,7 @@ impl<'a> PlacedBatchRepair<'a> {
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             opened => Some(opened?),
         };
+
         let mut map = SegmentMap::clone(&placed.map);
         let mut corrupt_chunks = BTreeSet::new();
         for (entry, location) in &placed.entries {
@@ -213,6 +219,7 @@ impl<'a> PlacedBatchRepair<'a> {
             if location.condition != PlacedCondition::Lost {
                 continue;
             }
+
             let mut on_disk = map
                 .tail
                 .split_to(to_usize(location.written_end - location.position));
@@ -222,6 +229,7 @@ impl<'a> PlacedBatchRepair<'a> {
                 on_disk = buf.into_bytes().slice(range_in_buf);
             }
             map.extend(&on_disk);
+
             // Marking a chunk that no other batch shares loses the fewest records. But readers
             // reach that chunk only if the batch's header is intact.
             let unit = map.framing.parse(&on_disk);
@@ -240,6 +248,7 @@ impl<'a> PlacedBatchRepair<'a> {
                 },
             );
         }
+
         for chunk in &corrupt_chunks {
             map.chunk_crcs[to_usize(*chunk)] ^= u32::MAX;
         }
@@ -256,6 +265,7 @@ impl<'a> PlacedBatchRepair<'a> {
         {
             return Ok(0);
         }
+
         let hold = self.log.hold(group).await;
         let mut scrubbed = Ok(0);
         if let Some(placed) = self.log.with(|core| core.placed_batches(group)) {
@@ -286,6 +296,7 @@ impl<'a> PlacedBatchRepair<'a> {
             .rt
             .open(&placed.segment_path(), OpenMode::Read)
             .await?;
+
         let mut compared_bytes = 0;
         for (range, parts) in placed.expected_contents() {
             compared_bytes += range.end - range.start;

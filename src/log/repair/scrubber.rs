@@ -65,10 +65,12 @@ impl MapToScrub {
 pub(crate) async fn run_scrubber(log: Log) {
     // This check runs immediately, even if scrubbing is disabled.
     FileCheck::check_all_groups(&log).await;
+
     let options = log.with(|core| core.options.scrub.clone());
     if options.bytes_per_second == 0 {
         return;
     }
+
     loop {
         let started_at = log.rt.now();
         let pass = ScrubPass {
@@ -81,6 +83,7 @@ pub(crate) async fn run_scrubber(log: Log) {
         if pass.run().await.is_err() {
             return;
         }
+
         log.with(|core| core.stats.scrub.passes += 1);
         let until_next_pass = options
             .pass_interval
@@ -113,6 +116,7 @@ impl ScrubPass {
     /// `Closed` if the log is stopping.
     async fn run(self) -> Result<(), Error> {
         self.scrub_journal().await?;
+
         let bytes = self.log.with(|core| {
             core.groups
                 .values()
@@ -120,6 +124,7 @@ impl ScrubPass {
                 .sum()
         });
         self.job.raise_backlog_to(bytes);
+
         let mut groups: Vec<GroupId> = self.log.with(|core| {
             let groups = core.groups.iter();
             let with_segments = groups.filter(|(_, state)| !state.segments.list().is_empty());
@@ -130,6 +135,7 @@ impl ScrubPass {
         // scrub the same groups.
         let first = self.log.rt.random() % groups.len().max(1) as u64;
         groups.rotate_left(to_usize(first));
+
         for group in groups {
             match PlacedBatchRepair::new(&self.log, group).scrub().await {
                 Ok(0) => {}
@@ -138,6 +144,7 @@ impl ScrubPass {
                     tracing::warn!("cannot scrub the newest batches of a segment: {error}")
                 }
             }
+
             // Producers may write new segments faster than they are scrubbed, so leave those to the
             // next pass.
             let last = self.log.with(|core| core.last_segment(group));
@@ -154,6 +161,7 @@ impl ScrubPass {
                 }
                 segment = self.log.with(|core| core.next_segment(group, segment));
             }
+
             self.scrub_spill_files(group).await?;
         }
         Ok(())
@@ -175,6 +183,7 @@ impl ScrubPass {
                 // The file is intact, or was deleted meanwhile.
                 _ => {}
             }
+
             let bytes = read.ok().flatten().map_or(0, |data| to_u64(data.len()));
             self.throttle(bytes.max(SMALL_FILE_COST_BYTES)).await?;
         }
@@ -188,12 +197,14 @@ impl ScrubPass {
         self.log.release_hold(hold);
         self.throttle(SMALL_FILE_COST_BYTES).await?;
         let map = map?;
+
         let opened = GroupReader::new(&self.log, group)
             .open_segment_uncached(map.clone())
             .await;
         let segment = self
             .discard_if_deleted(&map, opened)?
             .with_job(Some(&self.job));
+
         let mut position = 0;
         let mut read_bytes = SCRUB_READ_BYTES;
         let mut result = Ok(());
@@ -209,6 +220,7 @@ impl ScrubPass {
                 Err(error) if error.is_data_loss() => result = Err(error),
                 Err(error) => return Err(error),
             }
+
             self.throttle(length).await?;
             position += length;
             if position.is_multiple_of(SCRUB_READ_BYTES) {
@@ -230,6 +242,7 @@ impl ScrubPass {
         if length > CHUNK_BYTES && read.as_ref().is_err_and(Error::is_data_loss) {
             return Ok(RangeScrubOutcome::RetryByChunk);
         }
+
         let bytes = match self.discard_if_deleted(map, read) {
             Err(error) if error.is_data_loss() => {
                 let range = map.offsets_in(position, position + length);
@@ -238,6 +251,7 @@ impl ScrubPass {
             }
             read => read?,
         };
+
         let chunk_positions = (position..position + length).step_by(to_usize(CHUNK_BYTES));
         for chunk_position in chunk_positions {
             let chunk_index = chunk_position / CHUNK_BYTES;
@@ -287,6 +301,7 @@ impl ScrubPass {
         let log = &self.log;
         let group = hold.group();
         let target = log.with(|core| MapToScrub::look_up(core, group, base_offset))?;
+
         let parsed = match read_map_file(&log.rt, &target.path).await {
             Ok(bytes) => parse_map(&bytes),
             Err(error) if is_data_loss(&error) => ParsedMap {
@@ -295,6 +310,7 @@ impl ScrubPass {
             },
             Err(error) => return Err(Error::io("read segment map", &target.path, error)),
         };
+
         let on_disk = parsed.map.filter(|map| map.base_offset == base_offset);
         let is_intact = on_disk.as_ref().is_some_and(|on_disk| {
             let matches_disk = |map: &Arc<SegmentMap>| map.settled == on_disk.settled;
@@ -309,10 +325,12 @@ impl ScrubPass {
                     .with_path(&target.path));
             }
         };
+
         if !is_intact {
             log.with(|core| core.stats.scrub.corrupt += 1);
             map = self.rewrite_map(&target, &map).await?;
         }
+
         // This task holds the group, so no segment was replaced since the map was read.
         let next_base = log.with(|core| {
             let state = core.groups.get_mut(&group)?;
@@ -341,6 +359,7 @@ impl ScrubPass {
             drop(core.cache.write_files.take(map.id()));
             core.block_bytes
         });
+
         let written = write_replacement_map(&log.rt, &mut map, path, block_bytes).await;
         written.map_err(|e| Error::io("rewrite segment map", path, e))?;
         if let Err(error) = install_replacement_map(&log.rt, path).await {
@@ -353,6 +372,7 @@ impl ScrubPass {
             }
             return Err(error);
         }
+
         tracing::info!("{} was corrupt and is repaired", path.display());
         let map = Arc::new(map);
         log.with(|core| {

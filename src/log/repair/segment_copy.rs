@@ -80,6 +80,7 @@ impl<'a> SegmentSender<'a> {
         let is_worth_copying = |state: &GroupState| {
             state.segments.total_bytes() >= bytes_min && may_copy_entries(state, group)
         };
+
         let is_rolling = self.log.with(|core| {
             let segments = &mut core
                 .groups
@@ -89,6 +90,7 @@ impl<'a> SegmentSender<'a> {
             let roll_bytes_min = (ROLL_FOR_COPY_CYCLES * bytes_min).max(segments.total_bytes() / 2);
             Some(segments.request_roll_if(|map| map.settled_bytes > roll_bytes_min))
         })?;
+
         if is_rolling
             && self.log.with(|core| core.disk.fill()) == DiskFill::Free
             && !self.log.with(|core| core.disk.is_stopping())
@@ -97,6 +99,7 @@ impl<'a> SegmentSender<'a> {
             SettleJob::awaited(self.log).settle(&hold).await;
             self.log.release_hold(hold);
         }
+
         GroupReader::new(self.log, group)
             .load_segment_ends()
             .await
@@ -124,6 +127,7 @@ impl<'a> SegmentSender<'a> {
             .load_segment_ends()
             .await?;
         FileCheck::new(self.log, group).check_no_gaps()?;
+
         self.log.with(|core| {
             core.group(group)
                 .map(|state| copyable_segments(state, group))
@@ -133,11 +137,13 @@ impl<'a> SegmentSender<'a> {
     /// Returns a segment's map without its checkpoint. See [`Log::segment_map_to_copy`].
     pub(crate) async fn encoded_map(&self, file: SegmentFile) -> Result<Bytes, Error> {
         let segment = self.open_segment(file).await?;
+
         // The receiver gets its own checkpoint, as of its log start.
         let map = SegmentMap {
             checkpoint: None,
             ..SegmentMap::clone(segment.map())
         };
+
         // The encoding has two copies of the record, and the receiver needs only one.
         let both_copies = map.encode_full(SENT_MAP_BLOCK_BYTES).buf.into_bytes();
         Ok(both_copies.slice(..both_copies.len() / 2))
@@ -164,6 +170,7 @@ impl<'a> SegmentSender<'a> {
                 Error::new(ErrorKind::OutOfRange, "read segment to copy").with_group(self.group)
             );
         }
+
         let length_max = u64::from(bytes_max.max(1)).next_multiple_of(CHUNK_BYTES);
         let length = length_max.min(segment.map().file_bytes - position);
         let bytes = segment.read_file(position, length).await?;
@@ -185,6 +192,7 @@ impl<'a> SegmentSender<'a> {
                 Err(Error::new(ErrorKind::OutOfRange, "find segment to copy").with_group(group))
             }
         };
+
         self.log.with(check_unchanged)?;
         self.delay_compaction();
         let segment = GroupReader::new(self.log, group)
@@ -279,9 +287,11 @@ impl<'a> SegmentReceiver<'a> {
             group_dir
                 .ok_or_else(|| Error::new(ErrorKind::NoSuchGroup, "begin copy").with_group(group))
         })?;
+
         let staging_dir = next_log_path(&dir);
         remove_unused_dir(&self.log.rt, &staging_dir).await?;
         create_dir_durably(&self.log.rt, &staging_dir).await?;
+
         self.log.with(|core| {
             if let Some(state) = core.groups.get_mut(&group) {
                 state.repair.begin_copy();
@@ -311,6 +321,7 @@ impl<'a> SegmentReceiver<'a> {
         let mut map = parsed
             .filter(is_valid)
             .ok_or_else(|| Error::new(ErrorKind::Corrupt, "read copied map").with_group(group))?;
+
         let staging_dir = self.log.with(|core| {
             let state = core.group(group)?;
             // Readers of the old log distinguish segments of the same name by their creation time.
@@ -324,8 +335,10 @@ impl<'a> SegmentReceiver<'a> {
             }
             Ok(PartitionDir::new(next_log_path(&state.segments.dir())))
         })?;
+
         let path = staging_dir.segment_path_for(&map);
         let created = open_or_create(&self.log.rt, &path, true).await;
+
         // Only the sender can determine whether a quorum waits for this replica, so it sets the
         // pace.
         let job = self
@@ -333,6 +346,7 @@ impl<'a> SegmentReceiver<'a> {
             .scheduler
             .begin_job(WorkKind::Repair, None, Urgency::Awaited);
         job.raise_backlog_to(map.file_bytes);
+
         Ok(SegmentCopy {
             job,
             log: self.log.clone(),
@@ -377,6 +391,7 @@ impl SegmentCopy {
         if bytes.is_empty() {
             return Ok(());
         }
+
         let first_chunk = self.written_bytes / CHUNK_BYTES;
         let chunks = (first_chunk..).zip(bytes.chunks(to_usize(CHUNK_BYTES)));
         let mut corrupt_chunks =
@@ -386,6 +401,7 @@ impl SegmentCopy {
                 Error::new(ErrorKind::Corrupt, "write copied segment").with_group(self.map.group)
             );
         }
+
         let block_bytes = to_usize(u64::from(self.file.alignment()));
         let mut buf = AlignedBuf::with_capacity(bytes.len().next_multiple_of(block_bytes));
         buf.extend_from_slice(bytes);
@@ -407,14 +423,17 @@ impl SegmentCopy {
             return Err(Error::new(ErrorKind::OutOfRange, "finish copied segment")
                 .with_group(self.map.group));
         }
+
         let io_error = |e| Error::io("flush copied segment", &self.staging_dir, e);
         seal_segment_file(&self.file, self.written_bytes)
             .await
             .map_err(io_error)?;
+
         let path = self.staging_dir.map_path(self.map.base_offset);
         let block_bytes = self.log.with(|core| core.block_bytes);
         let written = replace_map(&self.log.rt, &mut self.map, &path, block_bytes).await;
         written.map_err(|e| Error::io("write copied map", &path, e))?;
+
         let group = self.map.group;
         self.log.with(|core| match core.groups.get_mut(&group) {
             Some(state) => state.repair.add_copied(&self.map),

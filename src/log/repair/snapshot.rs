@@ -37,8 +37,10 @@ pub(crate) async fn install_snapshot(
     if log.with(|core| core.disk.is_closing()) {
         return Err(install_error(ErrorKind::Closed, group));
     }
+
     let current_replica = move |core: &mut Core| core.groups.get(&group).map(|state| state.replica);
     let replica = log.with(current_replica);
+
     let (sender, receiver) = oneshot();
     log.spawn({
         let log = log.clone();
@@ -55,6 +57,7 @@ pub(crate) async fn install_snapshot(
             let _ = sender.send(outcome);
         }
     });
+
     receiver
         .await
         .unwrap_or_else(|| Err(install_error(ErrorKind::Closed, group)))
@@ -97,11 +100,14 @@ impl<'a> SnapshotInstall<'a> {
         if log.with(|core| core.settles_before_install(group)) {
             SettleJob::awaited(log).settle(hold).await;
         }
+
         let now = log.timestamp_now();
         let (dir, created_at) = log.with(|core| core.close_to_appends(hold, now))?;
+
         // The bulk writer opens its segment by name, and the new log may have a file of that name.
         log.leave_bulk_and_wait(group).await;
         log.with(|core| core.take_copied_segments(hold, &mut snapshot));
+
         Ok(Self {
             log,
             hold,
@@ -120,6 +126,7 @@ impl<'a> SnapshotInstall<'a> {
                 "take over copied segments",
             ));
         }
+
         let group = self.hold.group();
         // The old log may become the former log, and then needs that directory name.
         FormerLog::new(self.log, group)
@@ -128,6 +135,7 @@ impl<'a> SnapshotInstall<'a> {
         KeptLogs::new(self.log)
             .keep_unsettled(group, &self.dir, self.snapshot.start_offset())
             .await?;
+
         self.write_active_segment().await
     }
 
@@ -138,9 +146,11 @@ impl<'a> SnapshotInstall<'a> {
             remove_unused_dir(rt, &self.staging_dir).await?;
         }
         create_dir_durably(rt, &self.staging_dir).await?;
+
         let path = self.staging_dir.segment_path_for(&self.map);
         let created = open_or_create(rt, &path, true).await;
         created.map_err(|e| Error::io("create segment", &path, e))?;
+
         let path = self.staging_dir.map_path(self.map.base_offset);
         let block_bytes = self.log.with(|core| core.block_bytes);
         let written = replace_map(rt, &mut self.map, &path, block_bytes).await;
@@ -169,17 +179,20 @@ impl<'a> SnapshotInstall<'a> {
                 OldLogDisposal::choose(old, self.snapshot.start_offset()),
             )
         });
+
         log.with(|core| core.install_snapshot(hold, self.map, &self.snapshot));
         let fenced = || install_error(ErrorKind::Fenced, group);
         if !write_removal_record(log, group).await {
             return Err(fenced());
         }
+
         if let Err(error) = promote_staging_dir(&log.rt, &self.dir, disposal).await {
             log.with(|core| core.fence(format!("install snapshot: {error}")));
             log.wake.events.notify();
             return Err(fenced());
         }
         log.report_kept_log(topic);
+
         let flushed = log.with(|core| core.finish_install(hold));
         log.wake.write.notify();
         flushed.ok_or_else(fenced)?.await.ok_or_else(fenced)
@@ -243,6 +256,7 @@ async fn promote_staging_dir(
     } else {
         set_aside(rt, dir, dir).await?;
     }
+
     let renamed = rt.rename(&next_log_path(dir), dir).await;
     renamed.map_err(|e| Error::io("rename partition directory", dir, e))?;
     flush_parent_dir(rt, dir).await

@@ -42,6 +42,7 @@ pub(super) async fn read_unmapped(
     let files = newest_generations(&list_dir(&log.rt, dir).await?);
     let first_base = files.range(..=from).next_back();
     let first_base = first_base.map_or(from, |(base_offset, _)| *base_offset);
+
     let mut next_offset = from;
     for (base_offset, generation) in files.range(first_base..) {
         if collector.is_full() {
@@ -50,12 +51,14 @@ pub(super) async fn read_unmapped(
         if *base_offset > next_offset {
             return Err(Error::new(ErrorKind::Corrupt, "find segment").with_path(dir));
         }
+
         let path = segment_path(dir, *base_offset, *generation);
         // If a part of the map is readable, its index saves scanning the segment from its start.
         let map = read_map(&log.rt, dir, *base_offset).await.ok().flatten();
         let map = map.filter(|map| map.generation == *generation);
         let opened = log.rt.open(&path, OpenMode::Read).await;
         let opened = opened.map_err(|e| Error::io("open segment", &path, e))?;
+
         let known_position =
             log.with(|core| core.positions.position_at_or_before(&path, next_offset));
         let bytes_max = log.with(|core| core.options.journal.entry_bytes_max());
@@ -69,6 +72,7 @@ pub(super) async fn read_unmapped(
             }
             Err(error) => Err(error),
         };
+
         let is_valid = scanned.map_err(|e| Error::io("read segment", &path, e))?;
         if !is_valid {
             return Err(Error::new(ErrorKind::Corrupt, "read segment").with_path(&path));
@@ -86,6 +90,7 @@ pub(super) async fn scan_log_end(log: &Log, path: &Path) -> Result<Option<LogEnd
     let mut scanner = UnmappedScanner::new(opened, None, bytes_max)
         .await
         .map_err(io_error)?;
+
     let mut position = 0;
     let mut end = None;
     let header_bytes = to_u64(SegmentFraming::Kafka.header_bytes());
@@ -98,6 +103,7 @@ pub(super) async fn scan_log_end(log: &Log, path: &Path) -> Result<Option<LogEnd
             // Zeros are the padding after the last batch. Anything else is corruption.
             return Ok(end.filter(|_| header.iter().all(|byte| *byte == 0)));
         };
+
         position += u64::from(header.batch_bytes);
         end = Some(log_end_after(&header));
     }
@@ -117,6 +123,7 @@ pub(super) async fn scan_log_end_after_map(
     let mut scanner = UnmappedScanner::new(opened, None, bytes_max)
         .await
         .map_err(io_error)?;
+
     let mut position = map.settled_bytes;
     let mut next_offset = map.settled.next_offset;
     let mut end = None;
@@ -192,6 +199,7 @@ impl UnmappedScanner {
             .and_then(|map| map.mark_for_offset(*next_offset));
         let mut position = mark.map_or(known_position, |mark| mark.position);
         let framing = SegmentFraming::Kafka;
+
         while !collector.is_full() {
             let Some(header) = self
                 .read_at(position, to_u64(framing.header_bytes()))
@@ -207,10 +215,12 @@ impl UnmappedScanner {
             if unit.bytes > self.batch_bytes_max {
                 return Ok(false);
             }
+
             let last = self.marks.last_key_value();
             if last.is_none_or(|(_, marked)| position >= marked + WINDOW_BYTES) {
                 self.marks.insert(unit.base_offset, position);
             }
+
             if unit.next_offset > *next_offset && collector.skip_bytes >= unit.bytes {
                 // The whole batch is skipped, so it doesn't matter if its records are corrupt.
                 collector.skip_bytes -= unit.bytes;
@@ -225,6 +235,7 @@ impl UnmappedScanner {
             }
             position += unit.bytes;
         }
+
         if let Some(map) = self.map.as_ref().filter(|_| !collector.is_full()) {
             // Compaction may have removed the segment's last batches.
             *next_offset = map.settled.next_offset.max(*next_offset);
@@ -243,6 +254,7 @@ impl UnmappedScanner {
         if to > self.file_bytes + to_u64(tail.len()) {
             return Ok(None);
         }
+
         if from < self.window_position || to > self.window_position + to_u64(self.window.len()) {
             let block_bytes = u64::from(self.file.alignment());
             let start = round_down(from.min(self.file_bytes), block_bytes);
@@ -252,6 +264,7 @@ impl UnmappedScanner {
                 .read(AlignedBuf::uninitialised(to_usize(capacity)), start)
                 .await;
             result?;
+
             let mut window = buf.into_bytes();
             window.truncate(to_usize(self.file_bytes - start));
             if start + to_u64(window.len()) == self.file_bytes && !tail.is_empty() {
@@ -260,6 +273,7 @@ impl UnmappedScanner {
             self.window = window;
             self.window_position = start;
         }
+
         let from = to_usize(from - self.window_position);
         let range = from..from + to_usize(length);
         Ok((range.end <= self.window.len()).then(|| self.window.slice(range)))
@@ -294,6 +308,7 @@ impl ByteRangeCollector {
     pub(super) fn push_batch(&mut self, batch: &[u8]) {
         let skipped = self.skip_bytes.min(to_u64(batch.len()));
         self.skip_bytes -= skipped;
+
         let rest = &batch[to_usize(skipped)..];
         let missing_bytes = self.bytes_max - self.collected.len();
         self.collected

@@ -38,6 +38,7 @@ impl FlushCost {
     pub(crate) fn record_flush(&self, elapsed: Duration, now: Monotonic) {
         let seconds = elapsed.as_secs_f64();
         let fastest = self.fastest_seconds.get();
+
         if fastest == 0.0 || seconds <= fastest {
             self.fastest_seconds.set(seconds);
         } else if now.since(self.fastest_at.get()) >= FASTEST_FLUSH_LIFETIME {

@@ -64,6 +64,7 @@ impl DiskScheduler {
             consumer_wait_ended: Monotonic::default(),
             samples: Default::default(),
         });
+
         Self {
             rt,
             budget: Rc::new(budget),
@@ -152,6 +153,7 @@ impl DiskScheduler {
     ) -> impl Future<Output = F::Output> + use<F> {
         let Self { rt, state, .. } = self.clone();
         let mut task = Box::pin(task);
+
         poll_fn(move |cx| {
             let began = rt.now();
             let polled = task.as_mut().poll(cx);
@@ -289,6 +291,7 @@ impl DiskJob {
     pub(crate) fn split_off(&self, bytes: u64) -> Self {
         let moved = bytes.min(self.0.backlog_bytes.get());
         self.0.backlog_bytes.update(|backlog| backlog - moved);
+
         let new_job = self
             .0
             .scheduler
@@ -304,6 +307,7 @@ impl DiskJob {
         let DiskJobState {
             scheduler, kind, ..
         } = &*self.0;
+
         let is_paced = self.is_paced();
         let piece_bytes = || scheduler.with_pacer(|pacer, now| pacer.piece_bytes(*kind, now));
         let bytes = bytes_max.min(match operation {
@@ -313,6 +317,7 @@ impl DiskJob {
             DiskOperation::Truncate => piece_bytes().max(self.0.truncation_bytes.get()),
             DiskOperation::Read | DiskOperation::Write => piece_bytes(),
         });
+
         if is_paced && kind.is_elastic() && bytes < bytes_max {
             scheduler.budget.rate.record_limit(scheduler.rt.now());
         }
@@ -325,6 +330,7 @@ impl DiskJob {
             self.yield_to_readers(bytes).await;
             scheduler.with_pacer(|pacer, now| pacer.count_piece(*kind, bytes, now));
         }
+
         DiskTurn {
             job: Rc::clone(&self.0),
             operation,
@@ -387,6 +393,7 @@ impl DiskJob {
                 state.sleepers.retain(|other| !other.is_closed());
                 state.sleepers.push(sleeper);
             });
+
             let has_ended = poll_fn(|cx| match wait.as_mut().poll(cx) {
                 Poll::Ready(()) => Poll::Ready(true),
                 Poll::Pending => Pin::new(&mut woken).poll(cx).map(|_| false),
@@ -430,6 +437,7 @@ impl DiskTurn {
         let began = rt.now();
         let limit = state.with(|state| state.pacer.overdue_after(self.bytes));
         let _reader = budget.begin_piece(self.job.kind);
+
         let mut io = pin!(io);
         let outcome = match timeout(rt, limit, io.as_mut()).await {
             Ok(outcome) => outcome,

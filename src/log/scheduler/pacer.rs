@@ -255,6 +255,7 @@ impl Pacer {
             self.count_piece(kind, bytes, now);
             return now;
         }
+
         let next_due = self.due_after(kind, bytes, now);
         std::mem::replace(&mut self.progress_by_kind[kind as usize].due, next_due).max(now)
     }
@@ -332,6 +333,7 @@ impl Pacer {
     fn target_rate(&self, kind: WorkKind) -> u64 {
         let journaled = self.journal_inflow.bytes_per_second;
         let inflow = journaled + self.bulk_inflow.bytes_per_second;
+
         let rate = match kind {
             WorkKind::Settling => {
                 let unsettled_bytes = self.demand.unsettled_bytes;
@@ -394,6 +396,7 @@ impl InflowRate {
         if elapsed < INFLOW_INTERVAL {
             return;
         }
+
         let new_bytes = total_bytes - self.sampled_bytes;
         // Use a short window if the load has more than doubled. On a fast disk, such a surge would
         // fill the memory before a long average follows.
@@ -403,6 +406,7 @@ impl InflowRate {
         } else {
             INFLOW_WINDOW
         };
+
         let bytes = new_bytes + bytes_in(window.saturating_sub(elapsed), self.bytes_per_second);
         *self = Self {
             bytes_per_second: bytes_per_second(bytes, elapsed.max(window)),

@@ -57,6 +57,7 @@ impl BusyJournal {
     ) -> f64 {
         let rate = &self.pacer.budget.rate;
         let rate_before = rate.bytes_per_second();
+
         for _ in 0..count {
             work(rate, self.now + time);
             self.pacer.record_frame(self.now..self.now + time);
@@ -133,6 +134,7 @@ fn settling_is_spread_evenly_and_gets_faster_with_its_backlog() {
         let mut pacer = pacer(&Arc::default(), demand);
         [(); 3].map(|()| pacer.plan_piece(kind, MIB, START).since(START).as_millis())
     };
+
     assert_eq!(starts_ms(WorkKind::Settling, 40), [0, 40, 80]);
     assert_eq!(starts_ms(WorkKind::Settling, 120), [0, 14, 28]);
     assert_eq!(starts_ms(WorkKind::ColdRead, 32), [0, 0, 0]);
@@ -147,8 +149,10 @@ fn a_kind_that_lags_gets_larger_pieces_until_it_was_idle() {
         let bytes = pacer.piece_bytes(kind, now);
         (bytes / KIB, pacer.jobs_max(kind, now))
     };
+
     assert_eq!(piece_kib_and_jobs(&pacer, 10), (64, 1));
     assert_eq!(piece_kib_and_jobs(&pacer, 260), (704, 11));
+
     pacer.end_job(kind, START + ms(260));
     pacer.begin_job(kind, START + ms(520));
     assert_eq!(piece_kib_and_jobs(&pacer, 520), (64, 1));
@@ -164,6 +168,7 @@ fn work_is_not_paced_while_somebody_waits_for_it() {
         let unpaced = WorkKind::ALL.into_iter().filter(|k| !pacer.is_paced(*k));
         assert_eq!(Vec::from_iter(unpaced), expected);
     };
+
     check(|_| {}, &[]);
     check(
         |d| (d.has_producers, d.has_steady_producers) = (false, false),

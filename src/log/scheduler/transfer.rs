@@ -82,6 +82,7 @@ impl DiskJob {
     ) -> (io::Result<()>, AlignedBuf) {
         let total_bytes = to_u64(buf.len());
         self.raise_backlog_to(total_bytes);
+
         let mut done_bytes = 0;
         while done_bytes < total_bytes {
             let turn = self
@@ -91,6 +92,7 @@ impl DiskJob {
             if bytes == total_bytes {
                 return turn.run(file.write(buf, position)).await;
             }
+
             let mut piece = AlignedBuf::uninitialised(to_usize(bytes));
             piece.extend_from_slice(&buf[to_usize(done_bytes)..to_usize(done_bytes + bytes)]);
             if let (Err(error), _) = turn.run(file.write(piece, position + done_bytes)).await {

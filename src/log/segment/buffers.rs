@@ -33,6 +33,7 @@ impl BufferPool {
         if buf.capacity() > POOLED_BUFFER_BYTES_MAX {
             return;
         }
+
         self.spare.push(buf);
         let mut bytes: usize = self.spare.iter().map(AlignedBuf::capacity).sum();
         while self.spare.len() > POOLED_BUFFERS_MAX || bytes > POOL_BYTES_MAX {

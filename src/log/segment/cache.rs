@@ -278,6 +278,7 @@ impl SegmentCache {
         if from >= wanted.end.min(segment_bytes) {
             return None;
         }
+
         // Checksums cover whole chunks, so a read begins at a chunk boundary.
         let from = from / CHUNK_BYTES * CHUNK_BYTES;
         let unread = self
@@ -287,9 +288,11 @@ impl SegmentCache {
             .filter(|item| item.value.kept_until.is_some());
         let unread: u64 = unread.map(|item| item.bytes).sum();
         let budget = self.blocks.bytes_max / 3 * 2;
+
         // One read takes a quarter of the budget, within these bounds.
         let bytes = (budget / 4).clamp(CHUNK_BYTES, INFLIGHT_READ_BYTES_MAX);
         let bytes = bytes / CHUNK_BYTES * CHUNK_BYTES;
+
         let ahead_bytes = from.saturating_sub(reader_position);
         if unread + self.inflight_reads.bytes() + bytes.max(ahead_bytes) > budget {
             return None;
@@ -372,10 +375,12 @@ mod tests {
             cache.put_block(ID, CachedBlock::new(kib * KIB, bytes(128)));
         }
         assert!(cache.block(ID, 0).is_some());
+
         cache.put_block(ID, CachedBlock::new(384 * KIB, bytes(128)));
         assert!(cache.block(ID, 0).is_some(), "used last");
         assert!(cache.block(ID, 128 * KIB).is_none(), "the oldest");
         assert!(cache.block(ID, 512 * KIB).is_none(), "behind the last");
+
         cache.evict_segment(ID);
         assert_eq!(cache.block_bytes(), 0);
     }
@@ -386,6 +391,7 @@ mod tests {
         for kib in [0, 1024, 2048, 3072] {
             cache.put_block(ID, CachedBlock::new(kib * KIB, bytes(1024)));
         }
+
         cache.evict_passed_blocks(ID, 3200 * KIB);
         let is_cached = [0, 1024, 2048, 3072].map(|kib| cache.block(ID, kib * KIB).is_some());
         assert_eq!(
@@ -401,6 +407,7 @@ mod tests {
         let part = detached_prefix(&read, 1000);
         drop(read);
         assert!(part.try_into_mut().is_ok_and(|part| part.capacity() < 2000));
+
         let entire = detached_prefix(&bytes(1024), to_usize(1024 * KIB));
         assert_eq!(entire.len(), to_usize(1024 * KIB));
     }
@@ -413,6 +420,7 @@ mod tests {
         }
         // The last block is cached beside the longer one, so a shorter read loses nothing.
         assert_eq!(cache.block_bytes(), 192 * KIB);
+
         cache.put_block(ID, CachedBlock::new(0, bytes(256)));
         assert_eq!(cache.block_bytes(), 256 * KIB);
     }
@@ -463,6 +471,7 @@ mod tests {
             }
             cache.block(ID, 0).is_some()
         };
+
         assert!(survives(Duration::ZERO));
         assert!(!survives(READ_AHEAD_LIFETIME));
     }

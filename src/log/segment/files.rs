@@ -250,6 +250,7 @@ impl SegmentFiles {
             !self.needs_reflush(),
             "the segment is reflushed before a cycle"
         );
+
         let meta = SegmentMeta::from_map(&map);
         match self.list.last_mut() {
             Some(last) if last.base_offset == map.base_offset => *last = meta,
@@ -258,6 +259,7 @@ impl SegmentFiles {
                 self.new_segment_due = false;
             }
         }
+
         if map.sealed {
             self.new_segment_due |= std::mem::take(&mut self.seal_due);
         }
@@ -283,6 +285,7 @@ impl SegmentFiles {
             // The compacted file is missing, so recovery has listed the file that it replaced.
             self.on_compacted(map);
         }
+
         let previous = Some(self.list[index]).filter(|meta| meta.matches_map(map))?;
         if previous.summary.is_none() {
             self.list[index] = SegmentMeta::from_map(map);
@@ -297,6 +300,7 @@ impl SegmentFiles {
         if let Some(index) = self.index_of(map.base_offset) {
             self.list[index] = SegmentMeta::from_map(map);
         }
+
         self.clean_offset = self.clean_offset.max(map.clean_offset);
         self.replacement_count += 1;
     }

@@ -101,6 +101,7 @@ impl SegmentFraming {
         if self == Self::Kafka || is_bare(entry) {
             return None;
         }
+
         let mut bytes = [0u8; METADATA_HEADER_BYTES];
         put(&mut bytes, metadata_field::MAGIC, *METADATA_MAGIC);
         put(
@@ -118,6 +119,7 @@ impl SegmentFraming {
             metadata_field::NEXT_OFFSET,
             entry.next_offset.0.to_le_bytes(),
         );
+
         let crc = crc32c_append(crc32c(&bytes[..metadata_field::CRC]), &entry.data);
         put(&mut bytes, metadata_field::CRC, crc.to_le_bytes());
         Some(bytes)
@@ -148,6 +150,7 @@ fn parse_batch(bytes: &[u8]) -> Option<FramedEntry> {
         0 => TimestampMs::NONE.0,
         _ => i64::from_be_bytes(get(bytes, batch_field::MAX_TIMESTAMP)?),
     };
+
     let length = u64::try_from(length).ok()?;
     if last_delta < 0
         || base_offset < 0
@@ -155,6 +158,7 @@ fn parse_batch(bytes: &[u8]) -> Option<FramedEntry> {
     {
         return None;
     }
+
     let next = base_offset
         .checked_add(i64::from(last_delta))?
         .checked_add(1)?;
@@ -215,9 +219,11 @@ mod tests {
             next_offset: Offset(9),
             data: Bytes::from_static(b"records"),
         };
+
         let mut bytes = SegmentFraming::Metadata.prefix(&entry).unwrap().to_vec();
         bytes.extend_from_slice(&entry.data);
         let framed = SegmentFraming::Metadata.parse(&bytes).unwrap();
+
         assert_eq!(framed.bytes, SegmentFraming::Metadata.framed_bytes(&entry));
         assert_eq!(
             (framed.base_offset, framed.next_offset),

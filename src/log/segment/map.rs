@@ -88,6 +88,7 @@ impl ChunkHasher {
             self.step(in_chunk.len(), chunk_crc);
             bytes = rest;
         }
+
         let chunk_crc = crc32c_combine(prefix_crc ^ self.crc, crc, to_u64(bytes.len()));
         self.step(bytes.len(), chunk_crc);
     }
@@ -218,6 +219,7 @@ impl SegmentMap {
             + self.terms.len() * size_of::<TermStart>()
             + self.chunk_crcs.len() * size_of::<u32>();
         let checkpoint = self.checkpoint.as_ref().map_or(0, |c| c.data.len());
+
         to_u64(lists + bare + checkpoint + self.tail.len() + MAP_OVERHEAD_BYTES)
     }
 
@@ -273,6 +275,7 @@ impl SegmentMap {
     pub(crate) fn add_entry(&mut self, entry: &LogEntry) {
         assert_eq!(entry.index, self.settled.index.next());
         assert_eq!(entry.base_offset, self.settled.next_offset);
+
         let new_term = self.terms.last().is_none_or(|t| t.term < entry.term);
         if new_term {
             self.terms.push(TermStart {
@@ -281,11 +284,13 @@ impl SegmentMap {
                 offset: entry.base_offset,
             });
         }
+
         if is_bare(entry) {
             self.bare_entries.push(entry.clone());
         } else {
             self.index_stored_entry(entry);
         }
+
         self.settled = LogPosition {
             index: entry.index,
             term: entry.term,
@@ -308,6 +313,7 @@ impl SegmentMap {
                 position: self.settled_bytes,
             });
         }
+
         self.add_mark_if_first(entry.base_offset, entry.index);
         self.settled_bytes += self.framing.framed_bytes(entry);
         self.max_timestamp = self.max_timestamp.max(max_timestamp(self.framing, entry));
@@ -326,6 +332,7 @@ impl SegmentMap {
             crc: self.partial_chunk_crc(),
             chunk_crcs: Vec::new(),
         };
+
         let mut done = 0;
         for KnownCrc { range, crc } in known_crcs.iter().take_while(|k| k.range.end <= data.len()) {
             hasher.advance(&data[done..range.start]);
@@ -333,6 +340,7 @@ impl SegmentMap {
             done = range.end;
         }
         hasher.advance(&data[done..]);
+
         self.extend_with_chunk_crcs(&hasher.chunk_crcs);
     }
 
@@ -352,6 +360,7 @@ impl SegmentMap {
             assert!(self.file_bytes < chunk_crc.end);
             let chunk = to_usize(self.file_bytes / CHUNK_BYTES);
             assert_eq!(to_usize((chunk_crc.end - 1) / CHUNK_BYTES), chunk);
+
             match self.chunk_crcs.get_mut(chunk) {
                 Some(last) => *last = chunk_crc.crc,
                 None => self.chunk_crcs.push(chunk_crc.crc),

@@ -107,6 +107,7 @@ impl SegmentMap {
             self.file.record_count + 1
         };
         self.file.end = position + encoded_bytes;
+
         self.file.run_count = self.runs.len();
         self.file.mark_count = self.marks.len();
         self.file.bare_entry_count = self.bare_entries.len();
@@ -126,6 +127,7 @@ impl SegmentMap {
                 .map(|b| BARE_HEADER_BYTES + b.data.len())
                 .sum::<usize>()
             + self.checkpoint.as_ref().map_or(0, |c| c.data.len());
+
         self.file.end > BLOAT_FACTOR * to_u64(content) + BLOAT_SLACK_BYTES
     }
 
@@ -142,6 +144,7 @@ impl SegmentMap {
         let marks = &self.marks[first_mark..];
         let bare = &self.bare_entries[first_bare..];
         let chunks = &self.chunk_crcs[self.file.first_dirty_chunk.min(self.chunk_crcs.len())..];
+
         let mut bytes = vec![0u8; HEADER_BYTES];
         for run in runs {
             bytes.extend_from_slice(&run.index.0.to_le_bytes());
@@ -163,6 +166,7 @@ impl SegmentMap {
         for crc in chunks {
             bytes.extend_from_slice(&crc.to_le_bytes());
         }
+
         for entry in bare {
             let mut head = [0u8; BARE_HEADER_BYTES];
             put(&mut head, 0, entry.index.0.to_le_bytes());
@@ -175,10 +179,12 @@ impl SegmentMap {
             let padding = entry.data.len().next_multiple_of(BARE_ALIGNMENT) - entry.data.len();
             bytes.resize(bytes.len() + padding, 0);
         }
+
         bytes.extend_from_slice(&self.tail);
         if let Some(checkpoint) = &self.checkpoint {
             bytes.extend_from_slice(&checkpoint.data);
         }
+
         let counts = [
             runs.len(),
             marks.len(),
@@ -191,6 +197,7 @@ impl SegmentMap {
         put(&mut bytes, field::STRIDE, to_u32(stride).to_le_bytes());
         let crc = crc32c(&bytes);
         put(&mut bytes, field::CRC, crc.to_le_bytes());
+
         let mut buf = AlignedBuf::with_capacity(2 * stride);
         for _ in 0..2 {
             buf.extend_from_slice(&bytes);
@@ -210,6 +217,7 @@ impl SegmentMap {
         put(bytes, field::LENGTH, length.to_le_bytes());
         put(bytes, field::VERSION, VERSION.to_le_bytes());
         put(bytes, field::FRAMING, [self.framing as u8]);
+
         let sealed = if self.sealed { FLAG_SEALED } else { 0 };
         let compacted = if self.generation > 0 {
             FLAG_COMPACTED
@@ -217,6 +225,7 @@ impl SegmentMap {
             0
         };
         put(bytes, field::FLAGS, [sealed | compacted]);
+
         put(
             bytes,
             field::RECORD_NUMBER,
@@ -233,11 +242,13 @@ impl SegmentMap {
             self.max_timestamp.0.to_le_bytes(),
         );
         put(bytes, field::CREATED_AT, self.created_at.0.to_le_bytes());
+
         let chunk = self.file.first_dirty_chunk.min(self.chunk_crcs.len());
         put(bytes, field::FIRST_CHUNK, to_u32(chunk).to_le_bytes());
         for (item_count, position) in counts.into_iter().zip((field::COUNTS..).step_by(4)) {
             put(bytes, position, to_u32(item_count).to_le_bytes());
         }
+
         let (checkpoint_index, checkpoint_bytes) = match &self.checkpoint {
             Some(c) => (c.index.0, to_u32(c.data.len())),
             None => (0, NO_CHECKPOINT),
@@ -252,6 +263,7 @@ impl SegmentMap {
             field::CHECKPOINT_BYTES,
             checkpoint_bytes.to_le_bytes(),
         );
+
         put(
             bytes,
             field::TAIL_BYTES,
@@ -304,6 +316,7 @@ pub(crate) fn parse_map(file: &[u8]) -> ParsedMap {
         map: None,
         corrupt_copies: Vec::new(),
     };
+
     // The position at which the next record's first copy is expected.
     let mut end = 0;
     let mut next_number = 0;
@@ -313,12 +326,14 @@ pub(crate) fn parse_map(file: &[u8]) -> ParsedMap {
             position += RECORD_ALIGNMENT;
             continue;
         };
+
         let record_number = get_u32(record, field::RECORD_NUMBER).unwrap_or(u32::MAX);
         // Skip the second copy of the record that was just applied.
         if record_number.checked_add(1) == Some(next_number) && position + stride == end {
             position += stride;
             continue;
         }
+
         // A record without a valid copy ends the map.
         if record_number != next_number {
             break;
@@ -326,6 +341,7 @@ pub(crate) fn parse_map(file: &[u8]) -> ParsedMap {
         let Some(map) = apply_record(parsed.map.take(), record) else {
             break;
         };
+
         if position == end {
             end = position + 2 * stride;
             if parse_record(file.get(position + stride..).unwrap_or_default()).map(|r| r.0)
@@ -338,10 +354,12 @@ pub(crate) fn parse_map(file: &[u8]) -> ParsedMap {
             parsed.corrupt_copies.push(to_u64(end));
             end = position + stride;
         }
+
         next_number += 1;
         position += stride;
         parsed.map = Some(map);
     }
+
     if let Some(map) = &mut parsed.map {
         map.on_record_written(to_u64(end), 0);
         map.file.record_count = next_number;
@@ -355,17 +373,20 @@ fn parse_record(bytes: &[u8]) -> Option<(&[u8], usize)> {
     if &get::<8>(bytes, field::MAGIC)? != MAGIC {
         return None;
     }
+
     let length = to_usize(u64::from(get_u32(bytes, field::LENGTH)?));
     let record = bytes.get(..length)?;
     if length < HEADER_BYTES {
         return None;
     }
+
     let crc = get_u32(record, field::CRC)?;
     let rest = record.get(field::LENGTH..)?;
     // The CRC was computed with its own field set to zero.
     let mut head: [u8; field::LENGTH] = get(record, 0)?;
     put(&mut head, field::CRC, [0; CRC_BYTES]);
     let actual_crc = crc32c_append(crc32c(&head), rest);
+
     let stride = to_usize(u64::from(get_u32(record, field::STRIDE)?));
     let is_valid = actual_crc == crc
         && get_u16(record, field::VERSION)? == VERSION
@@ -383,6 +404,7 @@ fn apply_record(previous: Option<SegmentMap>, record: &[u8]) -> Option<SegmentMa
         term: Term(get_u64(record, field::SETTLED_TERM)?),
         next_offset: Offset(get_i64(record, field::NEXT_OFFSET)?),
     };
+
     let mut map =
         previous.unwrap_or_else(|| SegmentMap::new(group, settled, Vec::new(), TimestampMs::NONE));
     map.group = group;
@@ -397,13 +419,16 @@ fn apply_record(previous: Option<SegmentMap>, record: &[u8]) -> Option<SegmentMa
     map.created_at = TimestampMs(get_i64(record, field::CREATED_AT)?);
     map.generation = get_u32(record, field::GENERATION)?;
     map.clean_offset = Offset(get_i64(record, field::CLEAN_OFFSET)?);
+
     let mut counts = [0usize; 5];
     for (item_count, position) in counts.iter_mut().zip((field::COUNTS..).step_by(4)) {
         *item_count = to_usize(u64::from(get_u32(record, position)?));
     }
     let [runs, marks, terms, chunks, bare_entries] = counts;
+
     let mut rest = record.get(HEADER_BYTES..)?;
     decode_runs_and_marks(&mut map, &mut rest, runs, marks)?;
+
     map.terms.clear();
     for bytes in take_items(&mut rest, terms, TERM_BYTES)?.chunks_exact(TERM_BYTES) {
         map.terms.push(TermStart {
@@ -412,6 +437,7 @@ fn apply_record(previous: Option<SegmentMap>, record: &[u8]) -> Option<SegmentMa
             offset: Offset(get_i64(bytes, 16)?),
         });
     }
+
     let first_chunk = to_usize(u64::from(get_u32(record, field::FIRST_CHUNK)?));
     if first_chunk > map.chunk_crcs.len() {
         return None;
@@ -420,12 +446,14 @@ fn apply_record(previous: Option<SegmentMap>, record: &[u8]) -> Option<SegmentMa
     for bytes in take_items(&mut rest, chunks, CRC_BYTES)?.chunks_exact(CRC_BYTES) {
         map.chunk_crcs.push(get_u32(bytes, 0)?);
     }
+
     decode_bare_entries(&mut map, &mut rest, bare_entries)?;
     let tail_bytes = to_usize(u64::from(get_u32(record, field::TAIL_BYTES)?));
     map.tail = Bytes::copy_from_slice(take_items(&mut rest, 1, tail_bytes)?);
     if map.file_bytes.checked_add(to_u64(tail_bytes))? != map.settled_bytes {
         return None;
     }
+
     map.checkpoint = match get_u32(record, field::CHECKPOINT_BYTES)? {
         NO_CHECKPOINT => None,
         size => Some(Checkpoint {
@@ -451,6 +479,7 @@ fn decode_runs_and_marks(
             position: get_u64(bytes, 24)?,
         });
     }
+
     for bytes in take_items(rest, marks, MARK_BYTES)?.chunks_exact(MARK_BYTES) {
         map.marks.push(IndexMark {
             position: get_u64(bytes, 0)?,

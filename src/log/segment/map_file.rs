@@ -37,6 +37,7 @@ pub(crate) async fn read_map_file(rt: &Runtime, path: &Path) -> io::Result<Vec<u
         Err(error) if is_data_loss(&error) => {}
         read => return read,
     }
+
     let file = rt.open(path, OpenMode::Read).await?;
     let capacity = round_up(file.bytes().await?.max(1), u64::from(file.alignment()));
     let buf = AlignedBuf::uninitialised(to_usize(capacity));
@@ -83,6 +84,7 @@ pub(crate) async fn write_replacement_map(
     let file = open_or_create(rt, &replacement_path(path), true).await?;
     let encoded = map.encode_full(block_bytes.max(file.alignment()));
     let bytes = to_u64(encoded.buf.len());
+
     file.write(encoded.buf, 0).await.0?;
     file.sync_all().await?;
     map.on_record_written(bytes, 0);

@@ -30,6 +30,7 @@ fn settle_five_cycles() -> (Vec<SegmentMap>, Vec<u8>) {
     let mut data = Vec::new();
     let mut index = 1;
     let mut base = 0;
+
     for cycle in 1..=5 {
         for _ in 0..cycle * 3 {
             let entry = entry(index, base, 9_000 + cycle);
@@ -40,6 +41,7 @@ fn settle_five_cycles() -> (Vec<SegmentMap>, Vec<u8>) {
             map.add_entry(&entry);
             index += 1;
         }
+
         let end = data.len() / 4096 * 4096;
         let from = map.file_bytes as usize;
         map.extend(&data[from..end]);
@@ -48,6 +50,7 @@ fn settle_five_cycles() -> (Vec<SegmentMap>, Vec<u8>) {
             index: LogIndex(index),
             data: Bytes::from(vec![7; cycle]),
         });
+
         let encoded = map.encode_delta(BLOCK_BYTES);
         assert_eq!(encoded.position, file.len() as u64);
         file.extend_from_slice(&encoded.buf);
@@ -61,9 +64,11 @@ fn settle_five_cycles() -> (Vec<SegmentMap>, Vec<u8>) {
 fn deltas_and_the_whole_give_the_same_map() {
     let (states, file) = settle_five_cycles();
     let last = states.last().unwrap();
+
     let read = parse_map(&file);
     assert_eq!(read.corrupt_copies, Vec::<u64>::new());
     assert_eq!(read.map.as_ref(), Some(last));
+
     let mut full = parse_map(&last.encode_full(BLOCK_BYTES).buf).map.unwrap();
     full.file = last.file;
     assert_eq!(&full, last);
@@ -76,6 +81,7 @@ fn one_copy_of_each_record_is_enough_and_without_both_the_map_ends() {
     for (number, state) in states.iter().enumerate() {
         let end = state.file.end as usize;
         let half = (end - begin) / 2;
+
         for copy in 0..2 {
             let mut broken = file.clone();
             broken[begin + copy * half + 40] ^= 1;
@@ -87,6 +93,7 @@ fn one_copy_of_each_record_is_enough_and_without_both_the_map_ends() {
             );
             assert_eq!(read.corrupt_copies, vec![(begin + copy * half) as u64]);
         }
+
         let mut broken = file.clone();
         broken[begin + 40] ^= 1;
         broken[begin + half + 40] ^= 1;
@@ -107,6 +114,7 @@ fn a_cut_file_gives_an_earlier_state() {
             begin <= cut
         });
         let last_complete = ends.last().map(|s| s.settled);
+
         let index = |p: Option<LogPosition>| p.map(|p| p.index);
         assert!(index(settled) >= index(last_complete), "cut at {cut}");
         let is_earlier_state = states.iter().any(|s| Some(s.settled) == settled);
@@ -120,10 +128,12 @@ fn a_corrupt_chunk_maps_to_its_offsets() {
     let map = states.last().unwrap();
     let first = vec![1u8; 9_001];
     assert!(!map.is_chunk_valid(0, &first));
+
     let range = map.offsets_in(0, CHUNK_BYTES);
     assert_eq!(range.start, Offset(0));
     let second = map.marks[1];
     assert_eq!(range.end, second.offset);
+
     assert_eq!(map.mark_for_offset(second.offset), Some(second));
     assert_eq!(map.mark_for_index(second.index), Some(second));
 }
@@ -138,6 +148,7 @@ fn sums_that_are_known_give_the_same_chunks() {
         crc: crc32c(&data[range.clone()]),
         range,
     });
+
     let mut hashed = SegmentMap::new(
         GroupId(9),
         LogPosition::default(),
@@ -145,6 +156,7 @@ fn sums_that_are_known_give_the_same_chunks() {
         TimestampMs(5),
     );
     let mut combined = hashed.clone();
+
     // The second round begins within a chunk.
     for _ in 0..2 {
         hashed.extend(&data[..299_008]);

@@ -34,6 +34,7 @@ impl BatchPositions {
             .position(|(cached_path, _)| cached_path == path);
         let cached = index.and_then(|index| self.0.remove(index));
         let mut merged = cached.map_or_else(PositionsByOffset::new, |(_, marks)| marks);
+
         merged.extend(marks);
         self.0.push_back((path.to_path_buf(), merged));
         if self.0.len() > SEGMENTS_MAX {

@@ -95,6 +95,7 @@ impl<F> WriteFileCache<F> {
         let stamp = self.stamp;
         self.entries.insert(id, CachedWriteFiles { files, stamp });
         self.order.push_back((id, stamp));
+
         while self.entries.len() > self.segments_max
             && let Some((oldest, stamp)) = self.order.pop_front()
         {
@@ -102,6 +103,7 @@ impl<F> WriteFileCache<F> {
                 self.entries.remove(&oldest);
             }
         }
+
         // Each use leaves a stale entry. Drop them in bulk, so that a use takes constant time on
         // average.
         if self.order.len() > 2 * self.entries.len() + STALE_ORDER_SLACK {
@@ -145,10 +147,12 @@ mod tests {
         assert_eq!(cache.take_map(id(1)), Some(10));
         assert_eq!(cache.take_map(id(1)), None, "taken");
         assert_eq!(cache.use_segment(id(1)), Some(1), "it stays");
+
         cache.put_segment(id(3), 3);
         assert_eq!(cache.use_segment(id(2)), None, "the oldest was evicted");
         assert_eq!(cache.take(id(1)).segment, Some(1));
         assert_eq!(cache.take(id(1)).segment, None, "taken");
+
         cache.evict_segments(|other| other.group == GroupId(3));
         assert!(cache.use_segment(id(3)).is_none(), "evicted");
     }

@@ -81,6 +81,7 @@ impl SettleCycle {
         if !newest.sealed || newest.settled_bytes == 0 || !state.is_below_start(newest.settled) {
             return None;
         }
+
         let terms = state.settled_terms();
         Some(Self {
             group,
@@ -137,6 +138,7 @@ impl SettleCycle {
                 "the checksums reach the last whole block"
             );
         }
+
         let mut remaining_bytes = to_usize(file_bytes);
         let mut tail = Vec::new();
         let old_tail = std::mem::take(&mut self.map.tail);
@@ -153,6 +155,7 @@ impl SettleCycle {
             remaining_bytes -= in_file.len();
             tail.extend_from_slice(rest);
         }
+
         self.map.tail = tail.into();
         self.finish_map();
     }
@@ -193,6 +196,7 @@ impl CycleData {
     pub(super) fn copy_to(&mut self, buf: &mut AlignedBuf, bytes: usize, map: &mut SegmentMap) {
         let start = buf.len();
         let mut known_checksums = Vec::new();
+
         while buf.len() < start + bytes {
             let copied_bytes = buf.len() - start;
             let (mut part, crc) = self
@@ -205,8 +209,10 @@ impl CycleData {
                 let range = copied_bytes..copied_bytes + part.len();
                 known_checksums.extend(crc.map(|crc| KnownCrc { range, crc }));
             }
+
             buf.extend_from_slice(&part);
         }
+
         map.extend_with_known_crcs(&buf[start..], &known_checksums);
     }
 
@@ -216,6 +222,7 @@ impl CycleData {
         while let Some((part, _)) = self.next_part(&mut cycle.map) {
             tail.extend_from_slice(&part);
         }
+
         assert_eq!(
             cycle.map.file_bytes + to_u64(tail.len()),
             cycle.end_position
@@ -267,11 +274,13 @@ impl CyclePlanner<'_> {
         let mut bytes = 0;
         let mut entries = Vec::new();
         let mut sums = Some(Vec::new());
+
         // After corrupt entries, the first entry in memory doesn't follow the settled ones.
         let first = self.state.tail.range(from..to).next();
         let first_location = first
             .filter(|tail_entry| tail_entry.entry.index == next_index)
             .and_then(|tail_entry| tail_entry.location);
+
         // The bulk writer may be writing these entries to the segment. Meanwhile it owns the file
         // and the segment's end.
         let is_bulk_writing = first_location.is_none() && self.state.is_in_bulk();
@@ -288,6 +297,7 @@ impl CyclePlanner<'_> {
             {
                 break;
             }
+
             next_index = next_index.next();
             bytes += to_u64(tail_entry.entry.data.len());
             entries.push(tail_entry.entry.clone());
@@ -296,6 +306,7 @@ impl CyclePlanner<'_> {
                 _ => sums = None,
             }
         }
+
         SettleableEntries {
             entries,
             first_location,
@@ -344,6 +355,7 @@ impl CyclePlanner<'_> {
                 SegmentMap::new(group, self.state.settled, terms, now)
             }
         };
+
         let SettleableEntries {
             mut entries,
             first_location: location,
@@ -357,11 +369,13 @@ impl CyclePlanner<'_> {
                 "placed entries directly follow the settled bytes"
             );
         }
+
         let mut end = map.settled_bytes;
         // Placed batches lie beyond the map's end, so the segment can't be sealed there.
         let may_seal = !self.state.has_placed() && !self.state.is_in_bulk();
         let mut seals =
             may_seal && map.settled_bytes > 0 && self.state.is_to_be_sealed(map.created_at, now);
+
         let mut entry_count = 0;
         for entry in &entries {
             let bytes = framing.framed_bytes(entry);
@@ -375,10 +389,12 @@ impl CyclePlanner<'_> {
             end += bytes;
             entry_count += 1;
         }
+
         if entry_count < entries.len() {
             entries.truncate(entry_count);
             sums = None;
         }
+
         let starts_segment = is_new && self.state.segments.is_new_segment_due();
         if entries.is_empty() && !seals && !starts_segment {
             return None;

@@ -55,6 +55,7 @@ impl<'a> SegmentDeletion<'a> {
             }
             return;
         }
+
         let turn = self.job.next_turn(DiskOperation::Metadata, bytes).await;
         turn.run(remove_unused_file(&log.rt, path)).await;
     }
@@ -65,6 +66,7 @@ impl<'a> SegmentDeletion<'a> {
         if self.log.scheduler.job_count(WorkKind::Deletion) > PACED_DELETIONS_MAX {
             return truncate_gradually(&self.job, file, bytes).await;
         }
+
         let job = self.job.split_off(bytes);
         let wake_settler = self.log.wake.settle.clone();
         self.log.spawn_timed(WorkKind::Deletion, async move {
@@ -81,12 +83,14 @@ impl<'a> SegmentDeletion<'a> {
 pub(super) async fn delete_group_dir(log: &Log, dir: &Path) -> Result<(), Error> {
     let kind = WorkKind::Deletion;
     let limits = log.with(|core| core.dir_deletions.clone());
+
     let mut open_files = Vec::new();
     if log.scheduler.is_paced(kind) {
         // A file that can't be listed or opened is deleted at once with its directory.
         let mut entries = list_dir(&log.rt, dir).await.unwrap_or_default();
         entries.retain(|entry| !entry.is_dir && entry.bytes >= GRADUAL_DELETION_BYTES_MIN);
         entries.cold_sort_by_key(|entry| entry.bytes);
+
         while let Some(entry) = entries.pop()
             && let Some(credit) = limits.open_files.try_take(1)
         {
@@ -96,12 +100,14 @@ pub(super) async fn delete_group_dir(log: &Log, dir: &Path) -> Result<(), Error>
             }
         }
     }
+
     remove_dir_durably(&log.rt, dir).await?;
     // A file with another hard link, such as a backup's, must not be truncated.
     open_files.retain(|(file, ..)| file.is_unlinked());
     if open_files.is_empty() {
         return Ok(());
     }
+
     let scheduler = log.scheduler.clone();
     let wake_settler = log.wake.settle.clone();
     log.spawn_timed(kind, async move {
@@ -111,6 +117,7 @@ pub(super) async fn delete_group_dir(log: &Log, dir: &Path) -> Result<(), Error>
         for (file, bytes, _credit) in open_files {
             truncate_gradually(&job, file, bytes).await;
         }
+
         drop(job);
         wake_settler.notify();
     });
@@ -135,6 +142,7 @@ async fn truncate_gradually(job: &DiskJob, file: File, mut bytes: u64) {
     while bytes > 0 {
         let turn = job.next_turn(DiskOperation::Truncate, bytes).await;
         bytes -= turn.bytes();
+
         // A file system has to rewrite a block that is cut in the middle.
         let length = round_down(bytes, u64::from(file.alignment()));
         if let Err(error) = turn.run(file.set_len(length)).await {

@@ -81,22 +81,26 @@ impl SettleJob {
         if let Err(error) = reflush(log, hold).await {
             return log.handle_write_error("settle", &error);
         }
+
         let committed_at_start = log.with(|core| {
             core.groups
                 .get(&group)
                 .map_or(LogIndex(0), |state| state.committed)
         });
+
         let mut bytes_min = 0;
         for _ in 0..CYCLES_PER_JOB_MAX {
             while let Some(progress) = log.with(|core| core.watch_run_before_settle(group)) {
                 progress.await;
             }
+
             let now = log.timestamp_now();
             let Some(cycle) =
                 log.with(|core| SettleCycle::plan_limited(core, group, now, self.entries_max()))
             else {
                 return;
             };
+
             // Entries that arrived during this job wait for more, because each cycle costs two
             // flushes. A paced job always leaves them, or else one busy group would keep it running
             // for ever.
@@ -106,6 +110,7 @@ impl SettleJob {
             if may_wait && (bytes < bytes_min || self.disk_job.is_paced()) {
                 return;
             }
+
             bytes_min = (bytes / 2).min(log.with(|core| core.options.settle_bytes));
             if !self.run_cycle(hold, cycle).await {
                 return;
@@ -114,6 +119,7 @@ impl SettleJob {
                 break;
             }
         }
+
         // Entries may remain, so queue the group again behind the others.
         log.with(|core| core.request_settle(group));
     }
@@ -133,20 +139,24 @@ impl SettleJob {
     pub(super) async fn run_cycle(&mut self, hold: &GroupHold, mut cycle: SettleCycle) -> bool {
         assert_eq!(hold.group(), cycle.group, "only the holder writes");
         let log = &self.log.clone();
+
         // A bulk write may have failed meanwhile. A later flush of its file would prove nothing.
         if log.with(|core| core.disk.is_fenced()) {
             return false;
         }
+
         let group = cycle.group;
         self.update_urgency(&cycle);
         if cycle.placed_end.is_none() {
             // This cycle moves the segment's end, and bulk writes must resume from the new end.
             log.with(|core| core.leave_bulk(group));
         }
+
         let checkpoint = log
             .checkpoints
             .with(|checkpoints| checkpoints.checkpoint(group));
         cycle.map.checkpoint = checkpoint.or(cycle.map.checkpoint);
+
         let settled = match self.write_cycle(&mut cycle).await {
             Ok(()) => {
                 log.with(|core| core.apply_settle_cycle(group, cycle.map));
@@ -165,6 +175,7 @@ impl SettleJob {
             }
             failed => failed,
         };
+
         if let Err(error) = &settled {
             log.handle_write_error("settle", error);
         }
@@ -179,10 +190,12 @@ impl SettleJob {
         if cycle.creates_dir {
             create_dir_durably(&log.rt, &cycle.dir).await?;
         }
+
         let block_bytes = log.with(|core| core.block_bytes);
         let id = cycle.map.id();
         // Take the files out of the cache, so that a cycle that fails closes them.
         let map_file = log.with(|core| core.cache.write_files.take_map(id));
+
         let mut segment_file = None;
         let mut changes_segment = false;
         let mut placed_bytes = 0;
@@ -202,21 +215,25 @@ impl SettleJob {
                         .map_err(|e| io_error(cycle, e))?,
                 );
             }
+
             let written = self
                 .write_data(cycle, segment_file.as_ref(), block_bytes)
                 .await;
             written.map_err(|e| io_error(cycle, e))?;
         }
+
         let disk_job = self.disk_job.clone();
         let turn = disk_job
             .next_turn(DiskOperation::Metadata, placed_bytes)
             .await;
+
         // Only the flushes remain, so the next job may start to write.
         self.set_writing(false);
         let changed_segment = segment_file.as_ref().filter(|_| changes_segment);
         let map_file = turn
             .run(flush_cycle(log, cycle, changed_segment, map_file))
             .await?;
+
         if !cycle.seals {
             log.with(|core| {
                 core.cache.write_files.put_map(id, map_file);
@@ -240,6 +257,7 @@ impl SettleJob {
         let mut position = round_down(cycle.map.file_bytes, u64::from(block_bytes));
         let file_bytes = cycle.new_file_bytes(block_bytes);
         let file_end = cycle.map.file_bytes + file_bytes;
+
         let mut data = CycleData::take_from(cycle);
         while cycle.map.file_bytes < file_end {
             let file = file.expect("a segment that changes is open");
@@ -249,6 +267,7 @@ impl SettleJob {
                 .disk_job
                 .next_turn(DiskOperation::Write, file_end - position)
                 .await;
+
             let bytes = to_usize(turn.bytes());
             let mut buf = log.with(|core| {
                 core.buffers
@@ -256,6 +275,7 @@ impl SettleJob {
             });
             buf.set_len(0);
             buf.extend_from_slice(&head);
+
             let mut slice_start = log.rt.now();
             while buf.len() < bytes {
                 if log.rt.now().since(slice_start) >= TIME_SLICE {
@@ -266,11 +286,13 @@ impl SettleJob {
                 data.copy_to(&mut buf, step, &mut cycle.map);
             }
             buf.pad_to(block_bytes as usize);
+
             let (result, buf) = turn.run(file.write(buf, position)).await;
             log.with(|core| core.buffers.recycle(buf));
             result?;
             position += to_u64(bytes);
         }
+
         log.with(|core| core.stats.settled_bytes_written += file_bytes);
         data.finish(cycle);
         Ok(())
@@ -324,11 +346,13 @@ async fn flush_cycle(
         None => Ok(()),
     };
     flushed.map_err(|e| Error::io("write segment", &cycle.segment_path(), e))?;
+
     // Check this before the map is written, because startup drops all entries from the journal that
     // the map lists.
     if !cycle.creates_segment {
         check_still_linked(log, &cycle.segment_path(), cycle.map.file_bytes).await?;
     }
+
     let path = cycle.map_path();
     let was_open = open_map.is_some();
     let map_file = write_map(log, cycle, open_map, &path).await;
@@ -345,6 +369,7 @@ async fn open_segment(log: &Log, cycle: &SettleCycle) -> io::Result<File> {
     if !cycle.creates_segment {
         return open_to_append(&log.rt, path, cycle.map.file_bytes).await;
     }
+
     // A failed cycle may have left a valid map, which startup would trust after the segment was
     // emptied.
     let remove_map = async {
@@ -388,14 +413,17 @@ async fn read_partial_block(
     if head.is_empty() {
         return Ok(Vec::new());
     }
+
     let buf = AlignedBuf::uninitialised(block_bytes as usize);
     let mut lost_blocks = Vec::new();
     let (result, buf) = read_zeroing_bad_blocks(file, buf, head.start, &mut lost_blocks).await;
     result?;
+
     let bytes = to_usize(head.end - head.start);
     if !lost_blocks.is_empty() || buf.len() < bytes {
         log.report_unreadable(map, map.offsets_in(head.start, head.end));
     }
+
     let mut data = buf.get(..bytes).unwrap_or(&buf).to_vec();
     data.resize(bytes, 0);
     Ok(data)
@@ -414,6 +442,7 @@ async fn write_map(
     if cycle.seals || !cycle.creates_segment && cycle.map.is_bloated() {
         return replace_map(rt, &mut cycle.map, path, block_bytes).await;
     }
+
     let file = match open_file {
         Some(file) => file,
         None => open_or_create(rt, path, cycle.creates_segment).await?,
@@ -423,6 +452,7 @@ async fn write_map(
         // The map's records were written with a smaller alignment, so none can be appended.
         return replace_map(rt, &mut cycle.map, path, block_bytes).await;
     }
+
     let encoded = cycle.map.encode_delta(block_bytes);
     let bytes = to_u64(encoded.buf.len());
     let position = encoded.position;
@@ -431,6 +461,7 @@ async fn write_map(
     if cycle.creates_segment {
         rt.sync_dir(&cycle.dir).await?;
     }
+
     cycle.map.on_record_written(bytes, position);
     Ok(file)
 }

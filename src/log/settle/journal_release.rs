@@ -40,6 +40,7 @@ async fn release_oldest_file(log: &Log, last_sequence: u64) {
     {
         settle_concurrently(log, groups).await;
     }
+
     // The journal may have the only durable copy of data that these groups' newest files should
     // have.
     for group in log.with(|core| core.groups_needing_reflush()) {
@@ -48,6 +49,7 @@ async fn release_oldest_file(log: &Log, last_sequence: u64) {
             return;
         }
     }
+
     if log.with(|core| core.disk.is_settle_stalled() || core.disk.is_fenced()) {
         return;
     }
@@ -57,6 +59,7 @@ async fn release_oldest_file(log: &Log, last_sequence: u64) {
     }) {
         return log.wake.release.notified().await;
     }
+
     let Some(flushed) = log.with(|core| {
         core.carry_live_entries(last_sequence);
         core.carry_barrier()
@@ -68,6 +71,7 @@ async fn release_oldest_file(log: &Log, last_sequence: u64) {
     if flushed.await.is_none() {
         return;
     }
+
     log.with(|core| {
         if !core.needs_frames_through(last_sequence) {
             let is_repaired = core.journal.is_oldest_corrupt();
@@ -95,6 +99,7 @@ async fn settle_concurrently(log: &Log, groups: &[GroupId]) {
         });
         completions.push(receiver);
     }
+
     for completion in completions {
         completion.await;
     }

@@ -33,6 +33,7 @@ pub(crate) async fn recreate_missing_files(
     let group = hold.group();
     // The bulk writer still has the deleted file open.
     log.leave_bulk_and_wait(group).await;
+
     let newest = log.with(|core| {
         let state = core.groups.get(&group)?;
         let dir = state.segments.dir();
@@ -41,11 +42,13 @@ pub(crate) async fn recreate_missing_files(
     let Some((dir, map, block_bytes)) = newest else {
         return Err(error);
     };
+
     // If the journal is missing too, the disk is no longer mounted.
     let journal_dir = log.with(|core| core.journal.dir().to_path_buf());
     if list_dir(&log.rt, &journal_dir).await?.is_empty() {
         return Err(error);
     }
+
     create_dir_durably(&log.rt, &dir).await?;
     let segment_path = dir.segment_path_for(&map);
     // Write the map first. If that fails for lack of space, the retry still finds the segment
@@ -55,6 +58,7 @@ pub(crate) async fn recreate_missing_files(
     let written = replace_map(&log.rt, &mut map, &map_path, block_bytes).await;
     written.map_err(|e| Error::io("replace missing segment map", &map_path, e))?;
     log.with(|core| core.apply_replaced_files(map.clone(), false));
+
     let replaced = recreate_segment_if_missing(log, &map, &segment_path).await;
     let existing_bytes =
         replaced.map_err(|e| Error::io("replace missing segment", &segment_path, e))?;
@@ -62,9 +66,11 @@ pub(crate) async fn recreate_missing_files(
         "files of {} are gone and were created again: {error}",
         dir.display()
     );
+
     if existing_bytes.is_none_or(|bytes| bytes < placed_end.max(map.file_bytes)) {
         log.with(|core| core.apply_replaced_files(map.clone(), true));
     }
+
     let lost_offsets = match existing_bytes {
         None if map.file_bytes > 0 => map.base_offset..map.settled.next_offset,
         Some(bytes) if bytes < map.file_bytes => map.offsets_in(bytes, map.file_bytes),
@@ -86,6 +92,7 @@ async fn recreate_segment_if_missing(
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         Err(_) => {}
     }
+
     let file = open_or_create(&log.rt, path, true).await?;
     let bytes = if map.sealed {
         map.file_bytes
@@ -96,6 +103,7 @@ async fn recreate_segment_if_missing(
         Ok(()) => file.sync_all().await,
         failed => failed,
     };
+
     if result.is_err() {
         // Otherwise a retry would mistake this file for the original segment.
         drop(log.rt.remove_file(path).await);

@@ -53,6 +53,7 @@ pub(crate) async fn reflush(log: &Log, hold: &GroupHold) -> Result<(), Error> {
         reflush_if_needed(log, hold.group()).await?;
         rewrite_stale_batches(log, hold).await
     };
+
     match flush_all().await {
         Err(error) if error.is_missing() => {
             recreate_missing_files(log, hold, error, 0).await?;
@@ -77,6 +78,7 @@ async fn reflush_if_needed(log: &Log, group: GroupId) -> Result<(), Error> {
             map,
         })
     });
+
     match candidate {
         Some(unflushed) => rewrite_segment_and_map(log, group, unflushed).await,
         None => Ok(()),
@@ -94,17 +96,20 @@ async fn rewrite_segment_and_map(
     let lost_blocks = rewrite_segment(&log.rt, &unflushed, path)
         .await
         .map_err(|e| Error::io("rewrite segment", path, e))?;
+
     let has_lost_blocks = !lost_blocks.is_empty();
     for position in lost_blocks {
         let range = unflushed.map.offsets_in(position, position + 1);
         log.report_unreadable(&unflushed.map, range);
     }
+
     let block_bytes = log.with(|core| core.block_bytes);
     let path = &unflushed.map_path;
     let mut map = SegmentMap::clone(&unflushed.map);
     replace_map(&log.rt, &mut map, path, block_bytes)
         .await
         .map_err(|e| Error::io("rewrite segment map", path, e))?;
+
     log.with(|core| {
         if let Some(state) = core.groups.get_mut(&group) {
             state.segments.on_reflushed(map);
@@ -132,6 +137,7 @@ async fn rewrite_segment(
         }
         other => other?,
     };
+
     let block_bytes = u64::from(file.alignment());
     let from = map
         .mark_for_index(unflushed.durable_through.index)
@@ -145,6 +151,7 @@ async fn rewrite_segment(
         let (result, mut buf) =
             read_zeroing_bad_blocks(&file, buf, position, &mut lost_blocks).await;
         result?;
+
         // The end of a sealed segment lies within a block.
         buf.pad_to(to_usize(block_bytes));
         match &lost_blocks[lost_before..] {
@@ -153,6 +160,7 @@ async fn rewrite_segment(
         }
         position += bytes;
     }
+
     if map.sealed {
         seal_segment_file(&file, map.file_bytes).await?
     } else {

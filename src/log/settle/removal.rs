@@ -24,14 +24,17 @@ pub(crate) async fn remove_held_group(
     if !write_removal_record(log, group).await {
         return Err(Error::new(ErrorKind::Fenced, "remove group").with_group(group));
     }
+
     let dir: PathBuf = log.with(|core| {
         core.cache.evict_group(group);
         partition_dir_path(&core.options.dir, topic, partition)
     });
+
     // Remove the staging directory of a snapshot, and the log from before the last one.
     remove_unused_dir(&log.rt, &next_log_path(&dir)).await?;
     remove_unused_dir(&log.rt, &former_log_path(&dir)).await?;
     delete_group_dir(log, &dir).await?;
+
     log.with(|core| {
         core.remove_group(group);
         core.compaction.cancel(group);

@@ -90,12 +90,14 @@ impl<'a> RetentionPolicy<'a> {
         let by_age = limits
             .age
             .and_then(|age| self.written_longer_ago(age, times));
+
         let segments = self.state.segments.list().iter();
         let parts = segments.map(|segment| (segment.base_offset, segment.bytes));
         let unsettled = (self.state.settled.next_offset, self.state.settleable_bytes);
         let later_parts = parts
             .chain([unsettled])
             .filter(|(base, _)| *base >= uploaded_end);
+
         TieredRetention {
             local_end: by_size(limits.bytes).max(by_age),
             oversize_end: by_size(self.state.config.retention_bytes),
@@ -143,6 +145,7 @@ impl<'a> RetentionPolicy<'a> {
     /// newest segment is never deleted for size.
     fn deletable_by_size(&self, retention_bytes: Option<u64>) -> Option<LogPosition> {
         let retention_bytes = retention_bytes?;
+
         let mut remaining_bytes = self.state.segments.total_bytes() + self.state.settleable_bytes;
         let mut deletable_end = None;
         for segment in self.state.segments.older() {
@@ -160,6 +163,7 @@ impl<'a> RetentionPolicy<'a> {
     fn deletable_by_age(&self, group: GroupId, times: &RetentionTimes) -> Option<LogPosition> {
         let cutoff = time_before(times.now, self.state.config.retention_age?);
         let is_expired = |time: TimestampMs, end: Offset| time < cutoff && end <= times.recent_from;
+
         let mut deletable_end = None;
         for (segment_index, segment) in self.state.segments.list().iter().enumerate() {
             // The age of a segment is unknown until its map is read.
@@ -180,6 +184,7 @@ impl<'a> RetentionPolicy<'a> {
             }
             deletable_end = Some(summary.last);
         }
+
         // All segments have expired. The committed entries in memory expire only all together.
         let from = self.state.tail_index(self.state.settled.index.next());
         let to = self.state.tail_index(self.state.committed.next());
@@ -192,6 +197,7 @@ impl<'a> RetentionPolicy<'a> {
         let Some(last) = last.filter(|last| last.next_offset <= times.recent_from) else {
             return deletable_end;
         };
+
         let framing = SegmentFraming::for_group(group);
         for tail_entry in self
             .state

@@ -37,6 +37,7 @@ fn batch(offset: i64, time: i64) -> LogEntry {
     builder.stamp(Offset(offset), LeaderEpoch(1));
     let pushed = builder.push(TimestampMs(time), None, Some(b"value"), &[]);
     pushed.unwrap();
+
     LogEntry {
         index: LogIndex(offset as u64 + 1),
         term: Term(1),
@@ -55,6 +56,7 @@ impl ModelLog {
             PartitionIndex(0),
             GroupConfig::default(),
         );
+
         let mut next_offset = 0;
         let mut list = Vec::new();
         for (created_at, times) in &self.segments {
@@ -72,12 +74,14 @@ impl ModelLog {
                 }),
             });
         }
+
         group.segments = group.segments.replaced_by(InitialSegments {
             list,
             ..InitialSegments::default()
         });
         group.settled = position(next_offset);
         group.committed = group.settled.index;
+
         for (offset, time) in (next_offset..).zip(&self.tail) {
             let _ = group.push(batch(offset, *time));
         }
@@ -114,11 +118,13 @@ impl ModelLog {
             } else {
                 is_old(next)
             };
+
             if !(times.is_empty() || is_expired && next_end <= recent_from) {
                 return end;
             }
             end = next_end;
         }
+
         let effective_time = |time: &i64| if *time == -1 { idle_since } else { *time };
         let next_end = end + self.tail.len() as i64;
         let is_expired = next_end <= recent_from
@@ -145,6 +151,7 @@ fn whole_segments_go_when_every_record_in_them_is_old() {
             };
             (0..count).map(|_| draw_time(&mut random)).collect()
         };
+
         let mut counts = Random::new(seed + 1_000_000);
         let mut model = ModelLog::default();
         for _ in 0..counts.below(5) {
@@ -154,6 +161,7 @@ fn whole_segments_go_when_every_record_in_them_is_old() {
         }
         created_at += counts.below(20) as i64 * DAY_MS;
         model.tail = draw_times(counts.below(4), created_at);
+
         let record_counts = model.segments.iter().map(|(_, times)| times.len());
         let end = record_counts.sum::<usize>() + model.tail.len();
         let recent_from = match counts.below(2) {
@@ -161,6 +169,7 @@ fn whole_segments_go_when_every_record_in_them_is_old() {
             _ => counts.below(end as u64 + 1) as i64,
         };
         let idle_since = created_at + counts.below(9) as i64 * DAY_MS;
+
         let start = model.actual_start(recent_from, idle_since);
         assert_eq!(
             start,
@@ -170,6 +179,7 @@ fn whole_segments_go_when_every_record_in_them_is_old() {
         assert!(start <= recent_from, "{seed}");
         moved += u32::from(start > 0);
     }
+
     assert!(moved > 500, "{moved}");
 }
 
@@ -212,6 +222,7 @@ fn a_segment_without_records_stays_as_long_as_one_with_records_would() {
             tail: vec![],
         };
         let mut group = model.to_group();
+
         let mut list = group.segments.list().to_vec();
         let first = &mut list[0];
         first.generation = 1;
@@ -221,6 +232,7 @@ fn a_segment_without_records_stays_as_long_as_one_with_records_would() {
             list,
             ..InitialSegments::default()
         });
+
         let ages = RetentionTimes {
             now: TimestampMs(NOW),
             recent_from: Offset(8),
@@ -241,6 +253,7 @@ fn local_limits_ignore_timestamps_and_uploaded_bytes_count_nothing() {
         ],
         tail: Vec::new(),
     };
+
     let check = |age_ms: Option<u64>, bytes, recent_from, uploaded_end| {
         let now = TimestampMs(NOW);
         let times = RetentionTimes {
@@ -257,6 +270,7 @@ fn local_limits_ignore_timestamps_and_uploaded_bytes_count_nothing() {
         );
         (found.local_end.map(|end| end.0), found.bytes_after_uploaded)
     };
+
     assert_eq!(check(Some(600), None, 6, 0), (None, 480));
     assert_eq!(check(Some(400), None, 6, 1), (Some(2), 320));
     assert_eq!(check(Some(0), None, 6, 2), (Some(4), 320));

@@ -48,6 +48,7 @@ pub(crate) fn roll_within_limits(
         core.request_settle(group);
         true
     });
+
     if is_queued {
         log.wake.settle.notify();
     }
@@ -71,6 +72,7 @@ fn is_due_to_roll(
     if !is_eligible {
         return false;
     }
+
     let active = state.segments.active_map();
     let bytes = active.map_or(0, |map| map.settled_bytes) + state.settleable_bytes;
     let retention_bytes = limits

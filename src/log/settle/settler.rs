@@ -44,18 +44,22 @@ impl Settler {
             if log.with(|core| core.disk.is_stopping()) {
                 return;
             }
+
             self.prepare_journal_release();
             if SegmentDeletion::may_begin(log)
                 && let Some(group) = self.postponed_trims.with(VecDeque::pop_front)
             {
                 log.with(|core| core.request_settle(group));
             }
+
             while let Some(hold) = self.hold_next_due_group() {
                 self.start_job(hold);
             }
+
             if log.with(|core| core.journal.release_due().is_some()) {
                 log.wake.release.notify();
             }
+
             let woken = log.wake.settle.notified();
             if !log.scheduler.is_paced(WorkKind::Settling)
                 || log.with(|core| core.settle_queue_len() == 0)
@@ -108,6 +112,7 @@ impl Settler {
         let postponed_trims = self.postponed_trims.clone();
         self.log.spawn_timed(WorkKind::Settling, async move {
             job.settle(&hold).await;
+
             let group = hold.group();
             if SegmentDeletion::may_begin(&log) {
                 SegmentTrim::new(&log, &hold).run().await;
@@ -121,6 +126,7 @@ impl Settler {
                     }
                 });
             }
+
             log.release_hold(hold);
         });
     }

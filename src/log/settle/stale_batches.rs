@@ -20,15 +20,18 @@ pub(super) async fn rewrite_stale_batches(log: &Log, hold: &GroupHold) -> Result
     if !log.with(|core| core.group(group).is_ok_and(GroupState::has_stale_batches)) {
         return Ok(());
     }
+
     // The bulk writer has the file open, and must be its only writer while it runs.
     log.leave_bulk_and_wait(group).await;
     let Some(placed) = log.with(|core| core.placed_batches(group)) else {
         return Ok(());
     };
+
     // A cached open file may have been unlinked, so close it.
     log.with(|core| drop(core.cache.write_files.take(placed.map.id())));
     let written = write_placed_from_memory(log, &placed).await;
     written.map_err(|e| Error::io("repair segment", &placed.segment_path(), e))?;
+
     tracing::info!(
         "{} was corrupt and is repaired",
         placed.segment_path().display()
@@ -47,6 +50,7 @@ pub(crate) async fn write_placed_from_memory(log: &Log, placed: &PlacedBatches) 
         .rt
         .open(&placed.segment_path(), OpenMode::ReadWrite)
         .await?;
+
     for (range, parts) in placed.expected_contents() {
         let (mut buf, range_in_buf) = read_enclosing_blocks(&file, range.clone()).await?;
         let position = range.start - to_u64(range_in_buf.start);
@@ -65,6 +69,7 @@ pub(crate) async fn read_enclosing_blocks(
     let block_bytes = u64::from(file.alignment());
     let from = round_down(range.start, block_bytes);
     let length = to_usize(round_up(range.end, block_bytes) - from);
+
     let (read, mut buf) = read_zeroing_bad_blocks(
         file,
         AlignedBuf::uninitialised(length),
@@ -73,6 +78,7 @@ pub(crate) async fn read_enclosing_blocks(
     )
     .await;
     read?;
+
     buf.set_len(buf.len().min(length));
     buf.extend_zeros(length - buf.len());
     Ok((

@@ -40,6 +40,7 @@ impl<'a> SegmentTrim<'a> {
         if !is_due {
             return;
         }
+
         // Delete the older segments first. That needs no space, and on a full disk the next step
         // needs some.
         self.delete_segments_below_start().await;
@@ -47,6 +48,7 @@ impl<'a> SegmentTrim<'a> {
             self.delete_segments_below_start().await;
             return;
         }
+
         self.log.with(|core| {
             if let Some(state) = core.groups.get_mut(&group) {
                 state.segments.request_trim();
@@ -64,6 +66,7 @@ impl<'a> SegmentTrim<'a> {
                 "cannot read the maps of older segments: {error}"
             );
         }
+
         let Some((dir, obsolete_segments)) = self.log.with(|core| {
             let state = core.groups.get(&group)?;
             let dir = state.segments.dir();
@@ -71,6 +74,7 @@ impl<'a> SegmentTrim<'a> {
         }) else {
             return;
         };
+
         let deletion = SegmentDeletion::begin(self.log, group, &obsolete_segments);
         for segment in obsolete_segments {
             self.log.with(|core| {
@@ -79,6 +83,7 @@ impl<'a> SegmentTrim<'a> {
                     state.segments.on_trimmed(segment.base_offset);
                 }
             });
+
             let base_offset = segment.base_offset;
             // The map goes first. After a crash, startup removes a segment below the log start that
             // has no map.
@@ -102,10 +107,12 @@ impl<'a> SegmentTrim<'a> {
                 .is_some_and(|map| state.is_below_start(map.settled));
             state.segments.request_roll_if(|_| is_below_start)
         });
+
         if let Err(error) = reflush(self.log, self.hold).await {
             self.log.handle_write_error("trim", &error);
             return false;
         }
+
         let now = self.log.timestamp_now();
         if seals
             && let Some(cycle) = self.log.with(|core| SettleCycle::plan(core, group, now))
@@ -115,6 +122,7 @@ impl<'a> SegmentTrim<'a> {
         {
             return false;
         }
+
         match self
             .log
             .with(|core| SettleCycle::plan_successor(core, group, now))
@@ -143,6 +151,7 @@ impl<'a> SegmentTrim<'a> {
         if !may_borrow {
             return false;
         }
+
         let is_replaced = self.borrow_journal_headroom().await
             && self.settle_placed_batches().await
             && self.roll_obsolete_newest().await;
@@ -156,6 +165,7 @@ impl<'a> SegmentTrim<'a> {
         self.log.rt.sleep(PENDING_WRITES_WAIT).await;
         self.log.with(|core| core.journal.request_loan());
         self.log.wake.grow.notify();
+
         while self
             .log
             .with(|core| core.journal.is_lending() && !core.disk.is_stopping())

@@ -39,6 +39,7 @@ impl Core {
                 (GroupTableKey::Slot(_), None) => error,
             }
         };
+
         if self.disk.is_closing() {
             return Err(refusal(ErrorKind::Closed));
         }
@@ -50,6 +51,7 @@ impl Core {
         else {
             return Err(refusal(ErrorKind::NoSuchGroup));
         };
+
         if let Some(corruption) = state.corruption.first() {
             let range = corruption.base_offset..corruption.next_offset;
             return Err(Error::corrupt("append", group, range));
@@ -57,6 +59,7 @@ impl Core {
         if bytes > self.options.journal.entry_bytes_max() {
             return Err(refusal(ErrorKind::TooLarge));
         }
+
         Ok((group, slot))
     }
 
@@ -67,6 +70,7 @@ impl Core {
         if self.disk.is_full() || !self.journal.can_hold_entry(bytes) {
             return Err(Error::new(ErrorKind::DiskFull, "admit append").with_group(group));
         }
+
         if !self.has_memory_for(bytes) {
             // The refused caller waits for `Pressure(false)`, which is only sent after
             // `Pressure(true)`. So raise the pressure here, even if the budget is not used up.
@@ -111,10 +115,12 @@ impl Core {
     ) -> Result<(), Error> {
         let largest_bytes = entries.iter().map(|e| e.data.len()).max().unwrap_or(0);
         let (_, slot) = self.check_appendable(group.into(), to_u64(largest_bytes))?;
+
         // The group record makes the group exist on disk, so it precedes the entries.
         if let Some(hard_state) = hard_state {
             self.set_hard_state(slot, hard_state);
         }
+
         let first = entries.first().map(|entry| entry.index);
         let last = entries.last().map(|entry| (entry.index, entry.term));
         let previous_last = self
@@ -124,6 +130,7 @@ impl Core {
         if let Some(first) = first.filter(|first| Some(*first) <= previous_last) {
             self.leave_bulk_for_truncation(group, first);
         }
+
         let mut is_persisted_at_once = false;
         if let Some((_, state)) = self.groups.by_slot_mut(slot) {
             is_persisted_at_once = state.config.durability == Durability::Memory;
@@ -133,11 +140,13 @@ impl Core {
                 self.memory.unsettled_bytes -= appended.removed_bytes;
             }
         }
+
         if let Some(first) = first
             && !self.withhold_for_run(slot, first, clock)
         {
             self.enqueue_entries(slot, first);
         }
+
         #[cfg(debug_assertions)]
         let is_persisted_at_once = is_persisted_at_once
             || crate::planted::is_enabled(crate::planted::PlantedBug::AcknowledgesEarly);
@@ -146,6 +155,7 @@ impl Core {
         {
             self.events.push(LogEvent::Persisted { group, index, term });
         }
+
         self.fill_frame();
         self.update_pressure();
         Ok(())
@@ -170,6 +180,7 @@ impl Core {
                 .push(LogEvent::HardStatePersisted { group, hard_state });
             return;
         }
+
         state.journaled.record_queued = true;
         self.journal.enqueue(JournalItem::GroupRecord {
             group,
@@ -201,6 +212,7 @@ impl Core {
             self.memory.starved_since = None;
             return false;
         }
+
         let since = *self.memory.starved_since.get_or_insert(now);
         // The disk is not the cause if the entries that wait for a quorum block the batch by
         // themselves.
@@ -237,6 +249,7 @@ impl Core {
         if has_pressure == self.memory.has_pressure {
             return;
         }
+
         self.memory.has_pressure = has_pressure;
         if !has_pressure {
             self.memory.refused_bytes = 0;

@@ -198,17 +198,20 @@ impl GroupState {
         if !is_usable {
             return RunEligibility::Ineligible;
         }
+
         let is_running = self.is_in_bulk();
         let mut cursor = self.bulk.as_mut().and_then(|bulk| bulk.cursor.take());
         let from = cursor
             .as_ref()
             .map_or(self.settled.index.next(), |c| c.next_index);
+
         // Estimate the number of large entries from the unsettled bytes. Any beyond that are small.
         let entries_max = SMALL_ENTRIES_MAX + self.unsettled_bytes / entry_bytes_min.max(1);
         let is_worthwhile = is_running || due.start().0.saturating_sub(from.0) <= entries_max;
         if cursor.is_none() && is_worthwhile && is_segment_free && !is_running {
             cursor = self.cursor_from_map();
         }
+
         let eligibility = match &cursor {
             _ if !is_worthwhile => RunEligibility::Ineligible,
             Some(cursor) if is_running || self.can_run_reach(cursor, *due.start(), now) => {
@@ -216,6 +219,7 @@ impl GroupState {
             }
             _ => RunEligibility::AfterSettling,
         };
+
         let bulk = self.bulk.get_or_insert_default();
         bulk.cursor = cursor;
         match eligibility {
@@ -262,6 +266,7 @@ impl GroupState {
         let map = self.segments.newest_map();
         let map = map.filter(|map| map.base_offset == cursor.base_offset && !map.sealed);
         let map = map.expect("a run cursor points into the unsealed newest segment");
+
         let is_open = !self.is_to_be_sealed(map.created_at, now);
         let mut end = cursor.position;
         let entries = self
@@ -291,6 +296,7 @@ impl GroupState {
     /// Returns the next run to write, if it has at least `bytes_min` bytes.
     pub(super) fn next_run(&self, bytes_min: u64, now: TimestampMs) -> Option<BulkRun> {
         let cursor = self.cursor_if_due()?;
+
         let mut entry_count = 0;
         let mut bytes = 0;
         for entry in self.placeable_entries(cursor, now) {
@@ -304,6 +310,7 @@ impl GroupState {
         if entry_count == 0 || bytes < bytes_min {
             return None;
         }
+
         let entries: Vec<LogEntry> = self
             .placeable_entries(cursor, now)
             .take(entry_count)

@@ -75,6 +75,7 @@ impl GroupState {
     ) -> bool {
         let flush_factor = (pending.flush_cost_bytes / RUN_CPU_COST_BYTES).max(1);
         let large_bytes = options.entry_bytes_min.saturating_mul(flush_factor);
+
         let earlier = self
             .tail
             .range(..self.tail_index(first))
@@ -87,14 +88,17 @@ impl GroupState {
             .get_or_insert_default()
             .queue_depth
             .add(earlier_bytes);
+
         let is_pipelined = 2 * ahead_bytes >= bytes
             && ahead_bytes + bytes >= large_bytes.saturating_mul(PIPELINE_BATCHES);
         let is_busy = pending.queue_depth.add(pending.bytes + bytes) / BUSY_BATCHES >= large_bytes;
+
         // The second flush is acceptable if no producer waits for it, or if the operator has forced
         // runs.
         let ignores_latency =
             self.config.durability == Durability::Memory || options.bytes_per_second_min == 0;
         let is_queue_deep = is_pipelined || bytes >= large_bytes && is_busy;
+
         let streak = &mut self.bulk.get_or_insert_default().streak_bytes;
         *streak = if is_queue_deep {
             STREAK_BYTES_MAX.min(*streak + bytes)
@@ -115,6 +119,7 @@ impl GroupState {
         if self.is_in_bulk() || streak_bytes == STREAK_BYTES_MAX {
             return true;
         }
+
         let unsettled = self.tail_index(self.settled.index.next())..self.tail_index(first);
         let mut journaled = self
             .tail

@@ -87,6 +87,7 @@ impl Core {
         } else {
             self.options.bulk.batch_bytes_min()
         };
+
         let Some((group, state)) = self.groups.by_slot_mut(slot) else {
             return false;
         };
@@ -97,6 +98,7 @@ impl Core {
         let Some((last, bytes)) = state.large_entries_from(first, bytes_min) else {
             return follows_withheld;
         };
+
         let (unwritten_from, journal_bytes) = self.journal.unwritten_frames();
         // Assume that each queued write is as large as this append.
         let queued =
@@ -108,6 +110,7 @@ impl Core {
             flush_cost_bytes: self.shared_disk.budget.flush_cost.bytes(),
             has_producers,
         };
+
         // Entries that follow withheld ones wait for that run anyway.
         if !state.prefers_run(first, bytes, pending, &self.options.bulk)
             && !follows_withheld
@@ -115,6 +118,7 @@ impl Core {
         {
             return false;
         }
+
         let (now, wall) = clock();
         let is_segment_free = !self.is_held(group);
         let is_due = self.bulk.rate.add(bytes, now, &self.options.bulk)
@@ -140,6 +144,7 @@ impl Core {
         let Some(state) = self.groups.get_mut(&group).filter(|_| accepts_writes) else {
             return false;
         };
+
         // Until a truncation is durable, recovery may read the truncated entries past the segment's
         // end.
         let is_segment_free =
@@ -157,6 +162,7 @@ impl Core {
         else {
             return false;
         };
+
         match bulk.turn {
             BulkTurn::Idle => {
                 bulk.turn = BulkTurn::Waiting;
@@ -217,6 +223,7 @@ impl Core {
         if self.disk.is_stopping() || is_crowded && progress != TurnProgress::Starting {
             return None;
         }
+
         let entries_min = match progress {
             TurnProgress::RunInFlight => SECOND_RUN_ENTRIES_MIN,
             TurnProgress::Starting | TurnProgress::BetweenRuns => 0,
@@ -252,11 +259,13 @@ impl Core {
         let Some(state) = state.filter(|g| g.bulk.as_deref().is_some_and(has_cursor)) else {
             return;
         };
+
         let mut next = run.start.next_index;
         // A release may have queued some of these entries already. Their references must not
         // overtake those of earlier entries.
         let end = LogIndex(next.0 + to_u64(placements.len()));
         self.journal.withdraw_carried(group, next..end);
+
         for (entry, placement) in run.entries.iter().zip(placements) {
             let index = entry.index;
             let term = entry.term;
@@ -264,11 +273,13 @@ impl Core {
                 index > state.settled.index,
                 "the entries of a run in flight are not settled"
             );
+
             let tail_index = state.tail_index(index);
             let tail = &mut state.tail[tail_index];
             assert_eq!((tail.entry.index, tail.entry.term), (index, term));
             tail.location = Some(placement.location);
             tail.chunk_sums = Some(placement.chunk_sums);
+
             let group = group.into();
             // Carried items are framed first. So recovery never finds a reference after an
             // unsettled entry that is only in the journal.
@@ -282,12 +293,14 @@ impl Core {
             }
             next = index.next();
         }
+
         let last = state.last().index;
         if let Some(bulk) = &mut state.bulk {
             let withheld_from = bulk.withheld_from.map(|from| from.max(next));
             bulk.withheld_from = withheld_from.filter(|from| *from <= last);
             bulk.wake_waiters();
         }
+
         self.fill_frame();
     }
 
@@ -302,6 +315,7 @@ impl Core {
         } else {
             self.fence(format!("write entries to a segment: {error}"));
         }
+
         // The next writer reopens the file, which flushes any length that this run has left.
         if let Some(map) = self
             .groups
@@ -324,6 +338,7 @@ impl Core {
         let Some(bulk) = &mut state.bulk else {
             return;
         };
+
         if has_more_runs {
             bulk.turn = BulkTurn::Waiting;
             self.bulk.waiting.push_back(group);
@@ -341,6 +356,7 @@ impl Core {
         let Some(bulk) = bulk else {
             return;
         };
+
         bulk.cursor = None;
         if bulk.turn == BulkTurn::Waiting {
             bulk.turn = BulkTurn::Idle;
@@ -358,11 +374,13 @@ impl Core {
         let Some(bulk) = &mut state.bulk else {
             return;
         };
+
         let is_written = bulk
             .cursor
             .as_ref()
             .is_some_and(|cursor| cursor.next_index > first);
         self.stats.bulk_truncations += u64::from(is_placed || is_written);
+
         bulk.withheld_from = bulk.withheld_from.filter(|from| *from < first);
         bulk.due_through = LogIndex(0);
         bulk.blocked_through = LogIndex(0);
@@ -378,8 +396,10 @@ impl Core {
         let Some(bulk) = &mut state.bulk else {
             return;
         };
+
         bulk.wake_waiters();
         let due = std::mem::take(&mut bulk.due_through);
+
         // Remember the due entries that no run has reached, so that runs resume after a settle
         // cycle.
         if bulk

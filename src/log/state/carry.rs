@@ -24,6 +24,7 @@ impl GroupState {
         if !self.corruption.is_empty() {
             return self.unsettled_bytes;
         }
+
         let from = self.tail_index(self.committed.next());
         let entries = self.tail.range(from..).filter(|t| t.sequence != UNFRAMED);
         entries.map(|t| entry_memory_bytes(&t.entry)).sum()
@@ -47,6 +48,7 @@ impl Core {
         let file_bytes = self.journal.file_bytes();
         // This much is carried without any extra file.
         let carried_max = file_bytes / CARRIED_DIVISOR;
+
         let record_bytes = to_u64(self.groups.len()) * GROUP_RECORD_BYTES;
         let mut unsettleable_bytes = 0;
         if self.unsettled_bytes() + record_bytes > carried_max {
@@ -57,6 +59,7 @@ impl Core {
                     .map(GroupState::unsettleable_bytes)
                     .sum::<u64>();
         }
+
         let excess_bytes = unsettleable_bytes.saturating_sub(carried_max);
         self.journal
             .set_extra_files(excess_bytes.div_ceil(file_bytes / 2));
@@ -77,6 +80,7 @@ impl Core {
                 live.push((bytes, *id));
             }
         }
+
         live.sort_unstable_by(|a, b| b.cmp(a));
         let mut remaining_bytes: u64 = live.iter().map(|(bytes, _)| bytes).sum();
         let carried_max = self.journal.file_bytes() / CARRIED_DIVISOR;
@@ -120,10 +124,12 @@ impl Core {
         let mut ids: Vec<GroupId> = self.groups.keys().copied().collect();
         // Sort, so that the frame's contents don't depend on the order of the table.
         ids.sort_unstable();
+
         for id in ids {
             let Some(group) = self.groups.get(&id) else {
                 continue;
             };
+
             let journaled = &group.journaled;
             let is_stale = journaled.record_sequence <= sequence
                 || journaled.record_settled < group.settled.index;
@@ -135,6 +141,7 @@ impl Core {
                 }
                 continue;
             }
+
             let entries: Vec<JournalItem> = live_entries_through(group, sequence)
                 .chain(group.unframed_truncating_entry())
                 .map(|e| JournalItem::Entry {

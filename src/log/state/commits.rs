@@ -20,6 +20,7 @@ impl Core {
         if self.disk.is_full() || self.disk.is_stopping() || self.journal.has_carried() {
             return;
         }
+
         for group in self
             .advanced_commits
             .as_mut()

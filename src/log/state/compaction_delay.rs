@@ -57,6 +57,7 @@ impl CompactionDelay {
         if now >= self.expires_at || self.is_exhausted || self.is_next_pass_exempt {
             return false;
         }
+
         let (since, initial_bytes) = *self.waiting.get_or_insert((now, log_bytes));
         self.is_exhausted = now.since(since) >= WAIT_MIN && log_bytes / 2 >= initial_bytes;
         !self.is_exhausted
@@ -102,6 +103,7 @@ mod tests {
         let mut delay = CompactionDelay::default();
         check(&mut delay, &[(1, 100, true), (900, 199, true)]);
         check(&mut delay, &[(901, 200, false), (902, 201, false)]);
+
         delay.record_pass();
         check(&mut delay, &[(903, 10, true), (912, 90, true)]);
         check(&mut delay, &[(913, 99, false)]);
@@ -113,8 +115,10 @@ mod tests {
         check(&mut delay, &[(1, 100, true)]);
         delay.record_fixed_range();
         check(&mut delay, &[(20, 200, false)]);
+
         delay.record_pass();
         check(&mut delay, &[(21, 110, false)]);
+
         delay.record_pass();
         check(&mut delay, &[(22, 10, true)]);
     }

@@ -52,6 +52,7 @@ impl<Job> CompactionQueue<Job> {
         if is_duplicate || self.waiting.len() >= WAITING_MAX {
             return false;
         }
+
         self.waiting.push_back(request);
         !std::mem::replace(&mut self.has_task, true)
     }

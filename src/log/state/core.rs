@@ -127,9 +127,11 @@ impl Core {
             return false;
         };
         state.commit(group, index);
+
         let is_due = state.is_due_to_settle(group, self.options.settle_bytes);
         // A group that is already queued needs no wake-up, unless bulk writes wait for its cycle.
         let needs_settler = is_due && (!state.is_queued_to_settle || state.is_bulk_blocked());
+
         if let Some(advanced) = &mut self.advanced_commits
             && !std::mem::replace(&mut state.journaled.has_commit_advanced, true)
         {
@@ -150,14 +152,17 @@ impl Core {
         if settled.index == state.settled.index {
             return;
         }
+
         let memory_bytes = state.mark_settled(group, settled);
         self.memory.unsettled_bytes -= memory_bytes;
         self.memory.cached_bytes += memory_bytes;
         self.memory.evictable.push_back((group, settled.index));
+
         self.events.push(LogEvent::Settled {
             group,
             index: settled.index,
         });
+
         self.evict_over_budget();
         self.update_pressure();
     }
@@ -187,6 +192,7 @@ impl Core {
             .iter()
             .map(|t| entry_memory_bytes(&t.entry))
             .sum();
+
         self.memory.unsettled_bytes -= state.unsettled_bytes;
         self.memory.cached_bytes -= total_bytes - state.unsettled_bytes;
         self.update_pressure();

@@ -163,6 +163,7 @@ impl SharedDiskState {
         let claimed_bytes: Arc<[AtomicU64]> = (0..cores).map(|_| AtomicU64::new(0)).collect();
         let is_trimming = Arc::default();
         let budget = Arc::default();
+
         let handles = (0..)
             .zip(LoadExchange::for_cores(cores))
             .map(|(core, loads)| Self {
@@ -184,6 +185,7 @@ impl SharedDiskState {
         if let Some(local_claim) = self.claimed_bytes.get(self.core_index) {
             local_claim.store(bytes, Ordering::Relaxed);
         }
+
         self.claimed_bytes
             .iter()
             .map(|claim| claim.load(Ordering::Relaxed))
@@ -213,9 +215,11 @@ impl Core {
         let spare_bytes = self.update_disk_fill(free_bytes, claimed_bytes);
         self.journal
             .set_spare_bytes(spare_bytes / self.shared_disk.core_count());
+
         if retries_stalled_work && std::mem::take(&mut self.disk.settle_stalled) {
             self.resume_stalled_settling();
         }
+
         if spare_bytes < NARROW_MARGIN_BYTES {
             SpaceMargin::Narrow
         } else {
@@ -229,6 +233,7 @@ impl Core {
         let Some(estimate) = &mut self.disk.estimate else {
             return false;
         };
+
         estimate.unclaimed_bytes = estimate.unclaimed_bytes.saturating_sub(bytes);
         let is_due = estimate.unclaimed_bytes < estimate.recheck_below_bytes;
         if is_due {
@@ -252,11 +257,13 @@ impl Core {
             }
             _ => DiskFill::Low,
         };
+
         let spare_bytes = if self.disk.is_full() {
             0
         } else {
             free_bytes - needed_bytes
         };
+
         // Another program may use all space above the reserve at any time. So measure again before
         // the cores together have appended a quarter of the reserve.
         let recheck_step_bytes =
@@ -267,6 +274,7 @@ impl Core {
             unclaimed_bytes,
             recheck_below_bytes: unclaimed_bytes.saturating_sub(recheck_step_bytes),
         });
+
         if was_full != self.disk.is_full() {
             let dir = self.options.dir.display();
             if self.disk.is_full() {
@@ -287,6 +295,7 @@ impl Core {
             let dir = self.options.dir.display();
             tracing::error!("{dir}: {operation}: {error}: appends are refused");
         }
+
         self.disk.fill = DiskFill::Exhausted;
         self.journal.mark_short_of_space();
     }
@@ -318,6 +327,7 @@ impl Core {
             group.config.durability == Durability::Memory
                 && group.tail.back().is_some_and(is_unflushed)
         });
+
         if !loses_acknowledged && !self.disk.is_fenced() {
             // No acknowledged entry is lost, so set the fence without its event and its ERROR line.
             self.disk.fence_reason = Some(reason.clone());
@@ -345,6 +355,7 @@ impl Core {
             self.disk.fence_reason = Some(reason);
             self.stats.fenced = true;
         }
+
         self.journal.discard_queued();
     }
 
@@ -391,6 +402,7 @@ impl Core {
         if !self.journal.is_blocked() {
             return None;
         }
+
         let lacks_space = self.disk.is_full() || self.journal.is_short_of_space();
         Some(if lacks_space {
             format!("space on the disk: {free_bytes} bytes are free")

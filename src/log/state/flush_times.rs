@@ -63,6 +63,7 @@ impl RecentFlushes {
         } else {
             *self.0.select_nth_unstable(rank).1
         };
+
         self.0.clear();
         p90
     }

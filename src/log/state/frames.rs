@@ -58,6 +58,7 @@ impl Core {
         if self.disk.is_fenced() || self.journal.is_closed() {
             return None;
         }
+
         let (sender, receiver) = oneshot();
         self.journal.enqueue(make_item(sender));
         self.fill_frame();
@@ -70,6 +71,7 @@ impl Core {
         if self.disk.is_fenced() || self.journal.is_closed() {
             return None;
         }
+
         let (sender, receiver) = oneshot();
         self.journal.enqueue_carried(JournalItem::Barrier(sender));
         self.fill_frame();
@@ -141,6 +143,7 @@ impl Core {
         let Some((group, state)) = lookup.filter(|(_, group)| !group.is_removed()) else {
             return true;
         };
+
         let tail_index = state.tail_index(index);
         if state.follows_unframed(tail_index) {
             // This item is left over from before a truncation. The entry is queued again, after its
@@ -153,6 +156,7 @@ impl Core {
         let Some(tail) = current.filter(|t| carried || t.sequence == UNFRAMED) else {
             return true;
         };
+
         let data = &tail.entry.data;
         let bytes = tail
             .location
@@ -163,6 +167,7 @@ impl Core {
         let Some(builder) = self.journal.frame_with_space_for(bytes) else {
             return false;
         };
+
         // Only an entry without the carried flag records a truncation. So clear the flag on the
         // replacing entry, even if a release frames it early.
         let is_truncating = state.truncated_from == Some(index);
@@ -181,6 +186,7 @@ impl Core {
             kind: payload,
             carried,
         };
+
         match tail.location {
             Some(location) => {
                 let reference = location.encode_reference(state.topic, state.partition, data);
@@ -188,10 +194,12 @@ impl Core {
             }
             None => tail.crc = builder.add_entry(&header, data, &mut state.journaled.row_hint),
         }
+
         tail.sequence = builder.sequence();
         if carried {
             self.stats.carried_bytes += to_u64(bytes);
         }
+
         // A membership change is always flushed. Removed replicas delete their files, so the
         // remaining ones must not lose the change.
         let needs_flush =
@@ -213,6 +221,7 @@ impl Core {
         let Some(state) = self.groups.get_mut(&group) else {
             return true;
         };
+
         let record = state.to_record();
         let data = record.encode();
         if !source.has_space(&mut self.journal, to_u64(data.len())) {
@@ -221,6 +230,7 @@ impl Core {
         let Some(builder) = self.journal.frame_with_space_for(data.len()) else {
             return false;
         };
+
         let header = JournalEntryHeader {
             group,
             index: LogIndex(0),
@@ -232,6 +242,7 @@ impl Core {
             carried: matches!(source, ItemSource::Carried),
         };
         builder.add_entry(&header, &data, &mut state.journaled.row_hint);
+
         state.journaled.record_sequence = builder.sequence();
         state.journaled.record_settled = state.flushed_settled().index;
         if reports_hard_state {
@@ -256,6 +267,7 @@ impl Core {
             frame.sequence,
             flushed_live_from,
         );
+
         for row in &frame.rows {
             let Some(state) = self.groups.get(&row.group) else {
                 continue;
@@ -266,9 +278,11 @@ impl Core {
             {
                 continue;
             }
+
             if state.truncated_from.is_some() {
                 needs_settler |= self.complete_truncation(row.group);
             }
+
             // Rows with only a group record or carried entries persist no new entry.
             if row.first_index == LogIndex(0) || row.carried {
                 continue;
@@ -279,6 +293,7 @@ impl Core {
                 term: row.last_term,
             });
         }
+
         for (group, hard_state) in frame.attachments.hard_states {
             self.events
                 .push(LogEvent::HardStatePersisted { group, hard_state });
@@ -287,6 +302,7 @@ impl Core {
             // The waiter may be gone, for example if the log is closing.
             let _ = barrier.send(());
         }
+
         self.fill_frame();
         needs_settler
     }

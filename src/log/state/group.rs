@@ -267,6 +267,7 @@ impl GroupState {
         if index > last.entry.index {
             return self.tail.len();
         }
+
         let distance = index.0 - first.entry.index.0;
         match usize::try_from(distance) {
             Ok(tail_index)
@@ -291,12 +292,14 @@ impl GroupState {
             assert!(entry.index > self.committed, "a committed entry is final");
             removed = self.truncate(entry.index);
         }
+
         let last = self.last();
         assert_eq!(entry.index, last.index.next(), "indexes are contiguous");
         assert_eq!(
             entry.base_offset, last.next_offset,
             "offsets are contiguous"
         );
+
         if self.terms.last().is_none_or(|t| t.term < entry.term) {
             self.terms.push(TermStart {
                 term: entry.term,
@@ -304,6 +307,7 @@ impl GroupState {
                 offset: entry.base_offset,
             });
         }
+
         let added = entry_memory_bytes(&entry);
         self.unsettled_bytes += added;
         self.tail.push_back(TailEntry {
@@ -313,6 +317,7 @@ impl GroupState {
             chunk_sums: None,
             crc: None,
         });
+
         MemoryChange {
             added_bytes: added,
             removed_bytes: removed,
@@ -323,6 +328,7 @@ impl GroupState {
     fn truncate(&mut self, from: LogIndex) -> u64 {
         assert!(from > self.settled.index, "a settled entry is final");
         let tail_index = self.tail_index(from);
+
         // Recovery never finds an unframed entry, wherever its data are. Frames are filled in
         // order, so all entries before a framed one are framed too.
         let has_framed = self
@@ -334,12 +340,14 @@ impl GroupState {
         if has_framed || self.truncated_from.is_some_and(|earlier| earlier >= from) {
             self.truncated_from = Some(from);
         }
+
         let removed: u64 = self
             .tail
             .drain(tail_index..)
             .map(|t| entry_memory_bytes(&t.entry))
             .sum();
         self.unsettled_bytes -= removed;
+
         while self.terms.last().is_some_and(|t| t.index >= from) {
             self.terms.pop();
         }
@@ -371,6 +379,7 @@ impl GroupState {
     /// cached.
     pub(crate) fn mark_settled(&mut self, group: GroupId, settled: LogPosition) -> u64 {
         assert!(settled.index >= self.settled.index && settled.index <= self.committed);
+
         let framing = SegmentFraming::for_group(group);
         let from = self.tail_index(self.settled.index.next());
         let to = self.tail_index(settled.index.next());
@@ -380,6 +389,7 @@ impl GroupState {
             memory_bytes += entry_memory_bytes(&tail_entry.entry);
             segment_bytes += framing.framed_bytes(&tail_entry.entry);
         }
+
         self.settled = settled;
         self.unsettled_bytes -= memory_bytes;
         self.settleable_bytes -= segment_bytes;
@@ -396,6 +406,7 @@ impl GroupState {
             .drain(..to)
             .map(|t| entry_memory_bytes(&t.entry))
             .sum();
+
         if self.tail.is_empty() {
             self.tail.shrink_to(EMPTY_TAIL_CAPACITY);
         }
@@ -448,6 +459,7 @@ impl GroupState {
         if first.entry.base_offset > from {
             return None;
         }
+
         let tail_index = self
             .tail
             .partition_point(|tail_entry| tail_entry.entry.next_offset <= from);
@@ -461,6 +473,7 @@ impl GroupState {
             if is_bare(entry) || fillers.after_reading(bytes).skips(&entry.data, end) {
                 continue;
             }
+
             bytes += to_u64(entry.data.len());
             if bytes > bytes_max && !(batches.is_empty() && at_least_one_batch) {
                 break;
@@ -482,6 +495,7 @@ impl GroupState {
         self.tail
             .get(tail_index)
             .filter(|tail_entry| tail_entry.entry.index == from)?;
+
         let mut bytes = 0;
         let mut next = from;
         let mut entries = Vec::new();
@@ -495,6 +509,7 @@ impl GroupState {
             {
                 break;
             }
+
             next = next.next();
             entries.push(tail_entry.entry.clone());
         }

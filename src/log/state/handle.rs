@@ -153,6 +153,7 @@ impl Log {
                     progress.await;
                 }
             }
+
             let flushed = self.with(|core| core.flush_barrier());
             self.wake.write.notify();
             match flushed {
@@ -182,6 +183,7 @@ impl Log {
             self.wake.monitor.notify();
             self.wake.scrub.notify();
             self.wake.write.notify();
+
             // These tasks still write to the journal, so it closes after them.
             self.gate.close().await;
             self.with(|core| core.journal.begin_close());
@@ -190,6 +192,7 @@ impl Log {
             self.wake.release.notify();
             self.wake.monitor.notify();
             self.journal_gate.close().await;
+
             self.with(|core| core.close_files());
             match self.with(|core| (core.disk.fence_reason.clone(), core.disk.abandoned)) {
                 (Some(_), true) => Err(Error::new(ErrorKind::DiskFull, "close log")),

@@ -81,6 +81,7 @@ impl Core {
         if let Some(hold) = self.try_hold(group) {
             return Ok(hold);
         }
+
         let (sender, receiver) = oneshot();
         self.held_groups
             .entry(group)

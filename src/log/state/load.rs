@@ -110,6 +110,7 @@ impl LoadExchange {
         if let Some(word) = self.per_core.get(self.core_index) {
             word.store(local_load.encode(), Ordering::Relaxed);
         }
+
         let words = self
             .per_core
             .iter()
@@ -189,6 +190,7 @@ mod tests {
             },
             flush_p90: Duration::from_micros(micros),
         };
+
         let mut cores = LoadExchange::for_cores(3);
         let mut check =
             |core: usize, local, expected| assert_eq!(cores[core].exchange(local), expected);
@@ -207,6 +209,7 @@ mod tests {
             let flush_p90 = Duration::from_millis(flush_ms);
             DiskLoad { users, flush_p90 }.has_steady_producers()
         };
+
         assert!(is_steady(8, 0) && is_steady(4, 200));
         assert!(!is_steady(7, 20) && !is_steady(0, 9_000));
     }

@@ -46,7 +46,9 @@ impl Core {
         if goes_back || start == state.start {
             return false;
         }
+
         state.start = start;
+
         // A group record limits its log start to the framed entries. Entries of a `memory` topic
         // commit before their run, so send them to the journal first.
         if start.index > state.last_written().index
@@ -76,6 +78,7 @@ impl Core {
             state.segments.request_trim();
             prune_terms(&mut state.terms, start);
         }
+
         self.request_settle(group);
     }
 
@@ -147,6 +150,7 @@ impl GroupState {
         if offset < self.start.offset || offset > last.next_offset {
             return None;
         }
+
         let index = if offset == last.next_offset {
             last.index.next()
         } else {
@@ -186,6 +190,7 @@ impl GroupState {
                 .get(tail_index)
                 .map_or(self.start.index, |t| t.entry.index);
         }
+
         if let Some(map) = map
             && map.base_offset <= offset
         {
@@ -193,6 +198,7 @@ impl GroupState {
                 .mark_for_offset(offset)
                 .map_or(map.base_index, |mark| mark.index);
         }
+
         let list = self.segments.list();
         let older = list.partition_point(|s| s.base_offset <= offset);
         if let Some(bounds) = self

@@ -19,6 +19,7 @@ impl Core {
         if !self.disk.is_exhausted() || self.journal.has_carried() {
             return false;
         }
+
         let backlog = self.journal.take_backlog();
         // Each group advances through its last item that is not a batch.
         let mut last_urgent = BTreeMap::new();
@@ -29,6 +30,7 @@ impl Core {
                 last_urgent.insert(group, position);
             }
         }
+
         // Once an item does not fit, the later items of its group must wait too.
         let mut stopped = BTreeSet::new();
         let mut has_moved = false;
@@ -42,6 +44,7 @@ impl Core {
                 self.journal.enqueue(item);
                 continue;
             };
+
             match self.add_to_frame(item, ItemSource::Overtaking(purpose)) {
                 Ok(()) => has_moved = true,
                 Err(item) => {
@@ -78,6 +81,7 @@ impl Core {
                 (group, tail.is_none_or(|t| t.entry.kind == EntryKind::Batch))
             }
         };
+
         let purpose = if group == GroupId::METADATA {
             HeadroomUse::Metadata
         } else if is_batch {

@@ -44,11 +44,13 @@ impl PlacedBatches {
             .map(|location| location.written_end)
             .max()
             .unwrap_or(0);
+
         let in_memory = self
             .entries
             .iter()
             .filter(|(_, p)| p.condition != PlacedCondition::Lost);
         let in_memory = in_memory.map(|(entry, location)| (location.position, &entry.data));
+
         let mut pieces: Vec<(Range<u64>, Vec<Bytes>)> = Vec::new();
         for (from, data) in [(self.map.file_bytes, &self.map.tail)]
             .into_iter()
@@ -58,6 +60,7 @@ impl PlacedBatches {
             if to <= from {
                 continue;
             }
+
             let data = data.slice(..to_usize(to - from));
             match pieces.last_mut() {
                 Some((range, parts))
@@ -139,6 +142,7 @@ impl Core {
         let Some(state) = self.groups.get_mut(&placed.map.group) else {
             return;
         };
+
         for (entry, _) in placed
             .entries
             .iter()
@@ -171,6 +175,7 @@ impl Core {
             .groups
             .get_mut(&group)
             .expect("the group to repair exists");
+
         for entry in entries {
             let tail_index = state.tail_index(entry.index);
             let tail = &mut state.tail[tail_index];
@@ -181,6 +186,7 @@ impl Core {
                 ..location
             });
         }
+
         self.clear_corruption(group);
     }
 
@@ -195,6 +201,7 @@ impl Core {
         let group = hold.group();
         self.commit(group.into(), last);
         self.apply_settle_cycle(group, map);
+
         // Memory has zeros instead of the batches, and must not serve them.
         self.evict_group(group, last);
         if let Some(state) = self.groups.get_mut(&group) {
@@ -212,11 +219,13 @@ impl Core {
         else {
             return;
         };
+
         let lost = state.tail.iter().filter(|t| t.is_lost());
         let bytes: u64 = lost.map(|t| entry_memory_bytes(&t.entry)).sum();
         state.tail.retain(|t| !t.is_lost());
         state.unsettled_bytes -= bytes;
         self.free_unsettled(bytes);
+
         self.queue_group_record(group);
         self.fill_frame();
     }

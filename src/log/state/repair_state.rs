@@ -106,6 +106,7 @@ impl RepairState {
     /// `OutOfRange` if no copy has begun, or if the segment doesn't follow the previous one.
     pub(crate) fn add_copied(&mut self, map: &SegmentMap) -> Result<(), Error> {
         assert!(map.sealed, "only sealed segments are copied");
+
         let out_of_order =
             || Error::new(ErrorKind::OutOfRange, "copy segment").with_group(map.group);
         let copy = self.copy.as_mut().ok_or_else(out_of_order)?;
@@ -113,12 +114,14 @@ impl RepairState {
         if previous_end.is_some_and(|end| end.last.next_offset != map.base_offset) {
             return Err(out_of_order());
         }
+
         if previous_end.is_none() {
             copy.term_before = match map.base_index.0 {
                 0 | 1 => Some(Term(0)),
                 first => map.term_at(LogIndex(first - 1)),
             };
         }
+
         copy.list.push(SegmentMeta::from_map(map));
         copy.terms.clone_from(&map.terms);
         copy.clean_end = copy.clean_end.max(map.clean_offset);

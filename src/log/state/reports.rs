@@ -39,6 +39,7 @@ impl Log {
                 .next_base_offset(base_offset)
         });
         let range = base_offset..next.unwrap_or(Offset(i64::MAX));
+
         if self.has_segment(group, base_offset) {
             let range = range.clone();
             self.with(|core| core.events.push(LogEvent::Unreadable { group, range }));
@@ -76,6 +77,7 @@ impl Log {
             }
             Ok(state.segments.next_base_offset(offset))
         })?;
+
         let range = offset..next.unwrap_or(Offset(i64::MAX));
         let error = Error::corrupt("find segment", group, range);
         self.report_corruption(&error);
@@ -133,6 +135,7 @@ impl Core {
             let Some(state) = self.groups.get_mut(&group) else {
                 continue;
             };
+
             let first = state.gap_before_first_segment();
             let missing = state.repair.take_unreported_missing();
             let missing = first.into_iter().chain(missing);

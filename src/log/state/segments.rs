@@ -72,9 +72,11 @@ impl Core {
         let Some(state) = self.groups.get_mut(&group) else {
             return;
         };
+
         let settled = map.settled;
         state.segments.on_settled(map);
         self.mark_settled(group, settled);
+
         // Record the settled position in the next frame, so that recovery need not rewrite these
         // bytes.
         self.queue_group_record(group);
@@ -88,6 +90,7 @@ impl Core {
         let Some(state) = self.groups.get_mut(&map.group) else {
             return;
         };
+
         if was_data_lost {
             let from = state.tail_index(state.settled.index.next());
             let is_corrupt = state.has_corrupt_batches();
@@ -104,6 +107,7 @@ impl Core {
             }
             state.segments.request_roll_after_corruption();
         }
+
         state.segments.on_map_rewritten(Arc::new(map));
     }
 
@@ -114,9 +118,11 @@ impl Core {
         let Some(state) = state.filter(|state| state.corruption.is_empty()) else {
             return false;
         };
+
         if let Some(segment) = state.segments.containing(corrupt.start) {
             state.repair.mark_segment_corrupt(segment.base_offset);
         }
+
         let is_rolling = state
             .segments
             .request_roll_if(|map| map.base_offset < corrupt.end);
@@ -162,6 +168,7 @@ impl Core {
     ) {
         assert!(self.is_held(group), "only the holder replaces segments");
         assert!(map.sealed && map.generation > 0, "the map is compacted");
+
         for part in parts {
             self.cache.evict_segment(part.id(group));
         }
@@ -169,6 +176,7 @@ impl Core {
             return;
         };
         state.segments.on_compacted(&map);
+
         // Removed records must not be served from memory, because aborted transactions are
         // forgotten together with their records.
         self.evict_group(group, map.settled.index);

@@ -50,6 +50,7 @@ impl GroupState {
         // record, and so with each cycle.
         let jitter = Random::new(id.0 << 32 ^ self.journaled.record_sequence).next_u64() >> 56;
         let early_bytes = bytes_max - bytes_max / 1024 * jitter;
+
         // A cycle of placed batches writes no data, and need not come early.
         self.settleable_bytes >= bytes_max.min(self.config.segment_bytes_max)
             || self.settleable_bytes >= early_bytes && !self.is_first_placed()
@@ -84,6 +85,7 @@ impl Core {
         {
             return None;
         }
+
         let mut position = 0;
         while let Some(group) = self.settle_queue.due.get(position).copied() {
             if self.held_groups.contains_key(&group)
@@ -92,6 +94,7 @@ impl Core {
                 position += 1;
                 continue;
             }
+
             self.settle_queue.due.remove(position);
             if let Some(state) = self.groups.get_mut(&group) {
                 state.is_queued_to_settle = false;
@@ -109,12 +112,14 @@ impl Core {
         if !self.settle_queue.due.is_empty() {
             return;
         }
+
         self.settle_queue.bytes_at_last_scan = self.memory.unsettled_bytes;
         if self.memory.unsettled_bytes < self.early_settle_threshold_bytes()
             && !self.memory.has_pressure
         {
             return;
         }
+
         let block = u64::from(self.block_bytes);
         let mut candidates = self.settle_candidates(|group| group.settleable_bytes > block);
         if candidates.is_empty() && self.memory.has_pressure {
@@ -125,6 +130,7 @@ impl Core {
         if candidates.is_empty() && self.memory.has_pressure {
             candidates = self.settle_candidates(|group| group.committed > group.settled.index);
         }
+
         candidates.sort_unstable_by(|a, b| b.cmp(a));
         candidates.truncate((self.groups.len() / PRESSURE_WAVES).max(2 * JOBS_MAX));
         for (_, group) in candidates {
@@ -174,6 +180,7 @@ impl Core {
             .map(|(id, _)| *id)
             .collect();
         due.sort_unstable();
+
         for group in due {
             self.request_settle(group);
         }

@@ -94,6 +94,7 @@ impl LogSnapshot {
     /// Returns the map of the empty segment that receives the new log's first entries.
     pub(crate) fn initial_map(&self, group: GroupId, now: TimestampMs) -> SegmentMap {
         let settled = self.last_included();
+
         let previous_term = TermStart {
             term: settled.term,
             index: settled.index,
@@ -104,6 +105,7 @@ impl LogSnapshot {
             _ if !self.copied.terms.is_empty() => self.copied.terms.clone(),
             _ => vec![previous_term],
         };
+
         let checkpoint = self.checkpoint.clone();
         SegmentMap {
             checkpoint: checkpoint.map(|data| Checkpoint {
@@ -129,6 +131,7 @@ impl GroupState {
             offset: oldest.min(settled.next_offset),
             ..snapshot.start_of_copied_entries().unwrap_or(snapshot.start)
         };
+
         list.push(SegmentMeta::from_map(&map));
         Self {
             hard_state: HardState {
@@ -215,6 +218,7 @@ impl Core {
             GroupLifecycle::PreparingSnapshot,
             GroupLifecycle::InstallingSnapshot,
         );
+
         let group = hold.group();
         let slot = self.groups.slot(group);
         let groups = &self.groups;
@@ -225,11 +229,13 @@ impl Core {
             _ => true,
         };
         self.journal.retain_queued(keep);
+
         if let Some(state) = self.groups.get_mut(&group) {
             let new = state.successor(&self.options.dir, map, snapshot);
             let old = std::mem::replace(state, new);
             self.release_group_memory(&old);
         }
+
         self.cache.evict_group(group);
         self.positions.clear();
         self.compaction.cancel(group);
@@ -243,6 +249,7 @@ impl Core {
         // corrupt.
         self.queue_group_record(group);
         self.fill_frame();
+
         self.held_group(hold)
             .change_lifecycle(GroupLifecycle::InstallingSnapshot, GroupLifecycle::Open);
         self.queue_group_record(group);

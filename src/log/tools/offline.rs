@@ -28,11 +28,13 @@ pub(crate) async fn open_read_only(
     let scan = scan_read_only(&rt, &options.dir, journals, &|_| ()).await?;
     let groups = scan.groups().to_vec();
     let is_incomplete = scan.is_incomplete();
+
     // A placeholder journal: it has no files, and no task writes any.
     let placeholder_id = JournalId(0);
     let journal = Journal::new(placeholder_id, PathBuf::new(), options.journal.clone(), 0);
     let mut shares = scan.split_by_core(&[placeholder_id], 0, |_| CoreId(0));
     let share = shares.remove(0);
+
     let mut core = Core::new(
         options,
         share.placement_epoch,
@@ -41,6 +43,7 @@ pub(crate) async fn open_read_only(
         BLOCK_BYTES,
     );
     core.disk.begin_close();
+
     for (restored, scanned) in share.groups.into_iter().zip(share.group_details) {
         adopt_group(&mut core, restored, scanned, true);
     }
@@ -54,6 +57,7 @@ pub(crate) async fn settle_all(log: &Log, group: GroupId) -> Result<(), Error> {
         let hold = log.hold(group).await;
         SettleJob::awaited(log).settle(&hold).await;
         log.release_hold(hold);
+
         let error_kind = log.with(|c| match (c.disk.is_fenced(), c.disk.is_settle_stalled()) {
             (true, _) => Some(ErrorKind::Fenced),
             (_, true) => Some(ErrorKind::DiskFull),

@@ -74,11 +74,13 @@ pub fn salvage<'a>(
     Box::pin(async move {
         let journal_ids = list_journals(rt, data_dir).await?;
         let restored = scan_read_only(rt, data_dir, &journal_ids, &|_| ()).await?;
+
         let mut reports = Vec::new();
         for (group, log_dir) in restored.group_dirs(data_dir) {
             if group.group == GroupId::METADATA {
                 continue;
             }
+
             let target = SalvageTarget {
                 name: format!("{}-{}", group.topic, group.partition),
                 topic: group.topic,
@@ -87,12 +89,14 @@ pub fn salvage<'a>(
             let collector = BatchCollector::new(group.start.offset);
             reports.push(salvage_log(rt, &log_dir, out_dir, target, collector, Some(group)).await?);
         }
+
         let unknown = restored
             .unknown_logs
             .iter()
             .filter(|log| log.topic != TopicId::METADATA);
         let mut other_logs = list_earlier_logs(rt, data_dir, None).await?;
         other_logs.extend(unknown.cloned());
+
         for KeptLog {
             topic,
             partition,
@@ -104,6 +108,7 @@ pub fn salvage<'a>(
             else {
                 continue;
             };
+
             let target = SalvageTarget {
                 name: format!("{topic}-{}", name.display()),
                 topic,
@@ -114,6 +119,7 @@ pub fn salvage<'a>(
             report.may_lack_end = restored.unknown_logs.iter().any(|log| log.path == log_dir);
             reports.push(report);
         }
+
         reports.cold_sort_by_key(|s| (s.topic, s.partition));
         Ok(reports)
     })
@@ -138,6 +144,7 @@ async fn salvage_log(
 ) -> Result<SalvagedLog, Error> {
     let target_dir = out_dir.join(&target.name);
     let mut files = Vec::new();
+
     let dir_entries = list_dir(rt, log_dir).await?;
     let obsolete = scan_compacted_segments(rt, log_dir, &dir_entries)
         .await?
@@ -147,6 +154,7 @@ async fn salvage_log(
     let maps: BTreeSet<Offset> = maps
         .filter(|b| !obsolete.contains(&map_path(log_dir, *b)))
         .collect();
+
     // Use each segment's current file, or its highest generation if no map selects one.
     let segment_files = uncompacted.chain(compacted_segment_files(&dir_entries));
     let mut bases: BTreeMap<Offset, u32> = maps.iter().map(|base| (*base, 0)).collect();
@@ -156,6 +164,7 @@ async fn salvage_log(
             *newest = generation.max(*newest);
         }
     }
+
     let mut unmapped = Vec::new();
     for (base, generation) in bases {
         // The previous map may have lost its last records, so its file may have more batches.
@@ -168,8 +177,10 @@ async fn salvage_log(
         }
         files.extend(write_collected_segment(rt, &target_dir, &mut collector).await?);
     }
+
     collector.collect_unsettled(&unmapped, group);
     files.extend(write_collected_segment(rt, &target_dir, &mut collector).await?);
+
     let mut corruption = group.iter().flat_map(|group| &group.corruption);
     Ok(SalvagedLog {
         name: target.name,
@@ -203,10 +214,12 @@ async fn read_segment(
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Vec::new(),
         Err(error) => return Err(Error::io("open segment", &path, error)),
     };
+
     let path = map_path(log_dir, base);
     // Without the map, only the tail is missing.
     let map_bytes = read_map_file(rt, &path).await.unwrap_or_default();
     let map = parse_map(&map_bytes).map;
+
     let mut unmapped = Vec::new();
     if let Some(map) = &map {
         unmapped = bytes.split_off(bytes.len().min(to_usize(map.settled_bytes)));
@@ -220,6 +233,7 @@ async fn read_segment(
 async fn read_file_lossy(file: &File) -> std::io::Result<Vec<u8>> {
     let length = file.bytes().await?;
     let block_bytes = u64::from(file.alignment());
+
     let mut bytes = Vec::new();
     let mut position = 0;
     while position < length {
@@ -234,6 +248,7 @@ async fn read_file_lossy(file: &File) -> std::io::Result<Vec<u8>> {
         }
         position += read_bytes;
     }
+
     bytes.truncate(to_usize(length));
     Ok(bytes)
 }
@@ -251,6 +266,7 @@ async fn write_collected_segment(
     ) else {
         return Ok(None);
     };
+
     rt.create_dir_all(target_dir)
         .await
         .map_err(|e| Error::io("create directory", target_dir, e))?;
@@ -316,6 +332,7 @@ impl BatchCollector {
                 rest = skip_to_valid_batch(rest);
                 continue;
             };
+
             let following = rest.get(batch.len()..).unwrap_or_default();
             if self.has_plausible_offset(&header, following) {
                 if header.next_offset() > end {
@@ -335,10 +352,12 @@ impl BatchCollector {
         let Some(group) = group else {
             return self.collect_all(unmapped);
         };
+
         for entry in &group.entries {
             unmapped = self.collect_until(unmapped, entry.base_offset);
             self.collect_entry(entry);
         }
+
         let mut end = group.last().next_offset;
         for lost in &group.corruption {
             unmapped = self.collect_until(unmapped, lost.next_offset);
@@ -380,6 +399,7 @@ impl BatchCollector {
                 }
             }
         }
+
         self.next_offset = self.next_offset.max(end);
     }
 
@@ -424,10 +444,12 @@ impl BatchCollector {
         {
             return;
         }
+
         let expected = self.next_offset.unwrap_or(self.log_start);
         if base > expected {
             self.lost.push(expected..base);
         }
+
         self.first_offset.get_or_insert(base);
         self.pending_base_offset.get_or_insert(base);
         self.next_offset = Some(next);
@@ -445,6 +467,7 @@ fn skip_to_valid_batch(bytes: &[u8]) -> &[u8] {
         if bytes.get(position + BATCH_MAGIC_POSITION) != Some(&BATCH_MAGIC) {
             continue;
         }
+
         let rest = bytes.get(position..).unwrap_or_default();
         if parse_valid_batch(rest).is_some() {
             return rest;
@@ -468,6 +491,7 @@ mod tests {
                 .push(TimestampMs(0), None, Some(&value), &[])
                 .expect("it fits");
         }
+
         let mut bytes = batch.finish();
         stamp(&mut bytes, Offset(base), corelog_base::LeaderEpoch(1));
         bytes.to_vec()
@@ -477,6 +501,7 @@ mod tests {
     fn corruption_costs_its_own_batch_only() {
         let parts = [batch(0, 2), batch(2, 3), batch(5, 1), batch(6, 4)];
         let intact = parts.concat();
+
         // Flip one bit in each byte of the second and the third batch in turn.
         let from = parts[0].len();
         for position in from..from + parts[1].len() + parts[2].len() {
@@ -484,12 +509,14 @@ mod tests {
             bytes[position] ^= 0x10;
             let mut collector = BatchCollector::new(Offset(0));
             collector.collect_all(&bytes);
+
             let is_second = position < from + parts[1].len();
             let inside = position - from - if is_second { 0 } else { parts[1].len() };
             // The checksum doesn't cover the leader epoch.
             if (12..16).contains(&inside) {
                 continue;
             }
+
             let lost = if is_second { 2..5 } else { 5..6 };
             assert_eq!(
                 collector.lost,
@@ -509,6 +536,7 @@ mod tests {
         collector.collect_all(&[batch(0, 2), batch(2, 3)].concat());
         collector.collect_all(&batch(2, 3));
         collector.collect_all(&batch(5, 2));
+
         assert_eq!(
             (collector.batches, collector.first_offset),
             (2, Some(Offset(2)))

@@ -23,6 +23,7 @@ pub(crate) async fn check_spill_files(
         let needed_from = start.max(compacted_end_offset(&scanned.segments));
         let checkpoint = group.checkpoint.iter();
         let files = checkpoint.flat_map(|checkpoint| list_spill_files(&checkpoint.data));
+
         for file in files.filter(|file| file.last >= needed_from) {
             let path = spill_path(&dir, file.last);
             if let Err(problem) = load_spill_file(rt, &path).await? {

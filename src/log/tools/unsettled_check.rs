@@ -24,6 +24,7 @@ pub(super) fn check_unsettled_entries(
         offsets,
         message: message.into(),
     };
+
     let locations = scanned
         .entry_locations
         .iter()
@@ -35,6 +36,7 @@ pub(super) fn check_unsettled_entries(
             "a batch is corrupt; its duplicate in the journal is intact",
         ));
     }
+
     for (entry, _, location) in &scanned.corrupt_batches {
         let offsets = Some(entry.base_offset..entry.next_offset);
         findings.push(segment_finding(
@@ -43,6 +45,7 @@ pub(super) fn check_unsettled_entries(
             "bytes are not what was written",
         ));
     }
+
     // If there are repairable batches, they are the only corruption, and were reported above.
     if scanned.corrupt_batches.is_empty() {
         findings.extend(group.corruption.iter().map(|lost| VerifyFinding {

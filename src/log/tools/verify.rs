@@ -68,10 +68,12 @@ pub fn verify_with_spill_files<'a>(
             let journal = read_journal(rt, data_dir, *id, &|_| false, &|_| ()).await?;
             report_corrupt_frames(&journal, &mut findings);
         }
+
         let restored = scan_read_only(rt, data_dir, &journals, &|_| ()).await?;
         for (group, scanned) in restored.groups.iter().zip(&restored.group_details) {
             check_unsettled_entries(data_dir, group, scanned, &mut findings);
         }
+
         for group in restored.groups_without_record() {
             findings.push(VerifyFinding {
                 path: data_dir.join("journal"),
@@ -83,6 +85,7 @@ pub fn verify_with_spill_files<'a>(
                         .into(),
             });
         }
+
         let logs = restored.group_dirs(data_dir);
         let logs: BTreeMap<PathBuf, &RestoredGroup> =
             logs.map(|(group, dir)| (dir, group)).collect();
@@ -99,6 +102,7 @@ pub fn verify_with_spill_files<'a>(
                 check_partition_dir(rt, &dir, group, &mut findings).await?;
             }
         }
+
         findings.extend(check_spill_files(rt, data_dir, &restored, list_spill_files).await?);
         let starts = restored.groups().iter().map(|g| (g.group, g.start.offset));
         let starts: BTreeMap<GroupId, Offset> = starts.collect_tree();
@@ -120,6 +124,7 @@ impl VerifyFinding {
         if offsets.start >= start {
             return;
         }
+
         if offsets.end > start {
             offsets.start = start;
         } else {
@@ -178,6 +183,7 @@ fn report_corrupt_frames(journal: &JournalContents, findings: &mut Vec<VerifyFin
             Some((file, gap)) => (file.path.clone(), gap),
             None => (PathBuf::from("journal"), 0..0),
         };
+
         findings.push(VerifyFinding {
             path,
             bytes,
@@ -189,6 +195,7 @@ fn report_corrupt_frames(journal: &JournalContents, findings: &mut Vec<VerifyFin
             ),
         });
     }
+
     if journal.verdict.has_more_corrupt {
         findings.push(VerifyFinding {
             path: PathBuf::from("journal"),
@@ -243,6 +250,7 @@ async fn check_partition_dir(
     let mut maps: Vec<(Offset, u64)> = files_by_offset(&entries, ".map")
         .filter(|(base, _)| is_current(*base))
         .collect();
+
     // A kill between the creation of a map and its first write leaves it empty. The journal still
     // has the entries of that segment.
     maps.pop_if(|(base, bytes)| {
@@ -253,6 +261,7 @@ async fn check_partition_dir(
                     && !group.entries.is_empty()
             })
     });
+
     // The end offset of the previous segment, or `None` if it is unknown.
     let mut end = group.map(|group| group.start.offset);
     for (map_index, (base_offset, _)) in maps.iter().enumerate() {
@@ -266,6 +275,7 @@ async fn check_partition_dir(
                 message: "a segment or its map is missing".into(),
             });
         }
+
         let bytes = read_map_bytes(rt, &path).await?;
         let parsed = parse_map(&bytes);
         let Some(map) = parsed.map.filter(|map| map.base_offset == *base_offset) else {
@@ -282,6 +292,7 @@ async fn check_partition_dir(
             end = None;
             continue;
         };
+
         for position in parsed.corrupt_copies {
             findings.push(VerifyFinding {
                 path: path.clone(),
@@ -291,6 +302,7 @@ async fn check_partition_dir(
                 message: "a record of the map is corrupt; its duplicate is intact".into(),
             });
         }
+
         end = Some(map.settled.next_offset);
         check_segment(rt, dir, &map, findings).await?;
     }
@@ -340,6 +352,7 @@ async fn check_segment(
     if map.file_bytes == 0 {
         return Ok(());
     }
+
     let path = check.path.clone();
     let file = match rt.open(&path, OpenMode::Read).await {
         Ok(file) => file,
@@ -350,6 +363,7 @@ async fn check_segment(
         Err(error) => return Err(Error::io("open segment", &path, error)),
     };
     let read_error = |e| Error::io("read segment", &path, e);
+
     let block_bytes = u64::from(file.alignment());
     let mut verifier = IndexVerifier::default();
     let mut bad_blocks = Vec::new();
@@ -363,6 +377,7 @@ async fn check_segment(
             return Ok(());
         }
         result.map_err(read_error)?;
+
         let read_bytes = buf.len().min(to_usize(length));
         for (number, chunk) in
             (position / CHUNK_BYTES..).zip(buf[..read_bytes].chunks(to_usize(CHUNK_BYTES)))
@@ -376,6 +391,7 @@ async fn check_segment(
                 verifier.has_stopped = true;
             }
         }
+
         if to_u64(read_bytes) < length {
             check.report(
                 position + to_u64(read_bytes)..map.file_bytes,
@@ -383,6 +399,7 @@ async fn check_segment(
             );
             return Ok(());
         }
+
         verifier.check_window(map, position, &buf[..read_bytes], &mut check);
         position += length;
     }
@@ -413,6 +430,7 @@ impl IndexVerifier {
     ) {
         let end = window_start + to_u64(bytes.len());
         let header_bytes = map.framing.header_bytes();
+
         while !self.has_stopped && self.position < end.min(map.settled_bytes) {
             let framed = if self.position < window_start {
                 let missing_bytes = header_bytes
@@ -451,6 +469,7 @@ impl IndexVerifier {
             self.has_stopped = true;
             return;
         };
+
         if let Some(mark) = map.marks.get(self.next_mark)
             && mark.position <= position
         {
@@ -462,6 +481,7 @@ impl IndexVerifier {
                 );
             }
         }
+
         self.position += framed.bytes;
     }
 }
@@ -484,6 +504,7 @@ pub fn dump<'a>(
                 "journal {:016x}: live from {}, flushed through {}, last {}",
                 id.0, verdict.live_from, verdict.flushed_through, verdict.last_sequence
             ));
+
             for file in &journal.files {
                 for (position, header) in &file.frames {
                     print_line(format!(
@@ -497,22 +518,26 @@ pub fn dump<'a>(
                 }
             }
         }
+
         for dir in list_partition_dirs(rt, data_dir).await? {
             let entries = list_dir(rt, &dir).await?;
             let obsolete = scan_compacted_segments(rt, &dir, &entries)
                 .await?
                 .obsolete_files;
+
             for (base_offset, _) in files_by_offset(&entries, ".map") {
                 let path = map_path(&dir, base_offset);
                 if obsolete.contains(&path) {
                     print_line(format!("map {}: replaced by compaction", path.display()));
                     continue;
                 }
+
                 let bytes = read_map_bytes(rt, &path).await?;
                 let Some(map) = parse_map(&bytes).map else {
                     print_line(format!("map {}: no valid record", path.display()));
                     continue;
                 };
+
                 print_line(format!(
                     "segment {}: group {}, {} bytes, offsets {}..{}, {} runs, {}",
                     segment_path(&dir, base_offset, map.generation).display(),

@@ -41,6 +41,7 @@ pub(crate) async fn dispatch_bulk_writers(log: Log) {
         }
         log.wake.bulk.notified().await;
     }
+
     log.with(|core| core.cancel_waiting_turns());
     log.wake.write.notify();
 }
@@ -51,12 +52,14 @@ async fn run_bulk_writer(log: Log, group: GroupId, notify: Notify) {
         Ok(file) => write_runs(&log, group, file, &notify).await,
         Err(error) => fail_run(&log, group, &error),
     }
+
     let now = log.timestamp_now();
     let has_waiting = log.with(|core| {
         core.end_bulk_turn(group, now);
         core.fill_frame();
         core.bulk.has_waiting()
     });
+
     if has_waiting {
         log.wake.bulk.notify();
     }
@@ -82,6 +85,7 @@ async fn write_runs(log: &Log, group: GroupId, file: File, notify: &Notify) {
                 progress = TurnProgress::BetweenRuns;
             }
         }
+
         let now = log.timestamp_now();
         if in_flight.len() < RUNS_IN_FLIGHT_MAX
             && let Some(run) = log.with(|core| core.next_run(group, progress, now))
@@ -114,10 +118,12 @@ fn start_run(
         log.with(|core| core.leave_bulk(group));
         return None;
     }
+
     let data_bytes: usize = run.entries.iter().map(|e| e.data.len()).sum();
     let mut buf = log.with(|core| core.buffers.take(data_bytes + to_usize(block)));
     let (placements, end) = lay_out_run(&run, &mut buf, block);
     log.with(|core| core.record_run_started(group, end));
+
     #[cfg(debug_assertions)]
     let placements = if crate::planted::is_enabled(crate::planted::PlantedBug::RefersEarly) {
         log.with(|core| core.complete_run(group, &run, placements, log.rt.now()));
@@ -126,6 +132,7 @@ fn start_run(
     } else {
         placements
     };
+
     let writing = file.commit(buf, position);
     let completion = Shared::new(None);
     let completion_slot = completion.clone();
@@ -135,6 +142,7 @@ fn start_run(
         completion_slot.with(|slot| *slot = Some(written));
         notify.notify();
     });
+
     Some(RunInFlight {
         run,
         placements,
@@ -155,6 +163,7 @@ fn finish_run(
     if let Err(error) = result {
         return fail_run(log, group, &error);
     }
+
     let now = log.rt.now();
     log.with(|core| {
         let journaled = pending.run.journaled_bytes.min(bytes);
@@ -186,6 +195,7 @@ async fn open_segment(log: &Log, group: GroupId) -> io::Result<File> {
         Some((map.id(), state.segments.dir(), end))
     });
     let (id, dir, end) = newest.ok_or(io::ErrorKind::NotFound)?;
+
     if let Some(file) = log.with(|core| core.cache.write_files.use_segment(id)) {
         return Ok(file);
     }

@@ -30,6 +30,7 @@ pub(crate) async fn write_frames(log: Log) {
             wake_tasks_to_exit(&log);
             return;
         }
+
         let now = log.rt.now();
         let (step, has_rolled) = log.with(|core| {
             core.fill_frame();
@@ -37,18 +38,21 @@ pub(crate) async fn write_frames(log: Log) {
             let step = core.journal.next_writer_step(core.block_bytes, now);
             (step, core.journal.files_in_use() != files_before)
         });
+
         if !matches!(step, WriterStep::Idle { .. }) {
             log.update_scheduler(now);
         }
         if has_rolled {
             log.wake.release.notify();
         }
+
         match step {
             WriterStep::Write(frame) => {
                 log.with(|core| {
                     core.flushes.running_since = frame.attachments.needs_flush.then_some(now)
                 });
                 write_frame(&log, frame).await;
+
                 has_concurrent_appends = has_gathered || log.with(|core| core.journal.has_work());
                 if log.with(|core| core.journal.needs_growth()) {
                     log.wake.grow.notify();
@@ -91,6 +95,7 @@ async fn delay_thin_frame(log: &Log) -> bool {
             core.journal.delayable_frame_bytes()
         })
     };
+
     let due = log.with(|core| {
         let last_started = core.journal.last_write_started();
         Some(last_started + core.disk_budget().frame_spacing.current(last_started)?)
@@ -143,6 +148,7 @@ async fn flush_and_abandon(log: &Log) {
             log.with(|core| core.fence(format!("flush the journal: {error}")));
         }
     }
+
     log.with(Core::abandon_unwritten);
     log.wake.events.notify();
 }
@@ -170,12 +176,14 @@ async fn write_frame(log: &Log, mut frame: FrameWrite) {
             result => break (result, returned_buf),
         }
     };
+
     let ended = log.rt.now();
     log.with(|core| {
         if let Some(duration) = core.flushes.finish_flush(ended) {
             core.recent_flushes.push(duration);
         }
     });
+
     let needs_settler = log.with(|core| match result {
         Ok(()) => core.complete_frame(frame, buf),
         Err(error) => {
@@ -183,6 +191,7 @@ async fn write_frame(log: &Log, mut frame: FrameWrite) {
             false
         }
     });
+
     log.wake.events.notify();
     if needs_settler {
         log.wake.settle.notify();
@@ -228,8 +237,10 @@ async fn relocate_frame(log: &Log, frame: &mut FrameWrite, bytes: u64) -> bool {
     else {
         return false;
     };
+
     log.with(|core| core.journal.pause_growth());
     log.wake.release.notify();
+
     // This only frees space, so it may fail. Recovery skips a partial frame, and counts a complete
     // duplicate once.
     drop(old_file.set_len(length).await);
@@ -245,6 +256,7 @@ async fn back_off_on_full_disk(log: &Log, error: &io::Error) -> bool {
         core.flushes.running_since = None;
         core.disk.is_closing()
     });
+
     log.wake.events.notify();
     log.rt.sleep(FULL_DISK_RETRY_DELAY).await;
     !closing
@@ -295,6 +307,7 @@ pub(crate) async fn grow_files(log: Log) {
                 removed => removed,
             },
         };
+
         match result {
             Ok(()) => log.wake.write.notify(),
             Err(error) if is_out_of_space(&error) => {

@@ -43,6 +43,7 @@ fn copy_to_shared_buffer(entries: &mut [LogEntry]) {
     for entry in entries.iter() {
         buffer.extend_from_slice(&entry.data);
     }
+
     let mut buffer = Bytes::from(buffer);
     for entry in entries {
         entry.data = buffer.split_to(entry.data.len());
@@ -68,7 +69,9 @@ mod tests {
                 data: frame.slice(..*size),
             })
             .collect();
+
         detach_small_entries(&mut entries);
+
         let mut entries_per_buffer = Vec::new();
         let mut end = std::ptr::null();
         for (entry, size) in entries.iter().zip(sizes) {
@@ -76,6 +79,7 @@ mod tests {
             let range = entry.data.as_ptr_range();
             let is_copied = !frame.as_ptr_range().contains(&range.start);
             assert_eq!(is_copied, *size < COPY_BELOW_BYTES);
+
             match entries_per_buffer.last_mut() {
                 Some(count) if range.start == end && is_copied => *count += 1,
                 _ => entries_per_buffer.push(1),

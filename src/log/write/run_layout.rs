@@ -21,14 +21,17 @@ pub(super) fn lay_out_run(
     };
     buf.set_len(0);
     buf.extend_from_slice(&run.start.tail);
+
     let mut placements = Vec::with_capacity(run.entries.len());
     for entry in &run.entries {
         placements.push(append_entry(&mut cursor, &entry.data, buf, block_bytes));
     }
+
     let written_end = round_down(cursor.position, block_bytes);
     for EntryPlacement { location, .. } in &mut placements {
         location.written_end = written_end;
     }
+
     // The partial last block is not written. The references include it, and the next run begins
     // with it.
     let aligned_bytes = buf.len() - to_usize(cursor.position - written_end);
@@ -54,6 +57,7 @@ fn append_entry(
         crc: crc32c(&[]),
         condition: PlacedCondition::Intact,
     };
+
     let end = cursor.position + to_u64(data.len());
     let blocks_end = round_down(end, block_bytes);
     let mut sums = Vec::new();
@@ -63,6 +67,7 @@ fn append_entry(
         let to = chunk_end.min(if is_in_blocks { blocks_end } else { end });
         let (piece, rest) = data.split_at(to_usize(to - cursor.position));
         buf.extend_from_slice(piece);
+
         let crc = crc32c_append(cursor.chunk_crc, piece);
         // A CRC is linear. This replaces the chunk's earlier bytes in the checksum with the entry's
         // earlier bytes.
@@ -70,10 +75,12 @@ fn append_entry(
         if is_in_blocks {
             sums.push(ChunkCrc { end: to, crc });
         }
+
         cursor.chunk_crc = if to == chunk_end { crc32c(&[]) } else { crc };
         cursor.position = to;
         data = rest;
     }
+
     cursor.next_index = cursor.next_index.next();
     let sums = sums.into();
     EntryPlacement {
@@ -114,6 +121,7 @@ mod tests {
             tail: Vec::new(),
             chunk_crc: crc32c(&[]),
         };
+
         for sizes in runs {
             let run = BulkRun {
                 entries: sizes
@@ -127,6 +135,7 @@ mod tests {
             let placements;
             (placements, cursor) = lay_out_run(&run, &mut buf, block_bytes);
             file.extend_from_slice(&buf);
+
             for (
                 entry,
                 EntryPlacement {
@@ -144,6 +153,7 @@ mod tests {
                     (location.position, location.written_end, location.crc),
                     expected
                 );
+
                 all_data.extend_from_slice(&entry.data);
                 let end = Some(round_down(to_u64(all_data.len()), block_bytes));
                 let end = end.filter(|end| *end > location.position);
@@ -153,6 +163,7 @@ mod tests {
                     assert_eq!(sum.crc, crc32c(&all_data[chunk]));
                 }
             }
+
             assert!([&file[..], &cursor.tail].concat() == all_data);
             assert!(to_u64(cursor.tail.len()) < block_bytes);
         }
