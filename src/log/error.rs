@@ -133,8 +133,9 @@ const DATA_LOSS_ERRNOS: [i32; 6] = [5, 61, 84, 121, 74, 117];
 /// Returns whether an error means that a file or its data is lost. Other errors are transient, such
 /// as too many open files or a lack of memory.
 pub(crate) fn is_data_loss(error: &io::Error) -> bool {
-    let is_loss_code = |code| DATA_LOSS_ERRNOS.contains(&code);
-    error.kind() == io::ErrorKind::NotFound || error.raw_os_error().is_some_and(is_loss_code)
+    let code = error.raw_os_error();
+    error.kind() == io::ErrorKind::NotFound
+        || code.is_some_and(|code| DATA_LOSS_ERRNOS.contains(&code))
 }
 
 impl fmt::Display for ErrorKind {

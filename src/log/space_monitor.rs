@@ -31,19 +31,17 @@ const BLOCKED_WARNING_INTERVAL: Duration = Duration::from_secs(5);
 /// The time that startup waits on a full disk before it retries.
 const STARTUP_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Returns the size of journal files on a file system of `total_bytes`. It is the configured size,
-/// or less on a small disk.
-pub(crate) fn journal_file_bytes_for_disk(
-    options: &JournalOptions,
-    total_bytes: u64,
-    cores: u64,
-) -> u64 {
-    let files = cores.max(1) * u64::from(options.files_max);
-    let share = total_bytes / JOURNAL_SPACE_DIVISOR / files;
-    let rounded_to_mib = share >> 20 << 20;
-    rounded_to_mib
-        .max(JOURNAL_FILE_BYTES_MIN.min(options.file_bytes))
-        .min(options.file_bytes)
+impl JournalOptions {
+    /// Returns the size of journal files on a file system of `total_bytes`. It is the configured
+    /// size, or less on a small disk.
+    pub(crate) fn file_bytes_for_disk(&self, total_bytes: u64, cores: u64) -> u64 {
+        let files = cores.max(1) * u64::from(self.files_max);
+        let share = total_bytes / JOURNAL_SPACE_DIVISOR / files;
+        let rounded_to_mib = share >> 20 << 20;
+        rounded_to_mib
+            .max(JOURNAL_FILE_BYTES_MIN.min(self.file_bytes))
+            .min(self.file_bytes)
+    }
 }
 
 /// Monitors the free space until the journal is closed or the log is fenced.
@@ -102,7 +100,8 @@ pub(crate) async fn monitor_space(log: Log) {
         }
 
         // The disk may have run out of space since the writer last checked the backlog.
-        if log.with(|core| core.journal.is_blocked() && core.overtake_backlog()) {
+        let is_blocked = log.with(|core| core.journal.is_blocked());
+        if is_blocked && log.with(|core| core.overtake_backlog()) {
             log.wake.write.notify();
         }
         log.wake.grow.notify();
@@ -135,18 +134,20 @@ fn warn_if_journal_blocked(
     since: Option<Monotonic>,
     space: FileSystemSpace,
 ) -> Option<Monotonic> {
-    let reason = log.with(|c| c.journal_blocked_reason(space.free_bytes))?;
+    let reason = log.with(|core| core.journal_blocked_reason(space.free_bytes))?;
     let now = log.rt.now();
-    match since {
-        Some(since) if now.since(since) < BLOCKED_WARNING_INTERVAL => Some(since),
-        Some(_) => {
-            let dir = log.with(|c| c.options.dir.clone());
-            let core = log.rt.core().0;
-            tracing::warn!(core, "{}: the journal waits for {reason}", dir.display());
-            Some(now)
-        }
-        None => Some(now),
+    let since = since.unwrap_or(now);
+    if now.since(since) < BLOCKED_WARNING_INTERVAL {
+        return Some(since);
     }
+
+    let dir = log.with(|core| core.options.dir.clone());
+    tracing::warn!(
+        core = log.rt.core().0,
+        "{}: the journal waits for {reason}",
+        dir.display()
+    );
+    Some(now)
 }
 
 /// Handles a full disk during startup: logs a warning and sleeps, after which the caller may retry.
@@ -187,7 +188,7 @@ mod tests {
     fn journal_files_fit_the_disk() {
         let options = JournalOptions::default();
         let check = |total: u64, cores: u64, mib: u64| {
-            let bytes = journal_file_bytes_for_disk(&options, total, cores);
+            let bytes = options.file_bytes_for_disk(total, cores);
             assert_eq!(bytes, mib << 20, "{total} bytes, {cores} cores");
         };
 
@@ -200,6 +201,6 @@ mod tests {
             file_bytes: 1 << 20,
             ..options
         };
-        assert_eq!(journal_file_bytes_for_disk(&small, 1 << 20, 8), 1 << 20);
+        assert_eq!(small.file_bytes_for_disk(1 << 20, 8), 1 << 20);
     }
 }

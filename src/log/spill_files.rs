@@ -139,8 +139,9 @@ impl<'a> SpillFiles<'a> {
         defect: SpillFileDefect,
         path: &Path,
     ) -> Result<(), Error> {
-        let group = self.group;
         const CONTEXT: &str = "read list of aborted transactions";
+
+        let group = self.group;
         let needed_from = self
             .log
             .with(|core| core.group(group).map(GroupState::spill_needed_from))?;
@@ -153,9 +154,9 @@ impl<'a> SpillFiles<'a> {
             return Err(Error::new(ErrorKind::OutOfRange, CONTEXT).with_group(group));
         };
 
-        let is_newly_lost = self.log.with(|core| {
-            let state = core.groups.get_mut(&group);
-            state.is_some_and(|state| state.repair.mark_spill_lost(name))
+        let is_newly_lost = self.log.with(|core| match core.groups.get_mut(&group) {
+            Some(state) => state.repair.mark_spill_lost(name),
+            None => false,
         });
         if is_newly_lost {
             let path = path.display();
@@ -176,6 +177,7 @@ impl<'a> SpillFiles<'a> {
             }
 
             match self.read(file.last).await {
+                // Keep the first error but go on, so that each corrupt file is reported.
                 Err(error) if error.kind == ErrorKind::Corrupt => outcome = outcome.and(Err(error)),
                 Err(error) if error.kind != ErrorKind::OutOfRange => return Err(error),
                 // The file is intact, or belongs to a log that was replaced meanwhile.

@@ -85,13 +85,14 @@ impl Log {
             let Some(state) = core.groups.get_mut(&group) else {
                 return false;
             };
-            let has_changed = state.has_lost_state != has_lost_state;
-            state.has_lost_state = has_lost_state;
-            if has_changed {
-                core.queue_group_record(group);
-                core.fill_frame();
+            if state.has_lost_state == has_lost_state {
+                return false;
             }
-            has_changed
+
+            state.has_lost_state = has_lost_state;
+            core.queue_group_record(group);
+            core.fill_frame();
+            true
         });
         if has_changed {
             self.wake.write.notify();
@@ -192,7 +193,7 @@ impl Log {
         self.with(|core| {
             core.groups
                 .get(&group)
-                .map(|g| g.terms.clone())
+                .map(|state| state.terms.clone())
                 .unwrap_or_default()
         })
     }
@@ -244,7 +245,7 @@ impl Log {
     pub fn settled_end(&self, group: GroupId) -> Offset {
         self.with(|core| {
             let state = core.groups.get(&group);
-            state.map_or(Offset(0), |g| g.flushed_settled().next_offset)
+            state.map_or(Offset(0), |state| state.flushed_settled().next_offset)
         })
     }
 

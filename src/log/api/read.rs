@@ -6,7 +6,6 @@ use corelog_base::{GroupId, LogIndex, LogStart, Offset, TimestampMs};
 use corelog_rt::BoxFuture;
 
 use crate::read::group_reader::GroupReader;
-use crate::read::size_estimate::estimate_bytes_from;
 use crate::read::time_lookup::TimeLookup;
 use crate::{BatchRead, EntryRead, Error, Log};
 
@@ -34,8 +33,9 @@ impl Log {
     pub fn estimate_bytes(&self, group: GroupId, offsets: Range<Offset>) -> u64 {
         self.with(|core| {
             core.groups.get(&group).map_or(0, |state| {
-                estimate_bytes_from(state, offsets.start, u64::MAX)
-                    .saturating_sub(estimate_bytes_from(state, offsets.end, u64::MAX))
+                state
+                    .estimate_bytes_from(offsets.start, u64::MAX)
+                    .saturating_sub(state.estimate_bytes_from(offsets.end, u64::MAX))
             })
         })
     }
@@ -45,7 +45,7 @@ impl Log {
     pub fn estimate_bytes_from(&self, group: GroupId, offset: Offset, bytes_max: u64) -> u64 {
         self.with(|core| {
             core.groups.get(&group).map_or(0, |state| {
-                estimate_bytes_from(state, offset, bytes_max).min(bytes_max)
+                state.estimate_bytes_from(offset, bytes_max).min(bytes_max)
             })
         })
     }

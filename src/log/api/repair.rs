@@ -83,14 +83,15 @@ impl Log {
     /// returns the base offset of the next one, or `i64::MAX` if none follows.
     pub fn segment_end(&self, group: GroupId, offset: Offset) -> Offset {
         let end = self.with(|core| {
-            let state = core.groups.get(&group)?;
-            let summary = state
-                .segments
-                .containing(offset)
-                .and_then(|segment| segment.summary);
-            let end = summary.map(|summary| summary.last.next_offset);
-            let end = end.filter(|end| *end > offset);
-            end.or_else(|| state.segments.next_base_offset(offset))
+            let segments = &core.groups.get(&group)?.segments;
+            if let Some(segment) = segments.containing(offset)
+                && let Some(summary) = segment.summary
+                && summary.last.next_offset > offset
+            {
+                return Some(summary.last.next_offset);
+            }
+
+            segments.next_base_offset(offset)
         });
         end.unwrap_or(Offset(i64::MAX))
     }

@@ -4,7 +4,6 @@ use corelog_base::{GroupId, LogStart, Offset, TimestampMs};
 
 use crate::compact::compactor::Compactor;
 use crate::read::group_reader::GroupReader;
-use crate::segment::meta::SegmentMeta;
 use crate::settle::retention::RetentionPolicy;
 use crate::settle::rollover::{roll_if_due, roll_within_limits};
 use crate::{DatedSegment, LocalRetention, Log, RetentionTimes, TieredRetention};
@@ -39,24 +38,26 @@ impl Log {
     pub fn flushed_start(&self, group: GroupId) -> Offset {
         self.with(|core| {
             let state = core.groups.get(&group);
-            state.map_or(Offset(0), |g| g.flushed_start.offset)
+            state.map_or(Offset(0), |state| state.flushed_start.offset)
         })
     }
 
     /// Returns the total size of the segments that end at or below `offset`.
     pub fn bytes_below(&self, group: GroupId, offset: Offset) -> u64 {
-        let is_below = |segment: &&SegmentMeta| {
-            segment
-                .summary
-                .is_some_and(|end| end.last.next_offset <= offset)
-        };
         self.with(|core| {
-            let segments = core
-                .groups
-                .get(&group)
-                .into_iter()
-                .flat_map(|state| state.segments.list());
-            segments.filter(is_below).map(|segment| segment.bytes).sum()
+            let Some(state) = core.groups.get(&group) else {
+                return 0;
+            };
+
+            let mut bytes = 0;
+            for segment in state.segments.list() {
+                if let Some(summary) = segment.summary
+                    && summary.last.next_offset <= offset
+                {
+                    bytes += segment.bytes;
+                }
+            }
+            bytes
         })
     }
 
@@ -64,11 +65,12 @@ impl Log {
     /// leader proposes it.
     ///
     /// Also rolls the newest segment if it is due, so that a later check can delete it.
-    pub fn check_retention(&self, group: GroupId, ages: &RetentionTimes) -> Option<LogStart> {
-        roll_if_due(self, group, ages.now);
+    pub fn check_retention(&self, group: GroupId, times: &RetentionTimes) -> Option<LogStart> {
+        roll_if_due(self, group, times.now);
+
         let (new_start, has_unknown_ends, is_trim_due) = self.with(|core| {
             let state = core.groups.get(&group)?;
-            let new_start = RetentionPolicy::new(state).next_log_start(group, ages);
+            let new_start = RetentionPolicy::new(state).next_log_start(group, times);
             let has_unknown_ends = state.has_unknown_ends();
             let is_trim_due = state.segments.is_trim_due();
             if is_trim_due {
@@ -97,11 +99,9 @@ impl Log {
         limits: LocalRetention,
         uploaded_end: Offset,
     ) -> TieredRetention {
-        self.with(|core| {
-            let policy = core.groups.get(&group).map(RetentionPolicy::new);
-            policy
-                .map(|policy| policy.check_tiered(times, limits, uploaded_end))
-                .unwrap_or_default()
+        self.with(|core| match core.groups.get(&group) {
+            Some(state) => RetentionPolicy::new(state).check_tiered(times, limits, uploaded_end),
+            None => TieredRetention::default(),
         })
     }
 
@@ -192,7 +192,7 @@ impl Log {
         self.with(|core| {
             core.groups
                 .get(&group)
-                .map_or(Offset(0), |g| g.segments.compacted_end())
+                .map_or(Offset(0), |state| state.segments.compacted_end())
         })
     }
 }

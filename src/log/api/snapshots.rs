@@ -127,10 +127,9 @@ impl Log {
         hard_state: HardState,
         checkpoint: Option<Bytes>,
     ) -> Result<(), Error> {
-        let snapshot =
-            LogSnapshot::new(start, next_offset, hard_state, checkpoint).ok_or_else(|| {
-                Error::new(ErrorKind::OutOfRange, "install snapshot").with_group(group)
-            })?;
+        let Some(snapshot) = LogSnapshot::new(start, next_offset, hard_state, checkpoint) else {
+            return Err(Error::new(ErrorKind::OutOfRange, "install snapshot").with_group(group));
+        };
         install_snapshot(self, group, snapshot).await
     }
 }

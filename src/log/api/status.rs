@@ -12,24 +12,27 @@ impl Log {
     /// frame as a probe.
     pub fn is_stuck(&self) -> bool {
         let now = self.rt.now();
-        let (is_stuck, sends_probe) = self.with(|core| {
+
+        let sends_probe = self.with(|core| {
             // On a full disk these frames would use up the journal's headroom.
-            let sends_probe =
-                core.journal.is_probe_due(now) && !core.disk.is_closing() && !core.disk.is_full();
+            if !core.journal.is_probe_due(now) || core.disk.is_closing() || core.disk.is_full() {
+                return false;
+            }
             // A barrier forces a flush. Its receiver is dropped, since only the duration matters.
-            let sends_probe = sends_probe && core.flush_barrier().is_some();
-            let run_hangs = |since| now.since(since) > WRITE_HANGS_AFTER;
-            let hangs = core.journal.is_write_hung(now)
-                || core.bulk.no_progress_since().is_some_and(run_hangs);
-            (
-                core.is_starved(now) || core.disk.is_full() || hangs,
-                sends_probe,
-            )
+            core.flush_barrier().is_some()
         });
         if sends_probe {
             self.wake.write.notify();
         }
-        is_stuck
+
+        self.with(|core| {
+            let is_run_hung = core
+                .bulk
+                .no_progress_since()
+                .is_some_and(|since| now.since(since) > WRITE_HANGS_AFTER);
+            let is_hung = is_run_hung || core.journal.is_write_hung(now);
+            core.is_starved(now) || core.disk.is_full() || is_hung
+        })
     }
 
     /// Returns whether appended entries wait in memory because the disk is full.

@@ -13,9 +13,8 @@ impl Log {
     /// `Fenced`, `Corrupt`, `DiskFull`, `Overloaded`, `TooLarge`, `NoSuchGroup`, `Closed`.
     pub fn admit(&self, group: impl Into<GroupTableKey>, bytes: u64) -> Result<(), Error> {
         let admitted = self.with(|core| core.admit(group.into(), bytes));
-        if admitted
-            .as_ref()
-            .is_err_and(|error| error.kind == ErrorKind::Overloaded)
+        if let Err(error) = &admitted
+            && error.kind == ErrorKind::Overloaded
         {
             self.wake.settle.notify();
             self.wake.events.notify();

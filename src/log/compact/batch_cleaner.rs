@@ -94,13 +94,16 @@ impl RecordFilter {
 
     /// Whether a batch's records belong to a transaction that was aborted.
     pub(super) fn is_aborted(&self, header: &BatchHeader) -> bool {
-        let is_transactional =
-            header.attributes.is_transactional() && !header.attributes.is_control();
-        let ranges = self.aborted_transactions.get(&header.producer_id);
-        let contains_batch = |range: &AbortedRange| {
-            range.first <= header.base_offset && header.last_offset() < range.last
+        if !header.attributes.is_transactional() || header.attributes.is_control() {
+            return false;
+        }
+        let Some(ranges) = self.aborted_transactions.get(&header.producer_id) else {
+            return false;
         };
-        is_transactional && ranges.is_some_and(|ranges| ranges.iter().any(contains_batch))
+
+        ranges
+            .iter()
+            .any(|range| range.first <= header.base_offset && header.last_offset() < range.last)
     }
 
     /// Decides whether a control batch is retained. A transaction marker stays until a pass finds
@@ -141,15 +144,15 @@ impl RecordFilter {
                 let Ok(section) = records_section(batch, DECOMPRESSED_BYTES_MAX) else {
                     return BatchRetention::Keep;
                 };
-                let mut thinning = BatchCompactor::new(header);
+                let mut compactor = BatchCompactor::new(header);
                 for record in CompactionRecords::new(header, &section) {
                     match record {
-                        Ok(record) => thinning.keep(&record),
+                        Ok(record) => compactor.keep(&record),
                         Err(_) => return BatchRetention::Keep,
                     }
                 }
 
-                match thinning.finish(batch, &section, Some(self.delete_horizon)) {
+                match compactor.finish(batch, &section, Some(self.delete_horizon)) {
                     Ok(with_horizon) => BatchRetention::Replace(with_horizon.freeze()),
                     Err(_) => BatchRetention::Keep,
                 }
@@ -175,10 +178,8 @@ impl RecordFilter {
         let Some(key_hash) = key_hash else {
             return false;
         };
-        if self
-            .key_table
-            .last_offset(key_hash)
-            .is_some_and(|last_offset| last_offset > record.offset)
+        if let Some(last_offset) = self.key_table.last_offset(key_hash)
+            && last_offset > record.offset
         {
             return false;
         }
@@ -190,8 +191,8 @@ impl RecordFilter {
     }
 
     /// Whether the batch retains tombstones, is fully indexed, and has no delete horizon yet.
-    fn needs_delete_horizon(&self, header: &BatchHeader, thinning: &BatchCompactor) -> bool {
-        thinning.has_tombstone()
+    fn needs_delete_horizon(&self, header: &BatchHeader, compactor: &BatchCompactor) -> bool {
+        compactor.has_tombstone()
             && header.delete_horizon().is_none()
             && header.next_offset() <= self.indexed_end
     }
@@ -328,27 +329,25 @@ impl BatchCleaner {
         if header.attributes.is_transactional() && !is_below_start {
             self.filter.open_transactions.insert(producer);
         }
-        let retention =
-            if is_below_start || self.filter.is_aborted(header) || header.record_count == 0 {
-                Ok(BatchRetention::Remove)
-            } else {
-                self.filter_records(header, batch).await
-            };
-        let retention = retention.unwrap_or(BatchRetention::Keep);
-        if matches!(retention, BatchRetention::Remove) {
-            let records = u64::try_from(header.record_count).unwrap_or(0);
-            self.filter.removed_records += records;
-            // The header of a producer's last batch is kept, because it has the epoch and the
-            // sequence.
-            let is_last =
-                last_write.is_some_and(|write| write.offset == Some(header.last_offset()));
-            return match without_records(batch) {
-                Ok(_) if is_last && header.record_count == 0 => BatchRetention::Keep,
-                Ok(empty) if is_last => BatchRetention::Replace(empty.freeze()),
-                _ => BatchRetention::Remove,
-            };
+
+        let has_no_live_records =
+            is_below_start || self.filter.is_aborted(header) || header.record_count == 0;
+        if !has_no_live_records {
+            match self.filter_records(header, batch).await {
+                Ok(BatchRetention::Remove) => {}
+                Ok(retention) => return retention,
+                Err(UnreadableBatch) => return BatchRetention::Keep,
+            }
         }
-        retention
+        self.filter.removed_records += u64::try_from(header.record_count).unwrap_or(0);
+
+        // The header of a producer's last batch is kept, because it has the epoch and the sequence.
+        let is_last = last_write.is_some_and(|write| write.offset == Some(header.last_offset()));
+        match without_records(batch) {
+            Ok(_) if is_last && header.record_count == 0 => BatchRetention::Keep,
+            Ok(empty) if is_last => BatchRetention::Replace(empty.freeze()),
+            _ => BatchRetention::Remove,
+        }
     }
 
     /// Filters the records of a data batch one by one, and rebuilds the batch if it changes.
@@ -359,7 +358,7 @@ impl BatchCleaner {
     ) -> Result<BatchRetention, UnreadableBatch> {
         let section = self.decompress_records(header, batch).await?;
 
-        let mut thinning = BatchCompactor::new(header);
+        let mut compactor = BatchCompactor::new(header);
         let mut record_count = 0;
         for record in CompactionRecords::new(header, &section) {
             let record = record?;
@@ -371,7 +370,7 @@ impl BatchCleaner {
             };
 
             if self.filter.should_retain(header, &record, hash) {
-                thinning.keep(&record);
+                compactor.keep(&record);
             }
 
             if self.time_slice.count_step() {
@@ -379,30 +378,33 @@ impl BatchCleaner {
             }
         }
 
-        if thinning.kept_count() == 0 {
+        if compactor.kept_count() == 0 {
             return Ok(BatchRetention::Remove);
         }
-        let needs_horizon = self.filter.needs_delete_horizon(header, &thinning);
-        let horizon = needs_horizon.then_some(self.filter.delete_horizon);
-        if thinning.keeps_all() && horizon.is_none() {
+        let horizon = if self.filter.needs_delete_horizon(header, &compactor) {
+            Some(self.filter.delete_horizon)
+        } else {
+            None
+        };
+        if compactor.keeps_all() && horizon.is_none() {
             return Ok(BatchRetention::Keep);
         }
 
         self.filter.removed_records +=
-            u64::try_from(record_count - thinning.kept_count()).unwrap_or(0);
+            u64::try_from(record_count - compactor.kept_count()).unwrap_or(0);
         let codec = header.attributes.codec()?;
-        let thinned = if section.len() <= inline_codec_bytes_max(codec) {
-            thinning.finish(batch, &section, horizon)
+        let compacted = if section.len() <= inline_codec_bytes_max(codec) {
+            compactor.finish(batch, &section, horizon)
         } else {
             let batch = batch.clone();
-            let work = move || thinning.finish(&batch, &section, horizon);
+            let work = move || compactor.finish(&batch, &section, horizon);
             self.time_slice.wait_for(self.log.rt.compute(work)).await?
         };
 
         if self.time_slice.is_expired() {
             self.time_slice.yield_now().await;
         }
-        Ok(BatchRetention::Replace(thinned?.freeze()))
+        Ok(BatchRetention::Replace(compacted?.freeze()))
     }
 
     /// Returns the decompressed records section of a batch.
@@ -455,9 +457,7 @@ impl BatchCleaner {
         }
 
         let key = key.to_vec();
-        let work = move || siphash(hash_key, &key);
-        Ok(Some(
-            self.time_slice.wait_for(self.log.rt.compute(work)).await?,
-        ))
+        let hashing = self.log.rt.compute(move || siphash(hash_key, &key));
+        Ok(Some(self.time_slice.wait_for(hashing).await?))
     }
 }

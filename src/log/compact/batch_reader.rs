@@ -79,7 +79,10 @@ impl UncachedBatchReader {
     fn peek(&self, length: u64) -> Option<Bytes> {
         let from = to_usize(self.next_position.checked_sub(self.window_position)?);
         let to = from.checked_add(to_usize(length))?;
-        (to <= self.window.len()).then(|| self.window.slice(from..to))
+        if to > self.window.len() {
+            return None;
+        }
+        Some(self.window.slice(from..to))
     }
 
     /// Reads a new window, unless the current one has the next `bytes_min` bytes.

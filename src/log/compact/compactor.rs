@@ -74,11 +74,14 @@ impl<'a> Compactor<'a> {
             }
 
             let log_bytes = state.segments.total_bytes();
-            let must_wait = state.compaction_delay.delays_pass(monotonic_now, log_bytes);
-            if must_wait && matches!(step, CompactionStep::RunPass(_)) {
+            if !state.compaction_delay.delays_pass(monotonic_now, log_bytes) {
+                return Some(step);
+            }
+
+            if matches!(step, CompactionStep::RunPass(_)) {
                 state.compaction_delay.record_fixed_range();
             }
-            (!must_wait).then_some(step)
+            None
         })
     }
 
@@ -94,15 +97,10 @@ impl<'a> Compactor<'a> {
 
     /// Runs the queued passes until the queue is empty or the log stops.
     async fn run_queued_passes(&self) {
-        loop {
-            let next = self.log.with(|core| {
-                core.compaction
-                    .start_next()
-                    .filter(|_| !core.disk.is_stopping())
-            });
-            let Some(request) = next else {
+        while let Some(request) = self.log.with(|core| core.compaction.start_next()) {
+            if self.log.with(|core| core.disk.is_stopping()) {
                 return;
-            };
+            }
             self.run_pass(request).await;
         }
     }

@@ -18,7 +18,7 @@ use crate::disk::files::{open_or_create, remove_unused_file};
 use crate::read::group_reader::GroupReader;
 use crate::scheduler::DiskJob;
 use crate::segment::map::SegmentMap;
-use crate::segment::meta::{SegmentMeta, SegmentSummary};
+use crate::segment::meta::SegmentMeta;
 use crate::spill_files::SpillFiles;
 use crate::{Error, ErrorKind, Log};
 
@@ -159,22 +159,25 @@ impl<'a> CompactionPass<'a> {
         clean_offset: Offset,
     ) -> Result<(), Error> {
         loop {
-            let first = segments
+            let deleted_count = segments
                 .iter()
-                .position(|segment| !self.is_deleted(segment));
-            let remaining = first.map_or(&[][..], |first| &segments[first..]);
+                .take_while(|segment| self.is_deleted(segment))
+                .count();
+            let remaining = &segments[deleted_count..];
             let open_transactions = self.cleaner.filter.open_transactions.clone();
-            match self.rewrite_segments(remaining, clean_offset).await {
-                // Each retry has fewer segments, and reads their transaction markers again.
-                Err(_)
-                    if remaining
-                        .first()
-                        .is_some_and(|segment| self.is_deleted(segment)) =>
-                {
-                    self.cleaner.filter.open_transactions = open_transactions;
-                }
-                outcome => return outcome,
+
+            let Err(error) = self.rewrite_segments(remaining, clean_offset).await else {
+                return Ok(());
+            };
+            let has_lost_segment = remaining
+                .first()
+                .is_some_and(|first| self.is_deleted(first));
+            if !has_lost_segment {
+                return Err(error);
             }
+
+            // Each retry has fewer segments, and reads their transaction markers again.
+            self.cleaner.filter.open_transactions = open_transactions;
         }
     }
 
@@ -182,9 +185,10 @@ impl<'a> CompactionPass<'a> {
     async fn index_keys(&mut self) -> Result<(), Error> {
         for segment in self.plan.dirty_segments() {
             match self.index_segment(segment).await {
+                Ok(ControlFlow::Continue(())) => {}
                 Ok(ControlFlow::Break(())) => break,
-                Err(error) if !self.is_deleted(segment) => return Err(error),
-                _ => {}
+                Err(_) if self.is_deleted(segment) => {}
+                Err(error) => return Err(error),
             }
         }
         Ok(())
@@ -225,11 +229,10 @@ impl<'a> CompactionPass<'a> {
 
         let first_map = self.open_segment(first).await?.segment.map().clone();
         let last_map = self.open_segment(last).await?.segment.map().clone();
-        let generation = first.generation.checked_add(1);
-        let generation = generation.ok_or_else(|| {
-            Error::new(ErrorKind::OutOfRange, "increment segment generation")
-                .with_group(self.plan.group)
-        })?;
+        let Some(generation) = first.generation.checked_add(1) else {
+            let error = Error::new(ErrorKind::OutOfRange, "increment segment generation");
+            return Err(error.with_group(self.plan.group));
+        };
         let map = SegmentMap::new_compacted(&first_map, &last_map, generation, clean_offset);
 
         let path = self.plan.dir.segment_path(first.base_offset, generation);
@@ -238,8 +241,10 @@ impl<'a> CompactionPass<'a> {
             CompactedSegmentWriter::new(&log, self.cleaner.job.clone(), map, file, path.clone());
         let written = match self.write_retained(segments, &mut writer).await {
             Ok(()) => {
-                let block = log.with(|core| core.block_bytes);
-                writer.finish(block, &mut self.cleaner.time_slice).await
+                let block_bytes = log.with(|core| core.block_bytes);
+                writer
+                    .finish(block_bytes, &mut self.cleaner.time_slice)
+                    .await
             }
             Err(error) => Err(error),
         };
@@ -385,13 +390,16 @@ impl<'a> CompactionPass<'a> {
     /// Whether retention has deleted a segment of the plan. The pass continues without it, because
     /// under a steady load the oldest segment may be deleted during every pass.
     fn is_deleted(&self, segment: &SegmentMeta) -> bool {
+        let Some(summary) = segment.summary else {
+            return false;
+        };
+
         self.cleaner.log.with(|core| {
-            core.group(self.plan.group).is_ok_and(|state| {
-                let is_below_start =
-                    |end: SegmentSummary| end.last.next_offset <= state.flushed_start.offset;
-                segment.summary.is_some_and(is_below_start)
-                    && state.segments.find(segment.base_offset).is_none()
-            })
+            let Ok(state) = core.group(self.plan.group) else {
+                return false;
+            };
+            let is_below_start = summary.last.next_offset <= state.flushed_start.offset;
+            is_below_start && state.segments.find(segment.base_offset).is_none()
         })
     }
 }

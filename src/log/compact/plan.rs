@@ -117,16 +117,15 @@ impl<'a> CompactionPlanner<'a> {
         let Some(last) =
             last_below_start.filter(|last| last.next_offset > self.state.segments.clean_offset())
         else {
-            return if desired_end.index >= self.state.start.index {
-                CompactionStep::MoveLogStart(LogStart {
-                    index: desired_end.index.next(),
-                    term_before: desired_end.term,
-                    offset: self.state.start.offset,
-                })
-            } else {
+            if desired_end.index < self.state.start.index {
                 // The log start has moved far enough, but is not flushed yet.
-                CompactionStep::Idle
-            };
+                return CompactionStep::Idle;
+            }
+            return CompactionStep::MoveLogStart(LogStart {
+                index: desired_end.index.next(),
+                term_before: desired_end.term,
+                offset: self.state.start.offset,
+            });
         };
 
         CompactionStep::RunPass(CompactionPlan {
@@ -153,16 +152,23 @@ impl<'a> CompactionPlanner<'a> {
         stable_end: Offset,
     ) -> Vec<SegmentMeta> {
         let timestamp_max = time_before(now, config.lag_min);
-        let is_compactable = |end: SegmentSummary| {
-            let is_clean = end.last.next_offset <= self.state.segments.clean_offset();
+
+        let mut compactable = Vec::new();
+        for segment in older_segments {
+            let Some(summary) = segment.summary else {
+                break;
+            };
+
+            let is_stable = summary.last.next_offset <= stable_end;
+            let is_clean = summary.last.next_offset <= self.state.segments.clean_offset();
             let is_old_enough =
-                config.lag_min.is_zero() || is_clean || end.max_timestamp <= timestamp_max;
-            end.last.next_offset <= stable_end && is_old_enough
-        };
-        let compactable = older_segments
-            .iter()
-            .take_while(|segment| segment.summary.is_some_and(is_compactable));
-        compactable.copied().collect()
+                config.lag_min.is_zero() || is_clean || summary.max_timestamp <= timestamp_max;
+            if !is_stable || !is_old_enough {
+                break;
+            }
+            compactable.push(*segment);
+        }
+        compactable
     }
 
     /// Whether the dirty share of `segments` exceeds `min.cleanable.dirty.ratio`, or the oldest
@@ -209,24 +215,19 @@ impl<'a> CompactionPlanner<'a> {
 impl CompactionPlan {
     /// Returns the segments with records that no earlier pass has processed.
     pub(super) fn dirty_segments(&self) -> impl Iterator<Item = &SegmentMeta> {
-        let is_dirty = |segment: &&SegmentMeta| {
+        self.segments.iter().filter(|segment| {
             segment
                 .summary
-                .is_some_and(|end| end.last.next_offset > self.clean_offset)
-        };
-        self.segments.iter().filter(is_dirty)
+                .is_some_and(|summary| summary.last.next_offset > self.clean_offset)
+        })
     }
 
     /// Returns the most bytes that the pass transfers. It reads the dirty segments for their keys,
     /// and then reads and writes all segments.
     pub(super) fn disk_bytes_max(&self) -> u64 {
         let dirty_bytes: u64 = self.dirty_segments().map(|segment| segment.bytes).sum();
-        dirty_bytes
-            + 2 * self
-                .segments
-                .iter()
-                .map(|segment| segment.bytes)
-                .sum::<u64>()
+        let total_bytes: u64 = self.segments.iter().map(|segment| segment.bytes).sum();
+        dirty_bytes + 2 * total_bytes
     }
 
     /// Splits the segments that begin below `indexed_end` into lists of adjacent segments. Each

@@ -33,10 +33,8 @@ pub(crate) fn read_zeroing_bad_blocks(
         match result {
             Err(error) if is_data_loss(&error) => {
                 buf.set_len(0);
-                (
-                    read_block_by_block(file, &mut buf, position, bad_blocks).await,
-                    buf,
-                )
+                let result = read_block_by_block(file, &mut buf, position, bad_blocks).await;
+                (result, buf)
             }
             result => (result.map(drop), buf),
         }
@@ -71,12 +69,11 @@ async fn read_block_by_block(
             // The file was truncated after its length was read.
             Ok(0) => break,
             Ok(_) => buf.extend_from_slice(&block),
-            Err(error)
-                if is_data_loss(&error)
-                    && (bad_blocks.contains(&block_position)
-                        || bad_blocks.len() < BAD_BLOCKS_MAX) =>
-            {
+            Err(error) if is_data_loss(&error) => {
                 if !bad_blocks.contains(&block_position) {
+                    if bad_blocks.len() >= BAD_BLOCKS_MAX {
+                        return Err(error);
+                    }
                     bad_blocks.push(block_position);
                 }
                 buf.extend_zeros(block.capacity().min((end - block_position) as usize));

@@ -78,9 +78,8 @@ pub(crate) async fn rewrite_range(
 ) -> io::Result<RewriteOutcome> {
     let block_bytes = u64::from(file.alignment());
     let aligned_start = round_down(position, block_bytes);
-    let buf = AlignedBuf::with_capacity(to_usize(
-        round_up(position + bytes, block_bytes) - aligned_start,
-    ));
+    let aligned_end = round_up(position + bytes, block_bytes);
+    let buf = AlignedBuf::with_capacity(to_usize(aligned_end - aligned_start));
 
     let mut bad_blocks = Vec::new();
     let (result, mut buf) =
@@ -94,10 +93,8 @@ pub(crate) async fn rewrite_range(
     }
 
     buf.pad_to(to_usize(block_bytes));
-    file.commit(buf, aligned_start)
-        .await
-        .0
-        .map(|()| RewriteOutcome::Written)
+    let (result, _) = file.commit(buf, aligned_start).await;
+    result.map(|()| RewriteOutcome::Written)
 }
 
 /// Removes a file that nothing refers to any more. A failure is only logged, because the next

@@ -57,9 +57,7 @@ pub(crate) fn map_path(dir: &Path, base_offset: Offset) -> PathBuf {
 
 /// Returns the directory in which a new log is staged before it replaces the log in `dir`.
 pub(crate) fn next_log_path(dir: &Path) -> PathBuf {
-    let mut name = dir.as_os_str().to_owned();
-    name.push(NEXT_LOG_SUFFIX);
-    name.into()
+    path_with_suffix(dir, NEXT_LOG_SUFFIX)
 }
 
 /// Returns the directory to which the log in `dir` is moved when a snapshot replaces it.

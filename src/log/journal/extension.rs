@@ -73,13 +73,15 @@ impl Journal {
 
     /// Returns whether a frame of this size may end past the prewritten part of the current file.
     pub(super) fn may_frame_extend_file(&self, bytes: u64) -> bool {
-        let has_fallback_file = self
-            .free
-            .first()
-            .is_some_and(|f| f.prewritten_bytes >= bytes);
+        let (Some(current), Some(fallback)) = (self.files.back(), self.free.first()) else {
+            return false;
+        };
+
+        let has_fallback_file = fallback.prewritten_bytes >= bytes;
         // The file must have an earlier frame, so that it isn't empty if this one has to move.
-        let fits = |used: u64| used > 0 && used + bytes <= self.file_bytes();
-        let fits_current_file = self.files.back().is_some_and(|f| fits(f.used_bytes));
+        let fits_current_file =
+            current.used_bytes > 0 && current.used_bytes + bytes <= self.file_bytes();
+
         self.frame_sizes.are_large
             && has_fallback_file
             && fits_current_file
@@ -122,8 +124,11 @@ impl Journal {
         frame: &mut FrameWrite,
         bytes: u64,
     ) -> Option<(File, u64)> {
-        self.free.first().filter(|f| f.prewritten_bytes >= bytes)?;
+        if self.free.first()?.prewritten_bytes < bytes {
+            return None;
+        }
         let before = self.extension.take()?;
+
         let old_file = self
             .files
             .back_mut()

@@ -14,40 +14,39 @@ use crate::scheduler::{DiskJob, DiskOperation};
 /// The size limit of one write of zeros. Larger writes are no faster.
 const ZEROS_BYTES_MAX: u64 = 1 << 20;
 
-/// Makes one attempt to write a frame, with a flush if the frame requires one. Returns the buffer
-/// with the result.
-pub(crate) async fn try_write_frame(
-    frame: &FrameWrite,
-    buf: AlignedBuf,
-) -> (io::Result<()>, AlignedBuf) {
-    if !frame.attachments.needs_flush {
-        return frame.file.write(buf, frame.position).await;
-    }
-    match &frame.other_unflushed_files {
-        None => frame.file.commit(buf, frame.position).await,
-        Some(other_files) => write_and_sync(frame, other_files, buf).await,
-    }
-}
-
-/// Writes a frame, and then flushes `other_files` and the frame's file.
-///
-/// [`File::commit`] makes only its own bytes durable, so it would not cover earlier unflushed
-/// frames.
-async fn write_and_sync(
-    frame: &FrameWrite,
-    other_files: &[File],
-    buf: AlignedBuf,
-) -> (io::Result<()>, AlignedBuf) {
-    let (mut result, buf) = frame.file.write(buf, frame.position).await;
-    for file in other_files.iter().chain([&frame.file]) {
-        if result.is_ok() {
-            // After a failed flush, earlier frames may be lost, and no retry brings them back. Hide
-            // the error's kind, so that the caller doesn't retry on a full disk.
-            let flushed = file.sync_data().await;
-            result = flushed.map_err(|e| io::Error::other(format!("flush: {e}")));
+impl FrameWrite {
+    /// Makes one attempt to write a frame, with a flush if the frame requires one. Returns the
+    /// buffer with the result.
+    pub(crate) async fn try_write(&self, buf: AlignedBuf) -> (io::Result<()>, AlignedBuf) {
+        if !self.attachments.needs_flush {
+            return self.file.write(buf, self.position).await;
+        }
+        match &self.other_unflushed_files {
+            None => self.file.commit(buf, self.position).await,
+            Some(other_files) => self.write_and_sync(other_files, buf).await,
         }
     }
-    (result, buf)
+
+    /// Writes a frame, and then flushes `other_files` and the frame's file.
+    ///
+    /// [`File::commit`] makes only its own bytes durable, so it would not cover earlier unflushed
+    /// frames.
+    async fn write_and_sync(
+        &self,
+        other_files: &[File],
+        buf: AlignedBuf,
+    ) -> (io::Result<()>, AlignedBuf) {
+        let (mut result, buf) = self.file.write(buf, self.position).await;
+        for file in other_files.iter().chain([&self.file]) {
+            if result.is_ok() {
+                // After a failed flush, earlier frames may be lost, and no retry brings them back.
+                // Hide the error's kind, so that the caller doesn't retry on a full disk.
+                let flushed = file.sync_data().await;
+                result = flushed.map_err(|e| io::Error::other(format!("flush: {e}")));
+            }
+        }
+        (result, buf)
+    }
 }
 
 /// Durably creates a journal file that contains `bytes` zeros. Removes the file if they cannot be

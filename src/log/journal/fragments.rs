@@ -59,15 +59,16 @@ impl FrameFragments<'_> {
     /// Returns whether the header or the directory confirms that all entries were found.
     pub(crate) fn has_all_entries(&self) -> bool {
         let entry_count = to_u64(self.entries.len());
-        let matches_directory = self.rows.as_ref().is_some_and(|rows| {
-            rows.iter()
-                .map(|row| u64::from(row.entry_count))
-                .sum::<u64>()
-                == entry_count
-        });
-        matches_directory
-            || self
-                .header
-                .is_some_and(|header| u64::from(header.entry_count) == entry_count)
+        if let Some(header) = self.header
+            && u64::from(header.entry_count) == entry_count
+        {
+            return true;
+        }
+
+        let Some(rows) = &self.rows else {
+            return false;
+        };
+        let listed_count: u64 = rows.iter().map(|row| u64::from(row.entry_count)).sum();
+        listed_count == entry_count
     }
 }

@@ -74,6 +74,29 @@ impl FrameHeader {
         let start = self.directory_position as usize;
         start..start + DIRECTORY_HEADER_BYTES + self.row_count as usize * ROW_BYTES
     }
+
+    /// Writes a frame header into `bytes`, including its checksum.
+    fn encode(&self, bytes: &mut [u8]) {
+        bytes.fill(0);
+        put(bytes, 0, *MAGIC);
+        put(bytes, 8, VERSION.to_le_bytes());
+        put(bytes, 10, self.flags.to_le_bytes());
+        put(bytes, 16, self.journal.0.to_le_bytes());
+        put(bytes, 24, self.generation.to_le_bytes());
+        put(bytes, 32, self.sequence.to_le_bytes());
+        put(bytes, 40, self.flushed_through.to_le_bytes());
+        put(bytes, 48, self.live_from.to_le_bytes());
+        put(bytes, 56, self.generation_first.to_le_bytes());
+        put(bytes, 64, self.continues_after.to_le_bytes());
+        put(bytes, 72, self.bytes.to_le_bytes());
+        put(bytes, 76, self.entry_count.to_le_bytes());
+        put(bytes, 80, self.directory_position.to_le_bytes());
+        put(bytes, 84, self.row_count.to_le_bytes());
+        put(bytes, 88, self.last_metadata_frame.0.to_le_bytes());
+
+        let crc = crc32c(bytes);
+        put(bytes, 12, crc.to_le_bytes());
+    }
 }
 
 /// Identifies the last earlier frame that contains anything of the metadata group.
@@ -162,6 +185,27 @@ pub(crate) struct DirectoryRow {
     pub placement_epoch: u32,
     /// The term of the row's last entry. It is not stored on disk.
     pub last_term: Term,
+}
+
+impl DirectoryRow {
+    fn encode(&self, bytes: &mut [u8]) {
+        let mut flags = 0;
+        if self.has_group_record {
+            flags |= ROW_FLAG_GROUP_RECORD;
+        }
+        if self.carried {
+            flags |= ROW_FLAG_CARRIED;
+        }
+
+        put(bytes, 0, self.group.0.to_le_bytes());
+        put(bytes, 8, self.first_index.0.to_le_bytes());
+        put(bytes, 16, self.last_index.0.to_le_bytes());
+        put(bytes, 24, self.base_offset.0.to_le_bytes());
+        put(bytes, 32, self.next_offset.0.to_le_bytes());
+        put(bytes, 40, self.entry_count.to_le_bytes());
+        put(bytes, 44, flags.to_le_bytes());
+        put(bytes, 48, self.placement_epoch.to_le_bytes());
+    }
 }
 
 /// Returns the value that is XORed into the CRCs of a frame's entries and directory. It differs
@@ -267,15 +311,7 @@ impl FrameBuilder {
         put(bytes, 40, header.next_offset.0.to_le_bytes());
         put(bytes, 48, header.placement_epoch.to_le_bytes());
         put(bytes, 52, [header.kind.to_u8()]);
-        put(
-            bytes,
-            53,
-            [if header.carried {
-                ENTRY_FLAG_CARRIED
-            } else {
-                0
-            }],
-        );
+        put(bytes, 53, [u8::from(header.carried) * ENTRY_FLAG_CARRIED]);
         put(bytes, 56, self.sequence.to_le_bytes());
 
         // The checksum covers everything after its own four bytes.
@@ -355,9 +391,9 @@ impl FrameBuilder {
     pub(crate) fn finish(mut self, stamp: &FrameStamp) -> (AlignedBuf, Vec<DirectoryRow>) {
         let directory_position = self.buf.len();
         let directory_bytes = DIRECTORY_HEADER_BYTES + self.rows.len() * ROW_BYTES;
-        let block = stamp.block_bytes as usize;
+        let block_bytes = stamp.block_bytes as usize;
         let end = directory_position + directory_bytes;
-        self.reserve((end + stamp.previous_directory_bytes).next_multiple_of(block));
+        self.reserve((end + stamp.previous_directory_bytes).next_multiple_of(block_bytes));
         self.buf
             .extend_zeros(directory_bytes + stamp.previous_directory_bytes);
 
@@ -365,16 +401,13 @@ impl FrameBuilder {
         put(directory, 0, *DIRECTORY_MAGIC);
         put(directory, 4, to_u32(self.rows.len()).to_le_bytes());
         put(directory, 16, self.sequence.to_le_bytes());
-        for (row, bytes) in self
-            .rows
-            .iter()
-            .zip(directory[DIRECTORY_HEADER_BYTES..].chunks_exact_mut(ROW_BYTES))
-        {
-            encode_row(row, bytes);
+        let row_slots = directory[DIRECTORY_HEADER_BYTES..].chunks_exact_mut(ROW_BYTES);
+        for (row, bytes) in self.rows.iter().zip(row_slots) {
+            row.encode(bytes);
         }
         let crc = crc32c(&directory[16..]) ^ self.seed;
         put(directory, 8, crc.to_le_bytes());
-        self.buf.pad_to(block);
+        self.buf.pad_to(block_bytes);
 
         let header = FrameHeader {
             flags: stamp.flags,
@@ -391,52 +424,10 @@ impl FrameBuilder {
             row_count: to_u32(self.rows.len()),
             last_metadata_frame: stamp.last_metadata_frame,
         };
-        encode_header(&header, &mut self.buf[..FRAME_HEADER_BYTES]);
+        header.encode(&mut self.buf[..FRAME_HEADER_BYTES]);
         debug_assert!(parse_header(&self.buf).is_some());
         (self.buf, self.rows)
     }
-}
-
-fn encode_row(row: &DirectoryRow, bytes: &mut [u8]) {
-    let mut flags = 0;
-    if row.has_group_record {
-        flags |= ROW_FLAG_GROUP_RECORD;
-    }
-    if row.carried {
-        flags |= ROW_FLAG_CARRIED;
-    }
-
-    put(bytes, 0, row.group.0.to_le_bytes());
-    put(bytes, 8, row.first_index.0.to_le_bytes());
-    put(bytes, 16, row.last_index.0.to_le_bytes());
-    put(bytes, 24, row.base_offset.0.to_le_bytes());
-    put(bytes, 32, row.next_offset.0.to_le_bytes());
-    put(bytes, 40, row.entry_count.to_le_bytes());
-    put(bytes, 44, flags.to_le_bytes());
-    put(bytes, 48, row.placement_epoch.to_le_bytes());
-}
-
-/// Writes a frame header into `bytes`, including its checksum.
-fn encode_header(header: &FrameHeader, bytes: &mut [u8]) {
-    bytes.fill(0);
-    put(bytes, 0, *MAGIC);
-    put(bytes, 8, VERSION.to_le_bytes());
-    put(bytes, 10, header.flags.to_le_bytes());
-    put(bytes, 16, header.journal.0.to_le_bytes());
-    put(bytes, 24, header.generation.to_le_bytes());
-    put(bytes, 32, header.sequence.to_le_bytes());
-    put(bytes, 40, header.flushed_through.to_le_bytes());
-    put(bytes, 48, header.live_from.to_le_bytes());
-    put(bytes, 56, header.generation_first.to_le_bytes());
-    put(bytes, 64, header.continues_after.to_le_bytes());
-    put(bytes, 72, header.bytes.to_le_bytes());
-    put(bytes, 76, header.entry_count.to_le_bytes());
-    put(bytes, 80, header.directory_position.to_le_bytes());
-    put(bytes, 84, header.row_count.to_le_bytes());
-    put(bytes, 88, header.last_metadata_frame.0.to_le_bytes());
-
-    let crc = crc32c(bytes);
-    put(bytes, 12, crc.to_le_bytes());
 }
 
 /// Parses the frame header at the start of `bytes`. Returns None unless it is valid.
@@ -473,7 +464,10 @@ pub(crate) fn parse_header(bytes: &[u8]) -> Option<FrameHeader> {
         && header.directory_position as usize >= FRAME_HEADER_BYTES
         && header.directory_position < header.bytes
         && header.flushed_through < header.sequence;
-    is_consistent.then_some(header)
+    if !is_consistent {
+        return None;
+    }
+    Some(header)
 }
 
 /// A verified journal entry, whose data are borrowed from its frame.
@@ -590,7 +584,11 @@ pub(crate) fn parse_frame<'a>(
         position += entry.stride;
         entries.push(entry);
     }
-    (position == directory_position && to_u64(entries.len()) == entry_count).then_some(entries)
+
+    if position != directory_position || to_u64(entries.len()) != entry_count {
+        return None;
+    }
+    Some(entries)
 }
 
 #[cfg(test)]

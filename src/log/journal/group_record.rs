@@ -115,11 +115,8 @@ impl GroupRecord {
         put(&mut bytes, 88, self.settled.next_offset.0.to_le_bytes());
         put(&mut bytes, 96, to_u32(self.corruption.len()).to_le_bytes());
 
-        for (range, position) in self
-            .corruption
-            .iter()
-            .zip((FIXED_BYTES..).step_by(CORRUPT_RANGE_BYTES))
-        {
+        for (range_index, range) in self.corruption.iter().enumerate() {
+            let position = FIXED_BYTES + range_index * CORRUPT_RANGE_BYTES;
             put(&mut bytes, position, range.first.0.to_le_bytes());
             put(&mut bytes, position + 8, range.last.0.to_le_bytes());
             put(&mut bytes, position + 16, range.base_offset.0.to_le_bytes());

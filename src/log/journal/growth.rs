@@ -80,6 +80,22 @@ impl SpaceAllowance {
     }
 }
 
+impl JournalFile {
+    /// Returns the step that truncates the file to `to` bytes, if it is longer.
+    fn plan_shorten(&mut self, to: u64) -> Option<GrowthStep> {
+        if self.prewritten_bytes <= to {
+            return None;
+        }
+
+        // Lower the length now, so that no frame is placed in the range that is being truncated.
+        self.prewritten_bytes = to;
+        Some(GrowthStep::Shorten {
+            file: self.file.clone(),
+            to,
+        })
+    }
+}
+
 impl Journal {
     /// Returns the size at which the journal rolls to the next file. It is smaller while space is
     /// short.
@@ -193,8 +209,10 @@ impl Journal {
     pub(crate) fn release_due_soon(&self) -> Option<u64> {
         let is_next =
             self.rolled_file_count() > 0 && self.rolled_file_count() + 1 == self.rolled_files_max();
-        let is_soon = is_next && self.files.back()?.used_bytes >= self.file_bytes() / 2;
-        is_soon.then_some(self.files.front()?.last_sequence)
+        if !is_next || self.files.back()?.used_bytes < self.file_bytes() / 2 {
+            return None;
+        }
+        Some(self.files.front()?.last_sequence)
     }
 
     /// Returns the number of rolled files at which the oldest one is released.
@@ -225,8 +243,11 @@ impl Journal {
         if self.allowance.is_growth_paused {
             return GrowthStep::Nothing;
         }
-        let step = self.plan_shrink().or_else(|| self.plan_prewrite());
-        let step = step.or_else(|| self.plan_new_file());
+
+        let step = self
+            .plan_shrink()
+            .or_else(|| self.plan_prewrite())
+            .or_else(|| self.plan_new_file());
         self.allowance.is_growing = step.is_some();
         step.unwrap_or(GrowthStep::Nothing)
     }
@@ -244,37 +265,30 @@ impl Journal {
             });
         }
 
-        let ahead = self.initial_file_bytes();
-        let is_short = self.allowance.is_short_of_space;
-        // A blocked frame may need all of the current file.
-        let is_blocked = self.is_blocked();
-        let current = self.files.back_mut().filter(|_| is_short && !is_blocked);
-        let current = current.map(|f| {
-            let keep_bytes = (f.used_bytes + ahead).next_multiple_of(SHORTEN_UNIT_BYTES);
-            (keep_bytes.max(file_bytes), f)
-        });
-        let free_bytes = file_bytes.max(self.allowance.free_file_bytes_min);
-        let free = self.free.iter_mut().map(|f| (free_bytes, f));
-        let (to, file) = free
-            .chain(current)
-            .find(|(keep_bytes, file)| file.prewritten_bytes > *keep_bytes)?;
+        let keep_bytes = file_bytes.max(self.allowance.free_file_bytes_min);
+        for free in &mut self.free {
+            if let Some(step) = free.plan_shorten(keep_bytes) {
+                return Some(step);
+            }
+        }
 
-        // Lower the length now, so that no frame is placed in the range that is being truncated.
-        file.prewritten_bytes = to;
-        Some(GrowthStep::Shorten {
-            file: file.file.clone(),
-            to,
-        })
+        // A blocked frame may need all of the current file.
+        if !self.allowance.is_short_of_space || self.is_blocked() {
+            return None;
+        }
+
+        let ahead_bytes = self.initial_file_bytes();
+        let current = self.files.back_mut()?;
+        let needed_bytes = (current.used_bytes + ahead_bytes).next_multiple_of(SHORTEN_UNIT_BYTES);
+        current.plan_shorten(needed_bytes.max(file_bytes))
     }
 
     /// Returns a step that writes zeros ahead of use, to the current file or the next one. Large
     /// frames do without.
     fn plan_prewrite(&self) -> Option<GrowthStep> {
         let required_bytes = self.allowance.free_file_bytes_min;
-        if let Some(free) = self
-            .free
-            .first()
-            .filter(|f| f.prewritten_bytes < required_bytes)
+        if let Some(free) = self.free.first()
+            && free.prewritten_bytes < required_bytes
         {
             return Some(self.prewrite_step(free, required_bytes));
         }
@@ -319,11 +333,16 @@ impl Journal {
         // at once would delay every flush meanwhile.
         let target_bytes =
             2 * current.used_bytes.checked_sub(file_bytes / 2)? + self.initial_file_bytes();
-        let next = self.free.first();
-        let next = next.filter(|f| f.prewritten_bytes < target_bytes.min(file_bytes))?;
+        let next = self.free.first()?;
+        if next.prewritten_bytes >= target_bytes.min(file_bytes) {
+            return None;
+        }
+
         let to = (next.prewritten_bytes + EXTEND_BYTES_MAX).min(file_bytes);
-        self.may_allocate(to - next.prewritten_bytes)
-            .then(|| self.prewrite_step(next, to))
+        if !self.may_allocate(to - next.prewritten_bytes) {
+            return None;
+        }
+        Some(self.prewrite_step(next, to))
     }
 
     /// Returns the step that extends `file` with zeros to a length of `to` bytes.
@@ -338,9 +357,12 @@ impl Journal {
 
     /// Returns a step that creates a file, if there is no free one and one will be needed.
     fn plan_new_file(&self) -> Option<GrowthStep> {
-        let is_needed =
-            self.is_new_file_due() || self.free.is_empty() && self.is_blocked_on_new_file();
-        is_needed.then(|| GrowthStep::Create {
+        let is_awaited = self.free.is_empty() && self.is_blocked_on_new_file();
+        if !is_awaited && !self.is_new_file_due() {
+            return None;
+        }
+
+        Some(GrowthStep::Create {
             number: self.next_file_number,
             path: self.file_path(self.next_file_number),
         })
@@ -348,18 +370,26 @@ impl Journal {
 
     /// Returns whether the next file is needed soon, and the limits on files and space allow it.
     fn is_new_file_due(&self) -> bool {
-        let current = self.files.back();
+        let may_have_another = self.free.is_empty() && to_u64(self.file_count()) < self.files_max();
+        if !may_have_another || !self.may_allocate(self.initial_file_bytes()) {
+            return false;
+        }
+
+        let Some(current) = self.files.back() else {
+            return true;
+        };
+        if self.is_blocked() || self.is_corrupt(Some(current)) {
+            return true;
+        }
+        if current.used_bytes >= self.new_file_threshold_bytes() {
+            return true;
+        }
+
         // Large frames need a free file to do without zeros. So create it early, unless a release
         // is about to provide one.
-        let is_early = |f: &JournalFile| {
-            let lacks_zeros = self.frame_sizes.are_large && f.prewritten_bytes < self.file_bytes();
-            f.used_bytes < self.new_file_threshold_bytes()
-                && (!lacks_zeros || self.is_release_pending())
-        };
-        let is_early = !self.is_blocked() && current.is_some_and(is_early);
-        let is_early = is_early && !self.is_corrupt(current);
-        let may_have_another = self.free.is_empty() && to_u64(self.file_count()) < self.files_max();
-        !is_early && may_have_another && self.may_allocate(self.initial_file_bytes())
+        let lacks_zeros =
+            self.frame_sizes.are_large && current.prewritten_bytes < self.file_bytes();
+        lacks_zeros && !self.is_release_pending()
     }
 
     /// Returns how full the current file is when the next one is created.

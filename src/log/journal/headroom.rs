@@ -4,7 +4,7 @@
 //! leaves a part for those of higher priority.
 
 use super::growth::GrowthStep;
-use super::state::{Journal, JournalFile};
+use super::state::Journal;
 
 /// The most headroom that is returned to the file system for one deletion of segments. It is enough
 /// for the maps of a full segment and of its successor.
@@ -87,7 +87,10 @@ impl Journal {
         let stays_usable =
             lender.prewritten_bytes >= bytes + self.initial_file_bytes() / 4 * USABLE_QUARTERS;
         let is_unused = !self.free.is_empty() || self.has_headroom(bytes, HeadroomUse::Loan);
-        (stays_usable && is_unused && self.extension.is_none()).then_some(bytes)
+        if !stays_usable || !is_unused || self.extension.is_some() {
+            return None;
+        }
+        Some(bytes)
     }
 
     /// Requests that some headroom be returned to the file system. The grower does this, because
@@ -111,15 +114,12 @@ impl Journal {
 
         // Otherwise the grower would allocate the space again.
         self.pause_growth();
-        let JournalFile {
-            file,
-            prewritten_bytes: prewritten,
-            ..
-        } = self.free.last_mut().or(self.files.back_mut())?;
-        *prewritten -= bytes;
+
+        let lender = self.free.last_mut().or(self.files.back_mut())?;
+        lender.prewritten_bytes -= bytes;
         Some(GrowthStep::Shorten {
-            file: file.clone(),
-            to: *prewritten,
+            file: lender.file.clone(),
+            to: lender.prewritten_bytes,
         })
     }
 }

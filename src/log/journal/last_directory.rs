@@ -21,8 +21,9 @@ impl LastDirectory {
     /// frame.
     pub(crate) fn bytes_to_repeat(&self, frame_bytes: usize, block_bytes: u32) -> usize {
         let block_bytes = block_bytes as usize;
-        let padded = |bytes: usize| bytes.next_multiple_of(block_bytes);
-        let added_bytes = padded(frame_bytes + self.0.len()) - padded(frame_bytes);
+        let with_copy_bytes = (frame_bytes + self.0.len()).next_multiple_of(block_bytes);
+        let added_bytes = with_copy_bytes - frame_bytes.next_multiple_of(block_bytes);
+
         if added_bytes <= block_bytes.max(frame_bytes / 16) {
             self.0.len()
         } else {

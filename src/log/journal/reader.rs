@@ -38,7 +38,7 @@ impl JournalFileReader {
             .open(path, OpenMode::Read)
             .await
             .map_err(|e| Error::io("open journal file", path, e))?;
-        let bytes = file
+        let file_bytes = file
             .bytes()
             .await
             .map_err(|e| Error::io("measure journal file", path, e))?;
@@ -46,7 +46,7 @@ impl JournalFileReader {
         Ok(Self {
             file,
             path: path.to_path_buf(),
-            file_bytes: bytes,
+            file_bytes,
             window_start: 0,
             buf: AlignedBuf::with_capacity(1),
             window_bytes,
@@ -79,18 +79,22 @@ impl JournalFileReader {
         if position + SCAN_STEP_BYTES > end {
             return Ok(None);
         }
-        let header = parse_header(self.read_range(position, SCAN_STEP_BYTES).await?).filter(|h| {
-            let length = u64::from(h.bytes);
-            h.journal == id && length.is_multiple_of(SCAN_STEP_BYTES) && position + length <= end
-        });
-        let Some(header) = header else {
+
+        let first_block = self.read_range(position, SCAN_STEP_BYTES).await?;
+        let Some(header) = parse_header(first_block) else {
             return Ok(None);
         };
         let length = u64::from(header.bytes);
+        let fits_file = length.is_multiple_of(SCAN_STEP_BYTES) && position + length <= end;
+        if header.journal != id || !fits_file {
+            return Ok(None);
+        }
+
         let frame = self.read_range(position, length).await?;
-        let is_complete = to_u64(frame.len()) == length;
-        let entries = is_complete.then(|| parse_frame(frame, &header)).flatten();
-        Ok(entries.map(|entries| (header, entries)))
+        if to_u64(frame.len()) != length {
+            return Ok(None);
+        }
+        Ok(parse_frame(frame, &header).map(|entries| (header, entries)))
     }
 
     /// Returns the bytes `from..from + length`, and moves the window if needed. The range must lie
@@ -98,10 +102,10 @@ impl JournalFileReader {
     pub(crate) async fn read_range(&mut self, from: u64, length: u64) -> Result<&[u8], Error> {
         let end = self.window_start + to_u64(self.buf.len());
         if from < self.window_start || from + length > end {
-            let block = u64::from(self.file.alignment());
-            let start = round_down(from, block);
-            let read_bytes = round_up(length + (from - start), block).max(self.window_bytes);
-            let capacity = to_usize(read_bytes.min(round_up(self.file_bytes - start, block)));
+            let block_bytes = u64::from(self.file.alignment());
+            let start = round_down(from, block_bytes);
+            let read_bytes = round_up(length + (from - start), block_bytes).max(self.window_bytes);
+            let capacity = to_usize(read_bytes.min(round_up(self.file_bytes - start, block_bytes)));
 
             let mut buf = std::mem::replace(&mut self.buf, AlignedBuf::with_capacity(1));
             if buf.capacity() != capacity {

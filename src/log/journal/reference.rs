@@ -99,13 +99,16 @@ impl SegmentReference {
         };
 
         let inline = to_u64(reference.inline.len());
-        let is_consistent = u64::from(get_u32(bytes, 28)?) == inline
-            && inline <= reference.data_bytes
-            && reference
-                .position
-                .checked_add(reference.data_bytes)
-                .is_some();
-        is_consistent.then_some(reference)
+        let has_valid_end = reference
+            .position
+            .checked_add(reference.data_bytes)
+            .is_some();
+        let has_valid_inline =
+            u64::from(get_u32(bytes, 28)?) == inline && inline <= reference.data_bytes;
+        if !has_valid_end || !has_valid_inline {
+            return None;
+        }
+        Some(reference)
     }
 
     /// Returns the position at which the batch's bytes in the segment file end.

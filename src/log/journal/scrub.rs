@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use super::state::{Journal, JournalFile};
+use super::state::Journal;
 use crate::JournalId;
 
 /// The part of a journal that the scrubber reads: the frames that were flushed before its previous
@@ -33,13 +33,16 @@ impl Journal {
     /// the first pass.
     pub(crate) fn begin_scrub(&mut self) -> FramesToScrub {
         let last_sequence = std::mem::replace(&mut self.scrub_through, self.flushed_through);
-        let is_old = |file: &&JournalFile| (1..=last_sequence).contains(&file.first_sequence);
-        let files = self.files.iter().filter(is_old);
+        let files = self
+            .files
+            .iter()
+            .filter(|file| (1..=last_sequence).contains(&file.first_sequence))
+            .map(|file| (self.file_path(file.number), file.used_bytes))
+            .collect();
+
         FramesToScrub {
             id: self.id,
-            files: files
-                .map(|f| (self.file_path(f.number), f.used_bytes))
-                .collect(),
+            files,
             last_sequence,
         }
     }
@@ -55,20 +58,23 @@ impl Journal {
         let generations = &mut intact.generations;
         generations.insert(self.generation_first, self.continues_after);
 
-        // Frames that a recovery dropped as a torn tail are not expected on disk.
-        let is_void = |sequence: u64| {
-            let mut generations = generations.iter();
-            generations.any(|(first, after)| *after < sequence && sequence < *first)
+        let last_lost = (self.live_from..=last_sequence).rev().find(|&sequence| {
+            if intact.sequences.binary_search(&sequence).is_ok() {
+                return false;
+            }
+            // Frames that a recovery dropped as a torn tail are not expected on disk.
+            !generations
+                .iter()
+                .any(|(&first, &after)| after < sequence && sequence < first)
+        });
+        let Some(last_lost) = last_lost else {
+            return false;
         };
-        let is_intact = |sequence: &u64| intact.sequences.binary_search(sequence).is_ok();
-        let mut written = (self.live_from..=last_sequence).rev();
-        let lost = written.find(|sequence| !is_intact(sequence) && !is_void(*sequence));
 
         // After a restart, the missing frames may precede the oldest file's first known frame. Mark
         // that file anyway.
         let first = self.files.front().map_or(0, |file| file.first_sequence);
-        let through = lost.map_or(0, |lost| lost.max(first));
-        self.corrupt_through = self.corrupt_through.max(through);
-        lost.is_some()
+        self.corrupt_through = self.corrupt_through.max(last_lost).max(first);
+        true
     }
 }

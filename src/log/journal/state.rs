@@ -230,9 +230,14 @@ impl Journal {
     pub(crate) fn has_space_for_new_entry(&mut self, data_bytes: u64) -> bool {
         if !self.free.is_empty() {
             // The frame may roll to the free file, of which only the initial part may be allocated.
-            return self.open_frame_bytes_with(data_bytes)
-                <= self.initial_file_bytes() / 8 * NEW_ENTRY_EIGHTHS
-                || self.open_frame.is_none() && self.prepare_for_large_entry(data_bytes);
+            let usable_bytes = self.initial_file_bytes() / 8 * NEW_ENTRY_EIGHTHS;
+            if self.open_frame_bytes_with(data_bytes) <= usable_bytes {
+                return true;
+            }
+            if self.open_frame.is_some() {
+                return false;
+            }
+            return self.prepare_for_large_entry(data_bytes);
         }
 
         let bytes = self
@@ -352,11 +357,17 @@ impl Journal {
         let bytes =
             to_u64(frame_bytes + previous_directory_bytes).next_multiple_of(u64::from(block_bytes));
         let is_seal = open.is_empty();
-        self.blocked = !self.roll_if_needed(bytes) && !self.extend_file_by_frame(bytes);
-        self.blocked_frame_bytes = if self.blocked { bytes } else { 0 };
+
+        let mut has_space = self.roll_if_needed(bytes);
+        if !has_space {
+            has_space = self.extend_file_by_frame(bytes);
+        }
+        self.blocked = !has_space;
         if self.blocked {
+            self.blocked_frame_bytes = bytes;
             return WriterStep::Blocked;
         }
+        self.blocked_frame_bytes = 0;
 
         if !is_seal {
             self.record_frame_size(bytes);
@@ -373,30 +384,7 @@ impl Journal {
     /// Rolls to a free file if the current one is full or corrupt. Returns whether a frame of
     /// `bytes` then fits into prewritten space.
     fn roll_if_needed(&mut self, bytes: u64) -> bool {
-        let file_bytes = self.file_bytes();
-        let current = self.files.back();
-        let end = |f: &JournalFile| {
-            if self.is_short_of_space() {
-                file_bytes.min(f.prewritten_bytes)
-            } else {
-                file_bytes
-            }
-        };
-        // A frame that is larger than a file has one of its own.
-        let is_full = current.is_none_or(|f| f.used_bytes > 0 && f.used_bytes + bytes > end(f))
-            || self.is_corrupt(current);
-
-        // While space is short, the free file may never grow long enough. So stay if the frame fits
-        // here.
-        let stays = self.is_short_of_space()
-            && !self.is_corrupt(current)
-            && current.is_some_and(|f| f.used_bytes + bytes <= f.prewritten_bytes)
-            && self
-                .free
-                .first()
-                .is_some_and(|f| f.prewritten_bytes < bytes);
-
-        if is_full && !stays && !self.free.is_empty() {
+        if self.should_roll(bytes) {
             let mut file = self.free.remove(0);
             file.used_bytes = 0;
             file.first_sequence = 0;
@@ -409,13 +397,45 @@ impl Journal {
             .is_some_and(|f| f.used_bytes + bytes <= f.prewritten_bytes)
     }
 
+    /// Returns whether a frame of `bytes` belongs in the free file instead of the current one.
+    fn should_roll(&self, bytes: u64) -> bool {
+        let Some(free) = self.free.first() else {
+            return false;
+        };
+        let Some(current) = self.files.back() else {
+            return true;
+        };
+        if self.is_corrupt(Some(current)) {
+            return true;
+        }
+        // A frame that is larger than a file has one of its own.
+        if current.used_bytes == 0 {
+            return false;
+        }
+
+        let frame_end = current.used_bytes + bytes;
+        if self.is_short_of_space() {
+            if frame_end > current.prewritten_bytes {
+                return true;
+            }
+            // The free file may never grow long enough. So stay, since the frame fits here.
+            if free.prewritten_bytes < bytes {
+                return false;
+            }
+        }
+
+        frame_end > self.file_bytes()
+    }
+
     /// Finishes the open frame, assigns it the next position in the current file, and marks it as
     /// in flight.
     fn finish_frame(&mut self, block_bytes: u32, previous_directory_bytes: usize) -> FrameWrite {
         let open = self.open_frame.take().expect("a frame is open");
         let sequence = open.sequence();
+        let is_seal = open.is_empty();
+
         let mut flags = 0;
-        if open.is_empty() {
+        if is_seal {
             flags |= FLAG_SEAL;
             // Blocked items may need a seal to free a file. Such a seal is not the closing one.
             if self.closing && !self.has_work() {
@@ -436,7 +456,6 @@ impl Journal {
             previous_directory_bytes,
         };
 
-        let is_seal = open.is_empty();
         let (mut buf, rows) = open.finish(&stamp);
         self.last_directory
             .repeat_in(&mut buf, previous_directory_bytes);
@@ -457,29 +476,29 @@ impl Journal {
         file.last_sequence = sequence;
 
         self.attachments.needs_flush |= self.seal_now;
-        let attached = std::mem::take(&mut self.attachments);
-        let handle = file.file.clone();
+        let attachments = std::mem::take(&mut self.attachments);
+        let other_unflushed_files = if attachments.needs_flush {
+            self.unflushed.take_files_except(file.number)
+        } else {
+            None
+        };
+
         self.allowance.free_file_bytes_min = 0;
         self.sealed = is_seal;
         self.seal_now = false;
         self.in_flight = true;
         self.in_flight_bytes = to_u64(buf.len());
-        let number = file.number;
-        let unflushed = if attached.needs_flush {
-            self.unflushed.take_files_except(number)
-        } else {
-            None
-        };
+
         FrameWrite {
-            file: handle,
+            file: file.file.clone(),
             buf: Some(buf),
             position,
             sequence,
             live_from: self.live_from,
             rows,
-            attachments: attached,
-            file_number: number,
-            other_unflushed_files: unflushed,
+            attachments,
+            file_number: file.number,
+            other_unflushed_files,
         }
     }
 
@@ -495,6 +514,7 @@ impl Journal {
         sequence: u64,
         flushed_live_from: Option<u64>,
     ) {
+        assert!(self.in_flight, "a frame is submitted before it is written");
         self.in_flight = false;
         self.in_flight_bytes = 0;
         self.extension = None;
@@ -508,13 +528,13 @@ impl Journal {
             Some(live_from) => {
                 assert!(sequence > self.flushed_through);
                 self.flushed_through = sequence;
-                while self
+
+                let freed_count = self
                     .retired
-                    .front()
-                    .is_some_and(|f| f.last_sequence < live_from)
-                {
-                    self.free.extend(self.retired.pop_front());
-                }
+                    .iter()
+                    .take_while(|file| file.last_sequence < live_from)
+                    .count();
+                self.free.extend(self.retired.drain(..freed_count));
             }
             None => {
                 // The next seal flushes this frame, unless another frame does so first.

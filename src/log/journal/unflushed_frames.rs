@@ -36,11 +36,15 @@ impl<F> UnflushedFrames<F> {
     /// if no frame is unflushed.
     pub(crate) fn take_files_except(&mut self, excluded_number: u32) -> Option<Vec<F>> {
         let taken = std::mem::replace(self, Self::new());
+        if taken.frame_count == 0 {
+            return None;
+        }
+
         let others = taken
             .files
             .into_iter()
             .filter(|(number, _)| *number != excluded_number);
-        (taken.frame_count > 0).then(|| others.map(|(_, file)| file).collect())
+        Some(others.map(|(_, file)| file).collect())
     }
 }
 

@@ -50,10 +50,10 @@ impl<'a> GroupReader<'a> {
                 return Err(Error::new(ErrorKind::OutOfRange, "read").with_group(group));
             }
 
-            let end = state
-                .corruption_after(from)
-                .map_or(end, |corrupt_start| end.min(corrupt_start));
-            let end = end.min(state.last().next_offset);
+            let mut end = end.min(state.last().next_offset);
+            if let Some(corrupt_start) = state.corruption_after(from) {
+                end = end.min(corrupt_start);
+            }
             if from >= end {
                 return Ok(BatchRead::Ready(Vec::new()));
             }
@@ -133,17 +133,17 @@ impl<'a> GroupReader<'a> {
 
             // The start may have moved during the read, which makes the result or the error
             // obsolete.
-            if self
+            let current_start = self
                 .log
-                .with(|core| core.group(group).map(|state| state.start.index))?
-                != start.index
-            {
+                .with(|core| core.group(group).map(|state| state.start))?;
+            if current_start.index != start.index {
                 continue;
             }
-            let not_found =
-                || Error::new(ErrorKind::OutOfRange, "find log start").with_group(group);
-            let first = result?.into_iter().next().ok_or_else(not_found)?;
-            return Ok((start, first.base_offset));
+
+            return match result?.first() {
+                Some(first) => Ok((start, first.base_offset)),
+                None => Err(Error::new(ErrorKind::OutOfRange, "find log start").with_group(group)),
+            };
         }
     }
 
@@ -163,14 +163,18 @@ impl<'a> GroupReader<'a> {
         let group = self.group;
         let (cached, dir) = self.log.with(|core| {
             let state = core.group(group)?;
-            let newest = state.segments.newest_map();
-            let newest = newest.filter(|map| map.base_offset == base_offset).cloned();
             let dir = state.segments.dir();
-            let meta = state.segments.find(base_offset);
-            let id = meta.map(|meta| meta.id(group)).ok_or_else(|| {
-                Error::new(ErrorKind::OutOfRange, "find segment").with_group(group)
-            })?;
-            Ok((newest.or_else(|| core.cache.map(id)), dir))
+            let Some(meta) = state.segments.find(base_offset) else {
+                return Err(Error::new(ErrorKind::OutOfRange, "find segment").with_group(group));
+            };
+            let id = meta.id(group);
+
+            match state.segments.newest_map() {
+                Some(newest) if newest.base_offset == base_offset => {
+                    Ok((Some(newest.clone()), dir))
+                }
+                _ => Ok((core.cache.map(id), dir)),
+            }
         })?;
         if let Some(map) = cached {
             return Ok(map);
@@ -178,16 +182,13 @@ impl<'a> GroupReader<'a> {
 
         self.log.with(|core| core.stats.disk_reads += 1);
         let map = match read_map(&self.log.rt, &dir, base_offset).await {
-            Ok(Some(map)) => map,
+            Ok(Some(map)) => Arc::new(map),
             failure => {
                 let corrupt = self.log.report_lost_map(group, base_offset);
-                return Err(failure
-                    .err()
-                    .unwrap_or(corrupt)
-                    .with_path(&dir.map_path(base_offset)));
+                let error = failure.err().unwrap_or(corrupt);
+                return Err(error.with_path(&dir.map_path(base_offset)));
             }
         };
-        let map = Arc::new(map);
 
         let missing_offsets = self.log.with(|core| {
             let state = core.groups.get_mut(&group)?;
@@ -195,8 +196,10 @@ impl<'a> GroupReader<'a> {
             core.cache.put_map(map.id(), map.clone());
 
             // Until its map is read, a segment's size is the length that its file had at startup.
-            let is_short = previous_meta.summary.is_none() && previous_meta.bytes < map.file_bytes;
-            is_short.then(|| map.offsets_in(previous_meta.bytes, map.file_bytes))
+            if previous_meta.summary.is_some() || previous_meta.bytes >= map.file_bytes {
+                return None;
+            }
+            Some(map.offsets_in(previous_meta.bytes, map.file_bytes))
         });
         if let Some(range) = missing_offsets {
             self.log.report_unreadable(&map, range);
@@ -271,28 +274,27 @@ impl<'a> GroupReader<'a> {
         read: impl AsyncFn() -> Result<T, Error>,
     ) -> Result<T, Error> {
         loop {
-            let replacements_before = self.log.with(|core| {
-                core.group(self.group)
-                    .map(|state| state.segments.replacement_count())
-            })?;
+            let count_before = self.replacement_count()?;
             let result = read().await;
-            if self.log.with(|core| {
-                core.group(self.group)
-                    .map(|state| state.segments.replacement_count())
-            })? == replacements_before
-            {
+            if self.replacement_count()? == count_before {
                 return result;
             }
         }
+    }
+
+    /// Returns how often segments of the group were replaced.
+    fn replacement_count(&self) -> Result<u64, Error> {
+        self.log
+            .with(|core| Ok(core.group(self.group)?.segments.replacement_count()))
     }
 
     /// Starts a task that reads where the group's segments end, unless one is running. The caller
     /// must check again later.
     pub(crate) fn load_ends_in_background(&self) {
         let group = self.group;
-        let is_claimed = self.log.with(|core| {
-            let state = core.groups.get_mut(&group);
-            state.is_some_and(|state| state.reads.begin_loading_ends())
+        let is_claimed = self.log.with(|core| match core.groups.get_mut(&group) {
+            Some(state) => state.reads.begin_loading_ends(),
+            None => false,
         });
         if !is_claimed {
             return;

@@ -11,6 +11,5 @@ pub(crate) mod group_reader;
 pub(crate) mod plans;
 mod read_ahead;
 pub(crate) mod segment_reader;
-pub(crate) mod size_estimate;
 pub(crate) mod time_lookup;
 pub(crate) mod upload_reader;

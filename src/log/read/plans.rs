@@ -116,11 +116,14 @@ impl ReadPlan {
 
             // A read that stopped before the segment's end has met a batch that doesn't fit. Later
             // batches must not be returned in its place.
-            let is_enough = read_bytes > 0 && read_bytes >= self.early_return_bytes();
-            let should_continue = |end: &Offset| *end < self.end && !is_enough;
-            let Some(end) = segment_read.segment_end.filter(should_continue) else {
+            let Some(end) = segment_read.segment_end else {
                 return Ok(batches);
             };
+            let is_enough = read_bytes > 0 && read_bytes >= self.early_return_bytes();
+            if is_enough || end >= self.end {
+                return Ok(batches);
+            }
+
             if end <= remaining.from {
                 // The files of the segment that had these offsets are gone.
                 let error = log.report_missing_segment(self.group, end)?;
@@ -192,12 +195,13 @@ impl ReadPlan {
 
         let Some(base_offset) = base_offset else {
             let start = log.with(|core| core.group(self.group).map(|state| state.start.offset))?;
-            return Err(if self.from < start {
-                Error::new(ErrorKind::OutOfRange, "find segment").with_group(self.group)
-            } else {
-                // The files of the first segment are gone.
-                log.report_missing_segment(self.group, self.from)?
-            });
+            if self.from < start {
+                return Err(
+                    Error::new(ErrorKind::OutOfRange, "find segment").with_group(self.group)
+                );
+            }
+            // The files of the first segment are gone.
+            return Err(log.report_missing_segment(self.group, self.from)?);
         };
 
         let segment = GroupReader::new(log, self.group)
@@ -240,8 +244,8 @@ impl ReadPlan {
                     segment_end = Some(segment.map.settled.next_offset);
                     break;
                 }
-                // Return the valid batches before the corruption.
                 Err(error) if batches.is_empty() => return Err(error),
+                // Return the valid batches before the corruption.
                 Err(_) => break,
             };
 
@@ -260,8 +264,8 @@ impl ReadPlan {
                 continue;
             }
 
-            let bytes = batches.total_bytes + unit.bytes;
-            if bytes > bytes_max && !(batches.is_empty() && self.at_least_one) {
+            let may_exceed_limit = batches.is_empty() && self.at_least_one;
+            if batches.total_bytes + unit.bytes > bytes_max && !may_exceed_limit {
                 #[cfg(debug_assertions)]
                 if crate::planted::is_enabled(crate::planted::PlantedBug::SkipsLarge) {
                     segment_end = Some(segment.map.settled.next_offset);
@@ -421,9 +425,10 @@ impl EntryReadPlan {
     async fn read_entries(&self, log: &Log, job: &DiskJob) -> Result<Vec<LogEntry>, Error> {
         let segment = self.find_segment(log).await?.with_job(Some(job));
         let map = &segment.map;
-        let (position, first_index) = map
-            .mark_for_index(self.from)
-            .map_or((0, map.base_index), |mark| (mark.position, mark.index));
+        let (position, first_index) = match map.mark_for_index(self.from) {
+            Some(mark) => (mark.position, mark.index),
+            None => (0, map.base_index),
+        };
         let bytes_max = u64::from(self.bytes_max);
 
         let reads_ahead = log.with(|core| {
@@ -453,7 +458,8 @@ impl EntryReadPlan {
                 continue;
             }
             bytes += to_u64(entry.data.len());
-            if entry.index >= self.to || bytes > bytes_max && !entries.is_empty() {
+            let exceeds_limit = bytes > bytes_max && !entries.is_empty();
+            if entry.index >= self.to || exceeds_limit {
                 break;
             }
             entries.push(entry);
@@ -461,12 +467,12 @@ impl EntryReadPlan {
 
         if let Some(last) = entries.last() {
             segment.advance_read_ahead(position..segment.search_start(last.next_offset));
+            log.with(|core| {
+                if let Some(state) = core.groups.get_mut(&self.group) {
+                    state.reads.record_entries_read(last.index.next());
+                }
+            });
         }
-        log.with(|core| {
-            if let (Some(state), Some(last)) = (core.groups.get_mut(&self.group), entries.last()) {
-                state.reads.record_entries_read(last.index.next());
-            }
-        });
         Ok(entries)
     }
 
@@ -501,12 +507,12 @@ impl EntryReadPlan {
         }
 
         let start = log.with(|core| core.group(self.group).map(|state| state.start))?;
-        Err(if self.from < start.index {
-            Error::new(ErrorKind::OutOfRange, "find entry").with_group(self.group)
-        } else {
-            // The files of the segment that had the entry are gone.
-            log.report_missing_segment(self.group, previous_end.max(start.offset))?
-        })
+        if self.from < start.index {
+            return Err(Error::new(ErrorKind::OutOfRange, "find entry").with_group(self.group));
+        }
+
+        // The files of the segment that had the entry are gone.
+        Err(log.report_missing_segment(self.group, previous_end.max(start.offset))?)
     }
 }
 

@@ -30,7 +30,7 @@ impl SegmentReader {
         while let Some(range) = self.claim_prefetch(position..prefetch_end, position) {
             let kind = self.job.as_ref().map_or(WorkKind::ColdRead, DiskJob::kind);
             self.log
-                .spawn_timed(kind, prefetch(self.clone(), range, position..prefetch_end));
+                .spawn_timed(kind, self.clone().prefetch(range, position..prefetch_end));
         }
     }
 
@@ -41,16 +41,15 @@ impl SegmentReader {
         let id = self.map.id();
         self.log.with(|core| {
             // No block of a deleted segment is cached, so it would be read again for ever.
-            if core.disk.is_closing()
-                || !core.has_segment_of(&self.map)
-                || core
-                    .cache
-                    .inflight_reads
-                    .count(id, reader_position..wanted.end)
-                    >= PREFETCHES_MAX
-            {
+            if core.disk.is_closing() || !core.has_segment_of(&self.map) {
                 return None;
             }
+
+            let ahead = reader_position..wanted.end;
+            if core.cache.inflight_reads.count(id, ahead) >= PREFETCHES_MAX {
+                return None;
+            }
+
             core.cache
                 .begin_read_ahead(id, wanted, reader_position, file_bytes)
         })
@@ -66,11 +65,10 @@ impl SegmentReader {
     /// Whether the first and the last byte of `range` are in the block cache.
     pub(super) fn is_cached(&self, range: Range<u64>) -> bool {
         let id = self.map.id();
-        let has_block = |position| {
-            self.log
-                .with(|core| core.cache.block(id, position).is_some())
-        };
-        has_block(range.start) && has_block(range.end - 1)
+        self.log.with(|core| {
+            core.cache.block(id, range.start).is_some()
+                && core.cache.block(id, range.end - 1).is_some()
+        })
     }
 
     /// Returns the cached bytes from `position` on, and waits for read-ahead that is in progress.
@@ -88,8 +86,10 @@ impl SegmentReader {
                     .with(|core| core.cache.inflight_reads.subscribe(id, next_position))?;
                 // A consumer may have started that read at a background pace, which is too slow for
                 // an awaited job.
-                let is_awaited = !self.job.as_ref().is_some_and(DiskJob::is_in_background);
-                let _hurry = is_awaited.then(|| self.log.scheduler.hurry(id.group));
+                let _hurry = match &self.job {
+                    Some(job) if job.is_in_background() => None,
+                    _ => Some(self.log.scheduler.hurry(id.group)),
+                };
                 completion.notified().await;
                 block = self.log.with(|core| core.cache.block(id, next_position));
             }
@@ -108,43 +108,43 @@ impl SegmentReader {
         parts.push(last.slice(..last.len() - to_usize(next_position - end_min)));
         Some(parts.concat().into())
     }
-}
 
-/// Reads `range` into the block cache, and continues with the unclaimed ranges of `wanted`.
-///
-/// Unreadable or corrupt bytes are not cached. A reader that needs them reads them itself, and gets
-/// the error.
-async fn prefetch(segment: SegmentReader, range: Range<u64>, wanted: Range<u64>) {
-    let id = segment.map.id();
-    let mut next = Some(range);
-    while let Some(range) = next {
-        assert!(
-            range.start.is_multiple_of(CHUNK_BYTES),
-            "checksums cover whole chunks"
-        );
+    /// Reads `range` into the block cache, and continues with the unclaimed ranges of `wanted`.
+    ///
+    /// Unreadable or corrupt bytes are not cached. A reader that needs them reads them itself, and
+    /// gets the error.
+    async fn prefetch(self, range: Range<u64>, wanted: Range<u64>) {
+        let id = self.map.id();
+        let mut next = Some(range);
+        while let Some(range) = next {
+            assert!(
+                range.start.is_multiple_of(CHUNK_BYTES),
+                "checksums cover whole chunks"
+            );
 
-        let length = range.end - range.start;
-        let read = segment.read_file(range.start, length).await;
-        let first_chunk = range.start / CHUNK_BYTES;
-        let verified = read.map(|bytes| segment.valid_prefix(first_chunk, &bytes));
-        let verified = verified.unwrap_or_default();
-        let is_complete = to_u64(verified.len()) == length;
+            let length = range.end - range.start;
+            let verified = match self.read_file(range.start, length).await {
+                Ok(bytes) => self.valid_prefix(range.start / CHUNK_BYTES, &bytes),
+                Err(_) => Bytes::new(),
+            };
+            let is_complete = to_u64(verified.len()) == length;
 
-        let waiters = segment.log.with(|core| {
-            if !verified.is_empty() && core.has_segment_of(&segment.map) {
-                core.cache.put_block(
-                    id,
-                    CachedBlock::read_ahead(range.start, verified, segment.log.rt.now()),
-                );
-            }
-            core.cache.inflight_reads.complete(id, range.start)
-        });
-        waiters.iter().for_each(Notify::notify);
+            let waiters = self.log.with(|core| {
+                if !verified.is_empty() && core.has_segment_of(&self.map) {
+                    core.cache.put_block(
+                        id,
+                        CachedBlock::read_ahead(range.start, verified, self.log.rt.now()),
+                    );
+                }
+                core.cache.inflight_reads.complete(id, range.start)
+            });
+            waiters.iter().for_each(Notify::notify);
 
-        next = if is_complete {
-            segment.claim_prefetch(range.end..wanted.end, wanted.start)
-        } else {
-            None
-        };
+            next = if is_complete {
+                self.claim_prefetch(range.end..wanted.end, wanted.start)
+            } else {
+                None
+            };
+        }
     }
 }

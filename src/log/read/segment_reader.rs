@@ -145,13 +145,11 @@ impl SegmentReader {
             .read_through_cache(first_chunk, end_min, disk_end, reads_ahead)
             .await?;
 
-        let read_end = window.position + to_u64(window.bytes.len());
         // The last bytes of an unsealed segment are in its map, and not in its file.
-        if end > map.file_bytes
-            && !window.ends_at_corruption
-            && read_end == map.file_bytes
-            && !map.tail.is_empty()
-        {
+        let read_end = window.position + to_u64(window.bytes.len());
+        let reaches_tail = read_end == map.file_bytes && !window.ends_at_corruption;
+        let wants_tail = end > map.file_bytes && !map.tail.is_empty();
+        if reaches_tail && wants_tail {
             let mut joined = BytesMut::with_capacity(window.bytes.len() + map.tail.len());
             joined.extend_from_slice(&window.bytes);
             joined.extend_from_slice(&map.tail);
@@ -340,19 +338,18 @@ impl SegmentReader {
         while position < range.end {
             let length = CHUNK_BYTES.min(range.end - position);
             match self.read_file(position, length).await {
-                Err(error)
-                    if error.is_data_loss() && position > range.start && position >= end_min =>
-                {
-                    break;
-                }
-                Err(error) => {
-                    if error.is_data_loss() {
-                        let lost_offsets = self.map.offsets_in(position, position + length);
-                        self.log.report_unreadable(&self.map, lost_offsets);
+                Ok(chunk) => data.extend_from_slice(&chunk),
+                Err(error) if error.is_data_loss() => {
+                    let has_enough = position > range.start && position >= end_min;
+                    if has_enough {
+                        break;
                     }
+
+                    let lost_offsets = self.map.offsets_in(position, position + length);
+                    self.log.report_unreadable(&self.map, lost_offsets);
                     return Err(error);
                 }
-                Ok(chunk) => data.extend_from_slice(&chunk),
+                Err(error) => return Err(error),
             }
             position += length;
         }

@@ -8,9 +8,8 @@ use corelog_record::read_records;
 
 use super::cursor::SegmentCursor;
 use super::group_reader::GroupReader;
-use crate::segment::framing::{SegmentFraming, is_bare, max_timestamp};
+use crate::segment::framing::{SegmentFraming, is_bare};
 use crate::segment::map::CHUNK_BYTES;
-use crate::segment::meta::SegmentSummary;
 use crate::state::group::GroupState;
 use crate::{Error, Log};
 
@@ -42,8 +41,10 @@ impl TimestampQuery {
         // The last segment that begins at or before that offset may contain it.
         let first = list.partition_point(|segment| segment.base_offset <= search_from);
         let candidates = list[first.saturating_sub(1)..].iter().filter(|segment| {
-            let may_match = |end: SegmentSummary| end.max_timestamp >= self.timestamp_min;
-            segment.base_offset < self.end && segment.summary.is_none_or(may_match)
+            let may_match = segment
+                .summary
+                .is_none_or(|summary| summary.max_timestamp >= self.timestamp_min);
+            may_match && segment.base_offset < self.end
         });
 
         (
@@ -58,9 +59,13 @@ impl TimestampQuery {
         batch: &[u8],
         base_offset: Offset,
     ) -> Result<Option<OffsetAndTimestamp>, Error> {
-        let is_match =
-            |(offset, time): OffsetAndTimestamp| time >= self.timestamp_min && offset < self.end;
-        find_record(self.group, batch, base_offset, self.from, is_match)
+        find_record(
+            self.group,
+            batch,
+            base_offset,
+            self.from,
+            |(offset, time)| time >= self.timestamp_min && offset < self.end,
+        )
     }
 }
 
@@ -261,7 +266,7 @@ impl<'a> TimeLookup<'a> {
                 .map(|tail_entry| &tail_entry.entry)
                 .filter(|entry| entry.base_offset < query.end && entry.next_offset > query.from)
                 .filter(|entry| {
-                    !is_bare(entry) && max_timestamp(framing, entry) >= query.timestamp_min
+                    !is_bare(entry) && framing.max_timestamp(entry) >= query.timestamp_min
                 });
 
             Ok(Some(
@@ -296,15 +301,18 @@ impl<'a> TimeLookup<'a> {
             let mut largest = TimestampMs::NONE;
             let mut partial_segments = Vec::new();
             for segment in state.segments.list() {
-                let Some(end) = segment.summary else { continue };
-                let is_outside = end.last.next_offset <= start || segment.base_offset >= end_offset;
+                let Some(summary) = segment.summary else {
+                    continue;
+                };
+                let segment_end = summary.last.next_offset;
+                let is_outside = segment_end <= start || segment.base_offset >= end_offset;
                 if is_outside {
                     continue;
                 }
 
                 // A segment's own maximum applies only if all of its records are in the range.
-                if segment.base_offset >= start && end.last.next_offset <= end_offset {
-                    largest = largest.max(end.max_timestamp);
+                if segment.base_offset >= start && segment_end <= end_offset {
+                    largest = largest.max(summary.max_timestamp);
                 } else {
                     partial_segments.push(segment.base_offset);
                 }
@@ -320,7 +328,7 @@ impl<'a> TimeLookup<'a> {
                 if entry.base_offset < start {
                     partial_batch = Some(entry.clone());
                 } else {
-                    largest = largest.max(max_timestamp(framing, entry));
+                    largest = largest.max(framing.max_timestamp(entry));
                 }
             }
 
@@ -338,6 +346,7 @@ impl<'a> TimeLookup<'a> {
             let result = self
                 .max_timestamp_in_segment(base_offset, start, end_offset)
                 .await;
+            // Ignore the result or error of a segment that was deleted meanwhile.
             if self.log.has_segment(group, base_offset) {
                 largest = largest.max(result?);
             }

@@ -89,7 +89,8 @@ impl UploadReader {
         };
 
         let bytes: usize = batches.iter().map(Bytes::len).sum();
-        if bytes == 0 || to_u64(bytes) > u64::from(plan.bytes_max) && !plan.at_least_one {
+        let exceeds_limit = to_u64(bytes) > u64::from(plan.bytes_max) && !plan.at_least_one;
+        if bytes == 0 || exceeds_limit {
             return Ok(Vec::new());
         }
 
@@ -107,7 +108,7 @@ impl UploadReader {
         let segment = segment.with_job(Some(&self.job));
         let map = segment.map();
 
-        let positions = window_positions(map, &plan)?;
+        let positions = map.window_positions(&plan)?;
         let first_chunk = positions.start / CHUNK_BYTES;
         let start = first_chunk * CHUNK_BYTES;
         let length = round_up(positions.end, CHUNK_BYTES).min(map.file_bytes) - start;
@@ -127,13 +128,18 @@ impl UploadReader {
         let skipped_bytes = to_usize(positions.start - start).min(valid_bytes);
         let valid = window.slice(skipped_bytes..valid_bytes);
         let mut buffers = self.split_at_batches(map, valid, &plan).await;
+        if buffers.is_empty() {
+            return None;
+        }
+
+        // Each slice keeps the whole window allocated, so copy them if much of it is unused.
         let unused_bytes = window.len() - buffers.iter().map(Bytes::len).sum::<usize>();
         if unused_bytes > window.len() / UNUSED_BYTES_DIVISOR {
             for buffer in &mut buffers {
                 *buffer = self.copy(std::slice::from_ref(buffer)).await;
             }
         }
-        (!buffers.is_empty()).then_some(buffers)
+        Some(buffers)
     }
 
     /// Returns the whole batches of `rest` that `plan` selects, in slices of one step each. `rest`
@@ -166,7 +172,10 @@ impl UploadReader {
             length += bytes;
             free_bytes -= batch.bytes;
         }
-        buffers.extend((length > 0).then(|| rest.split_to(length)));
+
+        if length > 0 {
+            buffers.push(rest.split_to(length));
+        }
         buffers
     }
 
@@ -185,21 +194,26 @@ impl UploadReader {
     }
 }
 
-/// Returns the positions in a segment's file that one read for `plan` covers. They begin with a
-/// batch, and end with one unless the file ends first.
-fn window_positions(map: &SegmentMap, plan: &ReadPlan) -> Option<Range<u64>> {
-    let start = map.mark_for_offset(plan.from)?.position;
-    let mut end = start + u64::from(plan.bytes_max);
-    if end < map.file_bytes {
-        let mark_count = map.marks.partition_point(|mark| mark.position <= end);
-        end = map.marks.get(mark_count.checked_sub(1)?)?.position;
-    }
+impl SegmentMap {
+    /// Returns the positions in a segment's file that one read for `plan` covers. They begin with a
+    /// batch, and end with one unless the file ends first.
+    fn window_positions(&self, plan: &ReadPlan) -> Option<Range<u64>> {
+        let start = self.mark_for_offset(plan.from)?.position;
+        let mut end = start + u64::from(plan.bytes_max);
+        if end < self.file_bytes {
+            let mark_count = self.marks.partition_point(|mark| mark.position <= end);
+            end = self.marks.get(mark_count.checked_sub(1)?)?.position;
+        }
 
-    let wanted_count = map.marks.partition_point(|mark| mark.offset < plan.end);
-    let wanted_end = map
-        .marks
-        .get(wanted_count)
-        .map_or(end, |mark| mark.position);
-    let end = end.min(wanted_end).min(map.file_bytes);
-    (start < end).then_some(start..end)
+        let wanted_count = self.marks.partition_point(|mark| mark.offset < plan.end);
+        if let Some(first_unwanted) = self.marks.get(wanted_count) {
+            end = end.min(first_unwanted.position);
+        }
+        end = end.min(self.file_bytes);
+
+        if start >= end {
+            return None;
+        }
+        Some(start..end)
+    }
 }

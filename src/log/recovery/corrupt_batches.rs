@@ -15,13 +15,12 @@ use crate::{CorruptRange, RestoredGroup};
 /// that can be repaired are also recorded in `scanned`.
 pub(super) fn extract_corrupt_batches(group: &mut RestoredGroup, scanned: &mut ScannedGroup) {
     let is_lost = |location: &PlacedLocation| location.condition == PlacedCondition::Lost;
-    if !scanned
+    let has_lost_batches = scanned
         .entry_locations
         .iter()
-        .filter_map(|(_, p)| p.as_ref())
-        .any(is_lost)
-    {
-        clear_locations_in_sealed_segments(scanned);
+        .any(|(_, location)| location.as_ref().is_some_and(is_lost));
+    if !has_lost_batches {
+        scanned.clear_locations_in_sealed_segments();
         return;
     }
 
@@ -64,20 +63,22 @@ pub(super) fn extract_corrupt_batches(group: &mut RestoredGroup, scanned: &mut S
     scanned.obsolete_files.clear();
 }
 
-/// Clears the segment location of each unsettled entry that points into a sealed segment.
-///
-/// A segment whose file was lost is sealed before the entries that were placed in it. Entries whose
-/// data is in the journal then go to the next segment.
-fn clear_locations_in_sealed_segments(scanned: &mut ScannedGroup) {
-    let Some(map) = scanned.newest_map.as_deref() else {
-        return;
-    };
+impl ScannedGroup {
+    /// Clears the segment location of each unsettled entry that points into a sealed segment.
+    ///
+    /// A segment whose file was lost is sealed before the entries that were placed in it. Entries
+    /// whose data is in the journal then go to the next segment.
+    fn clear_locations_in_sealed_segments(&mut self) {
+        let Some(map) = self.newest_map.as_deref() else {
+            return;
+        };
 
-    for (_, location) in &mut scanned.entry_locations {
-        location.take_if(|placed| {
-            placed.base_offset < map.base_offset
-                || placed.base_offset == map.base_offset && map.sealed
-        });
+        for (_, location) in &mut self.entry_locations {
+            location.take_if(|placed| {
+                placed.base_offset < map.base_offset
+                    || placed.base_offset == map.base_offset && map.sealed
+            });
+        }
     }
 }
 
@@ -89,18 +90,22 @@ fn are_contiguous_after_map(group: &RestoredGroup, scanned: &ScannedGroup) -> bo
 
     let mut end = Some(map.settled_bytes);
     for (entry, (_, location)) in group.entries.iter().zip(&scanned.entry_locations) {
-        end = match location {
-            None => None,
-            Some(placed)
-                if (placed.base_offset, Some(placed.position)) != (map.base_offset, end) =>
-            {
-                return false;
-            }
-            Some(placed) if placed.condition == PlacedCondition::Lost => {
-                Some(placed.written_end + to_u64(entry.data.len()))
-            }
-            Some(placed) => Some(placed.position + to_u64(entry.data.len())),
+        let Some(placed) = location else {
+            // No bulk entry may follow an entry that only the journal has.
+            end = None;
+            continue;
         };
+        if placed.base_offset != map.base_offset || Some(placed.position) != end {
+            return false;
+        }
+
+        // A lost batch has only the data that follow its written blocks.
+        let data_position = if placed.condition == PlacedCondition::Lost {
+            placed.written_end
+        } else {
+            placed.position
+        };
+        end = Some(data_position + to_u64(entry.data.len()));
     }
     true
 }

@@ -79,20 +79,23 @@ pub(crate) async fn recover_corrupt_frames(
         return Ok(());
     }
 
-    let frames = journal.files.iter().flat_map(|file| &file.frames);
     // Each start writes under a new generation. If a sequence was used again, the frame that an
     // earlier generation wrote under it is ignored.
-    let generations = frames.map(|(_, header)| (header.generation_first, header.generation));
-    let generations: BTreeMap<u64, u64> = generations.collect();
+    let generations: BTreeMap<u64, u64> = journal
+        .files
+        .iter()
+        .flat_map(|file| &file.frames)
+        .map(|(_, header)| (header.generation_first, header.generation))
+        .collect();
 
     let mut partial_frames: BTreeMap<u64, PartialFrame> = BTreeMap::new();
     for file in &journal.files {
-        let mut window = JournalFileReader::open(rt, &file.path, WINDOW_BYTES)
+        let mut reader = JournalFileReader::open(rt, &file.path, WINDOW_BYTES)
             .await?
             .tolerate_bad_blocks();
 
         for gap in &file.gaps {
-            let bytes = window.read_range(gap.start, gap.end - gap.start).await?;
+            let bytes = reader.read_range(gap.start, gap.end - gap.start).await?;
             if bytes.iter().all(|b| *b == 0) {
                 continue;
             }
@@ -118,7 +121,7 @@ pub(crate) async fn recover_corrupt_frames(
             if corrupt.binary_search(&previous).is_err() {
                 continue;
             }
-            let frame = window
+            let frame = reader
                 .read_range(*position, u64::from(header.bytes))
                 .await?;
             if let Some(rows) = previous_frame_rows(frame, header) {

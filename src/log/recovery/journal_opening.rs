@@ -21,7 +21,7 @@ use crate::disk::layout::journal_dir_path;
 use crate::journal::file_io::create_journal_file;
 use crate::journal::state::{Journal, JournalFile};
 use crate::scheduler::{DiskScheduler, Urgency, WorkKind};
-use crate::space_monitor::{journal_file_bytes_for_disk, wait_for_space};
+use crate::space_monitor::wait_for_space;
 use crate::{Error, JournalId, LogOptions, RecoveryScan, ScanShare};
 
 /// The block size that is assumed if no journal file reports its alignment.
@@ -82,7 +82,9 @@ async fn fit_to_file_system(
     let space = rt.space(&options.dir).await;
     let space = space.map_err(|e| Error::io("check the free space of", &options.dir, e))?;
 
-    let bytes = journal_file_bytes_for_disk(&options.journal, space.total_bytes, cores);
+    let bytes = options
+        .journal
+        .file_bytes_for_disk(space.total_bytes, cores);
     if bytes < options.journal.file_bytes {
         let dir = options.dir.display();
         let mib = bytes >> 20;
@@ -117,7 +119,7 @@ async fn resume_journal(
         .await
         .map_err(|e| Error::io("flush directory", journal.dir(), e))?;
 
-    let (files, surplus) = split_off_surplus_files(scanned, files_max);
+    let (files, surplus) = scanned.split_off_surplus_files(files_max);
     let mut opened = Vec::new();
     let mut corrupt_through = 0;
     let unconfirmed = scanned.unconfirmed_sequences();
@@ -168,9 +170,12 @@ async fn open_and_reflush(
         .await
         .map_err(|e| Error::io("flush journal file", path, e))?;
 
-    let frames = scanned.frames.iter();
     let mut last_unreadable = 0;
-    for (position, header) in frames.filter(|(_, header)| unconfirmed.contains(&header.sequence)) {
+    for (position, header) in &scanned.frames {
+        if !unconfirmed.contains(&header.sequence) {
+            continue;
+        }
+
         let bytes = u64::from(header.bytes);
         loop {
             let error = match rewrite_range(&file, *position, bytes).await {
@@ -209,27 +214,6 @@ pub(crate) async fn reflush_journal(
     Ok(())
 }
 
-/// Splits a journal's files into those to keep, oldest first, and those to remove.
-///
-/// Files without live frames are removed if they exceed `files_max`. A full disk may have left more
-/// of them than a process may open.
-fn split_off_surplus_files(
-    scanned: &ScannedJournal,
-    files_max: u32,
-) -> (Vec<ScannedJournalFile>, Vec<ScannedJournalFile>) {
-    let (mut unused, used): (Vec<_>, Vec<_>) =
-        (scanned.files.iter().cloned()).partition(|f| f.last_sequence == 0);
-
-    // Keep the largest unused files, and at least one.
-    unused.cold_sort_by_key(|f| (std::cmp::Reverse(f.bytes), f.number));
-    let unused_max = (files_max as usize).saturating_sub(used.len());
-    let surplus = unused.split_off(unused_max.max(1).min(unused.len()));
-
-    unused.extend(used);
-    unused.cold_sort_by_key(|f| (f.last_sequence, f.number));
-    (unused, surplus)
-}
-
 impl ScannedJournal {
     /// Returns the sequences of the live frames that no later frame reports as flushed.
     pub(crate) fn unconfirmed_sequences(&self) -> RangeInclusive<u64> {
@@ -239,6 +223,27 @@ impl ScannedJournal {
             .flat_map(|f| f.frames.iter().map(|(_, h)| h));
         let flushed_through = headers.map(|h| h.flushed_through).max().unwrap_or(0);
         flushed_through + 1..=self.sequences.last_kept
+    }
+
+    /// Splits a journal's files into those to keep, oldest first, and those to remove.
+    ///
+    /// Files without live frames are removed if they exceed `files_max`. A full disk may have left
+    /// more of them than a process may open.
+    fn split_off_surplus_files(
+        &self,
+        files_max: u32,
+    ) -> (Vec<ScannedJournalFile>, Vec<ScannedJournalFile>) {
+        let (mut unused, used): (Vec<_>, Vec<_>) =
+            (self.files.iter().cloned()).partition(|f| f.last_sequence == 0);
+
+        // Keep the largest unused files, and at least one.
+        unused.cold_sort_by_key(|f| (std::cmp::Reverse(f.bytes), f.number));
+        let unused_max = (files_max as usize).saturating_sub(used.len());
+        let surplus = unused.split_off(unused_max.max(1).min(unused.len()));
+
+        unused.extend(used);
+        unused.cold_sort_by_key(|f| (f.last_sequence, f.number));
+        (unused, surplus)
     }
 }
 
@@ -252,10 +257,13 @@ impl RecoveryScan {
         rt: &Runtime,
         data_dir: &Path,
     ) -> Result<(), Error> {
-        let groups = self.groups.iter().zip(&self.group_details);
-        let replacing = groups.filter(|(_, details)| details.is_staged);
-        let journals: BTreeSet<JournalId> =
-            replacing.map(|(group, _)| group.journal).collect_tree();
+        let journals: BTreeSet<JournalId> = self
+            .groups
+            .iter()
+            .zip(&self.group_details)
+            .filter(|(_, details)| details.is_staged)
+            .map(|(group, _)| group.journal)
+            .collect_tree();
 
         for id in journals {
             if let Some(scanned) = self.journals.get(&id) {

@@ -71,32 +71,56 @@ impl ScannedJournalFile {
     /// Each hidden frame has an unreadable block, and so has the frame that reported it as flushed.
     /// So a single unreadable block hides none: a torn write may have left it.
     async fn count_hidden_frames(&self, rt: &Runtime) -> Result<usize, Error> {
-        let is_last = |h: &FrameHeader| h.sequence == self.last_sequence;
-        let mut frames = self.frames.iter();
-        let is_closed = frames.any(|(_, h)| is_last(h) && h.flags & FLAG_CLOSING != 0);
+        let is_closed = self.frames.iter().any(|(_, header)| {
+            header.sequence == self.last_sequence && header.flags & FLAG_CLOSING != 0
+        });
         if self.bad_blocks.len() < 2 || is_closed || self.live_end + SCAN_STEP_BYTES > self.bytes {
             return Ok(0);
         }
 
-        let mut window = JournalFileReader::open(rt, &self.path, SCAN_STEP_BYTES)
+        let mut reader = JournalFileReader::open(rt, &self.path, SCAN_STEP_BYTES)
             .await?
             .tolerate_bad_blocks();
-        let header = parse_header(window.read_range(self.live_end, SCAN_STEP_BYTES).await?);
+        let header = parse_header(reader.read_range(self.live_end, SCAN_STEP_BYTES).await?);
         let from = round_down(self.live_end, self.block_bytes);
         let next_frame_end = match header.filter(|h| h.sequence == self.last_sequence + 1) {
             Some(header) => self.live_end + u64::from(header.bytes),
             // Without its header, the frame may have had any length.
-            None if window.into_bad_blocks().contains(&from) => self.bytes,
+            None if reader.into_bad_blocks().contains(&from) => self.bytes,
             None => self.live_end + self.block_bytes,
         };
-        let later_bad_blocks = || self.bad_blocks.iter().filter(|position| **position >= from);
-        Ok(
-            if later_bad_blocks().any(|position| *position < next_frame_end) {
-                later_bad_blocks().count() - 1
-            } else {
-                0
-            },
-        )
+
+        let next_frame = from..next_frame_end;
+        if !self
+            .bad_blocks
+            .iter()
+            .any(|block| next_frame.contains(block))
+        {
+            return Ok(0);
+        }
+
+        let later_bad_blocks = self.bad_blocks.iter().filter(|block| **block >= from);
+        Ok(later_bad_blocks.count() - 1)
+    }
+
+    /// Returns the byte range that held a missing frame: the gap after its predecessor, or before
+    /// its successor.
+    pub(crate) fn find_gap_of_frame(&self, sequence: u64) -> Option<Range<u64>> {
+        let mut ends = Vec::new();
+        let mut begins = Vec::new();
+        for (position, header) in &self.frames {
+            if header.sequence + 1 == sequence {
+                ends.push(position + u64::from(header.bytes));
+            } else if header.sequence == sequence + 1 {
+                begins.push(*position);
+            }
+        }
+
+        let gap = self
+            .gaps
+            .iter()
+            .find(|gap| ends.contains(&gap.start) || begins.contains(&gap.end))?;
+        Some(gap.clone())
     }
 }
 
@@ -218,11 +242,11 @@ async fn scan_journal_file(
     needs_data: &dyn Fn(&JournalEntryHeader) -> bool,
     valid_frames: &mut ValidFrames,
 ) -> Result<ScannedJournalFile, Error> {
-    let mut window = JournalFileReader::open(rt, path, WINDOW_BYTES)
+    let mut reader = JournalFileReader::open(rt, path, WINDOW_BYTES)
         .await?
         .tolerate_bad_blocks();
     let step = SCAN_STEP_BYTES;
-    let bytes = round_down(window.file_bytes(), step);
+    let bytes = round_down(reader.file_bytes(), step);
     let mut scanned = ScannedJournalFile {
         number,
         path: path.to_path_buf(),
@@ -233,12 +257,12 @@ async fn scan_journal_file(
         gaps: Vec::new(),
         frames: Vec::new(),
         bad_blocks: Vec::new(),
-        block_bytes: u64::from(window.alignment()),
+        block_bytes: u64::from(reader.alignment()),
     };
 
     let mut position = 0;
     while position < bytes {
-        if let Some((header, entries)) = window.read_frame(position, id).await? {
+        if let Some((header, entries)) = reader.read_frame(position, id).await? {
             // Keep the header of an entry whose data is not needed. It still truncates the entries
             // that it replaced.
             let copied = entries.iter().map(|e| JournalEntry {
@@ -272,7 +296,7 @@ async fn scan_journal_file(
         position += step;
     }
 
-    scanned.bad_blocks = window.into_bad_blocks();
+    scanned.bad_blocks = reader.into_bad_blocks();
     Ok(scanned)
 }
 

@@ -65,28 +65,30 @@ pub(crate) async fn scan_compacted_segments(
     for base in bases {
         let obsolete_before = scan.obsolete_files.len();
         let generations = files.iter().filter(|(b, _)| *b == base).map(|(_, g)| *g);
+        if base < covered_end {
+            scan.obsolete_files
+                .extend(generations.map(|generation| segment_path(dir, base, generation)));
+            continue;
+        }
+
         // A map is only replaced by a rename, or removed after a merge. So this map was lost.
-        if base >= covered_end && !maps.contains(&base) {
+        if !maps.contains(&base) {
             let unmapped = generations.map(|generation| (base, generation));
             scan.unmapped.extend(unmapped);
             continue;
         }
-        let map = if base >= covered_end {
-            read_map_unless_lost(rt, dir, base).await?
-        } else {
-            None
-        };
-        let generation = map.as_ref().map(|map| map.generation);
-        let unreadable = base >= covered_end && map.is_none();
-        for other in generations.filter(|g| Some(*g) != generation) {
-            // Without a readable map the current file is unknown, so keep all files for inspection.
-            if !unreadable {
-                scan.obsolete_files.push(segment_path(dir, base, other));
-            }
-        }
-        let Some(map) = map.filter(|map| map.generation > 0) else {
+
+        // Without a readable map the current file is unknown, so keep all files for inspection.
+        let Some(map) = read_map_unless_lost(rt, dir, base).await? else {
             continue;
         };
+
+        for other in generations.filter(|generation| *generation != map.generation) {
+            scan.obsolete_files.push(segment_path(dir, base, other));
+        }
+        if map.generation == 0 {
+            continue;
+        }
         if uncompacted.contains(&base) {
             scan.obsolete_files.push(segment_path(dir, base, 0));
         }
@@ -153,44 +155,48 @@ async fn find_corrupt_offsets(
 fn file_bytes(entries: &[DirEntry], path: &Path) -> u64 {
     let search =
         entries.binary_search_by(|entry| Some(entry.name.as_os_str()).cmp(&path.file_name()));
-    search
-        .ok()
-        .and_then(|entry_index| entries.get(entry_index))
-        .map_or(0, |entry| entry.bytes)
+    match search {
+        Ok(entry_index) => entries[entry_index].bytes,
+        Err(_) => 0,
+    }
 }
 
-/// Returns the files that recovery may remove: first those that compaction has replaced, then
-/// unneeded ones without a map.
-///
-/// Retention removes a map before its segment, and a new segment gets its map last. Any other
-/// segment without a map has lost it, and is kept for `corelog log salvage`.
-pub(crate) fn removable_files(
-    scanned: Option<&ScannedPartitionDir>,
-    start: LogStart,
-    settled: LogPosition,
-) -> (Vec<PathBuf>, Vec<PathBuf>) {
-    let Some(scanned) = scanned else {
-        return Default::default();
-    };
+impl ScannedPartitionDir {
+    /// Returns the files that recovery may remove: first those that compaction has replaced, then
+    /// unneeded ones without a map.
+    ///
+    /// Retention removes a map before its segment, and a new segment gets its map last. Any other
+    /// segment without a map has lost it, and is kept for `corelog log salvage`.
+    pub(crate) fn removable_files(
+        &self,
+        start: LogStart,
+        settled: LogPosition,
+    ) -> (Vec<PathBuf>, Vec<PathBuf>) {
+        let orphans = self.orphans.iter().filter(|path| {
+            let name = path.file_name().and_then(|name| name.to_str());
+            let digits = name.and_then(|name| name.get(..OFFSET_DIGITS)?.parse().ok());
+            let Some(base) = digits.map(Offset) else {
+                return true;
+            };
 
-    let is_removable = |path: &&PathBuf| {
-        let name = path.file_name().and_then(|name| name.to_str());
-        let base = name.and_then(|name| name.get(..OFFSET_DIGITS)?.parse().ok());
-        base.map(Offset).is_none_or(|base| {
-            let next = scanned.segments.iter().find(|next| next.base_offset > base);
+            let next = self.segments.iter().find(|next| next.base_offset > base);
             let is_below_start = next.is_some_and(|next| next.base_offset <= start.offset);
             base >= settled.next_offset || is_below_start
-        })
-    };
-    let orphans = scanned.orphans.iter().filter(is_removable).cloned();
+        });
 
-    // If a compacted file is missing, the files that it replaced may hold the only copy of its
-    // records.
-    let is_intact = scanned
-        .losses
-        .missing_offsets
-        .iter()
-        .all(|lost| lost.end <= start.offset);
-    let replaced = scanned.obsolete_files.iter().filter(|_| is_intact).cloned();
-    (replaced.collect(), orphans.collect())
+        // If a compacted file is missing, the files that it replaced may hold the only copy of its
+        // records.
+        let is_intact = self
+            .losses
+            .missing_offsets
+            .iter()
+            .all(|lost| lost.end <= start.offset);
+        let replaced = if is_intact {
+            self.obsolete_files.clone()
+        } else {
+            Vec::new()
+        };
+
+        (replaced, orphans.cloned().collect())
+    }
 }

@@ -17,51 +17,58 @@ pub(crate) fn corrupt_range_after(last: LogPosition) -> CorruptRange {
     }
 }
 
-/// Returns the entries that the group record reports as settled but the maps lack, and the position
-/// at which they end.
-///
-/// `settled` is the end of the maps. The loss ends where the journal still has the entries.
-pub(crate) fn find_lost_settled(
-    record: &GroupRecord,
-    settled: LogPosition,
-    replayed: &ReplayedGroup,
-) -> Option<(CorruptRange, LogPosition)> {
-    let mut end = record.settled;
+impl GroupRecord {
+    /// Returns the entries that the group record reports as settled but the maps lack, and the
+    /// position at which they end.
+    ///
+    /// `settled` is the end of the maps. The loss ends where the journal still has the entries.
+    pub(crate) fn find_lost_settled(
+        &self,
+        settled: LogPosition,
+        replayed: &ReplayedGroup,
+    ) -> Option<(CorruptRange, LogPosition)> {
+        let mut end = self.settled;
 
-    // The data of bulk entries is in the segment whose map is lost.
-    let has_bulk_entries = replayed
-        .entries
-        .iter()
-        .any(|(_, _, location)| location.is_some());
-    for (_, entry, location) in replayed.entries.iter().rev() {
-        let is_first = entry.index == settled.index.next();
-        if entry.index == end.index && location.is_none() && !(is_first && has_bulk_entries) {
-            // The term of the entry before it is not known, and is no higher.
-            end = LogPosition {
-                index: LogIndex(entry.index.0 - 1),
-                term: entry.term,
-                next_offset: entry.base_offset,
-            };
+        // The data of bulk entries is in the segment whose map is lost.
+        let has_bulk_entries = replayed
+            .entries
+            .iter()
+            .any(|(_, _, location)| location.is_some());
+        for (_, entry, location) in replayed.entries.iter().rev() {
+            let is_first = entry.index == settled.index.next();
+            if entry.index == end.index && location.is_none() && !(is_first && has_bulk_entries) {
+                // The term of the entry before it is not known, and is no higher.
+                end = LogPosition {
+                    index: LogIndex(entry.index.0 - 1),
+                    term: entry.term,
+                    next_offset: entry.base_offset,
+                };
+            }
         }
+        if end.index <= settled.index {
+            return None;
+        }
+
+        let lost = CorruptRange {
+            first: settled.index.next(),
+            last: end.index,
+            base_offset: settled.next_offset.max(self.start.offset),
+            next_offset: end.next_offset,
+        };
+        Some((lost, end))
     }
-    let lost = CorruptRange {
-        first: settled.index.next(),
-        last: end.index,
-        base_offset: settled.next_offset.max(record.start.offset),
-        next_offset: end.next_offset,
-    };
-    (end.index > settled.index).then_some((lost, end))
 }
 
-/// Returns a corrupt range after the log's end if the commit index lies beyond that end, unless
-/// `corruption` already reaches the commit index.
-pub(crate) fn find_lost_committed(
-    group: &RestoredGroup,
-    corruption: &[CorruptRange],
-) -> Option<CorruptRange> {
-    let last = group.last();
-    let is_covered = corruption
-        .iter()
-        .any(|range| range.last >= group.hard_state.commit);
-    (group.hard_state.commit > last.index && !is_covered).then(|| corrupt_range_after(last))
+impl RestoredGroup {
+    /// Returns a corrupt range after the log's end if the commit index lies beyond that end, unless
+    /// `corruption` already reaches the commit index.
+    pub(crate) fn find_lost_committed(&self, corruption: &[CorruptRange]) -> Option<CorruptRange> {
+        let last = self.last();
+        let commit = self.hard_state.commit;
+        let is_covered = corruption.iter().any(|range| range.last >= commit);
+        if commit <= last.index || is_covered {
+            return None;
+        }
+        Some(corrupt_range_after(last))
+    }
 }

@@ -50,15 +50,16 @@ pub(crate) async fn rebuild_compacted_maps(
         return;
     };
 
-    let replaced = scanned
+    let replaced: BTreeSet<&OsStr> = scanned
         .obsolete_files
         .iter()
-        .filter_map(|path| path.file_name());
-    let replaced: BTreeSet<&OsStr> = replaced.collect();
-    let files = entries
+        .filter_map(|path| path.file_name())
+        .collect();
+    let bases: BTreeSet<Offset> = entries
         .iter()
-        .filter(|e| !replaced.contains(&e.name.as_os_str()));
-    let bases: BTreeSet<Offset> = files.filter_map(segment_base_offset).collect();
+        .filter(|entry| !replaced.contains(&entry.name.as_os_str()))
+        .filter_map(segment_base_offset)
+        .collect();
 
     // Go from the last segment to the first. Each ends where the next begins, and needs the index
     // and the term from the next segment's map.
@@ -66,11 +67,13 @@ pub(crate) async fn rebuild_compacted_maps(
     for (base, generation) in unmapped {
         let slot = scanned.segments.partition_point(|s| s.base_offset < base);
         let next_mapped = scanned.segments.get(slot).map(|next| next.base_offset);
-        let next = bases.range(base.plus(1)..).next().copied();
-        // Of several generations of one segment, use the lowest. It has all records of the others.
-        let Some(next) = next.filter(|next| next_mapped != Some(base) && *next > log_start) else {
+        let Some(&next) = bases.range(base.plus(1)..).next() else {
             continue;
         };
+        // Of several generations of one segment, use the lowest. It has all records of the others.
+        if next_mapped == Some(base) || next <= log_start {
+            continue;
+        }
 
         let path = segment_path(dir, base, generation);
         if next_mapped != Some(next) {
@@ -109,18 +112,15 @@ pub(crate) fn rebuild_newest_map(
     now: TimestampMs,
 ) {
     let base = group.settled.next_offset;
-    let mut locations = scanned
+    let is_referenced = scanned
         .entry_locations
         .iter()
-        .filter_map(|(_, location)| *location);
+        .any(|(_, location)| location.is_some_and(|location| location.base_offset == base));
     let is_mapped = scanned
         .newest_map
         .as_ref()
         .is_some_and(|map| !map.sealed || map.base_offset >= base);
-    if is_mapped
-        || !group.corruption.is_empty()
-        || !locations.any(|location| location.base_offset == base)
-    {
+    if is_mapped || !is_referenced || !group.corruption.is_empty() {
         return;
     }
 
@@ -159,8 +159,8 @@ async fn rebuild_map(
     next: &SegmentMap,
     block_bytes: u32,
 ) -> io::Result<Option<SegmentMap>> {
-    let file = rt.open(&segment_path(dir, base, generation), OpenMode::Read);
-    let file = file.await?;
+    let path = segment_path(dir, base, generation);
+    let file = rt.open(&path, OpenMode::Read).await?;
 
     let Some(mut map) = empty_map_before(base, generation, next) else {
         return Ok(None);
@@ -183,8 +183,12 @@ fn empty_map_before(base_offset: Offset, generation: u32, next: &SegmentMap) -> 
         next_offset: next.base_offset,
     };
 
-    let terms = next.terms.iter().filter(|term| term.index <= last);
-    let terms: Vec<TermStart> = terms.copied().collect();
+    let terms: Vec<TermStart> = next
+        .terms
+        .iter()
+        .filter(|term| term.index <= last)
+        .copied()
+        .collect();
     Some(SegmentMap {
         base_offset,
         // The true base index is unknown, and a compacted segment does not need it.

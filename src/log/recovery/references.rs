@@ -17,7 +17,7 @@ use crate::codec::{round_down, round_up, to_u64, to_usize};
 use crate::disk::bad_blocks::read_zeroing_bad_blocks;
 use crate::disk::layout::{partition_dir_path, segment_path};
 use crate::journal::frame::{JournalEntryHeader, JournalEntryKind};
-use crate::journal::reference::{PlacedCondition, PlacedLocation, SegmentReference};
+use crate::journal::reference::{PlacedCondition, SegmentReference};
 
 /// The smallest read from a segment. Small entries are adjacent, so one read serves several.
 const READ_BYTES_MIN: u64 = 64 << 10;
@@ -56,26 +56,22 @@ pub(crate) async fn resolve_references(
                 continue;
             };
 
-            let reference = SegmentReference::decode(bytes);
-            // The entry counts as lost until its data has been read and verified.
-            entry.data = JournalEntryData::Lost;
-            if let Some(reference) = reference {
-                let location = PlacedLocation {
-                    condition: PlacedCondition::Lost,
-                    ..reference.location()
-                };
-                entry.data = if location.written_end > location.position {
-                    JournalEntryData::InSegment(reference.inline.clone(), location)
-                } else {
-                    // The reference holds all of the data, so the state of the segment does not
-                    // matter.
-                    JournalEntryData::InSegment(reference.inline.clone(), reference.location())
-                };
+            let Some(reference) = SegmentReference::decode(bytes) else {
+                entry.data = JournalEntryData::Lost;
+                continue;
+            };
 
-                let segment = (reference.topic, reference.partition, reference.base_offset);
-                let segment_references = by_segment.entry(segment).or_default();
-                segment_references.push((reference, &mut entry.data));
+            // The entry counts as lost until its data has been read and verified. If the reference
+            // holds all of the data, the state of the segment does not matter.
+            let mut location = reference.location();
+            if location.written_end > location.position {
+                location.condition = PlacedCondition::Lost;
             }
+            entry.data = JournalEntryData::InSegment(reference.inline.clone(), location);
+
+            let segment = (reference.topic, reference.partition, reference.base_offset);
+            let segment_references = by_segment.entry(segment).or_default();
+            segment_references.push((reference, &mut entry.data));
         }
     }
 
@@ -139,8 +135,10 @@ impl ReferencedSegment {
         }
 
         let data = [from_file, &reference.inline].concat();
-        let is_valid = crc32c(&data) == reference.crc;
-        Ok(is_valid.then(|| Bytes::from(data)))
+        if crc32c(&data) != reference.crc {
+            return Ok(None);
+        }
+        Ok(Some(Bytes::from(data)))
     }
 
     /// Reads whole blocks that cover at least `from..end` into the buffer.

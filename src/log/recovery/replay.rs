@@ -85,9 +85,11 @@ impl GroupReplay {
         if record.removed || record.last.is_some() {
             self.log_end_sequence = sequence;
         }
-        let is_journaled =
-            |last: &LogPosition| !record.removed && last.index > record.settled.index;
-        if let Some(last) = record.last.filter(is_journaled) {
+
+        if let Some(last) = record.last
+            && !record.removed
+            && last.index > record.settled.index
+        {
             // The record proves that this entry existed. If the slot is empty, the entry's frame is
             // lost, perhaps with earlier ones.
             let next_offset = last.next_offset;
@@ -111,7 +113,10 @@ impl GroupReplay {
         };
 
         let is_wanted = location.condition == PlacedCondition::Lost && entry.term == head.term;
-        (is_wanted && crc32c(&entry.data) == location.crc).then(|| entry.data.clone())
+        if !is_wanted || crc32c(&entry.data) != location.crc {
+            return None;
+        }
+        Some(entry.data.clone())
     }
 
     /// Marks the entries that one of the `unknown_frames` may have replaced as lost. This can
@@ -164,20 +169,26 @@ impl GroupReplay {
             ReplaySlot::Lost { .. } => None,
         });
         let recorded_end = self.recorded_ends.get(&entry.index).copied();
-        let other_terms = next.into_iter().chain(recorded_end);
-        let other_terms = other_terms.filter(|(_, term)| *term != entry.term);
-        other_terms
+
+        let conflict_frame = next
+            .into_iter()
+            .chain(recorded_end)
+            .filter(|(_, term)| *term != entry.term)
             .map(|(frame, _)| frame)
-            .max()
-            .is_some_and(|conflict_frame| {
-                let ends = self.recorded_ends.range(entry.index..).map(|(_, end)| end);
-                let same_term = ends.filter(|(_, term)| *term == entry.term);
-                let confirmed_frame = same_term.map(|(frame, _)| *frame).fold(sequence, u64::max);
-                unknown_frames
-                    .range(confirmed_frame..)
-                    .next()
-                    .is_some_and(|frame| *frame <= conflict_frame)
-            })
+            .max();
+        let Some(conflict_frame) = conflict_frame else {
+            return false;
+        };
+
+        let mut confirmed_frame = sequence;
+        for (_, &(frame, term)) in self.recorded_ends.range(entry.index..) {
+            if term == entry.term {
+                confirmed_frame = confirmed_frame.max(frame);
+            }
+        }
+
+        let next_unknown = unknown_frames.range(confirmed_frame..).next();
+        next_unknown.is_some_and(|frame| *frame <= conflict_frame)
     }
 }
 
@@ -215,8 +226,9 @@ impl JournalReplay {
 
                 // Mark all that the directory lists as lost, then restore the entries that are
                 // valid.
-                rows.iter()
-                    .for_each(|row| self.mark_row_lost(sequence, row));
+                for row in &rows {
+                    self.mark_row_lost(sequence, row);
+                }
                 self.apply_salvaged_entries(sequence, entries);
             }
         }
@@ -284,17 +296,12 @@ impl JournalReplay {
 
         let (data, location) = match data {
             JournalEntryData::Inline(data) => (data, None),
-            JournalEntryData::InSegment(data, location) => {
-                match group.intact_journal_copy(&head, location) {
-                    Some(data) => (
-                        data,
-                        Some(PlacedLocation {
-                            condition: PlacedCondition::Stale,
-                            ..location
-                        }),
-                    ),
-                    None => (data, Some(location)),
+            JournalEntryData::InSegment(mut data, mut location) => {
+                if let Some(intact_data) = group.intact_journal_copy(&head, location) {
+                    data = intact_data;
+                    location.condition = PlacedCondition::Stale;
                 }
+                (data, Some(location))
             }
             JournalEntryData::Lost => {
                 let next_offset = head.next_offset;
@@ -320,9 +327,9 @@ impl JournalReplay {
     /// Returns a group's state, which is created if needed, and raises its placement epoch to
     /// `epoch`.
     fn group_mut(&mut self, group: GroupId, epoch: u32) -> &mut GroupReplay {
-        let state = self.groups.entry(group).or_default();
-        state.placement_epoch = state.placement_epoch.max(epoch);
-        state
+        let replay = self.groups.entry(group).or_default();
+        replay.placement_epoch = replay.placement_epoch.max(epoch);
+        replay
     }
 
     /// Marks the entries in one directory row of a corrupt frame as lost, and truncates the entries
@@ -366,11 +373,12 @@ impl JournalReplay {
         group: GroupId,
         by_map: Option<LogPosition>,
     ) -> LogPosition {
-        let state = self.groups.get(&group);
-        let record = state.and_then(|g| g.record.as_ref()).map(|r| &r.1);
-        let by_map = by_map.filter(|_| record.is_none_or(|record| !record.replaced));
-        let by_record = || record.map(|record| record.settled);
-        by_map.or_else(by_record).unwrap_or_default()
+        let replay = self.groups.get(&group);
+        match replay.and_then(|replay| replay.record.as_ref()) {
+            Some((_, record)) if record.replaced => record.settled,
+            Some((_, record)) => by_map.unwrap_or(record.settled),
+            None => by_map.unwrap_or_default(),
+        }
     }
 
     /// Returns the frames with unknown contents that may have held entries of a group.
@@ -445,11 +453,7 @@ impl JournalReplay {
             }
 
             previous = match slot {
-                ReplaySlot::Entry(entry, _) => LogPosition {
-                    index: entry.index,
-                    term: entry.term,
-                    next_offset: entry.next_offset,
-                },
+                ReplaySlot::Entry(entry, _) => LogPosition::after_entry(entry),
                 ReplaySlot::Lost { .. } => LogPosition {
                     index: *index,
                     ..previous

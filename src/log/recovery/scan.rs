@@ -12,8 +12,7 @@ use corelog_rt::{BoxFuture, Runtime};
 
 use super::corrupt_batches::extract_corrupt_batches;
 use super::journal_scan::{JournalContents, ScannedJournalFile, read_journal};
-use super::leftovers::removable_files;
-use super::losses::{corrupt_range_after, find_lost_committed, find_lost_settled};
+use super::losses::corrupt_range_after;
 use super::replay::{JournalReplay, ReplayedGroup, collect_term_starts, merge_corrupt_ranges};
 use super::segment_scan::{ScannedPartitionDir, SegmentLosses, scan_partition_dirs};
 use crate::disk::layout::{next_log_path, partition_dir_path};
@@ -216,22 +215,26 @@ fn restore_groups(
     }
 
     for (id, (journal, replayed)) in by_group {
-        if let Some((sequence, record)) = &replayed.record {
-            let key = (record.topic, record.partition);
-            let mut partition_dir = current_dirs.remove(&key);
-            if record.replaced {
-                // The new log is still staged, or has been renamed already.
-                partition_dir = staged_dirs.remove(&key).or(partition_dir);
-            } else if record.removed {
-                scan.obsolete_dirs.extend(partition_dir.map(|f| f.path));
-                continue;
-            }
-            let sequence = *sequence;
-            let record = record.clone();
-            scan.add_group(id, journal, replayed, sequence, record, partition_dir);
-        } else {
+        let Some((sequence, record)) = &replayed.record else {
             scan.groups_without_record.push(id);
+            continue;
+        };
+
+        let key = (record.topic, record.partition);
+        let mut partition_dir = current_dirs.remove(&key);
+        if record.replaced {
+            // The new log is still staged, or has been renamed already.
+            partition_dir = staged_dirs.remove(&key).or(partition_dir);
+        } else if record.removed {
+            if let Some(dir) = partition_dir {
+                scan.obsolete_dirs.push(dir.path);
+            }
+            continue;
         }
+
+        let sequence = *sequence;
+        let record = record.clone();
+        scan.add_group(id, journal, replayed, sequence, record, partition_dir);
     }
 
     for partition_dir in current_dirs.into_values() {
@@ -328,13 +331,16 @@ impl RecoveryScan {
         let settled = newest.map_or(LogPosition::default(), |map| map.settled);
 
         let mut corruption = [&record.corruption[..], &replayed.corruption[..]].concat();
-        let lost = find_lost_settled(&record, settled, &replayed);
-        let settled_end = lost.map_or(settled, |(_, end)| end);
-        corruption.extend(lost.map(|(range, _)| range));
+        let mut settled_end = settled;
+        if let Some((lost, lost_end)) = record.find_lost_settled(settled, &replayed) {
+            corruption.push(lost);
+            settled_end = lost_end;
+        }
 
-        let live = replayed.entries.into_iter();
-        let live = live.filter(|(_, entry, _)| entry.index > settled_end.index);
-        let (entries, locations): (Vec<_>, Vec<_>) = live
+        let (entries, entry_locations): (Vec<_>, Vec<_>) = replayed
+            .entries
+            .into_iter()
+            .filter(|(_, entry, _)| entry.index > settled_end.index)
             .map(|(sequence, entry, location)| (entry, (sequence, location)))
             .unzip();
         let last = entries.last().map_or(settled_end, LogPosition::after_entry);
@@ -367,24 +373,27 @@ impl RecoveryScan {
                 .max(highest_compaction_bound(bare())),
         };
 
-        let lost_end = find_lost_committed(&restored, &corruption);
-        corruption.extend(lost_end);
+        if let Some(lost) = restored.find_lost_committed(&corruption) {
+            corruption.push(lost);
+        }
         restored.corruption = merge_corrupt_ranges(corruption);
 
         // If entries are lost, a file without a map may hold records that are needed. So keep it.
-        let is_intact = restored.corruption.is_empty();
-        let (replaced, orphans) =
-            removable_files(dir.as_ref().filter(|_| is_intact), start, settled_end);
+        let (obsolete_files, orphans) = match &dir {
+            Some(dir) if restored.corruption.is_empty() => dir.removable_files(start, settled_end),
+            _ => Default::default(),
+        };
+
         let details = dir.as_ref().map(ScannedGroup::from_dir).unwrap_or_default();
         self.groups.push(restored);
         self.group_details.push(ScannedGroup {
-            entry_locations: locations,
+            entry_locations,
             record_sequence,
             record_settled: record.settled,
             is_start_clamped: start != record.start,
             is_replacement: record.replaced,
             newest_map: newest.cloned().map(Arc::new),
-            obsolete_files: replaced,
+            obsolete_files,
             orphans,
             losses: dir.map(|dir| dir.losses).unwrap_or_default(),
             ..details
@@ -465,15 +474,14 @@ impl RecoveryScan {
     /// Returns each group with one flag per unsettled entry: true if the journal holds a reference
     /// to the entry's data in a segment.
     pub fn reference_flags(&self) -> impl Iterator<Item = (GroupId, Vec<bool>)> {
-        let flags = |details: &ScannedGroup| {
-            details
+        let groups = self.groups.iter().zip(&self.group_details);
+        groups.map(|(group, details)| {
+            let flags = details
                 .entry_locations
                 .iter()
-                .map(|p| p.1.is_some())
-                .collect()
-        };
-        let groups = self.groups.iter().map(|group| group.group);
-        groups.zip(self.group_details.iter().map(flags))
+                .map(|(_, location)| location.is_some());
+            (group.group, flags.collect())
+        })
     }
 
     /// Returns each group with the directory that holds its segments.

@@ -64,8 +64,11 @@ pub(crate) async fn scan_partition_dirs(
         };
 
         for partition in list_dir(rt, &topics_dir.join(&topic.name)).await? {
-            let name = partition.name.to_str().filter(|_| partition.is_dir);
-            let name = name.unwrap_or_default();
+            if !partition.is_dir {
+                continue;
+            }
+
+            let name = partition.name.to_str().unwrap_or_default();
             let staged_name = name.strip_suffix(NEXT_LOG_SUFFIX);
             let former_name = name.strip_suffix(FORMER_LOG_SUFFIX);
             let Ok(number) = staged_name.or(former_name).unwrap_or(name).parse::<i32>() else {
@@ -151,8 +154,8 @@ async fn add_uncompacted_segments(
     let dir = scanned.path.clone();
     let is_obsolete = |path: &PathBuf| scanned.obsolete_files.contains(path);
     let is_compacted = |offset: Offset| scanned.segments.iter().any(|s| s.base_offset == offset);
-    let maps = files_by_offset(entries, ".map").map(|(offset, _)| offset);
-    let maps: Vec<Offset> = maps
+    let maps: Vec<Offset> = files_by_offset(entries, ".map")
+        .map(|(offset, _)| offset)
         .filter(|offset| !is_obsolete(&map_path(&dir, *offset)) && !is_compacted(*offset))
         .collect();
 
@@ -178,11 +181,16 @@ async fn add_uncompacted_segments(
         if uncompacted.iter().any(|s| s.base_offset == base_offset) {
             continue;
         }
-        let map = read_map_unless_lost(rt, &dir, base_offset).await?;
-        let lost = map.iter().filter(|map| map.file_bytes > 0);
-        let lost = lost.map(|map| map.base_offset..map.settled.next_offset);
-        scanned.losses.missing_offsets.extend(lost);
-        uncompacted.push(map.map_or(meta(base_offset, 0), |map| SegmentMeta::from_map(&map)));
+
+        let Some(map) = read_map_unless_lost(rt, &dir, base_offset).await? else {
+            uncompacted.push(meta(base_offset, 0));
+            continue;
+        };
+        if map.file_bytes > 0 {
+            let lost = map.base_offset..map.settled.next_offset;
+            scanned.losses.missing_offsets.push(lost);
+        }
+        uncompacted.push(SegmentMeta::from_map(&map));
     }
 
     scanned.segments.append(&mut uncompacted);

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use corelog_base::{ColdSort, CollectTree, GroupId, LogEntry};
+use corelog_base::{ColdSort, CollectTree, GroupId, LogEntry, LogIndex};
 use corelog_rt::{Runtime, oneshot};
 
 use super::journal_opening::open_journal;
@@ -48,7 +48,7 @@ pub(crate) async fn open_log(
     share: ScanShare,
     checkpoints: Box<dyn ProducerStateSource>,
 ) -> Result<Log, Error> {
-    validate_journal_options(&options.journal)?;
+    options.journal.validate()?;
     finish_log_replacements(&rt, &options.dir, &share).await?;
 
     let (journal, block_bytes) = open_journal(&rt, &options, &share).await?;
@@ -83,12 +83,8 @@ pub(crate) async fn open_log(
         }
 
         adopt_group(&mut core, restored, scanned, moved);
-        if moved
-            && core
-                .groups
-                .get(&group)
-                .is_some_and(GroupState::needs_reflush)
-        {
+        let adopted = core.groups.get(&group);
+        if moved && adopted.is_some_and(GroupState::needs_reflush) {
             to_reflush.push(group);
         }
     }
@@ -118,7 +114,7 @@ pub(crate) async fn open_log(
     );
 
     for group in repaired {
-        log.with(|c| c.release_former_log(group));
+        log.with(|core| core.release_former_log(group));
         FormerLog::new(&log, group).set_aside_in_background();
     }
     Ok(log)
@@ -132,22 +128,24 @@ pub(crate) async fn open_log(
 async fn reflush_moved_groups(log: &Log, groups: Vec<GroupId>) -> Result<(), Error> {
     for group in groups {
         while let Err(error) = hold_and_reflush(log, group).await {
-            let dir = log.with(|c| c.options.dir.clone());
+            let dir = log.with(|core| core.options.dir.clone());
             wait_for_space(&log.rt, &dir, REFLUSH_SPACE_BYTES, error).await?;
         }
     }
     Ok(())
 }
 
-/// Checks that journal files are whole MiB, that there may be at least two, and that
-/// `prewrite_bytes` is not zero.
-fn validate_journal_options(options: &JournalOptions) -> Result<(), Error> {
-    let is_size_valid = options.file_bytes >= JOURNAL_FILE_UNIT_BYTES
-        && options.file_bytes.is_multiple_of(JOURNAL_FILE_UNIT_BYTES);
-    if !is_size_valid || options.files_max < 2 || options.prewrite_bytes == 0 {
-        return Err(Error::new(ErrorKind::OutOfRange, "check journal options"));
+impl JournalOptions {
+    /// Checks that journal files are whole MiB, that there may be at least two, and that
+    /// `prewrite_bytes` is not zero.
+    fn validate(&self) -> Result<(), Error> {
+        let is_size_valid = self.file_bytes >= JOURNAL_FILE_UNIT_BYTES
+            && self.file_bytes.is_multiple_of(JOURNAL_FILE_UNIT_BYTES);
+        if !is_size_valid || self.files_max < 2 || self.prewrite_bytes == 0 {
+            return Err(Error::new(ErrorKind::OutOfRange, "check journal options"));
+        }
+        Ok(())
     }
-    Ok(())
 }
 
 /// Completes the snapshot installations that a crash has interrupted, by moving each staged log
@@ -183,14 +181,19 @@ pub(crate) fn adopt_group(
     // nothing is settled.
     let needs_reflush = scanned.newest_map.as_ref().is_some_and(|map| {
         let is_recorded = map.settled.index == scanned.record_settled.index;
-        map.settled == restored.settled && !is_recorded || map.settled.index < map.base_index
+        let is_empty = map.settled.index < map.base_index;
+        is_empty || (map.settled == restored.settled && !is_recorded)
     });
+    let flushed_through = if !needs_reflush {
+        None
+    } else if is_map_behind {
+        Some(restored.settled)
+    } else {
+        Some(scanned.record_settled)
+    };
+
     group.segments = group.segments.replaced_by(InitialSegments {
-        flushed_through: needs_reflush.then_some(if is_map_behind {
-            restored.settled
-        } else {
-            scanned.record_settled
-        }),
+        flushed_through,
         clean_offset: scanned.clean_offset,
         list: scanned.segments,
         newest_map: scanned.newest_map,
@@ -241,9 +244,14 @@ pub(crate) fn adopt_group(
         .corruption
         .iter()
         .any(|range| range.first <= group.settled.index);
-    let commit = (!group.has_corrupt_batches() && !has_gap).then_some(group.hard_state.commit);
+    let commit = if has_gap || group.has_corrupt_batches() {
+        LogIndex(0)
+    } else {
+        group.hard_state.commit
+    };
+
     core.insert_restored(id, group);
-    core.commit(id.into(), commit.unwrap_or_default());
+    core.commit(id.into(), commit);
     if write_record {
         core.queue_group_record(id);
     }
@@ -324,12 +332,12 @@ async fn remove_obsolete_dirs(rt: &Runtime, dirs: Vec<PathBuf>) -> Result<(), Er
 /// Waits until the entries that recovery has queued for the journal are flushed.
 async fn wait_for_carried_entries(log: &Log) -> Result<(), Error> {
     let (sender, receiver) = oneshot();
-    let must_wait = log.with(|c| {
-        if !c.journal.has_carried() {
+    let must_wait = log.with(|core| {
+        if !core.journal.has_carried() {
             return false;
         }
-        c.journal.enqueue_carried(JournalItem::Barrier(sender));
-        c.fill_frame();
+        core.journal.enqueue_carried(JournalItem::Barrier(sender));
+        core.fill_frame();
         true
     });
     if !must_wait {

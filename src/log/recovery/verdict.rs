@@ -49,7 +49,23 @@ impl JournalVerdict {
         if self.last_sequence == self.highest_sequence {
             let next = self.highest_sequence + 1;
             self.highest_sequence = next;
-            add_corrupt_frames(self, &[next]);
+            self.add_corrupt_frames(&[next]);
+        }
+    }
+
+    /// Adds ascending corrupt sequences to a verdict, up to the limit, and advances its last
+    /// sequence.
+    fn add_corrupt_frames(&mut self, corrupt: &[u64]) {
+        for sequence in corrupt {
+            if self.corrupt.len() < CORRUPT_FRAMES_MAX as usize {
+                self.corrupt.push(*sequence);
+            } else {
+                self.has_more_corrupt = true;
+            }
+        }
+
+        if let Some(last) = corrupt.last() {
+            self.last_sequence = self.last_sequence.max(*last);
         }
     }
 }
@@ -83,7 +99,7 @@ pub(crate) fn classify_frames<'a>(frames: impl Iterator<Item = &'a FrameHeader>)
         let (flushed, torn): (Vec<u64>, Vec<u64>) = missing
             .take(missing_frames_max())
             .partition(|s| *s <= verdict.flushed_through);
-        add_corrupt_frames(&mut verdict, &flushed);
+        verdict.add_corrupt_frames(&flushed);
         if let Some(first) = torn.first() {
             verdict.torn_tail_from = Some(*first);
             return verdict;
@@ -98,7 +114,7 @@ pub(crate) fn classify_frames<'a>(frames: impl Iterator<Item = &'a FrameHeader>)
         .filter(|s| !is_void(*s))
         .take(missing_frames_max())
         .collect();
-    add_corrupt_frames(&mut verdict, &missing_at_end);
+    verdict.add_corrupt_frames(&missing_at_end);
     verdict
 }
 
@@ -106,21 +122,6 @@ pub(crate) fn classify_frames<'a>(frames: impl Iterator<Item = &'a FrameHeader>)
 /// detect an overflow.
 const fn missing_frames_max() -> usize {
     CORRUPT_FRAMES_MAX as usize + 1
-}
-
-/// Adds ascending corrupt sequences to a verdict, up to the limit, and advances its last sequence.
-fn add_corrupt_frames(verdict: &mut JournalVerdict, corrupt: &[u64]) {
-    for sequence in corrupt {
-        if verdict.corrupt.len() < CORRUPT_FRAMES_MAX as usize {
-            verdict.corrupt.push(*sequence);
-        } else {
-            verdict.has_more_corrupt = true;
-        }
-    }
-
-    if let Some(last) = corrupt.last() {
-        verdict.last_sequence = verdict.last_sequence.max(*last);
-    }
 }
 
 #[cfg(test)]

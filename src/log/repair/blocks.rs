@@ -111,15 +111,17 @@ impl SegmentHole {
                 chunk.is_some_and(|chunk| segment.map().is_chunk_valid(chunk_index, chunk))
             };
             while next_chunk < end {
+                if is_valid(next_chunk) {
+                    next_chunk += 1;
+                    continue;
+                }
+
                 let hole_start = next_chunk;
+                next_chunk += 1;
                 while next_chunk < end && !is_valid(next_chunk) {
                     next_chunk += 1;
                 }
-                if hole_start < next_chunk {
-                    holes.push(Self::new(segment.map(), hole_start, next_chunk));
-                }
-                // Step over a valid chunk.
-                next_chunk += u64::from(hole_start == next_chunk);
+                holes.push(Self::new(segment.map(), hole_start, next_chunk));
             }
         }
         Ok(holes)
@@ -171,7 +173,9 @@ impl<'a> BlockRepair<'a> {
             core.group(group)
                 .map(|state| state.segments.next_base_offset(meta.base_offset))
         })?;
-        if let Some(next_base) = next_base.filter(|_| offsets.start >= map.settled.next_offset) {
+        if let Some(next_base) = next_base
+            && offsets.start >= map.settled.next_offset
+        {
             // The offsets lie between two segments, where startup has found none.
             return Err(Error::corrupt(
                 "find segment",
@@ -179,14 +183,14 @@ impl<'a> BlockRepair<'a> {
                 offsets.start..next_base,
             ));
         }
-        let position = |offset| map.mark_for_offset(offset).map_or(0, |mark| mark.position);
-        let end_chunk = if offsets.end < map.settled.next_offset {
-            position(offsets.end) / CHUNK_BYTES + 1
-        } else {
-            map.file_bytes.div_ceil(CHUNK_BYTES)
-        };
-        let end_chunk = end_chunk.min(map.file_bytes.div_ceil(CHUNK_BYTES));
-        let first_chunk = position(offsets.start) / CHUNK_BYTES;
+
+        let chunk_of =
+            |offset| map.mark_for_offset(offset).map_or(0, |mark| mark.position) / CHUNK_BYTES;
+        let first_chunk = chunk_of(offsets.start);
+        let mut end_chunk = map.file_bytes.div_ceil(CHUNK_BYTES);
+        if offsets.end < map.settled.next_offset {
+            end_chunk = end_chunk.min(chunk_of(offsets.end) + 1);
+        }
         let mut holes = SegmentHole::find_in(&segment, first_chunk, end_chunk).await?;
 
         let start = self
@@ -211,29 +215,30 @@ impl<'a> BlockRepair<'a> {
     ) -> Result<Bytes, Error> {
         let collector = ByteRangeCollector::new(skip_bytes, bytes_max as usize);
         let result = self.read_current_log(from, collector.clone()).await;
-        if result
-            .as_ref()
-            .is_ok_and(|data| data.len() >= collector.bytes_max)
+        if let Ok(data) = &result
+            && data.len() >= collector.bytes_max
         {
             return result;
         }
 
-        let (current_dir, former) = self.log.with(|core| {
+        let (current_dir, may_have_former_log) = self.log.with(|core| {
             let state = core.group(self.group)?;
-            let dir = state.segments.dir();
-            let former = state
-                .repair
-                .may_have_former_log()
-                .then(|| former_log_path(&dir));
-            Ok((dir.to_path_buf(), former))
+            Ok((state.segments.dir(), state.repair.may_have_former_log()))
         })?;
 
         // The current log may have lost only a map, so try its files without maps. Then try the log
         // from before the last snapshot.
-        let is_corrupt = result
-            .as_ref()
-            .is_err_and(|error| error.kind == ErrorKind::Corrupt);
-        for dir in is_corrupt.then_some(current_dir).into_iter().chain(former) {
+        let mut dirs = Vec::new();
+        if let Err(error) = &result
+            && error.kind == ErrorKind::Corrupt
+        {
+            dirs.push(current_dir.to_path_buf());
+        }
+        if may_have_former_log {
+            dirs.push(former_log_path(&current_dir));
+        }
+
+        for dir in dirs {
             let mut collector = collector.clone();
             let read = read_unmapped(self.log, &dir, from, &mut collector).await;
             if read.is_ok() && collector.is_full() {
@@ -283,19 +288,16 @@ impl<'a> BlockRepair<'a> {
         let (end, batches_in_memory) = self.log.with(|core| {
             let state = core.group(group)?;
             let end = state.last().next_offset;
-            let batches_in_memory = if from < end {
-                state.batches_from_tail(
-                    from,
-                    end,
-                    u64::from(PEER_READ_BYTES),
-                    true,
-                    FillerPolicy::All,
-                )
-            } else {
-                Some(Vec::new())
-            };
+            if from >= end {
+                return Ok((end, Some(Vec::new())));
+            }
+
+            let bytes_max = u64::from(PEER_READ_BYTES);
             let is_deleted = state.segments.containing(from).is_none();
-            Ok((end, batches_in_memory.or(is_deleted.then(Vec::new))))
+            match state.batches_from_tail(from, end, bytes_max, true, FillerPolicy::All) {
+                None if is_deleted => Ok((end, Some(Vec::new()))),
+                batches => Ok((end, batches)),
+            }
         })?;
         if let Some(batches_in_memory) = batches_in_memory {
             return Ok(batches_in_memory);

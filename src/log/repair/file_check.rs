@@ -35,12 +35,12 @@ impl<'a> FileCheck<'a> {
     pub(super) async fn check_all_groups(log: &Log) {
         let mut groups: Vec<GroupId> = log.with(|core| {
             // A group with lost entries is known to be corrupt, and may not know its log start.
-            let intact = core
-                .groups
+            core.groups
                 .iter()
-                .filter(|(_, state)| state.corruption.is_empty());
-            let with_segments = intact.filter(|(_, state)| !state.segments.list().is_empty());
-            with_segments.map(|(id, _)| *id).collect()
+                .filter(|(_, state)| state.corruption.is_empty())
+                .filter(|(_, state)| !state.segments.list().is_empty())
+                .map(|(id, _)| *id)
+                .collect()
         });
         groups.sort_unstable();
 
@@ -94,8 +94,12 @@ impl<'a> FileCheck<'a> {
         let hold = self.log.hold(self.group).await;
         let has_all = self.has_segment_files().await;
         self.log.release_hold(hold);
+        if !has_all.unwrap_or(false) {
+            return false;
+        }
+
         let placed_batches = PlacedBatchRepair::new(self.log, self.group);
-        has_all.unwrap_or(false) && placed_batches.scrub().await.is_ok()
+        placed_batches.scrub().await.is_ok()
     }
 
     /// Whether the directory lists a map and a full-length file for each segment with records from
@@ -104,19 +108,24 @@ impl<'a> FileCheck<'a> {
         let group = self.group;
         let (dir, segments) = self.log.with(|core| {
             let state = core.group(group)?;
-            let dir = state.segments.dir();
-            let is_needed = |end: Offset| end > state.start.offset;
-            let needed = state.segments.list().iter().filter_map(|segment| {
-                let end = segment.summary?.last.next_offset;
+            let mut needed = Vec::new();
+            for segment in state.segments.list() {
+                let Some(summary) = segment.summary else {
+                    continue;
+                };
+                let end = summary.last.next_offset;
+                if end <= segment.base_offset || end <= state.start.offset {
+                    continue;
+                }
+
                 // The newest segment's last, partial block is in its map, and not in its file.
-                let newest = state
-                    .segments
-                    .newest_map()
-                    .filter(|map| map.base_offset == segment.base_offset);
-                let file_bytes = newest.map_or(segment.bytes, |map| map.file_bytes);
-                (end > segment.base_offset && is_needed(end)).then_some((*segment, end, file_bytes))
-            });
-            Ok::<_, Error>((dir, needed.collect::<Vec<_>>()))
+                let file_bytes = match state.segments.newest_map() {
+                    Some(newest) if newest.base_offset == segment.base_offset => newest.file_bytes,
+                    _ => segment.bytes,
+                };
+                needed.push((*segment, end, file_bytes));
+            }
+            Ok::<_, Error>((state.segments.dir(), needed))
         })?;
 
         let files = list_dir(&self.log.rt, &dir).await?.into_iter();

@@ -34,9 +34,11 @@ impl<'a> FormerLog<'a> {
     /// for the next one. `dir` is the directory of the current log.
     pub(super) async fn set_aside_if_released(&self, dir: &Path) -> Result<(), Error> {
         let topic = self.log.with(|core| {
-            let state = core.groups.get(&self.group);
-            let state = state.filter(|state| !state.repair.may_have_former_log());
-            state.map(|state| state.topic)
+            let state = core.groups.get(&self.group)?;
+            if state.repair.may_have_former_log() {
+                return None;
+            }
+            Some(state.topic)
         });
         let Some(topic) = topic else {
             return Ok(());
@@ -85,10 +87,12 @@ impl<'a> FormerLog<'a> {
     /// Sets aside the former logs of all groups, because disk space is short. They no longer serve
     /// repairs, and are deleted as soon as a quorum has confirmed their records.
     pub(crate) fn set_all_aside(log: &Log) {
-        let group_ids = log.with(|core| {
-            let groups = core.groups.iter();
-            let with_former_log = groups.filter(|(_, state)| state.repair.may_have_former_log());
-            with_former_log.map(|(id, _)| *id).collect::<Vec<GroupId>>()
+        let group_ids: Vec<GroupId> = log.with(|core| {
+            core.groups
+                .iter()
+                .filter(|(_, state)| state.repair.may_have_former_log())
+                .map(|(id, _)| *id)
+                .collect()
         });
 
         for group in group_ids {

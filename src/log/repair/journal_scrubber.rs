@@ -54,16 +54,16 @@ impl ScrubPass {
         end: u64,
         valid_frames: &mut IntactFrames,
     ) -> Result<(), Error> {
-        let Ok(mut window) = JournalFileReader::open(&self.log.rt, path, SCRUB_READ_BYTES).await
+        let Ok(mut reader) = JournalFileReader::open(&self.log.rt, path, SCRUB_READ_BYTES).await
         else {
             return Ok(());
         };
-        window.set_job(self.job.clone());
+        reader.set_job(self.job.clone());
 
         let mut position = 0;
         let mut throttled_position = 0;
         while position < end {
-            match window.read_frame(position, expected.id).await {
+            match reader.read_frame(position, expected.id).await {
                 // Stop, because each failing read may take seconds. The rest of the file counts as
                 // missing.
                 Err(_) => break,

@@ -66,10 +66,10 @@ impl<'a> KeptLogs<'a> {
     /// Returns the end of a group's current log. See [`Log::log_end`].
     pub(crate) fn group_end(&self, group: GroupId) -> Option<LogEnd> {
         self.log.with(|core| {
-            let state = core
-                .groups
-                .get(&group)
-                .filter(|state| state.corruption.is_empty())?;
+            let state = core.groups.get(&group)?;
+            if !state.corruption.is_empty() {
+                return None;
+            }
             Some(LogEnd::from_offset(state.last().next_offset, &state.terms))
         })
     }
@@ -78,12 +78,17 @@ impl<'a> KeptLogs<'a> {
     /// [`Log::has_committed`].
     pub(crate) fn has_committed(&self, group: GroupId, end: LogEnd) -> bool {
         self.log.with(|core| {
-            core.groups.get(&group).is_some_and(|state| {
-                let has_same_term =
-                    end.term != Term(0) && LogEnd::from_offset(end.offset, &state.terms) == end;
-                end.offset <= state.start.offset
-                    || has_same_term && end.offset <= state.committed_end()
-            })
+            let Some(state) = core.groups.get(&group) else {
+                return false;
+            };
+            if end.offset <= state.start.offset {
+                return true;
+            }
+
+            // Term 0 means that the term is unknown, which proves nothing.
+            let has_same_term =
+                end.term != Term(0) && LogEnd::from_offset(end.offset, &state.terms) == end;
+            has_same_term && end.offset <= state.committed_end()
         })
     }
 
@@ -186,7 +191,11 @@ impl<'a> KeptLogs<'a> {
     pub(crate) async fn kept_end(&self, kept: &KeptLog) -> Result<Option<LogEnd>, Error> {
         let is_forked = forked::is_marked(&self.log.rt, &kept.path).await?;
         let end = self.read_kept_end(kept).await?;
-        Ok(end.filter(|end| !is_forked || *end == LogEnd::default()))
+        let is_empty = end == Some(LogEnd::default());
+        if is_forked && !is_empty {
+            return Ok(None);
+        }
+        Ok(end)
     }
 
     /// Reads the end of a kept log from its newest map, or else from its batches. Returns `None` if
@@ -200,22 +209,22 @@ impl<'a> KeptLogs<'a> {
         };
 
         let path = segment_path(&kept.path, *base_offset, *generation);
-        if let Ok(Some(map)) = read_map(&self.log.rt, &kept.path, *base_offset).await {
-            if !map.sealed
-                && let Some(end) = scan_log_end_after_map(self.log, &path, &map).await?
-            {
-                return Ok(Some(end));
-            }
+        let Ok(Some(map)) = read_map(&self.log.rt, &kept.path, *base_offset).await else {
+            return scan_log_end(self.log, &path).await;
+        };
 
-            let end = map.settled.next_offset;
-            return Ok(Some(if end == *first_offset {
-                LogEnd::default()
-            } else {
-                LogEnd::from_offset(end, &map.terms)
-            }));
+        // Bulk batches may follow the bytes that the map covers.
+        if !map.sealed
+            && let Some(end) = scan_log_end_after_map(self.log, &path, &map).await?
+        {
+            return Ok(Some(end));
         }
 
-        scan_log_end(self.log, &path).await
+        let end = map.settled.next_offset;
+        if end == *first_offset {
+            return Ok(Some(LogEnd::default()));
+        }
+        Ok(Some(LogEnd::from_offset(end, &map.terms)))
     }
 
     /// Deletes a kept log, unless it ends elsewhere than was confirmed. See
@@ -287,20 +296,22 @@ pub(crate) async fn set_forks_aside(rt: &Runtime, orphans: Vec<KeptLog>) -> Resu
 pub async fn has_unconfirmed_logs(rt: &Runtime, data_dir: &Path) -> Result<bool, Error> {
     let topics_dir = data_dir.join("topics");
     for topic in list_dir(rt, &topics_dir).await? {
-        if topic.name != Path::new(&TopicId::METADATA.to_string())
-            && !list_dir(rt, &topics_dir.join(&topic.name))
-                .await?
-                .is_empty()
-        {
+        if topic.name == Path::new(&TopicId::METADATA.to_string()) {
+            continue;
+        }
+        let partitions = list_dir(rt, &topics_dir.join(&topic.name)).await?;
+        if !partitions.is_empty() {
             return Ok(true);
         }
     }
 
     let metadata_dir = partition_dir_path(data_dir, TopicId::METADATA, PartitionIndex(0));
-    Ok(forked::is_marked(rt, &metadata_dir).await?
-        || !list_earlier_logs(rt, data_dir, Some(TopicId::METADATA))
-            .await?
-            .is_empty())
+    if forked::is_marked(rt, &metadata_dir).await? {
+        return Ok(true);
+    }
+
+    let earlier_logs = list_earlier_logs(rt, data_dir, Some(TopicId::METADATA)).await?;
+    Ok(!earlier_logs.is_empty())
 }
 
 /// Lists the former and kept logs of one topic, or of all. This includes partitions that have moved
@@ -329,11 +340,13 @@ pub(crate) async fn list_earlier_logs(
                 .strip_suffix(FORMER_LOG_SUFFIX)
                 .or(name.strip_suffix(KEPT_LOG_SUFFIX));
             let number = stem.and_then(|stem| stem.split('.').next()?.parse().ok());
-            logs.extend(number.map(|number| KeptLog {
-                topic,
-                partition: PartitionIndex(number),
-                path: path.join(name),
-            }));
+            if let Some(number) = number {
+                logs.push(KeptLog {
+                    topic,
+                    partition: PartitionIndex(number),
+                    path: path.join(name),
+                });
+            }
         }
     }
     Ok(logs)

@@ -21,7 +21,7 @@ use corelog_rt::OpenMode;
 
 use crate::codec::{to_u64, to_usize};
 use crate::error::is_data_loss;
-use crate::journal::reference::{PlacedCondition, PlacedLocation};
+use crate::journal::reference::PlacedCondition;
 use crate::segment::map::{CHUNK_BYTES, SegmentMap};
 use crate::segment::map_file::replace_map;
 use crate::settle::missing_files::recreate_missing_files;
@@ -48,7 +48,11 @@ pub struct CorruptBatch {
 impl CorruptBatch {
     /// Returns the batch's log entry with `data`, if `data` has the original length and checksum.
     pub fn verified_entry(&self, data: Bytes) -> Option<LogEntry> {
-        (to_u64(data.len()) == self.bytes && crc32c(&data) == self.crc).then_some(LogEntry {
+        if to_u64(data.len()) != self.bytes || crc32c(&data) != self.crc {
+            return None;
+        }
+
+        Some(LogEntry {
             index: self.index,
             term: self.term,
             kind: EntryKind::Batch,
@@ -73,19 +77,21 @@ impl<'a> PlacedBatchRepair<'a> {
     /// Returns the batches of which this node has no intact copy. See [`Log::corrupt_batches`].
     pub(crate) fn corrupt_batches(&self) -> Vec<CorruptBatch> {
         self.log.with(|core| {
-            let placed = core
-                .group(self.group)
-                .into_iter()
-                .flat_map(GroupState::placed_entries);
-            let lost = placed.filter(|(_, location)| location.condition == PlacedCondition::Lost);
-            let describe = |(entry, location): (&LogEntry, PlacedLocation)| CorruptBatch {
-                index: entry.index,
-                term: entry.term,
-                offsets: entry.base_offset..entry.next_offset,
-                bytes: to_u64(entry.data.len()),
-                crc: location.crc,
+            let Ok(state) = core.group(self.group) else {
+                return Vec::new();
             };
-            lost.map(describe).collect()
+
+            state
+                .placed_entries()
+                .filter(|(_, location)| location.condition == PlacedCondition::Lost)
+                .map(|(entry, location)| CorruptBatch {
+                    index: entry.index,
+                    term: entry.term,
+                    offsets: entry.base_offset..entry.next_offset,
+                    bytes: to_u64(entry.data.len()),
+                    crc: location.crc,
+                })
+                .collect()
         })
     }
 
@@ -94,15 +100,21 @@ impl<'a> PlacedBatchRepair<'a> {
     #[must_use]
     pub(crate) fn restore(&self, entries: &[LogEntry]) -> bool {
         let corrupt = self.corrupt_batches();
-        let is_match = |(batch, entry): (&CorruptBatch, &LogEntry)| {
-            batch.index == entry.index && batch.verified_entry(entry.data.clone()).is_some()
-        };
-        let has_all = corrupt.len() == entries.len() && corrupt.iter().zip(entries).all(is_match);
+        if corrupt.is_empty() || corrupt.len() != entries.len() {
+            return false;
+        }
+
+        for (batch, entry) in corrupt.iter().zip(entries) {
+            if batch.index != entry.index || batch.verified_entry(entry.data.clone()).is_none() {
+                return false;
+            }
+        }
+
         let has_state = self.log.with(|core| {
             core.group(self.group)
                 .is_ok_and(|state| !state.has_lost_state)
         });
-        if corrupt.is_empty() || !has_all || !has_state {
+        if !has_state {
             return false;
         }
 
@@ -155,13 +167,8 @@ impl<'a> PlacedBatchRepair<'a> {
 
         let path = placed.dir.map_path(map.base_offset);
         self.log.with(|core| core.cache.evict_segment(map.id()));
-        let written = replace_map(
-            &self.log.rt,
-            &mut map,
-            &path,
-            self.log.with(|core| core.block_bytes),
-        )
-        .await;
+        let block_bytes = self.log.with(|core| core.block_bytes);
+        let written = replace_map(&self.log.rt, &mut map, &path, block_bytes).await;
         written.map_err(|e| Error::io("write segment map", &path, e))?;
 
         for chunk in corrupt_chunks {
@@ -200,12 +207,8 @@ impl<'a> PlacedBatchRepair<'a> {
         &self,
         placed: &PlacedBatches,
     ) -> io::Result<(SegmentMap, BTreeSet<u64>)> {
-        let file = match self
-            .log
-            .rt
-            .open(&placed.segment_path(), OpenMode::Read)
-            .await
-        {
+        let path = placed.segment_path();
+        let file = match self.log.rt.open(&path, OpenMode::Read).await {
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             opened => Some(opened?),
         };
@@ -232,21 +235,18 @@ impl<'a> PlacedBatchRepair<'a> {
 
             // Marking a chunk that no other batch shares loses the fewest records. But readers
             // reach that chunk only if the batch's header is intact.
-            let unit = map.framing.parse(&on_disk);
-            let has_header = unit.map(|unit| (unit.bytes, unit.base_offset, unit.next_offset))
-                == Some((
-                    to_u64(entry.data.len()),
-                    entry.base_offset,
-                    entry.next_offset,
-                ));
+            let has_header = map.framing.parse(&on_disk).is_some_and(|unit| {
+                unit.bytes == to_u64(entry.data.len())
+                    && unit.base_offset == entry.base_offset
+                    && unit.next_offset == entry.next_offset
+            });
             let first_unshared_chunk = location.position.div_ceil(CHUNK_BYTES);
-            corrupt_chunks.insert(
-                if has_header && (first_unshared_chunk + 1) * CHUNK_BYTES <= location.written_end {
-                    first_unshared_chunk
-                } else {
-                    location.position / CHUNK_BYTES
-                },
-            );
+            let fills_chunk = (first_unshared_chunk + 1) * CHUNK_BYTES <= location.written_end;
+            if has_header && fills_chunk {
+                corrupt_chunks.insert(first_unshared_chunk);
+            } else {
+                corrupt_chunks.insert(location.position / CHUNK_BYTES);
+            }
         }
 
         for chunk in &corrupt_chunks {

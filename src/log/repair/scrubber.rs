@@ -47,11 +47,16 @@ impl MapToScrub {
     fn look_up(core: &mut Core, group: GroupId, base_offset: Offset) -> Result<Self, Error> {
         let state = core.group(group)?;
         let dir = state.segments.dir();
-        let id = state.segments.find(base_offset).map(|meta| meta.id(group));
-        let id =
-            id.ok_or_else(|| Error::new(ErrorKind::OutOfRange, "find segment").with_group(group))?;
-        let newest = state.segments.newest_map().cloned();
-        let newest = newest.filter(|map| map.base_offset == base_offset);
+        let Some(meta) = state.segments.find(base_offset) else {
+            return Err(Error::new(ErrorKind::OutOfRange, "find segment").with_group(group));
+        };
+        let id = meta.id(group);
+
+        let newest = state
+            .segments
+            .newest_map()
+            .filter(|map| map.base_offset == base_offset)
+            .cloned();
         Ok(Self {
             path: dir.map_path(base_offset),
             is_newest: newest.is_some(),
@@ -126,9 +131,11 @@ impl ScrubPass {
         self.job.raise_backlog_to(bytes);
 
         let mut groups: Vec<GroupId> = self.log.with(|core| {
-            let groups = core.groups.iter();
-            let with_segments = groups.filter(|(_, state)| !state.segments.list().is_empty());
-            with_segments.map(|(id, _)| *id).collect()
+            core.groups
+                .iter()
+                .filter(|(_, state)| !state.segments.list().is_empty())
+                .map(|(id, _)| *id)
+                .collect()
         });
         groups.sort_unstable();
         // Begin at a random group. Otherwise a process that never completes a pass would always
@@ -149,7 +156,9 @@ impl ScrubPass {
             // next pass.
             let last = self.log.with(|core| core.last_segment(group));
             let mut segment = self.log.with(|core| core.next_segment(group, None));
-            while let Some(base_offset) = segment.filter(|offset| Some(*offset) <= last) {
+            while let Some(base_offset) = segment
+                && segment <= last
+            {
                 match self.scrub_segment(group, base_offset).await {
                     Ok(()) => {}
                     Err(error) if error.kind == ErrorKind::Closed => return Err(error),
@@ -312,17 +321,18 @@ impl ScrubPass {
         };
 
         let on_disk = parsed.map.filter(|map| map.base_offset == base_offset);
-        let is_intact = on_disk.as_ref().is_some_and(|on_disk| {
-            let matches_disk = |map: &Arc<SegmentMap>| map.settled == on_disk.settled;
-            parsed.corrupt_copies.is_empty() && target.cached.as_ref().is_none_or(matches_disk)
-        });
-        let mut map = match target.cached.clone().or_else(|| on_disk.map(Arc::new)) {
-            Some(map) => map,
-            None => {
+        let has_all_copies = parsed.corrupt_copies.is_empty();
+        let (mut map, is_intact) = match (&target.cached, on_disk) {
+            (Some(cached), Some(on_disk)) => (
+                cached.clone(),
+                has_all_copies && cached.settled == on_disk.settled,
+            ),
+            (Some(cached), None) => (cached.clone(), false),
+            (None, Some(on_disk)) => (Arc::new(on_disk), has_all_copies),
+            (None, None) => {
                 log.with(|core| core.stats.scrub.corrupt += 1);
-                return Err(log
-                    .report_lost_map(group, base_offset)
-                    .with_path(&target.path));
+                let error = log.report_lost_map(group, base_offset);
+                return Err(error.with_path(&target.path));
             }
         };
 
@@ -377,7 +387,9 @@ impl ScrubPass {
         let map = Arc::new(map);
         log.with(|core| {
             core.stats.scrub.repaired += 1;
-            if let Some(state) = core.groups.get_mut(&map.group).filter(|_| target.is_newest) {
+            if target.is_newest
+                && let Some(state) = core.groups.get_mut(&map.group)
+            {
                 state.segments.on_map_rewritten(map.clone());
             }
         });

@@ -20,7 +20,7 @@ use crate::segment::files::PartitionDir;
 use crate::segment::map::{CHUNK_BYTES, SegmentMap};
 use crate::segment::map_codec::parse_map;
 use crate::segment::map_file::replace_map;
-use crate::segment::meta::{SegmentMeta, SegmentSummary};
+use crate::segment::meta::SegmentMeta;
 use crate::settle::job::SettleJob;
 use crate::state::core::Core;
 use crate::state::group::GroupState;
@@ -78,15 +78,16 @@ impl<'a> SegmentSender<'a> {
         let group = self.group;
         let bytes_min = self.log.with(|core| core.options.settle_bytes);
         let is_worth_copying = |state: &GroupState| {
-            state.segments.total_bytes() >= bytes_min && may_copy_entries(state, group)
+            state.segments.total_bytes() >= bytes_min && state.may_copy_entries(group)
         };
 
         let is_rolling = self.log.with(|core| {
-            let segments = &mut core
-                .groups
-                .get_mut(&group)
-                .filter(|state| is_worth_copying(state))?
-                .segments;
+            let state = core.groups.get_mut(&group)?;
+            if !is_worth_copying(state) {
+                return None;
+            }
+
+            let segments = &mut state.segments;
             let roll_bytes_min = (ROLL_FOR_COPY_CYCLES * bytes_min).max(segments.total_bytes() / 2);
             Some(segments.request_roll_if(|map| map.settled_bytes > roll_bytes_min))
         })?;
@@ -105,17 +106,22 @@ impl<'a> SegmentSender<'a> {
             .await
             .ok()?;
         self.log.with(|core| {
-            let state = core
-                .group(group)
-                .ok()
-                .filter(|state| is_worth_copying(state))?;
+            // The group may have changed during the awaits.
+            let state = core.group(group).ok()?;
+            if !is_worth_copying(state) {
+                return None;
+            }
+
             let last = copyable_segments(state, group).pop()?.last;
             let start = LogStart {
                 index: last.index.next(),
                 term_before: last.term,
                 ..state.start
             };
-            (start.index > state.start.index).then_some((start, last.next_offset))
+            if start.index <= state.start.index {
+                return None;
+            }
+            Some((start, last.next_offset))
         })
     }
 
@@ -224,42 +230,18 @@ impl<'a> SegmentSender<'a> {
 
 /// Returns the sealed segments that may be copied and have records from the log start on.
 ///
-/// Segments with entries from the log start's index on are included only if [`may_copy_entries`]
-/// allows it, because compaction may still merge them.
+/// Segments with entries from the log start's index on are included only if
+/// [`GroupState::may_copy_entries`] allows it, because compaction may still merge them.
 fn copyable_segments(state: &GroupState, group: GroupId) -> Vec<SegmentFile> {
-    let includes_entries = may_copy_entries(state, group);
-    let is_final = |last: LogPosition| includes_entries || last.index < state.start.index;
-    let files = state
+    let includes_entries = state.may_copy_entries(group);
+    state
         .segments
         .older()
         .iter()
-        .filter_map(SegmentFile::from_meta);
-    files
-        .filter(|file| is_final(file.last) && file.last.next_offset > state.start.offset)
+        .filter_map(SegmentFile::from_meta)
+        .filter(|file| includes_entries || file.last.index < state.start.index)
+        .filter(|file| file.last.next_offset > state.start.offset)
         .collect()
-}
-
-/// Whether segments may be copied that hold entries from the log start's index on.
-fn may_copy_entries(state: &GroupState, group: GroupId) -> bool {
-    // The log start may have moved into a segment to skip corrupt bytes. No copy of that file could
-    // succeed.
-    let is_split_by_start = |end: SegmentSummary| {
-        end.base_index < state.start.index && state.start.index <= end.last.index
-    };
-    group != GroupId::METADATA
-        && state.config.compaction.is_none()
-        && !state.has_lost_data()
-        && state
-            .repair
-            .corrupt_segments()
-            .iter()
-            .all(|base_offset| state.segments.find(*base_offset).is_none())
-        && !state
-            .segments
-            .list()
-            .iter()
-            .filter_map(|segment| segment.summary)
-            .any(is_split_by_start)
 }
 
 /// Stores another replica's segments in a staging directory, for a snapshot to take over.
@@ -279,13 +261,11 @@ impl<'a> SegmentReceiver<'a> {
         let group = self.group;
         let dir = self.log.with(|core| {
             core.group(group)?;
-            let state = core.groups.get_mut(&group);
-            let group_dir = state.map(|state| {
-                state.repair.discard_copy();
-                state.segments.dir()
-            });
-            group_dir
-                .ok_or_else(|| Error::new(ErrorKind::NoSuchGroup, "begin copy").with_group(group))
+            let Some(state) = core.groups.get_mut(&group) else {
+                return Err(Error::new(ErrorKind::NoSuchGroup, "begin copy").with_group(group));
+            };
+            state.repair.discard_copy();
+            Ok(state.segments.dir())
         })?;
 
         let staging_dir = next_log_path(&dir);
@@ -303,34 +283,37 @@ impl<'a> SegmentReceiver<'a> {
     /// Whether exactly these segments were received. See [`Log::has_copied`].
     pub(crate) fn has_copied(&self, files: &[SegmentFile]) -> bool {
         self.log.with(|core| {
-            let state = core.groups.get(&self.group);
-            let copied = state.map_or(&[][..], |state| state.repair.copied_segments());
-            let is_same = |(meta, file): (&SegmentMeta, &SegmentFile)| {
-                let last = meta.summary.map(|end| end.last);
-                meta.base_offset == file.base_offset && last == Some(file.last)
+            let Some(state) = core.groups.get(&self.group) else {
+                return files.is_empty();
             };
-            copied.len() == files.len() && copied.iter().zip(files).all(is_same)
+            let copied = state.repair.copied_segments();
+            if copied.len() != files.len() {
+                return false;
+            }
+
+            copied.iter().zip(files).all(|(meta, file)| {
+                let last = meta.summary.map(|summary| summary.last);
+                meta.base_offset == file.base_offset && last == Some(file.last)
+            })
         })
     }
 
     /// Creates the file for the segment that an encoded map describes. See [`Log::copy_segment`].
     pub(crate) async fn begin_segment(&self, map_bytes: &[u8]) -> Result<SegmentCopy, Error> {
         let group = self.group;
-        let parsed = parse_map(map_bytes).map;
-        let is_valid = |map: &SegmentMap| map.group == group && map.sealed && map.tail.is_empty();
-        let mut map = parsed
-            .filter(is_valid)
-            .ok_or_else(|| Error::new(ErrorKind::Corrupt, "read copied map").with_group(group))?;
+        let mut map = match parse_map(map_bytes).map {
+            Some(map) if map.group == group && map.sealed && map.tail.is_empty() => map,
+            _ => return Err(Error::new(ErrorKind::Corrupt, "read copied map").with_group(group)),
+        };
 
         let staging_dir = self.log.with(|core| {
             let state = core.group(group)?;
             // Readers of the old log distinguish segments of the same name by their creation time.
-            let existing = state.segments.find(map.base_offset);
-            if existing.is_some_and(|existing| {
-                existing
+            if let Some(existing) = state.segments.find(map.base_offset)
+                && existing
                     .summary
-                    .is_none_or(|end| end.created_at == map.created_at)
-            }) {
+                    .is_none_or(|summary| summary.created_at == map.created_at)
+            {
                 map.created_at.0 += 1;
             }
             Ok(PartitionDir::new(next_log_path(&state.segments.dir())))
@@ -393,10 +376,10 @@ impl SegmentCopy {
         }
 
         let first_chunk = self.written_bytes / CHUNK_BYTES;
-        let chunks = (first_chunk..).zip(bytes.chunks(to_usize(CHUNK_BYTES)));
-        let mut corrupt_chunks =
-            chunks.filter(|(chunk_index, chunk)| !self.map.is_chunk_valid(*chunk_index, chunk));
-        if corrupt_chunks.next().is_some() {
+        let mut chunks = (first_chunk..).zip(bytes.chunks(to_usize(CHUNK_BYTES)));
+        let is_valid =
+            chunks.all(|(chunk_index, chunk)| self.map.is_chunk_valid(chunk_index, chunk));
+        if !is_valid {
             return Err(
                 Error::new(ErrorKind::Corrupt, "write copied segment").with_group(self.map.group)
             );
@@ -424,10 +407,8 @@ impl SegmentCopy {
                 .with_group(self.map.group));
         }
 
-        let io_error = |e| Error::io("flush copied segment", &self.staging_dir, e);
-        seal_segment_file(&self.file, self.written_bytes)
-            .await
-            .map_err(io_error)?;
+        let sealed = seal_segment_file(&self.file, self.written_bytes).await;
+        sealed.map_err(|e| Error::io("flush copied segment", &self.staging_dir, e))?;
 
         let path = self.staging_dir.map_path(self.map.base_offset);
         let block_bytes = self.log.with(|core| core.block_bytes);

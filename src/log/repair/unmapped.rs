@@ -40,8 +40,10 @@ pub(super) async fn read_unmapped(
     collector: &mut ByteRangeCollector,
 ) -> Result<(), Error> {
     let files = newest_generations(&list_dir(&log.rt, dir).await?);
-    let first_base = files.range(..=from).next_back();
-    let first_base = first_base.map_or(from, |(base_offset, _)| *base_offset);
+    let first_base = match files.range(..=from).next_back() {
+        Some((base_offset, _)) => *base_offset,
+        None => from,
+    };
 
     let mut next_offset = from;
     for (base_offset, generation) in files.range(first_base..) {
@@ -57,12 +59,12 @@ pub(super) async fn read_unmapped(
         let map = read_map(&log.rt, dir, *base_offset).await.ok().flatten();
         let map = map.filter(|map| map.generation == *generation);
         let opened = log.rt.open(&path, OpenMode::Read).await;
-        let opened = opened.map_err(|e| Error::io("open segment", &path, e))?;
+        let file = opened.map_err(|e| Error::io("open segment", &path, e))?;
 
         let known_position =
             log.with(|core| core.positions.position_at_or_before(&path, next_offset));
         let bytes_max = log.with(|core| core.options.journal.entry_bytes_max());
-        let scanned = match UnmappedScanner::new(opened, map, bytes_max).await {
+        let scanned = match UnmappedScanner::new(file, map, bytes_max).await {
             Ok(mut scanner) => {
                 let scan = scanner.collect_batches(known_position, &mut next_offset, collector);
                 let scanned = timeout(&log.rt, SCAN_TIMEOUT, scan).await;
@@ -101,7 +103,8 @@ pub(super) async fn scan_log_end(log: &Log, path: &Path) -> Result<Option<LogEnd
     {
         let Ok(header) = BatchHeader::parse(&header) else {
             // Zeros are the padding after the last batch. Anything else is corruption.
-            return Ok(end.filter(|_| header.iter().all(|byte| *byte == 0)));
+            let is_padding = header.iter().all(|byte| *byte == 0);
+            return Ok(if is_padding { end } else { None });
         };
 
         position += u64::from(header.batch_bytes);
@@ -236,7 +239,9 @@ impl UnmappedScanner {
             position += unit.bytes;
         }
 
-        if let Some(map) = self.map.as_ref().filter(|_| !collector.is_full()) {
+        if let Some(map) = &self.map
+            && !collector.is_full()
+        {
             // Compaction may have removed the segment's last batches.
             *next_offset = map.settled.next_offset.max(*next_offset);
         }
@@ -276,7 +281,10 @@ impl UnmappedScanner {
 
         let from = to_usize(from - self.window_position);
         let range = from..from + to_usize(length);
-        Ok((range.end <= self.window.len()).then(|| self.window.slice(range)))
+        if range.end > self.window.len() {
+            return Ok(None);
+        }
+        Ok(Some(self.window.slice(range)))
     }
 }
 

@@ -26,10 +26,11 @@ impl AtomicTime {
     /// Takes this time as the end of a schedule, and appends a span of `length` that begins `now`
     /// or later. Returns the span's start.
     pub(super) fn reserve(&self, length: Duration, now: Monotonic) -> Monotonic {
-        let start = |end| now.max(Monotonic(end));
-        let extend = |end| Some((start(end) + length).0);
-        let (Ok(end) | Err(end)) = self.0.fetch_update(Relaxed, Relaxed, extend);
-        start(end)
+        let (Ok(previous_end) | Err(previous_end)) = self.0.fetch_update(Relaxed, Relaxed, |end| {
+            let start = now.max(Monotonic(end));
+            Some((start + length).0)
+        });
+        now.max(Monotonic(previous_end))
     }
 }
 

@@ -57,9 +57,11 @@ impl DiskBudget {
             return piece.deadline;
         }
 
-        let is_active = |kind: &WorkKind| *kind == piece.kind || used_until(*kind).get() > now;
-        let active = WorkKind::ALL.into_iter().filter(is_active);
-        let total_weight: u32 = active.filter_map(WorkKind::share_weight).sum();
+        let total_weight: u32 = WorkKind::ALL
+            .into_iter()
+            .filter(|kind| *kind == piece.kind || used_until(*kind).get() > now)
+            .filter_map(WorkKind::share_weight)
+            .sum();
         used_until(piece.kind).reserve(piece.length * total_weight / weight, now)
     }
 

@@ -142,7 +142,12 @@ impl DiskScheduler {
     /// Returns how many jobs of a kind should use the disk at a time, or `None` if the kind is not
     /// paced.
     pub(crate) fn jobs_max(&self, kind: WorkKind) -> Option<u32> {
-        self.with_pacer(|pacer, now| pacer.is_paced(kind).then(|| pacer.jobs_max(kind, now)))
+        self.with_pacer(|pacer, now| {
+            if !pacer.is_paced(kind) {
+                return None;
+            }
+            Some(pacer.jobs_max(kind, now))
+        })
     }
 
     /// Wraps a task, and records for how long each of its steps holds the core.
@@ -189,10 +194,10 @@ impl DiskScheduler {
         })
     }
 
-    /// Calls `visit` with the pacer and the current time.
-    fn with_pacer<O>(&self, visit: impl FnOnce(&mut Pacer, Monotonic) -> O) -> O {
+    /// Calls `access` with the pacer and the current time.
+    fn with_pacer<O>(&self, access: impl FnOnce(&mut Pacer, Monotonic) -> O) -> O {
         let now = self.rt.now();
-        self.state.with(|state| visit(&mut state.pacer, now))
+        self.state.with(|state| access(&mut state.pacer, now))
     }
 
     async fn sleep_until(&self, time: Monotonic) {
@@ -270,12 +275,17 @@ impl DiskJob {
     /// Returns whether the job must wait for budget: it is in the background, its kind is paced,
     /// and its group is not hurried.
     pub(crate) fn is_paced(&self) -> bool {
+        if !self.is_in_background() {
+            return false;
+        }
+
         let job = &*self.0;
-        self.is_in_background()
-            && job.scheduler.state.with(|state| {
-                let is_hurried = |group| state.hurried_groups.contains(&group);
-                state.pacer.is_paced(job.kind) && !job.group.is_some_and(is_hurried)
-            })
+        job.scheduler.state.with(|state| {
+            let is_hurried = job
+                .group
+                .is_some_and(|group| state.hurried_groups.contains(&group));
+            state.pacer.is_paced(job.kind) && !is_hurried
+        })
     }
 
     /// Raises the job's count of bytes that remain to be processed to at least `bytes`.
@@ -375,9 +385,13 @@ impl DiskJob {
     /// they come first even while no budget is divided.
     async fn yield_to_readers(&self, bytes: u64) {
         let scheduler = &self.0.scheduler;
-        let limit = || scheduler.with_pacer(|pacer, _| pacer.time_to_yield(self.0.kind, bytes));
         let mut waited = Duration::ZERO;
-        while waited < limit() && scheduler.budget.has_readers() {
+        loop {
+            let wait_max = scheduler.with_pacer(|pacer, _| pacer.time_to_yield(self.0.kind, bytes));
+            if waited >= wait_max || !scheduler.budget.has_readers() {
+                return;
+            }
+
             scheduler.rt.sleep(YIELD_POLL_INTERVAL).await;
             waited += YIELD_POLL_INTERVAL;
         }

@@ -341,8 +341,9 @@ impl Pacer {
                 let factor = 1.0 + SETTLING_RAMP_SLOPE * (used - SETTLING_RAMP_START).max(0.0);
                 // Partitions with the same load are due together. The extra quarter keeps their
                 // queue short.
-                ((journaled + journaled / 4 + unsettled_bytes / SETTLING_BACKLOG_SECONDS) as f64
-                    * factor) as u64
+                let steady_rate =
+                    journaled + journaled / 4 + unsettled_bytes / SETTLING_BACKLOG_SECONDS;
+                (steady_rate as f64 * factor) as u64
             }
             // Zeros go ahead of the frames in the current file, and into the next file.
             WorkKind::JournalGrowth => 2 * journaled,

@@ -281,12 +281,14 @@ impl SegmentCache {
 
         // Checksums cover whole chunks, so a read begins at a chunk boundary.
         let from = from / CHUNK_BYTES * CHUNK_BYTES;
-        let unread = self
+
+        let unread: u64 = self
             .blocks
             .entries
             .values()
-            .filter(|item| item.value.kept_until.is_some());
-        let unread: u64 = unread.map(|item| item.bytes).sum();
+            .filter(|entry| entry.value.kept_until.is_some())
+            .map(|entry| entry.bytes)
+            .sum();
         let budget = self.blocks.bytes_max / 3 * 2;
 
         // One read takes a quarter of the budget, within these bounds.
@@ -297,10 +299,9 @@ impl SegmentCache {
         if unread + self.inflight_reads.bytes() + bytes.max(ahead_bytes) > budget {
             return None;
         }
-        Some(
-            self.inflight_reads
-                .begin(id, from..segment_bytes.min(from + bytes)),
-        )
+
+        let to = segment_bytes.min(from + bytes);
+        Some(self.inflight_reads.begin(id, from..to))
     }
 
     /// Caches a block, and evicts the blocks that it fully covers.
@@ -310,8 +311,10 @@ impl SegmentCache {
     pub(crate) fn put_block(&mut self, id: SegmentId, block: CachedBlock) {
         prepare_pages_after(&block.bytes);
 
-        let covers = |old: &CachedBlock| old.position >= block.position && old.end() <= block.end();
-        self.blocks.evict_values(id, covers);
+        self.blocks.evict_values(id, |old| {
+            old.position >= block.position && old.end() <= block.end()
+        });
+
         let bytes = to_u64(block.bytes.len()).max(BLOCK_BYTES_MIN);
         self.blocks
             .put_sparing(id, block, bytes, |block| block.kept_until.is_some());

@@ -286,7 +286,11 @@ impl SegmentFiles {
             self.on_compacted(map);
         }
 
-        let previous = Some(self.list[index]).filter(|meta| meta.matches_map(map))?;
+        let previous = self.list[index];
+        if !previous.matches_map(map) {
+            return None;
+        }
+
         if previous.summary.is_none() {
             self.list[index] = SegmentMeta::from_map(map);
         }

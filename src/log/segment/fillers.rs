@@ -30,12 +30,18 @@ impl FillerPolicy {
 
     /// Returns whether a read that ends before `end` omits this batch.
     pub(crate) fn skips(self, batch: &[u8], end: Offset) -> bool {
-        let is_skipped = |header: BatchHeader| match self {
+        // A batch with records is recognized by its length, without parsing it.
+        if batch.len() != BatchHeader::BYTES {
+            return false;
+        }
+        let Ok(header) = BatchHeader::parse(batch) else {
+            return false;
+        };
+
+        match self {
             Self::All => false,
             Self::Last => header.is_filler() && header.next_offset() < end,
             Self::Never => header.is_filler(),
-        };
-        // A batch with records is recognized by its length, without parsing it.
-        batch.len() == BatchHeader::BYTES && BatchHeader::parse(batch).is_ok_and(is_skipped)
+        }
     }
 }

@@ -132,6 +132,15 @@ impl SegmentFraming {
             Self::Metadata => parse_metadata(bytes),
         }
     }
+
+    /// Returns the largest timestamp in a batch's header, or `TimestampMs::NONE` for any other
+    /// entry.
+    pub(crate) fn max_timestamp(self, entry: &LogEntry) -> TimestampMs {
+        if self == SegmentFraming::Metadata || is_bare(entry) {
+            return TimestampMs::NONE;
+        }
+        parse_batch(&entry.data).map_or(TimestampMs::NONE, |framed| framed.max_timestamp)
+    }
 }
 
 /// Returns whether an entry takes no offset. Such a *bare* entry is stored in the map instead of
@@ -184,14 +193,6 @@ fn parse_metadata(bytes: &[u8]) -> Option<FramedEntry> {
         max_timestamp: TimestampMs::NONE,
         data_start: METADATA_HEADER_BYTES,
     })
-}
-
-/// Returns the largest timestamp in a batch's header, or `TimestampMs::NONE` for any other entry.
-pub(crate) fn max_timestamp(framing: SegmentFraming, entry: &LogEntry) -> TimestampMs {
-    if framing == SegmentFraming::Metadata || is_bare(entry) {
-        return TimestampMs::NONE;
-    }
-    parse_batch(&entry.data).map_or(TimestampMs::NONE, |framed| framed.max_timestamp)
 }
 
 /// Returns the header and the bytes of the batch at the start of `bytes`, if it is complete and

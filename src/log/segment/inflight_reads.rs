@@ -44,8 +44,7 @@ impl InflightReads {
 
     /// Returns the end of the read in flight that includes `position`.
     pub(crate) fn end_of_read_at(&self, id: SegmentId, position: u64) -> Option<u64> {
-        let mut reads = self.reads.iter();
-        let read = reads.find(|read| read.covers(id, position))?;
+        let read = self.reads.iter().find(|read| read.covers(id, position))?;
         Some(read.range.end)
     }
 
@@ -61,8 +60,11 @@ impl InflightReads {
 
     /// Removes the read that begins at `start`, and returns its waiters for the caller to notify.
     pub(crate) fn complete(&mut self, id: SegmentId, start: u64) -> Vec<Notify> {
-        let matches = |read: &InflightRead| read.id == id && read.range.start == start;
-        match self.reads.iter().position(matches) {
+        let index = self
+            .reads
+            .iter()
+            .position(|read| read.id == id && read.range.start == start);
+        match index {
             Some(index) => self.reads.swap_remove(index).waiters,
             None => Vec::new(),
         }
@@ -70,10 +72,11 @@ impl InflightReads {
 
     /// Returns the number of reads in flight that overlap a range of a segment.
     pub(crate) fn count(&self, id: SegmentId, range: Range<u64>) -> usize {
-        let overlaps = |read: &&InflightRead| {
-            read.id == id && read.range.start < range.end && range.start < read.range.end
-        };
-        self.reads.iter().filter(overlaps).count()
+        self.reads
+            .iter()
+            .filter(|read| read.id == id)
+            .filter(|read| read.range.start < range.end && range.start < read.range.end)
+            .count()
     }
 
     /// Returns the total size of all reads in flight.

@@ -9,7 +9,7 @@ use corelog_base::{
     crc32c_append, crc32c_combine,
 };
 
-use super::framing::{FramedEntry, SegmentFraming, is_bare, max_timestamp};
+use super::framing::{FramedEntry, SegmentFraming, is_bare};
 use super::meta::SegmentId;
 use crate::codec::{to_u64, to_usize};
 use crate::{Checkpoint, LogPosition, TermStart};
@@ -212,8 +212,11 @@ impl SegmentMap {
 
     /// Returns an estimate of the map's size in memory.
     pub(crate) fn memory_bytes(&self) -> u64 {
-        let bare_bytes = |entry: &LogEntry| entry.data.len() + BARE_ENTRY_OVERHEAD_BYTES;
-        let bare: usize = self.bare_entries.iter().map(bare_bytes).sum();
+        let bare: usize = self
+            .bare_entries
+            .iter()
+            .map(|entry| entry.data.len() + BARE_ENTRY_OVERHEAD_BYTES)
+            .sum();
         let lists = self.runs.len() * size_of::<EntryRun>()
             + self.marks.len() * size_of::<IndexMark>()
             + self.terms.len() * size_of::<TermStart>()
@@ -227,14 +230,19 @@ impl SegmentMap {
     /// through `last`.
     ///
     /// All its marks get its base index, because consensus reads none of its entries.
-    pub(crate) fn new_compacted(first: &Self, last: &Self, generation: u32, clean: Offset) -> Self {
+    pub(crate) fn new_compacted(
+        first: &Self,
+        last: &Self,
+        generation: u32,
+        clean_offset: Offset,
+    ) -> Self {
         Self {
             base_offset: first.base_offset,
             base_index: first.base_index,
             created_at: first.created_at,
             sealed: true,
             generation,
-            clean_offset: clean,
+            clean_offset,
             checkpoint: last.checkpoint.clone(),
             ..Self::new(
                 first.group,
@@ -291,11 +299,7 @@ impl SegmentMap {
             self.index_stored_entry(entry);
         }
 
-        self.settled = LogPosition {
-            index: entry.index,
-            term: entry.term,
-            next_offset: entry.next_offset,
-        };
+        self.settled = LogPosition::after_entry(entry);
     }
 
     /// Updates the runs, marks, size and timestamp for an entry that has bytes in the segment.
@@ -316,7 +320,7 @@ impl SegmentMap {
 
         self.add_mark_if_first(entry.base_offset, entry.index);
         self.settled_bytes += self.framing.framed_bytes(entry);
-        self.max_timestamp = self.max_timestamp.max(max_timestamp(self.framing, entry));
+        self.max_timestamp = self.max_timestamp.max(self.framing.max_timestamp(entry));
     }
 
     /// Adds bytes that were appended to the segment's file, and updates the chunk checksums.
@@ -387,16 +391,12 @@ impl SegmentMap {
 
     /// Returns an offset range that includes every entry with bytes in `from..to` of the segment.
     pub(crate) fn offsets_in(&self, from: u64, to: u64) -> Range<Offset> {
-        let first = self.marks.partition_point(|m| m.position <= from);
-        let start = first
-            .checked_sub(1)
-            .and_then(|i| self.marks.get(i))
-            .map_or(self.base_offset, |m| m.offset);
-        let end = self
-            .marks
-            .iter()
-            .find(|m| m.position >= to)
-            .map_or(self.settled.next_offset, |m| m.offset);
+        let mark_count = self.marks.partition_point(|mark| mark.position <= from);
+        let mark_before = self.marks[..mark_count].last();
+        let mark_after = self.marks.iter().find(|mark| mark.position >= to);
+
+        let start = mark_before.map_or(self.base_offset, |mark| mark.offset);
+        let end = mark_after.map_or(self.settled.next_offset, |mark| mark.offset);
         start..end
     }
 
@@ -468,11 +468,13 @@ pub(crate) fn bare_entry(
 ///
 /// The start's index may be ahead of its offset. Terms whose records still exist are kept too.
 pub(crate) fn prune_terms(terms: &mut Vec<TermStart>, start: LogStart) {
-    if term_at(terms, start.index).is_some() {
-        let has_begun = |t: &TermStart| t.index <= start.index && t.offset <= start.offset;
-        let first_kept = terms.partition_point(has_begun).saturating_sub(1);
-        terms.drain(..first_kept);
+    if term_at(terms, start.index).is_none() {
+        return;
     }
+
+    let begun_count =
+        terms.partition_point(|term| term.index <= start.index && term.offset <= start.offset);
+    terms.drain(..begun_count.saturating_sub(1));
 }
 
 #[cfg(test)]

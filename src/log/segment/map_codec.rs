@@ -117,15 +117,16 @@ impl SegmentMap {
 
     /// Returns whether the map's file holds so many outdated records that it should be rewritten.
     pub(crate) fn is_bloated(&self) -> bool {
+        let bare_bytes: usize = self
+            .bare_entries
+            .iter()
+            .map(|entry| BARE_HEADER_BYTES + entry.data.len())
+            .sum();
         let content = self.runs.len() * RUN_BYTES
             + self.marks.len() * MARK_BYTES
             + self.terms.len() * TERM_BYTES
             + self.chunk_crcs.len() * CRC_BYTES
-            + self
-                .bare_entries
-                .iter()
-                .map(|b| BARE_HEADER_BYTES + b.data.len())
-                .sum::<usize>()
+            + bare_bytes
             + self.checkpoint.as_ref().map_or(0, |c| c.data.len());
 
         self.file.end > BLOAT_FACTOR * to_u64(content) + BLOAT_SLACK_BYTES
@@ -300,6 +301,45 @@ impl SegmentMap {
             self.settled.next_offset.0.to_le_bytes(),
         );
     }
+
+    /// Decodes the given numbers of runs and marks from the front of `rest`, and appends them.
+    fn decode_runs_and_marks(&mut self, rest: &mut &[u8], runs: usize, marks: usize) -> Option<()> {
+        for bytes in take_items(rest, runs, RUN_BYTES)?.chunks_exact(RUN_BYTES) {
+            self.runs.push(EntryRun {
+                index: LogIndex(get_u64(bytes, 0)?),
+                term: Term(get_u64(bytes, 8)?),
+                offset: Offset(get_i64(bytes, 16)?),
+                position: get_u64(bytes, 24)?,
+            });
+        }
+
+        for bytes in take_items(rest, marks, MARK_BYTES)?.chunks_exact(MARK_BYTES) {
+            self.marks.push(IndexMark {
+                position: get_u64(bytes, 0)?,
+                offset: Offset(get_i64(bytes, 8)?),
+                index: LogIndex(get_u64(bytes, 16)?),
+                max_timestamp_before: TimestampMs(get_i64(bytes, 24)?),
+            });
+        }
+        Some(())
+    }
+
+    /// Decodes the given number of bare entries from the front of `rest`, and appends them.
+    fn decode_bare_entries(&mut self, rest: &mut &[u8], entries: usize) -> Option<()> {
+        for _ in 0..entries {
+            let head = take_items(rest, 1, BARE_HEADER_BYTES)?;
+            let size = to_usize(u64::from(get_u32(head, 28)?));
+            let data = take_items(rest, 1, size.checked_next_multiple_of(BARE_ALIGNMENT)?)?;
+            self.bare_entries.push(bare_entry(
+                LogIndex(get_u64(head, 0)?),
+                Term(get_u64(head, 8)?),
+                Offset(get_i64(head, 16)?),
+                EntryKind::from_u8(*head.get(24)?)?,
+                Bytes::copy_from_slice(data.get(..size)?),
+            ));
+        }
+        Some(())
+    }
 }
 
 /// The result of parsing a map file.
@@ -344,9 +384,8 @@ pub(crate) fn parse_map(file: &[u8]) -> ParsedMap {
 
         if position == end {
             end = position + 2 * stride;
-            if parse_record(file.get(position + stride..).unwrap_or_default()).map(|r| r.0)
-                != Some(record)
-            {
+            let second_copy = parse_record(file.get(position + stride..).unwrap_or_default());
+            if second_copy.is_none_or(|(second, _)| second != record) {
                 parsed.corrupt_copies.push(to_u64(position + stride));
             }
         } else {
@@ -392,7 +431,10 @@ fn parse_record(bytes: &[u8]) -> Option<(&[u8], usize)> {
         && get_u16(record, field::VERSION)? == VERSION
         && stride >= length
         && stride.is_multiple_of(RECORD_ALIGNMENT);
-    is_valid.then_some((record, stride))
+    if !is_valid {
+        return None;
+    }
+    Some((record, stride))
 }
 
 /// Applies a record to the map that the earlier records gave. Returns `None` if the record is
@@ -427,7 +469,7 @@ fn apply_record(previous: Option<SegmentMap>, record: &[u8]) -> Option<SegmentMa
     let [runs, marks, terms, chunks, bare_entries] = counts;
 
     let mut rest = record.get(HEADER_BYTES..)?;
-    decode_runs_and_marks(&mut map, &mut rest, runs, marks)?;
+    map.decode_runs_and_marks(&mut rest, runs, marks)?;
 
     map.terms.clear();
     for bytes in take_items(&mut rest, terms, TERM_BYTES)?.chunks_exact(TERM_BYTES) {
@@ -447,7 +489,7 @@ fn apply_record(previous: Option<SegmentMap>, record: &[u8]) -> Option<SegmentMa
         map.chunk_crcs.push(get_u32(bytes, 0)?);
     }
 
-    decode_bare_entries(&mut map, &mut rest, bare_entries)?;
+    map.decode_bare_entries(&mut rest, bare_entries)?;
     let tail_bytes = to_usize(u64::from(get_u32(record, field::TAIL_BYTES)?));
     map.tail = Bytes::copy_from_slice(take_items(&mut rest, 1, tail_bytes)?);
     if map.file_bytes.checked_add(to_u64(tail_bytes))? != map.settled_bytes {
@@ -462,50 +504,6 @@ fn apply_record(previous: Option<SegmentMap>, record: &[u8]) -> Option<SegmentMa
         }),
     };
     Some(map)
-}
-
-/// Decodes the given numbers of runs and marks from the front of `rest`, and appends them to `map`.
-fn decode_runs_and_marks(
-    map: &mut SegmentMap,
-    rest: &mut &[u8],
-    runs: usize,
-    marks: usize,
-) -> Option<()> {
-    for bytes in take_items(rest, runs, RUN_BYTES)?.chunks_exact(RUN_BYTES) {
-        map.runs.push(EntryRun {
-            index: LogIndex(get_u64(bytes, 0)?),
-            term: Term(get_u64(bytes, 8)?),
-            offset: Offset(get_i64(bytes, 16)?),
-            position: get_u64(bytes, 24)?,
-        });
-    }
-
-    for bytes in take_items(rest, marks, MARK_BYTES)?.chunks_exact(MARK_BYTES) {
-        map.marks.push(IndexMark {
-            position: get_u64(bytes, 0)?,
-            offset: Offset(get_i64(bytes, 8)?),
-            index: LogIndex(get_u64(bytes, 16)?),
-            max_timestamp_before: TimestampMs(get_i64(bytes, 24)?),
-        });
-    }
-    Some(())
-}
-
-/// Decodes the given number of bare entries from the front of `rest`, and appends them to `map`.
-fn decode_bare_entries(map: &mut SegmentMap, rest: &mut &[u8], entries: usize) -> Option<()> {
-    for _ in 0..entries {
-        let head = take_items(rest, 1, BARE_HEADER_BYTES)?;
-        let size = to_usize(u64::from(get_u32(head, 28)?));
-        let data = take_items(rest, 1, size.checked_next_multiple_of(BARE_ALIGNMENT)?)?;
-        map.bare_entries.push(bare_entry(
-            LogIndex(get_u64(head, 0)?),
-            Term(get_u64(head, 8)?),
-            Offset(get_i64(head, 16)?),
-            EntryKind::from_u8(*head.get(24)?)?,
-            Bytes::copy_from_slice(data.get(..size)?),
-        ));
-    }
-    Some(())
 }
 
 /// Splits `item_count` items off the front of `rest`. Returns `None` if it is too short.

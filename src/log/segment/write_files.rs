@@ -51,11 +51,13 @@ impl<F> WriteFileCache<F> {
     /// Removes a segment's open files from the cache, and returns them. The caller puts them back
     /// if its writes succeed.
     pub(crate) fn take(&mut self, id: SegmentId) -> WriteFiles<F> {
-        let none = WriteFiles {
-            segment: None,
-            map: None,
-        };
-        self.entries.remove(&id).map_or(none, |cached| cached.files)
+        match self.entries.remove(&id) {
+            Some(cached) => cached.files,
+            None => WriteFiles {
+                segment: None,
+                map: None,
+            },
+        }
     }
 
     /// Takes only the map's file out of the cache. Bulk writes may need the segment's file

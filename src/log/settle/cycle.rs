@@ -63,11 +63,8 @@ impl SettleCycle {
         now: TimestampMs,
         entries_max: usize,
     ) -> Option<Self> {
-        let state = core
-            .groups
-            .get(&group)
-            .filter(|state| !state.is_removed())?;
-        if state.has_unflushed_truncation(core.journal.flushed_through()) {
+        let state = core.groups.get(&group)?;
+        if state.is_removed() || state.has_unflushed_truncation(core.journal.flushed_through()) {
             return None;
         }
         CyclePlanner { state }.plan_cycle(group, now, entries_max)
@@ -205,9 +202,9 @@ impl CycleData {
             if copied_bytes + part.len() > bytes {
                 self.pending_parts
                     .push_front((part.split_off(bytes - copied_bytes), None));
-            } else {
+            } else if let Some(crc) = crc {
                 let range = copied_bytes..copied_bytes + part.len();
-                known_checksums.extend(crc.map(|crc| KnownCrc { range, crc }));
+                known_checksums.push(KnownCrc { range, crc });
             }
 
             buf.extend_from_slice(&part);
@@ -271,61 +268,59 @@ impl CyclePlanner<'_> {
         let from = self.state.tail_index(self.state.settled.index.next());
         let to = self.state.tail_index(self.state.committed.next());
         let mut next_index = self.state.settled.index.next();
-        let mut bytes = 0;
-        let mut entries = Vec::new();
-        let mut sums = Some(Vec::new());
 
         // After corrupt entries, the first entry in memory doesn't follow the settled ones.
-        let first = self.state.tail.range(from..to).next();
-        let first_location = first
-            .filter(|tail_entry| tail_entry.entry.index == next_index)
-            .and_then(|tail_entry| tail_entry.location);
+        let first_location = match self.state.tail.range(from..to).next() {
+            Some(first) if first.entry.index == next_index => first.location,
+            _ => None,
+        };
 
         // The bulk writer may be writing these entries to the segment. Meanwhile it owns the file
         // and the segment's end.
         let is_bulk_writing = first_location.is_none() && self.state.is_in_bulk();
         let to = if is_bulk_writing { from } else { to };
+
+        let mut bytes = 0;
+        let mut entries = Vec::new();
+        let mut chunk_checksums = Some(Vec::new());
         for tail_entry in self.state.tail.range(from..to).take(entries_max) {
+            let follows_gap = tail_entry.entry.index != next_index;
             let differs_in_placement = tail_entry.location.is_some() != first_location.is_some();
             let is_corrupt = tail_entry
                 .location
                 .is_some_and(|location| location.condition != PlacedCondition::Intact);
-            if tail_entry.entry.index != next_index
-                || bytes > bytes_max
-                || differs_in_placement
-                || is_corrupt
-            {
+            if follows_gap || differs_in_placement || is_corrupt || bytes > bytes_max {
                 break;
             }
 
             next_index = next_index.next();
             bytes += to_u64(tail_entry.entry.data.len());
             entries.push(tail_entry.entry.clone());
-            match (&mut sums, &tail_entry.chunk_sums) {
+            match (&mut chunk_checksums, &tail_entry.chunk_sums) {
                 (Some(sums), Some(entry_sums)) => sums.extend_from_slice(entry_sums),
-                _ => sums = None,
+                _ => chunk_checksums = None,
             }
         }
 
         SettleableEntries {
             entries,
             first_location,
-            chunk_checksums: sums,
+            chunk_checksums,
         }
     }
 
     /// Returns the position up to which the newest segment's file has the data of these placed
     /// entries, or 0 if it has none. The remaining bytes are in the journal's references.
     fn placed_end(&self, entries: &[LogEntry]) -> u64 {
-        let tail_entries = entries
-            .iter()
-            .rev()
-            .map(|entry| self.state.tail.get(self.state.tail_index(entry.index)));
-        let mut locations = tail_entries
-            .flatten()
-            .filter_map(|tail_entry| tail_entry.location);
-        let last = locations.find(|location| location.written_end > location.position);
-        last.map_or(0, |location| location.written_end)
+        for entry in entries.iter().rev() {
+            if let Some(tail_entry) = self.state.tail.get(self.state.tail_index(entry.index))
+                && let Some(location) = tail_entry.location
+                && location.written_end > location.position
+            {
+                return location.written_end;
+            }
+        }
+        0
     }
 
     /// Returns the CRCs that the journal has kept for the first `entry_count` unsettled entries.
@@ -347,7 +342,7 @@ impl CyclePlanner<'_> {
     ) -> Option<SettleCycle> {
         let framing = SegmentFraming::for_group(group);
         let active = self.state.segments.active_map();
-        let is_new = active.is_none();
+        let creates_segment = active.is_none();
         let map = match active {
             Some(map) => map.clone(),
             None => {
@@ -358,60 +353,65 @@ impl CyclePlanner<'_> {
 
         let SettleableEntries {
             mut entries,
-            first_location: location,
-            chunk_checksums: mut sums,
+            first_location,
+            mut chunk_checksums,
         } = self.settleable_entries(CYCLE_BYTES_MAX, entries_max);
-        if let Some(location) = location {
-            let location = (location.base_offset, location.position);
+        if let Some(location) = first_location {
             assert_eq!(
-                location,
+                (location.base_offset, location.position),
                 (map.base_offset, map.settled_bytes),
                 "placed entries directly follow the settled bytes"
             );
         }
 
-        let mut end = map.settled_bytes;
         // Placed batches lie beyond the map's end, so the segment can't be sealed there.
         let may_seal = !self.state.has_placed() && !self.state.is_in_bulk();
         let mut seals =
             may_seal && map.settled_bytes > 0 && self.state.is_to_be_sealed(map.created_at, now);
 
+        let mut end_position = map.settled_bytes;
         let mut entry_count = 0;
         for entry in &entries {
             let bytes = framing.framed_bytes(entry);
-            let is_full = may_seal && end > 0 && end + bytes > self.state.config.segment_bytes_max;
+            let exceeds_limit = end_position + bytes > self.state.config.segment_bytes_max;
+            let is_full = may_seal && end_position > 0 && exceeds_limit;
             // An entry that takes no bytes in the segment still fits, because only the map stores
             // it.
             if bytes > 0 && (is_full || seals) {
                 seals = true;
                 break;
             }
-            end += bytes;
+            end_position += bytes;
             entry_count += 1;
         }
 
         if entry_count < entries.len() {
             entries.truncate(entry_count);
-            sums = None;
+            chunk_checksums = None;
         }
 
-        let starts_segment = is_new && self.state.segments.is_new_segment_due();
+        let starts_segment = creates_segment && self.state.segments.is_new_segment_due();
         if entries.is_empty() && !seals && !starts_segment {
             return None;
         }
-        let placed = location.is_some().then(|| self.placed_end(&entries));
+
+        let placed_end = if first_location.is_some() {
+            Some(self.placed_end(&entries))
+        } else {
+            None
+        };
         Some(SettleCycle {
             group,
             entry_crcs: self.known_crcs(entries.len()),
             dir: self.state.segments.dir(),
             creates_dir: self.state.segments.list().is_empty(),
             map,
-            creates_segment: is_new,
+            creates_segment,
             entries,
-            end_position: end,
+            end_position,
             seals,
-            placed_end: placed,
-            chunk_checksums: sums,
+            placed_end,
+            chunk_checksums,
         })
     }
 }

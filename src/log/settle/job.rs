@@ -127,11 +127,10 @@ impl SettleJob {
     /// Returns how many entries the next cycle may take. The limit grows as settling lags, like the
     /// size of the writes.
     fn entries_max(&self) -> usize {
-        let factor = self.log.scheduler.jobs_max(WorkKind::Settling);
-        let factor = factor.filter(|_| self.disk_job.is_paced());
-        factor.map_or(usize::MAX, |factor| {
-            factor as usize * PACED_CYCLE_ENTRIES_MAX
-        })
+        match self.log.scheduler.jobs_max(WorkKind::Settling) {
+            Some(factor) if self.disk_job.is_paced() => factor as usize * PACED_CYCLE_ENTRIES_MAX,
+            _ => usize::MAX,
+        }
     }
 
     /// Runs one cycle, and returns whether settling may continue. If a file was missing, it is
@@ -167,10 +166,8 @@ impl SettleJob {
                 Ok(())
             }
             Err(error) if error.is_missing() => {
-                let placed_end = cycle
-                    .placed_end
-                    .as_ref()
-                    .map_or(0, |_| cycle.map.file_bytes);
+                let is_placed = cycle.placed_end.is_some();
+                let placed_end = if is_placed { cycle.map.file_bytes } else { 0 };
                 recreate_missing_files(log, hold, error, placed_end).await
             }
             failed => failed,
@@ -209,11 +206,8 @@ impl SettleJob {
                 |cycle: &SettleCycle, e| Error::io("write segment", &cycle.segment_path(), e);
             segment_file = log.with(|core| core.cache.write_files.take(id).segment);
             if segment_file.is_none() && changes_segment {
-                segment_file = Some(
-                    open_segment(log, cycle)
-                        .await
-                        .map_err(|e| io_error(cycle, e))?,
-                );
+                let opened = open_segment(log, cycle).await;
+                segment_file = Some(opened.map_err(|e| io_error(cycle, e))?);
             }
 
             let written = self
@@ -229,7 +223,11 @@ impl SettleJob {
 
         // Only the flushes remain, so the next job may start to write.
         self.set_writing(false);
-        let changed_segment = segment_file.as_ref().filter(|_| changes_segment);
+        let changed_segment = if changes_segment {
+            segment_file.as_ref()
+        } else {
+            None
+        };
         let map_file = turn
             .run(flush_cycle(log, cycle, changed_segment, map_file))
             .await?;
@@ -314,8 +312,12 @@ impl SettleJob {
 
     /// Adds this job to the settler's count of writers, or removes it and wakes the settler.
     fn set_writing(&mut self, is_writing: bool) {
-        let was_writing = std::mem::replace(&mut self.is_writing, is_writing);
-        let Some(writers) = self.writers.as_ref().filter(|_| was_writing != is_writing) else {
+        if self.is_writing == is_writing {
+            return;
+        }
+        self.is_writing = is_writing;
+
+        let Some(writers) = &self.writers else {
             return;
         };
         if is_writing {
@@ -355,8 +357,8 @@ async fn flush_cycle(
 
     let path = cycle.map_path();
     let was_open = open_map.is_some();
-    let map_file = write_map(log, cycle, open_map, &path).await;
-    let map_file = map_file.map_err(|e| Error::io("write segment map", &path, e))?;
+    let written = write_map(log, cycle, open_map, &path).await;
+    let map_file = written.map_err(|e| Error::io("write segment map", &path, e))?;
     if was_open {
         check_still_linked(log, &path, cycle.map.file.end).await?;
     }
@@ -439,7 +441,7 @@ async fn write_map(
 ) -> io::Result<File> {
     let block_bytes = log.with(|core| core.block_bytes);
     let rt = &log.rt;
-    if cycle.seals || !cycle.creates_segment && cycle.map.is_bloated() {
+    if cycle.seals || (!cycle.creates_segment && cycle.map.is_bloated()) {
         return replace_map(rt, &mut cycle.map, path, block_bytes).await;
     }
 

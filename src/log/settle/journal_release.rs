@@ -14,19 +14,15 @@ const CONCURRENT_SETTLES_MAX: usize = 16;
 /// Releases the oldest journal file whenever that is due, until the journal is closed or fenced.
 /// While the log closes, it releases files only for writes that wait for journal space.
 pub(crate) async fn release_journal_files(log: Log) {
-    loop {
-        let due = log.with(|core| {
-            if core.journal.is_closed() || core.disk.is_fenced() {
-                return None;
-            }
-            let may_release = !core.disk.is_settle_stalled()
-                && (!core.disk.is_closing() || core.journal.is_blocked());
-            Some(core.release_due().filter(|_| may_release))
+    while !log.with(|core| core.journal.is_closed() || core.disk.is_fenced()) {
+        let may_release = log.with(|core| {
+            let needs_space = !core.disk.is_closing() || core.journal.is_blocked();
+            needs_space && !core.disk.is_settle_stalled()
         });
-        match due {
-            None => return,
-            Some(None) => log.wake.release.notified().await,
-            Some(Some(sequence)) => release_oldest_file(&log, sequence).await,
+
+        match log.with(|core| core.release_due()) {
+            Some(last_sequence) if may_release => release_oldest_file(&log, last_sequence).await,
+            _ => log.wake.release.notified().await,
         }
     }
 }
@@ -34,10 +30,8 @@ pub(crate) async fn release_journal_files(log: Log) {
 /// Tries to release the oldest journal file, whose last frame is `last_sequence`. Its live entries
 /// are first settled, or carried into a newer file.
 async fn release_oldest_file(log: &Log, last_sequence: u64) {
-    for groups in log
-        .with(|core| core.groups_to_settle_for_release(last_sequence))
-        .chunks(CONCURRENT_SETTLES_MAX)
-    {
+    let groups_to_settle = log.with(|core| core.groups_to_settle_for_release(last_sequence));
+    for groups in groups_to_settle.chunks(CONCURRENT_SETTLES_MAX) {
         settle_concurrently(log, groups).await;
     }
 
@@ -54,16 +48,15 @@ async fn release_oldest_file(log: &Log, last_sequence: u64) {
         return;
     }
     // A frame that waits for disk space would block the operations that free some.
-    if log.with(|core| {
+    let lacks_space = log.with(|core| {
         core.disk.is_exhausted() && !core.journal.can_carry(core.bytes_to_carry(last_sequence))
-    }) {
+    });
+    if lacks_space {
         return log.wake.release.notified().await;
     }
 
-    let Some(flushed) = log.with(|core| {
-        core.carry_live_entries(last_sequence);
-        core.carry_barrier()
-    }) else {
+    log.with(|core| core.carry_live_entries(last_sequence));
+    let Some(flushed) = log.with(|core| core.carry_barrier()) else {
         return;
     };
     log.wake.write.notify();
@@ -85,10 +78,8 @@ async fn release_oldest_file(log: &Log, last_sequence: u64) {
 /// Settles `groups` at full speed, each in its own task, and waits for all of them.
 async fn settle_concurrently(log: &Log, groups: &[GroupId]) {
     let mut completions = Vec::new();
-    for group in groups {
+    for &group in groups {
         let (sender, receiver) = oneshot();
-        let log = log.clone();
-        let group = *group;
         let task_log = log.clone();
         log.spawn_journal_task(async move {
             let hold = task_log.hold(group).await;

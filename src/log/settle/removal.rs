@@ -45,20 +45,23 @@ pub(crate) async fn remove_held_group(
 /// Flushes a group record that invalidates all of the group's earlier entries. Returns false if the
 /// log stops before that. An unknown group counts as success.
 pub(crate) async fn write_removal_record(log: &Log, group: GroupId) -> bool {
-    let flushed = log.with(|core| {
+    let is_known = log.with(|core| {
         let Some(state) = core.groups.get_mut(&group) else {
-            return Some(None);
+            return false;
         };
         state.mark_removed();
         // The record overtakes writes that wait for journal space, because the release that frees
         // the space may be waiting for this group.
         core.queue_group_record(group);
-        core.carry_barrier().map(Some)
+        true
     });
     log.wake.write.notify();
-    match flushed {
+    if !is_known {
+        return true;
+    }
+
+    match log.with(|core| core.carry_barrier()) {
+        Some(flushed) => flushed.await.is_some(),
         None => false,
-        Some(None) => true,
-        Some(Some(receiver)) => receiver.await.is_some(),
     }
 }

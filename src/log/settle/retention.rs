@@ -6,7 +6,7 @@ use corelog_base::{GroupId, LogStart, Offset, TimestampMs};
 
 use super::rollover::time_before;
 use crate::LogPosition;
-use crate::segment::framing::{SegmentFraming, is_bare, max_timestamp};
+use crate::segment::framing::{SegmentFraming, is_bare};
 use crate::state::group::GroupState;
 
 /// The times by which a leader judges the age of its records for retention.
@@ -72,7 +72,11 @@ impl<'a> RetentionPolicy<'a> {
             (Some(size_end), Some(age_end)) if size_end.index < age_end.index => age_end,
             (size_end, age_end) => size_end.or(age_end)?,
         };
-        (position.next_offset > self.state.start.offset).then_some(LogStart {
+        if position.next_offset <= self.state.start.offset {
+            return None;
+        }
+
+        Some(LogStart {
             index: position.index.next(),
             term_before: position.term,
             offset: position.next_offset,
@@ -91,17 +95,20 @@ impl<'a> RetentionPolicy<'a> {
             .age
             .and_then(|age| self.written_longer_ago(age, times));
 
-        let segments = self.state.segments.list().iter();
-        let parts = segments.map(|segment| (segment.base_offset, segment.bytes));
-        let unsettled = (self.state.settled.next_offset, self.state.settleable_bytes);
-        let later_parts = parts
-            .chain([unsettled])
-            .filter(|(base, _)| *base >= uploaded_end);
+        let mut bytes_after_uploaded = 0;
+        for segment in self.state.segments.list() {
+            if segment.base_offset >= uploaded_end {
+                bytes_after_uploaded += segment.bytes;
+            }
+        }
+        if self.state.settled.next_offset >= uploaded_end {
+            bytes_after_uploaded += self.state.settleable_bytes;
+        }
 
         TieredRetention {
             local_end: by_size(limits.bytes).max(by_age),
             oversize_end: by_size(self.state.config.retention_bytes),
-            bytes_after_uploaded: later_parts.map(|(_, bytes)| bytes).sum(),
+            bytes_after_uploaded,
         }
     }
 
@@ -153,7 +160,9 @@ impl<'a> RetentionPolicy<'a> {
             if remaining_bytes < retention_bytes {
                 break;
             }
-            deletable_end = segment.summary.map(|end| end.last).or(deletable_end);
+            if let Some(summary) = segment.summary {
+                deletable_end = Some(summary.last);
+            }
         }
         deletable_end
     }
@@ -188,28 +197,21 @@ impl<'a> RetentionPolicy<'a> {
         // All segments have expired. The committed entries in memory expire only all together.
         let from = self.state.tail_index(self.state.settled.index.next());
         let to = self.state.tail_index(self.state.committed.next());
-        let last = self
-            .state
-            .tail
-            .range(from..to)
-            .next_back()
-            .map(|tail_entry| &tail_entry.entry);
-        let Some(last) = last.filter(|last| last.next_offset <= times.recent_from) else {
+        let committed = self.state.tail.range(from..to).map(|tail| &tail.entry);
+        let Some(last) = committed.clone().next_back() else {
             return deletable_end;
         };
+        if last.next_offset > times.recent_from {
+            return deletable_end;
+        }
 
         let framing = SegmentFraming::for_group(group);
-        for tail_entry in self
-            .state
-            .tail
-            .range(from..to)
-            .filter(|tail_entry| !is_bare(&tail_entry.entry))
-        {
-            let time = match max_timestamp(framing, &tail_entry.entry) {
+        for entry in committed.filter(|entry| !is_bare(entry)) {
+            let time = match framing.max_timestamp(entry) {
                 TimestampMs::NONE => times.idle_since,
                 time => time,
             };
-            if !is_expired(time, tail_entry.entry.next_offset) {
+            if !is_expired(time, entry.next_offset) {
                 return deletable_end;
             }
         }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use corelog_base::{GroupId, TimestampMs};
 
 use crate::scheduler::WorkKind;
-use crate::segment::framing::{SegmentFraming, is_bare, max_timestamp};
+use crate::segment::framing::SegmentFraming;
 use crate::state::group::GroupState;
 use crate::{LocalRetention, Log};
 
@@ -38,12 +38,17 @@ pub(crate) fn roll_within_limits(
         // A held group is rolled too: under a steady load, a paced job may hold it nearly always.
         let is_busy = core.settle_queue_len() >= QUEUED_GROUPS_MAX
             && !log.scheduler.is_paced(WorkKind::Settling);
-        let state = core.groups.get_mut(&group).filter(|_| !is_busy);
-        let Some(state) =
-            state.filter(|state| is_due_to_roll(state, group, limits, now, timestamp))
-        else {
+        if is_busy {
+            return false;
+        }
+
+        let Some(state) = core.groups.get_mut(&group) else {
             return false;
         };
+        if !is_due_to_roll(state, group, limits, now, timestamp) {
+            return false;
+        }
+
         state.segments.request_roll();
         core.request_settle(group);
         true
@@ -75,45 +80,32 @@ fn is_due_to_roll(
 
     let active = state.segments.active_map();
     let bytes = active.map_or(0, |map| map.settled_bytes) + state.settleable_bytes;
-    let retention_bytes = limits
-        .bytes
-        .into_iter()
-        .chain(state.config.retention_bytes)
-        .min();
-    if retention_bytes
-        .is_some_and(|retention_bytes| bytes >= retention_bytes.max(RETENTION_ROLL_BYTES_MIN))
+    let size_limits = [limits.bytes, state.config.retention_bytes];
+    if let Some(bytes_max) = size_limits.into_iter().flatten().min()
+        && bytes >= bytes_max.max(RETENTION_ROLL_BYTES_MIN)
     {
         return true;
     }
+
     let lag_max = state.config.compaction.and_then(|config| config.lag_max);
-    let ages_max = lag_max.into_iter().chain(limits.age);
-    let cutoff = time_before(
-        now,
-        ages_max.fold(state.config.segment_age_max, Duration::min),
-    );
+    let mut age_max = state.config.segment_age_max;
+    for limit in [lag_max, limits.age].into_iter().flatten() {
+        age_max = age_max.min(limit);
+    }
+
+    let cutoff = time_before(now, age_max);
     match state.segments.newest_map() {
         // A clock that was ahead has stamped this segment, which would stay open that much longer.
         Some(map) if time_before(map.created_at, CREATION_AHEAD_MAX) > timestamp.max(now) => {
-            map.settled_bytes > 0 || first_unsettled_timestamp(state, group).is_some()
+            map.settled_bytes > 0 || state.first_unsettled_timestamp(group).is_some()
         }
         Some(map) if map.settled_bytes > 0 => map.created_at <= cutoff,
         // Late records with old timestamps must not roll a segment at every check.
         Some(map) if map.created_at > cutoff => false,
-        _ => first_unsettled_timestamp(state, group).is_some_and(|time| time <= cutoff),
+        _ => state
+            .first_unsettled_timestamp(group)
+            .is_some_and(|time| time <= cutoff),
     }
-}
-
-/// Returns the largest timestamp in the first committed batch that is not settled, if there is such
-/// a batch. It is -1 if the batch has no timestamp.
-fn first_unsettled_timestamp(state: &GroupState, group: GroupId) -> Option<TimestampMs> {
-    let from = state.tail_index(state.settled.index.next());
-    let to = state.tail_index(state.committed.next());
-    let mut unsettled = state
-        .tail
-        .range(from..to)
-        .map(|tail_entry| &tail_entry.entry);
-    let first = unsettled.find(|entry| !is_bare(entry))?;
-    Some(max_timestamp(SegmentFraming::for_group(group), first))
 }
 
 /// Returns the time that is `age` before `now`.

@@ -74,16 +74,21 @@ impl Settler {
 
     /// Queues the groups that the journal's next release would have to settle at full speed.
     fn prepare_journal_release(&mut self) {
-        let is_paced = self.log.scheduler.is_paced(WorkKind::Settling);
+        if !self.log.scheduler.is_paced(WorkKind::Settling) {
+            return;
+        }
+
         self.log.with(|core| {
-            let upcoming_release = core.journal.release_due_soon().filter(|_| is_paced);
-            if let Some(sequence) =
-                upcoming_release.filter(|sequence| *sequence > self.prepared_release_sequence)
-            {
-                self.prepared_release_sequence = sequence;
-                for group in core.groups_to_settle_for_release(sequence) {
-                    core.request_settle(group);
-                }
+            let Some(sequence) = core.journal.release_due_soon() else {
+                return;
+            };
+            if sequence <= self.prepared_release_sequence {
+                return;
+            }
+
+            self.prepared_release_sequence = sequence;
+            for group in core.groups_to_settle_for_release(sequence) {
+                core.request_settle(group);
             }
         });
     }

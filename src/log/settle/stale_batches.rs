@@ -70,19 +70,12 @@ pub(crate) async fn read_enclosing_blocks(
     let from = round_down(range.start, block_bytes);
     let length = to_usize(round_up(range.end, block_bytes) - from);
 
-    let (read, mut buf) = read_zeroing_bad_blocks(
-        file,
-        AlignedBuf::uninitialised(length),
-        from,
-        &mut Vec::new(),
-    )
-    .await;
+    let buf = AlignedBuf::uninitialised(length);
+    let (read, mut buf) = read_zeroing_bad_blocks(file, buf, from, &mut Vec::new()).await;
     read?;
 
     buf.set_len(buf.len().min(length));
     buf.extend_zeros(length - buf.len());
-    Ok((
-        buf,
-        to_usize(range.start - from)..to_usize(range.end - from),
-    ))
+    let range_in_buf = to_usize(range.start - from)..to_usize(range.end - from);
+    Ok((buf, range_in_buf))
 }

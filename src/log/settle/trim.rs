@@ -9,7 +9,6 @@ use super::reflush::reflush;
 use crate::Log;
 use crate::disk::files::remove_unused_file;
 use crate::read::group_reader::GroupReader;
-use crate::state::core::Core;
 use crate::state::holds::GroupHold;
 
 /// How long a trim lets pending writes fail on the full disk, before it borrows space from the
@@ -33,9 +32,9 @@ impl<'a> SegmentTrim<'a> {
     /// at the broker's next retention check.
     pub(super) async fn run(&self) {
         let group = self.hold.group();
-        let is_due = self.log.with(|core| {
-            let state = core.groups.get_mut(&group);
-            state.is_some_and(|state| state.segments.begin_trim())
+        let is_due = self.log.with(|core| match core.groups.get_mut(&group) {
+            Some(state) => state.segments.begin_trim(),
+            None => false,
         });
         if !is_due {
             return;
@@ -44,7 +43,12 @@ impl<'a> SegmentTrim<'a> {
         // Delete the older segments first. That needs no space, and on a full disk the next step
         // needs some.
         self.delete_segments_below_start().await;
-        if self.roll_obsolete_newest().await || self.roll_with_borrowed_space().await {
+
+        let mut is_rolled = self.roll_obsolete_newest().await;
+        if !is_rolled {
+            is_rolled = self.roll_with_borrowed_space().await;
+        }
+        if is_rolled {
             self.delete_segments_below_start().await;
             return;
         }
@@ -114,26 +118,27 @@ impl<'a> SegmentTrim<'a> {
         }
 
         let now = self.log.timestamp_now();
-        if seals
-            && let Some(cycle) = self.log.with(|core| SettleCycle::plan(core, group, now))
-            && !SettleJob::awaited(self.log)
-                .run_cycle(self.hold, cycle)
-                .await
-        {
-            return false;
+        if seals && let Some(cycle) = self.log.with(|core| SettleCycle::plan(core, group, now)) {
+            let is_written = self.run_cycle(cycle).await;
+            if !is_written {
+                return false;
+            }
         }
 
-        match self
+        let successor = self
             .log
-            .with(|core| SettleCycle::plan_successor(core, group, now))
-        {
-            Some(cycle) => {
-                SettleJob::awaited(self.log)
-                    .run_cycle(self.hold, cycle)
-                    .await
-            }
+            .with(|core| SettleCycle::plan_successor(core, group, now));
+        match successor {
+            Some(cycle) => self.run_cycle(cycle).await,
             None => true,
         }
+    }
+
+    /// Runs one settle cycle at full speed. Returns false if a write has failed.
+    async fn run_cycle(&self, cycle: SettleCycle) -> bool {
+        SettleJob::awaited(self.log)
+            .run_cycle(self.hold, cycle)
+            .await
     }
 
     /// Retries [`Self::roll_obsolete_newest`] on a disk without a free byte, and returns whether it
@@ -143,20 +148,30 @@ impl<'a> SegmentTrim<'a> {
     /// little space. So the journal lends some of its headroom to the file system. Meanwhile no
     /// core resumes other work that waits for space.
     async fn roll_with_borrowed_space(&self) -> bool {
-        let may_borrow = self.log.with(|core| {
-            core.disk.is_exhausted()
-                && core.is_worth_a_loan(self.hold.group())
-                && core.claim_all_space()
-        });
-        if !may_borrow {
+        let needs_loan = self
+            .log
+            .with(|core| core.disk.is_exhausted() && core.is_worth_a_loan(self.hold.group()));
+        if !needs_loan {
+            return false;
+        }
+        if !self.log.with(|core| core.claim_all_space()) {
             return false;
         }
 
-        let is_replaced = self.borrow_journal_headroom().await
-            && self.settle_placed_batches().await
-            && self.roll_obsolete_newest().await;
+        let is_rolled = self.borrow_and_roll().await;
         self.log.with(|core| core.release_all_space());
-        is_replaced
+        is_rolled
+    }
+
+    /// Performs the steps of [`Self::roll_with_borrowed_space`] while all space is claimed.
+    async fn borrow_and_roll(&self) -> bool {
+        if !self.borrow_journal_headroom().await {
+            return false;
+        }
+        if !self.settle_placed_batches().await {
+            return false;
+        }
+        self.roll_obsolete_newest().await
     }
 
     /// Requests the journal to return some of its headroom to the file system, and waits for that.
@@ -182,16 +197,13 @@ impl<'a> SegmentTrim<'a> {
             self.log.handle_write_error("trim", &error);
             return false;
         }
-        let plan = |core: &mut Core| SettleCycle::plan(core, self.hold.group(), self.log.rt.wall());
-        while let Some(cycle) = self
-            .log
-            .with(plan)
-            .filter(|cycle| cycle.placed_end.is_some())
+
+        let log = self.log;
+        let group = self.hold.group();
+        while let Some(cycle) = log.with(|core| SettleCycle::plan(core, group, log.rt.wall()))
+            && cycle.placed_end.is_some()
         {
-            if !SettleJob::awaited(self.log)
-                .run_cycle(self.hold, cycle)
-                .await
-            {
+            if !self.run_cycle(cycle).await {
                 return false;
             }
         }

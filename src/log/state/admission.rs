@@ -29,13 +29,11 @@ impl Core {
         bytes: u64,
     ) -> Result<(GroupId, GroupSlot), Error> {
         let slot = self.groups.slot(key);
-        let lookup = slot.and_then(|slot| Some((slot, self.groups.by_slot(slot)?)));
+        let lookup = slot.and_then(|slot| self.groups.by_slot(slot));
         let refusal = |kind| {
             let error = Error::new(kind, "append");
             match (key, lookup) {
-                (GroupTableKey::Id(group), _) | (_, Some((_, (group, _)))) => {
-                    error.with_group(group)
-                }
+                (GroupTableKey::Id(group), _) | (_, Some((group, _))) => error.with_group(group),
                 (GroupTableKey::Slot(_), None) => error,
             }
         };
@@ -46,11 +44,13 @@ impl Core {
         if self.disk.is_fenced() {
             return Err(refusal(ErrorKind::Fenced));
         }
-        let Some((slot, (group, state))) =
-            lookup.filter(|(_, (_, group))| group.lifecycle == GroupLifecycle::Open)
-        else {
+
+        let (Some(slot), Some((group, state))) = (slot, lookup) else {
             return Err(refusal(ErrorKind::NoSuchGroup));
         };
+        if state.lifecycle != GroupLifecycle::Open {
+            return Err(refusal(ErrorKind::NoSuchGroup));
+        }
 
         if let Some(corruption) = state.corruption.first() {
             let range = corruption.base_offset..corruption.next_offset;
@@ -89,8 +89,15 @@ impl Core {
     /// it needs to commit.
     pub(crate) fn admits_follower_append(&self, group: GroupId, after: LogIndex) -> bool {
         let is_over_budget = self.memory.unsettled_bytes / 2 >= self.options.unsettled_bytes_max;
-        let state = self.groups.get(&group).filter(|_| is_over_budget);
-        state.is_none_or(|state| state.unsettled_bytes == 0 || after < state.last().index)
+        if !is_over_budget {
+            return true;
+        }
+        let Some(state) = self.groups.get(&group) else {
+            return true;
+        };
+
+        let extends_log = after >= state.last().index;
+        !extends_log || state.unsettled_bytes == 0
     }
 
     /// Returns whether `bytes` more fit into the budget for unsettled entries.
@@ -123,11 +130,10 @@ impl Core {
 
         let first = entries.first().map(|entry| entry.index);
         let last = entries.last().map(|entry| (entry.index, entry.term));
-        let previous_last = self
-            .groups
-            .by_slot(slot)
-            .map(|(_, state)| state.last().index);
-        if let Some(first) = first.filter(|first| Some(*first) <= previous_last) {
+        if let Some(first) = first
+            && let Some((_, state)) = self.groups.by_slot(slot)
+            && first <= state.last().index
+        {
             self.leave_bulk_for_truncation(group, first);
         }
 
@@ -141,10 +147,11 @@ impl Core {
             }
         }
 
-        if let Some(first) = first
-            && !self.withhold_for_run(slot, first, clock)
-        {
-            self.enqueue_entries(slot, first);
+        if let Some(first) = first {
+            let is_withheld = self.withhold_for_run(slot, first, clock);
+            if !is_withheld {
+                self.enqueue_entries(slot, first);
+            }
         }
 
         #[cfg(debug_assertions)]
@@ -170,12 +177,12 @@ impl Core {
             return;
         };
         let previous = std::mem::replace(&mut state.hard_state, hard_state);
-        if previous.term == hard_state.term
-            && previous.vote == hard_state.vote
-            && state.journaled.record_sequence != 0
-            && state.journaled.record_sequence <= self.journal.flushed_through()
-            && !state.journaled.record_queued
-        {
+
+        let journaled = &state.journaled;
+        let has_same_vote = previous.term == hard_state.term && previous.vote == hard_state.vote;
+        let is_record_flushed = journaled.record_sequence != 0
+            && journaled.record_sequence <= self.journal.flushed_through();
+        if has_same_vote && is_record_flushed && !journaled.record_queued {
             self.events
                 .push(LogEvent::HardStatePersisted { group, hard_state });
             return;
@@ -236,12 +243,14 @@ impl Core {
     pub(crate) fn update_pressure(&mut self) {
         let used = self.memory.unsettled_bytes;
         let limit = self.options.unsettled_bytes_max;
-        self.set_pressure(if self.memory.has_pressure {
-            used >= limit - limit / PRESSURE_RELIEF_DIVISOR
-                || !self.has_memory_for(self.memory.refused_bytes)
+
+        let has_pressure = if self.memory.has_pressure {
+            let relief_limit = limit - limit / PRESSURE_RELIEF_DIVISOR;
+            used >= relief_limit || !self.has_memory_for(self.memory.refused_bytes)
         } else {
             used >= limit
-        });
+        };
+        self.set_pressure(has_pressure);
     }
 
     /// Sets the memory pressure, and emits an event if it has changed.

@@ -177,12 +177,17 @@ impl GroupState {
         first: LogIndex,
         bytes_min: u64,
     ) -> Option<(LogIndex, u64)> {
-        let entries = self.tail.range(self.tail_index(first)..).map(|t| &t.entry);
-        let large = entries.filter(|e| to_u64(e.data.len()) >= bytes_min && has_records(e));
-        large.fold(None, |total, entry| {
-            let earlier_bytes = total.map_or(0, |(_, bytes)| bytes);
-            Some((entry.index, earlier_bytes + to_u64(entry.data.len())))
-        })
+        let mut last_index = None;
+        let mut total_bytes = 0;
+        for tail in self.tail.range(self.tail_index(first)..) {
+            let bytes = to_u64(tail.entry.data.len());
+            if bytes >= bytes_min && has_records(&tail.entry) {
+                last_index = Some(tail.entry.index);
+                total_bytes += bytes;
+            }
+        }
+
+        Some((last_index?, total_bytes))
     }
 
     /// Marks entries to be written by runs, if a run can reach the first of them. `is_segment_free`
@@ -239,7 +244,11 @@ impl GroupState {
         let map = self.segments.newest_map()?;
         let is_appendable =
             !map.sealed && !self.segments.needs_reflush() && map.settled == self.settled;
-        (is_appendable && !self.has_placed()).then(|| RunCursor {
+        if !is_appendable || self.has_placed() {
+            return None;
+        }
+
+        Some(RunCursor {
             base_offset: map.base_offset,
             next_index: self.settled.index.next(),
             position: map.settled_bytes,
@@ -263,9 +272,11 @@ impl GroupState {
         cursor: &RunCursor,
         now: TimestampMs,
     ) -> impl Iterator<Item = &LogEntry> {
-        let map = self.segments.newest_map();
-        let map = map.filter(|map| map.base_offset == cursor.base_offset && !map.sealed);
-        let map = map.expect("a run cursor points into the unsealed newest segment");
+        let map = self
+            .segments
+            .active_map()
+            .filter(|map| map.base_offset == cursor.base_offset)
+            .expect("a run cursor points into the unsealed newest segment");
 
         let is_open = !self.is_to_be_sealed(map.created_at, now);
         let mut end = cursor.position;
@@ -317,11 +328,14 @@ impl GroupState {
             .cloned()
             .collect();
         let withheld_from = self.bulk.as_ref()?.withheld_from;
-        let is_journaled =
-            |entry: &&LogEntry| withheld_from.is_none_or(|withheld| entry.index < withheld);
-        let journaled = entries.iter().take_while(is_journaled);
+        let journaled_bytes = entries
+            .iter()
+            .take_while(|entry| withheld_from.is_none_or(|withheld| entry.index < withheld))
+            .map(|entry| to_u64(entry.data.len()))
+            .sum();
+
         Some(BulkRun {
-            journaled_bytes: journaled.map(|entry| to_u64(entry.data.len())).sum(),
+            journaled_bytes,
             entries,
             start: cursor.clone(),
         })

@@ -35,9 +35,10 @@ pub(super) struct MeanQueueDepth(Option<u64>);
 impl MeanQueueDepth {
     /// Adds a sample, and returns the new mean.
     fn add(&mut self, bytes: u64) -> u64 {
-        let mean = self.0.map_or(bytes, |mean| {
-            ((MEAN_WINDOW_APPENDS - 1) * mean + bytes) / MEAN_WINDOW_APPENDS
-        });
+        let mean = match self.0 {
+            Some(mean) => ((MEAN_WINDOW_APPENDS - 1) * mean + bytes) / MEAN_WINDOW_APPENDS,
+            None => bytes,
+        };
         *self.0.insert(mean)
     }
 }
@@ -76,38 +77,44 @@ impl GroupState {
         let flush_factor = (pending.flush_cost_bytes / RUN_CPU_COST_BYTES).max(1);
         let large_bytes = options.entry_bytes_min.saturating_mul(flush_factor);
 
-        let earlier = self
+        let earlier_count_max = 2 * MEDIUM_BATCH_DIVISOR * PIPELINE_BATCHES * flush_factor;
+        let earlier_bytes: u64 = self
             .tail
             .range(..self.tail_index(first))
             .rev()
-            .take((2 * MEDIUM_BATCH_DIVISOR * PIPELINE_BATCHES * flush_factor) as usize);
-        let earlier = earlier.take_while(|t| t.sequence >= pending.unwritten_from);
-        let earlier_bytes: u64 = earlier.map(|t| to_u64(t.entry.data.len())).sum();
-        let ahead_bytes = self
-            .bulk
-            .get_or_insert_default()
-            .queue_depth
-            .add(earlier_bytes);
+            .take(earlier_count_max as usize)
+            .take_while(|tail| tail.sequence >= pending.unwritten_from)
+            .map(|tail| to_u64(tail.entry.data.len()))
+            .sum();
+
+        let bulk = self.bulk.get_or_insert_default();
+        let ahead_bytes = bulk.queue_depth.add(earlier_bytes);
+        let pending_bytes = pending.queue_depth.add(pending.bytes + bytes);
 
         let is_pipelined = 2 * ahead_bytes >= bytes
             && ahead_bytes + bytes >= large_bytes.saturating_mul(PIPELINE_BATCHES);
-        let is_busy = pending.queue_depth.add(pending.bytes + bytes) / BUSY_BATCHES >= large_bytes;
+        let is_busy = pending_bytes / BUSY_BATCHES >= large_bytes;
+        let is_queue_deep = is_pipelined || (bytes >= large_bytes && is_busy);
+
+        let streak_bytes = if is_queue_deep {
+            STREAK_BYTES_MAX.min(bulk.streak_bytes + bytes)
+        } else {
+            bulk.streak_bytes.saturating_sub(bytes)
+        };
+        bulk.streak_bytes = streak_bytes;
 
         // The second flush is acceptable if no producer waits for it, or if the operator has forced
         // runs.
         let ignores_latency =
             self.config.durability == Durability::Memory || options.bytes_per_second_min == 0;
-        let is_queue_deep = is_pipelined || bytes >= large_bytes && is_busy;
+        if ignores_latency && bytes >= options.entry_bytes_min {
+            return true;
+        }
 
-        let streak = &mut self.bulk.get_or_insert_default().streak_bytes;
-        *streak = if is_queue_deep {
-            STREAK_BYTES_MAX.min(*streak + bytes)
-        } else {
-            streak.saturating_sub(bytes)
-        };
-        let streak_bytes = *streak;
-        let may_start = || !pending.has_producers || self.is_worth_a_first_run(first, streak_bytes);
-        bytes >= options.entry_bytes_min && ignores_latency || is_queue_deep && may_start()
+        if !is_queue_deep {
+            return false;
+        }
+        !pending.has_producers || self.is_worth_a_first_run(first, streak_bytes)
     }
 
     /// Returns whether a stream has lasted long enough to justify a run that includes the journaled
@@ -121,15 +128,18 @@ impl GroupState {
         }
 
         let unsettled = self.tail_index(self.settled.index.next())..self.tail_index(first);
-        let mut journaled = self
-            .tail
-            .range(unsettled)
-            .rev()
-            .take_while(|t| t.location.is_none());
         let bytes_max = RUN_CPU_COST_BYTES + 2 * streak_bytes;
-        let remaining_bytes = journaled.try_fold(bytes_max, |remaining_bytes, t| {
-            remaining_bytes.checked_sub(to_u64(t.entry.data.len()))
-        });
-        remaining_bytes.is_some()
+        let mut journaled_bytes = 0;
+        for tail in self.tail.range(unsettled).rev() {
+            if tail.location.is_some() {
+                break;
+            }
+
+            journaled_bytes += to_u64(tail.entry.data.len());
+            if journaled_bytes > bytes_max {
+                return false;
+            }
+        }
+        true
     }
 }

@@ -10,7 +10,7 @@ use corelog_base::{GroupId, GroupSlot, LogIndex, Monotonic, TimestampMs};
 use corelog_rt::Notify;
 use corelog_rt::local::Receiver;
 
-use super::bulk::{BulkRun, BulkState, BulkTurn, EntryPlacement, RunCursor, RunEligibility};
+use super::bulk::{BulkRun, BulkTurn, EntryPlacement, RunCursor, RunEligibility};
 use super::bulk_choice::{MeanQueueDepth, PendingWrites};
 use super::bulk_rate::BulkRate;
 use super::core::Core;
@@ -64,7 +64,10 @@ impl BulkQueue {
     /// Returns since when no run has completed, or None if no group is writing. Single runs are not
     /// timed, because each of many concurrent runs takes long on a disk that is merely slow.
     pub(crate) fn no_progress_since(&self) -> Option<Monotonic> {
-        self.last_progress.filter(|_| !self.writing.is_empty())
+        if self.writing.is_empty() {
+            return None;
+        }
+        self.last_progress
     }
 }
 
@@ -112,22 +115,28 @@ impl Core {
         };
 
         // Entries that follow withheld ones wait for that run anyway.
-        if !state.prefers_run(first, bytes, pending, &self.options.bulk)
-            && !follows_withheld
-            && !is_by_size
-        {
+        let prefers_run = state.prefers_run(first, bytes, pending, &self.options.bulk);
+        if !prefers_run && !follows_withheld && !is_by_size {
             return false;
         }
 
         let (now, wall) = clock();
+        let is_stream = self.bulk.rate.add(bytes, now, &self.options.bulk);
+        if !is_stream {
+            return follows_withheld;
+        }
+
         let is_segment_free = !self.is_held(group);
-        let is_due = self.bulk.rate.add(bytes, now, &self.options.bulk)
-            && self.schedule_run(group, first..=last, is_segment_free, wall);
-        let state = self.groups.by_slot_mut(slot);
-        if is_due && let Some(bulk) = state.and_then(|(_, state)| state.bulk.as_mut()) {
+        if !self.schedule_run(group, first..=last, is_segment_free, wall) {
+            return follows_withheld;
+        }
+
+        if let Some((_, state)) = self.groups.by_slot_mut(slot)
+            && let Some(bulk) = &mut state.bulk
+        {
             bulk.withheld_from.get_or_insert(first);
         }
-        is_due || follows_withheld
+        true
     }
 
     /// Marks entries as due for runs, and queues the group or wakes its writer. Returns false if
@@ -140,8 +149,10 @@ impl Core {
         is_segment_free: bool,
         now: TimestampMs,
     ) -> bool {
-        let accepts_writes = !self.disk.is_stopping() && !self.disk.is_full();
-        let Some(state) = self.groups.get_mut(&group).filter(|_| accepts_writes) else {
+        if self.disk.is_stopping() || self.disk.is_full() {
+            return false;
+        }
+        let Some(state) = self.groups.get_mut(&group) else {
             return false;
         };
 
@@ -155,11 +166,10 @@ impl Core {
             now,
             self.options.bulk.batch_bytes_min(),
         );
-        let Some(bulk) = state
-            .bulk
-            .as_mut()
-            .filter(|_| eligibility == RunEligibility::Eligible)
-        else {
+        if eligibility != RunEligibility::Eligible {
+            return false;
+        }
+        let Some(bulk) = &mut state.bulk else {
             return false;
         };
 
@@ -180,11 +190,18 @@ impl Core {
     /// Otherwise a steady stream would keep the settler busy for ever, and never find the segment
     /// free.
     pub(crate) fn resume_bulk(&mut self, group: GroupId, now: TimestampMs) -> bool {
-        let state = self.groups.get(&group).filter(|g| g.is_bulk_blocked());
-        let blocked = state
-            .and_then(|g| g.bulk.as_ref())
-            .map(|b| b.blocked_through);
-        blocked.is_some_and(|index| self.schedule_run(group, index..=index, true, now))
+        let Some(state) = self.groups.get(&group) else {
+            return false;
+        };
+        let Some(bulk) = &state.bulk else {
+            return false;
+        };
+        if !state.is_bulk_blocked() {
+            return false;
+        }
+
+        let index = bulk.blocked_through;
+        self.schedule_run(group, index..=index, true, now)
     }
 
     /// Gives the next waiting group its turn to write runs, if a writer is available. Returns the
@@ -192,8 +209,10 @@ impl Core {
     pub(crate) fn begin_bulk_turn(&mut self, now: Monotonic) -> Option<(GroupId, Notify)> {
         while self.bulk.writing.len() < self.bulk_writers_max() {
             let group = self.bulk.waiting.pop_front()?;
-            let bulk = self.groups.get_mut(&group).and_then(|g| g.bulk.as_mut());
-            if let Some(bulk) = bulk.filter(|bulk| bulk.turn == BulkTurn::Waiting) {
+            if let Some(state) = self.groups.get_mut(&group)
+                && let Some(bulk) = &mut state.bulk
+                && bulk.turn == BulkTurn::Waiting
+            {
                 bulk.turn = BulkTurn::Writing;
                 self.bulk.last_progress = self.bulk.no_progress_since().or(Some(now));
                 self.bulk.writing.push(group);
@@ -220,7 +239,8 @@ impl Core {
     ) -> Option<BulkRun> {
         let is_crowded =
             self.bulk.has_waiting() && self.bulk.writing.len() >= self.bulk_writers_max();
-        if self.disk.is_stopping() || is_crowded && progress != TurnProgress::Starting {
+        let must_yield = is_crowded && progress != TurnProgress::Starting;
+        if must_yield || self.disk.is_stopping() {
             return None;
         }
 
@@ -235,8 +255,10 @@ impl Core {
     /// Moves the group's cursor to the `end` of a run that has started, so that the next run
     /// follows it.
     pub(crate) fn record_run_started(&mut self, group: GroupId, end: RunCursor) {
-        let bulk = self.groups.get_mut(&group).and_then(|g| g.bulk.as_mut());
-        if let Some(cursor) = bulk.and_then(|bulk| bulk.cursor.as_mut()) {
+        if let Some(state) = self.groups.get_mut(&group)
+            && let Some(bulk) = &mut state.bulk
+            && let Some(cursor) = &mut bulk.cursor
+        {
             *cursor = end;
         }
     }
@@ -254,11 +276,13 @@ impl Core {
         now: Monotonic,
     ) {
         self.bulk.last_progress = Some(now);
-        let has_cursor = |bulk: &BulkState| bulk.cursor.is_some();
-        let state = self.groups.get_mut(&group);
-        let Some(state) = state.filter(|g| g.bulk.as_deref().is_some_and(has_cursor)) else {
+        let Some(state) = self.groups.get_mut(&group) else {
             return;
         };
+        let has_left_bulk = state.bulk.as_ref().is_none_or(|bulk| bulk.cursor.is_none());
+        if has_left_bulk {
+            return;
+        }
 
         let mut next = run.start.next_index;
         // A release may have queued some of these entries already. Their references must not
@@ -280,16 +304,17 @@ impl Core {
             tail.location = Some(placement.location);
             tail.chunk_sums = Some(placement.chunk_sums);
 
-            let group = group.into();
             // Carried items are framed first. So recovery never finds a reference after an
             // unsettled entry that is only in the journal.
-            match tail.sequence {
-                UNFRAMED => self
-                    .journal
-                    .enqueue(JournalItem::Entry { group, index, term }),
-                _ => self
-                    .journal
-                    .enqueue_carried(JournalItem::Entry { group, index, term }),
+            let item = JournalItem::Entry {
+                group: group.into(),
+                index,
+                term,
+            };
+            if tail.sequence == UNFRAMED {
+                self.journal.enqueue(item);
+            } else {
+                self.journal.enqueue_carried(item);
             }
             next = index.next();
         }
@@ -317,10 +342,8 @@ impl Core {
         }
 
         // The next writer reopens the file, which flushes any length that this run has left.
-        if let Some(map) = self
-            .groups
-            .get(&group)
-            .and_then(|g| g.segments.newest_map())
+        if let Some(state) = self.groups.get(&group)
+            && let Some(map) = state.segments.newest_map()
         {
             self.cache.write_files.take(map.id());
         }
@@ -409,9 +432,14 @@ impl Core {
         {
             bulk.blocked_through = bulk.blocked_through.max(due);
         }
-        let Some(from) = bulk.withheld_from.take().filter(|_| !self.disk.is_fenced()) else {
+
+        let Some(from) = bulk.withheld_from.take() else {
             return;
         };
+        if self.disk.is_fenced() {
+            return;
+        }
+
         for tail in state.tail.range(state.tail_index(from)..) {
             self.journal.enqueue(JournalItem::Entry {
                 group: group.into(),
@@ -433,7 +461,10 @@ impl Core {
     /// Returns a receiver for the progress of the group's bulk writer, or None if it has no writer.
     pub(crate) fn watch_bulk_writer(&mut self, group: GroupId) -> Option<Receiver<()>> {
         let bulk = self.groups.get_mut(&group)?.bulk.as_mut()?;
-        (bulk.turn == BulkTurn::Writing).then(|| bulk.watch_progress())
+        if bulk.turn != BulkTurn::Writing {
+            return None;
+        }
+        Some(bulk.watch_progress())
     }
 
     /// Returns a receiver to wait on, if a run has yet to write the next entries to settle.
@@ -441,16 +472,20 @@ impl Core {
         let state = self.groups.get_mut(&group)?;
         let has_work = state.committed > state.settled.index;
         let must_wait = has_work && state.is_in_bulk() && !state.is_first_placed();
-        let bulk = state.bulk.as_mut().filter(|_| must_wait)?;
-        Some(bulk.watch_progress())
+        if !must_wait {
+            return None;
+        }
+        Some(state.bulk.as_mut()?.watch_progress())
     }
 
     /// Returns the groups that may withhold entries from the journal, each with its last index.
     pub(crate) fn groups_in_bulk(&self) -> Vec<(GroupId, LogIndex)> {
-        let writing = self.bulk.writing.iter();
-        let groups = writing.chain(&self.bulk.waiting);
-        let last = |group: &GroupId| Some((*group, self.groups.get(group)?.last().index));
-        groups.filter_map(last).collect()
+        self.bulk
+            .writing
+            .iter()
+            .chain(&self.bulk.waiting)
+            .filter_map(|group| Some((*group, self.groups.get(group)?.last().index)))
+            .collect()
     }
 
     /// Returns a receiver to wait on, if the entry at `index` is still withheld from the journal
@@ -461,7 +496,9 @@ impl Core {
         index: LogIndex,
     ) -> Option<Receiver<()>> {
         let bulk = self.groups.get_mut(&group)?.bulk.as_mut()?;
-        let is_withheld = bulk.withheld_from.is_some_and(|from| from <= index);
-        is_withheld.then(|| bulk.watch_progress())
+        if index < bulk.withheld_from? {
+            return None;
+        }
+        Some(bulk.watch_progress())
     }
 }

@@ -4,8 +4,7 @@
 use corelog_base::{GroupId, LogEntry};
 
 use super::core::Core;
-use super::frames::live_entries_through;
-use super::group::{GroupState, TailEntry, UNFRAMED, entry_memory_bytes};
+use super::group::{GroupState, UNFRAMED, entry_memory_bytes};
 use crate::codec::to_u64;
 use crate::journal::queues::JournalItem;
 
@@ -33,9 +32,11 @@ impl GroupState {
     /// Returns the entry that has replaced truncated ones, if it still waits for its frame.
     fn unframed_truncating_entry(&self) -> Option<&LogEntry> {
         let from = self.truncated_from?;
-        let tail = self.tail.get(self.tail_index(from));
-        let is_unframed = |t: &&TailEntry| t.entry.index == from && t.sequence == UNFRAMED;
-        tail.filter(is_unframed).map(|t| &t.entry)
+        let tail = self.tail.get(self.tail_index(from))?;
+        if tail.entry.index != from || tail.sequence != UNFRAMED {
+            return None;
+        }
+        Some(&tail.entry)
     }
 }
 
@@ -52,12 +53,8 @@ impl Core {
         let record_bytes = to_u64(self.groups.len()) * GROUP_RECORD_BYTES;
         let mut unsettleable_bytes = 0;
         if self.unsettled_bytes() + record_bytes > carried_max {
-            unsettleable_bytes = record_bytes
-                + self
-                    .groups
-                    .values()
-                    .map(GroupState::unsettleable_bytes)
-                    .sum::<u64>();
+            let per_group = self.groups.values().map(GroupState::unsettleable_bytes);
+            unsettleable_bytes = record_bytes + per_group.sum::<u64>();
         }
 
         let excess_bytes = unsettleable_bytes.saturating_sub(carried_max);
@@ -72,7 +69,8 @@ impl Core {
     pub(crate) fn groups_to_settle_for_release(&self, sequence: u64) -> Vec<GroupId> {
         let mut live: Vec<(u64, GroupId)> = Vec::new();
         for (id, group) in self.groups.iter().filter(|(_, g)| !g.is_removed()) {
-            let bytes: u64 = live_entries_through(group, sequence)
+            let bytes: u64 = group
+                .live_entries_through(sequence)
                 .filter(|e| e.index <= group.committed)
                 .map(entry_memory_bytes)
                 .sum();
@@ -84,14 +82,16 @@ impl Core {
         live.sort_unstable_by(|a, b| b.cmp(a));
         let mut remaining_bytes: u64 = live.iter().map(|(bytes, _)| bytes).sum();
         let carried_max = self.journal.file_bytes() / CARRIED_DIVISOR;
-        live.into_iter()
-            .take_while(|(bytes, _)| {
-                let settles = *bytes >= SETTLE_BYTES_MIN || remaining_bytes > carried_max;
-                remaining_bytes -= bytes;
-                settles
-            })
-            .map(|(_, id)| id)
-            .collect()
+
+        let mut to_settle = Vec::new();
+        for (bytes, id) in live {
+            if bytes < SETTLE_BYTES_MIN && remaining_bytes <= carried_max {
+                break;
+            }
+            remaining_bytes -= bytes;
+            to_settle.push(id);
+        }
+        to_settle
     }
 
     /// Returns the groups whose newest files must be rewritten, because they may be unflushed since
@@ -114,7 +114,7 @@ impl Core {
             .groups
             .values()
             .filter(|g| !g.is_removed())
-            .flat_map(|group| live_entries_through(group, sequence));
+            .flat_map(|group| group.live_entries_through(sequence));
         to_u64(self.groups.len()) * GROUP_RECORD_BYTES + live.map(entry_memory_bytes).sum::<u64>()
     }
 
@@ -134,24 +134,17 @@ impl Core {
             let is_stale = journaled.record_sequence <= sequence
                 || journaled.record_settled < group.settled.index;
             let has_record = journaled.record_sequence != 0;
-            if group.is_removed() {
-                // Of a removed group, only the record is still needed.
-                if has_record && is_stale {
-                    self.queue_group_record(id);
-                }
-                continue;
-            }
 
-            let entries: Vec<JournalItem> = live_entries_through(group, sequence)
-                .chain(group.unframed_truncating_entry())
-                .map(|e| JournalItem::Entry {
-                    group: id.into(),
-                    index: e.index,
-                    term: e.term,
-                })
-                .collect();
-            for entry in entries {
-                self.journal.enqueue_carried(entry);
+            // Of a removed group, only the record is still needed.
+            if !group.is_removed() {
+                let live = group.live_entries_through(sequence);
+                for entry in live.chain(group.unframed_truncating_entry()) {
+                    self.journal.enqueue_carried(JournalItem::Entry {
+                        group: id.into(),
+                        index: entry.index,
+                        term: entry.term,
+                    });
+                }
             }
             if has_record && is_stale {
                 self.queue_group_record(id);

@@ -21,12 +21,10 @@ impl Core {
             return;
         }
 
-        for group in self
-            .advanced_commits
-            .as_mut()
-            .map(std::mem::take)
-            .unwrap_or_default()
-        {
+        let Some(advanced) = &mut self.advanced_commits else {
+            return;
+        };
+        for group in std::mem::take(advanced) {
             let Some(state) = self.groups.get_mut(&group) else {
                 continue;
             };
@@ -41,8 +39,8 @@ impl Core {
             let last = committed
                 .map(|t| &t.entry)
                 .rfind(|entry| entry.kind != EntryKind::Opening);
-            if let Some(last) =
-                last.filter(|last| last.index > state.hard_state.commit.max(state.settled.index))
+            if let Some(last) = last
+                && last.index > state.hard_state.commit.max(state.settled.index)
             {
                 state.hard_state.commit = last.index;
                 self.queue_group_record(group);

@@ -108,8 +108,10 @@ impl Core {
 
     /// Returns a group, or `NoSuchGroup` if it is unknown, removed or being replaced.
     pub(crate) fn group(&self, group: GroupId) -> Result<&GroupState, Error> {
-        let state = self.groups.get(&group).filter(|g| !g.is_removed());
-        state.ok_or_else(|| Error::new(ErrorKind::NoSuchGroup, "find group").with_group(group))
+        match self.groups.get(&group) {
+            Some(state) if !state.is_removed() => Ok(state),
+            _ => Err(Error::new(ErrorKind::NoSuchGroup, "find group").with_group(group)),
+        }
     }
 
     /// Closes all journal and segment files, so that another log may open them.
@@ -128,18 +130,22 @@ impl Core {
         };
         state.commit(group, index);
 
-        let is_due = state.is_due_to_settle(group, self.options.settle_bytes);
-        // A group that is already queued needs no wake-up, unless bulk writes wait for its cycle.
-        let needs_settler = is_due && (!state.is_queued_to_settle || state.is_bulk_blocked());
-
         if let Some(advanced) = &mut self.advanced_commits
-            && !std::mem::replace(&mut state.journaled.has_commit_advanced, true)
+            && !state.journaled.has_commit_advanced
         {
+            state.journaled.has_commit_advanced = true;
             advanced.insert(group);
         }
-        if needs_settler && self.request_settle_unless_held(group) {
-            return true;
+
+        // A group that is already queued needs no wake-up, unless bulk writes wait for its cycle.
+        let is_due = state.is_due_to_settle(group, self.options.settle_bytes);
+        if is_due && (!state.is_queued_to_settle || state.is_bulk_blocked()) {
+            let is_queued = self.request_settle_unless_held(group);
+            if is_queued {
+                return true;
+            }
         }
+
         self.is_settle_scan_due()
     }
 
@@ -179,6 +185,8 @@ impl Core {
 
     /// Removes a group from memory, and returns its bytes to the budgets.
     pub(crate) fn remove_group(&mut self, group: GroupId) -> Option<GroupState> {
+        assert!(self.is_held(group), "only the holder removes a group");
+
         let state = self.groups.remove(&group)?;
         self.positions.clear();
         self.release_group_memory(&state);

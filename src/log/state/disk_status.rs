@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use corelog_rt::FileSystemSpace;
 
 use super::core::Core;
-use super::group::{TailEntry, UNFRAMED};
+use super::group::UNFRAMED;
 use super::load::LoadExchange;
 use crate::codec::to_u64;
 use crate::scheduler::DiskBudget;
@@ -136,10 +136,12 @@ impl DiskStatus {
         if self.is_full() {
             return 0;
         }
-        let percent = self.space.and_then(|space| {
-            let usable_bytes = space.total_bytes.saturating_sub(space.reserved_bytes);
-            space.free_bytes.checked_div(usable_bytes / 100)
-        });
+        let Some(space) = self.space else {
+            return 100;
+        };
+
+        let usable_bytes = space.total_bytes.saturating_sub(space.reserved_bytes);
+        let percent = space.free_bytes.checked_div(usable_bytes / 100);
         percent.unwrap_or(100)
     }
 }
@@ -166,10 +168,10 @@ impl SharedDiskState {
 
         let handles = (0..)
             .zip(LoadExchange::for_cores(cores))
-            .map(|(core, loads)| Self {
+            .map(|(core_index, loads)| Self {
                 claimed_bytes: Arc::clone(&claimed_bytes),
                 is_trimming: Arc::clone(&is_trimming),
-                core_index: core,
+                core_index,
                 loads,
                 budget: Arc::clone(&budget),
             });
@@ -216,7 +218,8 @@ impl Core {
         self.journal
             .set_spare_bytes(spare_bytes / self.shared_disk.core_count());
 
-        if retries_stalled_work && std::mem::take(&mut self.disk.settle_stalled) {
+        if retries_stalled_work && self.disk.settle_stalled {
+            self.disk.settle_stalled = false;
             self.resume_stalled_settling();
         }
 
@@ -322,10 +325,11 @@ impl Core {
         let reason = "closed while the journal had no space".to_owned();
         let flushed_through = self.journal.flushed_through();
         let loses_acknowledged = self.groups.values().any(|group| {
-            let is_unflushed =
-                |t: &TailEntry| t.sequence == UNFRAMED || t.sequence > flushed_through;
-            group.config.durability == Durability::Memory
-                && group.tail.back().is_some_and(is_unflushed)
+            let has_unflushed = group
+                .tail
+                .back()
+                .is_some_and(|last| last.sequence == UNFRAMED || last.sequence > flushed_through);
+            has_unflushed && group.config.durability == Durability::Memory
         });
 
         if !loses_acknowledged && !self.disk.is_fenced() {
@@ -361,18 +365,20 @@ impl Core {
 
     /// Returns how many more bytes may be appended before the disk is [`DiskFill::Low`].
     pub(crate) fn bytes_until_low(&self) -> u64 {
-        match self.disk.estimate {
-            _ if self.disk.fill >= DiskFill::Low => 0,
-            Some(estimate) => estimate
-                .unclaimed_bytes
-                .saturating_sub(self.options.disk_reserve_bytes / 2),
-            None => u64::MAX,
+        if self.disk.fill >= DiskFill::Low {
+            return 0;
         }
+        let Some(estimate) = self.disk.estimate else {
+            return u64::MAX;
+        };
+
+        let low_bytes = self.options.disk_reserve_bytes / 2;
+        estimate.unclaimed_bytes.saturating_sub(low_bytes)
     }
 
     /// Returns the bytes that the disk lacks. See [`crate::Log::space_shortfall_bytes`].
     pub(crate) fn space_shortfall_bytes(&self) -> u64 {
-        let Some((space, estimate)) = self.disk.space.zip(self.disk.estimate) else {
+        let (Some(space), Some(estimate)) = (self.disk.space, self.disk.estimate) else {
             return 0;
         };
 
@@ -394,7 +400,10 @@ impl Core {
     pub(crate) fn probe_bytes(&self, space: FileSystemSpace) -> Option<u64> {
         let bytes = self.journal.initial_file_bytes();
         let seems_free = space.free_bytes >= self.options.disk_reserve_bytes.min(2 * bytes);
-        (self.disk.is_exhausted() && seems_free).then_some(bytes)
+        if !self.disk.is_exhausted() || !seems_free {
+            return None;
+        }
+        Some(bytes)
     }
 
     /// Describes what the journal waits for, or returns None if it is not blocked.

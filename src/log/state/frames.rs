@@ -108,25 +108,27 @@ impl Core {
         item: JournalItem,
         source: ItemSource,
     ) -> Result<(), JournalItem> {
-        match item {
-            JournalItem::Entry { group, index, term } => self
-                .add_entry_to_frame(group, index, term, source)
-                .then_some(())
-                .ok_or(item),
+        let fits = match item {
+            JournalItem::Entry { group, index, term } => {
+                self.add_entry_to_frame(group, index, term, source)
+            }
             JournalItem::GroupRecord {
                 group,
                 reports_hard_state,
-            } => self
-                .add_group_record_to_frame(group, reports_hard_state, source)
-                .then_some(())
-                .ok_or(item),
+            } => self.add_group_record_to_frame(group, reports_hard_state, source),
             // A barrier needs a frame to attach to. This opens an empty one if there is none.
-            _ if self.journal.frame_with_space_for(0).is_none() => Err(item),
-            JournalItem::Barrier(sender) | JournalItem::GroupBarrier(_, sender) => {
-                self.journal.attach_barrier(sender);
-                Ok(())
+            JournalItem::Barrier(_) | JournalItem::GroupBarrier(..) => {
+                self.journal.frame_with_space_for(0).is_some()
             }
+        };
+        if !fits {
+            return Err(item);
         }
+
+        if let JournalItem::Barrier(sender) | JournalItem::GroupBarrier(_, sender) = item {
+            self.journal.attach_barrier(sender);
+        }
+        Ok(())
     }
 
     /// Adds an entry, or the reference to it, to the open frame. Returns false if it does not fit,
@@ -138,11 +140,12 @@ impl Core {
         term: corelog_base::Term,
         source: ItemSource,
     ) -> bool {
-        let carried = matches!(source, ItemSource::Carried);
-        let lookup = self.groups.find_mut(key);
-        let Some((group, state)) = lookup.filter(|(_, group)| !group.is_removed()) else {
+        let Some((group, state)) = self.groups.find_mut(key) else {
             return true;
         };
+        if state.is_removed() {
+            return true;
+        }
 
         let tail_index = state.tail_index(index);
         if state.follows_unframed(tail_index) {
@@ -150,12 +153,17 @@ impl Core {
             // predecessor.
             return true;
         }
-        let current = state.tail.get_mut(tail_index);
-        let current = current.filter(|t| (t.entry.index, t.entry.term) == (index, term));
-        // An entry of the backlog is already framed if a release needed it early.
-        let Some(tail) = current.filter(|t| carried || t.sequence == UNFRAMED) else {
+        let Some(tail) = state.tail.get_mut(tail_index) else {
             return true;
         };
+
+        // An entry of the backlog is already framed if a release needed it early.
+        let is_from_carried_queue = matches!(source, ItemSource::Carried);
+        let is_framed_early = !is_from_carried_queue && tail.sequence != UNFRAMED;
+        let is_replaced = (tail.entry.index, tail.entry.term) != (index, term);
+        if is_replaced || is_framed_early {
+            return true;
+        }
 
         let data = &tail.entry.data;
         let bytes = tail
@@ -171,8 +179,8 @@ impl Core {
         // Only an entry without the carried flag records a truncation. So clear the flag on the
         // replacing entry, even if a release frames it early.
         let is_truncating = state.truncated_from == Some(index);
-        let carried = carried && !(is_truncating && tail.sequence == UNFRAMED);
-        let payload = match tail.location {
+        let carried = is_from_carried_queue && !(is_truncating && tail.sequence == UNFRAMED);
+        let kind = match tail.location {
             Some(_) => JournalEntryKind::Reference,
             None => JournalEntryKind::Entry(tail.entry.kind),
         };
@@ -183,7 +191,7 @@ impl Core {
             base_offset: tail.entry.base_offset,
             next_offset: tail.entry.next_offset,
             placement_epoch: self.placement_epoch,
-            kind: payload,
+            kind,
             carried,
         };
 
@@ -256,10 +264,20 @@ impl Core {
     /// Applies a frame that was written, and flushed if required: emits its events, notifies its
     /// barriers, and fills the next frame. Returns true if the settler should be woken.
     pub(crate) fn complete_frame(&mut self, frame: FrameWrite, buf: AlignedBuf) -> bool {
-        let mut needs_settler = false;
+        let attachments = frame.attachments;
+        let has_waiters = !attachments.hard_states.is_empty() || !attachments.barriers.is_empty();
+        assert!(
+            attachments.needs_flush || !has_waiters,
+            "hard states and barriers are reported only after a flush"
+        );
+
         self.stats.frames_written += 1;
         self.stats.journal_bytes_written += to_u64(buf.len());
-        let flushed_live_from = frame.attachments.needs_flush.then_some(frame.live_from);
+        let flushed_live_from = if attachments.needs_flush {
+            Some(frame.live_from)
+        } else {
+            None
+        };
         self.journal.complete_write(
             frame.file_number,
             frame.file,
@@ -268,6 +286,7 @@ impl Core {
             flushed_live_from,
         );
 
+        let mut needs_settler = false;
         for row in &frame.rows {
             let Some(state) = self.groups.get(&row.group) else {
                 continue;
@@ -294,11 +313,11 @@ impl Core {
             });
         }
 
-        for (group, hard_state) in frame.attachments.hard_states {
+        for (group, hard_state) in attachments.hard_states {
             self.events
                 .push(LogEvent::HardStatePersisted { group, hard_state });
         }
-        for barrier in frame.attachments.barriers {
+        for barrier in attachments.barriers {
             // The waiter may be gone, for example if the log is closing.
             let _ = barrier.send(());
         }
@@ -315,25 +334,27 @@ impl Core {
         let flushed_through = self.journal.flushed_through();
         self.groups.values().any(|group| {
             let record_sequence = group.journaled.record_sequence;
-            let is_live = || {
-                group.has_unflushed_truncation(flushed_through)
-                    || live_entries_through(group, sequence).next().is_some()
-            };
-            (record_sequence != 0 && record_sequence <= sequence)
-                || !group.is_removed() && is_live()
+            if record_sequence != 0 && record_sequence <= sequence {
+                return true;
+            }
+            // Of a removed group, only the record is still needed.
+            if group.is_removed() {
+                return false;
+            }
+
+            group.has_unflushed_truncation(flushed_through)
+                || group.live_entries_through(sequence).next().is_some()
         })
     }
 }
 
-/// Returns a group's unsettled entries whose newest copy lies in the frames through `sequence`.
-pub(crate) fn live_entries_through(
-    group: &GroupState,
-    sequence: u64,
-) -> impl Iterator<Item = &LogEntry> {
-    let from = group.tail_index(group.settled.index.next());
-    group
-        .tail
-        .range(from..)
-        .filter(move |t| t.sequence != UNFRAMED && t.sequence <= sequence)
-        .map(|t| &t.entry)
+impl GroupState {
+    /// Returns a group's unsettled entries whose newest copy lies in the frames through `sequence`.
+    pub(crate) fn live_entries_through(&self, sequence: u64) -> impl Iterator<Item = &LogEntry> {
+        let from = self.tail_index(self.settled.index.next());
+        self.tail
+            .range(from..)
+            .filter(move |t| t.sequence != UNFRAMED && t.sequence <= sequence)
+            .map(|t| &t.entry)
+    }
 }

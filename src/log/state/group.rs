@@ -7,7 +7,7 @@ use std::path::Path;
 use bytes::Bytes;
 use corelog_base::{
     EntryKind, GroupId, HardState, LogEntry, LogIndex, LogStart, Offset, PartitionIndex, Term,
-    TopicId,
+    TimestampMs, TopicId,
 };
 
 use super::bulk::BulkState;
@@ -232,13 +232,14 @@ impl GroupState {
     /// but may already be committed under the durability `Memory`.
     pub(crate) fn last_written(&self) -> LogPosition {
         let settled = self.settled.index;
-        let is_written = |t: &TailEntry| t.entry.index <= settled || t.sequence != UNFRAMED;
-        let written_count = self.tail.partition_point(is_written);
-        let last = written_count
-            .checked_sub(1)
-            .and_then(|tail_index| self.tail.get(tail_index));
-        let last = last.filter(|t| t.entry.index > settled);
-        last.map_or(self.settled, |t| LogPosition::after_entry(&t.entry))
+        let written_count = self
+            .tail
+            .partition_point(|tail| tail.entry.index <= settled || tail.sequence != UNFRAMED);
+
+        match self.tail.range(..written_count).next_back() {
+            Some(last) if last.entry.index > settled => LogPosition::after_entry(&last.entry),
+            _ => self.settled,
+        }
     }
 
     /// Returns the last settled entry that is certain to survive a power loss.
@@ -269,17 +270,14 @@ impl GroupState {
         }
 
         let distance = index.0 - first.entry.index.0;
-        match usize::try_from(distance) {
-            Ok(tail_index)
-                if self
-                    .tail
-                    .get(tail_index)
-                    .is_some_and(|t| t.entry.index == index) =>
-            {
-                tail_index
-            }
-            _ => self.tail.partition_point(|t| t.entry.index < index),
+        if let Ok(tail_index) = usize::try_from(distance)
+            && let Some(tail) = self.tail.get(tail_index)
+            && tail.entry.index == index
+        {
+            return tail_index;
         }
+
+        self.tail.partition_point(|tail| tail.entry.index < index)
     }
 
     /// Appends an entry, after truncating any entries from its index on.
@@ -287,10 +285,10 @@ impl GroupState {
     /// # Panics
     /// If it leaves a gap, or truncates a committed entry.
     pub(crate) fn push(&mut self, entry: LogEntry) -> MemoryChange {
-        let mut removed = 0;
+        let mut removed_bytes = 0;
         if entry.index <= self.last().index {
             assert!(entry.index > self.committed, "a committed entry is final");
-            removed = self.truncate(entry.index);
+            removed_bytes = self.truncate(entry.index);
         }
 
         let last = self.last();
@@ -308,8 +306,8 @@ impl GroupState {
             });
         }
 
-        let added = entry_memory_bytes(&entry);
-        self.unsettled_bytes += added;
+        let added_bytes = entry_memory_bytes(&entry);
+        self.unsettled_bytes += added_bytes;
         self.tail.push_back(TailEntry {
             entry,
             sequence: UNFRAMED,
@@ -319,8 +317,8 @@ impl GroupState {
         });
 
         MemoryChange {
-            added_bytes: added,
-            removed_bytes: removed,
+            added_bytes,
+            removed_bytes,
         }
     }
 
@@ -358,27 +356,35 @@ impl GroupState {
     /// membership.
     pub(crate) fn commit(&mut self, group: GroupId, index: LogIndex) {
         let index = index.min(self.last().index);
-        if index > self.committed {
-            let framing = SegmentFraming::for_group(group);
-            let from = self.tail_index(self.committed.next());
-            let to = self.tail_index(index.next());
-            self.settleable_bytes += self
-                .tail
-                .range(from..to)
-                .map(|t| framing.framed_bytes(&t.entry))
-                .sum::<u64>();
-            let entries = self.tail.range(from..to).map(|t| &t.entry);
-            if let Some(members) = newest_members(entries) {
-                self.members = self.members.take().max(Some(members));
-            }
-            self.committed = index;
+        if index <= self.committed {
+            return;
         }
+
+        let from = self.tail_index(self.committed.next());
+        let to = self.tail_index(index.next());
+        let entries = self.tail.range(from..to).map(|tail| &tail.entry);
+
+        let framing = SegmentFraming::for_group(group);
+        for entry in entries.clone() {
+            self.settleable_bytes += framing.framed_bytes(entry);
+        }
+        if let Some(members) = newest_members(entries) {
+            self.members = self.members.take().max(Some(members));
+        }
+        self.committed = index;
     }
 
     /// Advances the settled position. Returns the bytes of memory that change from unsettled to
     /// cached.
     pub(crate) fn mark_settled(&mut self, group: GroupId, settled: LogPosition) -> u64 {
-        assert!(settled.index >= self.settled.index && settled.index <= self.committed);
+        assert!(
+            settled.index >= self.settled.index,
+            "a settled entry is final"
+        );
+        assert!(
+            settled.index <= self.committed,
+            "only committed entries are settled"
+        );
 
         let framing = SegmentFraming::for_group(group);
         let from = self.tail_index(self.settled.index.next());
@@ -475,7 +481,8 @@ impl GroupState {
             }
 
             bytes += to_u64(entry.data.len());
-            if bytes > bytes_max && !(batches.is_empty() && at_least_one_batch) {
+            let may_exceed_limit = batches.is_empty() && at_least_one_batch;
+            if bytes > bytes_max && !may_exceed_limit {
                 break;
             }
             batches.push(entry.data.clone());
@@ -492,26 +499,24 @@ impl GroupState {
         bytes_max: u64,
     ) -> Option<Vec<LogEntry>> {
         let tail_index = self.tail_index(from);
-        self.tail
-            .get(tail_index)
-            .filter(|tail_entry| tail_entry.entry.index == from)?;
+        if self.tail.get(tail_index)?.entry.index != from {
+            return None;
+        }
 
         let mut bytes = 0;
         let mut next = from;
         let mut entries = Vec::new();
         for tail_entry in self.tail.range(tail_index..) {
-            bytes += to_u64(tail_entry.entry.data.len());
+            let entry = &tail_entry.entry;
+            bytes += to_u64(entry.data.len());
             let is_full = bytes > bytes_max && !entries.is_empty();
-            if tail_entry.entry.index >= to
-                || tail_entry.entry.index != next
-                || is_full
-                || tail_entry.is_lost()
-            {
+            let is_missing = entry.index != next || tail_entry.is_lost();
+            if entry.index >= to || is_full || is_missing {
                 break;
             }
 
             next = next.next();
-            entries.push(tail_entry.entry.clone());
+            entries.push(entry.clone());
         }
         Some(entries)
     }
@@ -527,13 +532,17 @@ impl GroupState {
     /// Returns whether recovery could still find truncated entries, because their replacement is
     /// not flushed. It may then need the bytes past the newest segment's end.
     pub(crate) fn has_unflushed_truncation(&self, flushed_through: u64) -> bool {
-        self.truncated_from.is_some_and(|from| {
-            let is_flushed = self
-                .tail
-                .get(self.tail_index(from))
-                .is_some_and(|t| t.entry.index == from && t.sequence <= flushed_through);
-            from > self.settled.index && !is_flushed
-        })
+        let Some(from) = self.truncated_from else {
+            return false;
+        };
+        if from <= self.settled.index {
+            return false;
+        }
+
+        let replacement = self.tail.get(self.tail_index(from));
+        let is_flushed = replacement
+            .is_some_and(|tail| tail.entry.index == from && tail.sequence <= flushed_through);
+        !is_flushed
     }
 
     /// Returns the starts of the terms that have settled entries.
@@ -547,12 +556,14 @@ impl GroupState {
     /// Returns the base offset and concatenated bytes of the unsettled batches from `from` on, or
     /// None if there are none.
     pub(crate) fn unsettled_batches(&self, from: Offset) -> Option<(Offset, Vec<u8>)> {
-        let entries = self
+        let batches: Vec<&LogEntry> = self
             .tail
-            .range(self.tail_index(self.settled.index.next())..);
-        let entries = entries.filter(|t| !t.is_lost()).map(|tail| &tail.entry);
-        let batches = entries.filter(|e| e.kind == EntryKind::Batch && e.next_offset > from);
-        let batches: Vec<_> = batches.collect();
+            .range(self.tail_index(self.settled.index.next())..)
+            .filter(|tail| !tail.is_lost())
+            .map(|tail| &tail.entry)
+            .filter(|entry| entry.kind == EntryKind::Batch && entry.next_offset > from)
+            .collect();
+
         let data: Vec<&[u8]> = batches.iter().map(|entry| &entry.data[..]).collect();
         Some((batches.first()?.base_offset, data.concat()))
     }
@@ -562,5 +573,18 @@ impl GroupState {
         let committed = self.tail.range(..self.tail_index(self.committed.next()));
         let end = committed.map(|tail| tail.entry.next_offset).next_back();
         end.unwrap_or(Offset(0)).max(self.settled.next_offset)
+    }
+
+    /// Returns the largest timestamp in the first committed batch that is not settled, if there is
+    /// such a batch. It is -1 if the batch has no timestamp.
+    pub(crate) fn first_unsettled_timestamp(&self, group: GroupId) -> Option<TimestampMs> {
+        let from = self.tail_index(self.settled.index.next());
+        let to = self.tail_index(self.committed.next());
+        let mut unsettled = self
+            .tail
+            .range(from..to)
+            .map(|tail_entry| &tail_entry.entry);
+        let first = unsettled.find(|entry| !is_bare(entry))?;
+        Some(SegmentFraming::for_group(group).max_timestamp(first))
     }
 }

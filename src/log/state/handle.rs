@@ -83,9 +83,9 @@ impl Log {
         }
     }
 
-    /// Runs `visit` with exclusive access to the core's state.
-    pub(crate) fn with<O>(&self, visit: impl FnOnce(&mut Core) -> O) -> O {
-        self.core.with(visit)
+    /// Runs `access` with exclusive access to the core's state.
+    pub(crate) fn with<O>(&self, access: impl FnOnce(&mut Core) -> O) -> O {
+        self.core.with(access)
     }
 
     /// Sets the earliest time that new segments and tombstones are stamped with. If the wall clock
@@ -212,8 +212,11 @@ impl Log {
     /// Waits for exclusive access to a group's files. The current holder is no longer paced
     /// meanwhile.
     pub(crate) async fn hold(&self, group: GroupId) -> GroupHold {
-        let is_held = self.with(|core| core.is_held(group));
-        let _hurry = is_held.then(|| self.scheduler.hurry(group));
+        let _hurry = if self.with(|core| core.is_held(group)) {
+            Some(self.scheduler.hurry(group))
+        } else {
+            None
+        };
         self.hold_in_background(group).await
     }
 

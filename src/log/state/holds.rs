@@ -52,8 +52,11 @@ impl Core {
             .held_groups
             .remove(&group)
             .expect("a held group is registered");
-        let state = self.groups.get(&group).filter(|_| held.was_due);
-        if state.is_some_and(|state| state.is_due_to_settle(group, self.options.settle_bytes)) {
+
+        if held.was_due
+            && let Some(state) = self.groups.get(&group)
+            && state.is_due_to_settle(group, self.options.settle_bytes)
+        {
             self.request_settle(group);
         }
         held.waiters

@@ -96,9 +96,9 @@ impl LoadExchange {
     /// Creates the shared loads, and returns one handle per core.
     pub(crate) fn for_cores(cores: usize) -> Vec<Self> {
         let per_core: Arc<[AtomicU64]> = (0..cores).map(|_| AtomicU64::new(0)).collect();
-        let loads = (0..cores).map(|core| Self {
+        let loads = (0..cores).map(|core_index| Self {
             per_core: Arc::clone(&per_core),
-            core_index: core,
+            core_index,
             node_load: DiskLoad::default(),
         });
         loads.collect()
@@ -166,13 +166,12 @@ impl Core {
 
     /// Publishes this core's load in the interval that ends now, and returns the node's load.
     pub(crate) fn exchange_load(&mut self, users: DiskUsers, now: Monotonic) -> DiskLoad {
-        let slow_flush = self
+        let flush_p90 = self
             .recent_flushes
             .take_p90(self.flushes.running_since, now);
-        self.shared_disk.loads.exchange(DiskLoad {
-            users,
-            flush_p90: slow_flush,
-        })
+        self.shared_disk
+            .loads
+            .exchange(DiskLoad { users, flush_p90 })
     }
 }
 

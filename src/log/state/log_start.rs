@@ -19,21 +19,22 @@ impl Core {
         index_max: LogIndex,
     ) -> Option<LogStart> {
         let state = self.groups.get(&group)?;
+
         // New replicas are sent all entries from the start's index on, so that index must skip
         // deleted corrupt bytes. The corrupt segment's map gives a closer index.
-        let corrupt = state
-            .segments
-            .containing(offset)
-            .filter(|s| state.repair.corrupt_segments().contains(&s.base_offset));
-        let map = corrupt
-            .and_then(|segment| self.cache.map(segment.id(group)))
-            .filter(|map| map.generation == 0);
-        state.log_start_for(
-            offset,
-            index_max,
-            map.as_deref()
-                .or(state.segments.newest_map().map(|map| &**map)),
-        )
+        if let Some(segment) = state.segments.containing(offset)
+            && state
+                .repair
+                .corrupt_segments()
+                .contains(&segment.base_offset)
+            && let Some(map) = self.cache.map(segment.id(group))
+            && map.generation == 0
+        {
+            return state.log_start_for(offset, index_max, Some(&map));
+        }
+
+        let newest = state.segments.newest_map().map(|map| &**map);
+        state.log_start_for(offset, index_max, newest)
     }
 
     /// Advances a group's log start in memory, and queues its record. Returns false if the group is
@@ -51,9 +52,8 @@ impl Core {
 
         // A group record limits its log start to the framed entries. Entries of a `memory` topic
         // commit before their run, so send them to the journal first.
-        if start.index > state.last_written().index
-            || start.offset > state.last_written().next_offset
-        {
+        let written = state.last_written();
+        if start.index > written.index || start.offset > written.next_offset {
             self.leave_bulk(group);
         }
 
@@ -68,12 +68,10 @@ impl Core {
     pub(crate) fn apply_flushed_start(&mut self, group: GroupId, start: LogStart) {
         // The group may have been removed meanwhile, and created again. Or a snapshot may have
         // moved its start further on.
-        let is_current = |g: &&mut GroupState| {
-            let indexes = g.flushed_start.index..=g.start.index;
-            let offsets = g.flushed_start.offset..=g.start.offset;
-            indexes.contains(&start.index) && offsets.contains(&start.offset)
-        };
-        if let Some(state) = self.groups.get_mut(&group).filter(is_current) {
+        if let Some(state) = self.groups.get_mut(&group)
+            && (state.flushed_start.index..=state.start.index).contains(&start.index)
+            && (state.flushed_start.offset..=state.start.offset).contains(&start.offset)
+        {
             state.flushed_start = start;
             state.segments.request_trim();
             prune_terms(&mut state.terms, start);
@@ -88,12 +86,17 @@ impl Core {
         let (Ok(state), Some(bytes)) = (self.group(group), self.journal.loan_bytes()) else {
             return false;
         };
-        let mut placed = state.tail.iter().filter(|t| t.location.is_some());
-        let end = placed.next_back().map(|t| t.entry.next_offset);
-        let newest = state.segments.newest_map();
-        end <= Some(state.flushed_start.offset)
-            && newest
-                .is_some_and(|map| map.settled_bytes > bytes && state.is_below_start(map.settled))
+        let Some(newest) = state.segments.newest_map() else {
+            return false;
+        };
+
+        // Placed batches are in the segment too, although its map doesn't list them yet.
+        let last_placed = state.tail.iter().rfind(|tail| tail.location.is_some());
+        if last_placed.is_some_and(|last| last.entry.next_offset > state.flushed_start.offset) {
+            return false;
+        }
+
+        newest.settled_bytes > bytes && state.is_below_start(newest.settled)
     }
 }
 
@@ -121,21 +124,25 @@ impl GroupState {
         let older_count = self.segments.list().len().saturating_sub(kept_count);
         let list = self.segments.list();
         let start = self.flushed_start;
-        let begins_below = |next: &SegmentMeta| {
-            next.base_offset <= start.offset
-                && next
-                    .summary
-                    .is_some_and(|summary| summary.base_index <= start.index)
-        };
-        let is_below = |segment_index: &usize| match list[*segment_index].summary {
-            Some(summary) => self.is_below_start(summary.last),
-            // The segment's end is not known, but the beginning of any later segment bounds it.
-            None => list[segment_index + 1..].iter().any(begins_below),
-        };
-        (0..older_count)
-            .take_while(is_below)
-            .map(|segment_index| list[segment_index])
-            .collect()
+
+        let mut below_start = Vec::new();
+        for (segment_index, segment) in list[..older_count].iter().enumerate() {
+            let is_below = match segment.summary {
+                Some(summary) => self.is_below_start(summary.last),
+                // The segment's end is not known, but the beginning of any later segment bounds it.
+                None => list[segment_index + 1..].iter().any(|later| {
+                    let Some(summary) = later.summary else {
+                        return false;
+                    };
+                    later.base_offset <= start.offset && summary.base_index <= start.index
+                }),
+            };
+            if !is_below {
+                break;
+            }
+            below_start.push(*segment);
+        }
+        below_start
     }
 
     /// Computes the log start at which `offset` is the first readable record. The marks of `map`
@@ -157,22 +164,21 @@ impl GroupState {
             self.index_at_or_before(offset, map)
         };
         let index = index.min(index_max);
-        if index <= self.start.index {
+
+        if index > self.start.index
+            && let Some(term_before) = self.term_at(LogIndex(index.0 - 1))
+        {
             return Some(LogStart {
+                index,
+                term_before,
                 offset,
-                ..self.start
             });
         }
-        let Some(term_before) = self.term_at(LogIndex(index.0 - 1)) else {
-            return Some(LogStart {
-                offset,
-                ..self.start
-            });
-        };
+
+        // The index can't advance, so only the offset does.
         Some(LogStart {
-            index,
-            term_before,
             offset,
+            ..self.start
         })
     }
 
@@ -199,19 +205,19 @@ impl GroupState {
                 .map_or(map.base_index, |mark| mark.index);
         }
 
-        let list = self.segments.list();
-        let older = list.partition_point(|s| s.base_offset <= offset);
-        if let Some(bounds) = self
-            .segments
-            .containing(offset)
-            .and_then(|segment| segment.summary)
+        if let Some(segment) = self.segments.containing(offset)
+            && let Some(summary) = segment.summary
         {
-            return bounds.base_index;
+            return summary.base_index;
         }
-        let ends = list.iter().take(older.saturating_sub(1));
 
-        let mut ends = ends.filter_map(|s| s.summary).map(|e| e.last);
-        ends.next_back()
-            .map_or(self.start.index, |last: LogPosition| last.index.next())
+        // That segment's map is unread, so fall back to the last known end before it.
+        let list = self.segments.list();
+        let begun_count = list.partition_point(|segment| segment.base_offset <= offset);
+        let earlier = &list[..begun_count.saturating_sub(1)];
+        match earlier.iter().rev().find_map(|segment| segment.summary) {
+            Some(summary) => summary.last.index.next(),
+            None => self.start.index,
+        }
     }
 }

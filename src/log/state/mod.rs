@@ -30,4 +30,5 @@ pub(crate) mod repair_state;
 mod reports;
 mod segments;
 mod settle_queue;
+mod size_estimate;
 pub(crate) mod snapshot;

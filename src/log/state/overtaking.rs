@@ -35,15 +35,17 @@ impl Core {
         let mut stopped = BTreeSet::new();
         let mut has_moved = false;
         for (position, item) in backlog.into_iter().enumerate() {
-            let may_overtake =
-                |group| !stopped.contains(&group) && last_urgent.get(&group) >= Some(&position);
-            let Some((group, purpose)) = self
-                .headroom_use(&item)
-                .filter(|(group, _)| may_overtake(*group))
-            else {
+            let Some((group, purpose)) = self.headroom_use(&item) else {
                 self.journal.enqueue(item);
                 continue;
             };
+            let is_urgent = last_urgent
+                .get(&group)
+                .is_some_and(|last| position <= *last);
+            if !is_urgent || stopped.contains(&group) {
+                self.journal.enqueue(item);
+                continue;
+            }
 
             match self.add_to_frame(item, ItemSource::Overtaking(purpose)) {
                 Ok(()) => has_moved = true,

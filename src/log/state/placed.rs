@@ -38,9 +38,11 @@ impl PlacedBatches {
     /// Returns what the file should contain past the map's bytes, as byte ranges with their data.
     /// Lost batches are left out.
     pub(crate) fn expected_contents(&self) -> Vec<(Range<u64>, Vec<Bytes>)> {
-        let locations = self.entries.iter().map(|(_, location)| location);
-        let in_file = locations.filter(|location| location.written_end > location.position);
-        let end = in_file
+        let end = self
+            .entries
+            .iter()
+            .map(|(_, location)| location)
+            .filter(|location| location.written_end > location.position)
             .map(|location| location.written_end)
             .max()
             .unwrap_or(0);
@@ -48,14 +50,12 @@ impl PlacedBatches {
         let in_memory = self
             .entries
             .iter()
-            .filter(|(_, p)| p.condition != PlacedCondition::Lost);
-        let in_memory = in_memory.map(|(entry, location)| (location.position, &entry.data));
+            .filter(|(_, location)| location.condition != PlacedCondition::Lost)
+            .map(|(entry, location)| (location.position, &entry.data));
+        let map_tail = (self.map.file_bytes, &self.map.tail);
 
         let mut pieces: Vec<(Range<u64>, Vec<Bytes>)> = Vec::new();
-        for (from, data) in [(self.map.file_bytes, &self.map.tail)]
-            .into_iter()
-            .chain(in_memory)
-        {
+        for (from, data) in std::iter::once(map_tail).chain(in_memory) {
             let to = end.min(from + to_u64(data.len()));
             if to <= from {
                 continue;
@@ -111,24 +111,23 @@ impl Core {
     /// newest segment.
     pub(crate) fn placed_batches(&self, group: GroupId) -> Option<PlacedBatches> {
         let state = self.group(group).ok()?;
-        let map = state
-            .segments
-            .newest_map()
-            .cloned()
-            .filter(|map| !map.sealed)?;
+        let map = state.segments.newest_map()?;
         let (_, first) = state.placed_entries().next()?;
+        let follows_map =
+            first.base_offset == map.base_offset && first.position == map.settled_bytes;
+        if map.sealed || !follows_map {
+            return None;
+        }
+
         let entries = state
             .placed_entries()
-            .take_while(|(_, p)| p.base_offset == map.base_offset);
-        let entries = entries
+            .take_while(|(_, location)| location.base_offset == map.base_offset)
             .map(|(entry, location)| (entry.clone(), location))
             .collect();
-        ((first.base_offset, first.position) == (map.base_offset, map.settled_bytes)).then(|| {
-            PlacedBatches {
-                dir: state.segments.dir(),
-                map,
-                entries,
-            }
+        Some(PlacedBatches {
+            dir: state.segments.dir(),
+            map: map.clone(),
+            entries,
         })
     }
 
@@ -143,11 +142,11 @@ impl Core {
             return;
         };
 
-        for (entry, _) in placed
-            .entries
-            .iter()
-            .filter(|(_, p)| p.condition != PlacedCondition::Lost)
-        {
+        for (entry, location) in &placed.entries {
+            if location.condition == PlacedCondition::Lost {
+                continue;
+            }
+
             let tail_index = state.tail_index(entry.index);
             if let Some(tail) = state.tail.get_mut(tail_index)
                 && (tail.entry.index, tail.entry.term) == (entry.index, entry.term)
@@ -179,12 +178,10 @@ impl Core {
         for entry in entries {
             let tail_index = state.tail_index(entry.index);
             let tail = &mut state.tail[tail_index];
-            let condition = PlacedCondition::Stale;
             tail.entry.data = entry.data.clone();
-            tail.location = tail.location.map(|location| PlacedLocation {
-                condition,
-                ..location
-            });
+            if let Some(location) = &mut tail.location {
+                location.condition = PlacedCondition::Stale;
+            }
         }
 
         self.clear_corruption(group);
@@ -212,13 +209,12 @@ impl Core {
 
     /// Drops a group's corrupt batches from memory, so that its record lists them as lost entries.
     pub(crate) fn drop_corrupt_batches(&mut self, group: GroupId) {
-        let Some(state) = self
-            .groups
-            .get_mut(&group)
-            .filter(|g| g.has_corrupt_batches())
-        else {
+        let Some(state) = self.groups.get_mut(&group) else {
             return;
         };
+        if !state.has_corrupt_batches() {
+            return;
+        }
 
         let lost = state.tail.iter().filter(|t| t.is_lost());
         let bytes: u64 = lost.map(|t| entry_memory_bytes(&t.entry)).sum();

@@ -75,8 +75,11 @@ impl ReadState {
 
     /// Records that the batches at these offsets were read.
     pub(crate) fn record_batches_read(&mut self, offsets: Range<Offset>, now: Monotonic) {
-        let continues = |reader: &SequentialReader| reader.next_offset == offsets.start;
-        let mut reader = match self.readers.iter().rposition(continues) {
+        let continued = self
+            .readers
+            .iter()
+            .rposition(|reader| reader.next_offset == offsets.start);
+        let mut reader = match continued {
             Some(index) => self.readers.remove(index),
             None => SequentialReader::default(),
         };

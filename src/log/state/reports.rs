@@ -101,8 +101,11 @@ impl Log {
     /// Returns the group's name for log lines. That is the name of its directory until the owner
     /// sets a better one.
     pub(crate) fn group_name(&self, group: GroupId) -> String {
+        if group == GroupId::METADATA {
+            return "metadata".to_owned();
+        }
+
         self.with(|core| match core.groups.get(&group) {
-            _ if group == GroupId::METADATA => "metadata".to_owned(),
             Some(state) => match &state.name {
                 Some(name) => name.to_string(),
                 None => format!("{}/{}", state.topic, state.partition),
@@ -136,11 +139,12 @@ impl Core {
                 continue;
             };
 
-            let first = state.gap_before_first_segment();
-            let missing = state.repair.take_unreported_missing();
-            let missing = first.into_iter().chain(missing);
-            let events = missing.map(|range| LogEvent::Unreadable { group, range });
-            self.events.extend(events);
+            if let Some(range) = state.gap_before_first_segment() {
+                self.events.push(LogEvent::Unreadable { group, range });
+            }
+            for range in state.repair.take_unreported_missing() {
+                self.events.push(LogEvent::Unreadable { group, range });
+            }
         }
     }
 

@@ -7,7 +7,7 @@ use corelog_base::{GroupId, Offset};
 
 use super::core::Core;
 use super::group::GroupState;
-use crate::journal::reference::{PlacedCondition, PlacedLocation};
+use crate::journal::reference::PlacedCondition;
 use crate::segment::map::SegmentMap;
 use crate::segment::meta::SegmentMeta;
 use crate::{Error, ErrorKind};
@@ -16,7 +16,10 @@ impl GroupState {
     /// Returns the offsets between the log start and the first segment, if there are any.
     pub(crate) fn gap_before_first_segment(&self) -> Option<Range<Offset>> {
         let first = self.segments.list().first()?.base_offset;
-        (self.start.offset < first).then_some(self.start.offset..first)
+        if first <= self.start.offset {
+            return None;
+        }
+        Some(self.start.offset..first)
     }
 
     /// Returns the offset ranges above the log start that lie between two segments. A gap is known
@@ -26,7 +29,10 @@ impl GroupState {
         let neighbours = list.iter().zip(list.iter().skip(1));
         neighbours.filter_map(|(previous, next)| {
             let from = previous.summary?.last.next_offset.max(self.start.offset);
-            (from < next.base_offset).then_some(from..next.base_offset)
+            if from >= next.base_offset {
+                return None;
+            }
+            Some(from..next.base_offset)
         })
     }
 
@@ -64,11 +70,35 @@ impl GroupState {
     pub(crate) fn has_unknown_ends(&self) -> bool {
         self.segments.list().iter().any(|s| s.summary.is_none())
     }
+
+    /// Whether segments may be copied that hold entries from the log start's index on.
+    pub(crate) fn may_copy_entries(&self, group: GroupId) -> bool {
+        if group == GroupId::METADATA || self.config.compaction.is_some() || self.has_lost_data() {
+            return false;
+        }
+
+        let mut corrupt_segments = self.repair.corrupt_segments().iter();
+        if corrupt_segments.any(|base_offset| self.segments.find(*base_offset).is_some()) {
+            return false;
+        }
+
+        // The log start may have moved into a segment to skip corrupt bytes. No copy of that file
+        // could succeed.
+        let start = self.start.index;
+        let is_split_by_start = self
+            .segments
+            .list()
+            .iter()
+            .filter_map(|segment| segment.summary)
+            .any(|summary| summary.base_index < start && start <= summary.last.index);
+        !is_split_by_start
+    }
 }
 
 impl Core {
     /// Applies the map that a settle cycle has made durable, and marks its entries as settled.
     pub(crate) fn apply_settle_cycle(&mut self, group: GroupId, map: SegmentMap) {
+        assert!(self.is_held(group), "only the holder settles a group");
         let Some(state) = self.groups.get_mut(&group) else {
             return;
         };
@@ -97,12 +127,10 @@ impl Core {
             for entry in state.tail.range_mut(from..).filter(|t| !t.is_lost()) {
                 // Placed data were lost with the file. Beside a corrupt batch the entry keeps its
                 // location, because the placed entries must be the first unsettled ones.
-                let location = entry.location.filter(|_| is_corrupt);
-                let condition = PlacedCondition::Stale;
-                entry.location = location.map(|location| PlacedLocation {
-                    condition,
-                    ..location
-                });
+                match &mut entry.location {
+                    Some(location) if is_corrupt => location.condition = PlacedCondition::Stale,
+                    _ => entry.location = None,
+                }
                 entry.chunk_sums = None;
             }
             state.segments.request_roll_after_corruption();
@@ -114,10 +142,12 @@ impl Core {
     /// Marks the segment with the first of these offsets as corrupt. Returns true if the offsets
     /// reach into the active segment, which is then queued to be sealed.
     pub(crate) fn roll_corrupt_segment(&mut self, group: GroupId, corrupt: &Range<Offset>) -> bool {
-        let state = self.groups.get_mut(&group);
-        let Some(state) = state.filter(|state| state.corruption.is_empty()) else {
+        let Some(state) = self.groups.get_mut(&group) else {
             return false;
         };
+        if !state.corruption.is_empty() {
+            return false;
+        }
 
         if let Some(segment) = state.segments.containing(corrupt.start) {
             state.repair.mark_segment_corrupt(segment.base_offset);
@@ -142,20 +172,16 @@ impl Core {
         group: GroupId,
         parts: &[SegmentMeta],
     ) -> Result<(), Error> {
-        let state = self.group(group)?;
-        let list = state.segments.list();
-        let first = parts.first().map(|p| p.base_offset);
-        let start = list.iter().position(|s| Some(s.base_offset) == first);
         // The newest segment is never among them.
-        let are_unchanged = start.is_some_and(|start| {
-            let current = list.get(start..start + parts.len()).unwrap_or_default();
-            start + parts.len() < list.len() && current == parts
-        });
-        if are_unchanged {
-            Ok(())
-        } else {
-            Err(Error::new(ErrorKind::OutOfRange, "replace segments").with_group(group))
+        let older = self.group(group)?.segments.older();
+        if let Some(first) = parts.first()
+            && let Some(start) = older.iter().position(|segment| segment == first)
+            && older[start..].starts_with(parts)
+        {
+            return Ok(());
         }
+
+        Err(Error::new(ErrorKind::OutOfRange, "replace segments").with_group(group))
     }
 
     /// Replaces the segments `parts` with the compacted one that `map` describes. A read of an old

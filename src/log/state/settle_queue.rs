@@ -46,14 +46,17 @@ impl GroupState {
     /// Partitions and replicas with the same load would be due together, and a producer would wait
     /// for all of them. So each cycle comes early, by a random amount of up to a quarter.
     fn has_enough_to_settle(&self, id: GroupId, bytes_max: u64) -> bool {
+        if self.settleable_bytes >= bytes_max.min(self.config.segment_bytes_max) {
+            return true;
+        }
+
         // The top byte is below 256, which is a quarter of 1024. The seed changes with each group
         // record, and so with each cycle.
         let jitter = Random::new(id.0 << 32 ^ self.journaled.record_sequence).next_u64() >> 56;
         let early_bytes = bytes_max - bytes_max / 1024 * jitter;
 
         // A cycle of placed batches writes no data, and need not come early.
-        self.settleable_bytes >= bytes_max.min(self.config.segment_bytes_max)
-            || self.settleable_bytes >= early_bytes && !self.is_first_placed()
+        self.settleable_bytes >= early_bytes && !self.is_first_placed()
     }
 }
 
@@ -88,9 +91,7 @@ impl Core {
 
         let mut position = 0;
         while let Some(group) = self.settle_queue.due.get(position).copied() {
-            if self.held_groups.contains_key(&group)
-                || !self.groups.get(&group).is_none_or(&may_start)
-            {
+            if self.is_held(group) || self.groups.get(&group).is_some_and(|due| !may_start(due)) {
                 position += 1;
                 continue;
             }
@@ -144,8 +145,8 @@ impl Core {
         &self,
         is_worthwhile: impl Fn(&GroupState) -> bool,
     ) -> Vec<(u64, GroupId)> {
-        let groups = self.groups.iter();
-        groups
+        self.groups
+            .iter()
             .filter(|(id, group)| is_worthwhile(group) && !self.held_groups.contains_key(id))
             .map(|(id, group)| (group.settleable_bytes, *id))
             .collect()
@@ -174,8 +175,9 @@ impl Core {
     /// Queues the groups that are due to be settled or trimmed, after a stall for lack of space.
     pub(super) fn resume_stalled_settling(&mut self) {
         let limit = self.options.settle_bytes;
-        let groups = self.groups.iter();
-        let mut due: Vec<GroupId> = groups
+        let mut due: Vec<GroupId> = self
+            .groups
+            .iter()
             .filter(|(_, g)| g.settleable_bytes >= limit || g.segments.is_trim_due())
             .map(|(id, _)| *id)
             .collect();
@@ -190,10 +192,13 @@ impl Core {
     /// may have waited for that. Returns true if it did.
     pub(crate) fn complete_truncation(&mut self, group: GroupId) -> bool {
         let flushed_through = self.journal.flushed_through();
-        let state = self.groups.get_mut(&group);
-        let Some(state) = state.filter(|g| !g.has_unflushed_truncation(flushed_through)) else {
+        let Some(state) = self.groups.get_mut(&group) else {
             return false;
         };
+        if state.has_unflushed_truncation(flushed_through) {
+            return false;
+        }
+
         state.truncated_from = None;
         self.request_settle(group);
         true

@@ -41,8 +41,11 @@ impl LogSnapshot {
         hard_state: HardState,
         checkpoint: Option<Bytes>,
     ) -> Option<Self> {
-        let is_valid = start.index > LogIndex(0) && next_offset >= Offset(0);
-        is_valid.then(|| Self {
+        if start.index == LogIndex(0) || next_offset < Offset(0) {
+            return None;
+        }
+
+        Some(Self {
             start,
             next_offset,
             hard_state,
@@ -84,7 +87,11 @@ impl LogSnapshot {
         let term_before = copied.term_before?;
         let has_all = copied.list.iter().all(|segment| segment.generation == 0)
             && term_at(&copied.terms, index).is_some();
-        has_all.then_some(LogStart {
+        if !has_all {
+            return None;
+        }
+
+        Some(LogStart {
             index,
             term_before,
             ..self.start
@@ -122,17 +129,18 @@ impl GroupState {
     /// may be written until its directory is in place.
     fn successor(&self, dir: &Path, map: SegmentMap, snapshot: &LogSnapshot) -> Self {
         let settled = map.settled;
-        let mut list = snapshot.copied.list.clone();
-        let first = list.first().map(|first| first.base_offset);
-        let oldest = first.map_or(settled.next_offset, |first| {
-            first.max(snapshot.start.offset)
-        });
+        let oldest = match snapshot.copied.list.first() {
+            Some(first) => first.base_offset.max(snapshot.start.offset),
+            None => settled.next_offset,
+        };
         let start = LogStart {
             offset: oldest.min(settled.next_offset),
             ..snapshot.start_of_copied_entries().unwrap_or(snapshot.start)
         };
 
+        let mut list = snapshot.copied.list.clone();
         list.push(SegmentMeta::from_map(&map));
+
         Self {
             hard_state: HardState {
                 commit: snapshot.hard_state.commit.max(settled.index),
@@ -186,10 +194,12 @@ impl Core {
 
         let state = self.held_group(hold);
         state.change_lifecycle(GroupLifecycle::Open, GroupLifecycle::PreparingSnapshot);
-        let begun = state.segments.newest_map().map(|map| map.created_at);
-        let after = begun.map_or(now, |begun| TimestampMs(begun.0 + 1));
-        let dir = state.segments.dir();
-        Ok((dir, now.max(after)))
+
+        let created_at = match state.segments.newest_map() {
+            Some(newest) => now.max(TimestampMs(newest.created_at.0 + 1)),
+            None => now,
+        };
+        Ok((state.segments.dir(), created_at))
     }
 
     /// Moves the segments that were copied for a group into its snapshot.
@@ -221,14 +231,14 @@ impl Core {
 
         let group = hold.group();
         let slot = self.groups.slot(group);
-        let groups = &self.groups;
         // Drop the old log's queued entries, since the new log may get entries of the same index
         // and term.
-        let keep = |item: &JournalItem| match item {
-            JournalItem::Entry { group, .. } => groups.slot(*group) != slot,
-            _ => true,
-        };
-        self.journal.retain_queued(keep);
+        self.journal.retain_queued(|item| match item {
+            JournalItem::Entry { group, .. } => self.groups.slot(*group) != slot,
+            JournalItem::GroupRecord { .. }
+            | JournalItem::Barrier(_)
+            | JournalItem::GroupBarrier(..) => true,
+        });
 
         if let Some(state) = self.groups.get_mut(&group) {
             let new = state.successor(&self.options.dir, map, snapshot);
@@ -269,8 +279,10 @@ impl Core {
 
     /// Stops keeping the group's log from before its last snapshot. Returns false if there is none.
     pub(crate) fn release_former_log(&mut self, group: GroupId) -> bool {
-        let state = self.groups.get_mut(&group);
-        state.is_some_and(|state| state.repair.release_former_log())
+        let Some(state) = self.groups.get_mut(&group) else {
+            return false;
+        };
+        state.repair.release_former_log()
     }
 
     /// Returns a group that was found earlier during this hold.

@@ -58,15 +58,16 @@ pub(crate) async fn settle_all(log: &Log, group: GroupId) -> Result<(), Error> {
         SettleJob::awaited(log).settle(&hold).await;
         log.release_hold(hold);
 
-        let error_kind = log.with(|c| match (c.disk.is_fenced(), c.disk.is_settle_stalled()) {
-            (true, _) => Some(ErrorKind::Fenced),
-            (_, true) => Some(ErrorKind::DiskFull),
-            _ => None,
-        });
-        if let Some(kind) = error_kind {
-            return Err(Error::new(kind, "settle").with_group(group));
+        if log.with(|core| core.disk.is_fenced()) {
+            return Err(Error::new(ErrorKind::Fenced, "settle").with_group(group));
         }
-        if log.with(|c| c.group(group).map(|g| g.settled.index >= g.committed))? {
+        if log.with(|core| core.disk.is_settle_stalled()) {
+            return Err(Error::new(ErrorKind::DiskFull, "settle").with_group(group));
+        }
+        if log.with(|core| {
+            core.group(group)
+                .map(|state| state.settled.index >= state.committed)
+        })? {
             return Ok(());
         }
     }

@@ -150,9 +150,9 @@ async fn salvage_log(
         .await?
         .obsolete_files;
     let uncompacted = files_by_offset(&dir_entries, ".log").map(|(base, _)| (base, 0));
-    let maps = files_by_offset(&dir_entries, ".map").map(|(base, _)| base);
-    let maps: BTreeSet<Offset> = maps
-        .filter(|b| !obsolete.contains(&map_path(log_dir, *b)))
+    let maps: BTreeSet<Offset> = files_by_offset(&dir_entries, ".map")
+        .map(|(base, _)| base)
+        .filter(|base| !obsolete.contains(&map_path(log_dir, *base)))
         .collect();
 
     // Use each segment's current file, or its highest generation if no map selects one.
@@ -175,11 +175,15 @@ async fn salvage_log(
             0 => collector.collect_all(&bytes),
             _ => collector.collect_compacted(&bytes, end),
         }
-        files.extend(write_collected_segment(rt, &target_dir, &mut collector).await?);
+        if let Some(path) = write_collected_segment(rt, &target_dir, &mut collector).await? {
+            files.push(path);
+        }
     }
 
     collector.collect_unsettled(&unmapped, group);
-    files.extend(write_collected_segment(rt, &target_dir, &mut collector).await?);
+    if let Some(path) = write_collected_segment(rt, &target_dir, &mut collector).await? {
+        files.push(path);
+    }
 
     let mut corruption = group.iter().flat_map(|group| &group.corruption);
     Ok(SalvagedLog {
@@ -260,10 +264,8 @@ async fn write_collected_segment(
     target_dir: &Path,
     collector: &mut BatchCollector,
 ) -> Result<Option<PathBuf>, Error> {
-    let (Some(base), bytes) = (
-        collector.pending_base_offset.take(),
-        std::mem::take(&mut collector.pending),
-    ) else {
+    let bytes = std::mem::take(&mut collector.pending);
+    let Some(base) = collector.pending_base_offset.take() else {
         return Ok(None);
     };
 
@@ -301,9 +303,9 @@ struct BatchCollector {
 }
 
 impl BatchCollector {
-    fn new(start: Offset) -> Self {
+    fn new(log_start: Offset) -> Self {
         Self {
-            log_start: start,
+            log_start,
             pending: Vec::new(),
             pending_base_offset: None,
             first_offset: None,
@@ -382,16 +384,19 @@ impl BatchCollector {
                     if is_new && header.next_offset() > self.log_start {
                         self.next_offset = Some(header.base_offset);
                     }
+
                     rest = rest.get(batch.len()..).unwrap_or_default();
                     self.collect_batch(&header, batch);
                 }
                 None => {
                     let following = skip_to_valid_batch(rest);
                     let lost_start = self.next_offset.unwrap_or(self.log_start);
-                    let lost_end =
-                        parse_valid_batch(following).map(|(header, _)| header.base_offset);
-                    if let Some(lost_end) =
-                        lost_end.or(end).filter(|lost_end| *lost_end > lost_start)
+                    let lost_end = match parse_valid_batch(following) {
+                        Some((header, _)) => Some(header.base_offset),
+                        None => end,
+                    };
+                    if let Some(lost_end) = lost_end
+                        && lost_end > lost_start
                     {
                         self.lost.push(lost_start..lost_end);
                     }
@@ -409,9 +414,12 @@ impl BatchCollector {
         let jumps = self
             .next_offset
             .is_some_and(|next| header.base_offset > next);
-        !jumps
-            || parse_valid_batch(following)
-                .is_none_or(|(h, _)| h.base_offset == header.next_offset())
+        if !jumps {
+            return true;
+        }
+
+        parse_valid_batch(following)
+            .is_none_or(|(next, _)| next.base_offset == header.next_offset())
     }
 
     /// Records the offsets between the last collected batch and the log's `end` as lost.
@@ -437,11 +445,8 @@ impl BatchCollector {
         let base = header.base_offset;
         let next = header.next_offset();
         // The batch was deleted, or is both in a segment and in the journal.
-        if next <= self.log_start
-            || self
-                .next_offset
-                .is_some_and(|collected_end| base < collected_end)
-        {
+        let is_duplicate = self.next_offset.is_some_and(|end| base < end);
+        if next <= self.log_start || is_duplicate {
             return;
         }
 

@@ -16,7 +16,7 @@ use crate::disk::layout::{
     NEXT_LOG_SUFFIX, files_by_offset, map_path, next_log_path, segment_path,
 };
 use crate::error::is_data_loss;
-use crate::recovery::journal_scan::{JournalContents, ScannedJournalFile, read_journal};
+use crate::recovery::journal_scan::{JournalContents, read_journal};
 use crate::recovery::leftovers::scan_compacted_segments;
 use crate::recovery::scan::scan_read_only;
 use crate::segment::framing::FramedEntry;
@@ -66,7 +66,7 @@ pub fn verify_with_spill_files<'a>(
         let journals = list_journals(rt, data_dir).await?;
         for id in &journals {
             let journal = read_journal(rt, data_dir, *id, &|_| false, &|_| ()).await?;
-            report_corrupt_frames(&journal, &mut findings);
+            journal.report_corrupt_frames(&mut findings);
         }
 
         let restored = scan_read_only(rt, data_dir, &journals, &|_| ()).await?;
@@ -86,9 +86,10 @@ pub fn verify_with_spill_files<'a>(
             });
         }
 
-        let logs = restored.group_dirs(data_dir);
-        let logs: BTreeMap<PathBuf, &RestoredGroup> =
-            logs.map(|(group, dir)| (dir, group)).collect();
+        let logs: BTreeMap<PathBuf, &RestoredGroup> = restored
+            .group_dirs(data_dir)
+            .map(|(group, dir)| (dir, group))
+            .collect();
         // If a staged log has taken effect, check it instead of the log that it replaces.
         let staged_logs: Vec<&PathBuf> = logs.keys().filter(|dir| is_staged_log_dir(dir)).collect();
         for dir in list_partition_dirs(rt, data_dir).await? {
@@ -104,8 +105,12 @@ pub fn verify_with_spill_files<'a>(
         }
 
         findings.extend(check_spill_files(rt, data_dir, &restored, list_spill_files).await?);
-        let starts = restored.groups().iter().map(|g| (g.group, g.start.offset));
-        let starts: BTreeMap<GroupId, Offset> = starts.collect_tree();
+
+        let starts: BTreeMap<GroupId, Offset> = restored
+            .groups()
+            .iter()
+            .map(|group| (group.group, group.start.offset))
+            .collect_tree();
         for finding in &mut findings {
             let start = finding.group.and_then(|group| starts.get(&group));
             finding.clamp_to_log_start(start.copied().unwrap_or_default());
@@ -158,13 +163,9 @@ async fn list_partition_dirs(rt: &Runtime, data_dir: &Path) -> Result<Vec<PathBu
     for topic in list_dir(rt, &topics_dir).await? {
         let path = topics_dir.join(&topic.name);
         for partition in list_dir(rt, &path).await? {
-            let parse_partition = |name: &str| {
-                name.strip_suffix(NEXT_LOG_SUFFIX)
-                    .unwrap_or(name)
-                    .parse::<i32>()
-            };
-            let is_number = |name: &str| parse_partition(name).is_ok();
-            if partition.is_dir && partition.name.to_str().is_some_and(is_number) {
+            let name = partition.name.to_str().unwrap_or_default();
+            let number = name.strip_suffix(NEXT_LOG_SUFFIX).unwrap_or(name);
+            if partition.is_dir && number.parse::<i32>().is_ok() {
                 dirs.push(path.join(&partition.name));
             }
         }
@@ -172,65 +173,41 @@ async fn list_partition_dirs(rt: &Runtime, data_dir: &Path) -> Result<Vec<PathBu
     Ok(dirs)
 }
 
-/// Adds a finding for each corrupt frame of a journal.
-fn report_corrupt_frames(journal: &JournalContents, findings: &mut Vec<VerifyFinding>) {
-    for sequence in &journal.verdict.corrupt {
-        let location = journal
-            .files
-            .iter()
-            .find_map(|file| Some((file, find_gap_of_frame(file, *sequence)?)));
-        let (path, bytes) = match location {
-            Some((file, gap)) => (file.path.clone(), gap),
-            None => (PathBuf::from("journal"), 0..0),
-        };
+impl JournalContents {
+    /// Adds a finding for each corrupt frame of a journal.
+    fn report_corrupt_frames(&self, findings: &mut Vec<VerifyFinding>) {
+        for sequence in &self.verdict.corrupt {
+            let location = self
+                .files
+                .iter()
+                .find_map(|file| Some((file, file.find_gap_of_frame(*sequence)?)));
+            let (path, bytes) = match location {
+                Some((file, gap)) => (file.path.clone(), gap),
+                None => (PathBuf::from("journal"), 0..0),
+            };
 
-        findings.push(VerifyFinding {
-            path,
-            bytes,
-            group: None,
-            offsets: None,
-            message: format!(
-                "frame {sequence} of journal {:016x} is corrupt",
-                journal.id.0
-            ),
-        });
+            findings.push(VerifyFinding {
+                path,
+                bytes,
+                group: None,
+                offsets: None,
+                message: format!("frame {sequence} of journal {:016x} is corrupt", self.id.0),
+            });
+        }
+
+        if self.verdict.has_more_corrupt {
+            findings.push(VerifyFinding {
+                path: PathBuf::from("journal"),
+                bytes: 0..0,
+                group: None,
+                offsets: None,
+                message: format!(
+                    "journal {:016x} has more corrupt frames than are listed",
+                    self.id.0
+                ),
+            });
+        }
     }
-
-    if journal.verdict.has_more_corrupt {
-        findings.push(VerifyFinding {
-            path: PathBuf::from("journal"),
-            bytes: 0..0,
-            group: None,
-            offsets: None,
-            message: format!(
-                "journal {:016x} has more corrupt frames than are listed",
-                journal.id.0
-            ),
-        });
-    }
-}
-
-/// Returns the byte range that held a missing frame: the gap after its predecessor, or before its
-/// successor.
-fn find_gap_of_frame(file: &ScannedJournalFile, sequence: u64) -> Option<Range<u64>> {
-    let is_predecessor = |other: u64| other + 1 == sequence;
-    let ends = file
-        .frames
-        .iter()
-        .filter(|(_, h)| is_predecessor(h.sequence));
-    let begins = file
-        .frames
-        .iter()
-        .filter(|(_, h)| h.sequence == sequence + 1);
-    let ends: Vec<u64> = ends
-        .map(|(position, h)| position + u64::from(h.bytes))
-        .collect();
-    let begins: Vec<u64> = begins.map(|(position, _)| *position).collect();
-    let gap = file
-        .gaps
-        .iter()
-        .find(|gap| ends.contains(&gap.start) || begins.contains(&gap.end))?;
-    Some(gap.clone())
 }
 
 /// Checks every map and segment in a partition's directory, and that they cover all offsets from
@@ -246,21 +223,18 @@ async fn check_partition_dir(
     let obsolete = scan_compacted_segments(rt, dir, &entries)
         .await?
         .obsolete_files;
-    let is_current = |base: Offset| !obsolete.contains(&map_path(dir, base));
     let mut maps: Vec<(Offset, u64)> = files_by_offset(&entries, ".map")
-        .filter(|(base, _)| is_current(*base))
+        .filter(|(base, _)| !obsolete.contains(&map_path(dir, *base)))
         .collect();
 
     // A kill between the creation of a map and its first write leaves it empty. The journal still
     // has the entries of that segment.
-    maps.pop_if(|(base, bytes)| {
-        *bytes == 0
-            && group.is_some_and(|group| {
-                group.corruption.is_empty()
-                    && group.settled.next_offset == *base
-                    && !group.entries.is_empty()
-            })
-    });
+    if let Some(group) = group
+        && group.corruption.is_empty()
+        && !group.entries.is_empty()
+    {
+        maps.pop_if(|(base, bytes)| *bytes == 0 && *base == group.settled.next_offset);
+    }
 
     // The end offset of the previous segment, or `None` if it is unknown.
     let mut end = group.map(|group| group.start.offset);
@@ -362,7 +336,6 @@ async fn check_segment(
         }
         Err(error) => return Err(Error::io("open segment", &path, error)),
     };
-    let read_error = |e| Error::io("read segment", &path, e);
 
     let block_bytes = u64::from(file.alignment());
     let mut verifier = IndexVerifier::default();
@@ -376,7 +349,7 @@ async fn check_segment(
             check.report(position..map.file_bytes, "the disk cannot read these bytes");
             return Ok(());
         }
-        result.map_err(read_error)?;
+        result.map_err(|e| Error::io("read segment", &path, e))?;
 
         let read_bytes = buf.len().min(to_usize(length));
         for (number, chunk) in

@@ -10,7 +10,6 @@ use std::io;
 use corelog_base::GroupId;
 use corelog_rt::{AlignedBuf, File, Notify, Shared};
 
-use super::run_layout::lay_out_run;
 use crate::Log;
 use crate::codec::{round_down, to_u64, to_usize};
 use crate::disk::files::open_to_append;
@@ -75,9 +74,8 @@ async fn write_runs(log: &Log, group: GroupId, file: File, notify: &Notify) {
     let mut in_flight: VecDeque<RunInFlight> = VecDeque::new();
     let mut progress = TurnProgress::Starting;
     loop {
-        while let Some((result, buf)) = in_flight
-            .front()
-            .and_then(|f| f.completion.with(Option::take))
+        while let Some(oldest) = in_flight.front()
+            && let Some((result, buf)) = oldest.completion.with(Option::take)
             && let Some(pending) = in_flight.pop_front()
         {
             finish_run(log, group, pending, result, buf);
@@ -109,9 +107,9 @@ fn start_run(
     file: &File,
     notify: &Notify,
 ) -> Option<RunInFlight> {
-    let block = log.with(|core| u64::from(core.block_bytes.max(file.alignment())));
+    let block_bytes = log.with(|core| u64::from(core.block_bytes.max(file.alignment())));
     let position = run.start.position - to_u64(run.start.tail.len());
-    if position != round_down(run.start.position, block) {
+    if position != round_down(run.start.position, block_bytes) {
         // The file had another alignment when its last bytes were written. The start of the run's
         // first block is not in memory, and would be lost. Going through the journal lets the
         // settler complete that block.
@@ -120,8 +118,8 @@ fn start_run(
     }
 
     let data_bytes: usize = run.entries.iter().map(|e| e.data.len()).sum();
-    let mut buf = log.with(|core| core.buffers.take(data_bytes + to_usize(block)));
-    let (placements, end) = lay_out_run(&run, &mut buf, block);
+    let mut buf = log.with(|core| core.buffers.take(data_bytes + to_usize(block_bytes)));
+    let (placements, end) = run.lay_out(&mut buf, block_bytes);
     log.with(|core| core.record_run_started(group, end));
 
     #[cfg(debug_assertions)]

@@ -7,7 +7,7 @@ use std::time::Duration;
 use corelog_rt::{AlignedBuf, timeout};
 
 use crate::codec::to_u64;
-use crate::journal::file_io::{create_journal_file, try_write_frame, write_zeros};
+use crate::journal::file_io::{create_journal_file, write_zeros};
 use crate::journal::growth::GrowthStep;
 use crate::journal::state::{FrameWrite, WriterStep};
 use crate::scheduler::{THIN_FRAME_BYTES, Urgency, WorkKind};
@@ -25,7 +25,10 @@ pub(crate) async fn write_frames(log: Log) {
     // clients send one request at a time, and a delay would gather nothing.
     let mut has_concurrent_appends = false;
     loop {
-        let has_gathered = has_concurrent_appends && delay_thin_frame(&log).await;
+        let mut has_gathered = false;
+        if has_concurrent_appends {
+            has_gathered = delay_thin_frame(&log).await;
+        }
         if log.with(|core| core.disk.is_fenced()) {
             wake_tasks_to_exit(&log);
             return;
@@ -48,9 +51,12 @@ pub(crate) async fn write_frames(log: Log) {
 
         match step {
             WriterStep::Write(frame) => {
-                log.with(|core| {
-                    core.flushes.running_since = frame.attachments.needs_flush.then_some(now)
-                });
+                let running_since = if frame.attachments.needs_flush {
+                    Some(now)
+                } else {
+                    None
+                };
+                log.with(|core| core.flushes.running_since = running_since);
                 write_frame(&log, frame).await;
 
                 has_concurrent_appends = has_gathered || log.with(|core| core.journal.has_work());
@@ -58,20 +64,20 @@ pub(crate) async fn write_frames(log: Log) {
                     log.wake.grow.notify();
                 }
             }
-            // On a full disk, urgent items may have moved into a frame. The next iteration writes
-            // it.
-            WriterStep::Blocked if log.with(Core::overtake_backlog) => {}
             WriterStep::Blocked => {
+                // On a full disk, urgent items may move into a frame. The next iteration writes it.
+                if log.with(Core::overtake_backlog) {
+                    continue;
+                }
+
                 log.wake.grow.notify();
                 log.wake.release.notify();
                 wait_for_journal_space(&log).await;
             }
             WriterStep::Idle { needs_seal: true } => {
                 let seal_after = log.with(|core| core.options.journal.seal_after);
-                if timeout(&log.rt, seal_after, log.wake.write.notified())
-                    .await
-                    .is_err()
-                {
+                let woken = timeout(&log.rt, seal_after, log.wake.write.notified()).await;
+                if woken.is_err() {
                     log.with(|core| core.journal.seal_if_idle());
                 }
             }
@@ -131,10 +137,12 @@ async fn wait_for_journal_space(log: &Log) {
         if timeout(&log.rt, CLOSE_SPACE_TIMEOUT, woken).await.is_ok() {
             return;
         }
-        let is_making_space = |core: &mut Core| {
-            core.journal.is_growing() || core.is_any_held() && !core.disk.is_settle_stalled()
-        };
-        if !log.with(|core| is_making_space(core) && !core.disk.is_exhausted()) {
+
+        let is_making_space = log.with(|core| {
+            let is_settling = core.is_any_held() && !core.disk.is_settle_stalled();
+            (is_settling || core.journal.is_growing()) && !core.disk.is_exhausted()
+        });
+        if !is_making_space {
             return flush_and_abandon(log).await;
         }
     }
@@ -157,23 +165,24 @@ async fn flush_and_abandon(log: &Log) {
 /// other error.
 async fn write_frame(log: &Log, mut frame: FrameWrite) {
     let mut buf = frame.buf.take().expect("a frame has its buffer");
-    let (result, buf) = loop {
+    let result = loop {
         let (result, returned_buf) = write_and_measure(log, &frame, buf).await;
-        match result {
-            Err(error)
-                if is_out_of_space(&error)
-                    && relocate_frame(log, &mut frame, to_u64(returned_buf.len())).await =>
-            {
-                log.with(|core| core.record_out_of_space("extend the journal", &error));
-                buf = returned_buf;
-            }
-            // Prewritten blocks need new space only if they are shared with a copy of the file.
-            // Retry the same bytes at the same position.
-            Err(error) if is_out_of_space(&error) && back_off_on_full_disk(log, &error).await => {
-                buf = returned_buf
-            }
-            Err(error) if is_out_of_space(&error) => return flush_and_abandon(log).await,
-            result => break (result, returned_buf),
+        buf = returned_buf;
+        let error = match result {
+            Err(error) if is_out_of_space(&error) => error,
+            result => break result,
+        };
+
+        if relocate_frame(log, &mut frame, to_u64(buf.len())).await {
+            log.with(|core| core.record_out_of_space("extend the journal", &error));
+            continue;
+        }
+
+        // Prewritten blocks need new space only if they are shared with a copy of the file.
+        // Retry the same bytes at the same position.
+        let may_retry = back_off_on_full_disk(log, &error).await;
+        if !may_retry {
+            return flush_and_abandon(log).await;
         }
     };
 
@@ -210,7 +219,7 @@ async fn write_and_measure(
         log.with(|core| core.disk_budget().frame_spacing.begin_frame(began));
     }
 
-    let (result, buf) = try_write_frame(frame, buf).await;
+    let (result, buf) = frame.try_write(buf).await;
 
     let ended = log.rt.now();
     log.with(|core| {
@@ -264,45 +273,48 @@ async fn back_off_on_full_disk(log: &Log, error: &io::Error) -> bool {
 
 /// Creates, prewrites, truncates and deletes journal files, until the log is closed or fenced.
 pub(crate) async fn grow_files(log: Log) {
-    loop {
-        let step = log.with(|core| {
-            if core.disk.is_fenced() || core.journal.is_closed() {
-                return None;
-            }
-            Some(core.journal.next_growth_step(log.rt.now()))
-        });
-        let job = || {
-            log.scheduler
-                .begin_job(WorkKind::JournalGrowth, None, Urgency::Background)
-        };
+    let begin_job = || {
+        log.scheduler
+            .begin_job(WorkKind::JournalGrowth, None, Urgency::Background)
+    };
+
+    while !log.with(|core| core.disk.is_fenced() || core.journal.is_closed()) {
+        let step = log.with(|core| core.journal.next_growth_step(log.rt.now()));
         let result = match step {
-            None => return,
-            Some(GrowthStep::Nothing) => {
+            GrowthStep::Nothing => {
                 if log.with(|core| core.journal.may_blocked_frame_extend_file()) {
                     log.wake.write.notify();
                 }
+
                 log.wake.grow.notified().await;
                 continue;
             }
-            Some(GrowthStep::Extend {
+            GrowthStep::Extend {
                 file,
                 number,
                 from,
                 to,
-            }) => {
-                let result = write_zeros(&file, from..to, &job()).await;
+            } => {
+                let result = write_zeros(&file, from..to, &begin_job()).await;
                 if result.is_ok() {
                     log.with(|core| core.journal.record_extension(number, to));
                 }
                 result
             }
-            Some(GrowthStep::Create { number, path }) => {
+            GrowthStep::Create { number, path } => {
                 let bytes = log.with(|core| core.journal.initial_file_bytes());
-                let result = create_journal_file(&log.rt, &path, number, bytes, &job()).await;
-                result.map(|file| log.with(|core| core.journal.add_created_file(file)))
+                let created =
+                    create_journal_file(&log.rt, &path, number, bytes, &begin_job()).await;
+                match created {
+                    Ok(file) => {
+                        log.with(|core| core.journal.add_created_file(file));
+                        Ok(())
+                    }
+                    Err(error) => Err(error),
+                }
             }
-            Some(GrowthStep::Shorten { file, to }) => file.set_len(to).await,
-            Some(GrowthStep::Remove { path }) => match log.rt.remove_file(&path).await {
+            GrowthStep::Shorten { file, to } => file.set_len(to).await,
+            GrowthStep::Remove { path } => match log.rt.remove_file(&path).await {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
                 removed => removed,
             },

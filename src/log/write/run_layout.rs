@@ -8,84 +8,87 @@ use crate::journal::reference::{PlacedCondition, PlacedLocation};
 use crate::segment::map::{CHUNK_BYTES, ChunkCrc};
 use crate::state::bulk::{BulkRun, EntryPlacement, RunCursor};
 
-/// Fills `buf` with the full blocks of a run. Returns the placement of each entry, and the cursor
-/// for the next run.
-pub(super) fn lay_out_run(
-    run: &BulkRun,
-    buf: &mut AlignedBuf,
-    block_bytes: u64,
-) -> (Vec<EntryPlacement>, RunCursor) {
-    let mut cursor = RunCursor {
-        tail: Vec::new(),
-        ..run.start
-    };
-    buf.set_len(0);
-    buf.extend_from_slice(&run.start.tail);
+impl BulkRun {
+    /// Fills `buf` with the full blocks of a run. Returns the placement of each entry, and the
+    /// cursor for the next run.
+    pub(super) fn lay_out(
+        &self,
+        buf: &mut AlignedBuf,
+        block_bytes: u64,
+    ) -> (Vec<EntryPlacement>, RunCursor) {
+        let mut cursor = RunCursor {
+            tail: Vec::new(),
+            ..self.start
+        };
+        buf.set_len(0);
+        buf.extend_from_slice(&self.start.tail);
 
-    let mut placements = Vec::with_capacity(run.entries.len());
-    for entry in &run.entries {
-        placements.push(append_entry(&mut cursor, &entry.data, buf, block_bytes));
-    }
-
-    let written_end = round_down(cursor.position, block_bytes);
-    for EntryPlacement { location, .. } in &mut placements {
-        location.written_end = written_end;
-    }
-
-    // The partial last block is not written. The references include it, and the next run begins
-    // with it.
-    let aligned_bytes = buf.len() - to_usize(cursor.position - written_end);
-    cursor.tail = buf[aligned_bytes..].to_vec();
-    buf.set_len(aligned_bytes);
-    (placements, cursor)
-}
-
-/// Copies an entry into `buf`, advances the cursor, and returns the entry's placement.
-///
-/// The data are split at each chunk boundary and at their last full block, because the map needs
-/// checksums there.
-fn append_entry(
-    cursor: &mut RunCursor,
-    mut data: &[u8],
-    buf: &mut AlignedBuf,
-    block_bytes: u64,
-) -> EntryPlacement {
-    let mut location = PlacedLocation {
-        base_offset: cursor.base_offset,
-        position: cursor.position,
-        written_end: 0,
-        crc: crc32c(&[]),
-        condition: PlacedCondition::Intact,
-    };
-
-    let end = cursor.position + to_u64(data.len());
-    let blocks_end = round_down(end, block_bytes);
-    let mut sums = Vec::new();
-    while cursor.position < end {
-        let chunk_end = round_down(cursor.position, CHUNK_BYTES) + CHUNK_BYTES;
-        let is_in_blocks = cursor.position < blocks_end;
-        let to = chunk_end.min(if is_in_blocks { blocks_end } else { end });
-        let (piece, rest) = data.split_at(to_usize(to - cursor.position));
-        buf.extend_from_slice(piece);
-
-        let crc = crc32c_append(cursor.chunk_crc, piece);
-        // A CRC is linear. This replaces the chunk's earlier bytes in the checksum with the entry's
-        // earlier bytes.
-        location.crc = crc32c_combine(location.crc ^ cursor.chunk_crc, crc, to_u64(piece.len()));
-        if is_in_blocks {
-            sums.push(ChunkCrc { end: to, crc });
+        let mut placements = Vec::with_capacity(self.entries.len());
+        for entry in &self.entries {
+            placements.push(cursor.append_entry(&entry.data, buf, block_bytes));
         }
 
-        cursor.chunk_crc = if to == chunk_end { crc32c(&[]) } else { crc };
-        cursor.position = to;
-        data = rest;
-    }
+        let written_end = round_down(cursor.position, block_bytes);
+        for EntryPlacement { location, .. } in &mut placements {
+            location.written_end = written_end;
+        }
 
-    cursor.next_index = cursor.next_index.next();
-    let sums = sums.into();
-    EntryPlacement {
-        location,
-        chunk_sums: sums,
+        // The partial last block is not written. The references include it, and the next run begins
+        // with it.
+        let aligned_bytes = buf.len() - to_usize(cursor.position - written_end);
+        cursor.tail = buf[aligned_bytes..].to_vec();
+        buf.set_len(aligned_bytes);
+        (placements, cursor)
+    }
+}
+
+impl RunCursor {
+    /// Copies an entry into `buf`, advances the cursor, and returns the entry's placement.
+    ///
+    /// The data are split at each chunk boundary and at their last full block, because the map
+    /// needs checksums there.
+    fn append_entry(
+        &mut self,
+        mut data: &[u8],
+        buf: &mut AlignedBuf,
+        block_bytes: u64,
+    ) -> EntryPlacement {
+        let mut location = PlacedLocation {
+            base_offset: self.base_offset,
+            position: self.position,
+            written_end: 0,
+            crc: crc32c(&[]),
+            condition: PlacedCondition::Intact,
+        };
+
+        let end = self.position + to_u64(data.len());
+        let blocks_end = round_down(end, block_bytes);
+        let mut chunk_sums = Vec::new();
+        while self.position < end {
+            let chunk_end = round_down(self.position, CHUNK_BYTES) + CHUNK_BYTES;
+            let is_in_blocks = self.position < blocks_end;
+            let to = chunk_end.min(if is_in_blocks { blocks_end } else { end });
+            let (piece, rest) = data.split_at(to_usize(to - self.position));
+            buf.extend_from_slice(piece);
+
+            let crc = crc32c_append(self.chunk_crc, piece);
+            // A CRC is linear. This replaces the chunk's earlier bytes in the checksum with the
+            // entry's earlier bytes.
+            location.crc = crc32c_combine(location.crc ^ self.chunk_crc, crc, to_u64(piece.len()));
+            if is_in_blocks {
+                chunk_sums.push(ChunkCrc { end: to, crc });
+            }
+
+            self.chunk_crc = if to == chunk_end { crc32c(&[]) } else { crc };
+            self.position = to;
+            data = rest;
+        }
+
+        self.next_index = self.next_index.next();
+        EntryPlacement {
+            location,
+            chunk_sums: chunk_sums.into(),
+        }
     }
 }
 
@@ -133,7 +136,7 @@ mod tests {
             };
             let mut buf = AlignedBuf::uninitialised(1 << 20);
             let placements;
-            (placements, cursor) = lay_out_run(&run, &mut buf, block_bytes);
+            (placements, cursor) = run.lay_out(&mut buf, block_bytes);
             file.extend_from_slice(&buf);
 
             for (
