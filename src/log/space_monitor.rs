@@ -53,23 +53,23 @@ pub(crate) async fn monitor_space(log: Log) {
     let mut last_retry = Monotonic::default();
     let mut last_probe = Monotonic::default();
     loop {
-        if log.with(|core| core.journal.is_closed() || core.disk.is_fenced()) {
+        if log.with(|state| state.journal.is_closed() || state.disk.is_fenced()) {
             return;
         }
 
-        let dir = log.with(|core| core.options.dir.clone());
+        let dir = log.with(|state| state.options.dir.clone());
         let mut interval = CHECK_INTERVAL;
         match log.rt.space(&dir).await {
             // A deletion of segments needs all free space, so no other work may resume.
-            Ok(_) if log.with(|core| core.is_all_space_claimed()) => {
+            Ok(_) if log.with(|state| state.is_all_space_claimed()) => {
                 interval = LOW_SPACE_CHECK_INTERVAL
             }
             Ok(space) => {
                 if log.rt.now().since(last_probe) >= PROBE_INTERVAL
-                    && let Some(bytes) = log.with(|core| core.probe_bytes(space))
+                    && let Some(bytes) = log.with(|state| state.probe_bytes(space))
                 {
                     if probe_disk(&log, &dir, bytes).await.is_ok() {
-                        log.with(|core| core.disk.record_successful_probe());
+                        log.with(|state| state.disk.record_successful_probe());
                     }
                     last_probe = log.rt.now();
                 }
@@ -83,15 +83,15 @@ pub(crate) async fn monitor_space(log: Log) {
                     interval = LOW_SPACE_CHECK_INTERVAL;
                 }
 
-                let margin = log.with(|core| {
-                    core.disk.record_space(space);
-                    core.apply_free_space(space.free_bytes, retries_stalled_work)
+                let margin = log.with(|state| {
+                    state.disk.record_space(space);
+                    state.apply_free_space(space.free_bytes, retries_stalled_work)
                 });
                 if margin == SpaceMargin::Narrow {
                     interval = LOW_SPACE_CHECK_INTERVAL;
                 }
 
-                if log.with(|core| core.is_nearly_full(space.free_bytes)) {
+                if log.with(|state| state.is_nearly_full(space.free_bytes)) {
                     FormerLog::set_all_aside(&log);
                 }
                 blocked_since = warn_if_journal_blocked(&log, blocked_since, space);
@@ -100,8 +100,8 @@ pub(crate) async fn monitor_space(log: Log) {
         }
 
         // The disk may have run out of space since the writer last checked the backlog.
-        let is_blocked = log.with(|core| core.journal.is_blocked());
-        if is_blocked && log.with(|core| core.overtake_backlog()) {
+        let is_blocked = log.with(|state| state.journal.is_blocked());
+        if is_blocked && log.with(|state| state.overtake_backlog()) {
             log.wake.write.notify();
         }
         log.wake.grow.notify();
@@ -134,14 +134,14 @@ fn warn_if_journal_blocked(
     since: Option<Monotonic>,
     space: FileSystemSpace,
 ) -> Option<Monotonic> {
-    let reason = log.with(|core| core.journal_blocked_reason(space.free_bytes))?;
+    let reason = log.with(|state| state.journal_blocked_reason(space.free_bytes))?;
     let now = log.rt.now();
     let since = since.unwrap_or(now);
     if now.since(since) < BLOCKED_WARNING_INTERVAL {
         return Some(since);
     }
 
-    let dir = log.with(|core| core.options.dir.clone());
+    let dir = log.with(|state| state.options.dir.clone());
     tracing::warn!(
         core = log.rt.core().0,
         "{}: the journal waits for {reason}",

@@ -120,9 +120,9 @@ impl<'a> SpillFiles<'a> {
 
         match loaded {
             Ok(data) => {
-                self.log.with(|core| {
-                    if let Some(state) = core.groups.get_mut(&self.group) {
-                        state.repair.mark_spill_intact(name);
+                self.log.with(|state| {
+                    if let Some(group_state) = state.groups.get_mut(&self.group) {
+                        group_state.repair.mark_spill_intact(name);
                     }
                 });
                 Ok(Some(data))
@@ -144,7 +144,7 @@ impl<'a> SpillFiles<'a> {
         let group = self.group;
         let needed_from = self
             .log
-            .with(|core| core.group(group).map(GroupState::spill_needed_from))?;
+            .with(|state| state.group(group).map(GroupState::spill_needed_from))?;
         if name < needed_from {
             return Ok(());
         }
@@ -154,8 +154,8 @@ impl<'a> SpillFiles<'a> {
             return Err(Error::new(ErrorKind::OutOfRange, CONTEXT).with_group(group));
         };
 
-        let is_newly_lost = self.log.with(|core| match core.groups.get_mut(&group) {
-            Some(state) => state.repair.mark_spill_lost(name),
+        let is_newly_lost = self.log.with(|state| match state.groups.get_mut(&group) {
+            Some(group_state) => group_state.repair.mark_spill_lost(name),
             None => false,
         });
         if is_newly_lost {
@@ -172,7 +172,7 @@ impl<'a> SpillFiles<'a> {
     pub(crate) async fn check(&self, offsets: Range<Offset>) -> Result<(), Error> {
         let mut outcome = Ok(());
         for file in self.expected_files(offsets) {
-            if self.log.with(|core| core.disk.is_closing()) {
+            if self.log.with(|state| state.disk.is_closing()) {
                 return Err(Error::new(ErrorKind::Closed, "check files").with_group(self.group));
             }
 
@@ -215,7 +215,7 @@ impl<'a> SpillFiles<'a> {
         // has since replaced.
         let needed_from = self
             .log
-            .with(|core| core.group(group).map(GroupState::spill_needed_from))?;
+            .with(|state| state.group(group).map(GroupState::spill_needed_from))?;
 
         let names = files_by_offset(&files, SUFFIX).map(|(name, _)| name);
         for name in names.filter(|name| *name <= through && *name < needed_from) {
@@ -228,9 +228,9 @@ impl<'a> SpillFiles<'a> {
 
     /// Returns the directory of the group's segments.
     fn dir(&self) -> Result<PartitionDir, Error> {
-        self.log.with(|core| {
-            let state = core.group(self.group)?;
-            Ok(state.segments.dir())
+        self.log.with(|state| {
+            let group_state = state.group(self.group)?;
+            Ok(group_state.segments.dir())
         })
     }
 }

@@ -28,20 +28,20 @@ impl Log {
         partition: PartitionIndex,
         config: GroupConfig,
     ) -> Result<(), Error> {
-        self.with(|core| {
-            if core.disk.is_closing() {
+        self.with(|state| {
+            if state.disk.is_closing() {
                 return Err(Error::new(ErrorKind::Closed, "create group").with_group(group));
             }
-            if core.disk.is_fenced() {
+            if state.disk.is_fenced() {
                 return Err(Error::new(ErrorKind::Fenced, "create group").with_group(group));
             }
-            if core.groups.contains_key(&group) {
+            if state.groups.contains_key(&group) {
                 return Err(Error::new(ErrorKind::GroupExists, "create group").with_group(group));
             }
 
-            core.groups.insert(
+            state.groups.insert(
                 group,
-                GroupState::new(&core.options.dir, topic, partition, config),
+                GroupState::new(&state.options.dir, topic, partition, config),
             );
             Ok(())
         })
@@ -59,17 +59,17 @@ impl Log {
     ) -> Result<(), Error> {
         self.create_group(group, topic, partition, GroupConfig::default())?;
 
-        self.with(|core| {
-            if let Some(state) = core.groups.get_mut(&group) {
-                state.corruption.push(CorruptRange {
+        self.with(|state| {
+            if let Some(group_state) = state.groups.get_mut(&group) {
+                group_state.corruption.push(CorruptRange {
                     first: LogIndex(1),
                     last: LogIndex(u64::MAX),
                     base_offset: Offset(0),
                     next_offset: Offset(i64::MAX),
                 });
             }
-            core.queue_group_record(group);
-            core.fill_frame();
+            state.queue_group_record(group);
+            state.fill_frame();
         });
 
         self.wake.write.notify();
@@ -81,17 +81,17 @@ impl Log {
     ///
     /// The change is flushed before the next append. Unknown groups are ignored.
     pub fn set_lost_state(&self, group: GroupId, has_lost_state: bool) {
-        let has_changed = self.with(|core| {
-            let Some(state) = core.groups.get_mut(&group) else {
+        let has_changed = self.with(|state| {
+            let Some(group_state) = state.groups.get_mut(&group) else {
                 return false;
             };
-            if state.has_lost_state == has_lost_state {
+            if group_state.has_lost_state == has_lost_state {
                 return false;
             }
 
-            state.has_lost_state = has_lost_state;
-            core.queue_group_record(group);
-            core.fill_frame();
+            group_state.has_lost_state = has_lost_state;
+            state.queue_group_record(group);
+            state.fill_frame();
             true
         });
         if has_changed {
@@ -100,7 +100,7 @@ impl Log {
 
         // The log from before the last snapshot is only kept in place until the replica is
         // repaired.
-        if !has_lost_state && self.with(|core| core.release_former_log(group)) {
+        if !has_lost_state && self.with(|state| state.release_former_log(group)) {
             FormerLog::new(self, group).set_aside_in_background();
         }
     }
@@ -110,16 +110,16 @@ impl Log {
     /// If another replica takes over an existing log, the new id is durable before any later
     /// append. See [`crate::RestoredGroup::replica`].
     pub fn set_replica(&self, group: GroupId, replica: u64) {
-        let is_taken_over = self.with(|core| {
-            let Some(state) = core.groups.get_mut(&group) else {
+        let is_taken_over = self.with(|state| {
+            let Some(group_state) = state.groups.get_mut(&group) else {
                 return false;
             };
 
-            let previous = std::mem::replace(&mut state.replica, replica);
+            let previous = std::mem::replace(&mut group_state.replica, replica);
             let is_taken_over = previous != 0 && previous != replica;
             if is_taken_over {
-                core.queue_group_record(group);
-                core.fill_frame();
+                state.queue_group_record(group);
+                state.fill_frame();
             }
             is_taken_over
         });
@@ -134,9 +134,9 @@ impl Log {
     ///
     /// This is for a log that is rebuilt from a snapshot. See [`crate::RestoredGroup::members`].
     pub fn set_members(&self, group: GroupId, members: Option<(LogIndex, Bytes)>) {
-        self.with(|core| {
-            if let Some(state) = core.groups.get_mut(&group) {
-                state.members = state.members.take().max(members);
+        self.with(|state| {
+            if let Some(group_state) = state.groups.get_mut(&group) {
+                group_state.members = group_state.members.take().max(members);
             }
         });
     }
@@ -148,19 +148,19 @@ impl Log {
     /// without that membership, it never reaches the entry. After this call, any later membership
     /// entry replaces it.
     pub fn backdate_members(&self, group: GroupId, is_abandoned: impl FnOnce(&Bytes) -> bool) {
-        self.with(|core| {
-            let Some(state) = core.groups.get_mut(&group) else {
+        self.with(|state| {
+            let Some(group_state) = state.groups.get_mut(&group) else {
                 return;
             };
 
-            let last_index = state.last().index;
-            if let Some((index, members)) = &mut state.members
+            let last_index = group_state.last().index;
+            if let Some((index, members)) = &mut group_state.members
                 && *index > last_index
                 && is_abandoned(members)
             {
                 *index = last_index;
-                core.queue_group_record(group);
-                core.fill_frame();
+                state.queue_group_record(group);
+                state.fill_frame();
             }
         });
 
@@ -169,9 +169,9 @@ impl Log {
 
     /// Replaces the settings of a group. Unknown groups are ignored.
     pub fn configure(&self, group: GroupId, config: GroupConfig) {
-        self.with(|core| {
-            if let Some(state) = core.groups.get_mut(&group) {
-                state.config = config;
+        self.with(|state| {
+            if let Some(group_state) = state.groups.get_mut(&group) {
+                group_state.config = config;
             }
         });
     }
@@ -179,73 +179,77 @@ impl Log {
     /// Returns the group's slot in this core's table, which saves frequent calls a lookup by id.
     /// Returns None if the group is unknown.
     pub fn slot(&self, group: GroupId) -> Option<GroupSlot> {
-        self.with(|core| core.groups.slot(group))
+        self.with(|state| state.groups.slot(group))
     }
 
     /// Returns the term of the entry at `index`. Terms are known from the entry before the log
     /// start through the last entry.
     pub fn term_at(&self, group: GroupId, index: LogIndex) -> Option<Term> {
-        self.with(|core| core.groups.get(&group)?.term_at(index))
+        self.with(|state| state.groups.get(&group)?.term_at(index))
     }
 
     /// Returns where each term since the log start begins, in ascending order.
     pub fn terms(&self, group: GroupId) -> Vec<TermStart> {
-        self.with(|core| {
-            core.groups
+        self.with(|state| {
+            state
+                .groups
                 .get(&group)
-                .map(|state| state.terms.clone())
+                .map(|group_state| group_state.terms.clone())
                 .unwrap_or_default()
         })
     }
 
     /// Returns the group's log start, which may not be flushed yet.
     pub fn log_start(&self, group: GroupId) -> Option<LogStart> {
-        self.with(|core| Some(core.groups.get(&group)?.start))
+        self.with(|state| Some(state.groups.get(&group)?.start))
     }
 
     /// Returns the position of the last appended entry, or None if the group is unknown.
     pub fn last_position(&self, group: GroupId) -> Option<LogPosition> {
-        self.with(|core| core.groups.get(&group).map(GroupState::last))
+        self.with(|state| state.groups.get(&group).map(GroupState::last))
     }
 
     /// Returns the size and offset range of a group, or None if the group is unknown.
     pub fn group_stats(&self, group: GroupId) -> Option<GroupStats> {
-        self.with(|core| {
-            let state = core.groups.get(&group)?;
+        self.with(|state| {
+            let group_state = state.groups.get(&group)?;
 
             // Count the segments copied for a snapshot too, so that a reassignment shows progress.
-            let copied = state.repair.copied_segments().iter();
+            let copied = group_state.repair.copied_segments().iter();
             let copied_bytes: u64 = copied.map(|segment| segment.bytes).sum();
             Some(GroupStats {
-                bytes: copied_bytes.max(state.segments.total_bytes() + state.settleable_bytes),
-                start: state.start.offset,
-                end: state.last().next_offset,
-                segments: to_u32(state.segments.list().len()),
+                bytes: copied_bytes
+                    .max(group_state.segments.total_bytes() + group_state.settleable_bytes),
+                start: group_state.start.offset,
+                end: group_state.last().next_offset,
+                segments: to_u32(group_state.segments.list().len()),
             })
         })
     }
 
     /// Sets the name by which log lines refer to the group. The name is not stored on disk.
     pub fn set_name(&self, group: GroupId, name: String) {
-        self.with(|core| {
-            if let Some(state) = core.groups.get_mut(&group) {
-                state.name = Some(name.into());
+        self.with(|state| {
+            if let Some(group_state) = state.groups.get_mut(&group) {
+                group_state.name = Some(name.into());
             }
         });
     }
 
     /// Has a group's committed entries written to segments in the background, however few they are.
     pub fn request_settle(&self, group: GroupId) {
-        self.with(|core| core.request_settle(group));
+        self.with(|state| state.request_settle(group));
         self.wake.settle.notify();
     }
 
     /// Returns the offset below which all records are durable in segments, or 0 if the group is
     /// unknown.
     pub fn settled_end(&self, group: GroupId) -> Offset {
-        self.with(|core| {
-            let state = core.groups.get(&group);
-            state.map_or(Offset(0), |state| state.flushed_settled().next_offset)
+        self.with(|state| {
+            let group_state = state.groups.get(&group);
+            group_state.map_or(Offset(0), |group_state| {
+                group_state.flushed_settled().next_offset
+            })
         })
     }
 

@@ -37,7 +37,7 @@ impl Log {
             return Ok(());
         }
 
-        let mark = self.with(|core| core.journal.dir().join(incomplete::INCOMPLETE_MARK));
+        let mark = self.with(|state| state.journal.dir().join(incomplete::INCOMPLETE_MARK));
         remove_dir_durably(&self.rt, &mark).await
     }
 
@@ -72,13 +72,13 @@ impl Log {
         self.forbid_batch_repair(group);
         self.set_members(group, Some(members));
 
-        self.with(|core| {
-            if let Some(state) = core.groups.get_mut(&group) {
-                state.hard_state.term = term;
-                state.hard_state.vote = 0;
+        self.with(|state| {
+            if let Some(group_state) = state.groups.get_mut(&group) {
+                group_state.hard_state.term = term;
+                group_state.hard_state.vote = 0;
             }
-            core.queue_group_record(group);
-            core.fill_frame();
+            state.queue_group_record(group);
+            state.fill_frame();
         });
 
         self.wake.write.notify();

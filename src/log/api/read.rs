@@ -31,11 +31,11 @@ impl Log {
 
     /// Estimates the size of the committed batches with these offsets, without reading the disk.
     pub fn estimate_bytes(&self, group: GroupId, offsets: Range<Offset>) -> u64 {
-        self.with(|core| {
-            core.groups.get(&group).map_or(0, |state| {
-                state
+        self.with(|state| {
+            state.groups.get(&group).map_or(0, |group_state| {
+                group_state
                     .estimate_bytes_from(offsets.start, u64::MAX)
-                    .saturating_sub(state.estimate_bytes_from(offsets.end, u64::MAX))
+                    .saturating_sub(group_state.estimate_bytes_from(offsets.end, u64::MAX))
             })
         })
     }
@@ -43,9 +43,11 @@ impl Log {
     /// Estimates the size of the committed batches from `offset` on, up to `bytes_max`. Its cost
     /// doesn't grow with the segments beyond that size.
     pub fn estimate_bytes_from(&self, group: GroupId, offset: Offset, bytes_max: u64) -> u64 {
-        self.with(|core| {
-            core.groups.get(&group).map_or(0, |state| {
-                state.estimate_bytes_from(offset, bytes_max).min(bytes_max)
+        self.with(|state| {
+            state.groups.get(&group).map_or(0, |group_state| {
+                group_state
+                    .estimate_bytes_from(offset, bytes_max)
+                    .min(bytes_max)
             })
         })
     }
@@ -78,7 +80,7 @@ impl Log {
         offset: Offset,
         index_max: LogIndex,
     ) -> Option<LogStart> {
-        self.with(|core| core.log_start_for(group, offset, index_max))
+        self.with(|state| state.log_start_for(group, offset, index_max))
     }
 
     /// Returns the log start, and the base offset of the entry at its index. With these, another

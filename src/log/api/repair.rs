@@ -10,7 +10,7 @@ use crate::repair::file_check::FileCheck;
 use crate::repair::placed::PlacedBatchRepair;
 use crate::repair::scrubber::run_scrubber;
 use crate::scheduler::WorkKind;
-use crate::state::core::Core;
+use crate::state::log_state::LogState;
 use crate::{Checkpoint, CorruptBatch, Error, Log, SegmentHole};
 
 impl Log {
@@ -19,7 +19,7 @@ impl Log {
     /// A chunk's checksum continues from the bytes that the chunk should contain. So anything
     /// appended to a corrupt chunk would be unreadable too.
     pub fn roll_corrupt_segment(&self, group: GroupId, corrupt: &Range<Offset>) {
-        if self.with(|core| core.roll_corrupt_segment(group, corrupt)) {
+        if self.with(|state| state.roll_corrupt_segment(group, corrupt)) {
             self.wake.settle.notify();
         }
     }
@@ -29,8 +29,8 @@ impl Log {
     /// Call it once, after the receiver of the log's events has registered all groups. A finding is
     /// not reported again before the next pass.
     pub fn start_scrubber(&self) {
-        if !self.with(|core| core.disk.is_closing()) {
-            self.with(Core::report_missing_at_startup);
+        if !self.with(|state| state.disk.is_closing()) {
+            self.with(LogState::report_missing_at_startup);
             self.wake.events.notify();
             self.spawn_timed(WorkKind::Scrubbing, run_scrubber(self.clone()));
         }
@@ -82,8 +82,8 @@ impl Log {
     /// Returns the end (exclusive) of the segment that contains `offset`. If no segment does,
     /// returns the base offset of the next one, or `i64::MAX` if none follows.
     pub fn segment_end(&self, group: GroupId, offset: Offset) -> Offset {
-        let end = self.with(|core| {
-            let segments = &core.groups.get(&group)?.segments;
+        let end = self.with(|state| {
+            let segments = &state.groups.get(&group)?.segments;
             if let Some(segment) = segments.containing(offset)
                 && let Some(summary) = segment.summary
                 && summary.last.next_offset > offset
@@ -159,7 +159,7 @@ impl Log {
     ///
     /// The change survives restarts, and is flushed before the next append.
     pub fn forbid_batch_repair(&self, group: GroupId) {
-        self.with(|core| core.drop_corrupt_batches(group));
+        self.with(|state| state.drop_corrupt_batches(group));
         self.wake.write.notify();
     }
 }

@@ -14,11 +14,11 @@ impl Log {
     /// Reads below it are refused at once. Segments entirely below it are deleted once the new
     /// start is flushed. A start that does not advance is ignored.
     pub fn advance_log_start(&self, group: GroupId, start: LogStart) {
-        let flushed = self.with(|core| {
-            if !core.advance_log_start(group, start) {
+        let flushed = self.with(|state| {
+            if !state.advance_log_start(group, start) {
                 return None;
             }
-            core.group_barrier(group)
+            state.group_barrier(group)
         });
         let Some(receiver) = flushed else {
             return;
@@ -28,7 +28,7 @@ impl Log {
         let log = self.clone();
         self.spawn(async move {
             if receiver.await.is_some() {
-                log.with(|core| core.apply_flushed_start(group, start));
+                log.with(|state| state.apply_flushed_start(group, start));
                 log.wake.settle.notify();
             }
         });
@@ -36,21 +36,21 @@ impl Log {
 
     /// Returns the log start offset that survives a crash, or 0 if the group is unknown.
     pub fn flushed_start(&self, group: GroupId) -> Offset {
-        self.with(|core| {
-            let state = core.groups.get(&group);
-            state.map_or(Offset(0), |state| state.flushed_start.offset)
+        self.with(|state| {
+            let group_state = state.groups.get(&group);
+            group_state.map_or(Offset(0), |group_state| group_state.flushed_start.offset)
         })
     }
 
     /// Returns the total size of the segments that end at or below `offset`.
     pub fn bytes_below(&self, group: GroupId, offset: Offset) -> u64 {
-        self.with(|core| {
-            let Some(state) = core.groups.get(&group) else {
+        self.with(|state| {
+            let Some(group_state) = state.groups.get(&group) else {
                 return 0;
             };
 
             let mut bytes = 0;
-            for segment in state.segments.list() {
+            for segment in group_state.segments.list() {
                 if let Some(summary) = segment.summary
                     && summary.last.next_offset <= offset
                 {
@@ -68,13 +68,13 @@ impl Log {
     pub fn check_retention(&self, group: GroupId, times: &RetentionTimes) -> Option<LogStart> {
         roll_if_due(self, group, times.now);
 
-        let (new_start, has_unknown_ends, is_trim_due) = self.with(|core| {
-            let state = core.groups.get(&group)?;
-            let new_start = RetentionPolicy::new(state).next_log_start(group, times);
-            let has_unknown_ends = state.has_unknown_ends();
-            let is_trim_due = state.segments.is_trim_due();
+        let (new_start, has_unknown_ends, is_trim_due) = self.with(|state| {
+            let group_state = state.groups.get(&group)?;
+            let new_start = RetentionPolicy::new(group_state).next_log_start(group, times);
+            let has_unknown_ends = group_state.has_unknown_ends();
+            let is_trim_due = group_state.segments.is_trim_due();
             if is_trim_due {
-                core.request_settle(group);
+                state.request_settle(group);
             }
             Some((new_start, has_unknown_ends, is_trim_due))
         })?;
@@ -99,8 +99,10 @@ impl Log {
         limits: LocalRetention,
         uploaded_end: Offset,
     ) -> TieredRetention {
-        self.with(|core| match core.groups.get(&group) {
-            Some(state) => RetentionPolicy::new(state).check_tiered(times, limits, uploaded_end),
+        self.with(|state| match state.groups.get(&group) {
+            Some(group_state) => {
+                RetentionPolicy::new(group_state).check_tiered(times, limits, uploaded_end)
+            }
             None => TieredRetention::default(),
         })
     }
@@ -119,10 +121,10 @@ impl Log {
     /// maps are unread appear only in a later call.
     pub fn oldest_segments(&self, group: GroupId, bytes: u64) -> Vec<DatedSegment> {
         let now = self.timestamp_now();
-        let Some((mut newest_first, has_unknown_ends)) = self.with(|core| {
-            let state = core.groups.get(&group)?;
-            let segments = Vec::from_iter(RetentionPolicy::new(state).dated_segments(now));
-            Some((segments, state.has_unknown_ends()))
+        let Some((mut newest_first, has_unknown_ends)) = self.with(|state| {
+            let group_state = state.groups.get(&group)?;
+            let segments = Vec::from_iter(RetentionPolicy::new(group_state).dated_segments(now));
+            Some((segments, group_state.has_unknown_ends()))
         }) else {
             return Vec::new();
         };
@@ -146,8 +148,8 @@ impl Log {
     /// Returns a time by which all records below `end` were written: the creation of the next
     /// segment. `None` if there is no such segment, or its map has not been read.
     pub fn written_before(&self, group: GroupId, end: Offset) -> Option<TimestampMs> {
-        self.with(|core| {
-            let segments = core.groups.get(&group)?.segments.list();
+        self.with(|state| {
+            let segments = state.groups.get(&group)?.segments.list();
             let next = segments.partition_point(|segment| segment.base_offset < end);
             Some(segments.get(next)?.summary?.created_at)
         })
@@ -173,13 +175,13 @@ impl Log {
     /// Returns the end of the last closed segment that ends at or below `limit`. `None` if there is
     /// none, if a closed segment's map is unread, or if entries or files are known to be lost.
     pub fn intact_closed_end(&self, group: GroupId, limit: Offset) -> Option<Offset> {
-        self.with(|core| {
-            let state = core.groups.get(&group)?;
-            if state.has_unknown_closed_ends() || state.has_lost_data() {
+        self.with(|state| {
+            let group_state = state.groups.get(&group)?;
+            if group_state.has_unknown_closed_ends() || group_state.has_lost_data() {
                 return None;
             }
 
-            let newest_first = state.segments.older().iter().rev();
+            let newest_first = group_state.segments.older().iter().rev();
             newest_first
                 .filter_map(|segment| Some(segment.summary?.last.next_offset))
                 .find(|end| *end <= limit)
@@ -189,10 +191,10 @@ impl Log {
     /// Returns the end (exclusive) of the compacted segments at the front of the log. No records
     /// remain of transactions that were aborted below it.
     pub fn compacted_end(&self, group: GroupId) -> Offset {
-        self.with(|core| {
-            core.groups
-                .get(&group)
-                .map_or(Offset(0), |state| state.segments.compacted_end())
+        self.with(|state| {
+            state.groups.get(&group).map_or(Offset(0), |group_state| {
+                group_state.segments.compacted_end()
+            })
         })
     }
 }

@@ -11,7 +11,7 @@ use crate::repair::kept_logs::KeptLogs;
 use crate::repair::segment_copy::{SegmentReceiver, SegmentSender};
 use crate::repair::snapshot::install_snapshot;
 use crate::scheduler::Urgency;
-use crate::state::core::Core;
+use crate::state::log_state::LogState;
 use crate::state::snapshot::LogSnapshot;
 use crate::{Error, ErrorKind, KeptLog, Log, LogEnd, SegmentCopy, SegmentFile};
 
@@ -138,7 +138,7 @@ impl Log {
 impl Log {
     /// Returns the topics of which a log may have been set aside since the last call.
     pub fn take_kept_topics(&self) -> Vec<TopicId> {
-        self.with(Core::take_kept_topics)
+        self.with(LogState::take_kept_topics)
     }
 
     /// Returns where a group's records end, whether they are committed or not.
@@ -248,6 +248,6 @@ impl Log {
     }
 
     fn partition_dir(&self, topic: TopicId, partition: PartitionIndex) -> PathBuf {
-        self.with(|core| partition_dir_path(&core.options.dir, topic, partition))
+        self.with(|state| partition_dir_path(&state.options.dir, topic, partition))
     }
 }

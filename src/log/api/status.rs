@@ -13,43 +13,43 @@ impl Log {
     pub fn is_stuck(&self) -> bool {
         let now = self.rt.now();
 
-        let sends_probe = self.with(|core| {
+        let sends_probe = self.with(|state| {
             // On a full disk these frames would use up the journal's headroom.
-            if !core.journal.is_probe_due(now) || core.disk.is_closing() || core.disk.is_full() {
+            if !state.journal.is_probe_due(now) || state.disk.is_closing() || state.disk.is_full() {
                 return false;
             }
             // A barrier forces a flush. Its receiver is dropped, since only the duration matters.
-            core.flush_barrier().is_some()
+            state.flush_barrier().is_some()
         });
         if sends_probe {
             self.wake.write.notify();
         }
 
-        self.with(|core| {
-            let is_run_hung = core
+        self.with(|state| {
+            let is_run_hung = state
                 .bulk
                 .no_progress_since()
                 .is_some_and(|since| now.since(since) > WRITE_HANGS_AFTER);
-            let is_hung = is_run_hung || core.journal.is_write_hung(now);
-            core.is_starved(now) || core.disk.is_full() || is_hung
+            let is_hung = is_run_hung || state.journal.is_write_hung(now);
+            state.is_starved(now) || state.disk.is_full() || is_hung
         })
     }
 
     /// Returns whether appended entries wait in memory because the disk is full.
     pub fn is_waiting_for_space(&self) -> bool {
-        self.with(|core| core.disk.is_full() && core.journal.is_blocked())
+        self.with(|state| state.disk.is_full() && state.journal.is_blocked())
     }
 
     /// Returns whether less than a fifth of the file system is free. Data should then not be
     /// retained for others for long.
     pub fn is_short_of_space(&self) -> bool {
-        self.with(|core| core.disk.is_short_of_space())
+        self.with(|state| state.disk.is_short_of_space())
     }
 
     /// Returns how many bytes must be freed for a safe margin above the reserve: 15% of the file
     /// system, and at least a second reserve.
     pub fn space_shortfall_bytes(&self) -> u64 {
-        self.with(|core| core.space_shortfall_bytes())
+        self.with(|state| state.space_shortfall_bytes())
     }
 
     /// Returns the space that this core's running deletions have yet to free.
@@ -59,25 +59,25 @@ impl Log {
 
     /// Returns how full the disk is.
     pub fn disk_fill(&self) -> DiskFill {
-        self.with(|core| core.disk.fill())
+        self.with(|state| state.disk.fill())
     }
 
     /// Returns the free share of the disk as `df` counts it, without reserved blocks. It is 0 while
     /// the disk accepts no records, and 100 before the first measurement.
     pub fn free_disk_percent(&self) -> u64 {
-        self.with(|core| core.disk.free_percent())
+        self.with(|state| state.disk.free_percent())
     }
 
     /// Returns how many more bytes may be appended before the disk is [`DiskFill::Low`].
     pub fn bytes_until_low(&self) -> u64 {
-        self.with(|core| core.bytes_until_low())
+        self.with(|state| state.bytes_until_low())
     }
 
     /// Publishes this core's disk users for the interval that ends now, and returns the load of the
     /// whole node. Background work is paced while any core has producers.
     pub fn exchange_load(&self, users: DiskUsers) -> DiskLoad {
         let now = self.rt.now();
-        let load = self.with(|core| core.exchange_load(users, now));
+        let load = self.with(|state| state.exchange_load(users, now));
         self.update_scheduler(now);
         load
     }
@@ -85,7 +85,7 @@ impl Log {
     /// Records that a producer appends. The first append after a quiet time starts the pacing of
     /// this core's own writes, because a fast disk takes many megabytes until the next exchange.
     pub fn record_producer(&self) {
-        self.with(|core| core.record_producer());
+        self.with(|state| state.record_producer());
     }
 
     /// Returns the metrics of background work since the last call, in the order of
@@ -94,18 +94,18 @@ impl Log {
         let mut samples = self.scheduler.take_samples();
         // Groups wait to be settled in their own queue, and not as jobs.
         samples[WorkKind::Settling as usize].backlog_bytes =
-            self.with(|core| core.settle_backlog_bytes());
+            self.with(|state| state.settle_backlog_bytes());
         samples
     }
 
     /// Returns the durations of the journal flushes since the last call, and the start of the one
     /// in progress.
     pub fn take_flush_times(&self) -> FlushTimes {
-        self.with(|core| core.flushes.take())
+        self.with(|state| state.flushes.take())
     }
 
     /// Returns the log's counters, with its current use of memory and disk.
     pub fn core_stats(&self) -> CoreStats {
-        self.with(|core| core.core_stats())
+        self.with(|state| state.core_stats())
     }
 }

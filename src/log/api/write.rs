@@ -12,7 +12,7 @@ impl Log {
     /// # Errors
     /// `Fenced`, `Corrupt`, `DiskFull`, `Overloaded`, `TooLarge`, `NoSuchGroup`, `Closed`.
     pub fn admit(&self, group: impl Into<GroupTableKey>, bytes: u64) -> Result<(), Error> {
-        let admitted = self.with(|core| core.admit(group.into(), bytes));
+        let admitted = self.with(|state| state.admit(group.into(), bytes));
         if let Err(error) = &admitted
             && error.kind == ErrorKind::Overloaded
         {
@@ -44,13 +44,13 @@ impl Log {
         }
 
         let bytes = entries.iter().map(|entry| entry.data.len() as u64).sum();
-        let (has_runs, has_events, is_space_check_due) = self.with(|core| {
+        let (has_runs, has_events, is_space_check_due) = self.with(|state| {
             let clock = || (self.rt.now(), self.timestamp_now());
-            core.append(group, entries, hard_state, clock)?;
+            state.append(group, entries, hard_state, clock)?;
             Ok((
-                core.bulk.has_waiting(),
-                core.has_events(),
-                core.claim_space(bytes),
+                state.bulk.has_waiting(),
+                state.has_events(),
+                state.claim_space(bytes),
             ))
         })?;
 
@@ -70,14 +70,14 @@ impl Log {
     /// Advances the group's commit index, so that the entries through `index` may be settled. A
     /// lower index is ignored.
     pub fn commit(&self, group: impl Into<GroupTableKey>, index: LogIndex) {
-        if self.with(|core| core.commit(group.into(), index)) {
+        if self.with(|state| state.commit(group.into(), index)) {
             self.wake.settle.notify();
         }
     }
 
     /// Returns the free part of the memory budget for unsettled entries.
     pub fn unsettled_bytes_free(&self) -> u64 {
-        self.with(|core| core.unsettled_bytes_free())
+        self.with(|state| state.unsettled_bytes_free())
     }
 
     /// Returns whether a follower has memory for entries that follow the index `after`. If not, its
@@ -86,7 +86,7 @@ impl Log {
     /// Followers have twice the budget of [`Log::admit`], so the leaders on this core never use it
     /// up.
     pub fn admits_follower_append(&self, group: GroupId, after: LogIndex) -> bool {
-        let is_admitted = self.with(|core| core.admits_follower_append(group, after));
+        let is_admitted = self.with(|state| state.admits_follower_append(group, after));
         if !is_admitted {
             self.wake.settle.notify();
         }
@@ -98,10 +98,10 @@ impl Log {
     /// Call it once per second while the node has peers. After the first call, [`Log::close`] does
     /// the same.
     pub fn persist_commit_indexes(&self) {
-        let has_work = self.with(|core| {
-            core.track_commits();
-            core.persist_commit_indexes();
-            core.journal.has_carried()
+        let has_work = self.with(|state| {
+            state.track_commits();
+            state.persist_commit_indexes();
+            state.journal.has_carried()
         });
         if has_work {
             self.wake.write.notify();

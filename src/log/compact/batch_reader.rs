@@ -94,7 +94,7 @@ impl UncachedBatchReader {
         if self.peek(bytes_min).is_some() {
             return Ok(());
         }
-        if self.log.with(|core| core.disk.is_stopping()) {
+        if self.log.with(|state| state.disk.is_stopping()) {
             return Err(Error::new(ErrorKind::Closed, "compact"));
         }
 
@@ -110,7 +110,7 @@ impl UncachedBatchReader {
             .wait_for(self.segment.read_file(start, length))
             .await?;
         self.log
-            .with(|core| core.stats.compaction.read_bytes += to_u64(data.len()));
+            .with(|state| state.stats.compaction.read_bytes += to_u64(data.len()));
 
         self.window = self.segment.verify_chunks(first_chunk, &data)?;
         self.window_position = start;

@@ -62,24 +62,27 @@ impl<'a> Compactor<'a> {
         stable_end: Offset,
     ) -> Option<CompactionStep> {
         let monotonic_now = self.log.rt.now();
-        self.log.with(|core| {
-            let state = core.groups.get_mut(&group)?;
-            let step = CompactionPlanner::new(state).next_step(group, now, stable_end);
+        self.log.with(|state| {
+            let group_state = state.groups.get_mut(&group)?;
+            let step = CompactionPlanner::new(group_state).next_step(group, now, stable_end);
 
             // When disk space is short, compaction doesn't wait for a replica that copies segments.
             if matches!(step, CompactionStep::Idle | CompactionStep::LoadSegmentEnds)
-                || core.disk.is_short_of_space()
+                || state.disk.is_short_of_space()
             {
                 return Some(step);
             }
 
-            let log_bytes = state.segments.total_bytes();
-            if !state.compaction_delay.delays_pass(monotonic_now, log_bytes) {
+            let log_bytes = group_state.segments.total_bytes();
+            if !group_state
+                .compaction_delay
+                .delays_pass(monotonic_now, log_bytes)
+            {
                 return Some(step);
             }
 
             if matches!(step, CompactionStep::RunPass(_)) {
-                state.compaction_delay.record_fixed_range();
+                group_state.compaction_delay.record_fixed_range();
             }
             None
         })
@@ -87,7 +90,7 @@ impl<'a> Compactor<'a> {
 
     /// Queues a pass, and starts the task that runs the queue unless it is running.
     fn enqueue_pass(&self, request: CompactionRequest) {
-        if self.log.with(|core| core.compaction.push(request)) {
+        if self.log.with(|state| state.compaction.push(request)) {
             let log = self.log.clone();
             self.log.spawn_timed(WorkKind::Compaction, async move {
                 Compactor::new(&log).run_queued_passes().await
@@ -97,8 +100,8 @@ impl<'a> Compactor<'a> {
 
     /// Runs the queued passes until the queue is empty or the log stops.
     async fn run_queued_passes(&self) {
-        while let Some(request) = self.log.with(|core| core.compaction.start_next()) {
-            if self.log.with(|core| core.disk.is_stopping()) {
+        while let Some(request) = self.log.with(|state| state.compaction.start_next()) {
+            if self.log.with(|state| state.disk.is_stopping()) {
                 return;
             }
             self.run_pass(request).await;
@@ -121,14 +124,14 @@ impl<'a> Compactor<'a> {
         plan.horizon_base = self.log.clamp_timestamp(now);
 
         match CompactionPass::new(self.log, &plan, job).run().await {
-            Ok(()) => self.log.with(|core| {
-                core.stats.compaction.passes += 1;
-                if let Some(state) = core.groups.get_mut(&group) {
-                    state.compaction_delay.record_pass();
+            Ok(()) => self.log.with(|state| {
+                state.stats.compaction.passes += 1;
+                if let Some(group_state) = state.groups.get_mut(&group) {
+                    group_state.compaction_delay.record_pass();
                 }
             }),
             Err(error) => {
-                self.log.with(|core| core.stats.compaction.given_up += 1);
+                self.log.with(|state| state.stats.compaction.given_up += 1);
                 match error.kind {
                     // The group was trimmed or removed, or the log is stopping.
                     ErrorKind::OutOfRange

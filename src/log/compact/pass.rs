@@ -61,7 +61,7 @@ impl<'a> CompactionPass<'a> {
             "the ends of all planned segments are known"
         );
 
-        let bytes_max = log.with(|core| core.options.compaction_bytes_max);
+        let bytes_max = log.with(|state| state.options.compaction_bytes_max);
         let dirty_offsets = plan.end_offset.0.saturating_sub(plan.clean_offset.0);
         let keys_max = u64::try_from(dirty_offsets).unwrap_or(0);
         let hash_key = SipHashKey(log.rt.random(), log.rt.random());
@@ -83,7 +83,7 @@ impl<'a> CompactionPass<'a> {
             filter,
             ..
         } = self.cleaner;
-        log.with(|core| core.stats.compaction.removed_records += filter.removed_records);
+        log.with(|state| state.stats.compaction.removed_records += filter.removed_records);
 
         // Freeing the table takes long, so the blocking thread does it. If that thread refuses the
         // job, the table is freed all the same.
@@ -241,7 +241,7 @@ impl<'a> CompactionPass<'a> {
             CompactedSegmentWriter::new(&log, self.cleaner.job.clone(), map, file, path.clone());
         let written = match self.write_retained(segments, &mut writer).await {
             Ok(()) => {
-                let block_bytes = log.with(|core| core.block_bytes);
+                let block_bytes = log.with(|state| state.block_bytes);
                 writer
                     .finish(block_bytes, &mut self.cleaner.time_slice)
                     .await
@@ -264,10 +264,11 @@ impl<'a> CompactionPass<'a> {
                 .time_slice
                 .wait_for(log.hold_in_background(self.plan.group))
                 .await;
-            let is_unused = log.with(|core| {
-                let state = core.groups.get(&self.plan.group);
-                let listed = state.and_then(|state| state.segments.find(first.base_offset));
-                !core.disk.is_fenced()
+            let is_unused = log.with(|state| {
+                let group_state = state.groups.get(&self.plan.group);
+                let listed = group_state
+                    .and_then(|group_state| group_state.segments.find(first.base_offset));
+                !state.disk.is_fenced()
                     && listed.is_none_or(|listed| listed.generation != generation)
             });
             if is_unused {
@@ -299,7 +300,7 @@ impl<'a> CompactionPass<'a> {
             .wait_for(log.hold_in_background(self.plan.group))
             .await;
 
-        let unchanged = log.with(|core| core.check_segments_unchanged(self.plan.group, segments));
+        let unchanged = log.with(|state| state.check_segments_unchanged(self.plan.group, segments));
         let created = match unchanged {
             Ok(()) => self
                 .cleaner
@@ -394,12 +395,12 @@ impl<'a> CompactionPass<'a> {
             return false;
         };
 
-        self.cleaner.log.with(|core| {
-            let Ok(state) = core.group(self.plan.group) else {
+        self.cleaner.log.with(|state| {
+            let Ok(group_state) = state.group(self.plan.group) else {
                 return false;
             };
-            let is_below_start = summary.last.next_offset <= state.flushed_start.offset;
-            is_below_start && state.segments.find(segment.base_offset).is_none()
+            let is_below_start = summary.last.next_offset <= group_state.flushed_start.offset;
+            is_below_start && group_state.segments.find(segment.base_offset).is_none()
         })
     }
 }

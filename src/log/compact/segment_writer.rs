@@ -87,7 +87,7 @@ impl CompactedSegmentWriter {
 
         self.written_bytes += bytes;
         self.log
-            .with(|core| core.stats.compaction.written_bytes += bytes);
+            .with(|state| state.stats.compaction.written_bytes += bytes);
 
         buf.set_len(0);
         self.buf = buf;

@@ -38,14 +38,14 @@ async fn replace_segments_held(
     mut map: SegmentMap,
     time_slice: &mut TimeSlice,
 ) -> Result<(), Error> {
-    log.with(|core| core.check_segments_unchanged(plan.group, old_segments))?;
+    log.with(|state| state.check_segments_unchanged(plan.group, old_segments))?;
 
     let path = plan.dir.map_path(map.base_offset);
     // The new file's name must be durable before a map refers to it.
     let synced = time_slice.wait_for(log.rt.sync_dir(&plan.dir)).await;
     synced.map_err(|e| Error::io("flush directory", &plan.dir, e))?;
 
-    let block_bytes = log.with(|core| core.block_bytes);
+    let block_bytes = log.with(|state| state.block_bytes);
     let written = time_slice
         .wait_for(write_replacement_map(&log.rt, &mut map, &path, block_bytes))
         .await;
@@ -56,12 +56,12 @@ async fn replace_segments_held(
         .await
     {
         let error = Error::io("replace segments", &path, error);
-        log.with(|core| core.fence(error.to_string()));
+        log.with(|state| state.fence(error.to_string()));
         log.wake.events.notify();
         return Err(error);
     }
 
-    log.with(|core| core.apply_compacted(plan.group, old_segments, map));
+    log.with(|state| state.apply_compacted(plan.group, old_segments, map));
     let deletion = SegmentDeletion::begin(log, plan.group, old_segments);
     for (segment_index, old_segment) in old_segments.iter().enumerate() {
         // The rename has already replaced the first segment's map.

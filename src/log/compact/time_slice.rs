@@ -58,8 +58,8 @@ impl TimeSlice {
     pub(super) async fn wait_for<T>(&mut self, future: impl Future<Output = T>) -> T {
         let elapsed = self.log.rt.now().since(self.started_at);
         let elapsed_us = u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX);
-        self.log.with(|core| {
-            let stats = &mut core.stats.compaction;
+        self.log.with(|state| {
+            let stats = &mut state.stats.compaction;
             stats.held_us_max = stats.held_us_max.max(elapsed_us);
         });
 

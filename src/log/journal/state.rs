@@ -1,7 +1,7 @@
 //! The journal's state: its files, the *open* frame that is being filled, and the queues for that
 //! frame.
 //!
-//! The core's state owns it, and the tasks in `write` do its I/O. `growth.rs` decides how many
+//! The log's state owns it, and the tasks in `write` do its I/O. `growth.rs` decides how many
 //! files there are.
 //!
 //! Sequences always satisfy `next_sequence` > written >= `flushed_through` >= `live_from` - 1.

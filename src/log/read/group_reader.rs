@@ -36,29 +36,29 @@ impl<'a> GroupReader<'a> {
         at_least_one: bool,
     ) -> Result<BatchRead, Error> {
         let group = self.group;
-        self.log.with(|core| {
-            let state = core.group(group)?;
+        self.log.with(|state| {
+            let group_state = state.group(group)?;
 
             // Check this before the range, because corruption may extend beyond the last entry in
             // the log.
-            if let Some(range) = state.corruption_at(from)
-                && (state.start.offset..end).contains(&from)
+            if let Some(range) = group_state.corruption_at(from)
+                && (group_state.start.offset..end).contains(&from)
             {
                 return Err(Error::corrupt("read", group, range));
             }
-            if from < state.start.offset || from > state.last().next_offset {
+            if from < group_state.start.offset || from > group_state.last().next_offset {
                 return Err(Error::new(ErrorKind::OutOfRange, "read").with_group(group));
             }
 
-            let mut end = end.min(state.last().next_offset);
-            if let Some(corrupt_start) = state.corruption_after(from) {
+            let mut end = end.min(group_state.last().next_offset);
+            if let Some(corrupt_start) = group_state.corruption_after(from) {
                 end = end.min(corrupt_start);
             }
             if from >= end {
                 return Ok(BatchRead::Ready(Vec::new()));
             }
 
-            let tail = state.batches_from_tail(
+            let tail = group_state.batches_from_tail(
                 from,
                 end,
                 bytes_max.into(),
@@ -87,12 +87,12 @@ impl<'a> GroupReader<'a> {
         bytes_max: u32,
     ) -> Result<EntryRead, Error> {
         let group = self.group;
-        self.log.with(|core| {
-            let state = core.group(group)?;
-            if from < state.start.index || from > state.last().index {
+        self.log.with(|state| {
+            let group_state = state.group(group)?;
+            if from < group_state.start.index || from > group_state.last().index {
                 return Err(Error::new(ErrorKind::OutOfRange, "read entries").with_group(group));
             }
-            if let Some(corruption) = state
+            if let Some(corruption) = group_state
                 .corruption
                 .iter()
                 .find(|range| range.first <= from && from <= range.last)
@@ -101,7 +101,7 @@ impl<'a> GroupReader<'a> {
                 return Err(Error::corrupt("read entries", group, range));
             }
 
-            if let Some(entries) = state.entries_from_tail(from, to, u64::from(bytes_max)) {
+            if let Some(entries) = group_state.entries_from_tail(from, to, u64::from(bytes_max)) {
                 return Ok(EntryRead::Ready(entries));
             }
             Ok(EntryRead::Disk(EntryReadPlan {
@@ -118,9 +118,11 @@ impl<'a> GroupReader<'a> {
     pub(crate) async fn offset_at_start(&self) -> Result<(LogStart, Offset), Error> {
         let group = self.group;
         loop {
-            let (start, last) = self
-                .log
-                .with(|core| core.group(group).map(|state| (state.start, state.last())))?;
+            let (start, last) = self.log.with(|state| {
+                state
+                    .group(group)
+                    .map(|group_state| (group_state.start, group_state.last()))
+            })?;
             if start.index > last.index {
                 return Ok((start, last.next_offset));
             }
@@ -135,7 +137,7 @@ impl<'a> GroupReader<'a> {
             // obsolete.
             let current_start = self
                 .log
-                .with(|core| core.group(group).map(|state| state.start))?;
+                .with(|state| state.group(group).map(|group_state| group_state.start))?;
             if current_start.index != start.index {
                 continue;
             }
@@ -161,26 +163,26 @@ impl<'a> GroupReader<'a> {
     /// An unreadable map or a truncated segment file is reported to the broker.
     pub(crate) async fn segment_map(&self, base_offset: Offset) -> Result<Arc<SegmentMap>, Error> {
         let group = self.group;
-        let (cached, dir) = self.log.with(|core| {
-            let state = core.group(group)?;
-            let dir = state.segments.dir();
-            let Some(meta) = state.segments.find(base_offset) else {
+        let (cached, dir) = self.log.with(|state| {
+            let group_state = state.group(group)?;
+            let dir = group_state.segments.dir();
+            let Some(meta) = group_state.segments.find(base_offset) else {
                 return Err(Error::new(ErrorKind::OutOfRange, "find segment").with_group(group));
             };
             let id = meta.id(group);
 
-            match state.segments.newest_map() {
+            match group_state.segments.newest_map() {
                 Some(newest) if newest.base_offset == base_offset => {
                     Ok((Some(newest.clone()), dir))
                 }
-                _ => Ok((core.cache.map(id), dir)),
+                _ => Ok((state.cache.map(id), dir)),
             }
         })?;
         if let Some(map) = cached {
             return Ok(map);
         }
 
-        self.log.with(|core| core.stats.disk_reads += 1);
+        self.log.with(|state| state.stats.disk_reads += 1);
         let map = match read_map(&self.log.rt, &dir, base_offset).await {
             Ok(Some(map)) => Arc::new(map),
             failure => {
@@ -190,10 +192,10 @@ impl<'a> GroupReader<'a> {
             }
         };
 
-        let missing_offsets = self.log.with(|core| {
-            let state = core.groups.get_mut(&group)?;
-            let previous_meta = state.segments.on_map_read(&map)?;
-            core.cache.put_map(map.id(), map.clone());
+        let missing_offsets = self.log.with(|state| {
+            let group_state = state.groups.get_mut(&group)?;
+            let previous_meta = group_state.segments.on_map_read(&map)?;
+            state.cache.put_map(map.id(), map.clone());
 
             // Until its map is read, a segment's size is the length that its file had at startup.
             if previous_meta.summary.is_some() || previous_meta.bytes >= map.file_bytes {
@@ -223,16 +225,17 @@ impl<'a> GroupReader<'a> {
     /// Returns a segment's file from the cache, or opens and caches it.
     async fn cached_segment_file(&self, map: &SegmentMap) -> Result<File, Error> {
         let id = map.id();
-        let cached = self.log.with(|core| {
-            core.group(map.group)?;
-            Ok(core.cache.file(id))
+        let cached = self.log.with(|state| {
+            state.group(map.group)?;
+            Ok(state.cache.file(id))
         })?;
         if let Some(file) = cached {
             return Ok(file);
         }
 
         let file = self.open_segment_file(map).await?;
-        self.log.with(|core| core.cache.put_file(id, file.clone()));
+        self.log
+            .with(|state| state.cache.put_file(id, file.clone()));
         Ok(file)
     }
 
@@ -240,9 +243,9 @@ impl<'a> GroupReader<'a> {
     pub(crate) async fn open_segment_file(&self, map: &SegmentMap) -> Result<File, Error> {
         let id = map.id();
         let group = map.group;
-        let path = self.log.with(|core| {
-            let state = core.group(group)?;
-            let dir = state.segments.dir();
+        let path = self.log.with(|state| {
+            let group_state = state.group(group)?;
+            let dir = group_state.segments.dir();
             Ok(dir.segment_path(id.base_offset, id.generation))
         })?;
 
@@ -250,7 +253,7 @@ impl<'a> GroupReader<'a> {
             if is_data_loss(&e) {
                 // A reader or the bulk writer may still have the unlinked file open. Make them open
                 // it by its name again.
-                self.log.with(|core| core.cache.evict_segment(id));
+                self.log.with(|state| state.cache.evict_segment(id));
                 self.log.leave_bulk(group);
                 self.log
                     .report_unreadable(map, map.base_offset..map.settled.next_offset);
@@ -259,7 +262,7 @@ impl<'a> GroupReader<'a> {
         })?;
 
         // If a snapshot was installed meanwhile, this may be another segment of the same name.
-        if self.log.with(|core| core.has_segment_of(map)) {
+        if self.log.with(|state| state.has_segment_of(map)) {
             Ok(file)
         } else {
             Err(Error::new(ErrorKind::OutOfRange, "open segment").with_group(group))
@@ -285,15 +288,15 @@ impl<'a> GroupReader<'a> {
     /// Returns how often segments of the group were replaced.
     fn replacement_count(&self) -> Result<u64, Error> {
         self.log
-            .with(|core| Ok(core.group(self.group)?.segments.replacement_count()))
+            .with(|state| Ok(state.group(self.group)?.segments.replacement_count()))
     }
 
     /// Starts a task that reads where the group's segments end, unless one is running. The caller
     /// must check again later.
     pub(crate) fn load_ends_in_background(&self) {
         let group = self.group;
-        let is_claimed = self.log.with(|core| match core.groups.get_mut(&group) {
-            Some(state) => state.reads.begin_loading_ends(),
+        let is_claimed = self.log.with(|state| match state.groups.get_mut(&group) {
+            Some(group_state) => group_state.reads.begin_loading_ends(),
             None => false,
         });
         if !is_claimed {
@@ -309,9 +312,9 @@ impl<'a> GroupReader<'a> {
                 );
             }
 
-            log.with(|core| {
-                if let Some(state) = core.groups.get_mut(&group) {
-                    state.reads.finish_loading_ends();
+            log.with(|state| {
+                if let Some(group_state) = state.groups.get_mut(&group) {
+                    group_state.reads.finish_loading_ends();
                 }
             });
         });
@@ -322,9 +325,9 @@ impl<'a> GroupReader<'a> {
     ///
     /// Only its map records where a segment ends, and startup reads only the newest map.
     pub(crate) async fn load_segment_ends(&self) -> Result<(), Error> {
-        let base_offsets = self.log.with(|core| {
-            let state = core.group(self.group)?;
-            let list = state
+        let base_offsets = self.log.with(|state| {
+            let group_state = state.group(self.group)?;
+            let list = group_state
                 .segments
                 .list()
                 .iter()

@@ -9,7 +9,7 @@ use super::segment_reader::SegmentReader;
 use crate::codec::{to_u32, to_u64, to_usize};
 use crate::scheduler::{DiskJob, Urgency, WorkKind};
 use crate::segment::fillers::FillerPolicy;
-use crate::state::core::Core;
+use crate::state::log_state::LogState;
 use crate::state::read_state::ConsumerRead;
 use crate::{Error, ErrorKind, Log};
 
@@ -78,7 +78,11 @@ impl ReadPlan {
             .retry_if_replaced(async || self.read_segments(log, FillerPolicy::Last, job).await);
         let result = read.await;
 
-        let start = log.with(|core| core.group(self.group).map(|state| state.start.offset))?;
+        let start = log.with(|state| {
+            state
+                .group(self.group)
+                .map(|group_state| group_state.start.offset)
+        })?;
         if self.from < start {
             return Err(Error::new(ErrorKind::OutOfRange, "read").with_group(self.group));
         }
@@ -142,8 +146,8 @@ impl ReadPlan {
                 at_least_one: self.at_least_one && batches.is_empty(),
                 ..remaining
             };
-            if let Some(from_memory) = log.with(|core| {
-                remaining.continue_from_memory(core, fillers.after_reading(read_bytes))
+            if let Some(from_memory) = log.with(|state| {
+                remaining.continue_from_memory(state, fillers.after_reading(read_bytes))
             })? {
                 batches.extend(from_memory);
                 return Ok(batches);
@@ -160,16 +164,21 @@ impl ReadPlan {
     /// must be read from a segment instead.
     fn continue_from_memory(
         &self,
-        core: &Core,
+        state: &LogState,
         fillers: FillerPolicy,
     ) -> Result<Option<Vec<Bytes>>, Error> {
-        let state = core.group(self.group)?;
+        let group_state = state.group(self.group)?;
         let bytes_max = u64::from(self.bytes_max);
-        let batches =
-            state.batches_from_tail(self.from, self.end, bytes_max, self.at_least_one, fillers);
+        let batches = group_state.batches_from_tail(
+            self.from,
+            self.end,
+            bytes_max,
+            self.at_least_one,
+            fillers,
+        );
         match batches {
             // The batches may have been settled and evicted from memory since the map was read.
-            None if state.settled.next_offset > self.from => Ok(None),
+            None if group_state.settled.next_offset > self.from => Ok(None),
             batches => Ok(Some(batches.unwrap_or_default())),
         }
     }
@@ -181,20 +190,24 @@ impl ReadPlan {
         fillers: FillerPolicy,
         job: Option<&DiskJob>,
     ) -> Result<SegmentRead, Error> {
-        let (base_offset, reads_ahead) = log.with(|core| {
-            let state = core.group(self.group)?;
-            let base_offset = state
+        let (base_offset, reads_ahead) = log.with(|state| {
+            let group_state = state.group(self.group)?;
+            let base_offset = group_state
                 .segments
                 .containing(self.from)
                 .map(|segment| segment.base_offset);
             Ok((
                 base_offset,
-                state.reads.continues_batches(self.from, log.rt.now()),
+                group_state.reads.continues_batches(self.from, log.rt.now()),
             ))
         })?;
 
         let Some(base_offset) = base_offset else {
-            let start = log.with(|core| core.group(self.group).map(|state| state.start.offset))?;
+            let start = log.with(|state| {
+                state
+                    .group(self.group)
+                    .map(|group_state| group_state.start.offset)
+            })?;
             if self.from < start {
                 return Err(
                     Error::new(ErrorKind::OutOfRange, "find segment").with_group(self.group)
@@ -314,12 +327,12 @@ impl ReadPlan {
 
         let log = &segment.log;
         let is_consumer = segment.job.as_ref().map(DiskJob::kind) == Some(WorkKind::ColdRead);
-        log.with(|core| {
-            let Some(state) = core.groups.get_mut(&self.group) else {
+        log.with(|state| {
+            let Some(group_state) = state.groups.get_mut(&self.group) else {
                 return;
             };
             let ended = log.rt.now();
-            state
+            group_state
                 .reads
                 .record_batches_read(self.from..next_offset, ended);
             if !is_consumer {
@@ -332,7 +345,7 @@ impl ReadPlan {
                 core_wait: log.scheduler.add_consumer_wait(began..ended),
                 lag: self.end.0 - next_offset.0,
             };
-            if state.reads.record_consumer_progress(read) {
+            if group_state.reads.record_consumer_progress(read) {
                 log.scheduler.count_starved_reader();
             }
         });
@@ -414,7 +427,11 @@ impl EntryReadPlan {
         let read = reader.retry_if_replaced(async || self.read_entries(log, &job).await);
         let result = log.scheduler.timed(job.kind(), read).await;
 
-        let start = log.with(|core| core.group(self.group).map(|state| state.start.index))?;
+        let start = log.with(|state| {
+            state
+                .group(self.group)
+                .map(|group_state| group_state.start.index)
+        })?;
         if self.from < start {
             return Err(Error::new(ErrorKind::OutOfRange, "read entries").with_group(self.group));
         }
@@ -431,13 +448,14 @@ impl EntryReadPlan {
         };
         let bytes_max = u64::from(self.bytes_max);
 
-        let reads_ahead = log.with(|core| {
-            core.group(self.group)
-                .map(|state| state.reads.continues_entries(self.from))
+        let reads_ahead = log.with(|state| {
+            state
+                .group(self.group)
+                .map(|group_state| group_state.reads.continues_entries(self.from))
         })?;
         if reads_ahead {
             // A follower that catches up won't read the earlier blocks again.
-            log.with(|core| core.cache.evict_passed_blocks(map.id(), position));
+            log.with(|state| state.cache.evict_passed_blocks(map.id(), position));
         }
 
         let units = SegmentCursor::new(&segment, position).with_read_ahead(reads_ahead);
@@ -467,9 +485,9 @@ impl EntryReadPlan {
 
         if let Some(last) = entries.last() {
             segment.advance_read_ahead(position..segment.search_start(last.next_offset));
-            log.with(|core| {
-                if let Some(state) = core.groups.get_mut(&self.group) {
-                    state.reads.record_entries_read(last.index.next());
+            log.with(|state| {
+                if let Some(group_state) = state.groups.get_mut(&self.group) {
+                    group_state.reads.record_entries_read(last.index.next());
                 }
             });
         }
@@ -478,9 +496,9 @@ impl EntryReadPlan {
 
     /// Finds and opens the segment that contains the entry `from`, by binary search.
     async fn find_segment(&self, log: &Log) -> Result<SegmentReader, Error> {
-        let base_offsets = log.with(|core| {
-            let state = core.group(self.group)?;
-            let list = state.segments.list();
+        let base_offsets = log.with(|state| {
+            let group_state = state.group(self.group)?;
+            let list = group_state.segments.list();
             Ok(list
                 .iter()
                 .map(|segment| segment.base_offset)
@@ -506,7 +524,8 @@ impl EntryReadPlan {
             }
         }
 
-        let start = log.with(|core| core.group(self.group).map(|state| state.start))?;
+        let start =
+            log.with(|state| state.group(self.group).map(|group_state| group_state.start))?;
         if self.from < start.index {
             return Err(Error::new(ErrorKind::OutOfRange, "find entry").with_group(self.group));
         }

@@ -39,18 +39,19 @@ impl SegmentReader {
     fn claim_prefetch(&self, wanted: Range<u64>, reader_position: u64) -> Option<Range<u64>> {
         let file_bytes = self.map.file_bytes;
         let id = self.map.id();
-        self.log.with(|core| {
+        self.log.with(|state| {
             // No block of a deleted segment is cached, so it would be read again for ever.
-            if core.disk.is_closing() || !core.has_segment_of(&self.map) {
+            if state.disk.is_closing() || !state.has_segment_of(&self.map) {
                 return None;
             }
 
             let ahead = reader_position..wanted.end;
-            if core.cache.inflight_reads.count(id, ahead) >= PREFETCHES_MAX {
+            if state.cache.inflight_reads.count(id, ahead) >= PREFETCHES_MAX {
                 return None;
             }
 
-            core.cache
+            state
+                .cache
                 .begin_read_ahead(id, wanted, reader_position, file_bytes)
         })
     }
@@ -59,15 +60,15 @@ impl SegmentReader {
     /// and keep those ahead of it.
     pub(super) fn advance_read_ahead(&self, read: Range<u64>) {
         let now = self.log.rt.now();
-        (self.log).with(|core| core.cache.advance_read_ahead(self.map.id(), read, now));
+        (self.log).with(|state| state.cache.advance_read_ahead(self.map.id(), read, now));
     }
 
     /// Whether the first and the last byte of `range` are in the block cache.
     pub(super) fn is_cached(&self, range: Range<u64>) -> bool {
         let id = self.map.id();
-        self.log.with(|core| {
-            core.cache.block(id, range.start).is_some()
-                && core.cache.block(id, range.end - 1).is_some()
+        self.log.with(|state| {
+            state.cache.block(id, range.start).is_some()
+                && state.cache.block(id, range.end - 1).is_some()
         })
     }
 
@@ -79,11 +80,11 @@ impl SegmentReader {
         let mut next_position = position;
 
         while next_position < end_min.max(position + 1) {
-            let mut block = self.log.with(|core| core.cache.block(id, next_position));
+            let mut block = self.log.with(|state| state.cache.block(id, next_position));
             if block.is_none() {
                 let completion = self
                     .log
-                    .with(|core| core.cache.inflight_reads.subscribe(id, next_position))?;
+                    .with(|state| state.cache.inflight_reads.subscribe(id, next_position))?;
                 // A consumer may have started that read at a background pace, which is too slow for
                 // an awaited job.
                 let _hurry = match &self.job {
@@ -91,7 +92,7 @@ impl SegmentReader {
                     _ => Some(self.log.scheduler.hurry(id.group)),
                 };
                 completion.notified().await;
-                block = self.log.with(|core| core.cache.block(id, next_position));
+                block = self.log.with(|state| state.cache.block(id, next_position));
             }
 
             let part = block?.slice_from(next_position);
@@ -129,14 +130,14 @@ impl SegmentReader {
             };
             let is_complete = to_u64(verified.len()) == length;
 
-            let waiters = self.log.with(|core| {
-                if !verified.is_empty() && core.has_segment_of(&self.map) {
-                    core.cache.put_block(
+            let waiters = self.log.with(|state| {
+                if !verified.is_empty() && state.has_segment_of(&self.map) {
+                    state.cache.put_block(
                         id,
                         CachedBlock::read_ahead(range.start, verified, self.log.rt.now()),
                     );
                 }
-                core.cache.inflight_reads.complete(id, range.start)
+                state.cache.inflight_reads.complete(id, range.start)
             });
             waiters.iter().for_each(Notify::notify);
 

@@ -174,7 +174,7 @@ impl SegmentReader {
 
         // A batch may begin in cached chunks and end beyond them. Only its rest is read then.
         let buffered_end =
-            (self.log).with(|core| core.cache.buffered_end(self.map.id(), position..end_min));
+            (self.log).with(|state| state.cache.buffered_end(self.map.id(), position..end_min));
         let first_missing = buffered_end / CHUNK_BYTES;
         if first_missing > first_chunk && buffered_end < end_min {
             let rest = self.read_into_cache(first_missing, end_min, end).await?;
@@ -224,9 +224,9 @@ impl SegmentReader {
         let ends_at_corruption = position + to_u64(verified.len()) < read_end;
         let block = CachedBlock::new(position, verified.clone());
 
-        self.log.with(|core| {
-            if core.has_segment_of(&self.map) {
-                core.cache.put_block(self.map.id(), block);
+        self.log.with(|state| {
+            if state.has_segment_of(&self.map) {
+                state.cache.put_block(self.map.id(), block);
             }
         });
 
@@ -239,7 +239,7 @@ impl SegmentReader {
 
     /// Reads bytes from the file without verifying or caching them, and counts one disk read.
     pub(crate) async fn read_file(&self, position: u64, length: u64) -> Result<Bytes, Error> {
-        self.log.with(|core| core.stats.disk_reads += 1);
+        self.log.with(|state| state.stats.disk_reads += 1);
         self.read_file_uncounted(position, length).await
     }
 
@@ -264,7 +264,7 @@ impl SegmentReader {
 
         // Deletion truncates a segment's file, so a short read of a deleted segment is not
         // corruption.
-        if to_u64(buf.len()) < length && !self.log.with(|core| core.has_segment_of(&self.map)) {
+        if to_u64(buf.len()) < length && !self.log.with(|state| state.has_segment_of(&self.map)) {
             return Err(
                 Error::new(ErrorKind::OutOfRange, "read segment").with_group(self.map.group)
             );
@@ -278,11 +278,11 @@ impl SegmentReader {
     /// Returns the path of the segment's file for error messages. It is empty if the group is gone.
     fn path(&self) -> std::path::PathBuf {
         let map = &self.map;
-        self.log.with(|core| {
-            let Ok(state) = core.group(map.group) else {
+        self.log.with(|state| {
+            let Ok(group_state) = state.group(map.group) else {
                 return std::path::PathBuf::new();
             };
-            let dir = state.segments.dir();
+            let dir = group_state.segments.dir();
             dir.segment_path_for(map)
         })
     }

@@ -128,9 +128,11 @@ impl<'a> TimeLookup<'a> {
     ) -> Result<Option<OffsetAndTimestamp>, Error> {
         let group = self.group;
         loop {
-            let from = self
-                .log
-                .with(|core| core.group(group).map(|state| state.start.offset))?;
+            let from = self.log.with(|state| {
+                state
+                    .group(group)
+                    .map(|group_state| group_state.start.offset)
+            })?;
             let query = TimestampQuery {
                 group,
                 timestamp_min: time,
@@ -144,9 +146,11 @@ impl<'a> TimeLookup<'a> {
 
             // If the log start has moved, the error may come from a deleted segment, so search
             // again.
-            let start = self
-                .log
-                .with(|core| core.group(group).map(|state| state.start.offset))?;
+            let start = self.log.with(|state| {
+                state
+                    .group(group)
+                    .map(|group_state| group_state.start.offset)
+            })?;
             if result.is_ok() || start == from {
                 return result;
             }
@@ -174,9 +178,9 @@ impl<'a> TimeLookup<'a> {
     async fn search(&self, query: &TimestampQuery) -> Result<Option<OffsetAndTimestamp>, Error> {
         let mut search_from = query.from;
         loop {
-            let (base_offsets, settled_end) = self.log.with(|core| {
-                let state = core.group(query.group)?;
-                Ok(query.candidate_segments(state, search_from))
+            let (base_offsets, settled_end) = self.log.with(|state| {
+                let group_state = state.group(query.group)?;
+                Ok(query.candidate_segments(group_state, search_from))
             })?;
 
             for base_offset in base_offsets {
@@ -247,20 +251,20 @@ impl<'a> TimeLookup<'a> {
         search_from: Offset,
     ) -> Result<Option<Option<OffsetAndTimestamp>>, Error> {
         let framing = SegmentFraming::for_group(query.group);
-        let batches: Option<Vec<(Offset, Bytes)>> = self.log.with(|core| {
-            let state = core.group(query.group)?;
-            let tail_start = state
+        let batches: Option<Vec<(Offset, Bytes)>> = self.log.with(|state| {
+            let group_state = state.group(query.group)?;
+            let tail_start = group_state
                 .tail
                 .front()
                 .map(|tail_entry| tail_entry.entry.base_offset);
-            if tail_start.unwrap_or(state.settled.next_offset) > search_from {
+            if tail_start.unwrap_or(group_state.settled.next_offset) > search_from {
                 return Ok(None);
             }
 
-            let first_slot = state
+            let first_slot = group_state
                 .tail
                 .partition_point(|tail_entry| tail_entry.entry.next_offset <= search_from);
-            let candidates = state
+            let candidates = group_state
                 .tail
                 .range(first_slot..)
                 .map(|tail_entry| &tail_entry.entry)
@@ -293,14 +297,14 @@ impl<'a> TimeLookup<'a> {
         let end_offset = offsets.end;
         self.reader().load_segment_ends().await?;
 
-        let (mut largest, partial_segments, start, partial_batch) = self.log.with(|core| {
-            let state = core.group(group)?;
+        let (mut largest, partial_segments, start, partial_batch) = self.log.with(|state| {
+            let group_state = state.group(group)?;
             let framing = SegmentFraming::for_group(group);
-            let start = state.start.offset.max(offsets.start);
+            let start = group_state.start.offset.max(offsets.start);
 
             let mut largest = TimestampMs::NONE;
             let mut partial_segments = Vec::new();
-            for segment in state.segments.list() {
+            for segment in group_state.segments.list() {
                 let Some(summary) = segment.summary else {
                     continue;
                 };
@@ -318,9 +322,9 @@ impl<'a> TimeLookup<'a> {
                 }
             }
 
-            let first_unsettled = state.tail_index(state.settled.index.next());
+            let first_unsettled = group_state.tail_index(group_state.settled.index.next());
             let mut partial_batch: Option<LogEntry> = None;
-            for tail_entry in state.tail.range(first_unsettled..) {
+            for tail_entry in group_state.tail.range(first_unsettled..) {
                 let entry = &tail_entry.entry;
                 if entry.next_offset <= start || entry.next_offset > end_offset {
                     continue;

@@ -101,8 +101,13 @@ impl UploadReader {
     /// Reads batches with one large read of a segment's file. Returns `None` if that yields none.
     /// The ordinary read then deals with the cause, such as corruption or a very large batch.
     async fn read_window(&self, plan: ReadPlan) -> Option<Vec<Bytes>> {
-        let meta =
-            (self.log).with(|core| core.groups.get(&plan.group)?.segments.containing(plan.from))?;
+        let meta = (self.log).with(|state| {
+            state
+                .groups
+                .get(&plan.group)?
+                .segments
+                .containing(plan.from)
+        })?;
         let reader = GroupReader::new(&self.log, plan.group);
         let segment = reader.open_segment(meta.base_offset).await.ok()?;
         let segment = segment.with_job(Some(&self.job));

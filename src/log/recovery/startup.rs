@@ -24,8 +24,8 @@ use crate::settle::journal_release::release_journal_files;
 use crate::settle::reflush::hold_and_reflush;
 use crate::settle::settler::Settler;
 use crate::space_monitor::{monitor_space, wait_for_space};
-use crate::state::core::Core;
 use crate::state::group::{GroupState, TailEntry, UNFRAMED, entry_memory_bytes};
+use crate::state::log_state::LogState;
 use crate::state::repair_state::RepairState;
 use crate::write::bulk_writer::dispatch_bulk_writers;
 use crate::write::journal_writer::{grow_files, write_frames};
@@ -52,7 +52,7 @@ pub(crate) async fn open_log(
     finish_log_replacements(&rt, &options.dir, &share).await?;
 
     let (journal, block_bytes) = open_journal(&rt, &options, &share).await?;
-    let mut core = Core::new(
+    let mut state = LogState::new(
         options,
         share.placement_epoch,
         (*share.claims).clone(),
@@ -67,7 +67,7 @@ pub(crate) async fn open_log(
     let journal_id = share.journal;
     for (restored, mut scanned) in share.groups.into_iter().zip(share.group_details) {
         let partition_dir =
-            partition_dir_path(&core.options.dir, restored.topic, restored.partition);
+            partition_dir_path(&state.options.dir, restored.topic, restored.partition);
         let start = restored.start.offset;
         rebuild_compacted_maps(&rt, &partition_dir, start, block_bytes, &mut scanned).await;
         rebuild_newest_map(&partition_dir, &restored, &mut scanned, rt.wall());
@@ -82,8 +82,8 @@ pub(crate) async fn open_log(
             repaired.push(group);
         }
 
-        adopt_group(&mut core, restored, scanned, moved);
-        let adopted = core.groups.get(&group);
+        adopt_group(&mut state, restored, scanned, moved);
+        let adopted = state.groups.get(&group);
         if moved && adopted.is_some_and(GroupState::needs_reflush) {
             to_reflush.push(group);
         }
@@ -94,7 +94,7 @@ pub(crate) async fn open_log(
     remove_obsolete_dirs(&rt, share.obsolete_dirs).await?;
     set_forks_aside(&rt, share.unknown_logs).await?;
 
-    let log = Log::new(rt.clone(), core, checkpoints);
+    let log = Log::new(rt.clone(), state, checkpoints);
     // Start the space monitor first, because the following steps may wait for space.
     log.spawn_journal_task(monitor_space(log.clone()));
     reflush_moved_groups(&log, to_reflush).await?;
@@ -114,7 +114,7 @@ pub(crate) async fn open_log(
     );
 
     for group in repaired {
-        log.with(|core| core.release_former_log(group));
+        log.with(|state| state.release_former_log(group));
         FormerLog::new(&log, group).set_aside_in_background();
     }
     Ok(log)
@@ -128,7 +128,7 @@ pub(crate) async fn open_log(
 async fn reflush_moved_groups(log: &Log, groups: Vec<GroupId>) -> Result<(), Error> {
     for group in groups {
         while let Err(error) = hold_and_reflush(log, group).await {
-            let dir = log.with(|core| core.options.dir.clone());
+            let dir = log.with(|state| state.options.dir.clone());
             wait_for_space(&log.rt, &dir, REFLUSH_SPACE_BYTES, error).await?;
         }
     }
@@ -164,16 +164,16 @@ async fn finish_log_replacements(
     Ok(())
 }
 
-/// Inserts a restored group into the core. If it has `moved` from another journal, queues its
-/// record and its unsettled entries for this core's journal.
+/// Inserts a restored group into the log's state. If it has `moved` from another journal, queues
+/// its record and its unsettled entries for this core's journal.
 pub(crate) fn adopt_group(
-    core: &mut Core,
+    state: &mut LogState,
     mut restored: RestoredGroup,
     scanned: ScannedGroup,
     moved: bool,
 ) {
     let id = restored.group;
-    let mut group = group_from_restored(&core.options.dir, &mut restored);
+    let mut group = group_from_restored(&state.options.dir, &mut restored);
 
     // The disk has lost the last records of a map, and the journal still has their entries.
     let is_map_behind = restored.settled.index < scanned.record_settled.index;
@@ -209,7 +209,7 @@ pub(crate) fn adopt_group(
     ) {
         group.unsettled_bytes += entry_memory_bytes(&entry);
         if moved {
-            core.journal.enqueue_carried(JournalItem::Entry {
+            state.journal.enqueue_carried(JournalItem::Entry {
                 group: id.into(),
                 index: entry.index,
                 term: entry.term,
@@ -250,10 +250,10 @@ pub(crate) fn adopt_group(
         group.hard_state.commit
     };
 
-    core.insert_restored(id, group);
-    core.commit(id.into(), commit);
+    state.insert_restored(id, group);
+    state.commit(id.into(), commit);
     if write_record {
-        core.queue_group_record(id);
+        state.queue_group_record(id);
     }
 }
 
@@ -332,12 +332,12 @@ async fn remove_obsolete_dirs(rt: &Runtime, dirs: Vec<PathBuf>) -> Result<(), Er
 /// Waits until the entries that recovery has queued for the journal are flushed.
 async fn wait_for_carried_entries(log: &Log) -> Result<(), Error> {
     let (sender, receiver) = oneshot();
-    let must_wait = log.with(|core| {
-        if !core.journal.has_carried() {
+    let must_wait = log.with(|state| {
+        if !state.journal.has_carried() {
             return false;
         }
-        core.journal.enqueue_carried(JournalItem::Barrier(sender));
-        core.fill_frame();
+        state.journal.enqueue_carried(JournalItem::Barrier(sender));
+        state.fill_frame();
         true
     });
     if !must_wait {

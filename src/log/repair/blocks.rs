@@ -151,14 +151,15 @@ impl<'a> BlockRepair<'a> {
         offsets: Range<Offset>,
     ) -> Result<Vec<SegmentHole>, Error> {
         let group = self.group;
-        let meta = self.log.with(|core| {
-            core.group(group)
-                .map(|state| state.segments.containing(offsets.start))
+        let meta = self.log.with(|state| {
+            state
+                .group(group)
+                .map(|group_state| group_state.segments.containing(offsets.start))
         })?;
         let Some(meta) = meta else {
             let missing_prefix = self
                 .log
-                .with(|core| core.group(group).map(GroupState::gap_before_first_segment))?;
+                .with(|state| state.group(group).map(GroupState::gap_before_first_segment))?;
             return match missing_prefix {
                 Some(range) => Err(Error::corrupt("find segment", group, range)),
                 None => Ok(Vec::new()),
@@ -169,9 +170,10 @@ impl<'a> BlockRepair<'a> {
             .open_segment(meta.base_offset)
             .await?;
         let map = segment.map();
-        let next_base = self.log.with(|core| {
-            core.group(group)
-                .map(|state| state.segments.next_base_offset(meta.base_offset))
+        let next_base = self.log.with(|state| {
+            state
+                .group(group)
+                .map(|group_state| group_state.segments.next_base_offset(meta.base_offset))
         })?;
         if let Some(next_base) = next_base
             && offsets.start >= map.settled.next_offset
@@ -195,7 +197,7 @@ impl<'a> BlockRepair<'a> {
 
         let start = self
             .log
-            .with(|core| core.group(group).map(|state| state.start))?;
+            .with(|state| state.group(group).map(|group_state| group_state.start))?;
         for hole in &mut holes {
             let end_mark = map.mark_for_offset(hole.offsets.end);
             // Followers read entries from the log start's index on, even below its offset.
@@ -221,9 +223,12 @@ impl<'a> BlockRepair<'a> {
             return result;
         }
 
-        let (current_dir, may_have_former_log) = self.log.with(|core| {
-            let state = core.group(self.group)?;
-            Ok((state.segments.dir(), state.repair.may_have_former_log()))
+        let (current_dir, may_have_former_log) = self.log.with(|state| {
+            let group_state = state.group(self.group)?;
+            Ok((
+                group_state.segments.dir(),
+                group_state.repair.may_have_former_log(),
+            ))
         })?;
 
         // The current log may have lost only a map, so try its files without maps. Then try the log
@@ -258,7 +263,7 @@ impl<'a> BlockRepair<'a> {
         let group = self.group;
         let last = self
             .log
-            .with(|core| core.groups.get(&group).map(GroupState::last));
+            .with(|state| state.groups.get(&group).map(GroupState::last));
         if last.is_none_or(|last| from >= last.next_offset) {
             return Err(Error::new(ErrorKind::OutOfRange, "read for repair").with_group(group));
         }
@@ -285,16 +290,16 @@ impl<'a> BlockRepair<'a> {
     /// empty beyond the log's end, and where the segment was deleted.
     async fn read_ignoring_log_start(&self, from: Offset) -> Result<Vec<Bytes>, Error> {
         let group = self.group;
-        let (end, batches_in_memory) = self.log.with(|core| {
-            let state = core.group(group)?;
-            let end = state.last().next_offset;
+        let (end, batches_in_memory) = self.log.with(|state| {
+            let group_state = state.group(group)?;
+            let end = group_state.last().next_offset;
             if from >= end {
                 return Ok((end, Some(Vec::new())));
             }
 
             let bytes_max = u64::from(PEER_READ_BYTES);
-            let is_deleted = state.segments.containing(from).is_none();
-            match state.batches_from_tail(from, end, bytes_max, true, FillerPolicy::All) {
+            let is_deleted = group_state.segments.containing(from).is_none();
+            match group_state.batches_from_tail(from, end, bytes_max, true, FillerPolicy::All) {
                 None if is_deleted => Ok((end, Some(Vec::new()))),
                 batches => Ok((end, batches)),
             }
@@ -320,7 +325,7 @@ impl<'a> BlockRepair<'a> {
     pub(crate) async fn repair_hole(&self, hole: SegmentHole, bytes: Bytes) -> Result<(), Error> {
         let group = self.group;
         let closed = || Error::new(ErrorKind::Closed, "repair segment").with_group(group);
-        if self.log.with(|core| core.disk.is_closing()) {
+        if self.log.with(|state| state.disk.is_closing()) {
             return Err(closed());
         }
 
@@ -368,11 +373,11 @@ impl<'a> BlockRepair<'a> {
             log.leave_bulk_and_wait(group).await;
         }
 
-        let (path, open_file) = log.with(|core| {
-            let state = core.group(group)?;
-            let dir = state.segments.dir();
+        let (path, open_file) = log.with(|state| {
+            let group_state = state.group(group)?;
+            let dir = group_state.segments.dir();
             let path = dir.segment_path_for(&map);
-            Ok((path, core.cache.write_files.use_segment(map.id())))
+            Ok((path, state.cache.write_files.use_segment(map.id())))
         })?;
         let io_error = |error| Error::io("repair segment", &path, error).with_group(group);
         let file = match open_file {
@@ -405,8 +410,8 @@ impl<'a> BlockRepair<'a> {
                 return Err(io_error(error));
             }
 
-            log.with(|core| {
-                core.fence(format!(
+            log.with(|state| {
+                state.fence(format!(
                     "flush repaired segment {}: {error}",
                     path.display()
                 ))
@@ -416,7 +421,7 @@ impl<'a> BlockRepair<'a> {
         }
 
         let chunks = to_u64(bytes.len()).div_ceil(CHUNK_BYTES);
-        log.with(|core| core.stats.scrub.repaired += chunks);
+        log.with(|state| state.stats.scrub.repaired += chunks);
         Ok(())
     }
 }

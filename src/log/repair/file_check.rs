@@ -33,12 +33,13 @@ impl<'a> FileCheck<'a> {
     /// Checks the files of every group, and reports those that are missing or too short to the
     /// broker.
     pub(super) async fn check_all_groups(log: &Log) {
-        let mut groups: Vec<GroupId> = log.with(|core| {
+        let mut groups: Vec<GroupId> = log.with(|state| {
             // A group with lost entries is known to be corrupt, and may not know its log start.
-            core.groups
+            state
+                .groups
                 .iter()
-                .filter(|(_, state)| state.corruption.is_empty())
-                .filter(|(_, state)| !state.segments.list().is_empty())
+                .filter(|(_, group_state)| group_state.corruption.is_empty())
+                .filter(|(_, group_state)| !group_state.segments.list().is_empty())
                 .map(|(id, _)| *id)
                 .collect()
         });
@@ -61,14 +62,15 @@ impl<'a> FileCheck<'a> {
     /// Reports the newest segment if its file is missing, or shorter than its map records. Startup
     /// reads that map with the journal, but doesn't compare it with the file.
     async fn check_newest_file(&self) -> Result<(), Error> {
-        let newest = self.log.with(|core| {
-            if core.disk.is_closing() {
+        let newest = self.log.with(|state| {
+            if state.disk.is_closing() {
                 return Err(Error::new(ErrorKind::Closed, "check files"));
             }
-            let state = core.group(self.group)?;
-            let newest = state.segments.newest_map().cloned();
-            Ok(newest
-                .filter(|map| map.file_bytes > 0 && map.settled.next_offset > state.start.offset))
+            let group_state = state.group(self.group)?;
+            let newest = group_state.segments.newest_map().cloned();
+            Ok(newest.filter(|map| {
+                map.file_bytes > 0 && map.settled.next_offset > group_state.start.offset
+            }))
         })?;
 
         // The error of the open is ignored, because the reader itself reports a lost file.
@@ -106,26 +108,26 @@ impl<'a> FileCheck<'a> {
     /// the log start on. Lost segments are reported to the broker.
     async fn has_segment_files(&self) -> Result<bool, Error> {
         let group = self.group;
-        let (dir, segments) = self.log.with(|core| {
-            let state = core.group(group)?;
+        let (dir, segments) = self.log.with(|state| {
+            let group_state = state.group(group)?;
             let mut needed = Vec::new();
-            for segment in state.segments.list() {
+            for segment in group_state.segments.list() {
                 let Some(summary) = segment.summary else {
                     continue;
                 };
                 let end = summary.last.next_offset;
-                if end <= segment.base_offset || end <= state.start.offset {
+                if end <= segment.base_offset || end <= group_state.start.offset {
                     continue;
                 }
 
                 // The newest segment's last, partial block is in its map, and not in its file.
-                let file_bytes = match state.segments.newest_map() {
+                let file_bytes = match group_state.segments.newest_map() {
                     Some(newest) if newest.base_offset == segment.base_offset => newest.file_bytes,
                     _ => segment.bytes,
                 };
                 needed.push((*segment, end, file_bytes));
             }
-            Ok::<_, Error>((state.segments.dir(), needed))
+            Ok::<_, Error>((group_state.segments.dir(), needed))
         })?;
 
         let files = list_dir(&self.log.rt, &dir).await?.into_iter();
@@ -143,7 +145,7 @@ impl<'a> FileCheck<'a> {
                 // Otherwise the repair would read the file that is still open, and find nothing
                 // wrong.
                 self.log
-                    .with(|core| core.cache.evict_segment(segment.id(group)));
+                    .with(|state| state.cache.evict_segment(segment.id(group)));
 
                 // The map of the newest segment is in memory, and the next cycle writes it again.
                 if is_short || self.reader().segment_map(base_offset).await.is_err() {
@@ -162,13 +164,13 @@ impl<'a> FileCheck<'a> {
     /// unreadable files and gaps between segments to the broker.
     async fn check_maps_and_spill_files(&self) -> Result<(), Error> {
         let group = self.group;
-        let unread: Vec<Offset> = self.log.with(|core| {
-            let list = core.group(group)?.segments.list().iter();
+        let unread: Vec<Offset> = self.log.with(|state| {
+            let list = state.group(group)?.segments.list().iter();
             let unread = list.filter(|segment| segment.summary.is_none());
             Ok(unread.map(|segment| segment.base_offset).collect())
         })?;
         for base_offset in unread {
-            if self.log.with(|core| core.disk.is_closing()) {
+            if self.log.with(|state| state.disk.is_closing()) {
                 return Err(Error::new(ErrorKind::Closed, "check files"));
             }
             // This call itself reports an unreadable map, and a file that is shorter than its map
@@ -176,9 +178,11 @@ impl<'a> FileCheck<'a> {
             drop(self.reader().segment_map(base_offset).await);
         }
 
-        let gaps: Vec<Range<Offset>> = self
-            .log
-            .with(|core| core.group(group).map(|state| state.gaps().collect()))?;
+        let gaps: Vec<Range<Offset>> = self.log.with(|state| {
+            state
+                .group(group)
+                .map(|group_state| group_state.gaps().collect())
+        })?;
         for gap in gaps {
             self.log
                 .report_corruption(&Error::corrupt("find segment", group, gap));
@@ -196,7 +200,7 @@ impl<'a> FileCheck<'a> {
     pub(super) fn check_no_gaps(&self) -> Result<(), Error> {
         let Some(gap) = self
             .log
-            .with(|core| core.group(self.group).map(GroupState::first_gap))?
+            .with(|state| state.group(self.group).map(GroupState::first_gap))?
         else {
             return Ok(());
         };

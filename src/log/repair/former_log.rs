@@ -33,12 +33,12 @@ impl<'a> FormerLog<'a> {
     /// Turns the former log into a kept log if the group no longer needs it, which frees its name
     /// for the next one. `dir` is the directory of the current log.
     pub(super) async fn set_aside_if_released(&self, dir: &Path) -> Result<(), Error> {
-        let topic = self.log.with(|core| {
-            let state = core.groups.get(&self.group)?;
-            if state.repair.may_have_former_log() {
+        let topic = self.log.with(|state| {
+            let group_state = state.groups.get(&self.group)?;
+            if group_state.repair.may_have_former_log() {
                 return None;
             }
-            Some(state.topic)
+            Some(group_state.topic)
         });
         let Some(topic) = topic else {
             return Ok(());
@@ -52,7 +52,7 @@ impl<'a> FormerLog<'a> {
     /// Starts a task that sets aside the former log, after the group has released it.
     pub(crate) fn set_aside_in_background(&self) {
         let group = self.group;
-        if self.log.with(|core| core.disk.is_closing()) {
+        if self.log.with(|state| state.disk.is_closing()) {
             return;
         }
 
@@ -65,9 +65,9 @@ impl<'a> FormerLog<'a> {
 
             let hold = log.hold(group).await;
             // The group may have installed another snapshot.
-            let current_dir = log.with(|core| {
-                let state = core.groups.get(&group)?;
-                Some(state.segments.dir())
+            let current_dir = log.with(|state| {
+                let group_state = state.groups.get(&group)?;
+                Some(group_state.segments.dir())
             });
             let result = match current_dir {
                 Some(dir) => {
@@ -87,16 +87,17 @@ impl<'a> FormerLog<'a> {
     /// Sets aside the former logs of all groups, because disk space is short. They no longer serve
     /// repairs, and are deleted as soon as a quorum has confirmed their records.
     pub(crate) fn set_all_aside(log: &Log) {
-        let group_ids: Vec<GroupId> = log.with(|core| {
-            core.groups
+        let group_ids: Vec<GroupId> = log.with(|state| {
+            state
+                .groups
                 .iter()
-                .filter(|(_, state)| state.repair.may_have_former_log())
+                .filter(|(_, group_state)| group_state.repair.may_have_former_log())
                 .map(|(id, _)| *id)
                 .collect()
         });
 
         for group in group_ids {
-            log.with(|core| core.release_former_log(group));
+            log.with(|state| state.release_former_log(group));
             FormerLog::new(log, group).set_aside_in_background();
         }
     }

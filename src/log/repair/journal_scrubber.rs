@@ -17,18 +17,18 @@ impl ScrubPass {
     /// `Closed` if the log is stopping.
     pub(super) async fn scrub_journal(&self) -> Result<(), Error> {
         let log = &self.log;
-        let expected = log.with(|core| core.journal.begin_scrub());
+        let expected = log.with(|state| state.journal.begin_scrub());
         let mut valid_frames = IntactFrames::default();
         for (path, end) in &expected.files {
             self.scrub_journal_file(&expected, path, *end, &mut valid_frames)
                 .await?;
         }
 
-        let is_corrupt = log.with(|core| {
-            let is_corrupt = core
+        let is_corrupt = log.with(|state| {
+            let is_corrupt = state
                 .journal
                 .check_for_lost_frames(expected.last_sequence, &mut valid_frames);
-            core.stats.scrub.corrupt += u64::from(is_corrupt);
+            state.stats.scrub.corrupt += u64::from(is_corrupt);
             is_corrupt
         });
 

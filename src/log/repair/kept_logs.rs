@@ -65,30 +65,33 @@ impl<'a> KeptLogs<'a> {
 
     /// Returns the end of a group's current log. See [`Log::log_end`].
     pub(crate) fn group_end(&self, group: GroupId) -> Option<LogEnd> {
-        self.log.with(|core| {
-            let state = core.groups.get(&group)?;
-            if !state.corruption.is_empty() {
+        self.log.with(|state| {
+            let group_state = state.groups.get(&group)?;
+            if !group_state.corruption.is_empty() {
                 return None;
             }
-            Some(LogEnd::from_offset(state.last().next_offset, &state.terms))
+            Some(LogEnd::from_offset(
+                group_state.last().next_offset,
+                &group_state.terms,
+            ))
         })
     }
 
     /// Whether a group has committed all records of a log that ends at `end`. See
     /// [`Log::has_committed`].
     pub(crate) fn has_committed(&self, group: GroupId, end: LogEnd) -> bool {
-        self.log.with(|core| {
-            let Some(state) = core.groups.get(&group) else {
+        self.log.with(|state| {
+            let Some(group_state) = state.groups.get(&group) else {
                 return false;
             };
-            if end.offset <= state.start.offset {
+            if end.offset <= group_state.start.offset {
                 return true;
             }
 
             // Term 0 means that the term is unknown, which proves nothing.
             let has_same_term =
-                end.term != Term(0) && LogEnd::from_offset(end.offset, &state.terms) == end;
-            has_same_term && end.offset <= state.committed_end()
+                end.term != Term(0) && LogEnd::from_offset(end.offset, &group_state.terms) == end;
+            has_same_term && end.offset <= group_state.committed_end()
         })
     }
 
@@ -103,7 +106,7 @@ impl<'a> KeptLogs<'a> {
         let hold = self.log.hold(group).await;
         let dir = self
             .log
-            .with(|core| partition_dir_path(&core.options.dir, topic, partition));
+            .with(|state| partition_dir_path(&state.options.dir, topic, partition));
         let result = match self.set_files_aside(group, &dir, confirmed).await {
             Ok(()) => remove_held_group(self.log, &hold, topic, partition).await,
             failed => failed,
@@ -123,7 +126,7 @@ impl<'a> KeptLogs<'a> {
         dir: &Path,
         confirmed: Option<LogEnd>,
     ) -> Result<(), Error> {
-        if self.log.with(|core| core.disk.is_fenced()) {
+        if self.log.with(|state| state.disk.is_fenced()) {
             return Err(Error::new(ErrorKind::Fenced, "set log aside").with_group(group));
         }
 
@@ -152,9 +155,9 @@ impl<'a> KeptLogs<'a> {
         let is_forked = forked::is_marked(&self.log.rt, dir).await?;
         // The offsets of a forked log prove nothing about its records, so all of them are kept.
         let from = if is_forked { Offset(0) } else { from };
-        let unsettled = self.log.with(|core| {
-            let state = core.groups.get(&group)?;
-            Some((state.last(), state.unsettled_batches(from)?))
+        let unsettled = self.log.with(|state| {
+            let group_state = state.groups.get(&group)?;
+            Some((group_state.last(), group_state.unsettled_batches(from)?))
         });
         let Some((last, (base_offset, bytes))) = unsettled else {
             return Ok(());
@@ -175,7 +178,7 @@ impl<'a> KeptLogs<'a> {
 
     /// Returns the kept logs of one topic, or of all. See [`Log::kept_logs`].
     pub(crate) async fn list(&self, topic: Option<TopicId>) -> Result<Vec<KeptLog>, Error> {
-        let dir = self.log.with(|core| core.options.dir.clone());
+        let dir = self.log.with(|state| state.options.dir.clone());
         let mut logs = list_earlier_logs(&self.log.rt, &dir, topic).await?;
         logs.retain(|log| {
             log.path

@@ -76,12 +76,12 @@ impl<'a> PlacedBatchRepair<'a> {
 
     /// Returns the batches of which this node has no intact copy. See [`Log::corrupt_batches`].
     pub(crate) fn corrupt_batches(&self) -> Vec<CorruptBatch> {
-        self.log.with(|core| {
-            let Ok(state) = core.group(self.group) else {
+        self.log.with(|state| {
+            let Ok(group_state) = state.group(self.group) else {
                 return Vec::new();
             };
 
-            state
+            group_state
                 .placed_entries()
                 .filter(|(_, location)| location.condition == PlacedCondition::Lost)
                 .map(|(entry, location)| CorruptBatch {
@@ -110,16 +110,17 @@ impl<'a> PlacedBatchRepair<'a> {
             }
         }
 
-        let has_state = self.log.with(|core| {
-            core.group(self.group)
-                .is_ok_and(|state| !state.has_lost_state)
+        let has_state = self.log.with(|state| {
+            state
+                .group(self.group)
+                .is_ok_and(|group_state| !group_state.has_lost_state)
         });
         if !has_state {
             return false;
         }
 
         self.log
-            .with(|core| core.restore_batches(self.group, entries));
+            .with(|state| state.restore_batches(self.group, entries));
         self.log.wake.settle.notify();
         true
     }
@@ -151,7 +152,7 @@ impl<'a> PlacedBatchRepair<'a> {
         reflush(self.log, hold).await?;
 
         let (Some(mut placed), Some(last_corrupt)) = (
-            self.log.with(|core| core.placed_batches(group)),
+            self.log.with(|state| state.placed_batches(group)),
             self.corrupt_batches().pop(),
         ) else {
             return Err(Error::new(ErrorKind::OutOfRange, "give up batches").with_group(group));
@@ -166,8 +167,8 @@ impl<'a> PlacedBatchRepair<'a> {
         map.checkpoint = Some(checkpoint);
 
         let path = placed.dir.map_path(map.base_offset);
-        self.log.with(|core| core.cache.evict_segment(map.id()));
-        let block_bytes = self.log.with(|core| core.block_bytes);
+        self.log.with(|state| state.cache.evict_segment(map.id()));
+        let block_bytes = self.log.with(|state| state.block_bytes);
         let written = replace_map(&self.log.rt, &mut map, &path, block_bytes).await;
         written.map_err(|e| Error::io("write segment map", &path, e))?;
 
@@ -177,7 +178,7 @@ impl<'a> PlacedBatchRepair<'a> {
                 .report_corruption(&Error::corrupt("read segment", group, offsets));
         }
         self.log
-            .with(|core| core.apply_given_up_batches(hold, map, last_corrupt.index));
+            .with(|state| state.apply_given_up_batches(hold, map, last_corrupt.index));
         Ok(())
     }
 
@@ -187,7 +188,7 @@ impl<'a> PlacedBatchRepair<'a> {
     /// compare them with the file. So the file must get them before the map and the journal drop
     /// them.
     async fn write_intact_bytes(&self) -> Result<(), Error> {
-        let Some(placed) = self.log.with(|core| core.placed_batches(self.group)) else {
+        let Some(placed) = self.log.with(|state| state.placed_batches(self.group)) else {
             return Ok(());
         };
         if placed.expected_contents().is_empty() {
@@ -261,24 +262,24 @@ impl<'a> PlacedBatchRepair<'a> {
         let group = self.group;
         if !self
             .log
-            .with(|core| core.group(group).is_ok_and(GroupState::is_first_placed))
+            .with(|state| state.group(group).is_ok_and(GroupState::is_first_placed))
         {
             return Ok(0);
         }
 
         let hold = self.log.hold(group).await;
         let mut scrubbed = Ok(0);
-        if let Some(placed) = self.log.with(|core| core.placed_batches(group)) {
+        if let Some(placed) = self.log.with(|state| state.placed_batches(group)) {
             scrubbed = match self.compare_with_file(&placed).await {
                 Ok(Some(bytes)) => Ok(bytes),
                 Err(error) if !is_data_loss(&error) => {
                     Err(Error::io("read segment", &placed.segment_path(), error))
                 }
                 // The file differs or is lost. The settler rewrites it from memory.
-                _ => self.log.with(|core| {
-                    core.stats.scrub.corrupt += 1;
-                    core.set_placed_condition(&placed, PlacedCondition::Stale);
-                    core.request_settle(group);
+                _ => self.log.with(|state| {
+                    state.stats.scrub.corrupt += 1;
+                    state.set_placed_condition(&placed, PlacedCondition::Stale);
+                    state.request_settle(group);
                     Err(Error::new(ErrorKind::Corrupt, "read segment")
                         .with_path(&placed.segment_path()))
                 }),

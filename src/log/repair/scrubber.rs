@@ -23,8 +23,8 @@ use crate::segment::map::{CHUNK_BYTES, SegmentMap};
 use crate::segment::map_codec::{ParsedMap, parse_map};
 use crate::segment::map_file::{install_replacement_map, read_map_file, write_replacement_map};
 use crate::spill_files::SpillFiles;
-use crate::state::core::Core;
 use crate::state::holds::GroupHold;
+use crate::state::log_state::LogState;
 use crate::{Error, ErrorKind, Log, ScrubOptions};
 
 /// The number of bytes that the scrubber reads and verifies between two pauses.
@@ -44,15 +44,15 @@ struct MapToScrub {
 
 impl MapToScrub {
     /// Returns the path of a segment's map, and the map itself if it is in memory.
-    fn look_up(core: &mut Core, group: GroupId, base_offset: Offset) -> Result<Self, Error> {
-        let state = core.group(group)?;
-        let dir = state.segments.dir();
-        let Some(meta) = state.segments.find(base_offset) else {
+    fn look_up(state: &mut LogState, group: GroupId, base_offset: Offset) -> Result<Self, Error> {
+        let group_state = state.group(group)?;
+        let dir = group_state.segments.dir();
+        let Some(meta) = group_state.segments.find(base_offset) else {
             return Err(Error::new(ErrorKind::OutOfRange, "find segment").with_group(group));
         };
         let id = meta.id(group);
 
-        let newest = state
+        let newest = group_state
             .segments
             .newest_map()
             .filter(|map| map.base_offset == base_offset)
@@ -60,7 +60,7 @@ impl MapToScrub {
         Ok(Self {
             path: dir.map_path(base_offset),
             is_newest: newest.is_some(),
-            cached: newest.or_else(|| core.cache.map(id)),
+            cached: newest.or_else(|| state.cache.map(id)),
         })
     }
 }
@@ -71,7 +71,7 @@ pub(crate) async fn run_scrubber(log: Log) {
     // This check runs immediately, even if scrubbing is disabled.
     FileCheck::check_all_groups(&log).await;
 
-    let options = log.with(|core| core.options.scrub.clone());
+    let options = log.with(|state| state.options.scrub.clone());
     if options.bytes_per_second == 0 {
         return;
     }
@@ -89,7 +89,7 @@ pub(crate) async fn run_scrubber(log: Log) {
             return;
         }
 
-        log.with(|core| core.stats.scrub.passes += 1);
+        log.with(|state| state.stats.scrub.passes += 1);
         let until_next_pass = options
             .pass_interval
             .saturating_sub(log.rt.now().since(started_at));
@@ -122,18 +122,20 @@ impl ScrubPass {
     async fn run(self) -> Result<(), Error> {
         self.scrub_journal().await?;
 
-        let bytes = self.log.with(|core| {
-            core.groups
+        let bytes = self.log.with(|state| {
+            state
+                .groups
                 .values()
-                .map(|state| state.segments.total_bytes())
+                .map(|group_state| group_state.segments.total_bytes())
                 .sum()
         });
         self.job.raise_backlog_to(bytes);
 
-        let mut groups: Vec<GroupId> = self.log.with(|core| {
-            core.groups
+        let mut groups: Vec<GroupId> = self.log.with(|state| {
+            state
+                .groups
                 .iter()
-                .filter(|(_, state)| !state.segments.list().is_empty())
+                .filter(|(_, group_state)| !group_state.segments.list().is_empty())
                 .map(|(id, _)| *id)
                 .collect()
         });
@@ -154,8 +156,8 @@ impl ScrubPass {
 
             // Producers may write new segments faster than they are scrubbed, so leave those to the
             // next pass.
-            let last = self.log.with(|core| core.last_segment(group));
-            let mut segment = self.log.with(|core| core.next_segment(group, None));
+            let last = self.log.with(|state| state.last_segment(group));
+            let mut segment = self.log.with(|state| state.next_segment(group, None));
             while let Some(base_offset) = segment
                 && segment <= last
             {
@@ -168,7 +170,7 @@ impl ScrubPass {
                     }
                     Err(error) => tracing::warn!("cannot scrub a segment: {error}"),
                 }
-                segment = self.log.with(|core| core.next_segment(group, segment));
+                segment = self.log.with(|state| state.next_segment(group, segment));
             }
 
             self.scrub_spill_files(group).await?;
@@ -184,7 +186,7 @@ impl ScrubPass {
             let read = spill_files.read(file.last).await;
             match &read {
                 Err(error) if error.kind == ErrorKind::Corrupt => {
-                    self.log.with(|core| core.stats.scrub.corrupt += 1);
+                    self.log.with(|state| state.stats.scrub.corrupt += 1);
                 }
                 Err(error) if error.kind == ErrorKind::Io => {
                     tracing::warn!("cannot scrub a file of aborted transactions: {error}")
@@ -267,7 +269,7 @@ impl ScrubPass {
             let from = to_usize(chunk_position - position);
             let chunk = bytes.get(from..from + to_usize(map.chunk_bytes(chunk_index)));
             if !chunk.is_some_and(|chunk| map.is_chunk_valid(chunk_index, chunk)) {
-                self.log.with(|core| core.stats.scrub.corrupt += 1);
+                self.log.with(|state| state.stats.scrub.corrupt += 1);
                 // Only the report to the broker is needed, and not the error.
                 drop(segment.report_corrupt_chunk(chunk_position));
             }
@@ -286,12 +288,12 @@ impl ScrubPass {
         map: &SegmentMap,
         result: Result<T, Error>,
     ) -> Result<T, Error> {
-        self.log.with(|core| {
-            if !core.has_segment_of(map) {
+        self.log.with(|state| {
+            if !state.has_segment_of(map) {
                 return Err(Error::new(ErrorKind::OutOfRange, "scrub").with_group(map.group));
             }
             let is_lost = result.as_ref().is_err_and(Error::is_data_loss);
-            core.stats.scrub.corrupt += u64::from(is_lost);
+            state.stats.scrub.corrupt += u64::from(is_lost);
             result
         })
     }
@@ -309,7 +311,7 @@ impl ScrubPass {
     ) -> Result<Arc<SegmentMap>, Error> {
         let log = &self.log;
         let group = hold.group();
-        let target = log.with(|core| MapToScrub::look_up(core, group, base_offset))?;
+        let target = log.with(|state| MapToScrub::look_up(state, group, base_offset))?;
 
         let parsed = match read_map_file(&log.rt, &target.path).await {
             Ok(bytes) => parse_map(&bytes),
@@ -330,22 +332,22 @@ impl ScrubPass {
             (Some(cached), None) => (cached.clone(), false),
             (None, Some(on_disk)) => (Arc::new(on_disk), has_all_copies),
             (None, None) => {
-                log.with(|core| core.stats.scrub.corrupt += 1);
+                log.with(|state| state.stats.scrub.corrupt += 1);
                 let error = log.report_lost_map(group, base_offset);
                 return Err(error.with_path(&target.path));
             }
         };
 
         if !is_intact {
-            log.with(|core| core.stats.scrub.corrupt += 1);
+            log.with(|state| state.stats.scrub.corrupt += 1);
             map = self.rewrite_map(&target, &map).await?;
         }
 
         // This task holds the group, so no segment was replaced since the map was read.
-        let next_base = log.with(|core| {
-            let state = core.groups.get_mut(&group)?;
-            state.segments.on_map_read(&map);
-            state.segments.next_base_offset(base_offset)
+        let next_base = log.with(|state| {
+            let group_state = state.groups.get_mut(&group)?;
+            group_state.segments.on_map_read(&map);
+            group_state.segments.next_base_offset(base_offset)
         });
         let end = map.settled.next_offset;
         if next_base.is_some_and(|next_base| map.sealed && next_base > end) {
@@ -364,10 +366,10 @@ impl ScrubPass {
         let log = &self.log;
         let path = &target.path;
         let mut map = map.clone();
-        let block_bytes = log.with(|core| {
+        let block_bytes = log.with(|state| {
             // Close the old file, so that the next settle cycle opens the new one.
-            drop(core.cache.write_files.take(map.id()));
-            core.block_bytes
+            drop(state.cache.write_files.take(map.id()));
+            state.block_bytes
         });
 
         let written = write_replacement_map(&log.rt, &mut map, path, block_bytes).await;
@@ -377,7 +379,7 @@ impl ScrubPass {
             if target.is_newest {
                 // It is unknown which file has the name now, and so where the map's next record
                 // belongs.
-                log.with(|core| core.fence(error.to_string()));
+                log.with(|state| state.fence(error.to_string()));
                 log.wake.events.notify();
             }
             return Err(error);
@@ -385,12 +387,12 @@ impl ScrubPass {
 
         tracing::info!("{} was corrupt and is repaired", path.display());
         let map = Arc::new(map);
-        log.with(|core| {
-            core.stats.scrub.repaired += 1;
+        log.with(|state| {
+            state.stats.scrub.repaired += 1;
             if target.is_newest
-                && let Some(state) = core.groups.get_mut(&map.group)
+                && let Some(group_state) = state.groups.get_mut(&map.group)
             {
-                state.segments.on_map_rewritten(map.clone());
+                group_state.segments.on_map_rewritten(map.clone());
             }
         });
         Ok(map)
@@ -398,7 +400,7 @@ impl ScrubPass {
 
     /// Counts `bytes` as scrubbed, and sleeps as long as they take at `log.scrub_bytes_per_second`.
     pub(super) async fn throttle(&self, bytes: u64) -> Result<(), Error> {
-        self.log.with(|core| core.stats.scrub.read_bytes += bytes);
+        self.log.with(|state| state.stats.scrub.read_bytes += bytes);
         let cost = Duration::from_micros(bytes * MICROS_PER_SECOND / self.options.bytes_per_second);
         sleep_unless_stopping(&self.log, cost).await
     }
@@ -407,7 +409,7 @@ impl ScrubPass {
 /// Sleeps, and fails with `Closed` as soon as the log stops.
 async fn sleep_unless_stopping(log: &Log, duration: Duration) -> Result<(), Error> {
     let _ = timeout(&log.rt, duration, log.wake.scrub.notified()).await;
-    if log.with(|core| core.disk.is_stopping()) {
+    if log.with(|state| state.disk.is_stopping()) {
         return Err(Error::new(ErrorKind::Closed, "scrub"));
     }
     Ok(())

@@ -22,8 +22,8 @@ use crate::segment::map_codec::parse_map;
 use crate::segment::map_file::replace_map;
 use crate::segment::meta::SegmentMeta;
 use crate::settle::job::SettleJob;
-use crate::state::core::Core;
 use crate::state::group::GroupState;
+use crate::state::log_state::LogState;
 use crate::{Checkpoint, DiskFill, Error, ErrorKind, Log, LogPosition};
 
 /// The block size to which a map is padded when it is sent to another replica.
@@ -76,25 +76,25 @@ impl<'a> SegmentSender<'a> {
     /// [`Log::start_after_sealed`].
     pub(crate) async fn start_after_sealed(&self) -> Option<(LogStart, Offset)> {
         let group = self.group;
-        let bytes_min = self.log.with(|core| core.options.settle_bytes);
-        let is_worth_copying = |state: &GroupState| {
-            state.segments.total_bytes() >= bytes_min && state.may_copy_entries(group)
+        let bytes_min = self.log.with(|state| state.options.settle_bytes);
+        let is_worth_copying = |group_state: &GroupState| {
+            group_state.segments.total_bytes() >= bytes_min && group_state.may_copy_entries(group)
         };
 
-        let is_rolling = self.log.with(|core| {
-            let state = core.groups.get_mut(&group)?;
-            if !is_worth_copying(state) {
+        let is_rolling = self.log.with(|state| {
+            let group_state = state.groups.get_mut(&group)?;
+            if !is_worth_copying(group_state) {
                 return None;
             }
 
-            let segments = &mut state.segments;
+            let segments = &mut group_state.segments;
             let roll_bytes_min = (ROLL_FOR_COPY_CYCLES * bytes_min).max(segments.total_bytes() / 2);
             Some(segments.request_roll_if(|map| map.settled_bytes > roll_bytes_min))
         })?;
 
         if is_rolling
-            && self.log.with(|core| core.disk.fill()) == DiskFill::Free
-            && !self.log.with(|core| core.disk.is_stopping())
+            && self.log.with(|state| state.disk.fill()) == DiskFill::Free
+            && !self.log.with(|state| state.disk.is_stopping())
         {
             let hold = self.log.hold(group).await;
             SettleJob::awaited(self.log).settle(&hold).await;
@@ -105,20 +105,20 @@ impl<'a> SegmentSender<'a> {
             .load_segment_ends()
             .await
             .ok()?;
-        self.log.with(|core| {
+        self.log.with(|state| {
             // The group may have changed during the awaits.
-            let state = core.group(group).ok()?;
-            if !is_worth_copying(state) {
+            let group_state = state.group(group).ok()?;
+            if !is_worth_copying(group_state) {
                 return None;
             }
 
-            let last = copyable_segments(state, group).pop()?.last;
+            let last = copyable_segments(group_state, group).pop()?.last;
             let start = LogStart {
                 index: last.index.next(),
                 term_before: last.term,
-                ..state.start
+                ..group_state.start
             };
-            if start.index <= state.start.index {
+            if start.index <= group_state.start.index {
                 return None;
             }
             Some((start, last.next_offset))
@@ -134,9 +134,10 @@ impl<'a> SegmentSender<'a> {
             .await?;
         FileCheck::new(self.log, group).check_no_gaps()?;
 
-        self.log.with(|core| {
-            core.group(group)
-                .map(|state| copyable_segments(state, group))
+        self.log.with(|state| {
+            state
+                .group(group)
+                .map(|group_state| copyable_segments(group_state, group))
         })
     }
 
@@ -189,9 +190,9 @@ impl<'a> SegmentSender<'a> {
     /// `OutOfRange` if the segment was replaced or deleted, before or during the call.
     async fn open_segment(&self, file: SegmentFile) -> Result<SegmentReader, Error> {
         let group = self.group;
-        let check_unchanged = |core: &mut Core| {
-            let state = core.group(group)?;
-            let meta = state.segments.find(file.base_offset);
+        let check_unchanged = |state: &mut LogState| {
+            let group_state = state.group(group)?;
+            let meta = group_state.segments.find(file.base_offset);
             if meta.and_then(SegmentFile::from_meta) == Some(file) {
                 Ok(())
             } else {
@@ -211,18 +212,18 @@ impl<'a> SegmentSender<'a> {
     /// Delays compaction, which would restart the copy. See [`Log::delay_compaction`].
     pub(crate) fn delay_compaction(&self) {
         let now = self.log.rt.now();
-        self.log.with(|core| {
-            if let Some(state) = core.groups.get_mut(&self.group) {
-                state.compaction_delay.renew(now);
+        self.log.with(|state| {
+            if let Some(group_state) = state.groups.get_mut(&self.group) {
+                group_state.compaction_delay.renew(now);
             }
         });
     }
 
     /// Lets compaction resume soon. See [`Log::shorten_compaction_delay`].
     pub(crate) fn shorten_compaction_delay(&self) {
-        self.log.with(|core| {
-            if let Some(state) = core.groups.get_mut(&self.group) {
-                state.compaction_delay.shorten();
+        self.log.with(|state| {
+            if let Some(group_state) = state.groups.get_mut(&self.group) {
+                group_state.compaction_delay.shorten();
             }
         });
     }
@@ -232,15 +233,15 @@ impl<'a> SegmentSender<'a> {
 ///
 /// Segments with entries from the log start's index on are included only if
 /// [`GroupState::may_copy_entries`] allows it, because compaction may still merge them.
-fn copyable_segments(state: &GroupState, group: GroupId) -> Vec<SegmentFile> {
-    let includes_entries = state.may_copy_entries(group);
-    state
+fn copyable_segments(group_state: &GroupState, group: GroupId) -> Vec<SegmentFile> {
+    let includes_entries = group_state.may_copy_entries(group);
+    group_state
         .segments
         .older()
         .iter()
         .filter_map(SegmentFile::from_meta)
-        .filter(|file| includes_entries || file.last.index < state.start.index)
-        .filter(|file| file.last.next_offset > state.start.offset)
+        .filter(|file| includes_entries || file.last.index < group_state.start.index)
+        .filter(|file| file.last.next_offset > group_state.start.offset)
         .collect()
 }
 
@@ -259,22 +260,22 @@ impl<'a> SegmentReceiver<'a> {
     /// [`Log::begin_copy`].
     pub(crate) async fn begin_copy(&self) -> Result<(), Error> {
         let group = self.group;
-        let dir = self.log.with(|core| {
-            core.group(group)?;
-            let Some(state) = core.groups.get_mut(&group) else {
+        let dir = self.log.with(|state| {
+            state.group(group)?;
+            let Some(group_state) = state.groups.get_mut(&group) else {
                 return Err(Error::new(ErrorKind::NoSuchGroup, "begin copy").with_group(group));
             };
-            state.repair.discard_copy();
-            Ok(state.segments.dir())
+            group_state.repair.discard_copy();
+            Ok(group_state.segments.dir())
         })?;
 
         let staging_dir = next_log_path(&dir);
         remove_unused_dir(&self.log.rt, &staging_dir).await?;
         create_dir_durably(&self.log.rt, &staging_dir).await?;
 
-        self.log.with(|core| {
-            if let Some(state) = core.groups.get_mut(&group) {
-                state.repair.begin_copy();
+        self.log.with(|state| {
+            if let Some(group_state) = state.groups.get_mut(&group) {
+                group_state.repair.begin_copy();
             }
         });
         Ok(())
@@ -282,11 +283,11 @@ impl<'a> SegmentReceiver<'a> {
 
     /// Whether exactly these segments were received. See [`Log::has_copied`].
     pub(crate) fn has_copied(&self, files: &[SegmentFile]) -> bool {
-        self.log.with(|core| {
-            let Some(state) = core.groups.get(&self.group) else {
+        self.log.with(|state| {
+            let Some(group_state) = state.groups.get(&self.group) else {
                 return files.is_empty();
             };
-            let copied = state.repair.copied_segments();
+            let copied = group_state.repair.copied_segments();
             if copied.len() != files.len() {
                 return false;
             }
@@ -306,17 +307,19 @@ impl<'a> SegmentReceiver<'a> {
             _ => return Err(Error::new(ErrorKind::Corrupt, "read copied map").with_group(group)),
         };
 
-        let staging_dir = self.log.with(|core| {
-            let state = core.group(group)?;
+        let staging_dir = self.log.with(|state| {
+            let group_state = state.group(group)?;
             // Readers of the old log distinguish segments of the same name by their creation time.
-            if let Some(existing) = state.segments.find(map.base_offset)
+            if let Some(existing) = group_state.segments.find(map.base_offset)
                 && existing
                     .summary
                     .is_none_or(|summary| summary.created_at == map.created_at)
             {
                 map.created_at.0 += 1;
             }
-            Ok(PartitionDir::new(next_log_path(&state.segments.dir())))
+            Ok(PartitionDir::new(next_log_path(
+                &group_state.segments.dir(),
+            )))
         })?;
 
         let path = staging_dir.segment_path_for(&map);
@@ -411,13 +414,13 @@ impl SegmentCopy {
         sealed.map_err(|e| Error::io("flush copied segment", &self.staging_dir, e))?;
 
         let path = self.staging_dir.map_path(self.map.base_offset);
-        let block_bytes = self.log.with(|core| core.block_bytes);
+        let block_bytes = self.log.with(|state| state.block_bytes);
         let written = replace_map(&self.log.rt, &mut self.map, &path, block_bytes).await;
         written.map_err(|e| Error::io("write copied map", &path, e))?;
 
         let group = self.map.group;
-        self.log.with(|core| match core.groups.get_mut(&group) {
-            Some(state) => state.repair.add_copied(&self.map),
+        self.log.with(|state| match state.groups.get_mut(&group) {
+            Some(group_state) => group_state.repair.add_copied(&self.map),
             None => Err(Error::new(ErrorKind::NoSuchGroup, "copy segment").with_group(group)),
         })
     }

@@ -21,9 +21,9 @@ use crate::segment::map::SegmentMap;
 use crate::segment::map_file::replace_map;
 use crate::settle::job::SettleJob;
 use crate::settle::removal::write_removal_record;
-use crate::state::core::Core;
 use crate::state::group::GroupState;
 use crate::state::holds::GroupHold;
+use crate::state::log_state::LogState;
 use crate::state::snapshot::LogSnapshot;
 use crate::{Error, ErrorKind, Log};
 
@@ -34,11 +34,16 @@ pub(crate) async fn install_snapshot(
     group: GroupId,
     snapshot: LogSnapshot,
 ) -> Result<(), Error> {
-    if log.with(|core| core.disk.is_closing()) {
+    if log.with(|state| state.disk.is_closing()) {
         return Err(install_error(ErrorKind::Closed, group));
     }
 
-    let current_replica = move |core: &mut Core| core.groups.get(&group).map(|state| state.replica);
+    let current_replica = move |state: &mut LogState| {
+        state
+            .groups
+            .get(&group)
+            .map(|group_state| group_state.replica)
+    };
     let replica = log.with(current_replica);
 
     let (sender, receiver) = oneshot();
@@ -97,16 +102,16 @@ impl<'a> SnapshotInstall<'a> {
         mut snapshot: LogSnapshot,
     ) -> Result<Self, Error> {
         let group = hold.group();
-        if log.with(|core| core.settles_before_install(group)) {
+        if log.with(|state| state.settles_before_install(group)) {
             SettleJob::awaited(log).settle(hold).await;
         }
 
         let now = log.timestamp_now();
-        let (dir, created_at) = log.with(|core| core.close_to_appends(hold, now))?;
+        let (dir, created_at) = log.with(|state| state.close_to_appends(hold, now))?;
 
         // The bulk writer opens its segment by name, and the new log may have a file of that name.
         log.leave_bulk_and_wait(group).await;
-        log.with(|core| core.take_copied_segments(hold, &mut snapshot));
+        log.with(|state| state.take_copied_segments(hold, &mut snapshot));
 
         Ok(Self {
             log,
@@ -152,7 +157,7 @@ impl<'a> SnapshotInstall<'a> {
         created.map_err(|e| Error::io("create segment", &path, e))?;
 
         let path = self.staging_dir.map_path(self.map.base_offset);
-        let block_bytes = self.log.with(|core| core.block_bytes);
+        let block_bytes = self.log.with(|state| state.block_bytes);
         let written = replace_map(rt, &mut self.map, &path, block_bytes).await;
         written.map_err(|e| Error::io("write segment map", &path, e))?;
         Ok(())
@@ -160,7 +165,7 @@ impl<'a> SnapshotInstall<'a> {
 
     /// Reopens the old log, and removes the new one with the copied segments.
     async fn abort(self) {
-        self.log.with(|core| core.abort_install(self.hold));
+        self.log.with(|state| state.abort_install(self.hold));
         // If this fails, the next start removes the directory.
         drop(remove_unused_dir(&self.log.rt, &self.staging_dir).await);
     }
@@ -172,28 +177,28 @@ impl<'a> SnapshotInstall<'a> {
     async fn commit(self) -> Result<(), Error> {
         let Self { log, hold, .. } = self;
         let group = hold.group();
-        let (topic, disposal) = log.with(|core| {
-            let old = core.group(group).expect("only the holder removes a group");
+        let (topic, disposal) = log.with(|state| {
+            let old = state.group(group).expect("only the holder removes a group");
             (
                 old.topic,
                 OldLogDisposal::choose(old, self.snapshot.start_offset()),
             )
         });
 
-        log.with(|core| core.install_snapshot(hold, self.map, &self.snapshot));
+        log.with(|state| state.install_snapshot(hold, self.map, &self.snapshot));
         let fenced = || install_error(ErrorKind::Fenced, group);
         if !write_removal_record(log, group).await {
             return Err(fenced());
         }
 
         if let Err(error) = promote_staging_dir(&log.rt, &self.dir, disposal).await {
-            log.with(|core| core.fence(format!("install snapshot: {error}")));
+            log.with(|state| state.fence(format!("install snapshot: {error}")));
             log.wake.events.notify();
             return Err(fenced());
         }
         log.report_kept_log(topic);
 
-        let flushed = log.with(|core| core.finish_install(hold));
+        let flushed = log.with(|state| state.finish_install(hold));
         log.wake.write.notify();
         flushed.ok_or_else(fenced)?.await.ok_or_else(fenced)
     }

@@ -62,14 +62,14 @@ pub(super) async fn read_unmapped(
         let file = opened.map_err(|e| Error::io("open segment", &path, e))?;
 
         let known_position =
-            log.with(|core| core.positions.position_at_or_before(&path, next_offset));
-        let bytes_max = log.with(|core| core.options.journal.entry_bytes_max());
+            log.with(|state| state.positions.position_at_or_before(&path, next_offset));
+        let bytes_max = log.with(|state| state.options.journal.entry_bytes_max());
         let scanned = match UnmappedScanner::new(file, map, bytes_max).await {
             Ok(mut scanner) => {
                 let scan = scanner.collect_batches(known_position, &mut next_offset, collector);
                 let scanned = timeout(&log.rt, SCAN_TIMEOUT, scan).await;
                 // Remember the positions even after a timeout, so that a retry gets further.
-                log.with(|core| core.positions.insert(&path, scanner.marks));
+                log.with(|state| state.positions.insert(&path, scanner.marks));
                 scanned.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
             }
             Err(error) => Err(error),
@@ -88,7 +88,7 @@ pub(super) async fn read_unmapped(
 pub(super) async fn scan_log_end(log: &Log, path: &Path) -> Result<Option<LogEnd>, Error> {
     let io_error = |e| Error::io("read segment", path, e);
     let opened = log.rt.open(path, OpenMode::Read).await.map_err(io_error)?;
-    let bytes_max = log.with(|core| core.options.journal.entry_bytes_max());
+    let bytes_max = log.with(|state| state.options.journal.entry_bytes_max());
     let mut scanner = UnmappedScanner::new(opened, None, bytes_max)
         .await
         .map_err(io_error)?;
@@ -122,7 +122,7 @@ pub(super) async fn scan_log_end_after_map(
 ) -> Result<Option<LogEnd>, Error> {
     let io_error = |e| Error::io("read segment", path, e);
     let opened = log.rt.open(path, OpenMode::Read).await.map_err(io_error)?;
-    let bytes_max = log.with(|core| core.options.journal.entry_bytes_max());
+    let bytes_max = log.with(|state| state.options.journal.entry_bytes_max());
     let mut scanner = UnmappedScanner::new(opened, None, bytes_max)
         .await
         .map_err(io_error)?;

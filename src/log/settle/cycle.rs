@@ -1,6 +1,6 @@
 //! Plans one settle cycle of a group: which entries go into its newest segment. It does no I/O.
 //!
-//! A cycle is planned from the core's state, run by `job.rs`, and applied when everything is
+//! A cycle is planned from the log's state, run by `job.rs`, and applied when everything is
 //! flushed. See *Segment* and *Map* in `docs/internals/formats.md`.
 
 use std::collections::VecDeque;
@@ -17,8 +17,8 @@ use crate::journal::reference::{PlacedCondition, PlacedLocation};
 use crate::segment::files::PartitionDir;
 use crate::segment::framing::{SegmentFraming, is_bare};
 use crate::segment::map::{ChunkCrc, KnownCrc, SegmentMap};
-use crate::state::core::Core;
 use crate::state::group::GroupState;
+use crate::state::log_state::LogState;
 
 /// The size of entries beyond which a settle cycle takes no further entry.
 const CYCLE_BYTES_MAX: u64 = 8 << 20;
@@ -52,38 +52,47 @@ pub(crate) struct SettleCycle {
 impl SettleCycle {
     /// Plans a group's next cycle, or returns `None` if there is nothing to do now. The caller
     /// holds the group.
-    pub(super) fn plan(core: &Core, group: GroupId, now: TimestampMs) -> Option<Self> {
-        Self::plan_limited(core, group, now, usize::MAX)
+    pub(super) fn plan(state: &LogState, group: GroupId, now: TimestampMs) -> Option<Self> {
+        Self::plan_limited(state, group, now, usize::MAX)
     }
 
     /// Plans a group's next cycle with at most `entries_max` entries.
     pub(super) fn plan_limited(
-        core: &Core,
+        state: &LogState,
         group: GroupId,
         now: TimestampMs,
         entries_max: usize,
     ) -> Option<Self> {
-        let state = core.groups.get(&group)?;
-        if state.is_removed() || state.has_unflushed_truncation(core.journal.flushed_through()) {
+        let group_state = state.groups.get(&group)?;
+        if group_state.is_removed()
+            || group_state.has_unflushed_truncation(state.journal.flushed_through())
+        {
             return None;
         }
-        CyclePlanner { state }.plan_cycle(group, now, entries_max)
+        CyclePlanner { state: group_state }.plan_cycle(group, now, entries_max)
     }
 
     /// Plans a cycle that only creates an empty segment after the newest one. Returns `None` unless
     /// the newest segment is sealed, has data, and lies below the log start.
-    pub(super) fn plan_successor(core: &Core, group: GroupId, now: TimestampMs) -> Option<Self> {
-        let state = core.groups.get(&group)?;
-        let newest = state.segments.newest_map()?;
-        if !newest.sealed || newest.settled_bytes == 0 || !state.is_below_start(newest.settled) {
+    pub(super) fn plan_successor(
+        state: &LogState,
+        group: GroupId,
+        now: TimestampMs,
+    ) -> Option<Self> {
+        let group_state = state.groups.get(&group)?;
+        let newest = group_state.segments.newest_map()?;
+        if !newest.sealed
+            || newest.settled_bytes == 0
+            || !group_state.is_below_start(newest.settled)
+        {
             return None;
         }
 
-        let terms = state.settled_terms();
+        let terms = group_state.settled_terms();
         Some(Self {
             group,
-            dir: state.segments.dir(),
-            map: SegmentMap::new(group, state.settled, terms, now),
+            dir: group_state.segments.dir(),
+            map: SegmentMap::new(group, group_state.settled, terms, now),
             creates_segment: true,
             creates_dir: false,
             entries: Vec::new(),

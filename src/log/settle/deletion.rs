@@ -82,7 +82,7 @@ impl<'a> SegmentDeletion<'a> {
 /// largest files stay open, and their space is freed gradually afterwards.
 pub(super) async fn delete_group_dir(log: &Log, dir: &Path) -> Result<(), Error> {
     let kind = WorkKind::Deletion;
-    let limits = log.with(|core| core.dir_deletions.clone());
+    let limits = log.with(|state| state.dir_deletions.clone());
 
     let mut open_files = Vec::new();
     if log.scheduler.is_paced(kind) {

@@ -82,21 +82,22 @@ impl SettleJob {
             return log.handle_write_error("settle", &error);
         }
 
-        let committed_at_start = log.with(|core| {
-            core.groups
+        let committed_at_start = log.with(|state| {
+            state
+                .groups
                 .get(&group)
-                .map_or(LogIndex(0), |state| state.committed)
+                .map_or(LogIndex(0), |group_state| group_state.committed)
         });
 
         let mut bytes_min = 0;
         for _ in 0..CYCLES_PER_JOB_MAX {
-            while let Some(progress) = log.with(|core| core.watch_run_before_settle(group)) {
+            while let Some(progress) = log.with(|state| state.watch_run_before_settle(group)) {
                 progress.await;
             }
 
             let now = log.timestamp_now();
             let Some(cycle) =
-                log.with(|core| SettleCycle::plan_limited(core, group, now, self.entries_max()))
+                log.with(|state| SettleCycle::plan_limited(state, group, now, self.entries_max()))
             else {
                 return;
             };
@@ -111,17 +112,17 @@ impl SettleJob {
                 return;
             }
 
-            bytes_min = (bytes / 2).min(log.with(|core| core.options.settle_bytes));
+            bytes_min = (bytes / 2).min(log.with(|state| state.options.settle_bytes));
             if !self.run_cycle(hold, cycle).await {
                 return;
             }
-            if self.disk_job.is_paced() && log.with(|core| core.has_hold_waiters(group)) {
+            if self.disk_job.is_paced() && log.with(|state| state.has_hold_waiters(group)) {
                 break;
             }
         }
 
         // Entries may remain, so queue the group again behind the others.
-        log.with(|core| core.request_settle(group));
+        log.with(|state| state.request_settle(group));
     }
 
     /// Returns how many entries the next cycle may take. The limit grows as settling lags, like the
@@ -140,7 +141,7 @@ impl SettleJob {
         let log = &self.log.clone();
 
         // A bulk write may have failed meanwhile. A later flush of its file would prove nothing.
-        if log.with(|core| core.disk.is_fenced()) {
+        if log.with(|state| state.disk.is_fenced()) {
             return false;
         }
 
@@ -148,7 +149,7 @@ impl SettleJob {
         self.update_urgency(&cycle);
         if cycle.placed_end.is_none() {
             // This cycle moves the segment's end, and bulk writes must resume from the new end.
-            log.with(|core| core.leave_bulk(group));
+            log.with(|state| state.leave_bulk(group));
         }
 
         let checkpoint = log
@@ -158,8 +159,8 @@ impl SettleJob {
 
         let settled = match self.write_cycle(&mut cycle).await {
             Ok(()) => {
-                log.with(|core| core.apply_settle_cycle(group, cycle.map));
-                if log.with(|core| core.resume_bulk(group, log.timestamp_now())) {
+                log.with(|state| state.apply_settle_cycle(group, cycle.map));
+                if log.with(|state| state.resume_bulk(group, log.timestamp_now())) {
                     log.wake.bulk.notify();
                 }
                 log.wake.events.notify();
@@ -188,10 +189,10 @@ impl SettleJob {
             create_dir_durably(&log.rt, &cycle.dir).await?;
         }
 
-        let block_bytes = log.with(|core| core.block_bytes);
+        let block_bytes = log.with(|state| state.block_bytes);
         let id = cycle.map.id();
         // Take the files out of the cache, so that a cycle that fails closes them.
-        let map_file = log.with(|core| core.cache.write_files.take_map(id));
+        let map_file = log.with(|state| state.cache.write_files.take_map(id));
 
         let mut segment_file = None;
         let mut changes_segment = false;
@@ -204,7 +205,7 @@ impl SettleJob {
                 cycle.creates_segment || cycle.seals || cycle.new_file_bytes(block_bytes) > 0;
             let io_error =
                 |cycle: &SettleCycle, e| Error::io("write segment", &cycle.segment_path(), e);
-            segment_file = log.with(|core| core.cache.write_files.take(id).segment);
+            segment_file = log.with(|state| state.cache.write_files.take(id).segment);
             if segment_file.is_none() && changes_segment {
                 let opened = open_segment(log, cycle).await;
                 segment_file = Some(opened.map_err(|e| io_error(cycle, e))?);
@@ -233,10 +234,10 @@ impl SettleJob {
             .await?;
 
         if !cycle.seals {
-            log.with(|core| {
-                core.cache.write_files.put_map(id, map_file);
+            log.with(|state| {
+                state.cache.write_files.put_map(id, map_file);
                 if let Some(segment_file) = segment_file {
-                    core.cache.write_files.put_segment(id, segment_file);
+                    state.cache.write_files.put_segment(id, segment_file);
                 }
             });
         }
@@ -267,8 +268,9 @@ impl SettleJob {
                 .await;
 
             let bytes = to_usize(turn.bytes());
-            let mut buf = log.with(|core| {
-                core.buffers
+            let mut buf = log.with(|state| {
+                state
+                    .buffers
                     .take(bytes.next_multiple_of(block_bytes as usize))
             });
             buf.set_len(0);
@@ -286,20 +288,21 @@ impl SettleJob {
             buf.pad_to(block_bytes as usize);
 
             let (result, buf) = turn.run(file.write(buf, position)).await;
-            log.with(|core| core.buffers.recycle(buf));
+            log.with(|state| state.buffers.recycle(buf));
             result?;
             position += to_u64(bytes);
         }
 
-        log.with(|core| core.stats.settled_bytes_written += file_bytes);
+        log.with(|state| state.stats.settled_bytes_written += file_bytes);
         data.finish(cycle);
         Ok(())
     }
 
     /// Suspends the pacing while the group's batches bypass the journal, or wait to do so.
     fn update_urgency(&self, cycle: &SettleCycle) {
-        let is_for_bulk_writes = self.log.with(|core| {
-            core.group(cycle.group)
+        let is_for_bulk_writes = self.log.with(|state| {
+            state
+                .group(cycle.group)
                 .is_ok_and(GroupState::settles_for_runs)
         });
         let is_awaited = is_for_bulk_writes || self.writers.is_none();
@@ -439,7 +442,7 @@ async fn write_map(
     open_file: Option<File>,
     path: &Path,
 ) -> io::Result<File> {
-    let block_bytes = log.with(|core| core.block_bytes);
+    let block_bytes = log.with(|state| state.block_bytes);
     let rt = &log.rt;
     if cycle.seals || (!cycle.creates_segment && cycle.map.is_bloated()) {
         return replace_map(rt, &mut cycle.map, path, block_bytes).await;

@@ -14,13 +14,13 @@ const CONCURRENT_SETTLES_MAX: usize = 16;
 /// Releases the oldest journal file whenever that is due, until the journal is closed or fenced.
 /// While the log closes, it releases files only for writes that wait for journal space.
 pub(crate) async fn release_journal_files(log: Log) {
-    while !log.with(|core| core.journal.is_closed() || core.disk.is_fenced()) {
-        let may_release = log.with(|core| {
-            let needs_space = !core.disk.is_closing() || core.journal.is_blocked();
-            needs_space && !core.disk.is_settle_stalled()
+    while !log.with(|state| state.journal.is_closed() || state.disk.is_fenced()) {
+        let may_release = log.with(|state| {
+            let needs_space = !state.disk.is_closing() || state.journal.is_blocked();
+            needs_space && !state.disk.is_settle_stalled()
         });
 
-        match log.with(|core| core.release_due()) {
+        match log.with(|state| state.release_due()) {
             Some(last_sequence) if may_release => release_oldest_file(&log, last_sequence).await,
             _ => log.wake.release.notified().await,
         }
@@ -30,33 +30,33 @@ pub(crate) async fn release_journal_files(log: Log) {
 /// Tries to release the oldest journal file, whose last frame is `last_sequence`. Its live entries
 /// are first settled, or carried into a newer file.
 async fn release_oldest_file(log: &Log, last_sequence: u64) {
-    let groups_to_settle = log.with(|core| core.groups_to_settle_for_release(last_sequence));
+    let groups_to_settle = log.with(|state| state.groups_to_settle_for_release(last_sequence));
     for groups in groups_to_settle.chunks(CONCURRENT_SETTLES_MAX) {
         settle_concurrently(log, groups).await;
     }
 
     // The journal may have the only durable copy of data that these groups' newest files should
     // have.
-    for group in log.with(|core| core.groups_needing_reflush()) {
+    for group in log.with(|state| state.groups_needing_reflush()) {
         if let Err(error) = hold_and_reflush(log, group).await {
             log.handle_write_error("flush segments", &error);
             return;
         }
     }
 
-    if log.with(|core| core.disk.is_settle_stalled() || core.disk.is_fenced()) {
+    if log.with(|state| state.disk.is_settle_stalled() || state.disk.is_fenced()) {
         return;
     }
     // A frame that waits for disk space would block the operations that free some.
-    let lacks_space = log.with(|core| {
-        core.disk.is_exhausted() && !core.journal.can_carry(core.bytes_to_carry(last_sequence))
+    let lacks_space = log.with(|state| {
+        state.disk.is_exhausted() && !state.journal.can_carry(state.bytes_to_carry(last_sequence))
     });
     if lacks_space {
         return log.wake.release.notified().await;
     }
 
-    log.with(|core| core.carry_live_entries(last_sequence));
-    let Some(flushed) = log.with(|core| core.carry_barrier()) else {
+    log.with(|state| state.carry_live_entries(last_sequence));
+    let Some(flushed) = log.with(|state| state.carry_barrier()) else {
         return;
     };
     log.wake.write.notify();
@@ -65,11 +65,11 @@ async fn release_oldest_file(log: &Log, last_sequence: u64) {
         return;
     }
 
-    log.with(|core| {
-        if !core.needs_frames_through(last_sequence) {
-            let is_repaired = core.journal.is_oldest_corrupt();
-            core.stats.scrub.repaired += u64::from(is_repaired);
-            core.journal.release_oldest_file(last_sequence);
+    log.with(|state| {
+        if !state.needs_frames_through(last_sequence) {
+            let is_repaired = state.journal.is_oldest_corrupt();
+            state.stats.scrub.repaired += u64::from(is_repaired);
+            state.journal.release_oldest_file(last_sequence);
         }
     });
     log.wake.write.notify();

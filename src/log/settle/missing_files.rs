@@ -34,17 +34,21 @@ pub(crate) async fn recreate_missing_files(
     // The bulk writer still has the deleted file open.
     log.leave_bulk_and_wait(group).await;
 
-    let newest = log.with(|core| {
-        let state = core.groups.get(&group)?;
-        let dir = state.segments.dir();
-        Some((dir, state.segments.newest_map().cloned()?, core.block_bytes))
+    let newest = log.with(|state| {
+        let group_state = state.groups.get(&group)?;
+        let dir = group_state.segments.dir();
+        Some((
+            dir,
+            group_state.segments.newest_map().cloned()?,
+            state.block_bytes,
+        ))
     });
     let Some((dir, map, block_bytes)) = newest else {
         return Err(error);
     };
 
     // If the journal is missing too, the disk is no longer mounted.
-    let journal_dir = log.with(|core| core.journal.dir().to_path_buf());
+    let journal_dir = log.with(|state| state.journal.dir().to_path_buf());
     if list_dir(&log.rt, &journal_dir).await?.is_empty() {
         return Err(error);
     }
@@ -57,7 +61,7 @@ pub(crate) async fn recreate_missing_files(
     let map_path = dir.map_path(map.base_offset);
     let written = replace_map(&log.rt, &mut map, &map_path, block_bytes).await;
     written.map_err(|e| Error::io("replace missing segment map", &map_path, e))?;
-    log.with(|core| core.apply_replaced_files(map.clone(), false));
+    log.with(|state| state.apply_replaced_files(map.clone(), false));
 
     let replaced = recreate_segment_if_missing(log, &map, &segment_path).await;
     let existing_bytes =
@@ -68,7 +72,7 @@ pub(crate) async fn recreate_missing_files(
     );
 
     if existing_bytes.is_none_or(|bytes| bytes < placed_end.max(map.file_bytes)) {
-        log.with(|core| core.apply_replaced_files(map.clone(), true));
+        log.with(|state| state.apply_replaced_files(map.clone(), true));
     }
 
     let lost_offsets = match existing_bytes {

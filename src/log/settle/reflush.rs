@@ -66,11 +66,11 @@ pub(crate) async fn reflush(log: &Log, hold: &GroupHold) -> Result<(), Error> {
 /// Rewrites the newest segment and map, if startup has found more in them than the journal records
 /// as settled.
 async fn reflush_if_needed(log: &Log, group: GroupId) -> Result<(), Error> {
-    let candidate = log.with(|core| {
-        let state = core.groups.get(&group)?;
-        let durable_through = state.segments.flushed_through()?;
-        let map = state.segments.newest_map().cloned()?;
-        let dir = state.segments.dir();
+    let candidate = log.with(|state| {
+        let group_state = state.groups.get(&group)?;
+        let durable_through = group_state.segments.flushed_through()?;
+        let map = group_state.segments.newest_map().cloned()?;
+        let dir = group_state.segments.dir();
         Some(UnflushedSegment {
             durable_through,
             segment_path: dir.segment_path_for(&map),
@@ -103,18 +103,18 @@ async fn rewrite_segment_and_map(
         log.report_unreadable(&unflushed.map, range);
     }
 
-    let block_bytes = log.with(|core| core.block_bytes);
+    let block_bytes = log.with(|state| state.block_bytes);
     let path = &unflushed.map_path;
     let mut map = SegmentMap::clone(&unflushed.map);
     replace_map(&log.rt, &mut map, path, block_bytes)
         .await
         .map_err(|e| Error::io("rewrite segment map", path, e))?;
 
-    log.with(|core| {
-        if let Some(state) = core.groups.get_mut(&group) {
-            state.segments.on_reflushed(map);
+    log.with(|state| {
+        if let Some(group_state) = state.groups.get_mut(&group) {
+            group_state.segments.on_reflushed(map);
             if has_lost_blocks {
-                state.segments.request_roll_after_corruption();
+                group_state.segments.request_roll_after_corruption();
             }
         }
     });

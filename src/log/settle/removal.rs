@@ -25,9 +25,9 @@ pub(crate) async fn remove_held_group(
         return Err(Error::new(ErrorKind::Fenced, "remove group").with_group(group));
     }
 
-    let dir: PathBuf = log.with(|core| {
-        core.cache.evict_group(group);
-        partition_dir_path(&core.options.dir, topic, partition)
+    let dir: PathBuf = log.with(|state| {
+        state.cache.evict_group(group);
+        partition_dir_path(&state.options.dir, topic, partition)
     });
 
     // Remove the staging directory of a snapshot, and the log from before the last one.
@@ -35,9 +35,9 @@ pub(crate) async fn remove_held_group(
     remove_unused_dir(&log.rt, &former_log_path(&dir)).await?;
     delete_group_dir(log, &dir).await?;
 
-    log.with(|core| {
-        core.remove_group(group);
-        core.compaction.cancel(group);
+    log.with(|state| {
+        state.remove_group(group);
+        state.compaction.cancel(group);
     });
     Ok(())
 }
@@ -45,14 +45,14 @@ pub(crate) async fn remove_held_group(
 /// Flushes a group record that invalidates all of the group's earlier entries. Returns false if the
 /// log stops before that. An unknown group counts as success.
 pub(crate) async fn write_removal_record(log: &Log, group: GroupId) -> bool {
-    let is_known = log.with(|core| {
-        let Some(state) = core.groups.get_mut(&group) else {
+    let is_known = log.with(|state| {
+        let Some(group_state) = state.groups.get_mut(&group) else {
             return false;
         };
-        state.mark_removed();
+        group_state.mark_removed();
         // The record overtakes writes that wait for journal space, because the release that frees
         // the space may be waiting for this group.
-        core.queue_group_record(group);
+        state.queue_group_record(group);
         true
     });
     log.wake.write.notify();
@@ -60,7 +60,7 @@ pub(crate) async fn write_removal_record(log: &Log, group: GroupId) -> bool {
         return true;
     }
 
-    match log.with(|core| core.carry_barrier()) {
+    match log.with(|state| state.carry_barrier()) {
         Some(flushed) => flushed.await.is_some(),
         None => false,
     }

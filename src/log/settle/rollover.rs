@@ -34,23 +34,23 @@ pub(crate) fn roll_within_limits(
     now: TimestampMs,
 ) {
     let timestamp = log.timestamp_now();
-    let is_queued = log.with(|core| {
+    let is_queued = log.with(|state| {
         // A held group is rolled too: under a steady load, a paced job may hold it nearly always.
-        let is_busy = core.settle_queue_len() >= QUEUED_GROUPS_MAX
+        let is_busy = state.settle_queue_len() >= QUEUED_GROUPS_MAX
             && !log.scheduler.is_paced(WorkKind::Settling);
         if is_busy {
             return false;
         }
 
-        let Some(state) = core.groups.get_mut(&group) else {
+        let Some(group_state) = state.groups.get_mut(&group) else {
             return false;
         };
-        if !is_due_to_roll(state, group, limits, now, timestamp) {
+        if !is_due_to_roll(group_state, group, limits, now, timestamp) {
             return false;
         }
 
-        state.segments.request_roll();
-        core.request_settle(group);
+        group_state.segments.request_roll();
+        state.request_settle(group);
         true
     });
 
@@ -65,44 +65,47 @@ pub(crate) fn roll_within_limits(
 /// stays the newest until another one begins. Ages count up to `now`, and a new segment would be
 /// stamped with `timestamp`.
 fn is_due_to_roll(
-    state: &GroupState,
+    group_state: &GroupState,
     group: GroupId,
     limits: LocalRetention,
     now: TimestampMs,
     timestamp: TimestampMs,
 ) -> bool {
     let is_eligible = SegmentFraming::for_group(group) == SegmentFraming::Kafka
-        && state.corruption.is_empty()
-        && !state.is_removed();
+        && group_state.corruption.is_empty()
+        && !group_state.is_removed();
     if !is_eligible {
         return false;
     }
 
-    let active = state.segments.active_map();
-    let bytes = active.map_or(0, |map| map.settled_bytes) + state.settleable_bytes;
-    let size_limits = [limits.bytes, state.config.retention_bytes];
+    let active = group_state.segments.active_map();
+    let bytes = active.map_or(0, |map| map.settled_bytes) + group_state.settleable_bytes;
+    let size_limits = [limits.bytes, group_state.config.retention_bytes];
     if let Some(bytes_max) = size_limits.into_iter().flatten().min()
         && bytes >= bytes_max.max(RETENTION_ROLL_BYTES_MIN)
     {
         return true;
     }
 
-    let lag_max = state.config.compaction.and_then(|config| config.lag_max);
-    let mut age_max = state.config.segment_age_max;
+    let lag_max = group_state
+        .config
+        .compaction
+        .and_then(|config| config.lag_max);
+    let mut age_max = group_state.config.segment_age_max;
     for limit in [lag_max, limits.age].into_iter().flatten() {
         age_max = age_max.min(limit);
     }
 
     let cutoff = time_before(now, age_max);
-    match state.segments.newest_map() {
+    match group_state.segments.newest_map() {
         // A clock that was ahead has stamped this segment, which would stay open that much longer.
         Some(map) if time_before(map.created_at, CREATION_AHEAD_MAX) > timestamp.max(now) => {
-            map.settled_bytes > 0 || state.first_unsettled_timestamp(group).is_some()
+            map.settled_bytes > 0 || group_state.first_unsettled_timestamp(group).is_some()
         }
         Some(map) if map.settled_bytes > 0 => map.created_at <= cutoff,
         // Late records with old timestamps must not roll a segment at every check.
         Some(map) if map.created_at > cutoff => false,
-        _ => state
+        _ => group_state
             .first_unsettled_timestamp(group)
             .is_some_and(|time| time <= cutoff),
     }

@@ -41,7 +41,7 @@ impl Settler {
         let log = &self.log.clone();
         loop {
             log.update_scheduler(log.rt.now());
-            if log.with(|core| core.disk.is_stopping()) {
+            if log.with(|state| state.disk.is_stopping()) {
                 return;
             }
 
@@ -49,20 +49,20 @@ impl Settler {
             if SegmentDeletion::may_begin(log)
                 && let Some(group) = self.postponed_trims.with(VecDeque::pop_front)
             {
-                log.with(|core| core.request_settle(group));
+                log.with(|state| state.request_settle(group));
             }
 
             while let Some(hold) = self.hold_next_due_group() {
                 self.start_job(hold);
             }
 
-            if log.with(|core| core.journal.release_due().is_some()) {
+            if log.with(|state| state.journal.release_due().is_some()) {
                 log.wake.release.notify();
             }
 
             let woken = log.wake.settle.notified();
             if !log.scheduler.is_paced(WorkKind::Settling)
-                || log.with(|core| core.settle_queue_len() == 0)
+                || log.with(|state| state.settle_queue_len() == 0)
             {
                 woken.await;
             } else {
@@ -78,8 +78,8 @@ impl Settler {
             return;
         }
 
-        self.log.with(|core| {
-            let Some(sequence) = core.journal.release_due_soon() else {
+        self.log.with(|state| {
+            let Some(sequence) = state.journal.release_due_soon() else {
                 return;
             };
             if sequence <= self.prepared_release_sequence {
@@ -87,8 +87,8 @@ impl Settler {
             }
 
             self.prepared_release_sequence = sequence;
-            for group in core.groups_to_settle_for_release(sequence) {
-                core.request_settle(group);
+            for group in state.groups_to_settle_for_release(sequence) {
+                state.request_settle(group);
             }
         });
     }
@@ -103,9 +103,9 @@ impl Settler {
     /// its bulk writes is exempt from the limit on writers.
     fn hold_next_due_group(&self) -> Option<GroupHold> {
         let may_start = self.may_start_writer();
-        self.log.with(|core| {
-            core.request_settle_of_largest();
-            core.hold_next_due(|group| may_start || group.settles_for_runs())
+        self.log.with(|state| {
+            state.request_settle_of_largest();
+            state.hold_next_due(|group| may_start || group.settles_for_runs())
         })
     }
 
@@ -121,9 +121,10 @@ impl Settler {
             let group = hold.group();
             if SegmentDeletion::may_begin(&log) {
                 SegmentTrim::new(&log, &hold).run().await;
-            } else if log.with(|core| {
-                core.group(group)
-                    .is_ok_and(|state| state.segments.is_trim_due())
+            } else if log.with(|state| {
+                state
+                    .group(group)
+                    .is_ok_and(|group_state| group_state.segments.is_trim_due())
             }) {
                 postponed_trims.with(|groups| {
                     if !groups.contains(&group) {

@@ -17,18 +17,18 @@ use crate::{Error, Log};
 /// same bytes is harmless even if the write is torn.
 pub(super) async fn rewrite_stale_batches(log: &Log, hold: &GroupHold) -> Result<(), Error> {
     let group = hold.group();
-    if !log.with(|core| core.group(group).is_ok_and(GroupState::has_stale_batches)) {
+    if !log.with(|state| state.group(group).is_ok_and(GroupState::has_stale_batches)) {
         return Ok(());
     }
 
     // The bulk writer has the file open, and must be its only writer while it runs.
     log.leave_bulk_and_wait(group).await;
-    let Some(placed) = log.with(|core| core.placed_batches(group)) else {
+    let Some(placed) = log.with(|state| state.placed_batches(group)) else {
         return Ok(());
     };
 
     // A cached open file may have been unlinked, so close it.
-    log.with(|core| drop(core.cache.write_files.take(placed.map.id())));
+    log.with(|state| drop(state.cache.write_files.take(placed.map.id())));
     let written = write_placed_from_memory(log, &placed).await;
     written.map_err(|e| Error::io("repair segment", &placed.segment_path(), e))?;
 
@@ -36,9 +36,9 @@ pub(super) async fn rewrite_stale_batches(log: &Log, hold: &GroupHold) -> Result
         "{} was corrupt and is repaired",
         placed.segment_path().display()
     );
-    log.with(|core| {
-        core.stats.scrub.repaired += 1;
-        core.set_placed_condition(&placed, PlacedCondition::Intact);
+    log.with(|state| {
+        state.stats.scrub.repaired += 1;
+        state.set_placed_condition(&placed, PlacedCondition::Intact);
     });
     Ok(())
 }

@@ -32,8 +32,8 @@ impl<'a> SegmentTrim<'a> {
     /// at the broker's next retention check.
     pub(super) async fn run(&self) {
         let group = self.hold.group();
-        let is_due = self.log.with(|core| match core.groups.get_mut(&group) {
-            Some(state) => state.segments.begin_trim(),
+        let is_due = self.log.with(|state| match state.groups.get_mut(&group) {
+            Some(group_state) => group_state.segments.begin_trim(),
             None => false,
         });
         if !is_due {
@@ -53,9 +53,9 @@ impl<'a> SegmentTrim<'a> {
             return;
         }
 
-        self.log.with(|core| {
-            if let Some(state) = core.groups.get_mut(&group) {
-                state.segments.request_trim();
+        self.log.with(|state| {
+            if let Some(group_state) = state.groups.get_mut(&group) {
+                group_state.segments.request_trim();
             }
         });
     }
@@ -71,20 +71,20 @@ impl<'a> SegmentTrim<'a> {
             );
         }
 
-        let Some((dir, obsolete_segments)) = self.log.with(|core| {
-            let state = core.groups.get(&group)?;
-            let dir = state.segments.dir();
-            Some((dir, state.segments_below_start()))
+        let Some((dir, obsolete_segments)) = self.log.with(|state| {
+            let group_state = state.groups.get(&group)?;
+            let dir = group_state.segments.dir();
+            Some((dir, group_state.segments_below_start()))
         }) else {
             return;
         };
 
         let deletion = SegmentDeletion::begin(self.log, group, &obsolete_segments);
         for segment in obsolete_segments {
-            self.log.with(|core| {
-                core.cache.evict_segment(segment.id(group));
-                if let Some(state) = core.groups.get_mut(&group) {
-                    state.segments.on_trimmed(segment.base_offset);
+            self.log.with(|state| {
+                state.cache.evict_segment(segment.id(group));
+                if let Some(group_state) = state.groups.get_mut(&group) {
+                    group_state.segments.on_trimmed(segment.base_offset);
                 }
             });
 
@@ -101,15 +101,15 @@ impl<'a> SegmentTrim<'a> {
     /// start. Returns false if a write has failed.
     async fn roll_obsolete_newest(&self) -> bool {
         let group = self.hold.group();
-        let seals = self.log.with(|core| {
-            let Some(state) = core.groups.get_mut(&group) else {
+        let seals = self.log.with(|state| {
+            let Some(group_state) = state.groups.get_mut(&group) else {
                 return false;
             };
-            let is_below_start = state
+            let is_below_start = group_state
                 .segments
                 .active_map()
-                .is_some_and(|map| state.is_below_start(map.settled));
-            state.segments.request_roll_if(|_| is_below_start)
+                .is_some_and(|map| group_state.is_below_start(map.settled));
+            group_state.segments.request_roll_if(|_| is_below_start)
         });
 
         if let Err(error) = reflush(self.log, self.hold).await {
@@ -118,7 +118,7 @@ impl<'a> SegmentTrim<'a> {
         }
 
         let now = self.log.timestamp_now();
-        if seals && let Some(cycle) = self.log.with(|core| SettleCycle::plan(core, group, now)) {
+        if seals && let Some(cycle) = self.log.with(|state| SettleCycle::plan(state, group, now)) {
             let is_written = self.run_cycle(cycle).await;
             if !is_written {
                 return false;
@@ -127,7 +127,7 @@ impl<'a> SegmentTrim<'a> {
 
         let successor = self
             .log
-            .with(|core| SettleCycle::plan_successor(core, group, now));
+            .with(|state| SettleCycle::plan_successor(state, group, now));
         match successor {
             Some(cycle) => self.run_cycle(cycle).await,
             None => true,
@@ -150,16 +150,16 @@ impl<'a> SegmentTrim<'a> {
     async fn roll_with_borrowed_space(&self) -> bool {
         let needs_loan = self
             .log
-            .with(|core| core.disk.is_exhausted() && core.is_worth_a_loan(self.hold.group()));
+            .with(|state| state.disk.is_exhausted() && state.is_worth_a_loan(self.hold.group()));
         if !needs_loan {
             return false;
         }
-        if !self.log.with(|core| core.claim_all_space()) {
+        if !self.log.with(|state| state.claim_all_space()) {
             return false;
         }
 
         let is_rolled = self.borrow_and_roll().await;
-        self.log.with(|core| core.release_all_space());
+        self.log.with(|state| state.release_all_space());
         is_rolled
     }
 
@@ -178,16 +178,16 @@ impl<'a> SegmentTrim<'a> {
     /// Returns false if the log stops meanwhile.
     async fn borrow_journal_headroom(&self) -> bool {
         self.log.rt.sleep(PENDING_WRITES_WAIT).await;
-        self.log.with(|core| core.journal.request_loan());
+        self.log.with(|state| state.journal.request_loan());
         self.log.wake.grow.notify();
 
         while self
             .log
-            .with(|core| core.journal.is_lending() && !core.disk.is_stopping())
+            .with(|state| state.journal.is_lending() && !state.disk.is_stopping())
         {
             self.log.rt.sleep(LOAN_POLL_INTERVAL).await;
         }
-        self.log.with(|core| !core.disk.is_stopping())
+        self.log.with(|state| !state.disk.is_stopping())
     }
 
     /// Adds the bulk batches in the newest segment to its map, without which the segment can't be
@@ -200,7 +200,7 @@ impl<'a> SegmentTrim<'a> {
 
         let log = self.log;
         let group = self.hold.group();
-        while let Some(cycle) = log.with(|core| SettleCycle::plan(core, group, log.rt.wall()))
+        while let Some(cycle) = log.with(|state| SettleCycle::plan(state, group, log.rt.wall()))
             && cycle.placed_end.is_some()
         {
             if !self.run_cycle(cycle).await {

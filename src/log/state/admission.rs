@@ -7,9 +7,9 @@ use corelog_base::{
     GroupId, GroupSlot, GroupTableKey, HardState, LogEntry, LogIndex, Monotonic, TimestampMs,
 };
 
-use super::core::Core;
 use super::group::TailEntry;
 use super::lifecycle::GroupLifecycle;
+use super::log_state::LogState;
 use crate::codec::to_u64;
 use crate::journal::queues::JournalItem;
 use crate::{Durability, Error, ErrorKind, LogEvent};
@@ -20,7 +20,7 @@ const PRESSURE_RELIEF_DIVISOR: u64 = 4;
 /// memory much sooner.
 const STARVED_AFTER: Duration = Duration::from_secs(3);
 
-impl Core {
+impl LogState {
     /// Checks that the log and the group are open and intact, and that an entry of `bytes` is not
     /// too large. Returns the group's id and slot.
     pub(crate) fn check_appendable(
@@ -45,14 +45,14 @@ impl Core {
             return Err(refusal(ErrorKind::Fenced));
         }
 
-        let (Some(slot), Some((group, state))) = (slot, lookup) else {
+        let (Some(slot), Some((group, group_state))) = (slot, lookup) else {
             return Err(refusal(ErrorKind::NoSuchGroup));
         };
-        if state.lifecycle != GroupLifecycle::Open {
+        if group_state.lifecycle != GroupLifecycle::Open {
             return Err(refusal(ErrorKind::NoSuchGroup));
         }
 
-        if let Some(corruption) = state.corruption.first() {
+        if let Some(corruption) = group_state.corruption.first() {
             let range = corruption.base_offset..corruption.next_offset;
             return Err(Error::corrupt("append", group, range));
         }
@@ -92,12 +92,12 @@ impl Core {
         if !is_over_budget {
             return true;
         }
-        let Some(state) = self.groups.get(&group) else {
+        let Some(group_state) = self.groups.get(&group) else {
             return true;
         };
 
-        let extends_log = after >= state.last().index;
-        !extends_log || state.unsettled_bytes == 0
+        let extends_log = after >= group_state.last().index;
+        !extends_log || group_state.unsettled_bytes == 0
     }
 
     /// Returns whether `bytes` more fit into the budget for unsettled entries.
@@ -131,17 +131,17 @@ impl Core {
         let first = entries.first().map(|entry| entry.index);
         let last = entries.last().map(|entry| (entry.index, entry.term));
         if let Some(first) = first
-            && let Some((_, state)) = self.groups.by_slot(slot)
-            && first <= state.last().index
+            && let Some((_, group_state)) = self.groups.by_slot(slot)
+            && first <= group_state.last().index
         {
             self.leave_bulk_for_truncation(group, first);
         }
 
         let mut is_persisted_at_once = false;
-        if let Some((_, state)) = self.groups.by_slot_mut(slot) {
-            is_persisted_at_once = state.config.durability == Durability::Memory;
+        if let Some((_, group_state)) = self.groups.by_slot_mut(slot) {
+            is_persisted_at_once = group_state.config.durability == Durability::Memory;
             for entry in entries {
-                let appended = state.push(entry);
+                let appended = group_state.push(entry);
                 self.memory.unsettled_bytes += appended.added_bytes;
                 self.memory.unsettled_bytes -= appended.removed_bytes;
             }
@@ -173,12 +173,12 @@ impl Core {
     /// A change of only the commit index may be lost. It is reported as persisted at once, and is
     /// written with the next record.
     fn set_hard_state(&mut self, slot: GroupSlot, hard_state: HardState) {
-        let Some((group, state)) = self.groups.by_slot_mut(slot) else {
+        let Some((group, group_state)) = self.groups.by_slot_mut(slot) else {
             return;
         };
-        let previous = std::mem::replace(&mut state.hard_state, hard_state);
+        let previous = std::mem::replace(&mut group_state.hard_state, hard_state);
 
-        let journaled = &state.journaled;
+        let journaled = &group_state.journaled;
         let has_same_vote = previous.term == hard_state.term && previous.vote == hard_state.vote;
         let is_record_flushed = journaled.record_sequence != 0
             && journaled.record_sequence <= self.journal.flushed_through();
@@ -188,7 +188,7 @@ impl Core {
             return;
         }
 
-        state.journaled.record_queued = true;
+        group_state.journaled.record_queued = true;
         self.journal.enqueue(JournalItem::GroupRecord {
             group,
             reports_hard_state: true,
@@ -197,10 +197,10 @@ impl Core {
 
     /// Queues the group's entries from `first` on for the journal.
     fn enqueue_entries(&mut self, slot: GroupSlot, first: LogIndex) {
-        let Some((_, state)) = self.groups.by_slot(slot) else {
+        let Some((_, group_state)) = self.groups.by_slot(slot) else {
             return;
         };
-        for TailEntry { entry, .. } in state.tail.range(state.tail_index(first)..) {
+        for TailEntry { entry, .. } in group_state.tail.range(group_state.tail_index(first)..) {
             self.journal.enqueue(JournalItem::Entry {
                 group: slot.into(),
                 index: entry.index,

@@ -13,8 +13,8 @@ use corelog_rt::local::Receiver;
 use super::bulk::{BulkRun, BulkTurn, EntryPlacement, RunCursor, RunEligibility};
 use super::bulk_choice::{MeanQueueDepth, PendingWrites};
 use super::bulk_rate::BulkRate;
-use super::core::Core;
 use super::group::UNFRAMED;
+use super::log_state::LogState;
 use crate::codec::to_u64;
 use crate::is_out_of_space;
 use crate::journal::queues::JournalItem;
@@ -71,7 +71,7 @@ impl BulkQueue {
     }
 }
 
-impl Core {
+impl LogState {
     /// Decides whether the new entries from `first` on wait for a run, and schedules it. If this
     /// returns false, the caller queues them for the journal.
     pub(super) fn withhold_for_run(
@@ -91,14 +91,14 @@ impl Core {
             self.options.bulk.batch_bytes_min()
         };
 
-        let Some((group, state)) = self.groups.by_slot_mut(slot) else {
+        let Some((group, group_state)) = self.groups.by_slot_mut(slot) else {
             return false;
         };
-        let follows_withheld = state
+        let follows_withheld = group_state
             .bulk
             .as_ref()
             .is_some_and(|b| b.withheld_from.is_some());
-        let Some((last, bytes)) = state.large_entries_from(first, bytes_min) else {
+        let Some((last, bytes)) = group_state.large_entries_from(first, bytes_min) else {
             return follows_withheld;
         };
 
@@ -115,7 +115,7 @@ impl Core {
         };
 
         // Entries that follow withheld ones wait for that run anyway.
-        let prefers_run = state.prefers_run(first, bytes, pending, &self.options.bulk);
+        let prefers_run = group_state.prefers_run(first, bytes, pending, &self.options.bulk);
         if !prefers_run && !follows_withheld && !is_by_size {
             return false;
         }
@@ -131,8 +131,8 @@ impl Core {
             return follows_withheld;
         }
 
-        if let Some((_, state)) = self.groups.by_slot_mut(slot)
-            && let Some(bulk) = &mut state.bulk
+        if let Some((_, group_state)) = self.groups.by_slot_mut(slot)
+            && let Some(bulk) = &mut group_state.bulk
         {
             bulk.withheld_from.get_or_insert(first);
         }
@@ -152,15 +152,15 @@ impl Core {
         if self.disk.is_stopping() || self.disk.is_full() {
             return false;
         }
-        let Some(state) = self.groups.get_mut(&group) else {
+        let Some(group_state) = self.groups.get_mut(&group) else {
             return false;
         };
 
         // Until a truncation is durable, recovery may read the truncated entries past the segment's
         // end.
-        let is_segment_free =
-            is_segment_free && !state.has_unflushed_truncation(self.journal.flushed_through());
-        let eligibility = state.mark_due_for_run(
+        let is_segment_free = is_segment_free
+            && !group_state.has_unflushed_truncation(self.journal.flushed_through());
+        let eligibility = group_state.mark_due_for_run(
             due,
             is_segment_free,
             now,
@@ -169,7 +169,7 @@ impl Core {
         if eligibility != RunEligibility::Eligible {
             return false;
         }
-        let Some(bulk) = &mut state.bulk else {
+        let Some(bulk) = &mut group_state.bulk else {
             return false;
         };
 
@@ -190,13 +190,13 @@ impl Core {
     /// Otherwise a steady stream would keep the settler busy for ever, and never find the segment
     /// free.
     pub(crate) fn resume_bulk(&mut self, group: GroupId, now: TimestampMs) -> bool {
-        let Some(state) = self.groups.get(&group) else {
+        let Some(group_state) = self.groups.get(&group) else {
             return false;
         };
-        let Some(bulk) = &state.bulk else {
+        let Some(bulk) = &group_state.bulk else {
             return false;
         };
-        if !state.is_bulk_blocked() {
+        if !group_state.is_bulk_blocked() {
             return false;
         }
 
@@ -209,8 +209,8 @@ impl Core {
     pub(crate) fn begin_bulk_turn(&mut self, now: Monotonic) -> Option<(GroupId, Notify)> {
         while self.bulk.writing.len() < self.bulk_writers_max() {
             let group = self.bulk.waiting.pop_front()?;
-            if let Some(state) = self.groups.get_mut(&group)
-                && let Some(bulk) = &mut state.bulk
+            if let Some(group_state) = self.groups.get_mut(&group)
+                && let Some(bulk) = &mut group_state.bulk
                 && bulk.turn == BulkTurn::Waiting
             {
                 bulk.turn = BulkTurn::Writing;
@@ -255,8 +255,8 @@ impl Core {
     /// Moves the group's cursor to the `end` of a run that has started, so that the next run
     /// follows it.
     pub(crate) fn record_run_started(&mut self, group: GroupId, end: RunCursor) {
-        if let Some(state) = self.groups.get_mut(&group)
-            && let Some(bulk) = &mut state.bulk
+        if let Some(group_state) = self.groups.get_mut(&group)
+            && let Some(bulk) = &mut group_state.bulk
             && let Some(cursor) = &mut bulk.cursor
         {
             *cursor = end;
@@ -276,10 +276,13 @@ impl Core {
         now: Monotonic,
     ) {
         self.bulk.last_progress = Some(now);
-        let Some(state) = self.groups.get_mut(&group) else {
+        let Some(group_state) = self.groups.get_mut(&group) else {
             return;
         };
-        let has_left_bulk = state.bulk.as_ref().is_none_or(|bulk| bulk.cursor.is_none());
+        let has_left_bulk = group_state
+            .bulk
+            .as_ref()
+            .is_none_or(|bulk| bulk.cursor.is_none());
         if has_left_bulk {
             return;
         }
@@ -294,12 +297,12 @@ impl Core {
             let index = entry.index;
             let term = entry.term;
             assert!(
-                index > state.settled.index,
+                index > group_state.settled.index,
                 "the entries of a run in flight are not settled"
             );
 
-            let tail_index = state.tail_index(index);
-            let tail = &mut state.tail[tail_index];
+            let tail_index = group_state.tail_index(index);
+            let tail = &mut group_state.tail[tail_index];
             assert_eq!((tail.entry.index, tail.entry.term), (index, term));
             tail.location = Some(placement.location);
             tail.chunk_sums = Some(placement.chunk_sums);
@@ -319,8 +322,8 @@ impl Core {
             next = index.next();
         }
 
-        let last = state.last().index;
-        if let Some(bulk) = &mut state.bulk {
+        let last = group_state.last().index;
+        if let Some(bulk) = &mut group_state.bulk {
             let withheld_from = bulk.withheld_from.map(|from| from.max(next));
             bulk.withheld_from = withheld_from.filter(|from| *from <= last);
             bulk.wake_waiters();
@@ -342,8 +345,8 @@ impl Core {
         }
 
         // The next writer reopens the file, which flushes any length that this run has left.
-        if let Some(state) = self.groups.get(&group)
-            && let Some(map) = state.segments.newest_map()
+        if let Some(group_state) = self.groups.get(&group)
+            && let Some(map) = group_state.segments.newest_map()
         {
             self.cache.write_files.take(map.id());
         }
@@ -354,11 +357,11 @@ impl Core {
     /// group again if it has more to write.
     pub(crate) fn end_bulk_turn(&mut self, group: GroupId, now: TimestampMs) {
         self.bulk.writing.retain(|writer| *writer != group);
-        let Some(state) = self.groups.get_mut(&group) else {
+        let Some(group_state) = self.groups.get_mut(&group) else {
             return;
         };
-        let has_more_runs = !self.disk.is_stopping() && state.has_run(now);
-        let Some(bulk) = &mut state.bulk else {
+        let has_more_runs = !self.disk.is_stopping() && group_state.has_run(now);
+        let Some(bulk) = &mut group_state.bulk else {
             return;
         };
 
@@ -389,12 +392,12 @@ impl Core {
 
     /// Ends a group's bulk mode, because its entries from `first` on are about to be truncated.
     pub(super) fn leave_bulk_for_truncation(&mut self, group: GroupId, first: LogIndex) {
-        let Some(state) = self.groups.get_mut(&group) else {
+        let Some(group_state) = self.groups.get_mut(&group) else {
             return;
         };
-        let first_truncated = state.tail.get(state.tail_index(first));
+        let first_truncated = group_state.tail.get(group_state.tail_index(first));
         let is_placed = first_truncated.is_some_and(|t| t.location.is_some());
-        let Some(bulk) = &mut state.bulk else {
+        let Some(bulk) = &mut group_state.bulk else {
             return;
         };
 
@@ -413,10 +416,10 @@ impl Core {
     /// Queues the withheld entries for the journal, because no run will write them. The caller
     /// fills the frame.
     fn enqueue_withheld(&mut self, group: GroupId) {
-        let Some(state) = self.groups.get_mut(&group) else {
+        let Some(group_state) = self.groups.get_mut(&group) else {
             return;
         };
-        let Some(bulk) = &mut state.bulk else {
+        let Some(bulk) = &mut group_state.bulk else {
             return;
         };
 
@@ -440,7 +443,7 @@ impl Core {
             return;
         }
 
-        for tail in state.tail.range(state.tail_index(from)..) {
+        for tail in group_state.tail.range(group_state.tail_index(from)..) {
             self.journal.enqueue(JournalItem::Entry {
                 group: group.into(),
                 index: tail.entry.index,
@@ -469,13 +472,13 @@ impl Core {
 
     /// Returns a receiver to wait on, if a run has yet to write the next entries to settle.
     pub(crate) fn watch_run_before_settle(&mut self, group: GroupId) -> Option<Receiver<()>> {
-        let state = self.groups.get_mut(&group)?;
-        let has_work = state.committed > state.settled.index;
-        let must_wait = has_work && state.is_in_bulk() && !state.is_first_placed();
+        let group_state = self.groups.get_mut(&group)?;
+        let has_work = group_state.committed > group_state.settled.index;
+        let must_wait = has_work && group_state.is_in_bulk() && !group_state.is_first_placed();
         if !must_wait {
             return None;
         }
-        Some(state.bulk.as_mut()?.watch_progress())
+        Some(group_state.bulk.as_mut()?.watch_progress())
     }
 
     /// Returns the groups that may withhold entries from the journal, each with its last index.

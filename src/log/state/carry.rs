@@ -3,8 +3,8 @@
 
 use corelog_base::{GroupId, LogEntry};
 
-use super::core::Core;
 use super::group::{GroupState, UNFRAMED, entry_memory_bytes};
+use super::log_state::LogState;
 use crate::codec::to_u64;
 use crate::journal::queues::JournalItem;
 
@@ -40,7 +40,7 @@ impl GroupState {
     }
 }
 
-impl Core {
+impl LogState {
     /// Returns the last sequence of the oldest journal file, if that file is due to be released.
     ///
     /// Entries that cannot be settled would only be copied from file to file. So they cause no

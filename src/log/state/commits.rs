@@ -7,13 +7,13 @@ use std::collections::BTreeSet;
 
 use corelog_base::{CollectTree, EntryKind, GroupId};
 
-use super::core::Core;
+use super::log_state::LogState;
 
 /// The groups whose commit index is ahead of their group record. None on a node that has never had
 /// a peer.
 pub(super) type AdvancedCommits = Option<BTreeSet<GroupId>>;
 
-impl Core {
+impl LogState {
     /// Queues a group record for each group whose commit index has advanced since the last call.
     pub(crate) fn persist_commit_indexes(&mut self) {
         // On a full disk these records would use up the journal's headroom.
@@ -25,24 +25,26 @@ impl Core {
             return;
         };
         for group in std::mem::take(advanced) {
-            let Some(state) = self.groups.get_mut(&group) else {
+            let Some(group_state) = self.groups.get_mut(&group) else {
                 continue;
             };
-            state.journaled.has_commit_advanced = false;
-            if state.is_removed() {
+            group_state.journaled.has_commit_advanced = false;
+            if group_state.is_removed() {
                 continue;
             }
 
             // Skip opening entries. Two histories that differ only in their elections should not
             // need an operator.
-            let committed = state.tail.range(..state.tail_index(state.committed.next()));
+            let committed = group_state
+                .tail
+                .range(..group_state.tail_index(group_state.committed.next()));
             let last = committed
                 .map(|t| &t.entry)
                 .rfind(|entry| entry.kind != EntryKind::Opening);
             if let Some(last) = last
-                && last.index > state.hard_state.commit.max(state.settled.index)
+                && last.index > group_state.hard_state.commit.max(group_state.settled.index)
             {
-                state.hard_state.commit = last.index;
+                group_state.hard_state.commit = last.index;
                 self.queue_group_record(group);
             }
         }

@@ -8,9 +8,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use corelog_rt::FileSystemSpace;
 
-use super::core::Core;
 use super::group::UNFRAMED;
 use super::load::LoadExchange;
+use super::log_state::LogState;
 use crate::codec::to_u64;
 use crate::scheduler::DiskBudget;
 use crate::{Durability, LogEvent};
@@ -204,7 +204,7 @@ pub(crate) enum SpaceMargin {
     Narrow,
 }
 
-impl Core {
+impl LogState {
     /// Applies a measurement of the free space: decides whether appends are accepted, and how much
     /// the journal may grow. With `retries_stalled_work`, resumes settling that stopped for lack of
     /// space.
@@ -309,7 +309,7 @@ impl Core {
         !self.shared_disk.is_trimming.swap(true, Ordering::Relaxed)
     }
 
-    /// Ends the reservation of [`Core::claim_all_space`].
+    /// Ends the reservation of [`LogState::claim_all_space`].
     pub(crate) fn release_all_space(&self) {
         self.shared_disk.is_trimming.store(false, Ordering::Relaxed);
     }

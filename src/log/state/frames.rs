@@ -4,8 +4,8 @@ use corelog_base::{EntryKind, GroupId, GroupTableKey, LogEntry, LogIndex};
 use corelog_rt::local::{Receiver, Sender};
 use corelog_rt::{AlignedBuf, oneshot};
 
-use super::core::Core;
 use super::group::{GroupState, UNFRAMED};
+use super::log_state::LogState;
 use crate::codec::to_u64;
 use crate::journal::frame::{JournalEntryHeader, JournalEntryKind};
 use crate::journal::headroom::HeadroomUse;
@@ -36,7 +36,7 @@ impl ItemSource {
     }
 }
 
-impl Core {
+impl LogState {
     /// Returns a receiver that is notified once all currently queued items are flushed. Returns
     /// None if the log is fenced or closed.
     pub(crate) fn flush_barrier(&mut self) -> Option<Receiver<()>> {
@@ -140,20 +140,20 @@ impl Core {
         term: corelog_base::Term,
         source: ItemSource,
     ) -> bool {
-        let Some((group, state)) = self.groups.find_mut(key) else {
+        let Some((group, group_state)) = self.groups.find_mut(key) else {
             return true;
         };
-        if state.is_removed() {
+        if group_state.is_removed() {
             return true;
         }
 
-        let tail_index = state.tail_index(index);
-        if state.follows_unframed(tail_index) {
+        let tail_index = group_state.tail_index(index);
+        if group_state.follows_unframed(tail_index) {
             // This item is left over from before a truncation. The entry is queued again, after its
             // predecessor.
             return true;
         }
-        let Some(tail) = state.tail.get_mut(tail_index) else {
+        let Some(tail) = group_state.tail.get_mut(tail_index) else {
             return true;
         };
 
@@ -178,7 +178,7 @@ impl Core {
 
         // Only an entry without the carried flag records a truncation. So clear the flag on the
         // replacing entry, even if a release frames it early.
-        let is_truncating = state.truncated_from == Some(index);
+        let is_truncating = group_state.truncated_from == Some(index);
         let carried = is_from_carried_queue && !(is_truncating && tail.sequence == UNFRAMED);
         let kind = match tail.location {
             Some(_) => JournalEntryKind::Reference,
@@ -197,10 +197,13 @@ impl Core {
 
         match tail.location {
             Some(location) => {
-                let reference = location.encode_reference(state.topic, state.partition, data);
-                builder.add_entry(&header, &reference, &mut state.journaled.row_hint);
+                let reference =
+                    location.encode_reference(group_state.topic, group_state.partition, data);
+                builder.add_entry(&header, &reference, &mut group_state.journaled.row_hint);
             }
-            None => tail.crc = builder.add_entry(&header, data, &mut state.journaled.row_hint),
+            None => {
+                tail.crc = builder.add_entry(&header, data, &mut group_state.journaled.row_hint)
+            }
         }
 
         tail.sequence = builder.sequence();
@@ -210,8 +213,8 @@ impl Core {
 
         // A membership change is always flushed. Removed replicas delete their files, so the
         // remaining ones must not lose the change.
-        let needs_flush =
-            state.config.durability == Durability::Disk || tail.entry.kind == EntryKind::Members;
+        let needs_flush = group_state.config.durability == Durability::Disk
+            || tail.entry.kind == EntryKind::Members;
         if carried || needs_flush || is_truncating {
             self.journal.require_flush();
         }
@@ -226,11 +229,11 @@ impl Core {
         reports_hard_state: bool,
         source: ItemSource,
     ) -> bool {
-        let Some(state) = self.groups.get_mut(&group) else {
+        let Some(group_state) = self.groups.get_mut(&group) else {
             return true;
         };
 
-        let record = state.to_record();
+        let record = group_state.to_record();
         let data = record.encode();
         if !source.has_space(&mut self.journal, to_u64(data.len())) {
             return false;
@@ -242,20 +245,21 @@ impl Core {
         let header = JournalEntryHeader {
             group,
             index: LogIndex(0),
-            term: state.hard_state.term,
+            term: group_state.hard_state.term,
             base_offset: record.start.offset,
             next_offset: record.start.offset,
             placement_epoch: self.placement_epoch,
             kind: JournalEntryKind::GroupRecord,
             carried: matches!(source, ItemSource::Carried),
         };
-        builder.add_entry(&header, &data, &mut state.journaled.row_hint);
+        builder.add_entry(&header, &data, &mut group_state.journaled.row_hint);
 
-        state.journaled.record_sequence = builder.sequence();
-        state.journaled.record_settled = state.flushed_settled().index;
+        group_state.journaled.record_sequence = builder.sequence();
+        group_state.journaled.record_settled = group_state.flushed_settled().index;
         if reports_hard_state {
-            state.journaled.record_queued = false;
-            self.journal.attach_hard_state(group, state.hard_state);
+            group_state.journaled.record_queued = false;
+            self.journal
+                .attach_hard_state(group, group_state.hard_state);
         }
         self.journal.require_flush();
         true
@@ -288,17 +292,17 @@ impl Core {
 
         let mut needs_settler = false;
         for row in &frame.rows {
-            let Some(state) = self.groups.get(&row.group) else {
+            let Some(group_state) = self.groups.get(&row.group) else {
                 continue;
             };
             #[cfg(debug_assertions)]
-            if state.config.durability == Durability::Memory
+            if group_state.config.durability == Durability::Memory
                 && crate::planted::is_enabled(crate::planted::PlantedBug::OmitsPersistedEvent)
             {
                 continue;
             }
 
-            if state.truncated_from.is_some() {
+            if group_state.truncated_from.is_some() {
                 needs_settler |= self.complete_truncation(row.group);
             }
 

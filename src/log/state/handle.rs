@@ -7,8 +7,8 @@ use std::sync::Arc;
 use corelog_base::{GroupId, Monotonic, TimestampMs};
 use corelog_rt::{BoxFuture, Gate, Notify, Runtime, Shared};
 
-use super::core::Core;
 use super::holds::GroupHold;
+use super::log_state::LogState;
 use crate::scheduler::{DiskScheduler, WorkKind};
 use crate::{Error, ErrorKind, LogEvent, ProducerStateSource};
 
@@ -37,7 +37,7 @@ pub(crate) struct TaskSignals {
 /// clone, and never leaves its thread.
 pub struct Log {
     pub(crate) rt: Runtime,
-    core: Shared<Core>,
+    state: Shared<LogState>,
     pub(crate) scheduler: DiskScheduler,
     /// The lower bound for the times of new segments and tombstones. See
     /// [`Log::set_timestamp_min`].
@@ -57,7 +57,7 @@ impl Clone for Log {
     fn clone(&self) -> Self {
         Self {
             rt: self.rt.clone(),
-            core: self.core.clone(),
+            state: self.state.clone(),
             scheduler: self.scheduler.clone(),
             timestamp_min: self.timestamp_min.clone(),
             wake: self.wake.clone(),
@@ -70,11 +70,15 @@ impl Clone for Log {
 
 impl Log {
     /// Creates the handle, without starting any task.
-    pub(crate) fn new(rt: Runtime, core: Core, checkpoints: Box<dyn ProducerStateSource>) -> Self {
+    pub(crate) fn new(
+        rt: Runtime,
+        state: LogState,
+        checkpoints: Box<dyn ProducerStateSource>,
+    ) -> Self {
         Self {
-            scheduler: DiskScheduler::new(rt.clone(), Arc::clone(core.disk_budget())),
+            scheduler: DiskScheduler::new(rt.clone(), Arc::clone(state.disk_budget())),
             rt,
-            core: Shared::new(core),
+            state: Shared::new(state),
             timestamp_min: Shared::new(TimestampMs::NONE),
             wake: TaskSignals::default(),
             checkpoints: Shared::new(checkpoints),
@@ -83,9 +87,9 @@ impl Log {
         }
     }
 
-    /// Runs `access` with exclusive access to the core's state.
-    pub(crate) fn with<O>(&self, access: impl FnOnce(&mut Core) -> O) -> O {
-        self.core.with(access)
+    /// Runs `access` with exclusive access to the log's state.
+    pub(crate) fn with<O>(&self, access: impl FnOnce(&mut LogState) -> O) -> O {
+        self.state.with(access)
     }
 
     /// Sets the earliest time that new segments and tombstones are stamped with. If the wall clock
@@ -132,7 +136,7 @@ impl Log {
     /// time. Cancel-safe.
     pub async fn events(&self) -> Vec<LogEvent> {
         loop {
-            let events = self.with(|core| std::mem::take(&mut core.events));
+            let events = self.with(|state| std::mem::take(&mut state.events));
             if !events.is_empty() {
                 return events;
             }
@@ -146,15 +150,15 @@ impl Log {
         Box::pin(async move {
             // The barrier covers only the journal's queues, so first wait for entries that are
             // withheld for runs.
-            for (group, last) in self.with(|core| core.groups_in_bulk()) {
+            for (group, last) in self.with(|state| state.groups_in_bulk()) {
                 while let Some(progress) =
-                    self.with(|core| core.watch_run_before_flush(group, last))
+                    self.with(|state| state.watch_run_before_flush(group, last))
                 {
                     progress.await;
                 }
             }
 
-            let flushed = self.with(|core| core.flush_barrier());
+            let flushed = self.with(|state| state.flush_barrier());
             self.wake.write.notify();
             match flushed {
                 Some(flushed) => flushed.await.is_some(),
@@ -174,8 +178,8 @@ impl Log {
     /// `Durability::Memory`.
     pub fn close(&self) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
-            self.with(Core::persist_commit_indexes);
-            self.with(|core| core.disk.begin_close());
+            self.with(LogState::persist_commit_indexes);
+            self.with(|state| state.disk.begin_close());
             self.update_scheduler(self.rt.now());
             self.wake.bulk.notify();
             self.wake.settle.notify();
@@ -186,15 +190,15 @@ impl Log {
 
             // These tasks still write to the journal, so it closes after them.
             self.gate.close().await;
-            self.with(|core| core.journal.begin_close());
+            self.with(|state| state.journal.begin_close());
             self.wake.write.notify();
             self.wake.grow.notify();
             self.wake.release.notify();
             self.wake.monitor.notify();
             self.journal_gate.close().await;
 
-            self.with(|core| core.close_files());
-            match self.with(|core| (core.disk.fence_reason.clone(), core.disk.abandoned)) {
+            self.with(|state| state.close_files());
+            match self.with(|state| (state.disk.fence_reason.clone(), state.disk.abandoned)) {
                 (Some(_), true) => Err(Error::new(ErrorKind::DiskFull, "close log")),
                 (Some(reason), false) => Err(Error::fenced("close log", &reason)),
                 (None, _) => Ok(()),
@@ -206,13 +210,13 @@ impl Log {
     /// for background work.
     pub(crate) fn update_scheduler(&self, now: Monotonic) {
         self.scheduler
-            .set_demand(self.with(|core| core.scheduler_demand()), now);
+            .set_demand(self.with(|state| state.scheduler_demand()), now);
     }
 
     /// Waits for exclusive access to a group's files. The current holder is no longer paced
     /// meanwhile.
     pub(crate) async fn hold(&self, group: GroupId) -> GroupHold {
-        let _hurry = if self.with(|core| core.is_held(group)) {
+        let _hurry = if self.with(|state| state.is_held(group)) {
             Some(self.scheduler.hurry(group))
         } else {
             None
@@ -224,7 +228,7 @@ impl Log {
     /// pace. This is for work that nobody waits for.
     pub(crate) async fn hold_in_background(&self, group: GroupId) -> GroupHold {
         loop {
-            match self.with(|core| core.hold_or_wait(group)) {
+            match self.with(|state| state.hold_or_wait(group)) {
                 Ok(hold) => return hold,
                 // The holder always sends, unless the runtime drops it together with this task.
                 Err(receiver) => drop(receiver.await),
@@ -234,9 +238,9 @@ impl Log {
 
     /// Sends a group's withheld entries to the journal, without waiting for bulk runs in flight.
     pub(crate) fn leave_bulk(&self, group: GroupId) {
-        self.with(|core| {
-            core.leave_bulk(group);
-            core.fill_frame();
+        self.with(|state| {
+            state.leave_bulk(group);
+            state.fill_frame();
         });
         self.wake.write.notify();
     }
@@ -247,14 +251,14 @@ impl Log {
     /// next settle cycle.
     pub(crate) async fn leave_bulk_and_wait(&self, group: GroupId) {
         self.leave_bulk(group);
-        while let Some(progress) = self.with(|core| core.watch_bulk_writer(group)) {
+        while let Some(progress) = self.with(|state| state.watch_bulk_writer(group)) {
             progress.await;
         }
     }
 
     /// Ends the exclusive access to a group, and wakes the tasks that wait for it.
     pub(crate) fn release_hold(&self, hold: GroupHold) {
-        for sender in self.with(|core| core.end_hold(hold)) {
+        for sender in self.with(|state| state.end_hold(hold)) {
             // A waiter may have been dropped.
             let _ = sender.send(());
         }

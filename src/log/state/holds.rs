@@ -4,7 +4,7 @@ use corelog_base::GroupId;
 use corelog_rt::local::{Receiver, Sender};
 use corelog_rt::oneshot;
 
-use super::core::Core;
+use super::log_state::LogState;
 
 /// A task's exclusive access to one group's files. It must be passed to
 /// [`crate::Log::release_hold`], since dropping it releases nothing.
@@ -25,7 +25,7 @@ impl GroupHold {
     }
 }
 
-impl Core {
+impl LogState {
     /// Takes exclusive access to a group, or returns None if another task has it.
     pub(super) fn try_hold(&mut self, group: GroupId) -> Option<GroupHold> {
         if self.held_groups.contains_key(&group) {
@@ -54,8 +54,8 @@ impl Core {
             .expect("a held group is registered");
 
         if held.was_due
-            && let Some(state) = self.groups.get(&group)
-            && state.is_due_to_settle(group, self.options.settle_bytes)
+            && let Some(group_state) = self.groups.get(&group)
+            && group_state.is_due_to_settle(group, self.options.settle_bytes)
         {
             self.request_settle(group);
         }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use corelog_base::Monotonic;
 
-use super::core::Core;
+use super::log_state::LogState;
 use crate::codec::to_u64;
 use crate::scheduler::{DiskBudget, PacingDemand};
 
@@ -122,7 +122,7 @@ impl LoadExchange {
     }
 }
 
-impl Core {
+impl LogState {
     /// Returns whether this node receives repair traffic while producers write steadily.
     pub(super) fn has_repair_and_producers(&self) -> bool {
         let load = self.shared_disk.loads.node_load;

@@ -2,14 +2,14 @@
 
 use corelog_base::{GroupId, LogIndex, LogStart, Offset};
 
-use super::core::Core;
 use super::group::GroupState;
+use super::log_state::LogState;
 use crate::LogPosition;
 use crate::journal::queues::JournalItem;
 use crate::segment::map::{SegmentMap, prune_terms};
 use crate::segment::meta::SegmentMeta;
 
-impl Core {
+impl LogState {
     /// Returns the log start at which `offset` is the first readable record. See
     /// [`crate::Log::log_start_for`].
     pub(crate) fn log_start_for(
@@ -18,41 +18,42 @@ impl Core {
         offset: Offset,
         index_max: LogIndex,
     ) -> Option<LogStart> {
-        let state = self.groups.get(&group)?;
+        let group_state = self.groups.get(&group)?;
 
         // New replicas are sent all entries from the start's index on, so that index must skip
         // deleted corrupt bytes. The corrupt segment's map gives a closer index.
-        if let Some(segment) = state.segments.containing(offset)
-            && state
+        if let Some(segment) = group_state.segments.containing(offset)
+            && group_state
                 .repair
                 .corrupt_segments()
                 .contains(&segment.base_offset)
             && let Some(map) = self.cache.map(segment.id(group))
             && map.generation == 0
         {
-            return state.log_start_for(offset, index_max, Some(&map));
+            return group_state.log_start_for(offset, index_max, Some(&map));
         }
 
-        let newest = state.segments.newest_map().map(|map| &**map);
-        state.log_start_for(offset, index_max, newest)
+        let newest = group_state.segments.newest_map().map(|map| &**map);
+        group_state.log_start_for(offset, index_max, newest)
     }
 
     /// Advances a group's log start in memory, and queues its record. Returns false if the group is
     /// unknown or the start does not advance.
     pub(crate) fn advance_log_start(&mut self, group: GroupId, start: LogStart) -> bool {
-        let Some(state) = self.groups.get_mut(&group) else {
+        let Some(group_state) = self.groups.get_mut(&group) else {
             return false;
         };
-        let goes_back = start.offset < state.start.offset || start.index < state.start.index;
-        if goes_back || start == state.start {
+        let goes_back =
+            start.offset < group_state.start.offset || start.index < group_state.start.index;
+        if goes_back || start == group_state.start {
             return false;
         }
 
-        state.start = start;
+        group_state.start = start;
 
         // A group record limits its log start to the framed entries. Entries of a `memory` topic
         // commit before their run, so send them to the journal first.
-        let written = state.last_written();
+        let written = group_state.last_written();
         if start.index > written.index || start.offset > written.next_offset {
             self.leave_bulk(group);
         }
@@ -68,13 +69,13 @@ impl Core {
     pub(crate) fn apply_flushed_start(&mut self, group: GroupId, start: LogStart) {
         // The group may have been removed meanwhile, and created again. Or a snapshot may have
         // moved its start further on.
-        if let Some(state) = self.groups.get_mut(&group)
-            && (state.flushed_start.index..=state.start.index).contains(&start.index)
-            && (state.flushed_start.offset..=state.start.offset).contains(&start.offset)
+        if let Some(group_state) = self.groups.get_mut(&group)
+            && (group_state.flushed_start.index..=group_state.start.index).contains(&start.index)
+            && (group_state.flushed_start.offset..=group_state.start.offset).contains(&start.offset)
         {
-            state.flushed_start = start;
-            state.segments.request_trim();
-            prune_terms(&mut state.terms, start);
+            group_state.flushed_start = start;
+            group_state.segments.request_trim();
+            prune_terms(&mut group_state.terms, start);
         }
 
         self.request_settle(group);
@@ -83,20 +84,24 @@ impl Core {
     /// Returns whether deleting the newest segment justifies a loan of journal headroom. The
     /// segment must lie entirely below the log start, and be larger than the loan.
     pub(crate) fn is_worth_a_loan(&self, group: GroupId) -> bool {
-        let (Ok(state), Some(bytes)) = (self.group(group), self.journal.loan_bytes()) else {
+        let (Ok(group_state), Some(bytes)) = (self.group(group), self.journal.loan_bytes()) else {
             return false;
         };
-        let Some(newest) = state.segments.newest_map() else {
+        let Some(newest) = group_state.segments.newest_map() else {
             return false;
         };
 
         // Placed batches are in the segment too, although its map doesn't list them yet.
-        let last_placed = state.tail.iter().rfind(|tail| tail.location.is_some());
-        if last_placed.is_some_and(|last| last.entry.next_offset > state.flushed_start.offset) {
+        let last_placed = group_state
+            .tail
+            .iter()
+            .rfind(|tail| tail.location.is_some());
+        if last_placed.is_some_and(|last| last.entry.next_offset > group_state.flushed_start.offset)
+        {
             return false;
         }
 
-        newest.settled_bytes > bytes && state.is_below_start(newest.settled)
+        newest.settled_bytes > bytes && group_state.is_below_start(newest.settled)
     }
 }
 

@@ -7,12 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use corelog_base::{EntryKind, GroupId};
 
-use super::core::Core;
 use super::frames::ItemSource;
+use super::log_state::LogState;
 use crate::journal::headroom::HeadroomUse;
 use crate::journal::queues::JournalItem;
 
-impl Core {
+impl LogState {
     /// On an exhausted disk, moves the items that may use the journal's headroom into the open
     /// frame. Returns true if any item has left the backlog.
     pub(crate) fn overtake_backlog(&mut self) -> bool {
@@ -64,7 +64,7 @@ impl Core {
         let last = self
             .groups
             .get(&GroupId::METADATA)
-            .and_then(|state| state.tail.back());
+            .and_then(|group_state| group_state.tail.back());
         let waits = self.journal.blocked_frame_bytes() > 0
             || last.is_some_and(|t| t.sequence == super::group::UNFRAMED);
         self.disk.is_exhausted() && self.journal.is_blocked() && waits
@@ -78,8 +78,8 @@ impl Core {
                 (*group, false)
             }
             JournalItem::Entry { group, index, .. } => {
-                let (group, state) = self.groups.by_slot(self.groups.slot(*group)?)?;
-                let tail = state.tail.get(state.tail_index(*index));
+                let (group, group_state) = self.groups.by_slot(self.groups.slot(*group)?)?;
+                let tail = group_state.tail.get(group_state.tail_index(*index));
                 (group, tail.is_none_or(|t| t.entry.kind == EntryKind::Batch))
             }
         };

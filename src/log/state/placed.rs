@@ -10,9 +10,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use corelog_base::{GroupId, LogEntry, LogIndex};
 
-use super::core::Core;
 use super::group::{GroupState, entry_memory_bytes};
 use super::holds::GroupHold;
+use super::log_state::LogState;
 use crate::codec::{to_u64, to_usize};
 use crate::journal::reference::{PlacedCondition, PlacedLocation};
 use crate::segment::files::PartitionDir;
@@ -106,26 +106,26 @@ impl GroupState {
     }
 }
 
-impl Core {
+impl LogState {
     /// Returns a group's placed batches, if they directly follow the settled bytes of its unsealed
     /// newest segment.
     pub(crate) fn placed_batches(&self, group: GroupId) -> Option<PlacedBatches> {
-        let state = self.group(group).ok()?;
-        let map = state.segments.newest_map()?;
-        let (_, first) = state.placed_entries().next()?;
+        let group_state = self.group(group).ok()?;
+        let map = group_state.segments.newest_map()?;
+        let (_, first) = group_state.placed_entries().next()?;
         let follows_map =
             first.base_offset == map.base_offset && first.position == map.settled_bytes;
         if map.sealed || !follows_map {
             return None;
         }
 
-        let entries = state
+        let entries = group_state
             .placed_entries()
             .take_while(|(_, location)| location.base_offset == map.base_offset)
             .map(|(entry, location)| (entry.clone(), location))
             .collect();
         Some(PlacedBatches {
-            dir: state.segments.dir(),
+            dir: group_state.segments.dir(),
             map: map.clone(),
             entries,
         })
@@ -138,7 +138,7 @@ impl Core {
         placed: &PlacedBatches,
         condition: PlacedCondition,
     ) {
-        let Some(state) = self.groups.get_mut(&placed.map.group) else {
+        let Some(group_state) = self.groups.get_mut(&placed.map.group) else {
             return;
         };
 
@@ -147,8 +147,8 @@ impl Core {
                 continue;
             }
 
-            let tail_index = state.tail_index(entry.index);
-            if let Some(tail) = state.tail.get_mut(tail_index)
+            let tail_index = group_state.tail_index(entry.index);
+            if let Some(tail) = group_state.tail.get_mut(tail_index)
                 && (tail.entry.index, tail.entry.term) == (entry.index, entry.term)
                 && let Some(location) = &mut tail.location
             {
@@ -159,9 +159,9 @@ impl Core {
 
     /// Clears a group's corruption so that it accepts appends again, and queues it for the settler.
     fn clear_corruption(&mut self, group: GroupId) {
-        if let Some(state) = self.groups.get_mut(&group) {
-            state.corruption.clear();
-            let commit = state.hard_state.commit;
+        if let Some(group_state) = self.groups.get_mut(&group) {
+            group_state.corruption.clear();
+            let commit = group_state.hard_state.commit;
             self.commit(group.into(), commit);
             self.request_settle(group);
         }
@@ -170,14 +170,14 @@ impl Core {
     /// Replaces a group's corrupt batches in memory with verified copies. The settler writes them
     /// to the file.
     pub(crate) fn restore_batches(&mut self, group: GroupId, entries: &[LogEntry]) {
-        let state = self
+        let group_state = self
             .groups
             .get_mut(&group)
             .expect("the group to repair exists");
 
         for entry in entries {
-            let tail_index = state.tail_index(entry.index);
-            let tail = &mut state.tail[tail_index];
+            let tail_index = group_state.tail_index(entry.index);
+            let tail = &mut group_state.tail[tail_index];
             tail.entry.data = entry.data.clone();
             if let Some(location) = &mut tail.location {
                 location.condition = PlacedCondition::Stale;
@@ -201,25 +201,25 @@ impl Core {
 
         // Memory has zeros instead of the batches, and must not serve them.
         self.evict_group(group, last);
-        if let Some(state) = self.groups.get_mut(&group) {
-            state.segments.request_roll_after_corruption();
+        if let Some(group_state) = self.groups.get_mut(&group) {
+            group_state.segments.request_roll_after_corruption();
         }
         self.clear_corruption(group);
     }
 
     /// Drops a group's corrupt batches from memory, so that its record lists them as lost entries.
     pub(crate) fn drop_corrupt_batches(&mut self, group: GroupId) {
-        let Some(state) = self.groups.get_mut(&group) else {
+        let Some(group_state) = self.groups.get_mut(&group) else {
             return;
         };
-        if !state.has_corrupt_batches() {
+        if !group_state.has_corrupt_batches() {
             return;
         }
 
-        let lost = state.tail.iter().filter(|t| t.is_lost());
+        let lost = group_state.tail.iter().filter(|t| t.is_lost());
         let bytes: u64 = lost.map(|t| entry_memory_bytes(&t.entry)).sum();
-        state.tail.retain(|t| !t.is_lost());
-        state.unsettled_bytes -= bytes;
+        group_state.tail.retain(|t| !t.is_lost());
+        group_state.unsettled_bytes -= bytes;
         self.free_unsettled(bytes);
 
         self.queue_group_record(group);

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use corelog_base::{GroupId, Offset, TopicId};
 
-use super::core::Core;
+use super::log_state::LogState;
 use crate::codec::{to_u32, to_u64};
 use crate::segment::map::SegmentMap;
 use crate::{CoreStats, Error, ErrorKind, Log, LogEvent};
@@ -12,7 +12,7 @@ use crate::{CoreStats, Error, ErrorKind, Log, LogEvent};
 impl Log {
     /// Reports the offsets of a hole to the broker as unreadable, as a failed read of them does.
     pub fn report_hole(&self, group: GroupId, range: Range<Offset>) {
-        self.with(|core| core.events.push(LogEvent::Unreadable { group, range }));
+        self.with(|state| state.events.push(LogEvent::Unreadable { group, range }));
         self.wake.events.notify();
     }
 
@@ -20,10 +20,10 @@ impl Log {
     /// meanwhile.
     pub(crate) fn report_unreadable(&self, map: &SegmentMap, range: Range<Offset>) {
         let group = map.group;
-        self.with(|core| {
+        self.with(|state| {
             // A group that is being removed still lists its segments after their files are gone.
-            if core.has_segment_of(map) && core.group(group).is_ok() {
-                core.events.push(LogEvent::Unreadable { group, range });
+            if state.has_segment_of(map) && state.group(group).is_ok() {
+                state.events.push(LogEvent::Unreadable { group, range });
             }
         });
         self.wake.events.notify();
@@ -32,8 +32,9 @@ impl Log {
     /// Reports a segment whose map is lost to the broker as unreadable, and returns the `Corrupt`
     /// error for its offsets.
     pub(crate) fn report_lost_map(&self, group: GroupId, base_offset: Offset) -> Error {
-        let next = self.with(|core| {
-            core.groups
+        let next = self.with(|state| {
+            state
+                .groups
                 .get(&group)?
                 .segments
                 .next_base_offset(base_offset)
@@ -42,7 +43,7 @@ impl Log {
 
         if self.has_segment(group, base_offset) {
             let range = range.clone();
-            self.with(|core| core.events.push(LogEvent::Unreadable { group, range }));
+            self.with(|state| state.events.push(LogEvent::Unreadable { group, range }));
             self.wake.events.notify();
         }
         Error::corrupt("read segment map", group, range)
@@ -54,7 +55,7 @@ impl Log {
             (error.kind, error.group, &error.range)
         {
             let range = range.clone();
-            self.with(|core| core.events.push(LogEvent::Corrupt { group, range }));
+            self.with(|state| state.events.push(LogEvent::Corrupt { group, range }));
             self.wake.events.notify();
         }
     }
@@ -70,12 +71,12 @@ impl Log {
         group: GroupId,
         offset: Offset,
     ) -> Result<Error, Error> {
-        let next = self.with(|core| {
-            let state = core.group(group)?;
-            if offset >= state.settled.next_offset {
+        let next = self.with(|state| {
+            let group_state = state.group(group)?;
+            if offset >= group_state.settled.next_offset {
                 return Err(Error::new(ErrorKind::OutOfRange, "find segment").with_group(group));
             }
-            Ok(state.segments.next_base_offset(offset))
+            Ok(group_state.segments.next_base_offset(offset))
         })?;
 
         let range = offset..next.unwrap_or(Offset(i64::MAX));
@@ -87,15 +88,15 @@ impl Log {
     /// Returns whether a segment still exists, and its group is not being removed. If not, errors
     /// from reading it don't count.
     pub(crate) fn has_segment(&self, group: GroupId, base_offset: Offset) -> bool {
-        self.with(|core| {
-            let state = core.group(group);
-            state.is_ok_and(|state| state.segments.find(base_offset).is_some())
+        self.with(|state| {
+            let group_state = state.group(group);
+            group_state.is_ok_and(|group_state| group_state.segments.find(base_offset).is_some())
         })
     }
 
     /// Records that a log of this topic was set aside, for [`Log::take_kept_topics`].
     pub(crate) fn report_kept_log(&self, topic: TopicId) {
-        self.with(|core| core.kept_topics.insert(topic));
+        self.with(|state| state.kept_topics.insert(topic));
     }
 
     /// Returns the group's name for log lines. That is the name of its directory until the owner
@@ -105,10 +106,10 @@ impl Log {
             return "metadata".to_owned();
         }
 
-        self.with(|core| match core.groups.get(&group) {
-            Some(state) => match &state.name {
+        self.with(|state| match state.groups.get(&group) {
+            Some(group_state) => match &group_state.name {
                 Some(name) => name.to_string(),
-                None => format!("{}/{}", state.topic, state.partition),
+                None => format!("{}/{}", group_state.topic, group_state.partition),
             },
             None => "deleted".to_owned(),
         })
@@ -116,12 +117,12 @@ impl Log {
 
     /// Handles a failed write: stalls settling if the disk is full, and otherwise fences the log.
     pub(crate) fn handle_write_error(&self, operation: &str, error: &Error) {
-        self.with(|core| {
+        self.with(|state| {
             if error.kind == ErrorKind::DiskFull {
-                core.record_out_of_space(operation, error);
-                core.disk.settle_stalled = true;
+                state.record_out_of_space(operation, error);
+                state.disk.settle_stalled = true;
             } else {
-                core.fence(format!("{operation}: {error}"));
+                state.fence(format!("{operation}: {error}"));
             }
         });
         self.wake.events.notify();
@@ -129,20 +130,20 @@ impl Log {
     }
 }
 
-impl Core {
+impl LogState {
     /// Reports the offsets whose segment data were missing at startup to the broker.
     pub(crate) fn report_missing_at_startup(&mut self) {
         let mut ids: Vec<GroupId> = self.groups.keys().copied().collect();
         ids.sort_unstable();
         for group in ids {
-            let Some(state) = self.groups.get_mut(&group) else {
+            let Some(group_state) = self.groups.get_mut(&group) else {
                 continue;
             };
 
-            if let Some(range) = state.gap_before_first_segment() {
+            if let Some(range) = group_state.gap_before_first_segment() {
                 self.events.push(LogEvent::Unreadable { group, range });
             }
-            for range in state.repair.take_unreported_missing() {
+            for range in group_state.repair.take_unreported_missing() {
                 self.events.push(LogEvent::Unreadable { group, range });
             }
         }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use corelog_base::{GroupId, Offset};
 
-use super::core::Core;
 use super::group::GroupState;
+use super::log_state::LogState;
 use crate::journal::reference::PlacedCondition;
 use crate::segment::map::SegmentMap;
 use crate::segment::meta::SegmentMeta;
@@ -95,16 +95,16 @@ impl GroupState {
     }
 }
 
-impl Core {
+impl LogState {
     /// Applies the map that a settle cycle has made durable, and marks its entries as settled.
     pub(crate) fn apply_settle_cycle(&mut self, group: GroupId, map: SegmentMap) {
         assert!(self.is_held(group), "only the holder settles a group");
-        let Some(state) = self.groups.get_mut(&group) else {
+        let Some(group_state) = self.groups.get_mut(&group) else {
             return;
         };
 
         let settled = map.settled;
-        state.segments.on_settled(map);
+        group_state.segments.on_settled(map);
         self.mark_settled(group, settled);
 
         // Record the settled position in the next frame, so that recovery need not rewrite these
@@ -117,14 +117,14 @@ impl Core {
     pub(crate) fn apply_replaced_files(&mut self, map: SegmentMap, was_data_lost: bool) {
         // Current readers may still have the old file open. Later ones must open the new file.
         self.cache.evict_segment(map.id());
-        let Some(state) = self.groups.get_mut(&map.group) else {
+        let Some(group_state) = self.groups.get_mut(&map.group) else {
             return;
         };
 
         if was_data_lost {
-            let from = state.tail_index(state.settled.index.next());
-            let is_corrupt = state.has_corrupt_batches();
-            for entry in state.tail.range_mut(from..).filter(|t| !t.is_lost()) {
+            let from = group_state.tail_index(group_state.settled.index.next());
+            let is_corrupt = group_state.has_corrupt_batches();
+            for entry in group_state.tail.range_mut(from..).filter(|t| !t.is_lost()) {
                 // Placed data were lost with the file. Beside a corrupt batch the entry keeps its
                 // location, because the placed entries must be the first unsettled ones.
                 match &mut entry.location {
@@ -133,27 +133,27 @@ impl Core {
                 }
                 entry.chunk_sums = None;
             }
-            state.segments.request_roll_after_corruption();
+            group_state.segments.request_roll_after_corruption();
         }
 
-        state.segments.on_map_rewritten(Arc::new(map));
+        group_state.segments.on_map_rewritten(Arc::new(map));
     }
 
     /// Marks the segment with the first of these offsets as corrupt. Returns true if the offsets
     /// reach into the active segment, which is then queued to be sealed.
     pub(crate) fn roll_corrupt_segment(&mut self, group: GroupId, corrupt: &Range<Offset>) -> bool {
-        let Some(state) = self.groups.get_mut(&group) else {
+        let Some(group_state) = self.groups.get_mut(&group) else {
             return false;
         };
-        if !state.corruption.is_empty() {
+        if !group_state.corruption.is_empty() {
             return false;
         }
 
-        if let Some(segment) = state.segments.containing(corrupt.start) {
-            state.repair.mark_segment_corrupt(segment.base_offset);
+        if let Some(segment) = group_state.segments.containing(corrupt.start) {
+            group_state.repair.mark_segment_corrupt(segment.base_offset);
         }
 
-        let is_rolling = state
+        let is_rolling = group_state
             .segments
             .request_roll_if(|map| map.base_offset < corrupt.end);
         if is_rolling {
@@ -198,10 +198,10 @@ impl Core {
         for part in parts {
             self.cache.evict_segment(part.id(group));
         }
-        let Some(state) = self.groups.get_mut(&group) else {
+        let Some(group_state) = self.groups.get_mut(&group) else {
             return;
         };
-        state.segments.on_compacted(&map);
+        group_state.segments.on_compacted(&map);
 
         // Removed records must not be served from memory, because aborted transactions are
         // forgotten together with their records.
@@ -212,10 +212,14 @@ impl Core {
     /// Returns the base offset of the first segment after the offset `after`, or of the very first
     /// if that is None.
     pub(crate) fn next_segment(&self, group: GroupId, after: Option<Offset>) -> Option<Offset> {
-        let state = self.group(group).ok()?;
+        let group_state = self.group(group).ok()?;
         match after {
-            Some(after) => state.segments.next_base_offset(after),
-            None => state.segments.list().first().map(|first| first.base_offset),
+            Some(after) => group_state.segments.next_base_offset(after),
+            None => group_state
+                .segments
+                .list()
+                .first()
+                .map(|first| first.base_offset),
         }
     }
 

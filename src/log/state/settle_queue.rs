@@ -4,9 +4,9 @@ use std::collections::VecDeque;
 
 use corelog_base::{GroupId, Random};
 
-use super::core::Core;
 use super::group::GroupState;
 use super::holds::GroupHold;
+use super::log_state::LogState;
 
 /// The maximum number of groups that are settled at the same time. Their flushes share the file
 /// system's commits.
@@ -60,15 +60,15 @@ impl GroupState {
     }
 }
 
-impl Core {
+impl LogState {
     /// Queues a group for the settler, unless it is queued already. Groups with placed entries go
     /// first, because one map record frees much memory.
     pub(crate) fn request_settle(&mut self, group: GroupId) {
-        if let Some(state) = self.groups.get_mut(&group)
-            && !state.is_queued_to_settle
+        if let Some(group_state) = self.groups.get_mut(&group)
+            && !group_state.is_queued_to_settle
         {
-            state.is_queued_to_settle = true;
-            if state.is_first_placed() {
+            group_state.is_queued_to_settle = true;
+            if group_state.is_first_placed() {
                 self.settle_queue.due.push_front(group)
             } else {
                 self.settle_queue.due.push_back(group)
@@ -97,8 +97,8 @@ impl Core {
             }
 
             self.settle_queue.due.remove(position);
-            if let Some(state) = self.groups.get_mut(&group) {
-                state.is_queued_to_settle = false;
+            if let Some(group_state) = self.groups.get_mut(&group) {
+                group_state.is_queued_to_settle = false;
                 return self.try_hold(group);
             }
         }
@@ -157,7 +157,7 @@ impl Core {
         self.options.unsettled_bytes_max / 2
     }
 
-    /// Returns whether the settler should be woken to call [`Core::request_settle_of_largest`].
+    /// Returns whether the settler should be woken to call [`LogState::request_settle_of_largest`].
     ///
     /// That call scans all groups, which is too costly for each commit. So without memory pressure,
     /// the unsettled bytes must have grown well past the last scan.
@@ -192,14 +192,14 @@ impl Core {
     /// may have waited for that. Returns true if it did.
     pub(crate) fn complete_truncation(&mut self, group: GroupId) -> bool {
         let flushed_through = self.journal.flushed_through();
-        let Some(state) = self.groups.get_mut(&group) else {
+        let Some(group_state) = self.groups.get_mut(&group) else {
             return false;
         };
-        if state.has_unflushed_truncation(flushed_through) {
+        if group_state.has_unflushed_truncation(flushed_through) {
             return false;
         }
 
-        state.truncated_from = None;
+        group_state.truncated_from = None;
         self.request_settle(group);
         true
     }

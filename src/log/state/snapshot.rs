@@ -10,10 +10,10 @@ use bytes::Bytes;
 use corelog_base::{GroupId, HardState, LogIndex, LogStart, Offset, TimestampMs};
 use corelog_rt::local::Receiver;
 
-use super::core::Core;
 use super::group::{GroupJournalState, GroupState};
 use super::holds::GroupHold;
 use super::lifecycle::GroupLifecycle;
+use super::log_state::LogState;
 use super::repair_state::{CopiedSegments, RepairState};
 use crate::journal::queues::JournalItem;
 use crate::segment::files::{InitialSegments, PartitionDir};
@@ -175,7 +175,7 @@ impl GroupState {
     }
 }
 
-impl Core {
+impl LogState {
     /// Stops appends to a group before a snapshot is installed. Returns the group's directory, and
     /// the creation time for its next segment.
     ///
@@ -192,21 +192,21 @@ impl Core {
         }
         self.group(group)?;
 
-        let state = self.held_group(hold);
-        state.change_lifecycle(GroupLifecycle::Open, GroupLifecycle::PreparingSnapshot);
+        let group_state = self.held_group(hold);
+        group_state.change_lifecycle(GroupLifecycle::Open, GroupLifecycle::PreparingSnapshot);
 
-        let created_at = match state.segments.newest_map() {
+        let created_at = match group_state.segments.newest_map() {
             Some(newest) => now.max(TimestampMs(newest.created_at.0 + 1)),
             None => now,
         };
-        Ok((state.segments.dir(), created_at))
+        Ok((group_state.segments.dir(), created_at))
     }
 
     /// Moves the segments that were copied for a group into its snapshot.
     pub(crate) fn take_copied_segments(&mut self, hold: &GroupHold, snapshot: &mut LogSnapshot) {
-        let state = self.held_group(hold);
-        assert_eq!(state.lifecycle, GroupLifecycle::PreparingSnapshot);
-        snapshot.copied = state.repair.take_copy();
+        let group_state = self.held_group(hold);
+        assert_eq!(group_state.lifecycle, GroupLifecycle::PreparingSnapshot);
+        snapshot.copied = group_state.repair.take_copy();
     }
 
     /// Reopens a group's old log for appends, because the new one could not be written.
@@ -240,9 +240,9 @@ impl Core {
             | JournalItem::GroupBarrier(..) => true,
         });
 
-        if let Some(state) = self.groups.get_mut(&group) {
-            let new = state.successor(&self.options.dir, map, snapshot);
-            let old = std::mem::replace(state, new);
+        if let Some(group_state) = self.groups.get_mut(&group) {
+            let new = group_state.successor(&self.options.dir, map, snapshot);
+            let old = std::mem::replace(group_state, new);
             self.release_group_memory(&old);
         }
 
@@ -271,23 +271,25 @@ impl Core {
     ///
     /// This is skipped if it could fail, since a failure would affect the other groups too.
     pub(crate) fn settles_before_install(&self, group: GroupId) -> bool {
-        let state = self.groups.get(&group);
-        state.is_some_and(|state| {
-            state.has_lost_state && state.corruption.is_empty() && !state.segments.needs_reflush()
+        let group_state = self.groups.get(&group);
+        group_state.is_some_and(|group_state| {
+            group_state.has_lost_state
+                && group_state.corruption.is_empty()
+                && !group_state.segments.needs_reflush()
         })
     }
 
     /// Stops keeping the group's log from before its last snapshot. Returns false if there is none.
     pub(crate) fn release_former_log(&mut self, group: GroupId) -> bool {
-        let Some(state) = self.groups.get_mut(&group) else {
+        let Some(group_state) = self.groups.get_mut(&group) else {
             return false;
         };
-        state.repair.release_former_log()
+        group_state.repair.release_former_log()
     }
 
     /// Returns a group that was found earlier during this hold.
     fn held_group(&mut self, hold: &GroupHold) -> &mut GroupState {
-        let state = self.groups.get_mut(&hold.group());
-        state.expect("only the holder removes a group")
+        let group_state = self.groups.get_mut(&hold.group());
+        group_state.expect("only the holder removes a group")
     }
 }

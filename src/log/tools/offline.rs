@@ -9,7 +9,7 @@ use crate::journal::state::Journal;
 use crate::recovery::scan::scan_read_only;
 use crate::recovery::startup::adopt_group;
 use crate::settle::job::SettleJob;
-use crate::state::core::Core;
+use crate::state::log_state::LogState;
 use crate::{Error, ErrorKind, JournalId, Log, LogOptions, NoProducerState, RestoredGroup};
 
 /// The block size that is assumed for a log that is only read.
@@ -35,19 +35,19 @@ pub(crate) async fn open_read_only(
     let mut shares = scan.split_by_core(&[placeholder_id], 0, |_| CoreId(0));
     let share = shares.remove(0);
 
-    let mut core = Core::new(
+    let mut state = LogState::new(
         options,
         share.placement_epoch,
         (*share.claims).clone(),
         journal,
         BLOCK_BYTES,
     );
-    core.disk.begin_close();
+    state.disk.begin_close();
 
     for (restored, scanned) in share.groups.into_iter().zip(share.group_details) {
-        adopt_group(&mut core, restored, scanned, true);
+        adopt_group(&mut state, restored, scanned, true);
     }
-    let log = Log::new(rt, core, Box::new(NoProducerState));
+    let log = Log::new(rt, state, Box::new(NoProducerState));
     Ok((groups, log, is_incomplete))
 }
 
@@ -58,15 +58,16 @@ pub(crate) async fn settle_all(log: &Log, group: GroupId) -> Result<(), Error> {
         SettleJob::awaited(log).settle(&hold).await;
         log.release_hold(hold);
 
-        if log.with(|core| core.disk.is_fenced()) {
+        if log.with(|state| state.disk.is_fenced()) {
             return Err(Error::new(ErrorKind::Fenced, "settle").with_group(group));
         }
-        if log.with(|core| core.disk.is_settle_stalled()) {
+        if log.with(|state| state.disk.is_settle_stalled()) {
             return Err(Error::new(ErrorKind::DiskFull, "settle").with_group(group));
         }
-        if log.with(|core| {
-            core.group(group)
-                .map(|state| state.settled.index >= state.committed)
+        if log.with(|state| {
+            state
+                .group(group)
+                .map(|group_state| group_state.settled.index >= group_state.committed)
         })? {
             return Ok(());
         }

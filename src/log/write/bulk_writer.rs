@@ -33,15 +33,15 @@ struct RunInFlight {
 
 /// Starts a writer task for each group whose turn has come, until the log closes or is fenced.
 pub(crate) async fn dispatch_bulk_writers(log: Log) {
-    while !log.with(|core| core.disk.is_stopping()) {
+    while !log.with(|state| state.disk.is_stopping()) {
         let now = log.rt.now();
-        while let Some((group, notify)) = log.with(|core| core.begin_bulk_turn(now)) {
+        while let Some((group, notify)) = log.with(|state| state.begin_bulk_turn(now)) {
             log.spawn(run_bulk_writer(log.clone(), group, notify));
         }
         log.wake.bulk.notified().await;
     }
 
-    log.with(|core| core.cancel_waiting_turns());
+    log.with(|state| state.cancel_waiting_turns());
     log.wake.write.notify();
 }
 
@@ -53,10 +53,10 @@ async fn run_bulk_writer(log: Log, group: GroupId, notify: Notify) {
     }
 
     let now = log.timestamp_now();
-    let has_waiting = log.with(|core| {
-        core.end_bulk_turn(group, now);
-        core.fill_frame();
-        core.bulk.has_waiting()
+    let has_waiting = log.with(|state| {
+        state.end_bulk_turn(group, now);
+        state.fill_frame();
+        state.bulk.has_waiting()
     });
 
     if has_waiting {
@@ -86,7 +86,7 @@ async fn write_runs(log: &Log, group: GroupId, file: File, notify: &Notify) {
 
         let now = log.timestamp_now();
         if in_flight.len() < RUNS_IN_FLIGHT_MAX
-            && let Some(run) = log.with(|core| core.next_run(group, progress, now))
+            && let Some(run) = log.with(|state| state.next_run(group, progress, now))
             && let Some(pending) = start_run(log, group, run, &file, notify)
         {
             in_flight.push_back(pending);
@@ -107,24 +107,24 @@ fn start_run(
     file: &File,
     notify: &Notify,
 ) -> Option<RunInFlight> {
-    let block_bytes = log.with(|core| u64::from(core.block_bytes.max(file.alignment())));
+    let block_bytes = log.with(|state| u64::from(state.block_bytes.max(file.alignment())));
     let position = run.start.position - to_u64(run.start.tail.len());
     if position != round_down(run.start.position, block_bytes) {
         // The file had another alignment when its last bytes were written. The start of the run's
         // first block is not in memory, and would be lost. Going through the journal lets the
         // settler complete that block.
-        log.with(|core| core.leave_bulk(group));
+        log.with(|state| state.leave_bulk(group));
         return None;
     }
 
     let data_bytes: usize = run.entries.iter().map(|e| e.data.len()).sum();
-    let mut buf = log.with(|core| core.buffers.take(data_bytes + to_usize(block_bytes)));
+    let mut buf = log.with(|state| state.buffers.take(data_bytes + to_usize(block_bytes)));
     let (placements, end) = run.lay_out(&mut buf, block_bytes);
-    log.with(|core| core.record_run_started(group, end));
+    log.with(|state| state.record_run_started(group, end));
 
     #[cfg(debug_assertions)]
     let placements = if crate::planted::is_enabled(crate::planted::PlantedBug::RefersEarly) {
-        log.with(|core| core.complete_run(group, &run, placements, log.rt.now()));
+        log.with(|state| state.complete_run(group, &run, placements, log.rt.now()));
         log.wake.write.notify();
         Vec::new()
     } else {
@@ -157,25 +157,25 @@ fn finish_run(
     buf: AlignedBuf,
 ) {
     let bytes = to_u64(buf.len());
-    log.with(|core| core.buffers.recycle(buf));
+    log.with(|state| state.buffers.recycle(buf));
     if let Err(error) = result {
         return fail_run(log, group, &error);
     }
 
     let now = log.rt.now();
-    log.with(|core| {
+    log.with(|state| {
         let journaled = pending.run.journaled_bytes.min(bytes);
-        core.stats.settled_bytes_written += journaled;
-        core.stats.bulk_catch_ups += u64::from(journaled > 0);
-        core.stats.bulk_bytes_written += bytes - journaled;
-        core.complete_run(group, &pending.run, pending.placements, now);
+        state.stats.settled_bytes_written += journaled;
+        state.stats.bulk_catch_ups += u64::from(journaled > 0);
+        state.stats.bulk_bytes_written += bytes - journaled;
+        state.complete_run(group, &pending.run, pending.placements, now);
     });
     log.wake.write.notify();
 }
 
 /// Handles a failed run, and wakes the journal writer and the receiver of events.
 fn fail_run(log: &Log, group: GroupId, error: &io::Error) {
-    log.with(|core| core.handle_failed_run(group, error));
+    log.with(|state| state.handle_failed_run(group, error));
     log.wake.write.notify();
     log.wake.events.notify();
 }
@@ -185,21 +185,24 @@ fn fail_run(log: &Log, group: GroupId, error: &io::Error) {
 /// No other task opens it during the group's turn, because settling placed entries writes only
 /// maps.
 async fn open_segment(log: &Log, group: GroupId) -> io::Result<File> {
-    let newest = log.with(|core| {
-        let state = core.groups.get(&group)?;
-        let map = state.segments.newest_map()?;
-        let cursor = state.bulk.as_ref().and_then(|bulk| bulk.cursor.as_ref());
+    let newest = log.with(|state| {
+        let group_state = state.groups.get(&group)?;
+        let map = group_state.segments.newest_map()?;
+        let cursor = group_state
+            .bulk
+            .as_ref()
+            .and_then(|bulk| bulk.cursor.as_ref());
         let end = cursor.map_or(map.file_bytes, |cursor| cursor.position);
-        Some((map.id(), state.segments.dir(), end))
+        Some((map.id(), group_state.segments.dir(), end))
     });
     let (id, dir, end) = newest.ok_or(io::ErrorKind::NotFound)?;
 
-    if let Some(file) = log.with(|core| core.cache.write_files.use_segment(id)) {
+    if let Some(file) = log.with(|state| state.cache.write_files.use_segment(id)) {
         return Ok(file);
     }
 
     let path = dir.segment_path(id.base_offset, id.generation);
     let file = open_to_append(&log.rt, &path, end).await?;
-    log.with(|core| core.cache.write_files.put_segment(id, file.clone()));
+    log.with(|state| state.cache.write_files.put_segment(id, file.clone()));
     Ok(file)
 }

@@ -11,7 +11,7 @@ use crate::journal::file_io::{create_journal_file, write_zeros};
 use crate::journal::growth::GrowthStep;
 use crate::journal::state::{FrameWrite, WriterStep};
 use crate::scheduler::{THIN_FRAME_BYTES, Urgency, WorkKind};
-use crate::state::core::Core;
+use crate::state::log_state::LogState;
 use crate::{Log, is_out_of_space};
 
 /// The time that a closing log waits for journal space before it considers giving up.
@@ -29,17 +29,17 @@ pub(crate) async fn write_frames(log: Log) {
         if has_concurrent_appends {
             has_gathered = delay_thin_frame(&log).await;
         }
-        if log.with(|core| core.disk.is_fenced()) {
+        if log.with(|state| state.disk.is_fenced()) {
             wake_tasks_to_exit(&log);
             return;
         }
 
         let now = log.rt.now();
-        let (step, has_rolled) = log.with(|core| {
-            core.fill_frame();
-            let files_before = core.journal.files_in_use();
-            let step = core.journal.next_writer_step(core.block_bytes, now);
-            (step, core.journal.files_in_use() != files_before)
+        let (step, has_rolled) = log.with(|state| {
+            state.fill_frame();
+            let files_before = state.journal.files_in_use();
+            let step = state.journal.next_writer_step(state.block_bytes, now);
+            (step, state.journal.files_in_use() != files_before)
         });
 
         if !matches!(step, WriterStep::Idle { .. }) {
@@ -56,17 +56,17 @@ pub(crate) async fn write_frames(log: Log) {
                 } else {
                     None
                 };
-                log.with(|core| core.flushes.running_since = running_since);
+                log.with(|state| state.flushes.running_since = running_since);
                 write_frame(&log, frame).await;
 
-                has_concurrent_appends = has_gathered || log.with(|core| core.journal.has_work());
-                if log.with(|core| core.journal.needs_growth()) {
+                has_concurrent_appends = has_gathered || log.with(|state| state.journal.has_work());
+                if log.with(|state| state.journal.needs_growth()) {
                     log.wake.grow.notify();
                 }
             }
             WriterStep::Blocked => {
                 // On a full disk, urgent items may move into a frame. The next iteration writes it.
-                if log.with(Core::overtake_backlog) {
+                if log.with(LogState::overtake_backlog) {
                     continue;
                 }
 
@@ -75,14 +75,14 @@ pub(crate) async fn write_frames(log: Log) {
                 wait_for_journal_space(&log).await;
             }
             WriterStep::Idle { needs_seal: true } => {
-                let seal_after = log.with(|core| core.options.journal.seal_after);
+                let seal_after = log.with(|state| state.options.journal.seal_after);
                 let woken = timeout(&log.rt, seal_after, log.wake.write.notified()).await;
                 if woken.is_err() {
-                    log.with(|core| core.journal.seal_if_idle());
+                    log.with(|state| state.journal.seal_if_idle());
                 }
             }
             WriterStep::Idle { needs_seal: false } => {
-                if log.with(|core| core.journal.is_closed()) {
+                if log.with(|state| state.journal.is_closed()) {
                     wake_tasks_to_exit(&log);
                     return;
                 }
@@ -96,15 +96,15 @@ pub(crate) async fn write_frames(log: Log) {
 /// arrived.
 async fn delay_thin_frame(log: &Log) -> bool {
     let frame_bytes = || {
-        log.with(|core| {
-            core.fill_frame();
-            core.journal.delayable_frame_bytes()
+        log.with(|state| {
+            state.fill_frame();
+            state.journal.delayable_frame_bytes()
         })
     };
 
-    let due = log.with(|core| {
-        let last_started = core.journal.last_write_started();
-        Some(last_started + core.disk_budget().frame_spacing.current(last_started)?)
+    let due = log.with(|state| {
+        let last_started = state.journal.last_write_started();
+        Some(last_started + state.disk_budget().frame_spacing.current(last_started)?)
     });
     let Some(due) = due else {
         return false;
@@ -131,16 +131,16 @@ fn wake_tasks_to_exit(log: &Log) {
 async fn wait_for_journal_space(log: &Log) {
     loop {
         let woken = log.wake.write.notified();
-        if !log.with(|core| core.disk.is_closing()) {
+        if !log.with(|state| state.disk.is_closing()) {
             return woken.await;
         }
         if timeout(&log.rt, CLOSE_SPACE_TIMEOUT, woken).await.is_ok() {
             return;
         }
 
-        let is_making_space = log.with(|core| {
-            let is_settling = core.is_any_held() && !core.disk.is_settle_stalled();
-            (is_settling || core.journal.is_growing()) && !core.disk.is_exhausted()
+        let is_making_space = log.with(|state| {
+            let is_settling = state.is_any_held() && !state.disk.is_settle_stalled();
+            (is_settling || state.journal.is_growing()) && !state.disk.is_exhausted()
         });
         if !is_making_space {
             return flush_and_abandon(log).await;
@@ -151,13 +151,13 @@ async fn wait_for_journal_space(log: &Log) {
 /// Ends a closing log that has no space for its pending entries. Flushes the written frames first,
 /// since they may contain acknowledged records.
 async fn flush_and_abandon(log: &Log) {
-    for file in log.with(|core| core.journal.written_files()) {
+    for file in log.with(|state| state.journal.written_files()) {
         if let Err(error) = file.sync_data().await {
-            log.with(|core| core.fence(format!("flush the journal: {error}")));
+            log.with(|state| state.fence(format!("flush the journal: {error}")));
         }
     }
 
-    log.with(Core::abandon_unwritten);
+    log.with(LogState::abandon_unwritten);
     log.wake.events.notify();
 }
 
@@ -174,7 +174,7 @@ async fn write_frame(log: &Log, mut frame: FrameWrite) {
         };
 
         if relocate_frame(log, &mut frame, to_u64(buf.len())).await {
-            log.with(|core| core.record_out_of_space("extend the journal", &error));
+            log.with(|state| state.record_out_of_space("extend the journal", &error));
             continue;
         }
 
@@ -187,16 +187,16 @@ async fn write_frame(log: &Log, mut frame: FrameWrite) {
     };
 
     let ended = log.rt.now();
-    log.with(|core| {
-        if let Some(duration) = core.flushes.finish_flush(ended) {
-            core.recent_flushes.push(duration);
+    log.with(|state| {
+        if let Some(duration) = state.flushes.finish_flush(ended) {
+            state.recent_flushes.push(duration);
         }
     });
 
-    let needs_settler = log.with(|core| match result {
-        Ok(()) => core.complete_frame(frame, buf),
+    let needs_settler = log.with(|state| match result {
+        Ok(()) => state.complete_frame(frame, buf),
         Err(error) => {
-            core.fence(format!("write journal frame: {error}"));
+            state.fence(format!("write journal frame: {error}"));
             false
         }
     });
@@ -216,14 +216,14 @@ async fn write_and_measure(
     let began = log.rt.now();
     let is_thin = to_u64(buf.len()) < THIN_FRAME_BYTES;
     if is_thin {
-        log.with(|core| core.disk_budget().frame_spacing.begin_frame(began));
+        log.with(|state| state.disk_budget().frame_spacing.begin_frame(began));
     }
 
     let (result, buf) = frame.try_write(buf).await;
 
     let ended = log.rt.now();
-    log.with(|core| {
-        let budget = core.disk_budget();
+    log.with(|state| {
+        let budget = state.disk_budget();
         if result.is_ok() && frame.attachments.needs_flush {
             budget.flush_cost.record_flush(ended.since(began), ended);
         }
@@ -242,12 +242,12 @@ async fn write_and_measure(
 /// Moves a frame to the free file, because the disk has no space to extend the current one. Returns
 /// false if that is not possible.
 async fn relocate_frame(log: &Log, frame: &mut FrameWrite, bytes: u64) -> bool {
-    let Some((old_file, length)) = log.with(|core| core.journal.relocate_frame(frame, bytes))
+    let Some((old_file, length)) = log.with(|state| state.journal.relocate_frame(frame, bytes))
     else {
         return false;
     };
 
-    log.with(|core| core.journal.pause_growth());
+    log.with(|state| state.journal.pause_growth());
     log.wake.release.notify();
 
     // This only frees space, so it may fail. Recovery skips a partial frame, and counts a complete
@@ -259,11 +259,11 @@ async fn relocate_frame(log: &Log, frame: &mut FrameWrite, bytes: u64) -> bool {
 /// Records that the disk is full, and sleeps before a retry. Returns false if the log is closing,
 /// so that the frame is not retried.
 async fn back_off_on_full_disk(log: &Log, error: &io::Error) -> bool {
-    let closing = log.with(|core| {
-        core.record_out_of_space("write journal frame", error);
+    let closing = log.with(|state| {
+        state.record_out_of_space("write journal frame", error);
         // The wait for space must not count as flush latency.
-        core.flushes.running_since = None;
-        core.disk.is_closing()
+        state.flushes.running_since = None;
+        state.disk.is_closing()
     });
 
     log.wake.events.notify();
@@ -278,11 +278,11 @@ pub(crate) async fn grow_files(log: Log) {
             .begin_job(WorkKind::JournalGrowth, None, Urgency::Background)
     };
 
-    while !log.with(|core| core.disk.is_fenced() || core.journal.is_closed()) {
-        let step = log.with(|core| core.journal.next_growth_step(log.rt.now()));
+    while !log.with(|state| state.disk.is_fenced() || state.journal.is_closed()) {
+        let step = log.with(|state| state.journal.next_growth_step(log.rt.now()));
         let result = match step {
             GrowthStep::Nothing => {
-                if log.with(|core| core.journal.may_blocked_frame_extend_file()) {
+                if log.with(|state| state.journal.may_blocked_frame_extend_file()) {
                     log.wake.write.notify();
                 }
 
@@ -297,17 +297,17 @@ pub(crate) async fn grow_files(log: Log) {
             } => {
                 let result = write_zeros(&file, from..to, &begin_job()).await;
                 if result.is_ok() {
-                    log.with(|core| core.journal.record_extension(number, to));
+                    log.with(|state| state.journal.record_extension(number, to));
                 }
                 result
             }
             GrowthStep::Create { number, path } => {
-                let bytes = log.with(|core| core.journal.initial_file_bytes());
+                let bytes = log.with(|state| state.journal.initial_file_bytes());
                 let created =
                     create_journal_file(&log.rt, &path, number, bytes, &begin_job()).await;
                 match created {
                     Ok(file) => {
-                        log.with(|core| core.journal.add_created_file(file));
+                        log.with(|state| state.journal.add_created_file(file));
                         Ok(())
                     }
                     Err(error) => Err(error),
@@ -325,13 +325,13 @@ pub(crate) async fn grow_files(log: Log) {
             Err(error) if is_out_of_space(&error) => {
                 // A full disk is back-pressure. Queued items keep waiting until the monitor resumes
                 // growth.
-                log.with(|core| {
-                    core.record_out_of_space("grow the journal", &error);
-                    core.journal.pause_growth();
+                log.with(|state| {
+                    state.record_out_of_space("grow the journal", &error);
+                    state.journal.pause_growth();
                 });
             }
             Err(error) => {
-                log.with(|core| core.fence(format!("grow the journal: {error}")));
+                log.with(|state| state.fence(format!("grow the journal: {error}")));
                 log.wake.events.notify();
                 log.wake.settle.notify();
                 log.wake.release.notify();

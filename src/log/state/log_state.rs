@@ -1,4 +1,4 @@
-//! A core's state, and the accounting of its memory.
+//! The state of a core's log, and the accounting of its memory.
 //!
 //! Tasks access it through `Shared::with`, one closure at a time. They take an owned plan, do their
 //! I/O, and come back to apply the result. A group that was removed meanwhile is then not found.
@@ -41,7 +41,7 @@ pub(super) struct EntryMemory {
 }
 
 /// All in-memory state of one core's log: its groups, journal, caches and queues of work.
-pub(crate) struct Core {
+pub(crate) struct LogState {
     pub options: LogOptions,
     /// The version of the assignment of journals to cores, which is written with each entry.
     pub(super) placement_epoch: u32,
@@ -71,8 +71,8 @@ pub(crate) struct Core {
     pub recent_flushes: RecentFlushes,
 }
 
-impl Core {
-    /// Creates the state of a core without any group.
+impl LogState {
+    /// Creates the state of a log without any group.
     pub(crate) fn new(
         options: LogOptions,
         placement_epoch: u32,
@@ -109,7 +109,7 @@ impl Core {
     /// Returns a group, or `NoSuchGroup` if it is unknown, removed or being replaced.
     pub(crate) fn group(&self, group: GroupId) -> Result<&GroupState, Error> {
         match self.groups.get(&group) {
-            Some(state) if !state.is_removed() => Ok(state),
+            Some(group_state) if !group_state.is_removed() => Ok(group_state),
             _ => Err(Error::new(ErrorKind::NoSuchGroup, "find group").with_group(group)),
         }
     }
@@ -125,21 +125,21 @@ impl Core {
 
     /// Advances a group's commit index. Returns true if the settler should be woken.
     pub(crate) fn commit(&mut self, key: GroupTableKey, index: LogIndex) -> bool {
-        let Some((group, state)) = self.groups.find_mut(key) else {
+        let Some((group, group_state)) = self.groups.find_mut(key) else {
             return false;
         };
-        state.commit(group, index);
+        group_state.commit(group, index);
 
         if let Some(advanced) = &mut self.advanced_commits
-            && !state.journaled.has_commit_advanced
+            && !group_state.journaled.has_commit_advanced
         {
-            state.journaled.has_commit_advanced = true;
+            group_state.journaled.has_commit_advanced = true;
             advanced.insert(group);
         }
 
         // A group that is already queued needs no wake-up, unless bulk writes wait for its cycle.
-        let is_due = state.is_due_to_settle(group, self.options.settle_bytes);
-        if is_due && (!state.is_queued_to_settle || state.is_bulk_blocked()) {
+        let is_due = group_state.is_due_to_settle(group, self.options.settle_bytes);
+        if is_due && (!group_state.is_queued_to_settle || group_state.is_bulk_blocked()) {
             let is_queued = self.request_settle_unless_held(group);
             if is_queued {
                 return true;
@@ -152,14 +152,14 @@ impl Core {
     /// Records that a group is settled through this position, moves the entries to the tail cache,
     /// and emits the event.
     pub(crate) fn mark_settled(&mut self, group: GroupId, settled: LogPosition) {
-        let Some(state) = self.groups.get_mut(&group) else {
+        let Some(group_state) = self.groups.get_mut(&group) else {
             return;
         };
-        if settled.index == state.settled.index {
+        if settled.index == group_state.settled.index {
             return;
         }
 
-        let memory_bytes = state.mark_settled(group, settled);
+        let memory_bytes = group_state.mark_settled(group, settled);
         self.memory.unsettled_bytes -= memory_bytes;
         self.memory.cached_bytes += memory_bytes;
         self.memory.evictable.push_back((group, settled.index));
@@ -187,36 +187,36 @@ impl Core {
     pub(crate) fn remove_group(&mut self, group: GroupId) -> Option<GroupState> {
         assert!(self.is_held(group), "only the holder removes a group");
 
-        let state = self.groups.remove(&group)?;
+        let group_state = self.groups.remove(&group)?;
         self.positions.clear();
-        self.release_group_memory(&state);
-        Some(state)
+        self.release_group_memory(&group_state);
+        Some(group_state)
     }
 
     /// Returns the memory of a removed or replaced group to the budgets.
-    pub(crate) fn release_group_memory(&mut self, state: &GroupState) {
-        let total_bytes: u64 = state
+    pub(crate) fn release_group_memory(&mut self, group_state: &GroupState) {
+        let total_bytes: u64 = group_state
             .tail
             .iter()
             .map(|t| entry_memory_bytes(&t.entry))
             .sum();
 
-        self.memory.unsettled_bytes -= state.unsettled_bytes;
-        self.memory.cached_bytes -= total_bytes - state.unsettled_bytes;
+        self.memory.unsettled_bytes -= group_state.unsettled_bytes;
+        self.memory.cached_bytes -= total_bytes - group_state.unsettled_bytes;
         self.update_pressure();
     }
 
     /// Returns whether the segment that `map` describes is still part of its group.
     pub(crate) fn has_segment_of(&self, map: &SegmentMap) -> bool {
-        let state = self.groups.get(&map.group);
-        let meta = state.and_then(|state| state.segments.find(map.base_offset));
+        let group_state = self.groups.get(&map.group);
+        let meta = group_state.and_then(|group_state| group_state.segments.find(map.base_offset));
         meta.is_some_and(|meta| meta.matches_map(map))
     }
 
     /// Adds a group that recovery has restored. Its entries count against the budget.
-    pub(crate) fn insert_restored(&mut self, group: GroupId, state: GroupState) {
-        self.memory.unsettled_bytes += state.unsettled_bytes;
-        self.groups.insert(group, state);
+    pub(crate) fn insert_restored(&mut self, group: GroupId, group_state: GroupState) {
+        self.memory.unsettled_bytes += group_state.unsettled_bytes;
+        self.groups.insert(group, group_state);
     }
 
     /// Returns the memory of all entries that are not settled.
@@ -232,8 +232,8 @@ impl Core {
 
     /// Evicts a group's settled entries from memory, up to and including the index `through`.
     pub(crate) fn evict_group(&mut self, group: GroupId, through: LogIndex) {
-        if let Some(state) = self.groups.get_mut(&group) {
-            self.memory.cached_bytes -= state.evict(through);
+        if let Some(group_state) = self.groups.get_mut(&group) {
+            self.memory.cached_bytes -= group_state.evict(through);
         }
     }
 }
