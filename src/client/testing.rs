@@ -39,6 +39,7 @@ pub(crate) fn encode_response<'m>(
 /// Responds to the ApiVersions request in `frame`, with one version per API.
 pub(crate) async fn send_api_versions(socket: &mut TcpStream, frame: &[u8]) {
     let (header, _) = RequestHeader::decode(frame).unwrap();
+
     let supported = [
         (ApiKey::ListOffsets, 1),
         // As in Kafka 3.0, only Metadata has topic ids.
@@ -56,6 +57,7 @@ pub(crate) async fn send_api_versions(socket: &mut TcpStream, frame: &[u8]) {
         api_keys: supported[..].into(),
         ..Default::default()
     };
+
     let encoded = encode_response(ApiKey::ApiVersions, &header, &response);
     socket.write_all(&encoded).await.unwrap();
 }
@@ -94,6 +96,7 @@ async fn start_broker(leader: i32) -> String {
 async fn listen(leader: i32, request_count: Arc<AtomicI64>) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
+
     tokio::spawn(async move {
         while let Ok((socket, _)) = listener.accept().await {
             tokio::spawn(serve(
@@ -103,6 +106,7 @@ async fn listen(leader: i32, request_count: Arc<AtomicI64>) -> String {
             ));
         }
     });
+
     address.to_string()
 }
 
@@ -117,6 +121,7 @@ async fn serve(
             send_api_versions(&mut socket, &frame).await;
             continue;
         }
+
         let encoded = match ApiKey::from_number(header.key) {
             Some(ApiKey::Metadata) => encode_response(ApiKey::Metadata, &header, &cluster),
             Some(ApiKey::Fetch) => encode_response(ApiKey::Fetch, &header, &empty_fetch_response()),
@@ -132,6 +137,7 @@ async fn serve(
                 let request = ListOffsetsRequest::decode(header.version, body).unwrap();
                 let topic = request.topics.first().unwrap();
                 let time = topic.partitions.first().unwrap().timestamp;
+
                 // -1 requests the latest offset. A search by time finds nothing on the first
                 // request, and later finds the first new record.
                 let offset = match (time, request_count.fetch_add(1, Ordering::Relaxed)) {
@@ -142,6 +148,7 @@ async fn serve(
                 encode_response(ApiKey::ListOffsets, &header, &list_offsets_response(offset))
             }
         };
+
         socket.write_all(&encoded).await.unwrap();
     }
 }
@@ -164,6 +171,7 @@ pub(crate) fn metadata_response(port: u16, leader: i32) -> MetadataResponse<'sta
         partitions: vec![partition].into(),
         ..Default::default()
     };
+
     MetadataResponse {
         brokers: vec![broker].into(),
         topics: vec![topic].into(),

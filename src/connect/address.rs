@@ -10,11 +10,13 @@ use std::net::Ipv6Addr;
 pub fn parse_address(text: &str, default_port: u16) -> Result<String, String> {
     let (_, rest) = text.split_once("://").unwrap_or(("", text));
     let rest = rest.trim_end_matches('/');
+
     // `Ipv6Addr` does not parse a zone such as `%eth0`.
     let without_zone = rest.split('%').next().unwrap_or(rest);
     if without_zone.parse::<Ipv6Addr>().is_ok() {
         return Ok(format!("[{rest}]:{default_port}"));
     }
+
     let (host, port) = match rest.rsplit_once(':') {
         Some((host, port)) if !rest.ends_with(']') => (host, port.parse().ok()),
         _ => (rest, Some(default_port)),

@@ -58,10 +58,12 @@ impl Backoff {
             }
             self.unknown_topic_tries_left -= 1;
         }
+
         let delay = self.pauses.next_delay();
         if !error.should_retry() || self.started_at.elapsed() + delay >= self.retry_for {
             return Err(error);
         }
+
         on_retry(error, delay);
         sleep(delay).await;
         Ok(())

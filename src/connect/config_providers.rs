@@ -25,6 +25,7 @@ pub(crate) fn resolve_placeholders(
                 reference,
             ))
         });
+
         resolved += before;
         resolved += &match declared {
             Some((class, reference)) => resolve_reference(class, reference)?,
@@ -32,6 +33,7 @@ pub(crate) fn resolve_placeholders(
         };
         rest = after;
     }
+
     Ok(resolved + rest)
 }
 
@@ -49,6 +51,7 @@ fn resolve_reference(class: &str, reference: &str) -> Result<String, SecurityErr
     let at_first_colon = reference
         .split_once(':')
         .filter(|(path, _)| Path::new(path).exists());
+
     match (
         class.rsplit('.').next(),
         at_first_colon.or(reference.rsplit_once(':')),

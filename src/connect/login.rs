@@ -47,6 +47,7 @@ impl Login {
             properties,
             jaas: jaas.as_ref(),
         };
+
         let hash = match config.mechanism()? {
             SaslMechanism::OAuthBearer => {
                 return Ok(Self(CredentialSource::Tokens(Box::new(
@@ -56,6 +57,7 @@ impl Login {
             SaslMechanism::Scram(hash) => Some(hash),
             SaslMechanism::Plain => None,
         };
+
         let password = match properties.get("sasl.password.file") {
             Some(path) => Some(read_secret(Path::new(path))?),
             None => config
@@ -69,6 +71,7 @@ impl Login {
                  sasl.password.file, or set sasl.jaas.config",
             ));
         };
+
         let build = |decode: fn(&str) -> String| {
             let user = decode(&user);
             let password = decode(password.expose_secret()).into();
@@ -81,6 +84,7 @@ impl Login {
                 None => ClientCredentials::Plain { user, password },
             }
         };
+
         let is_from_jaas = properties
             .get_any(&["sasl.username", "sasl.password", "sasl.password.file"])
             .is_none();
@@ -129,6 +133,7 @@ impl Login {
         else {
             return None;
         };
+
         let fields = [
             ("user's name", user.as_str()),
             ("password", password.expose_secret()),
@@ -219,6 +224,7 @@ impl<'a> SaslProperties<'a> {
             let parsed = name.parse();
             return parsed.map_err(|error| SecurityError::new(format!("sasl.mechanism: {error}")));
         }
+
         let mut keys = self.properties.iter();
         let has_token = keys.any(|(key, _)| key.starts_with("sasl.oauthbearer."));
         match self.jaas.map(|jaas| (jaas.login_module(), &jaas.module)) {

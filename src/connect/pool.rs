@@ -75,6 +75,7 @@ impl<C: Clone, E: Clone> SharedConnection<C, E> {
             }
             _ => {}
         }
+
         *state = OpenState::Empty;
         let opened = open().await;
         *state = match opened.clone() {
@@ -109,10 +110,13 @@ mod tests {
         let pool = SharedConnectionPool::default();
         let both = tokio::join!(get(pool.slot('a'), Err(1)), get(pool.slot('a'), Err(2)));
         assert_eq!(both, (Err(1), Err(1)));
+
         sleep(SECOND).await;
         assert_eq!(get(pool.slot('a'), Ok(0)).await, Ok(0));
+
         let cancelled = timeout(SECOND / 2, get(pool.slot('a'), Ok(3)));
         assert!(cancelled.await.is_err());
+
         assert_eq!(get(pool.slot('a'), Ok(4)).await, Ok(4));
         assert_eq!(get(pool.slot('a'), Ok(5)).await, Ok(4));
         assert_eq!(get(pool.slot('b'), Ok(6)).await, Ok(6));

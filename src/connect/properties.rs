@@ -33,6 +33,7 @@ impl Properties {
         let parsed = Self::parse(&read_text(path)?);
         let mut settings =
             parsed.map_err(|error| SecurityError::new(format!("{}: {error}", path.display())))?;
+
         for (_, value) in settings
             .0
             .iter_mut()
@@ -54,6 +55,7 @@ impl Properties {
         let entries = parse_properties(text);
         let is_librdkafka = |entry: &Property| keys::LIBRDKAFKA_KEYS.contains(&entry.name.as_str());
         let is_for_kcat = entries.iter().any(is_librdkafka);
+
         let mut settings = Self::new();
         let mut lines = (1..).zip(text.lines());
         for entry in &entries {
@@ -62,6 +64,7 @@ impl Properties {
                 check_unsupported_key(entry)?;
                 continue;
             }
+
             // kcat has no escapes and no quotes, so a password keeps its backslashes.
             let is_literal =
                 is_librdkafka(entry) || is_for_kcat && keys::COMMON_KEYS.contains(&key);
@@ -75,11 +78,13 @@ impl Properties {
                 }
                 _ => &entry.value,
             };
+
             settings.set(
                 key,
                 config_providers::resolve_placeholders(value, &entries)?,
             );
         }
+
         Ok(settings)
     }
 
@@ -95,6 +100,7 @@ impl Properties {
             "ssl.truststore.location" => "ssl.ca.location",
             _ => key,
         };
+
         self.0.remove(replaced);
         self.0.insert(key.to_owned(), value.into().into());
         self
@@ -172,6 +178,7 @@ fn check_unsupported_key(entry: &Property) -> Result<(), SecurityError> {
         let message = format!("line {line}: revocation lists are not supported: remove {key}");
         return Err(SecurityError::new(message));
     }
+
     match keys::suggest_key(key).filter(|_| keys::is_security_key(key)) {
         Some(suggestion) => Err(SecurityError::new(format!(
             "line {line}: there is no client setting '{key}': did you mean {suggestion}?"
@@ -186,6 +193,7 @@ pub(crate) fn read_text(path: &Path) -> Result<String, SecurityError> {
     let mut bytes = Vec::new();
     let read = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes));
     read.map_err(|error| failed(format!("can't be read: {error}")))?;
+
     if bytes.len() as u64 == FILE_BYTES_MAX {
         return Err(failed("is too large: it has 1 MiB or more".to_owned()));
     }

@@ -45,10 +45,12 @@ impl SaslExchange {
                 .credentials_warning()
                 .map(|warning| format!(" ({warning})")),
         );
+
         // Boxed, or the future of every call that may connect would hold an HTTP client.
         let started: Pin<Box<dyn Future<Output = _> + Send + '_>> = Box::pin(login.start());
         let started: Result<_, corelog_auth::Error> = started.await;
         let (mechanism, message) = started.map_err(|error| login_error(&context, error))?;
+
         Ok(Self {
             context,
             mechanism,

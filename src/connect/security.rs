@@ -36,6 +36,7 @@ impl Security {
     /// If a key is unsupported, a value or a file can't be used, or credentials are missing.
     pub fn from_properties(properties: &Properties) -> Result<Self, SecurityError> {
         properties.check_keys()?;
+
         let has_prefix = |prefix| properties.iter().any(|(key, _)| key.starts_with(prefix));
         let protocol = match properties.protocol() {
             Some(name) => name
@@ -45,6 +46,7 @@ impl Security {
             None if has_prefix("ssl.") => Protocol::Ssl,
             None => Protocol::Plaintext,
         };
+
         let login = protocol
             .has_sasl()
             .then(|| Login::from_properties(properties));
@@ -78,6 +80,7 @@ impl Security {
             }
             (outcome, _) => return outcome,
         };
+
         let fallback = Self {
             tls: self.tls.clone(),
             login: Some(Arc::new(as_latin1)),

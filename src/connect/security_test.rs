@@ -30,6 +30,7 @@ async fn a_password_arrives_as_its_client_would_send_it() {
     let dir_path = dir.path().display();
     fs::write(dir.path().join("secret"), "\u{feff}in a file \r\n").unwrap();
     fs::write(dir.path().join("secrets"), "word=provided\na\\:b=colon\n").unwrap();
+
     let kcat = "sasl.mechanisms=plain\nsasl.username=ann\n";
     let java = |password: &str| {
         format!(
@@ -38,6 +39,7 @@ async fn a_password_arrives_as_its_client_would_send_it() {
     };
     let provider =
         |class: &str| format!("config.providers=p\nconfig.providers.p.class=a.{class}\n");
+
     for (text, password) in [
         (format!("{kcat}sasl.password=a\\b=c#d"), "a\\b=c#d"),
         (format!("{kcat}sasl.password = \"quoted\" "), "\"quoted\""),
@@ -81,6 +83,7 @@ async fn a_password_arrives_as_its_client_would_send_it() {
             format!("\0ann\0{password}"),
             "{text}"
         );
+
         let printed = format!("{security:?} {:?}", Properties::parse(&text));
         assert!(!printed.contains(password), "{printed}");
     }
@@ -95,6 +98,7 @@ async fn a_token_file_is_read_for_each_login() {
         path.display()
     );
     let security = security(&text).unwrap();
+
     for token in ["first", "second"] {
         fs::write(&path, format!("{token}\n")).unwrap();
         let expected = format!("n,,\x01auth=Bearer {token}\x01a=1\x01\x01");
@@ -133,6 +137,7 @@ fn what_cannot_be_used_is_refused_without_its_secret() {
     let expired = TestAuthority::new("ours").issue_until("ann", &[], TimestampMs(86_400_000));
     fs::write(dir.path().join("expired.pem"), expired.pem()).unwrap();
     let expired = format!("ssl.keystore.location={}/expired.pem", dir.path().display());
+
     for (text, expected) in [
         (
             "sasl.pasword=hunter2",
@@ -172,6 +177,7 @@ fn what_cannot_be_used_is_refused_without_its_secret() {
             "{text}: {error}"
         );
     }
+
     let unsupported = Security::from_properties(Properties::new().set("acks", "all"));
     assert!(
         unsupported

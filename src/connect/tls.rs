@@ -40,11 +40,13 @@ impl Tls {
                 _ => drop(stores.set(key, value)?),
             }
         }
+
         let trust = stores.load_trust_store()?;
         let identity = stores.load_identity()?;
         if let Some(identity) = &identity {
             identity.check_valid(corelog_tls::now())?;
         }
+
         let has_one_authority = |trust: &TrustStore| {
             let mut certificates = trust.certificates().iter();
             let first = certificates.next();
@@ -53,6 +55,7 @@ impl Tls {
             })
         };
         let is_pinned = trust.as_ref().is_some_and(has_one_authority);
+
         let versions = properties.get("ssl.enabled.protocols").map(str::parse);
         let options = TlsClientOptions {
             trust,
@@ -120,6 +123,7 @@ fn host_name_check(properties: &Properties) -> Result<HostNameCheck, SecurityErr
             "enable.ssl.certificate.verification can only be true: name the broker's authority in ssl.ca.location",
         ));
     }
+
     let algorithm = properties.get_raw("ssl.endpoint.identification.algorithm");
     match algorithm.map(str::to_ascii_lowercase).as_deref() {
         None | Some("https") => Ok(HostNameCheck::On),
@@ -135,6 +139,7 @@ fn read_certificate_dir(directory: &Path) -> Result<String, SecurityError> {
     let entries = directory.read_dir().map_err(|error| {
         SecurityError::new(format!("{} can't be read: {error}", directory.display()))
     })?;
+
     let paths = entries.flatten().map(|entry| entry.path());
     let texts = paths
         .filter(|path| path.is_file())

@@ -82,6 +82,7 @@ impl TokenCache {
         if let Some((token, _)) = cached.as_ref().filter(|(_, refresh_at)| now < *refresh_at) {
             return Ok(token.clone());
         }
+
         let token = self.endpoint.fetch().await?;
         // A session that ends with its token is renewed in the last quarter, and must get a newer
         // token then.
@@ -110,9 +111,11 @@ fn token_endpoint(config: SaslProperties<'_>) -> Result<TokenEndpoint, SecurityE
              sasl.oauthbearer.token",
         ));
     };
+
     let url: DocumentUrl = text.parse().map_err(|error| {
         SecurityError::new(format!("sasl.oauthbearer.token.endpoint.url: {error}"))
     })?;
+
     let id = config.lookup(
         &[
             "sasl.oauthbearer.client.id",
@@ -133,6 +136,7 @@ fn token_endpoint(config: SaslProperties<'_>) -> Result<TokenEndpoint, SecurityE
              clientSecret in sasl.jaas.config",
         ));
     }
+
     let scope = config.lookup(&["sasl.oauthbearer.scope"], &["scope", "oauth.scope"]);
     Ok(TokenEndpoint {
         url,
@@ -162,6 +166,7 @@ fn endpoint_tls(config: SaslProperties<'_>) -> Result<Option<Arc<ClientConfig>>,
     if let Some(path) = config.properties.get("https.ca.location") {
         stores.truststore = Some(path.into());
     }
+
     if !stores.has_trust_store() && !stores.has_identity() {
         return Ok(None);
     }
@@ -180,6 +185,7 @@ fn parse_extensions(config: SaslProperties<'_>) -> Result<Vec<(String, String)>,
         let name = name.strip_prefix("extension_");
         pairs.extend(name.map(|name| (name.to_owned(), value.expose_secret().to_owned())));
     }
+
     let listed = config.properties.get("sasl.oauthbearer.extensions");
     for pair in listed.iter().flat_map(|list| list.split(',')) {
         let (name, value) = pair.trim().split_once('=').ok_or_else(|| {
@@ -187,5 +193,6 @@ fn parse_extensions(config: SaslProperties<'_>) -> Result<Vec<(String, String)>,
         })?;
         pairs.push((name.to_owned(), value.to_owned()));
     }
+
     Ok(pairs)
 }

@@ -97,6 +97,7 @@ async fn missing_users(sides: &ClusterPair) -> Result<Vec<String>, Error> {
     if source_users.is_empty() {
         return Ok(Vec::new());
     }
+
     let destination_users = sides
         .destination
         .users()
@@ -123,6 +124,7 @@ impl AclFollower {
     ) -> Result<(), Error> {
         let listings = AclListings::fetch(sides).await?;
         let mut plan = self.plan(&listings);
+
         let mut moved = BTreeSet::new();
         let mut listing_failures = Vec::new();
         if plan.restrictions().next().is_some() {
@@ -132,6 +134,7 @@ impl AclFollower {
             moved = listings.moved_principals(groups.iter().map(|group| group.id.as_str()));
         }
         self.protect_moved_applications(&mut plan, &moved);
+
         // If the list of groups is incomplete, any owner of a group may have moved unnoticed.
         if let Some(failure) = listing_failures.first()
             && plan.postpone(&listings.group_owners()) > 0
@@ -139,6 +142,7 @@ impl AclFollower {
             let warning = format!("--acls postpones restrictions for users of groups: {failure}");
             access.warnings.push(warning);
         }
+
         for principal in
             BTreeSet::from_iter(self.skipped_restrictions.iter().map(|acl| &acl.principal))
         {
@@ -148,6 +152,7 @@ impl AclFollower {
         }
         access.missing_acls = plan.withheld.iter().map(format_acl).collect();
         access.extra_acls = plan.extra.iter().map(format_acl).collect();
+
         // Restrictions come first. If one is refused, skip the changes that allow more on that type
         // of resource.
         let mut blocked = BTreeSet::new();
@@ -161,6 +166,7 @@ impl AclFollower {
             acls.retain(|acl| {
                 acl.permission == permission && (forbids || !blocked.contains(&acl.resource))
             });
+
             for (acl, error) in change
                 .apply(&sides.destination, &acls)
                 .await
@@ -173,6 +179,7 @@ impl AclFollower {
                 ));
             }
         }
+
         Ok(())
     }
 
@@ -184,6 +191,7 @@ impl AclFollower {
             ..
         } = listings;
         let mut plan = AclSyncPlan::default();
+
         self.absence_counts.retain(|acl, absences| {
             *absences = if source.contains(acl) {
                 0
@@ -192,6 +200,7 @@ impl AclFollower {
             };
             destination.contains(acl) && !listings.names_promoted_topic(acl)
         });
+
         for acl in source
             .iter()
             .filter(|acl| !listings.names_promoted_topic(acl))
@@ -204,6 +213,7 @@ impl AclFollower {
                 plan.withheld.extend(missing);
             }
         }
+
         for acl in destination.difference(source) {
             match self.absence_counts.get(acl) {
                 Some(absences) if *absences >= ABSENCES_MIN => plan.remove.push(acl.clone()),
@@ -212,6 +222,7 @@ impl AclFollower {
                 None => plan.extra.push(acl.clone()),
             }
         }
+
         plan
     }
 
@@ -253,11 +264,13 @@ impl AclSyncPlan {
                         || [*principal, &acl.principal].contains(&EVERYONE))
             })
         };
+
         // A new allow needs the deny that limits it.
         self.withheld.extend(self.add.extract_if(.., |acl| {
             restrictions.contains(&*acl)
                 || (acl.permission == AclPermission::Allow && overlaps(acl, AclPermission::Deny))
         }));
+
         // An old deny may limit an allow that stays, or stand in for a deny that is withheld.
         self.extra.extend(self.remove.extract_if(.., |acl| {
             restrictions.contains(&*acl)
@@ -294,6 +307,7 @@ impl AclListings {
             .mirrored_topics()
             .await
             .map_err(destination_error)?;
+
         Ok(Self {
             source: source.into_iter().collect(),
             destination: destination.into_iter().collect(),
@@ -314,6 +328,7 @@ impl AclListings {
             .filter(|(_, target)| target.role != MirrorRole::Mirror);
         let topics = promoted.map(|(name, _)| acls.for_resource(AclResource::Topic, name));
         let groups = groups.map(|group| acls.for_resource(AclResource::Group, group));
+
         let mut moved = BTreeSet::new();
         for resource in topics.chain(groups) {
             for operation in [AclOperation::Read, AclOperation::Write] {
@@ -382,6 +397,7 @@ impl AclChange {
                 Self::Add => ("added", client.create_acls(chunk).await?),
                 Self::Remove => ("removed", client.delete_acls(chunk).await?),
             };
+
             for (acl, outcome) in chunk.iter().zip(outcomes) {
                 match outcome {
                     Ok(()) => tracing::info!("{verb} the ACL '{}'", format_acl(acl)),
@@ -392,6 +408,7 @@ impl AclChange {
                 }
             }
         }
+
         Ok(refused)
     }
 }

@@ -38,17 +38,21 @@ fn only_an_acl_that_was_seen_and_stays_away_is_removed() {
     let mut follower = AclFollower::default();
     let acl = write_acl(AclPermission::Allow);
     let absent = listings(&[], &acl, 1);
+
     for _ in 0..3 {
         assert_eq!(follower.plan(&absent).extra, acl);
     }
+
     assert_eq!(follower.plan(&listings(&acl, &[], 1)).add, acl);
     for next in [&absent, &listings(&acl, &acl, 1), &absent] {
         assert_eq!(follower.plan(next), AclSyncPlan::default());
     }
+
     // The first removal fails.
     for _ in 0..2 {
         assert_eq!(follower.plan(&absent).remove, acl);
     }
+
     assert_eq!(
         follower.plan(&listings(&[], &[], 1)),
         AclSyncPlan::default()
@@ -61,18 +65,21 @@ fn a_fence_is_never_added() {
     let deny = write_acl(AclPermission::Deny);
     let plan = |listings: &AclListings| AclFollower::default().plan(listings);
     assert_eq!(plan(&listings(&deny, &[], 1)).add, deny);
+
     let withheld = AclSyncPlan {
         withheld: deny.clone(),
         ..Default::default()
     };
     let mut fenced = listings(&deny, &[], 3);
     assert_eq!(plan(&fenced), withheld, "lifted after the listing");
+
     let note = TopicNote {
         fence: vec!["User:app".into()],
         ..Default::default()
     };
     fenced.targets.get_mut("t").unwrap().note = note.encode();
     assert_eq!(plan(&fenced), AclSyncPlan::default());
+
     fenced.targets.clear();
     assert_eq!(plan(&fenced), withheld, "the topic was deleted");
 }
@@ -92,6 +99,7 @@ fn a_promoted_topic_keeps_its_acls() {
     let mut follower = AclFollower::default();
     let acl = write_acl(AclPermission::Allow);
     follower.plan(&listings(&acl, &acl, 1));
+
     let mut promoted = listings(&[], &acl, 3);
     promoted.targets.get_mut("t").unwrap().role = MirrorRole::Writable;
     for _ in 0..3 {
@@ -108,12 +116,14 @@ fn plan_after(
 ) -> AclSyncPlan {
     let mut follower = AclFollower::default();
     follower.plan(&listings(destination, destination, 1));
+
     let mut changed = listings(source, destination, 1);
     changed.targets.get_mut("t").unwrap().role = role;
     follower.plan(&changed);
     let mut plan = follower.plan(&changed);
     follower
         .protect_moved_applications(&mut plan, &changed.moved_principals(groups.iter().copied()));
+
     let mut later = follower.plan(&changed);
     follower.protect_moved_applications(&mut later, &BTreeSet::new());
     assert_eq!(plan, later, "a restart of the application changes nothing");
@@ -125,6 +135,7 @@ fn a_moved_application_keeps_its_prefix_and_group_acls() {
     let app = parse_acls("allow app write topic t*; allow app read group g");
     let other = parse_acls("allow other read topic u");
     let both = [app.clone(), other.clone()].concat();
+
     assert_eq!(plan_after(&[], &both, MirrorRole::Mirror, &[]).remove, both);
     for (role, groups) in [
         (MirrorRole::Writable, &[][..]),
@@ -144,6 +155,7 @@ fn a_moved_application_gets_no_deny_and_no_allow_that_the_deny_limits() {
         plan_after(&source, &app, MirrorRole::Mirror, &[]).add,
         added
     );
+
     let plan = plan_after(&source, &app, MirrorRole::Writable, &[]);
     assert_eq!((plan.add, plan.withheld), (Vec::new(), added));
 }
@@ -164,8 +176,10 @@ fn an_allow_that_stays_keeps_the_deny_that_limits_it() {
         plan_after(&[], &app, MirrorRole::Mirror, &[]).remove.len(),
         2
     );
+
     let plan = plan_after(&[], &app, MirrorRole::Writable, &[]);
     assert_eq!((plan.remove.len(), plan.extra.len()), (0, 2));
+
     let lifted = plan_after(&app[..1], &app, MirrorRole::Writable, &[]);
     assert_eq!(lifted.remove, parse_acls("deny app read topic tsecret"));
 }

@@ -66,6 +66,7 @@ impl<'a> ClusterClient<'a> {
     ) -> Result<Vec<TopicRecord>, Error> {
         let selection = TopicSelection::parse(patterns)?;
         let mut topics = self.mirrored_topics().await?;
+
         for pattern in patterns {
             let single_pattern = TopicSelection::parse(std::slice::from_ref(pattern))?;
             if !topics.keys().any(|name| single_pattern.matches(name)) {
@@ -75,6 +76,7 @@ impl<'a> ClusterClient<'a> {
                 return Err(Error::new(ErrorKind::Refused, message));
             }
         }
+
         topics.retain(|name, _| selection.matches(name));
         topics.into_values().map(TopicRecord::decode).collect()
     }
@@ -145,9 +147,11 @@ impl<'a> ClusterClient<'a> {
                 changed.push((record, edited.note));
             }
         }
+
         let stored = self.client.alter_mirrors(&changes).await;
         let stored =
             stored.map_err(|error| self.request_error("change the roles of the topics", error))?;
+
         let mut outcome = Ok(());
         for ((record, note), result) in changed.into_iter().zip(stored) {
             match result {
@@ -182,6 +186,7 @@ impl<'a> ClusterClient<'a> {
         let mut topics = metadata
             .map_err(|error| self.request_error("describe the topics", error))?
             .topics;
+
         topics.retain(|_, topic| topic.error != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
         if let Some((name, topic)) = topics.iter().find(|(_, topic)| !topic.error.is_none()) {
             let message = format!(
@@ -221,6 +226,7 @@ impl<'a> ClusterClient<'a> {
                     .map(|index| TopicPartition::new(name.as_str(), *index)),
             );
         }
+
         self.require_all(
             &requested,
             self.client.log_end_offsets(&requested).await,
@@ -241,6 +247,7 @@ impl<'a> ClusterClient<'a> {
             let response = responses.remove(partition).transpose();
             let response = response
                 .map_err(|error| self.request_error(&format!("query {partition}"), error))?;
+
             let missing = || {
                 Error::new(
                     ErrorKind::Refused,
@@ -252,6 +259,7 @@ impl<'a> ClusterClient<'a> {
                 response.and_then(&extract).ok_or_else(missing)?,
             ))
         };
+
         requested.iter().map(take_value).collect()
     }
 
@@ -287,6 +295,7 @@ impl<'a> ClusterClient<'a> {
                 }
             }
         }
+
         Ok(None)
     }
 }

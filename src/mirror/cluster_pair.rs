@@ -30,11 +30,13 @@ impl ClusterPair {
             );
             return Err(Error::new(ErrorKind::Invalid, message));
         }
+
         let source_has_roles = match source.mirrored_topics().await {
             Ok(_) => true,
             Err(error) if error.kind == ClientErrorKind::Unsupported => false,
             Err(error) => return Err(Error::from_client(error, "list the source's mirrors")),
         };
+
         Ok(Self {
             source,
             source_cluster_id,

@@ -41,16 +41,19 @@ pub async fn run(sides: ClusterPair, options: RunOptions) -> Result<(), Error> {
         client: sides.destination.clone(),
         name: "destination",
     };
+
     let (source_views, from) =
         watch::channel(ClusterView::read_initial(&source, sides.source_has_roles).await?);
     let (destination_views, to) =
         watch::channel(ClusterView::read_initial(&destination, true).await?);
+
     tracing::info!(
         "mirroring {} from cluster {} to cluster {}",
         options.topics,
         sides.source_cluster_id,
         sides.destination_cluster_id
     );
+
     // The id under which this process claims partitions. Holder 0 claims nothing.
     let holder = entropy().max(1);
     let forward = MirrorDirection {
@@ -60,6 +63,7 @@ pub async fn run(sides: ClusterPair, options: RunOptions) -> Result<(), Error> {
         is_reverse: false,
     };
     let mut directions = vec![(forward.clone(), [source.clone(), destination.clone()])];
+
     // A corelog source accepts mirrored batches, so the same engine also runs in reverse.
     if sides.source_has_roles {
         let back = MirrorDirection {
@@ -70,6 +74,7 @@ pub async fn run(sides: ClusterPair, options: RunOptions) -> Result<(), Error> {
         };
         directions.push((back, [destination, source]));
     }
+
     let mut tasks = JoinSet::new();
     let mut jobs = Vec::new();
     for (direction, [sender, receiver]) in directions {
@@ -84,6 +89,7 @@ pub async fn run(sides: ClusterPair, options: RunOptions) -> Result<(), Error> {
         jobs.push(JobSupervisor::new(&topic_sync));
         tasks.spawn(topic_sync.run());
     }
+
     let (topics_sender, topics) = watch::channel(Arc::new(forward.topics()));
     tasks.spawn(ClusterView::refresh_periodically(source_views));
     tasks.spawn(ClusterView::refresh_periodically(destination_views));
@@ -100,6 +106,7 @@ pub async fn run(sides: ClusterPair, options: RunOptions) -> Result<(), Error> {
         options.acls,
     ));
     tasks.spawn(reverse::mirror_to_kafka(sides, topics, holder));
+
     while let Some(result) = tasks.join_next().await {
         result.unwrap_or_else(|error| resume_unwind(error.into_panic()))?;
     }

@@ -27,6 +27,7 @@ impl TopicSelection {
         if patterns.iter().any(|pattern| !pattern.is_empty()) {
             patterns.retain(|pattern| !pattern.is_empty());
         }
+
         for pattern in &patterns {
             if pattern.is_empty() || !pattern.chars().all(is_legal) {
                 let message = format!(
@@ -35,12 +36,14 @@ impl TopicSelection {
                 );
                 return Err(Error::new(ErrorKind::Invalid, message));
             }
+
             let expression = pattern
                 .replace('.', r"\.")
                 .replace('?', ".")
                 .replace('*', ".*");
             expressions.push(format!("^{expression}$"));
         }
+
         let set = RegexSet::new(expressions).map_err(|error| {
             Error::new(ErrorKind::Invalid, format!("read the patterns: {error}"))
         })?;
@@ -74,6 +77,7 @@ impl TopicSelection {
                  waiting for one"
             ));
         }
+
         for pattern in self.patterns().filter(|pattern| pattern.contains(".*")) {
             let Ok(intended) = Self::parse(&[pattern.replace(".*", "*")]) else {
                 continue;
@@ -88,6 +92,7 @@ impl TopicSelection {
                 ));
             }
         }
+
         warnings
     }
 
@@ -130,6 +135,7 @@ mod tests {
             ["a.", "a.x", "b1", "ax", "b", "b12", "xb1"].map(|name| selection.matches(name));
         assert_eq!(matches, [true, true, true, false, false, false, false]);
         assert_eq!(selection.unmatched(&["a.x", "c"]), ["b?"]);
+
         for invalid in ["", "a|b", "^a", "a b"] {
             assert!(
                 TopicSelection::parse(&[invalid.into()]).is_err(),

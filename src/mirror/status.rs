@@ -108,10 +108,12 @@ pub async fn status(
     let mut topics =
         topics.map_err(|error| Error::from_client(error, "list the destination's mirrors"))?;
     topics.sort_by(|a, b| a.name.cmp(&b.name));
+
     let side = ClusterSide::new(destination, "destination");
     let cluster_id = side.metadata(&topics).await?.cluster_id.unwrap_or_default();
     let partitions: Vec<_> = topics.iter().flat_map(partitions_of).collect();
     let mut statuses = side.partition_statuses(&partitions).await?;
+
     let views = topics.into_iter().map(|topic| TopicView {
         partitions: partitions_of(&topic)
             .iter()
@@ -121,6 +123,7 @@ pub async fn status(
         topic,
     });
     let views: Vec<_> = views.collect();
+
     let mut status = summarize(&views, &cluster_id);
     let stored = pair::stored_differences(destination)
         .await
@@ -129,6 +132,7 @@ pub async fn status(
             Vec::new()
         });
     status.differences = merge_differences(&views, stored);
+
     if let Some(selection) = selection {
         let shown: BTreeSet<_> = status.groups.iter().map(|row| &row.group).collect();
         let details = views.iter().filter_map(TopicView::comparison_report);
@@ -149,6 +153,7 @@ pub async fn status(
                 }
             });
     }
+
     Ok(status)
 }
 
@@ -172,6 +177,7 @@ fn merge_differences(views: &[TopicView], stored: Vec<Difference>) -> Vec<Report
             }
         }
     }
+
     for difference in stored {
         by_message
             .entry(difference.message.clone())
@@ -180,6 +186,7 @@ fn merge_differences(views: &[TopicView], stored: Vec<Difference>) -> Vec<Report
                 age_seconds: None,
             });
     }
+
     let mut merged: Vec<_> = by_message.into_values().collect();
     merged.sort_by_key(|reported| {
         (
@@ -249,6 +256,7 @@ impl TopicView {
                 "its leader doesn't answer".to_owned(),
             );
         };
+
         let explain = |report: &MirrorReport| report.explain(self.topic.target.role, cluster_id);
         // A report of a stop or of stranded records never expires.
         let current = status.report.as_ref().filter(|(report, age)| {
@@ -292,6 +300,7 @@ impl TopicView {
             .rev()
             .max_by_key(|(_, (state, message))| (*state, !message.is_empty()));
         let (index, (state, message)) = worst.unwrap_or((0, (PartitionState::Idle, String::new())));
+
         let mut messages = Vec::new();
         match TopicNote::from_target(target).map(|note| note.step) {
             Ok(SwitchStep::Promoting | SwitchStep::Lifting) => {
@@ -302,15 +311,18 @@ impl TopicView {
             }
             _ => {}
         }
+
         if !message.is_empty() {
             messages.push(format!("partition {index}: {message}"));
         }
+
         let statuses = || self.partitions.iter().flatten();
         let reports = || {
             statuses()
                 .filter_map(|status| status.report.as_ref())
                 .map(|(report, _)| report)
         };
+
         let is_running = state == PartitionState::Active(MirroringState::Running);
         let is_promoting = target.role == MirrorRole::Writable
             && statuses()
@@ -320,6 +332,7 @@ impl TopicView {
         } else {
             target.role
         };
+
         let lag_records = reports()
             .map(|report| report.lag_records)
             .fold(0, u64::saturating_add);
@@ -352,10 +365,12 @@ fn summarize(views: &[TopicView], cluster_id: &str) -> MirrorStatus {
     let mut status = MirrorStatus::default();
     let mut groups: BTreeMap<String, Vec<(&TopicView, GroupVerdict)>> = BTreeMap::new();
     let mut unchecked = Vec::new();
+
     for view in views {
         let row = view.topic_status(cluster_id);
         let name = view.topic.name.as_str();
         let state = row.state;
+
         if view.is_shown {
             status.topics.push(row);
             let offline = view
@@ -367,6 +382,7 @@ fn summarize(views: &[TopicView], cluster_id: &str) -> MirrorStatus {
                 .offline
                 .extend(offline.map(|(index, _)| format!("{name}/{index}")));
         }
+
         if !view.needs_mirror_process() {
             continue;
         }
@@ -374,12 +390,15 @@ fn summarize(views: &[TopicView], cluster_id: &str) -> MirrorStatus {
             unchecked.push(name);
             continue;
         };
+
         if !detail.is_compared {
             status.warnings.insert(OLD_PROCESS_WARNING.to_owned());
         }
+
         let age = age.saturating_add(Duration::from_millis(detail.age_ms));
         let is_stale = age > VERDICT_AGE_MAX;
         unchecked.extend((is_stale || detail.is_partial).then_some(name));
+
         for mut verdict in detail.groups {
             if is_stale {
                 verdict.obstacle = Some(format!(
@@ -394,11 +413,13 @@ fn summarize(views: &[TopicView], cluster_id: &str) -> MirrorStatus {
                 .or_default()
                 .push((view, verdict));
         }
+
         status.missing_users.extend(detail.missing_users);
         status.missing_acls.extend(detail.missing_acls);
         status.extra_acls.extend(detail.extra_acls);
         status.warnings.extend(detail.warnings);
     }
+
     status.warnings.extend(unchecked_warning(views, &unchecked));
     for (group, verdicts) in groups {
         if verdicts.iter().any(|(view, _)| view.is_shown) {
@@ -407,6 +428,7 @@ fn summarize(views: &[TopicView], cluster_id: &str) -> MirrorStatus {
                 .push(merge_verdicts(group, &verdicts, &unchecked));
         }
     }
+
     status
 }
 
@@ -423,6 +445,7 @@ fn unchecked_warning(views: &[TopicView], unchecked: &[&str]) -> Option<String> 
                     so differences that concern all topics, such as missing users, may be unknown";
         return (!unchecked.is_empty()).then(|| text.to_owned());
     };
+
     let more = match shown.count() {
         0 => String::new(),
         count => format!(" and {count} more"),
@@ -448,6 +471,7 @@ fn merge_verdicts(
         .iter()
         .filter(|(view, _)| view.is_mirror() == is_forward);
     let obstacle = counted.find_map(|(_, verdict)| verdict.obstacle.clone());
+
     let reads_more = verdicts
         .iter()
         .any(|(_, verdict)| verdict.topics > verdicts.len());
@@ -465,6 +489,7 @@ fn merge_verdicts(
             ),
         ),
     };
+
     let direction = if is_forward {
         ""
     } else {

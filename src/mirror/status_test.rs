@@ -30,6 +30,7 @@ fn view(obstacle: Option<&str>, topic_count: usize) -> TopicView {
         reverse: false,
         note: TopicNote::default().encode(),
     };
+
     TopicView {
         topic: MirroredTopic {
             name: "t".into(),
@@ -48,6 +49,7 @@ fn status_after(
 ) -> (&'static str, Option<u64>, bool) {
     let mut view = view(None, 1);
     change(view.partitions[0].as_mut().unwrap());
+
     let status = summarize(&[view], "b");
     (
         status.topics[0].state,
@@ -96,6 +98,7 @@ fn a_group_is_judged_also_by_topics_that_are_not_shown() {
         assert_eq!(status.topics.len(), 1);
         status.groups[0].safe_to_move
     };
+
     assert!(is_safe(view(None, 2)));
     assert!(!is_safe(view(Some("it lags"), 2)));
     assert!(!is_safe(TopicView {
@@ -136,6 +139,7 @@ fn a_difference_is_shown_once_with_its_whole_age() {
             Some((detail.encode(), Duration::from_secs(seconds)));
         view
     });
+
     let shown = merge_differences(&views, vec![difference]);
     assert_eq!((shown.len(), shown[0].age_seconds), (1, Some(6.0)));
 }
@@ -146,6 +150,7 @@ fn a_promoted_topic_reports_that_its_source_refuses() {
     view.topic.target.role = MirrorRole::Writable;
     let partition = view.partitions[0].as_mut().unwrap();
     partition.report.as_mut().unwrap().0.state = MirroringState::Retrying;
+
     assert!(
         view.topic_status("b")
             .message
@@ -162,8 +167,10 @@ fn a_lost_comparison_is_called_unknown_and_names_only_a_shown_topic() {
         view.partitions[0].as_mut().unwrap().detail = None;
         view
     });
+
     let warning = summarize(&views, "b").warnings.pop_first().unwrap();
     assert!(warning.contains("topic 't'. It is unknown"), "{warning}");
+
     let warning = summarize(&views[..1], "b").warnings.pop_first().unwrap();
     assert!(!warning.contains("'other'"), "{warning}");
 }

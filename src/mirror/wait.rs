@@ -75,12 +75,14 @@ impl Poller {
             }
             Err(_) => return Err(self.timeout_error()),
         };
+
         if self.last_obstacle.is_none() {
             return Ok(false);
         }
         if remaining.is_zero() {
             return Err(self.timeout_error());
         }
+
         sleep(POLL_INTERVAL).await;
         Ok(true)
     }
@@ -102,10 +104,12 @@ pub(crate) async fn join_bounded<T, F: Future<Output = Result<T, Error>>>(
     let mut calls = calls.map(Box::pin).fuse();
     let mut running: Vec<Pin<Box<F>>> = Vec::new();
     let mut results = Vec::new();
+
     poll_fn(|context| {
         loop {
             let free = CONCURRENT_CALLS_MAX - running.len();
             running.extend(calls.by_ref().take(free));
+
             let count = running.len();
             running.retain_mut(|call| {
                 call.as_mut()
@@ -113,6 +117,7 @@ pub(crate) async fn join_bounded<T, F: Future<Output = Result<T, Error>>>(
                     .map(|result| results.push(result))
                     .is_pending()
             });
+
             match count {
                 0 => return Poll::Ready(()),
                 _ if count == running.len() => return Poll::Pending,
@@ -122,5 +127,6 @@ pub(crate) async fn join_bounded<T, F: Future<Output = Result<T, Error>>>(
         }
     })
     .await;
+
     results.into_iter().collect()
 }

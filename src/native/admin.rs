@@ -72,6 +72,7 @@ impl Client {
             configs: configs.collect(),
             dry: topic.dry,
         };
+
         self.call_any_node(Api::CreateTopic, &request, |reply| {
             let response = reply.meta.read::<CreateTopicResponse>()?;
             check_code(response.error.to_native(), &response.message, || {

@@ -32,6 +32,7 @@ pub(crate) fn parse_bootstrap(lists: &[String]) -> Result<Vec<String>, Error> {
         let is_bare_ipv6_with_port = entry.rsplit_once(':').is_some_and(|(host, port)| {
             host.parse::<Ipv6Addr>().is_ok() && port.parse::<u16>().is_ok()
         });
+
         match parse_address(entry, NATIVE_PORT) {
             _ if is_bare_ipv6_with_port => addresses.push(entry.to_owned()),
             Ok(address) => addresses.push(address),
@@ -41,6 +42,7 @@ pub(crate) fn parse_bootstrap(lists: &[String]) -> Result<Vec<String>, Error> {
             }
         }
     }
+
     if addresses.is_empty() {
         return Err(Error::new(Kind::Invalid, problem));
     }
@@ -62,6 +64,7 @@ pub(crate) async fn explain_kafka_port(address: &str, tls: Option<&Tls>, error: 
         }
         _ => return error,
     };
+
     let probe = async {
         let stream = TcpStream::connect(address).await?;
         match tls {
@@ -72,6 +75,7 @@ pub(crate) async fn explain_kafka_port(address: &str, tls: Option<&Tls>, error: 
     if !matches!(timeout(PROBE_TIME_MAX, probe).await, Ok(Ok(true))) {
         return error;
     }
+
     let context = format!(
         "{address} is a Kafka listener: give the port of corelog's native listener, which is \
          {NATIVE_PORT} by default (--listen-native)"

@@ -74,12 +74,14 @@ impl Client {
         options.bootstrap = parse_bootstrap(&options.bootstrap)?;
         // Clones of one builder would otherwise share their counters.
         options.totals = Arc::default();
+
         let mut backoff = Backoff::new(&options);
         let cluster = Arc::new(ClusterView::new(options));
         let home = HomeConnection::new(Arc::clone(&cluster));
         while let Err(error) = home.get_or_connect().await {
             backoff.wait_before_retry(error).await?;
         }
+
         let shared = Arc::new(ClientInner {
             _watchers: MetadataWatcher::start(&home),
             cluster,
@@ -201,6 +203,7 @@ impl Client {
     /// topics.
     async fn fetch_metadata(&self, query: TopicQuery<'_>) -> Result<Vec<TopicMetadata>, Error> {
         let home = self.home_connection().await?;
+
         let names = match query {
             TopicQuery::NodesOnly => Some(Vec::new()),
             TopicQuery::All => None,
@@ -212,6 +215,7 @@ impl Client {
             topics: names,
             create: matches!(query, TopicQuery::NamedOrCreate(_)),
         };
+
         let version = home.hello().version(Api::Metadata)?;
         let encode_request = |correlation| match version {
             1 => encode(correlation, 0, &request, Vec::new()),
@@ -226,6 +230,7 @@ impl Client {
             &home.call(Api::Metadata, encode_request).await?,
             home.address(),
         )?;
+
         self.shared.cluster.apply_response(&update);
         Ok(update.topics)
     }
@@ -259,6 +264,7 @@ impl Client {
         let Err(unsupported) = home.hello().version(api) else {
             return Ok(home);
         };
+
         // A new client may not have the list of nodes yet.
         self.fetch_metadata(TopicQuery::NodesOnly).await?;
         let other = self

@@ -53,6 +53,7 @@ impl Connection {
         };
         let opening: ConnectFuture<'_> = Box::pin(options.security.open(open, Error::mismatch));
         let opened = opening.await;
+
         match &opened {
             Ok(connection) => {
                 options.totals.add(Count::ConnectionsOpened, 1);
@@ -63,6 +64,7 @@ impl Connection {
                 tracing::warn!(address, %error, "could not connect");
             }
         }
+
         opened
     }
 
@@ -79,6 +81,7 @@ impl Connection {
         .await;
         let socket = socket
             .map_err(|_| ConnectError::from_io(address, io::ErrorKind::TimedOut.into()))??;
+
         let link = Arc::new(Link::start(address, socket, options, runtime));
         let established = Self::handshake(link, options, runtime).await;
         established.map_err(|error| error.or_tls_rejection(address))
@@ -100,6 +103,7 @@ impl Connection {
                 error
             }
         })?;
+
         link.mark_established();
         Ok(Self {
             hello: Arc::new(hello),
@@ -224,9 +228,11 @@ async fn connect_socket(
         Err(SocketError::Tcp(error)) => return Err(ConnectError::from_io(address, error)),
         Err(SocketError::Handshake(error)) => error,
     };
+
     if let Some(refused) = ConnectError::from_tls(address, &error) {
         return Err(refused);
     }
+
     // A plaintext listener closes the connection during the handshake, and so does a broker that
     // stops. A plaintext Hello distinguishes the two, and contains no credentials.
     if let Ok(plain) = Socket::connect(address, None).await

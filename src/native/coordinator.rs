@@ -82,6 +82,7 @@ impl CoordinatorClient {
             reply = connection.call_long_poll(api, hold_time, encode_request) => reply,
             moved = self.wait_until_moved(leader, hold_time) => Err(moved),
         };
+
         let outcome = reply.and_then(|reply| decode(&reply));
         if outcome.as_ref().is_err_and(may_have_moved) {
             // The next call then looks the coordinator up again.
@@ -95,9 +96,11 @@ impl CoordinatorClient {
         fn is_usable(cached: &CoordinatorConnection) -> bool {
             !cached.connection.is_closed()
         }
+
         if let Some(cached) = self.slot.try_get().filter(is_usable) {
             return Ok(cached);
         }
+
         let this = self.clone();
         let open = async move { this.slot.get_or_open(is_usable, || this.connect()).await };
         run_as_task(self.client.runtime(), Box::pin(open)).await
@@ -111,6 +114,7 @@ impl CoordinatorClient {
             open = self.client.open_dedicated(leader) => open?,
             moved = self.wait_until_moved(leader, Duration::ZERO) => return Err(moved),
         };
+
         tracing::debug!(
             of = self.describe_key(),
             node = leader.node.0,
@@ -129,10 +133,12 @@ impl CoordinatorClient {
         let reply = connection
             .call(Api::FindCoordinator, encode_request)
             .await?;
+
         let response = reply.meta.read::<FindCoordinatorResponse>()?;
         check_code(response.error.to_native(), &response.message, || {
             format!("find the coordinator of {}", self.describe_key())
         })?;
+
         Ok(LeaderCore {
             node: NodeId(response.node.to_native()),
             core: CoreId(response.core.to_native()),

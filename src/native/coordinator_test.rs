@@ -137,6 +137,7 @@ impl FakeClusterState {
             Api::ALL.map(Api::range).to_vec()
         };
         let range = |ApiRange { api, min, max }| v1::ApiVersionRange { api, min, max };
+
         v1::HelloResponse {
             error: 0,
             message: String::new(),
@@ -186,6 +187,7 @@ impl FakeCluster {
                 }
             });
         }
+
         nodes.change(|state| state.coordinator = 1);
         nodes
     }
@@ -194,17 +196,20 @@ impl FakeCluster {
         stream.set_nodelay(true)?;
         let (mut read, mut write) = stream.into_split();
         let (out, mut frames) = mpsc::unbounded_channel::<Vec<Bytes>>();
+
         tokio::spawn(async move {
             while let Some(parts) = frames.recv().await {
                 drop(write.write_all(&parts.concat()).await);
             }
         });
+
         loop {
             let mut frame = vec![0; HEADER_BYTES];
             read.read_exact(&mut frame).await?;
             let header = NativeHeader::parse(&frame, LIMITS).unwrap();
             frame.resize(header.frame_bytes(), 0);
             read.read_exact(&mut frame[HEADER_BYTES..]).await?;
+
             let request = PendingRequest {
                 node,
                 correlation: header.correlation,
@@ -280,6 +285,7 @@ fn heartbeat(group: &CoordinatorClient, hold_time: Duration) -> HeartbeatTask {
         owned: Vec::new(),
         hold: !hold_time.is_zero(),
     };
+
     let group = group.clone();
     tokio::spawn(async move {
         let call = group.call(&request, hold_time, |reply| {
@@ -308,13 +314,16 @@ async fn advance_clock(time: Duration) {
 async fn answers_come_in_any_order_and_a_late_one_goes_nowhere() {
     let nodes = FakeCluster::start().await;
     let group = nodes.group(nodes.builder()).await;
+
     let (cancelled, first) = nodes.deliver_heartbeat(&group, HOUR).await;
     cancelled.abort();
     let (long_poll, second) = nodes.deliver_heartbeat(&group, HOUR).await;
     let (quick, third) = nodes.deliver_heartbeat(&group, Duration::ZERO).await;
+
     first.respond(Err(ErrorCode::NOT_COORDINATOR));
     third.respond(Ok(3));
     assert_eq!(outcome(quick).await, Ok(3));
+
     second.respond(Ok(2));
     assert_eq!(outcome(long_poll).await, Ok(2));
     assert!(first.out.same_channel(&third.out));
@@ -326,10 +335,12 @@ async fn calls_that_are_not_polled_while_they_connect_block_no_heartbeat() {
     let group = nodes.group(nodes.builder()).await;
     let home = group.client.home_connection().await.unwrap();
     home.close(Error::new(Kind::Disconnected, "broken"));
+
     let mut to_home = Box::pin(group.client.topics());
     let mut to_coordinator = Box::pin(group.call(&group.find_request, HOUR, |_| Ok(())));
     assert!(poll_once(&mut to_home).await.is_none());
     assert!(poll_once(&mut to_coordinator).await.is_none());
+
     let (call, request) = nodes.deliver_heartbeat(&group, HOUR).await;
     request.respond(Ok(2));
     assert_eq!(outcome(call).await, Ok(2));
@@ -341,17 +352,20 @@ async fn a_held_answer_outlasts_the_time_outs_unless_the_node_is_silent() {
     let group = nodes.group(nodes.builder()).await;
     let (long_poll, _) = nodes.deliver_heartbeat(&group, 100 * HOUR).await;
     advance_clock(Duration::ZERO).await;
+
     for (pings, hung) in [(0, None), (1, None), (2, Some(1))] {
         nodes.wait_until(|state| state.pings == pings).await;
         // This response follows the last ping's, so the client has both before the clock advances.
         let (call, request) = nodes.deliver_heartbeat(&group, HOUR).await;
         request.respond(Ok(7));
         assert_eq!(outcome(call).await, Ok(7));
+
         nodes.change(|state| state.hung = hung);
         // The first hour had a response. The second one is silent, and ends with a ping.
         advance_clock(HOUR).await;
         advance_clock(HOUR).await;
     }
+
     assert!(!long_poll.is_finished());
     advance_clock(HOUR).await;
     assert_eq!(outcome(long_poll).await, Err(Kind::TimedOut));
@@ -363,6 +377,7 @@ async fn only_a_refusal_that_means_a_move_leaves_the_node() {
     let group = nodes.group(nodes.builder()).await;
     let (long_poll, _) = nodes.deliver_heartbeat(&group, HOUR).await;
     nodes.change(|state| state.coordinator = 2);
+
     for code in [
         ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
         ErrorCode::NOT_COORDINATOR,
@@ -372,6 +387,7 @@ async fn only_a_refusal_that_means_a_move_leaves_the_node() {
         request.respond(Err(code));
         assert_eq!(outcome(call).await, Err(Kind::Broker(code)));
     }
+
     assert_eq!(outcome(long_poll).await, Err(Kind::Disconnected));
     assert_eq!(nodes.deliver_heartbeat(&group, HOUR).await.1.node, 2);
 }
@@ -408,17 +424,20 @@ async fn an_old_node_is_named_or_passed_over() {
     for (old, named) in [(vec![0, 1, 2], 0), (vec![0, 1], 1)] {
         let nodes = FakeCluster::start().await;
         nodes.change(|state| state.old_nodes = old);
+
         // The client doesn't have the list of nodes yet.
         let client = nodes.builder().connect().await.unwrap();
         let group = CoordinatorClient::for_group(&client, "billing");
         let error = soon(heartbeat(&group, HOUR)).await.unwrap().unwrap_err();
         assert_eq!(error.kind, Kind::Unsupported);
+
         let lack = format!(
             "node {named} at {} lacks consumer groups",
             nodes.address(named)
         );
         assert!(error.context.starts_with(&lack), "{error}");
         assert!(error.context.contains("upgrade"), "{error}");
+
         if named == 1 {
             nodes.change(|state| state.coordinator = 2);
             assert_eq!(nodes.deliver_heartbeat(&group, HOUR).await.1.node, 2);
@@ -448,15 +467,18 @@ async fn connections_are_counted_and_traced_without_secrets() {
     events.with_writer(|| LogWriter).init();
     // Another test may have met an event while the subscriber was installed.
     tracing::callsite::rebuild_interest_cache();
+
     let login = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.username=ann\nsasl.password=hunter2";
     let security = Security::from_properties(&Properties::parse(login).unwrap());
     let nodes = FakeCluster::start().await;
     let builder = nodes.builder().security(security.unwrap());
     let other = nodes.group(builder.clone()).await.client;
     let group = nodes.group(builder).await;
+
     let (call, request) = nodes.deliver_heartbeat(&group, HOUR).await;
     request.respond(Err(ErrorCode::NOT_COORDINATOR));
     assert!(outcome(call).await.is_err());
+
     let counters = group.client.counters();
     assert_eq!(
         (counters.connections_opened, counters.connections_lost),
@@ -472,6 +494,7 @@ async fn connections_are_counted_and_traced_without_secrets() {
     advance_clock(HOUR).await;
     let error = soon(call).await.unwrap().unwrap_err();
     assert_eq!(group.client.counters().connections_failed, 1);
+
     let mut backoff = crate::backoff::Backoff::new(other.options());
     backoff.wait_before_retry(error).await.unwrap();
 

@@ -49,11 +49,13 @@ impl Client {
         let request = DescribeTopicRequest {
             name: name.to_owned(),
         };
+
         self.call_any_node(Api::DescribeTopic, &request, |reply| {
             let response = reply.meta.read::<DescribeTopicResponse>()?;
             check_code(response.error.to_native(), &response.message, || {
                 format!("describe topic '{name}'")
             })?;
+
             let configs = response.configs.iter().map(|config| TopicConfig {
                 name: config.name.as_str().to_owned(),
                 value: config.value.as_ref().map(|value| value.as_str().to_owned()),

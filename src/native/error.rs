@@ -151,6 +151,7 @@ pub(crate) fn check_code(
     if code.is_none() {
         return Ok(());
     }
+
     let mut context = context();
     if !message.is_empty() {
         context = format!("{context}: {message}");

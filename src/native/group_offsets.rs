@@ -74,6 +74,7 @@ impl GroupOffsets {
         if let Some(refusal) = &self.refusal {
             return Err(refusal.clone());
         }
+
         self.shared.read(|membership| {
             let mut parts = Vec::new();
             for part in &self.parts {
@@ -87,6 +88,7 @@ impl GroupOffsets {
                     return Err(partition_lost_error(&part.token.topic_partition));
                 }
             }
+
             let member = membership.member.clone();
             Ok(OffsetCommitRequest { member, parts })
         })

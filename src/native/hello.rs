@@ -64,6 +64,7 @@ impl BrokerInfo {
         check_code(response.error.to_native(), &response.message, || {
             "send Hello to the broker".to_owned()
         })?;
+
         let broker_ranges = response.ranges.iter().map(|range| ApiRange {
             api: range.api.to_native(),
             min: range.min.to_native(),
@@ -75,6 +76,7 @@ impl BrokerInfo {
             let version = negotiate_version(*client_range, *broker_ranges.get(&client_range.api)?)?;
             Some((client_range.api, version))
         });
+
         Ok(Self {
             node: NodeId(response.node.to_native()),
             cluster_id: response.cluster,

@@ -138,6 +138,7 @@ impl Link {
                 payload_bytes_max: options.payload_bytes_max,
             },
         };
+
         let writer_state = Arc::clone(&state);
         let reader_state = Arc::clone(&state);
         let keep_alive = options.keep_alive;
@@ -149,6 +150,7 @@ impl Link {
             let error = reader.run().await;
             reader_state.close(error);
         });
+
         Self {
             state,
             tasks: [writer.abort_handle(), reader.abort_handle()],
@@ -205,9 +207,11 @@ impl Link {
     ) -> Result<Reply, Error> {
         let correlation = self.next_correlation();
         let parts = encode_request(correlation)?;
+
         let (sender, receiver) = oneshot::channel();
         let on_response = Box::new(move |response| drop(sender.send(response)));
         self.send_request(correlation, parts, on_response);
+
         match timeout(time_limit, receiver).await {
             Ok(Ok(response)) => {
                 let reply = response?;
@@ -258,6 +262,7 @@ impl LinkState {
             drop(pending);
             return waiter.deliver(Err(error));
         }
+
         // Register before writing, because the response may arrive at once.
         pending.by_correlation.insert(correlation, waiter);
         drop(pending);
@@ -269,6 +274,7 @@ impl LinkState {
     fn write_frame(&self, parts: Vec<Bytes>) {
         let bytes: usize = parts.iter().map(Bytes::len).sum();
         self.totals.add(Count::BytesSent, bytes as u64);
+
         let mut queue = lock(&self.write_queue);
         let was_empty = queue.is_empty();
         queue.extend(parts.into_iter().filter(|part| !part.is_empty()));
@@ -276,6 +282,7 @@ impl LinkState {
         // the task is woken too, and its own failing write closes the link.
         let written = was_empty && self.try_write_queue(&mut queue).unwrap_or(false);
         drop(queue);
+
         if !written {
             self.wake_writer.notify_one();
         }
@@ -287,6 +294,7 @@ impl LinkState {
         let WriteHalf::Plain(write) = &self.write else {
             return Ok(false);
         };
+
         while !queue.is_empty() {
             let slices = queue.iter().take(WRITE_SLICES_MAX);
             let slices: Vec<IoSlice<'_>> = slices.map(|part| IoSlice::new(part)).collect();
@@ -295,6 +303,7 @@ impl LinkState {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(false),
                 Err(error) => return Err(error),
             };
+
             while let Some(first) = queue.front_mut() {
                 if written < first.len() {
                     first.advance(written);
@@ -304,6 +313,7 @@ impl LinkState {
                 queue.pop_front();
             }
         }
+
         Ok(true)
     }
 
@@ -314,10 +324,12 @@ impl LinkState {
         let error = pending.close_reason.get_or_insert(error).clone();
         let waiters = std::mem::take(&mut pending.by_correlation);
         drop(pending);
+
         if is_lost {
             self.totals.add(Count::ConnectionsLost, 1);
             tracing::info!(address = self.address.as_str(), %error, "lost a connection");
         }
+
         for waiter in waiters.into_values() {
             waiter.deliver(Err(error.clone()));
         }
@@ -334,6 +346,7 @@ impl LinkState {
                 }
             }
         };
+
         tokio::select! {
             broken = write => broken,
             silent = self.detect_silence(keep_alive) => silent,
@@ -347,11 +360,13 @@ impl LinkState {
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut seen = 0;
         let mut has_pinged = false;
+
         loop {
             tick.tick().await;
             let signs = self.signs_of_life.load(Ordering::Relaxed);
             let silent = std::mem::replace(&mut seen, signs) == signs;
             let is_greeted = self.is_established.load(Ordering::Relaxed);
+
             if !silent || !is_greeted || lock(&self.pending).by_correlation.is_empty() {
                 has_pinged = false;
             } else if has_pinged {
@@ -454,11 +469,13 @@ impl FrameReader {
             return Err(Error::security_mismatch(Mismatch::NeedsTls, context));
         }
         filled?;
+
         let header = NativeHeader::parse(&self.buffer, self.limits)?;
         if !header.is_response() {
             let context = format!("{} sent a request instead of a response", self.link.address);
             return Err(Error::new(Kind::Protocol, context));
         }
+
         let bytes = header.frame_bytes();
         self.fill_buffer(bytes).await?;
         self.spares.shrink_after_frame(bytes);
@@ -475,6 +492,7 @@ impl FrameReader {
                 let more = missing.clamp(READ_STEP_BYTES_MIN, READ_STEP_BYTES_MAX);
                 self.spares.reserve(&mut self.buffer, more);
             }
+
             let read = self.socket.read_buf(&mut self.buffer).await;
             if read.map_err(|error| self.link.io_error(error))? == 0 {
                 return Err(disconnected_error(&self.link.address));
@@ -487,6 +505,7 @@ impl FrameReader {
     /// frames follow.
     fn dispatch(&self, reply: Reply) {
         let correlation = reply.meta.header().correlation;
+
         let mut pending = lock(&self.link.pending);
         let stream = match pending.by_correlation.get(&correlation) {
             Some(Waiter::Stream(stream)) if reply.has_more() => Some(Arc::clone(stream)),
@@ -498,6 +517,7 @@ impl FrameReader {
             None => pending.by_correlation.remove(&correlation),
         };
         drop(pending);
+
         if let Some(waiter) = waiter {
             waiter.deliver(Ok(reply));
         }

@@ -41,6 +41,7 @@ pub(crate) async fn start(
     let Some(login) = options.security.login() else {
         return Ok(None);
     };
+
     let due = log_in(link, login, options.connect_timeout).await?;
     Ok(due.map(|due| {
         let link = Arc::downgrade(link);
@@ -65,6 +66,7 @@ async fn run_renewals(
         let (Some(link), Some(login)) = (link, security.login()) else {
             return;
         };
+
         next = match log_in(&link, login, time_limit).await {
             Ok(due) => due,
             Err(error) if error.is_retriable() => {
@@ -85,6 +87,7 @@ async fn log_in(
     let address = link.address();
     let mechanism = login.mechanism();
     let mut exchange = SaslExchange::start(login, address).await?;
+
     while let Some(token) = exchange.next_message() {
         let request = LoginRequest {
             mechanism: mechanism.to_owned(),
@@ -101,6 +104,7 @@ async fn log_in(
             }
             reply => reply?,
         };
+
         let response = reply.meta.read::<LoginResponse>()?;
         match ErrorCode(response.error.to_native()) {
             ErrorCode::ILLEGAL_SASL_STATE => return Err(exchange.no_sasl_error().into()),
@@ -116,8 +120,10 @@ async fn log_in(
             }
             code => check_code(code.0, &response.message, || exchange.error_context())?,
         }
+
         exchange.handle_response(&response.token, response.lifetime_ms.to_native())?;
     }
+
     tracing::debug!(address, mechanism, user = login.user(), "logged in");
     Ok(exchange.reauth_at())
 }

@@ -161,6 +161,7 @@ impl SharedMembership {
             self.has_updates.store(true, Ordering::Relaxed);
             (change(membership), membership.waker.take())
         });
+
         if let Some(waker) = waker {
             waker.wake();
         }
@@ -218,6 +219,7 @@ impl Membership {
     /// was added or revoked.
     pub(crate) fn apply_assignment(&mut self, epoch: i32, assignment: &Assignment) -> bool {
         self.member.epoch = epoch;
+
         let mut has_changed = false;
         for (key, claim) in &mut self.claims {
             claim.stage = match claim.stage {
@@ -231,6 +233,7 @@ impl Membership {
             };
             has_changed = true;
         }
+
         for (key, name) in assignment {
             let claim = self.claims.entry(*key).or_insert_with(|| {
                 has_changed = true;
@@ -241,6 +244,7 @@ impl Membership {
                 claim.token.topic_partition.topic = Arc::clone(name);
             }
         }
+
         has_changed
     }
 

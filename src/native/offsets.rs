@@ -110,6 +110,7 @@ impl Client {
         let timed = timed.filter(|(_, position)| matches!(position, Position::Time(_)));
         let ends = timed.map(|(partition, _)| (*partition, Position::Latest));
         let ends = self.list_offsets(topic, &ends.collect(), isolation).await?;
+
         let offsets = self
             .list_offsets(topic, positions, isolation)
             .await?
@@ -162,6 +163,7 @@ impl Client {
                 }
             }
         }
+
         for (leader, parts) in by_leader {
             let request = ListOffsetsRequest { parts };
             let connection = self.pooled_connection(leader).await?;
@@ -176,6 +178,7 @@ impl Client {
                     encode(correlation, 0, &request, Vec::new())
                 }
             };
+
             let reply = connection.call(Api::ListOffsets, encode_request).await?;
             let parts: &[ArchivedListedPart] = match version {
                 1 => &reply.meta.read::<ListOffsetsResponse>()?.parts,
@@ -184,6 +187,7 @@ impl Client {
             if parts.len() != request.parts.len() {
                 return Err(partition_mismatch_error());
             }
+
             for (requested, listed) in request.parts.iter().zip(parts) {
                 check_code(listed.error.to_native(), "", || {
                     format!(
@@ -195,6 +199,7 @@ impl Client {
                 offsets.insert(PartitionIndex(requested.partition), offset);
             }
         }
+
         Ok(offsets)
     }
 }

@@ -32,12 +32,14 @@ impl Reply {
         if (actual_api, actual_version) == (api.number(), version) {
             return Ok(());
         }
+
         if (actual_api, actual_version) == (Api::Hello.number(), 1) {
             let hello = self.meta.read::<HelloResponse>()?;
             check_code(hello.error.to_native(), &hello.message, || {
                 format!("request {api:?}")
             })?;
         }
+
         let context =
             format!("{api:?} v{version} got a response of API {actual_api} v{actual_version}");
         Err(Error::new(Kind::Protocol, context))

@@ -38,6 +38,7 @@ impl Socket {
             .await
             .map_err(SocketError::Tcp)?;
         stream.set_nodelay(true).map_err(SocketError::Tcp)?;
+
         let Some(tls) = tls else {
             let (read, write) = stream.into_split();
             return Ok(Self {
@@ -45,6 +46,7 @@ impl Socket {
                 write: WriteHalf::Plain(write),
             });
         };
+
         let stream = tls.connect(address, stream).await;
         let (read, write) = tokio::io::split(stream.map_err(SocketError::Handshake)?);
         let write: Box<dyn AsyncWrite + Send + Unpin> = Box::new(write);

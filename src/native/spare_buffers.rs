@@ -28,6 +28,7 @@ impl SpareBuffers {
         if more < LARGE_BYTES_MIN || buffer.len() > more {
             return buffer.reserve(more);
         }
+
         let needed = buffer.len() + more;
         let mut spares = self.0.iter_mut();
         let free = spares.position(|(spare, bytes)| *bytes >= needed && spare.try_reclaim(*bytes));
@@ -37,12 +38,14 @@ impl SpareBuffers {
                 let bytes = needed.next_multiple_of(LARGE_BYTES_MIN);
                 (BytesMut::with_capacity(bytes), bytes)
             });
+
         // Keep an empty handle to the block. It can reclaim the whole block once all other handles
         // are dropped.
         self.0.push_back((block.split_off(bytes), bytes));
         while self.0.iter().map(|(_, bytes)| bytes).sum::<usize>() > SPARE_BYTES_MAX {
             self.0.pop_front();
         }
+
         block.extend_from_slice(buffer);
         *buffer = block;
     }
@@ -70,13 +73,16 @@ mod tests {
             buffer.resize(100_001, byte);
             (buffer.split().freeze(), spares.0.len())
         };
+
         let (first, _) = frame(1);
         let (second, _) = frame(2);
         let address = first.as_ptr();
+
         drop(first);
         let (third, blocks) = frame(3);
         assert_eq!((third.as_ptr(), blocks), (address, 2));
         assert!(second == vec![2; 100_001] && third == vec![3; 100_001]);
+
         (0..2).for_each(|_| spares.shrink_after_frame(48));
         assert!(spares.0.is_empty());
     }

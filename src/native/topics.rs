@@ -65,6 +65,7 @@ impl Topic {
         });
         let mut partitions: Vec<Partition> = partitions.collect();
         partitions.cold_sort_by_key(|partition| partition.index);
+
         Self {
             name: name.to_owned(),
             id: TopicId(id),
@@ -84,6 +85,7 @@ impl Topic {
     /// The broker's error for this topic. `Protocol` if there is a gap, or no partition.
     pub(crate) fn validate(&self) -> Result<(), Error> {
         check_code(self.error, "", || format!("topic '{}'", self.name))?;
+
         let numbered = (0..).zip(&self.partitions);
         let mut numbered =
             numbered.map(|(index, partition)| partition.index == PartitionIndex(index));

@@ -112,6 +112,7 @@ impl S3Client {
         if let Some(token) = &keys.token {
             builder = builder.with_token(token);
         }
+
         let store = builder
             .clone()
             .build()
@@ -202,10 +203,12 @@ impl SignedSession {
             ByteRange::Positions(positions) => (positions.start, GetRange::Bounded(positions)),
             ByteRange::Suffix(bytes) => (0, GetRange::Suffix(bytes)),
         };
+
         let error = match self.read_range(&path, range).await {
             Ok(part) => return Ok(part),
             Err(error) => error,
         };
+
         match HttpFailure::find(&error) {
             Some(failure) if failure.is_no_such_key() => {
                 Err(self.confirm_missing(key, &path).await)
@@ -317,6 +320,7 @@ impl SignedSession {
             Some(HttpFailure::Interrupted(_)) => true,
             failure => failure.is_some_and(HttpFailure::is_access_denied),
         };
+
         if is_unexplained
             && let Err(reason) = self.is_listed(path).await
             && reason.kind == ErrorKind::Misconfigured
@@ -458,6 +462,7 @@ impl SignedSession {
         if HttpFailure::find(error).is_some_and(HttpFailure::may_need_new_keys) {
             credentials.invalidate();
         }
+
         let request = FailedRequest {
             action,
             location: &self.location,
@@ -507,6 +512,7 @@ fn endpoint_url(location: &BucketLocation) -> String {
         BucketAddressing::Path => url,
         BucketAddressing::Virtual => url.replacen("://", &format!("://{}.", location.bucket), 1),
     };
+
     // The library signs the host name in lower case, and hyper sends it as it is.
     url.to_ascii_lowercase()
 }

@@ -74,6 +74,7 @@ impl S3Connector {
             }))
             .await?;
         }
+
         Ok(self
             .threads
             .started
@@ -120,6 +121,7 @@ impl ClientThreads {
                 .thread_name("s3")
                 .enable_all()
                 .build()?;
+
             let client = S3Client::new(settings, AwsVariables::from_process());
             self.started
                 .get_or_init(|| (runtime.handle().clone(), Arc::new(client)));

@@ -35,6 +35,7 @@ fn open_with(
         format!("access_key={KEY_ID}\nsecret_key={SECRET}\nsession_token={TOKEN}"),
     )
     .unwrap();
+
     let connector = S3Connector::new(S3Settings {
         credentials: Some(CredentialSource::File(keys)),
         ca_file: Some(dir.path().join("ca.pem")),
@@ -47,6 +48,7 @@ fn open_with(
         endpoint: Some(endpoint.into()),
         addressing: BucketAddressing::Path,
     });
+
     assert!(connector.threads.started.get().is_none());
     (bucket, dir)
 }
@@ -90,14 +92,17 @@ fn assert_fails<T: std::fmt::Debug>(result: Result<T>, kind: ErrorKind, expected
 #[tokio::test]
 async fn each_operation_is_one_signed_request_below_the_prefix() {
     let (server, bucket, _dir) = start().await;
+
     server.respond(200, &[ETAG], "");
     bucket
         .put("d/k", vec!["a".into(), "bc".into()])
         .await
         .unwrap();
+
     server.respond(206, &["content-range: bytes 1-2/3"], "bc");
     let part = bucket.get("d/k", ByteRange::Positions(1..9)).await.unwrap();
     assert_eq!((&part.bytes[..], part.object_bytes), (&b"bc"[..], 3));
+
     let rest = "<CommonPrefixes><Prefix>p/d/e/</Prefix></CommonPrefixes><NextContinuationToken>two</NextContinuationToken>";
     server.respond(200, &[], &listing(&["p/d/", "p/d/k", "p2/d/k"], rest));
     let expected = ListPage {
@@ -110,6 +115,7 @@ async fn each_operation_is_one_signed_request_below_the_prefix() {
         continuation: Some("two".into()),
     };
     assert_eq!(bucket.list(children()).await, Ok(expected));
+
     server.refuse(404, "NoSuchKey", "");
     bucket.delete("d/k").await.unwrap();
 
@@ -191,6 +197,7 @@ async fn a_refusal_names_its_cause_and_no_secret() {
                 &format!("got {KEY_ID} '{SECRET}' token:{TOKEN}"),
             );
         }
+
         assert_fails(bucket.put("k", vec![]).await, kind, expected);
         assert_fails(bucket.get("k", ByteRange::Suffix(1)).await, kind, expected);
         assert_fails(bucket.list(children()).await, kind, expected);
@@ -206,20 +213,24 @@ async fn a_refusal_names_its_cause_and_no_secret() {
 #[tokio::test]
 async fn a_cause_is_found_if_no_error_code_names_it() {
     let (server, bucket, _dir) = start().await;
+
     server.respond(301, &["x-amz-bucket-region: south"], "");
     assert_fails(
         bucket.delete("k").await,
         Misconfigured,
         "region south, not in north",
     );
+
     server.respond(307, &[&format!("location: {}/other", server.url)], "");
     assert_fails(bucket.delete("k").await, Misconfigured, "redirects");
+
     server.respond(206, &[&format!("content-range: {TOKEN}")], "a");
     assert_fails(
         bucket.get("k", ByteRange::Suffix(1)).await,
         Misconfigured,
         "[hidden]",
     );
+
     server.refuse(403, "AccessDenied", "");
     server.respond(200, &[], &listing(&[], ""));
     assert_fails(
@@ -227,6 +238,7 @@ async fn a_cause_is_found_if_no_error_code_names_it() {
         Misconfigured,
         "lacks the permission s3:PutObject",
     );
+
     server.refuse(403, "AccessDenied", "");
     server.refuse(404, "NoSuchBucket", "");
     assert_fails(
@@ -234,6 +246,7 @@ async fn a_cause_is_found_if_no_error_code_names_it() {
         Misconfigured,
         "does not exist",
     );
+
     server.respond_raw("");
     server.refuse(403, "SignatureDoesNotMatch", "");
     assert_fails(
@@ -308,12 +321,14 @@ async fn a_web_page_is_no_success() {
         Misconfigured,
         "S3 server",
     );
+
     server.respond(200, &[], &listing(&[], "<IsTruncated>true</IsTruncated>"));
     assert_fails(
         bucket.list(children()).await,
         Misconfigured,
         "ListObjectsV2",
     );
+
     server.respond_raw("SSH-2.0\r\n");
     assert_fails(
         bucket.delete("k").await,
@@ -329,6 +344,7 @@ async fn a_part_is_short_only_if_its_object_is() {
     server.respond(200, &[ETAG], "abc");
     let part = bucket.get("k", ByteRange::Positions(3..9)).await.unwrap();
     assert_eq!((part.bytes.len(), part.object_bytes), (0, 3));
+
     for length in ["", "content-length: 3\r\n"] {
         server.respond_raw(&format!(
             "HTTP/1.1 206 X\r\n{length}content-range: bytes 0-2/3\r\n\r\nab"
@@ -341,12 +357,14 @@ async fn a_part_is_short_only_if_its_object_is() {
                 .is_object_lost()
         );
     }
+
     server.respond(206, &["content-range: bytes 0-2/3"], "ab");
     assert_fails(
         bucket.get("k", ByteRange::Suffix(3)).await,
         Unavailable,
         "incomplete",
     );
+
     server.respond(206, &["content-range: bytes 0-2/3"], "abcd");
     assert_fails(
         bucket.get("k", ByteRange::Suffix(3)).await,
@@ -384,12 +402,14 @@ async fn a_wrong_authority_is_named_and_replaced_without_a_restart() {
     let (bucket, dir) = open(&server.url);
     let ca_file = dir.path().join("ca.pem");
     assert_fails(bucket.delete("k").await, Misconfigured, "ca.pem");
+
     std::fs::write(&ca_file, TestAuthority::new("wrong").pem()).unwrap();
     assert_fails(
         bucket.delete("k").await,
         Misconfigured,
         "add its authority to tier.ca_file",
     );
+
     std::fs::write(&ca_file, authority.pem()).unwrap();
     server.respond(200, &[ETAG], "");
     let body = "x".repeat(1 << 20);
@@ -402,6 +422,7 @@ async fn an_unreachable_endpoint_is_named() {
     let not_listening = TcpSocket::new_v4().unwrap();
     not_listening.bind(([127, 0, 0, 1], 0).into()).unwrap();
     let url = format!("http://{}", not_listening.local_addr().unwrap());
+
     let (bucket, _dir) = open(&url);
     assert_fails(
         bucket.delete("k").await,
@@ -415,6 +436,7 @@ async fn a_dropped_upload_frees_its_memory_although_the_server_hangs() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (bucket, _dir) = open(&format!("http://{}", listener.local_addr().unwrap()));
     let part = Bytes::from(vec![0; 1 << 20]);
+
     let first_byte = async {
         let (mut socket, _) = listener.accept().await.unwrap();
         socket.read_u8().await.unwrap();
@@ -424,6 +446,7 @@ async fn a_dropped_upload_frees_its_memory_although_the_server_hangs() {
         result = bucket.put("k", vec![part.clone(); 32]) => panic!("{result:?}"),
         socket = first_byte => socket,
     };
+
     let freed = async {
         while !part.is_unique() {
             tokio::time::sleep(Duration::from_millis(5)).await;

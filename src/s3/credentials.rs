@@ -62,6 +62,7 @@ impl Credentials {
     /// Returns the current keys for a bucket in `region`.
     pub(crate) async fn keys(&self, region: &str) -> Result<Arc<AwsCredential>, Error> {
         let provider = self.provider(region)?;
+
         // The text of the library's errors may quote a response with keys.
         let unusable = HttpFailure::Malformed(
             "has returned no keys: check its URL, and that a token file holds only the token",
@@ -71,6 +72,7 @@ impl Credentials {
             Ok(Err(error)) => HttpFailure::find(&error).cloned().unwrap_or(unusable),
             Err(_) => HttpFailure::Stalled(FETCH_TIME_MAX),
         };
+
         let detail = match &failure {
             HttpFailure::Status(response) if STS_ERROR_CODES.contains(&response.code.as_str()) => {
                 format!(
@@ -83,6 +85,7 @@ impl Credentials {
             }
             _ => String::new(),
         };
+
         Err(self.error(failure.kind(), &format!("its service {failure}{detail}")))
     }
 
@@ -109,6 +112,7 @@ impl Credentials {
             );
             return Err(Error::new(ErrorKind::Misconfigured, message));
         };
+
         let mut cached = self.cached_provider();
         if let Some((_, provider)) = cached
             .as_ref()
@@ -116,6 +120,7 @@ impl Credentials {
         {
             return Ok(Arc::clone(provider));
         }
+
         let provider = self.build_provider(source, region);
         let provider = provider.map_err(|reason| self.error(ErrorKind::Misconfigured, &reason))?;
         *cached = Some((region.to_owned(), Arc::clone(&provider)));
@@ -147,12 +152,14 @@ impl Credentials {
                 (AddressPolicy::AllowMetadata, variables.instance_config())
             }
         };
+
         let transport = HttpTransport::new(Dialer::new(policy, self.settings.ca_file.clone()));
         // The library hands out its providers only as a part of a store.
         let mut builder = transport.store_builder().with_bucket_name("unused");
         for (key, value) in config {
             builder = builder.with_config(key, value);
         }
+
         if *source == CredentialSource::Container {
             let token = variables.container_token()?;
             builder = builder.with_http_connector(AgentTransport { transport, token });
@@ -197,6 +204,7 @@ impl HttpService for AgentTransport {
         if let Some(token) = from_file.or_else(|| self.token.clone()) {
             headers.insert(AUTHORIZATION, token);
         }
+
         self.transport.call(request).await
     }
 }
@@ -260,10 +268,12 @@ impl AwsVariables {
                 "{region} is no region of Amazon: set AWS_ENDPOINT_URL_STS"
             ));
         }
+
         let endpoint = endpoint.unwrap_or_else(|| amazon_url("sts", region));
         if !endpoint.starts_with("https://") {
             return Err("AWS_ENDPOINT_URL_STS must start with https://".into());
         }
+
         Ok(vec![
             (
                 ConfigKey::WebIdentityTokenFile,
@@ -341,6 +351,7 @@ fn fixed_keys(keys: AwsCredential) -> Result<AwsCredentialProvider, String> {
     if !keys.token.as_deref().is_none_or(is_printable) {
         return Err("the session token has invalid characters".into());
     }
+
     Ok(Arc::new(StaticCredentialProvider::new(keys)))
 }
 

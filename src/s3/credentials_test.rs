@@ -61,6 +61,7 @@ async fn a_web_identity_is_exchanged_and_never_quoted() {
     ];
     let mut credentials = credentials("web-identity", &variables);
     credentials.settings.ca_file = Some(ca_path.into());
+
     sts.refuse(400, "InvalidIdentityToken", "hunter2");
     sts.refuse(403, "hunter2", "");
     sts.respond(200, &[], "<a></hunter2>");
@@ -69,6 +70,7 @@ async fn a_web_identity_is_exchanged_and_never_quoted() {
         assert_contains(&message, &["web-identity", expected]);
         assert!(!message.contains("hunter2"), "{message}");
     }
+
     let response = format!(
         "<R><AssumeRoleWithWebIdentityResult><Credentials><AccessKeyId>id</AccessKeyId>\
          <SecretAccessKey>secret</SecretAccessKey><SessionToken>token</SessionToken>\
@@ -91,11 +93,13 @@ async fn the_keys_of_a_container_are_renewed_when_they_expire() {
         ("CONTAINER_AUTHORIZATION_TOKEN_FILE", &token_path),
     ];
     let credentials = credentials("container", &variables);
+
     agent.respond(200, &[], &keys_json("2001-01-01T00:00:00Z"));
     agent.respond(200, &[], &keys_json(FAR_FUTURE));
     for _ in 0..4 {
         assert_has_keys(&credentials).await;
     }
+
     let requests = agent.take_requests();
     assert_eq!(requests.len(), 2);
     assert_contains(&requests[1], &["authorization: pod"]);
@@ -143,6 +147,7 @@ async fn an_instance_ignores_the_variables_of_other_sources() {
         ("ACCESS_KEY_ID", "x"),
         ("SECRET_ACCESS_KEY", "y"),
     ];
+
     for body in ["session", "role", &keys_json(FAR_FUTURE)] {
         service.respond(200, &[], body);
     }
@@ -161,6 +166,7 @@ fn an_incomplete_source_is_an_error_and_no_reason_to_use_another() {
         assert_eq!(error.kind, ErrorKind::Misconfigured);
         assert_contains(&error.message, &[source, expected]);
     };
+
     let keys = [("ACCESS_KEY_ID", "x"), ("SECRET_ACCESS_KEY", "y")];
     check("", &keys, "set tier.credentials");
     check("file:/nonexistent", &keys, "cannot read");
@@ -174,6 +180,7 @@ fn an_incomplete_source_is_an_error_and_no_reason_to_use_another() {
         &[("ACCESS_KEY_ID", "a/b"), keys[1]],
         "not the secret key",
     );
+
     check("web-identity", &keys, "AWS_WEB_IDENTITY_TOKEN_FILE");
     check(
         "web-identity",
@@ -185,6 +192,7 @@ fn an_incomplete_source_is_an_error_and_no_reason_to_use_another() {
         &[("ENDPOINT_URL_STS", "http://127.0.0.1")],
         "https://",
     );
+
     check("container", &keys, "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI");
     check(
         "container",
@@ -194,6 +202,7 @@ fn an_incomplete_source_is_an_error_and_no_reason_to_use_another() {
         ],
         "TOKEN_FILE",
     );
+
     assert!(
         credentials("", &[])
             .variables

@@ -48,6 +48,7 @@ impl FailedRequest<'_> {
                 format!("the endpoint {endpoint} does not work as an S3 server ({reason})");
             return Error::new(ErrorKind::Misconfigured, message);
         };
+
         let message = match failure {
             HttpFailure::Status(response) => {
                 format!("{} ({})", self.cause(response), self.quote(response))
@@ -61,6 +62,7 @@ impl FailedRequest<'_> {
             }
             _ => format!("the endpoint {endpoint} {failure}"),
         };
+
         Error::new(failure.kind(), message)
     }
 
@@ -78,6 +80,7 @@ impl FailedRequest<'_> {
             abbreviate_key_id(&self.keys.key_id)
         );
         let permission = self.action.permission();
+
         match response.code.as_str() {
             _ if response.is_checksum_mismatch() => format!(
                 "the endpoint {endpoint} has received other bytes than were sent: check the \
@@ -119,6 +122,7 @@ impl FailedRequest<'_> {
             endpoint, location, ..
         } = self;
         let permission = self.action.permission();
+
         match response.code.as_str() {
             code if code == "EntityTooLarge" || response.status == 413 => format!(
                 "the endpoint {endpoint} limits the size of uploads: raise that limit \
@@ -147,6 +151,7 @@ impl FailedRequest<'_> {
         let BucketLocation { bucket, region, .. } = location;
         let permission = self.action.permission();
         let other_region = response.region.as_ref().filter(|actual| *actual != region);
+
         match (response.code.as_str(), other_region) {
             (_, Some(actual)) => format!(
                 "the bucket {bucket} is in the region {}, not in {region}: correct --region",

@@ -159,6 +159,7 @@ impl Dialer {
     ) -> Result<Box<dyn ByteStream>, HttpFailure> {
         let name =
             corelog_tls::server_name(host).map_err(|error| HttpFailure::Tls(error.to_string()))?;
+
         let cache = || {
             self.tls_config
                 .lock()
@@ -170,6 +171,7 @@ impl Dialer {
                 empty.insert(load_tls_config(self.ca_file.as_deref()).map_err(HttpFailure::Tls)?),
             ),
         };
+
         match timeout(
             HANDSHAKE_TIME_MAX,
             TlsConnector::from(config).connect(name, socket),
@@ -212,6 +214,7 @@ pub(crate) fn load_tls_config(ca_file: Option<&Path>) -> Result<Arc<ClientConfig
     let trust = stores
         .load_trust_store()
         .map_err(|error| format!("cannot load the CA file: {error}"))?;
+
     let connector = Connector::new(&TlsClientOptions {
         trust,
         ..TlsClientOptions::default()
@@ -355,6 +358,7 @@ mod tests {
             "fd00:ec3::254",
             "2001:db8::1",
         ];
+
         for text in metadata.iter().chain(&ordinary) {
             let address = text.parse().unwrap();
             assert_eq!(

@@ -190,6 +190,7 @@ pub(crate) fn xml_text(document: &str, name: &str) -> Option<String> {
         ("&gt;", ">"),
         ("&amp;", "&"),
     ];
+
     let (_, rest) = document.split_once(&format!("<{name}>"))?;
     let mut text = rest.split_once('<')?.0.trim().to_owned();
     for (entity, character) in ENTITIES {

@@ -252,6 +252,7 @@ mod tests {
                 );
             }
         }
+
         assert_eq!(
             parse_key_file(TWO_PROFILES.as_bytes(), Some("b"))
                 .unwrap()

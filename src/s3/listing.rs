@@ -61,5 +61,6 @@ fn is_addressable(key: &str) -> bool {
         };
         code.is_ok_and(|code| code.is_ascii_control())
     });
+
     !has_control_character && Path::parse(key).is_ok_and(|path| path.as_ref() == key)
 }

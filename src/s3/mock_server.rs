@@ -27,12 +27,14 @@ impl MockServer {
                 TlsServerOptions::new(authority.issue("store", &["127.0.0.1"]).identity());
             TlsAcceptor::from(Acceptor::new(&options).unwrap().config().unwrap())
         });
+
         let scheme = if tls.is_some() { "https" } else { "http" };
         let handle = Self {
             url: format!("{scheme}://{}", listener.local_addr().unwrap()),
             responses: Arc::default(),
             requests: Arc::default(),
         };
+
         let server = handle.clone();
         tokio::spawn(async move {
             while let Ok((socket, _)) = listener.accept().await {
@@ -45,6 +47,7 @@ impl MockServer {
                 served.await.ok();
             }
         });
+
         handle
     }
 
@@ -88,6 +91,7 @@ impl MockServer {
             .read_to_string(&mut request)
             .await?;
         self.requests.lock().unwrap().push(request);
+
         let response = self
             .responses
             .lock()

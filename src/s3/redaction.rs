@@ -17,6 +17,7 @@ pub(crate) fn redact(text: &str, secrets: &[&str]) -> String {
             line.push('…');
             break;
         }
+
         line.push_str(if may_reveal(word, secrets) {
             "[hidden]"
         } else {
@@ -24,6 +25,7 @@ pub(crate) fn redact(text: &str, secrets: &[&str]) -> String {
         });
         line.push(' ');
     }
+
     line.trim_end().to_owned()
 }
 
@@ -46,6 +48,7 @@ fn may_reveal(word: &str, secrets: &[&str]) -> bool {
                 .any(|piece| piece == fragment)
         })
     };
+
     let mut runs = word.split(|c: char| !c.is_ascii_alphanumeric());
     word.len() > QUOTED_BYTES_MAX
         || runs.any(|run| run.len() >= OPAQUE_RUN_BYTES)
@@ -77,6 +80,7 @@ mod tests {
         ] {
             assert_eq!(redact(text, &secrets), expected);
         }
+
         assert!(redact(&"ä ".repeat(9999), &secrets).chars().count() <= QUOTED_BYTES_MAX);
     }
 }

@@ -192,6 +192,7 @@ impl HttpService for HttpTransport {
                     .await
             }
         };
+
         result.map_err(|failure| HttpError::new(HttpErrorKind::Unknown, failure))
     }
 }
@@ -288,6 +289,7 @@ async fn read_body(
     bytes
         .try_reserve_exact(announced.min(bytes_max))
         .map_err(|_| TOO_LARGE)?;
+
     while let Some(frame) = body.frame().await {
         let chunk = frame
             .map_err(|error| classify(&error))?
@@ -299,6 +301,7 @@ async fn read_body(
         bytes.extend_from_slice(&chunk);
         progress.notify_one();
     }
+
     Ok(bytes)
 }
 
@@ -322,6 +325,7 @@ impl RequestedRange {
             "" => last,
             _ => last.saturating_add(1).checked_sub(first.parse().ok()?)?,
         };
+
         Some(Self {
             bytes,
             may_cover_object: matches!(first, "" | "0"),
@@ -419,6 +423,7 @@ mod tests {
     async fn a_request_fails_only_once_it_makes_no_progress() {
         let progress = Arc::new(Notify::new());
         let start = Instant::now();
+
         let slow_then_stuck = async {
             for _ in 0..10 {
                 sleep(STALL_TIME_MAX / 2).await;
@@ -426,6 +431,7 @@ mod tests {
             }
             std::future::pending::<()>().await;
         };
+
         let result = until_stalled(slow_then_stuck, &progress, STALL_TIME_MAX).await;
         assert_eq!(result.unwrap_err().to_string(), "has not responded for 30s");
         assert_eq!(start.elapsed().as_secs(), STALL_TIME_MAX.as_secs() * 6);

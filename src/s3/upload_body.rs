@@ -44,6 +44,7 @@ impl UploadBody {
             };
             self.current = frame.into_data().unwrap_or_default();
         }
+
         if joined.is_empty() {
             self.current
                 .split_to(self.current.len().min(CHUNK_BYTES_MAX))
@@ -91,10 +92,12 @@ mod tests {
             .map(|(byte, size)| vec![byte; size].into())
             .collect();
         let mut body = UploadBody::new(PutPayload::from_iter(parts.clone()).into(), Arc::default());
+
         let mut chunks = Vec::new();
         while let Some(frame) = body.frame().await {
             chunks.push(frame.unwrap().into_data().unwrap());
         }
+
         assert_eq!(
             Vec::from_iter(chunks.iter().map(Bytes::len)),
             [8 << 10, 1024, 256 << 10, 44 << 10, 7]

@@ -161,6 +161,7 @@ mod tests {
                     stored_bytes += bytes_per_second / window.lock().running_count;
                 }
             };
+
             if timeout(turn.response_wait, transfer).await.is_ok() {
                 return turn.record_success();
             }

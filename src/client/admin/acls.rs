@@ -162,6 +162,7 @@ impl Client {
             include_cluster_authorized_operations: false,
             include_topic_authorized_operations: true,
         };
+
         let mut authorized = BTreeMap::new();
         let reply = self.with_retries(|| self.call_any_broker(&request)).await?;
         for topic in reply.decode::<MetadataResponse<'_>>()?.topics.iter() {
@@ -173,6 +174,7 @@ impl Client {
             let key = topic.name.map(|name| (AclResource::Topic, name.to_owned()));
             authorized.extend(key.zip(operations));
         }
+
         let request = DescribeClusterRequest {
             include_cluster_authorized_operations: true,
             ..Default::default()
@@ -181,6 +183,7 @@ impl Client {
             Err(error) if error.kind == ErrorKind::Unsupported => return Ok(authorized),
             reply => reply?,
         };
+
         let response: DescribeClusterResponse<'_> = reply.decode()?;
         if let Some(operations) = decode_operations(response.cluster_authorized_operations) {
             authorized.insert(
@@ -188,6 +191,7 @@ impl Client {
                 operations,
             );
         }
+
         Ok(authorized)
     }
 
@@ -209,6 +213,7 @@ impl Client {
         let request = CreateAclsRequest {
             creations: creations.collect(),
         };
+
         self.with_retries(|| async {
             let reply = self.call_controller(&request, Duration::ZERO).await?;
             let response: CreateAclsResponse<'_> = reply.decode()?;
@@ -241,6 +246,7 @@ impl Client {
         let request = DeleteAclsRequest {
             filters: filters.collect(),
         };
+
         self.with_retries(|| async {
             let reply = self.call_controller(&request, Duration::ZERO).await?;
             let response: DeleteAclsResponse<'_> = reply.decode()?;
@@ -292,6 +298,7 @@ fn decode_acls(reply: &Reply) -> Result<Vec<Acl>, Error> {
     check_code(response.error_code, response.error_message, || {
         "list the ACLs".to_owned()
     })?;
+
     let mut acls = Vec::new();
     for resource in response.resources.iter() {
         for acl in resource.acls.iter() {
@@ -306,6 +313,7 @@ fn decode_acls(reply: &Reply) -> Result<Vec<Acl>, Error> {
             });
         }
     }
+
     acls.sort();
     Ok(acls)
 }
@@ -322,6 +330,7 @@ fn require_final_outcomes(
         let context = format!("the response covers {} of {acl_count} ACLs", outcomes.len());
         return Err(Error::new(ErrorKind::Protocol, context));
     }
+
     let mut errors = outcomes.iter().filter_map(|outcome| outcome.as_ref().err());
     match errors.find(|error| error.is_retriable()) {
         Some(error) => Err(error.clone()),

@@ -90,6 +90,7 @@ impl Client {
         let request = DescribeQuorumRequest {
             topics: vec![topic].into(),
         };
+
         let mut backoff = Backoff::new(self);
         loop {
             let result = self.call_any_broker(&request).await;
@@ -108,6 +109,7 @@ impl Client {
         else {
             return error;
         };
+
         let health = self
             .describe_cluster_once(true)
             .await
@@ -152,10 +154,12 @@ impl Client {
             ..Default::default()
         };
         let reply = self.call_any_broker(&request).await?;
+
         let response: DescribeClusterResponse<'_> = reply.decode()?;
         check_code(response.error_code, response.error_message, || {
             "describe the cluster".to_string()
         })?;
+
         let nodes = response.brokers.iter().map(|broker| ClusterNode {
             broker: Broker {
                 node: NodeId(broker.broker_id),
@@ -170,6 +174,7 @@ impl Client {
             controller: Some(NodeId(response.controller_id)).filter(|node| node.0 >= 0),
             nodes: nodes.collect(),
         };
+
         // Apache Kafka ignores corelog's tagged fields, which leaves this list empty.
         let has_health = !response.corelog_health.nodes.is_empty();
         let health = has_health.then(|| ClusterHealth::from_response(&response));
@@ -196,11 +201,13 @@ fn decode_quorum(reply: &Reply) -> Result<Option<ControllerQuorum>, Error> {
     let response: DescribeQuorumResponse<'_> = reply.decode()?;
     let context = || "describe the controller quorum".to_owned();
     check_code(response.error_code, response.error_message, context)?;
+
     let topic = response.topics.first();
     let Some(partition) = topic.and_then(|topic| topic.partitions.first()) else {
         return Ok(None);
     };
     check_code(partition.error_code, partition.error_message, context)?;
+
     let voters = partition.current_voters.iter();
     Ok(Some(ControllerQuorum {
         leader: Some(NodeId(partition.leader_id)).filter(|node| node.0 >= 0),

@@ -132,6 +132,7 @@ impl Client {
             resources: vec![requested].into(),
             ..Default::default()
         };
+
         let reply = self.with_retries(|| self.send_describe_configs(resource, &request));
         decode_config_entries(&reply.await?, &name)
     }
@@ -221,12 +222,14 @@ impl Client {
                 resources: resources.into(),
                 ..Default::default()
             };
+
             let reply = self.with_retries(|| self.call_any_broker(&request)).await?;
             let response: DescribeConfigsResponse<'_> = reply.decode()?;
             for result in response.results.iter() {
                 outcomes.insert(result.resource_name.to_owned(), decode(&result));
             }
         }
+
         Ok(outcomes)
     }
 
@@ -261,6 +264,7 @@ impl Client {
                 resources: resources.into(),
                 validate_only,
             };
+
             let reply = self
                 .with_retries(|| self.call_controller(&request, Duration::ZERO))
                 .await?;
@@ -273,6 +277,7 @@ impl Client {
                 outcomes.insert(name.to_owned(), outcome);
             }
         }
+
         Ok(outcomes)
     }
 
@@ -314,6 +319,7 @@ impl Client {
             resources: vec![altered].into(),
             validate_only,
         };
+
         let mut backoff = Backoff::new(self);
         loop {
             let result = match resource {
@@ -356,6 +362,7 @@ fn decode_config_entries(reply: &Reply, name: &str) -> Result<Vec<ConfigEntry>, 
         let context = format!("the broker's response omits the configuration of '{name}'");
         return Err(Error::new(ErrorKind::Protocol, context));
     };
+
     check_code(result.error_code, result.error_message, || {
         format!("read the configuration of '{name}'")
     })?;

@@ -54,6 +54,7 @@ impl OfflinePartitionReport {
             Some(prospect) => (prospect, result.corelog_lost.iter().collect()),
             None => parse_legacy_description(description),
         };
+
         Self {
             partition: TopicPartition::new(topic, PartitionIndex(result.partition_id)),
             description: description.to_owned(),
@@ -77,10 +78,12 @@ impl Client {
             ..Default::default()
         };
         let reply = self.with_retries(|| self.call_any_broker(&request)).await?;
+
         let response: ElectLeadersResponse<'_> = reply.decode()?;
         check_code(response.error_code, None, || {
             "list the offline partitions".to_owned()
         })?;
+
         let mut reports = Vec::new();
         for topic in response.replica_election_results.iter() {
             let results = topic.partition_result.iter();
@@ -137,9 +140,11 @@ impl Client {
             timeout_ms: to_wire_ms(self.options().request_timeout),
         };
         let reply = self.call_any_broker(&request).await?;
+
         let response: ElectLeadersResponse<'_> = reply.decode()?;
         let context = || format!("force a leader election in {partition}");
         check_code(response.error_code, None, context)?;
+
         let topic = response.replica_election_results.first();
         let result = topic.and_then(|topic| topic.partition_result.first());
         match result {
@@ -194,9 +199,11 @@ mod tests {
                 "{message}"
             );
         };
+
         let two_lost = "node 1 has offsets 0 to 9; lost: 2, 3";
         check(4, two_lost, RecoveryProspect::NoReplica, &[7]);
         check(1, two_lost, RecoveryProspect::CanElect, &[]);
+
         check(0, two_lost, RecoveryProspect::NeedsNodes, &[2, 3]);
         check(
             0,

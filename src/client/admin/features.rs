@@ -37,6 +37,7 @@ impl Client {
         let reply = self.call_node(node, ANY_VERSION, &API_VERSIONS_REQUEST, Duration::ZERO);
         let reply = reply.await?;
         let response: ApiVersionsResponse<'_> = reply.decode()?;
+
         let mut supported = response.supported_features.iter();
         let mut finalized = response.finalized_features.iter();
         Ok(supported
@@ -60,6 +61,7 @@ impl Client {
         };
         let reply = self.call_node(node, ANY_VERSION, &request, Duration::ZERO);
         let reply = reply.await?;
+
         let response: DescribeClusterResponse<'_> = reply.decode()?;
         Ok(Some(response.corelog_version.to_owned()).filter(|version| !version.is_empty()))
     }
@@ -80,6 +82,7 @@ impl Client {
             feature_updates: vec![update].into(),
             validate_only: false,
         };
+
         self.with_retries(|| async {
             let reply = self.call_any_broker(&request).await?;
             let response: UpdateFeaturesResponse<'_> = reply.decode()?;
@@ -114,6 +117,7 @@ impl Client {
             validate_only,
         };
         let reply = self.call_node(node, ANY_VERSION, &request, wait).await?;
+
         let response: UpdateFeaturesResponse<'_> = reply.decode()?;
         let context = || format!("finalize feature level {level} of {name}");
         check_code(response.error_code, response.error_message, context)?;

@@ -126,6 +126,7 @@ impl Client {
             }),
             ..Default::default()
         };
+
         // Version 8 moved the group and its topics into a list. Fill in both forms, because the
         // version depends on the coordinator.
         let request = OffsetFetchRequest {
@@ -141,6 +142,7 @@ impl Client {
             groups: vec![request_group].into(),
             require_stable: isolation == Isolation::Committed,
         };
+
         let mut backoff = Backoff::new(self);
         loop {
             let attempt = async {
@@ -198,6 +200,7 @@ impl Client {
         let request = DescribeShareGroupOffsetsRequest {
             groups: vec![request_group].into(),
         };
+
         let error_code = |reply: &Reply| {
             let response: DescribeShareGroupOffsetsResponse<'_> = reply.decode()?;
             let first = response.groups.first();
@@ -206,12 +209,14 @@ impl Client {
         let (node, reply) = self
             .call_group_coordinator(group, &request, error_code)
             .await?;
+
         let response: DescribeShareGroupOffsetsResponse<'_> = reply.decode()?;
         let mut starts = GroupOffsets {
             coordinator: Some(node),
             ..Default::default()
         };
         let group = response.groups.first().unwrap_or_default();
+
         for topic in group.topics.iter() {
             for partition in topic.partitions.iter() {
                 let topic_partition =
@@ -219,6 +224,7 @@ impl Client {
                 check_code(partition.error_code, None, || {
                     format!("start in {topic_partition}")
                 })?;
+
                 if partition.start_offset >= 0 {
                     if partition.lag >= 0 {
                         starts
@@ -232,6 +238,7 @@ impl Client {
                 }
             }
         }
+
         Ok(starts)
     }
 
@@ -264,6 +271,7 @@ impl Client {
             group_id: group,
             topics: rows.into(),
         };
+
         let error_code = |reply: &Reply| {
             Ok(reply
                 .decode::<AlterShareGroupOffsetsResponse<'_>>()?
@@ -272,6 +280,7 @@ impl Client {
         let (_, reply) = self
             .call_group_coordinator(group, &request, error_code)
             .await?;
+
         let response: AlterShareGroupOffsetsResponse<'_> = reply.decode()?;
         let mut outcomes = Vec::new();
         for topic in response.responses.iter() {
@@ -295,6 +304,7 @@ impl Client {
             group_id: group,
             topics: vec![DeleteShareGroupOffsetsRequestTopic { topic_name: topic }].into(),
         };
+
         let error_code = |reply: &Reply| {
             Ok(reply
                 .decode::<DeleteShareGroupOffsetsResponse<'_>>()?
@@ -303,6 +313,7 @@ impl Client {
         let (_, reply) = self
             .call_group_coordinator(group, &request, error_code)
             .await?;
+
         let response: DeleteShareGroupOffsetsResponse<'_> = reply.decode()?;
         let result = response.responses.first().unwrap_or_default();
         check_code(result.error_code, result.error_message, || {
@@ -362,6 +373,7 @@ impl Client {
             topics: topics.collect(),
             ..Default::default()
         };
+
         let mut backoff = Backoff::new(self);
         loop {
             let attempt = async {
@@ -404,10 +416,12 @@ impl Client {
             group_id: group,
             topics: topics.collect(),
         };
+
         let error_code = |reply: &Reply| Ok(reply.decode::<OffsetDeleteResponse<'_>>()?.error_code);
         let (_, reply) = self
             .call_group_coordinator(group, &request, error_code)
             .await?;
+
         let response: OffsetDeleteResponse<'_> = reply.decode()?;
         let mut outcomes = Vec::new();
         for topic in response.topics.iter() {
@@ -442,6 +456,7 @@ fn decode_group_offsets(
                 decoded.unstable.insert(topic_partition);
                 return Ok(());
             }
+
             check_code(code, None, || {
                 format!("offset of group '{group}' in {topic_partition}")
             })?;
@@ -453,9 +468,11 @@ fn decode_group_offsets(
             }
             Ok::<(), Error>(())
         };
+
     check_code(response.error_code, None, || {
         format!("offsets of group '{group}'")
     })?;
+
     // Versions before 8 fill `topics`, and later ones fill `groups`.
     for topic in response.topics.iter() {
         for partition in topic.partitions.iter() {
@@ -468,6 +485,7 @@ fn decode_group_offsets(
             )?;
         }
     }
+
     for response_group in response.groups.iter() {
         check_code(response_group.error_code, None, || {
             format!("offsets of group '{group}'")
@@ -484,6 +502,7 @@ fn decode_group_offsets(
             }
         }
     }
+
     Ok(decoded)
 }
 
@@ -509,5 +528,6 @@ fn decode_commit_outcomes(group: &str, reply: &Reply) -> Result<PartitionOutcome
             }
         }
     }
+
     Ok(outcomes)
 }

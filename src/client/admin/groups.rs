@@ -123,6 +123,7 @@ impl Client {
             coordinator_keys: vec![key].into(),
         };
         let reply = self.call_any_broker(&request).await?;
+
         let response: FindCoordinatorResponse<'_> = reply.decode()?;
         // From version 4 on, the result is in a list.
         let (code, node) = match response.coordinators.first() {
@@ -151,6 +152,7 @@ impl Client {
                 check_code(error_code(&reply)?, None, || format!("group '{group}'"))?;
                 Ok((node, reply))
             };
+
             let error = match attempt.await {
                 Ok(response) => return Ok(response),
                 Err(error) => error,
@@ -189,8 +191,10 @@ impl Client {
         let reply = self
             .call_node(node, versions, &request, Duration::ZERO)
             .await?;
+
         let response: ListGroupsResponse<'_> = reply.decode()?;
         check_code(response.error_code, None, || "list groups".to_owned())?;
+
         let groups = response.groups.iter().map(|group| ListedGroup {
             id: group.group_id.to_owned(),
             protocol_type: group.protocol_type.to_owned(),
@@ -218,6 +222,7 @@ impl Client {
                 .first()
                 .map_or(ErrorCode::NONE, |group| group.error_code))
         };
+
         let (coordinator, reply) = match self
             .call_group_coordinator(group, &request, error_code)
             .await
@@ -228,6 +233,7 @@ impl Client {
             }
             Err(error) => return Err(error),
         };
+
         let described: ConsumerGroupDescribeResponse<'_> = reply.decode()?;
         let described = described.groups.first().unwrap_or_default();
         let members = described.members.iter().map(|member| {
@@ -248,6 +254,7 @@ impl Client {
                     .collect(),
             }
         });
+
         Ok(DescribedGroup {
             state: described.group_state.to_owned(),
             kind: "consumer",
@@ -264,6 +271,7 @@ impl Client {
         if classic.state != GROUP_STATE_DEAD {
             return Ok(classic);
         }
+
         match self.describe_share_group(group).await {
             Err(error) if may_be_other_group_type(&error) => {}
             described => return described,
@@ -286,11 +294,13 @@ impl Client {
             let first = described.groups.first();
             Ok(first.map_or(ErrorCode::NONE, |group| group.error_code))
         };
+
         let (coordinator, reply) = self
             .call_group_coordinator(group, &request, error_code)
             .await?;
         let described: StreamsGroupDescribeResponse<'_> = reply.decode()?;
         let described = described.groups.first().unwrap_or_default();
+
         let topology = described.topology.as_ref();
         let subtopologies = topology.and_then(|topology| topology.subtopologies.as_ref());
         let input_topics = |id: &str| {
@@ -308,6 +318,7 @@ impl Client {
                     .collect()
             })
         };
+
         let members = described.members.iter().map(|member| {
             let mut assigned = Vec::new();
             for tasks in member.assignment.active_tasks.iter() {
@@ -320,6 +331,7 @@ impl Client {
                     );
                 }
             }
+
             DescribedMember {
                 id: member.member_id.to_owned(),
                 instance_id: member.instance_id.map(str::to_owned),
@@ -328,6 +340,7 @@ impl Client {
                 assigned,
             }
         });
+
         Ok(DescribedGroup {
             state: described.group_state.to_owned(),
             kind: "streams",
@@ -348,11 +361,13 @@ impl Client {
             let first = described.groups.first();
             Ok(first.map_or(ErrorCode::NONE, |group| group.error_code))
         };
+
         let (coordinator, reply) = self
             .call_group_coordinator(group, &request, error_code)
             .await?;
         let described: ShareGroupDescribeResponse<'_> = reply.decode()?;
         let described = described.groups.first().unwrap_or_default();
+
         let members = described.members.iter().map(|member| {
             let topics = member.assignment.topic_partitions.iter();
             let assigned = topics.flat_map(|topic| {
@@ -369,6 +384,7 @@ impl Client {
                 assigned: assigned.collect(),
             }
         });
+
         Ok(DescribedGroup {
             state: described.group_state.to_owned(),
             kind: "share",
@@ -396,11 +412,13 @@ impl Client {
                 code => code,
             })
         };
+
         let (coordinator, reply) = self
             .call_group_coordinator(group, &request, error_code)
             .await?;
         let described: DescribeGroupsResponse<'_> = reply.decode()?;
         let described = described.groups.first().unwrap_or_default();
+
         let is_consumer_group = described.protocol_type == "consumer";
         let members = described.members.iter().map(|member| DescribedMember {
             id: member.member_id.to_owned(),
@@ -413,6 +431,7 @@ impl Client {
                 Vec::new()
             },
         });
+
         Ok(DescribedGroup {
             state: described.group_state.to_owned(),
             kind: "classic",
@@ -437,6 +456,7 @@ impl Client {
                 .first()
                 .map_or(ErrorCode::NONE, |result| result.error_code))
         };
+
         self.call_group_coordinator(group, &request, error_code)
             .await
             .map(drop)
@@ -469,17 +489,20 @@ impl Client {
             topic_partitions: Some(rows.collect()),
             ..Default::default()
         };
+
         let node = self.find_coordinator_once(group, KEY_TYPE_GROUP).await?;
         let versions = ANY_VERSION;
         let reply = self
             .call_node(node, versions, &request, Duration::ZERO)
             .await?;
+
         let response: ConsumerGroupHeartbeatResponse<'_> = reply.decode()?;
         let message = match response.error_code {
             ErrorCode::UNSUPPORTED_VERSION => Some(CONSUMER_PROTOCOL_UNSUPPORTED),
             _ => response.error_message,
         };
         check_code(response.error_code, message, || format!("group '{group}'"))?;
+
         let interval_ms = u64::try_from(response.heartbeat_interval_ms).unwrap_or(0);
         let assigned = match response.assignment {
             Some(assignment) => {
@@ -489,6 +512,7 @@ impl Client {
             }
             None => None,
         };
+
         Ok(GroupHeartbeatReply {
             epoch: response.member_epoch,
             interval: Duration::from_millis(interval_ms.max(HEARTBEAT_INTERVAL_MS_MIN)),
@@ -511,6 +535,7 @@ impl Client {
             let names: Vec<&str> = topics.iter().map(String::as_str).collect();
             self.refresh_metadata(TopicFilter::Named(&names)).await?;
         }
+
         let cached = self.cached_metadata();
         let mut resolved = Vec::new();
         for (id, partitions) in assignment {
@@ -525,6 +550,7 @@ impl Client {
                     .map(|index| TopicPartition::from_wire(name, index)),
             );
         }
+
         Ok(resolved)
     }
 }
@@ -534,6 +560,7 @@ fn decode_classic_assignment(bytes: &[u8]) -> Vec<TopicPartition> {
     let Ok(assignment) = ConsumerProtocolAssignment::decode(bytes) else {
         return Vec::new();
     };
+
     let mut partitions = Vec::new();
     for topic in assignment.assigned_partitions.iter() {
         partitions.extend(

@@ -111,6 +111,7 @@ impl ClusterHealth {
         let now_ms = response.corelog_now_ms;
         let findings = || response.corelog_findings.iter();
         let to_time = |ms: i64| Some(TimestampMs(ms)).filter(|time| time.0 >= 0);
+
         let nodes = health.nodes.iter().map(|node| NodeHealth {
             node: NodeId(node.node_id),
             is_reachable: node.is_reachable,
@@ -119,6 +120,7 @@ impl ClusterHealth {
             replica_count: count_from_wire(node.replica_count),
             cores: Some(count_from_wire(node.cores)),
         });
+
         let unhealthy = health
             .unhealthy
             .iter()
@@ -137,6 +139,7 @@ impl ClusterHealth {
                     })
                     .collect(),
             });
+
         let active = health.nodes.iter().filter(|node| node.is_active);
         Self {
             verdict: response.verdict(),
@@ -215,10 +218,12 @@ impl Client {
             ..Default::default()
         };
         let reply = self.call_any_broker(&request).await?;
+
         let response: DescribeClusterResponse<'_> = reply.decode()?;
         check_code(response.error_code, response.error_message, || {
             format!("check whether node {node} may stop")
         })?;
+
         let obstacles = response
             .corelog_obstacles
             .iter()
@@ -242,6 +247,7 @@ impl Client {
             cores: None,
         });
         health.nodes = nodes.collect();
+
         for (name, topic) in &metadata.topics {
             for (index, partition) in &topic.partitions {
                 health.partitions += 1;
@@ -249,6 +255,7 @@ impl Client {
                     node.leader_count += u32::from(partition.leader == Some(node.node));
                     node.replica_count += u32::from(partition.replicas.contains(&node.node));
                 }
+
                 let out_of_sync = partition.replicas.iter();
                 let out_of_sync = out_of_sync.filter(|node| !partition.in_sync.contains(node));
                 let out_of_sync = out_of_sync.map(|node| OutOfSyncReplicaInfo {
@@ -257,6 +264,7 @@ impl Client {
                     has_lost_state: false,
                 });
                 let out_of_sync: Vec<OutOfSyncReplicaInfo> = out_of_sync.collect();
+
                 health.leaderless += u32::from(partition.leader.is_none());
                 health.under_replicated +=
                     u32::from(partition.leader.is_some() && !out_of_sync.is_empty());
@@ -271,6 +279,7 @@ impl Client {
                 }
             }
         }
+
         Ok(health)
     }
 }

@@ -39,10 +39,12 @@ impl Client {
         let request = DescribeLogDirsRequest { topics: None };
         let attempt = || self.call_node(node, ANY_VERSION, &request, Duration::ZERO);
         let reply = self.with_retries(attempt).await?;
+
         let response: DescribeLogDirsResponse<'_> = reply.decode()?;
         check_code(response.error_code, None, || {
             format!("describe the data directories of broker {node}")
         })?;
+
         let dirs = response.results.iter();
         Ok(dirs.map(|dir| log_dir_from_wire(&dir)).collect())
     }
@@ -60,6 +62,7 @@ fn log_dir_from_wire(dir: &DescribeLogDirsResult<'_>) -> LogDir {
             });
         }
     }
+
     LogDir {
         path: dir.log_dir.to_string(),
         error: dir.error_code,

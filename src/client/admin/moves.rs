@@ -57,10 +57,12 @@ impl Client {
         let request = ListPartitionReassignmentsRequest::default();
         let attempt = || self.call_controller(&request, Duration::ZERO);
         let reply = self.with_retries(attempt).await?;
+
         let response: ListPartitionReassignmentsResponse<'_> = reply.decode()?;
         check_code(response.error_code, response.error_message, || {
             "list the partition reassignments".to_owned()
         })?;
+
         let nodes = |ids: Array<'_, i32>| ids.iter().map(NodeId).collect();
         let mut moves = Vec::new();
         for topic in response.topics.iter() {
@@ -117,6 +119,7 @@ impl Client {
             ..Default::default()
         };
         let reply = self.alter_reassignments(&request).await?;
+
         let response: AlterPartitionReassignmentsResponse<'_> = reply.decode()?;
         let topics = response.responses.iter();
         let mut outcomes = topics.flat_map(|topic| topic.partitions.iter().collect::<Vec<_>>());
@@ -141,6 +144,7 @@ impl Client {
             ..Default::default()
         };
         let reply = self.alter_reassignments(&request).await?;
+
         let response: AlterPartitionReassignmentsResponse<'_> = reply.decode()?;
         let outcome = response
             .corelog_nodes

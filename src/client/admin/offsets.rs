@@ -125,8 +125,10 @@ impl LeaderCall for ListOffsetsCall {
                 .map(|(name, specs)| list_offsets_topic(name, specs))
                 .collect(),
         };
+
         let reply = connection.call(versions, &request, Duration::ZERO).await?;
         let response: ListOffsetsResponse<'_> = reply.decode()?;
+
         let mut outcomes = Vec::with_capacity(items.len());
         for topic in response.topics.iter() {
             for result in topic.partitions.iter() {
@@ -186,6 +188,7 @@ impl LeaderCall for DeleteRecordsCall {
             timeout_ms: to_wire_ms(self.timeout),
         };
         let reply = connection.call(ANY_VERSION, &request, self.timeout).await?;
+
         let response: DeleteRecordsResponse<'_> = reply.decode()?;
         let mut outcomes = Vec::with_capacity(items.len());
         for topic in response.topics.iter() {
@@ -284,6 +287,7 @@ impl Connection {
             replica_id,
         };
         let items = [(partition.clone(), OffsetSpec::Latest)];
+
         let listed = call.send(self, &items).await?.pop();
         let listed = listed.map(|(_, listed)| listed).transpose()?;
         listed

@@ -26,10 +26,12 @@ impl Client {
     pub async fn quotas(&self) -> Result<BTreeMap<QuotaEntity, QuotaValues>, Error> {
         let request = DescribeClientQuotasRequest::default();
         let reply = self.with_retries(|| self.call_any_broker(&request)).await?;
+
         let response: DescribeClientQuotasResponse<'_> = reply.decode()?;
         check_code(response.error_code, response.error_message, || {
             "list the quotas".to_owned()
         })?;
+
         let entries = response.entries.iter().flat_map(|entries| entries.iter());
         let quotas = entries.map(|entry| {
             let parts = entry.entity.iter();
@@ -74,6 +76,7 @@ impl Client {
             entries: vec![entry].into(),
             validate_only: false,
         };
+
         self.with_retries(|| async {
             let reply = self.call_controller(&request, Duration::ZERO).await?;
             let response: AlterClientQuotasResponse<'_> = reply.decode()?;

@@ -59,6 +59,7 @@ impl Client {
             let error = outcome.as_ref().err()?;
             is_over_quota(error).then(|| error.clone())
         };
+
         let mut backoff = Backoff::new(self);
         let mut outcomes = attempt(names).await?;
         while let Some(error) = outcomes
@@ -68,6 +69,7 @@ impl Client {
             if backoff.wait_to_retry(error).await.is_err() {
                 break;
             }
+
             let refused = outcomes
                 .iter()
                 .filter(|(_, outcome)| quota_error(outcome).is_some());
@@ -76,9 +78,11 @@ impl Client {
             let Ok(retried) = attempt(names).await else {
                 break;
             };
+
             outcomes.retain(|(_, outcome)| quota_error(outcome).is_none());
             outcomes.extend(retried);
         }
+
         Ok(outcomes)
     }
 }

@@ -31,10 +31,12 @@ impl Client {
             ..Default::default()
         };
         let reply = self.call_any_broker(&request).await?;
+
         let response: DescribeClusterResponse<'_> = reply.decode()?;
         check_code(response.error_code, response.error_message, || {
             "request the cluster's status".to_owned()
         })?;
+
         let json = Some(response.corelog_status).filter(|text| !text.is_empty());
         let status = json.map(ClusterOverview::from_json).transpose();
         status.map_err(|reason| {

@@ -105,6 +105,7 @@ impl Client {
         let request = DescribeTierRequest {
             topics: topics.to_vec().into(),
         };
+
         let mut description = TierDescription::default();
         for node in self.metadata(TopicFilter::None).await?.brokers.into_keys() {
             let reply = self
@@ -116,6 +117,7 @@ impl Client {
                 Err(error) => return Err(explain_unsupported(error)),
             }
         }
+
         match description.failed_nodes.first() {
             Some((_, error)) if description.nodes.is_empty() => Err(error.clone()),
             _ => Ok(description),
@@ -148,6 +150,7 @@ impl TierDescription {
         check_code(response.error_code, response.error_message, || {
             "describe tiered storage".to_owned()
         })?;
+
         self.location = self.location.take().or(response.location.to_location());
         self.unknown_prefixes
             .extend(response.unknown_prefixes.iter().map(str::to_owned));
@@ -157,6 +160,7 @@ impl TierDescription {
             message: response.message.to_owned(),
         };
         self.nodes.insert(node, node_info);
+
         for topic in response.topics.iter() {
             let merged = self.topics.entry(topic.name.to_owned()).or_default();
             merged.partition_count = merged.partition_count.max(topic.partition_count);
@@ -170,6 +174,7 @@ impl TierDescription {
                 }
             }
         }
+
         Ok(())
     }
 }
@@ -190,6 +195,7 @@ impl TieredTopicInfo {
         for partition in self.partitions.values() {
             total.merge(&partition.metrics);
         }
+
         if total.state == TierHealth::Ok && self.offline().next().is_some() {
             total.state = TierHealth::Unknown;
         }
@@ -246,6 +252,7 @@ mod tests {
         let client = Client::connect(&addresses, never_times_out())
             .await
             .unwrap();
+
         let errors = [
             client.claim_tier().await.unwrap_err(),
             client.describe_tier(&[]).await.unwrap_err(),
@@ -276,6 +283,7 @@ mod tests {
             };
             description.add_response(NodeId(node), &response).unwrap();
         }
+
         let topic = &description.topics["orders"];
         assert_eq!(topic.partitions[&PartitionIndex(0)].leader, NodeId(2));
         assert!(topic.offline().eq([PartitionIndex(1)]));

@@ -69,6 +69,7 @@ impl Client {
             timeout_ms: to_wire_ms(self.options().request_timeout),
             validate_only,
         };
+
         let mut backoff = Backoff::new(self);
         let reply = loop {
             let wait = self.options().request_timeout;
@@ -85,6 +86,7 @@ impl Client {
             };
             self.prepare_retry(&mut backoff, error).await?;
         };
+
         let response: CreateTopicsResponse<'_> = reply.decode()?;
         let outcome = |topic: corelog_wire::kafka::CreatableTopicResult<'_>| {
             let checked = check_code(topic.error_code, topic.error_message, || {
@@ -97,6 +99,7 @@ impl Client {
             };
             (topic.name.to_string(), checked.map(|()| created))
         };
+
         let outcomes = response.topics.iter().map(outcome).collect();
         Ok(self.explain_lost_quorum_in_outcomes(outcomes).await)
     }
@@ -117,6 +120,7 @@ impl Client {
             let requested: Vec<&str> = requested.collect();
             self.send_delete_topics(&requested).await
         };
+
         let all_names = names.iter().map(|name| (*name).to_owned()).collect();
         self.with_quota_retries(all_names, attempt).await
     }
@@ -133,6 +137,7 @@ impl Client {
             topic_names: names.iter().copied().collect(),
             timeout_ms: to_wire_ms(self.options().request_timeout),
         };
+
         let mut backoff = Backoff::new(self);
         let reply = loop {
             let wait = self.options().request_timeout;
@@ -150,6 +155,7 @@ impl Client {
             };
             self.prepare_retry(&mut backoff, error).await?;
         };
+
         let response: DeleteTopicsResponse<'_> = reply.decode()?;
         let results = response.responses.iter();
         let outcomes = results
@@ -161,6 +167,7 @@ impl Client {
                 (name.to_string(), checked)
             })
             .collect();
+
         Ok(self.explain_lost_quorum_in_outcomes(outcomes).await)
     }
 
@@ -199,6 +206,7 @@ impl Client {
             timeout_ms: to_wire_ms(self.options().request_timeout),
             validate_only,
         };
+
         let mut backoff = Backoff::new(self);
         loop {
             let wait = self.options().request_timeout;

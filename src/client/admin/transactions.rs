@@ -86,6 +86,7 @@ impl Client {
         };
         let call = self.call_node(node, ANY_VERSION, &request, Duration::ZERO);
         let reply = call.await?;
+
         let response: ListTransactionsResponse<'_> = reply.decode()?;
         check_code(response.error_code, None, || "list transactions".to_owned())?;
         let unknown: Vec<&str> = response.unknown_state_filters.iter().collect();
@@ -93,6 +94,7 @@ impl Client {
             let message = format!("no transaction has the state {}", unknown.join(", "));
             return Err(Error::new(ErrorKind::Invalid, message));
         }
+
         let transactions = response.transaction_states.iter();
         let transactions = transactions.map(|transaction| ListedTransaction {
             id: transaction.transactional_id.to_owned(),
@@ -120,16 +122,19 @@ impl Client {
         };
         let call = self.call_node(coordinator, ANY_VERSION, &request, Duration::ZERO);
         let reply = call.await?;
+
         let response: DescribeTransactionsResponse<'_> = reply.decode()?;
         let state = response.transaction_states.first().unwrap_or_default();
         check_code(state.error_code, None, || {
             format!("transactional id '{id}'")
         })?;
+
         let mut partitions = Vec::new();
         for topic in state.topics.iter() {
             let indexes = topic.partitions.iter();
             partitions.extend(indexes.map(|index| TopicPartition::from_wire(topic.topic, index)));
         }
+
         let timeout_ms = u64::try_from(state.transaction_timeout_ms).unwrap_or(0);
         Ok(DescribedTransaction {
             state: state.transaction_state.to_owned(),
@@ -161,9 +166,11 @@ impl Client {
             producer_epoch: -1,
             ..Default::default()
         };
+
         let wait = self.options().request_timeout;
         let call = self.call_node(coordinator, ANY_VERSION, &request, wait);
         let reply = call.await?;
+
         let response: InitProducerIdResponse = reply.decode()?;
         check_code(response.error_code, None, || {
             format!("take over the transactional id '{id}'")
@@ -218,9 +225,11 @@ impl LeaderCall for DescribeProducersCall {
         let request = DescribeProducersRequest {
             topics: topics.collect(),
         };
+
         let call = connection.call(ANY_VERSION, &request, Duration::ZERO);
         let reply = call.await?;
         let response: DescribeProducersResponse<'_> = reply.decode()?;
+
         let mut outcomes = Vec::new();
         for topic in response.topics.iter() {
             for result in topic.partitions.iter() {
@@ -228,6 +237,7 @@ impl LeaderCall for DescribeProducersCall {
                 let checked = check_code(result.error_code, result.error_message, || {
                     format!("the producers of {partition}")
                 });
+
                 let producers = result.active_producers.iter();
                 let producers = producers.map(|producer| PartitionProducer {
                     producer: ProducerId(producer.producer_id),
@@ -274,9 +284,11 @@ impl LeaderCall for AbortMarkersCall {
         let request = WriteTxnMarkersRequest {
             markers: markers.collect(),
         };
+
         let call = connection.call(ANY_VERSION, &request, Duration::ZERO);
         let reply = call.await?;
         let response: WriteTxnMarkersResponse<'_> = reply.decode()?;
+
         let mut outcomes = Vec::new();
         for marker in response.markers.iter() {
             for topic in marker.topics.iter() {

@@ -47,16 +47,19 @@ impl Client {
         let users = Some(name.map(|name| ScramUser { name }).into_iter().collect());
         let request = DescribeUserScramCredentialsRequest { users };
         let reply = self.with_retries(|| self.call_any_broker(&request)).await?;
+
         let response: DescribeUserScramCredentialsResponse<'_> = reply.decode()?;
         check_code(response.error_code, response.error_message, || {
             "list the users".to_owned()
         })?;
+
         let mut users = Vec::new();
         let results = response.results.iter();
         for result in results.filter(|result| result.error_code != ErrorCode::RESOURCE_NOT_FOUND) {
             check_code(result.error_code, result.error_message, || {
                 format!("describe user '{}'", result.user)
             })?;
+
             let infos = result.credential_infos.iter();
             let supported = infos.filter_map(|info| {
                 Some((
@@ -69,6 +72,7 @@ impl Client {
             let name = result.user.to_owned();
             users.push(ScramUserInfo { name, credentials });
         }
+
         users.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(users)
     }
@@ -96,6 +100,7 @@ impl Client {
             )
         };
         let derived: Vec<_> = hashes.iter().map(derive).collect();
+
         let upsertions = derived
             .iter()
             .map(|(mechanism, salted)| ScramCredentialUpsertion {
@@ -113,6 +118,7 @@ impl Client {
             Err(error) if error.code() == Some(ErrorCode::DUPLICATE_RESOURCE) => {}
             outcome => return outcome,
         }
+
         // Kafka and earlier versions of corelog take one credential per user and request.
         for upsertion in upsertions {
             request.upsertions = vec![upsertion].into();

@@ -143,6 +143,7 @@ impl Connection {
             let mut reply = self
                 .call_with_version(version, &API_VERSIONS_REQUEST, Duration::ZERO, None)
                 .await?;
+
             // A refusal is always encoded as version 0. So read the error code, which is the first
             // two bytes in every version, before decoding the rest.
             let refused =
@@ -152,6 +153,7 @@ impl Connection {
             }
             let response: ApiVersionsResponse<'_> = reply.decode()?;
             let versions = BrokerApiVersions::from_response(&response);
+
             if !refused {
                 crate::error::check_code(response.error_code, None, || {
                     format!("negotiate versions with {}", self.shared.address)
@@ -165,6 +167,7 @@ impl Connection {
                 );
                 return Err(Error::new(ErrorKind::Unsupported, context));
             }
+
             // Brokers before Kafka 2.4 refuse without reporting their range. Version 0 always
             // works.
             let best = versions.pick(ApiKey::ApiVersions, 0..=version - 1);
@@ -262,6 +265,7 @@ impl Connection {
         let limit = wait.saturating_add(self.shared.request_timeout);
         let mut exchange =
             pin!(self.send_and_receive(api, version, correlation_id, parts, send_permit));
+
         let mut remaining = limit;
         while !remaining.is_zero() {
             if let Ok(body) = timeout(remaining, exchange.as_mut()).await {
@@ -270,6 +274,7 @@ impl Connection {
                 self.shared.throttle.update_from(api, &reply);
                 return Ok(reply);
             }
+
             // An earlier response may have throttled the connection after this request was sent.
             // The time limit then starts again at the end of the throttling.
             remaining = self.shared.throttle.end().map_or(Duration::ZERO, |end| {
@@ -279,6 +284,7 @@ impl Connection {
                     .saturating_sub(end.elapsed())
             });
         }
+
         let context = format!("{} did not answer {api:?} in time", self.address());
         let error = Error::new(ErrorKind::TimedOut, context);
         self.close(error.clone());
@@ -298,6 +304,7 @@ impl Connection {
             .acquire_owned()
             .await
             .map_err(|_| self.disconnect_error())?;
+
         let (sender, receiver) = oneshot::channel();
         let pending_call = PendingCall {
             api,
@@ -312,9 +319,11 @@ impl Connection {
             .write_queue
             .send(QueuedRequest { parts, completion })
             .await;
+
         // The request is queued, so it can no longer land in the middle of a login.
         drop(send_permit);
         sent.map_err(|_| self.disconnect_error())?;
+
         receiver
             .await
             .unwrap_or_else(|_| Err(self.disconnect_error()))
@@ -332,6 +341,7 @@ impl Connection {
     ) -> Result<(), Error> {
         let version = self.versions.pick(request.api(), versions)?;
         let send_permit = self.wait_to_send().await?;
+
         let (_, parts) = self.encode_request(version, request)?;
         let (sender, written) = oneshot::channel();
         let completion = RequestCompletion::Written(sender);
@@ -340,6 +350,7 @@ impl Connection {
             .write_queue
             .send(QueuedRequest { parts, completion })
             .await;
+
         drop(send_permit);
         sent.map_err(|_| self.disconnect_error())?;
         written.await.map_err(|_| self.disconnect_error())
@@ -358,6 +369,7 @@ impl Connection {
         let client_id = Some(self.shared.client_id.as_str());
         let mut encoder = Encoder::request(request.api(), version, correlation_id, client_id);
         request.encode(version, &mut encoder);
+
         let parts = encoder.finish().map_err(|error| {
             let context = format!("encode the {:?} request", request.api());
             Error::with_source(ErrorKind::Invalid, context, error)

@@ -32,6 +32,7 @@ async fn a_request_without_a_response_is_written_before_the_connection_closes() 
     let connection = Connection::open(&address, &ClientOptions::default())
         .await
         .unwrap();
+
     let name = "x".repeat(30_000);
     let topic = || MetadataRequestTopic {
         name: Some(&name),
@@ -42,10 +43,12 @@ async fn a_request_without_a_response_is_written_before_the_connection_closes() 
         topics: Some(topics),
         ..Default::default()
     };
+
     {
         let mut sending = std::pin::pin!(connection.send_without_response(0..=11, &request));
         let early = timeout(Duration::from_millis(50), sending.as_mut()).await;
         assert!(early.is_err(), "it is not written as long as nobody reads");
+
         // Queue a second request, and cancel the wait for it.
         let _ = timeout(
             Duration::ZERO,
@@ -55,6 +58,7 @@ async fn a_request_without_a_response_is_written_before_the_connection_closes() 
         start_reading.send(()).unwrap();
         sending.await.unwrap();
     }
+
     drop(connection);
     let received = server.await.unwrap();
     assert!(received > 2 * 30_000_000, "{received}");

@@ -37,6 +37,7 @@ impl Network for TcpNetwork {
         Box::pin(async move {
             let stream = TcpStream::connect(address).await?;
             stream.set_nodelay(true)?;
+
             let (read, write) = stream.into_split();
             Ok(Socket {
                 read: Box::new(read),

@@ -54,8 +54,10 @@ impl Dialer<'_> {
         let socket = timeout(self.options.connect_timeout, self.open_socket(address)).await;
         let socket = socket
             .map_err(|_| ConnectError::from_io(address, io::ErrorKind::TimedOut.into()))??;
+
         let connection = Connection::from_socket(address, socket, self.options).await;
         let connection = connection.map_err(|error| error.or_tls_refusal(address))?;
+
         let Some(login) = self.security.login() else {
             return Ok(connection);
         };
@@ -78,6 +80,7 @@ impl Dialer<'_> {
         let Some(tls) = self.security.tls() else {
             return Ok(plain);
         };
+
         match tls
             .connect(address, tokio::io::join(plain.read, plain.write))
             .await
@@ -119,6 +122,7 @@ impl Dialer<'_> {
         if error.kind != ErrorKind::Disconnected || self.security.login().is_some() {
             return error;
         }
+
         let Ok(connection) = self.open(address).await else {
             return error;
         };
@@ -143,6 +147,7 @@ impl SaslSession {
         if renew_at.is_none_or(|renew_at| Instant::now() < renew_at) {
             return Ok(renew_at);
         }
+
         let connection = connection.clone();
         let security = self.security.clone();
         // The login runs in its own task, so that a cancelled caller cannot leave it half done.
@@ -179,10 +184,12 @@ async fn sasl_handshake(
     {
         return Ok(SaslHandshakeOutcome::NoSasl);
     }
+
     let request = SaslHandshakeRequest { mechanism };
     let reply = connection
         .call_with_version(SASL_HANDSHAKE_VERSION, &request, Duration::ZERO, None)
         .await?;
+
     let response: SaslHandshakeResponse<'_> = reply.decode()?;
     match response.error_code {
         ErrorCode::ILLEGAL_SASL_STATE => Ok(SaslHandshakeOutcome::NoSasl),
@@ -205,6 +212,7 @@ async fn log_in(connection: &Connection, login: &Login) -> Result<Option<Instant
         }
         SaslHandshakeOutcome::NoSasl => return Err(exchange.no_sasl_error().into()),
     }
+
     let version = connection
         .versions()
         .pick(ApiKey::SaslAuthenticate, 0..=i16::MAX)?;
@@ -213,6 +221,7 @@ async fn log_in(connection: &Connection, login: &Login) -> Result<Option<Instant
         let reply = connection
             .call_with_version(version, &request, Duration::ZERO, None)
             .await?;
+
         let response: SaslAuthenticateResponse<'_> = reply.decode()?;
         check_code(response.error_code, response.error_message, || {
             exchange.error_context()
@@ -220,5 +229,6 @@ async fn log_in(connection: &Connection, login: &Login) -> Result<Option<Instant
         let lifetime_ms = u64::try_from(response.session_lifetime_ms).unwrap_or(0);
         exchange.handle_response(response.auth_bytes, lifetime_ms)?;
     }
+
     Ok(exchange.reauth_at())
 }

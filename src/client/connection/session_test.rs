@@ -41,6 +41,7 @@ impl MockListener {
         let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = socket.local_addr().unwrap();
         let listener = self.clone();
+
         tokio::spawn(async move {
             while let Ok((stream, _)) = socket.accept().await {
                 tokio::spawn(listener.clone().accept(stream));
@@ -82,6 +83,7 @@ impl MockListener {
             let (header, body) = RequestHeader::decode(&frame).unwrap();
             let api = header.api()?;
             self.received.lock().unwrap().push(api);
+
             let encoded = match api {
                 ApiKey::ApiVersions => api_versions_response(&header),
                 ApiKey::SaslHandshake => {
@@ -121,6 +123,7 @@ impl MockListener {
                     encode_response(api, &header, &response)
                 }
             };
+
             stream.write_all(&encoded).await.ok()?;
             stream.flush().await.ok()?;
         }
@@ -182,6 +185,7 @@ async fn listen(authority: &TestAuthority, host: Option<&str>, client_auth: Clie
     });
     let tls = tls.map(|options| Acceptor::new(&options).unwrap());
     let has_sasl = tls.is_some() && client_auth == ClientAuth::None;
+
     MockListener {
         tls,
         has_sasl,
@@ -220,6 +224,7 @@ async fn settings_that_do_not_fit_the_listener() {
     let secure = listen(&trusted, Some("127.0.0.1"), ClientAuth::None).await;
     let pem = trusted.pem();
     let ca = ("ssl.ca.pem", &*pem);
+
     check(&secure, "SASL_SSL", &[ca], None).await;
     check(&secure, "PLAINTEXT", &[], Some(NeedsTls)).await;
     check(&plain, "SASL_SSL", &[ca], Some(HasNoTls)).await;
@@ -252,6 +257,7 @@ async fn certificates_that_are_not_trusted() {
     let other_pem = other.pem();
     let ca = ("ssl.ca.pem", &*pem);
     let any_host = ("ssl.endpoint.identification.algorithm", "");
+
     check(&misnamed, "SASL_SSL", &[ca], Some(HostName)).await;
     check(&misnamed, "SASL_SSL", &[ca, any_host], None).await;
     check(
@@ -261,6 +267,7 @@ async fn certificates_that_are_not_trusted() {
         Some(UnknownAuthority),
     )
     .await;
+
     check(&mutual, "SSL", &[ca], Some(ClientCertificate)).await;
     for (authority, expected) in [(trusted, None), (other, Some(ClientCertificate))] {
         let issued = authority.issue("ann", &[]);
@@ -284,6 +291,7 @@ async fn a_wrong_password_does_not_wait_for_a_broker_that_hangs() {
         listener.start().await,
         silent.local_addr().unwrap().to_string(),
     ];
+
     let wrong = security("SASL_PLAINTEXT", &[("sasl.password", "wrong")]);
     let client = Client::connect_secure(&addresses, crate::testing::never_times_out(), wrong);
     let error = timeout(Duration::from_secs(120), client)
@@ -305,6 +313,7 @@ async fn a_busy_connection_logs_in_again_between_requests() {
     let connection = Connection::open_secure(&address, &ClientOptions::default(), &security)
         .await
         .unwrap();
+
     let mut callers = JoinSet::new();
     for _ in 0..4 {
         let connection = connection.clone();
@@ -316,6 +325,7 @@ async fn a_busy_connection_logs_in_again_between_requests() {
             request_metadata(&connection).await;
         });
     }
+
     timeout(Duration::from_secs(60), callers.join_all())
         .await
         .unwrap();
@@ -331,6 +341,7 @@ async fn a_throttled_connection_waits_before_its_next_request() {
     let connection = Connection::open(&listener.start().await, &ClientOptions::default())
         .await
         .unwrap();
+
     let began = Instant::now();
     request_metadata(&connection).await;
     request_metadata(&connection).await;

@@ -78,6 +78,7 @@ impl PendingCalls {
             let _ = call.response_sender.send(Err(error.clone()));
             return Err(error);
         }
+
         queue.calls.push_back(call);
         Ok(())
     }
@@ -117,6 +118,7 @@ pub(crate) fn spawn_tasks(
         pending_calls: Arc::clone(pending_calls),
         frame_bytes_max: options.frame_bytes_max,
     };
+
     let name = address.to_string();
     let write_task = tokio::spawn(run_then_close(
         name.clone(),
@@ -172,6 +174,7 @@ impl RequestWriter {
             let write_timeout = self.write_timeout;
             let written = timeout(write_timeout, self.write_queued(frame)).await;
             written.map_err(|_| socket_error(io::ErrorKind::TimedOut.into()))??;
+
             for waiter in self.flush_waiters.drain(..) {
                 // The caller may have stopped waiting.
                 let _ = waiter.send(());
@@ -193,6 +196,7 @@ impl RequestWriter {
                 None
             };
         }
+
         self.socket.flush().await.map_err(socket_error)
     }
 
@@ -229,6 +233,7 @@ impl ResponseReader {
                     "received a response without a request",
                 ));
             };
+
             let header = ResponseHeader::decode(call.api, call.version, &frame)
                 .map(|(header, body)| (header.correlation_id, body.len()));
             let result = match header {
@@ -242,6 +247,7 @@ impl ResponseReader {
                 )),
                 Err(error) => Err(error.into()),
             };
+
             let failure = result.as_ref().err().cloned();
             let _ = call.response_sender.send(result);
             if let Some(error) = failure {
@@ -255,6 +261,7 @@ impl ResponseReader {
         self.fill_buffer(buffer, LENGTH_PREFIX_BYTES).await?;
         let mut prefix = [0; LENGTH_PREFIX_BYTES];
         buffer.copy_to_slice(&mut prefix);
+
         // A TLS listener responds to plaintext with an alert, which would pass for a huge length.
         if corelog_tls::is_alert(&prefix) {
             return Err(Error::security_mismatch(
@@ -262,6 +269,7 @@ impl ResponseReader {
                 "the listener accepts only TLS",
             ));
         }
+
         let length = frame_bytes(prefix, self.frame_bytes_max)?;
         self.fill_buffer(buffer, length).await?;
         Ok(buffer.split_to(length).freeze())

@@ -51,6 +51,7 @@ fn throttle_ms(api: ApiKey, reply: &Reply) -> Option<i32> {
         // In Kafka 4.4, every other flexible response to a client begins with the throttle time.
         _ => api.is_flexible(reply.version),
     };
+
     let field = reply.body.first_chunk().filter(|_| is_first_field)?;
     Some(i32::from_be_bytes(*field))
 }

@@ -61,6 +61,7 @@ mod tests {
         assert_eq!(versions.pick(ApiKey::Produce, 0..=i16::MAX).ok(), Some(9));
         assert_eq!(versions.pick(ApiKey::Produce, 0..=7).ok(), Some(7));
         assert_eq!(versions.pick(ApiKey::Fetch, 0..=i16::MAX).ok(), Some(18));
+
         let refused = versions
             .pick(ApiKey::Fetch, 0..=12)
             .map_err(|error| error.kind);

@@ -64,6 +64,7 @@ impl Consumer {
         if assignments.is_empty() {
             return Err(Error::new(ErrorKind::Invalid, "no partition was assigned"));
         }
+
         let mut consumer = Self {
             client: client.clone(),
             options,
@@ -80,6 +81,7 @@ impl Consumer {
             let cursor = PartitionCursor::new(Arc::clone(&partition), position);
             consumer.cursors.insert(partition, cursor);
         }
+
         Ok(consumer)
     }
 
@@ -98,6 +100,7 @@ impl Consumer {
                 ConsumerStart::Time(time) => queries.push((partition, OffsetSpec::Time(time))),
             }
         }
+
         // A start by time falls back to the end if all records are older. Request the end first, so
         // that records that arrive between the two requests are not skipped.
         let timed = queries
@@ -108,6 +111,7 @@ impl Consumer {
         for (partition, listed) in self.list_offsets(timed.collect()).await {
             ends.insert(partition, listed?.offset);
         }
+
         for (partition, listed) in self.list_offsets(queries).await {
             let end = ends.remove(&partition).flatten();
             resolved.push((partition, listed?.offset.or(end).unwrap_or_default()));
@@ -166,12 +170,14 @@ impl Consumer {
             if let Some(records) = self.next_buffered_records()? {
                 return Ok(records);
             }
+
             if self.cursors.is_empty() {
                 return Err(Error::new(
                     ErrorKind::Invalid,
                     "no partition is assigned any more",
                 ));
             }
+
             self.find_leaders().await?;
             self.start_fetches();
             let Some(finished) = self.fetches.join_next().await else {
@@ -183,6 +189,7 @@ impl Consumer {
             };
             let finished =
                 finished.map_err(|error| Error::with_source(ErrorKind::Closed, "fetch", error))?;
+
             let buffered_count = self.buffered.len();
             self.handle_finished_fetch(finished).await?;
             if self.buffered.len() == buffered_count {
@@ -197,6 +204,7 @@ impl Consumer {
         while let Some(fetched) = self.buffered.front_mut() {
             let cursor = self.cursors.get_mut(&fetched.partition);
             let cursor = cursor.expect("only assigned partitions are buffered");
+
             let batch = fetched.next_batch(cursor.position, self.options.decompressed_bytes_max);
             match batch {
                 Ok(Some(batch)) => {
@@ -218,6 +226,7 @@ impl Consumer {
                 }
             }
         }
+
         Ok(None)
     }
 
@@ -233,6 +242,7 @@ impl Consumer {
         if names.is_empty() {
             return Ok(());
         }
+
         let names: Vec<&str> = names.into_iter().collect();
         let metadata = match self
             .client
@@ -242,6 +252,7 @@ impl Consumer {
             Ok(metadata) => metadata,
             Err(error) => return self.wait_to_retry(error).await,
         };
+
         let mut last_error = None;
         for cursor in self
             .cursors
@@ -253,6 +264,7 @@ impl Consumer {
                 Err(error) => last_error = Some(error),
             }
         }
+
         match last_error {
             // Back off only if no fetch is in flight, so that other partitions are not delayed.
             Some(error) if self.fetches.is_empty() => self.wait_to_retry(error).await,
@@ -281,10 +293,12 @@ impl Consumer {
                 by_leader.entry(node).or_default().push(cursor);
             }
         }
+
         self.rotation = self.rotation.wrapping_add(1);
         for (node, mut cursors) in by_leader {
             let first = self.rotation % cursors.len();
             cursors.rotate_left(first);
+
             self.busy_brokers.insert(node);
             let fetch_offset =
                 |c: &&mut PartitionCursor| (Arc::clone(&c.partition), c.fetch_offset);
@@ -293,6 +307,7 @@ impl Consumer {
                 .iter_mut()
                 .map(|cursor| cursor.begin_fetch())
                 .collect();
+
             let client = self.client.clone();
             let pool = Arc::clone(&self.pool);
             let options = self.options.clone();
@@ -316,6 +331,7 @@ impl Consumer {
                 cursor.is_fetching = false;
             }
         }
+
         let reply = match finished.result {
             Ok(reply) => reply,
             Err(error) => {
@@ -328,8 +344,10 @@ impl Consumer {
                 return self.wait_to_retry(error).await;
             }
         };
+
         let response: FetchResponse<'_> = reply.decode()?;
         check_code(response.error_code, None, || "fetch".to_string())?;
+
         let mut last_error = None;
         let mut out_of_range = Vec::new();
         for topic in response.responses.iter() {
@@ -345,6 +363,7 @@ impl Consumer {
                 let Some((partition, _)) = requested.cloned() else {
                     continue;
                 };
+
                 match data.error_code {
                     ErrorCode::NONE => self.buffer_partition_data(&partition, &data, &reply)?,
                     ErrorCode::OFFSET_OUT_OF_RANGE => out_of_range.push(partition),
@@ -355,9 +374,11 @@ impl Consumer {
                 }
             }
         }
+
         for partition in out_of_range {
             self.reset_offset(&partition).await?;
         }
+
         match last_error {
             Some(error) => self.wait_to_retry(error).await,
             None => {
@@ -377,10 +398,12 @@ impl Consumer {
         let Some(cursor) = self.cursors.get_mut(partition) else {
             return Ok(());
         };
+
         let if_reported = |offset: i64| Some(Offset(offset)).filter(|offset| offset.0 >= 0);
         cursor.high_watermark = if_reported(data.high_watermark);
         cursor.last_stable = if_reported(data.last_stable_offset);
         cursor.log_start = if_reported(data.log_start_offset);
+
         let Some(range) = data.records.range().filter(|range| !range.is_empty()) else {
             return Ok(());
         };
@@ -389,6 +412,7 @@ impl Consumer {
         let isolation = self.options.isolation;
         let partition = Arc::clone(partition);
         let fetched = FetchedBatches::new(partition, bytes, AbortedFilter::new(aborted), isolation);
+
         if let Some(end) = fetched.end_offset()? {
             cursor.fetch_offset = end.max(cursor.fetch_offset);
             self.buffered.push_back(fetched);
@@ -409,6 +433,7 @@ impl Consumer {
         let Some(cursor) = self.cursors.get(partition) else {
             return Ok(());
         };
+
         let spec = match self.options.out_of_range {
             OffsetResetPolicy::Earliest => OffsetSpec::Earliest,
             OffsetResetPolicy::Latest => OffsetSpec::Latest,
@@ -421,6 +446,7 @@ impl Consumer {
                 ));
             }
         };
+
         for (_, listed) in self
             .list_offsets(vec![(TopicPartition::clone(partition), spec)])
             .await
@@ -435,6 +461,7 @@ impl Consumer {
                 }
             }
         }
+
         Ok(())
     }
 }

@@ -20,6 +20,7 @@ async fn a_start_by_time_leaves_out_nothing_that_comes_meanwhile() {
         partition: partition.clone(),
         start: ConsumerStart::Time(TimestampMs(900)),
     };
+
     let consumer = Consumer::assign(&client, ConsumerOptions::default(), vec![assignment]);
     let consumer = consumer.await.unwrap();
     assert_eq!(consumer.position(&partition), Some(Offset(5)));
@@ -47,13 +48,16 @@ fn a_recreated_topic_is_read_from_its_beginning() {
             ..Metadata::default()
         }
     };
+
     let partition = TopicPartition::new(TOPIC, PARTITION);
     let mut cursor = PartitionCursor::new(Arc::new(partition), Offset(70));
+
     // Brokers before Kafka 2.8 report no topic ids, which appears as id 0.
     for (id, position) in [(0, 70), (1, 70), (1, 70), (0, 70)] {
         cursor.set_leader(&metadata_with_id(id), NodeId(1));
         assert_eq!(cursor.fetch_offset, Offset(position));
     }
+
     cursor.set_leader(&metadata_with_id(1), NodeId(1));
     cursor.set_leader(&metadata_with_id(2), NodeId(1));
     assert_eq!(

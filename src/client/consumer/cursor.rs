@@ -57,6 +57,7 @@ impl PartitionCursor {
         let Some(topic) = metadata.topics.get(&self.partition.topic) else {
             return;
         };
+
         let id_changed = self.topic_id != TopicId::ZERO && self.topic_id != topic.id;
         if id_changed && topic.id != TopicId::ZERO {
             // The topic was deleted and recreated, so all of its records are unread.
@@ -64,6 +65,7 @@ impl PartitionCursor {
             self.fetch_offset = Offset(0);
         }
         self.topic_id = topic.id;
+
         let partition = topic.partitions.get(&self.partition.partition);
         let epoch = partition.map_or(LeaderEpoch::UNKNOWN, |partition| partition.leader_epoch);
         self.leader = Some((node, epoch));

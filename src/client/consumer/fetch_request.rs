@@ -92,6 +92,7 @@ pub(crate) fn build_fetch_request(
     } else {
         FETCH_VERSION_MIN..=FETCH_BY_NAME_VERSION_MAX
     };
+
     let mut request = FetchRequest {
         max_wait_ms: to_wire_ms(limits.wait),
         min_bytes: limits.bytes_min,
@@ -105,6 +106,7 @@ pub(crate) fn build_fetch_request(
         request.replica_id = FetchRequest::REVERSE_MIRROR_REPLICA_ID;
         request.replica_state.replica_id = FetchRequest::REVERSE_MIRROR_REPLICA_ID;
     }
+
     (versions, request)
 }
 

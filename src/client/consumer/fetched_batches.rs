@@ -89,6 +89,7 @@ impl FetchedBatches {
         let (header, batch) = first?;
         let batch = self.bytes.slice_ref(batch);
         let _ = self.bytes.split_to(batch.len());
+
         let mut records = Vec::new();
         if header.last_offset() >= position {
             verify_batch(&batch)?;
@@ -97,6 +98,7 @@ impl FetchedBatches {
                 self.decode_records(&header, &section, position, &mut records)?;
             }
         }
+
         let next = header.next_offset().max(position);
         Ok(Some(DecodedBatch {
             records,
@@ -112,6 +114,7 @@ impl FetchedBatches {
             Some(record) if is_control => record?.key,
             _ => None,
         };
+
         // Control batches are passed on too, because an abort marker ends the aborted range.
         let is_aborted =
             self.isolation == Isolation::Committed && self.aborted.should_skip(header, marker_key);

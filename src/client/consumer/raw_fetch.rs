@@ -58,6 +58,7 @@ impl Connection {
         limits: FetchLimits,
     ) -> Result<Vec<Option<Result<RawPartitionData, Error>>>, Error> {
         let (versions, request) = build_fetch_request(targets, limits);
+
         // This runs at most twice: after a redirect, it uses a version that cannot redirect.
         let (reply, mut outcomes) = loop {
             let version_max = if self.redirects_fetches() {
@@ -65,6 +66,7 @@ impl Connection {
             } else {
                 *versions.end()
             };
+
             let reply = self
                 .call(*versions.start()..=version_max, &request, limits.wait)
                 .await?;
@@ -73,6 +75,7 @@ impl Connection {
                 None => self.record_redirected_fetch(),
             }
         };
+
         if reply.version < FETCH_BY_ID_VERSION_MIN {
             self.check_topic_ids(targets, &mut outcomes).await?;
         }
@@ -91,6 +94,7 @@ impl Connection {
         let names =
             BTreeSet::from_iter(targets.iter().map(|target| target.partition.topic.as_str()));
         let metadata = request_metadata(self, TopicFilter::Named(&Vec::from_iter(names))).await?;
+
         for (target, outcome) in targets.iter().zip(outcomes) {
             let code = match metadata.topics.get(&target.partition.topic) {
                 Some(topic) if target.topic_id == topic.id || target.topic_id == TopicId::ZERO => {
@@ -105,6 +109,7 @@ impl Connection {
                 &format!("read {}", target.partition),
             )));
         }
+
         Ok(())
     }
 }
@@ -187,9 +192,11 @@ impl Client {
             self.refresh_metadata(TopicFilter::Named(&[&partition.topic]))
                 .await?;
         }
+
         let cached = self.cached_metadata();
         let node = find_leader(&cached, partition)?;
         let targets = [partition_to_fetch(&cached, partition, fetch_offset)];
+
         let connection = self.shared_connection(node).await?;
         let outcome = connection
             .fetch_raw(&targets, limits)
@@ -219,6 +226,7 @@ impl LeaderCall for FirstBatchHeadersCall<'_> {
         let mut headers = Vec::new();
         let mut sizes = FIRST_BATCH_BYTES.into_iter();
         let mut limits = FetchLimits::immediate(Isolation::Uncommitted, FIRST_BATCHES_BYTES_MAX);
+
         // Each response completes at least one partition, because its first batch may have any
         // size.
         while !remaining.is_empty() {
@@ -229,6 +237,7 @@ impl LeaderCall for FirstBatchHeadersCall<'_> {
                 .flatten()
                 .flatten()
                 .any(|raw| !raw.batches.is_empty());
+
             for (target, outcome) in std::mem::take(&mut remaining).into_iter().zip(outcomes) {
                 match outcome.unwrap_or_else(|| Err(throttled_error(&target.partition))) {
                     // The partition has records, but they may not have fit into this response.
@@ -246,6 +255,7 @@ impl LeaderCall for FirstBatchHeadersCall<'_> {
                 }
             }
         }
+
         Ok(headers)
     }
 }
@@ -283,6 +293,7 @@ fn decode_fetch_outcomes(
 ) -> Result<Option<Vec<FetchOutcome>>, Error> {
     let response: FetchResponse<'_> = reply.decode()?;
     check_code(response.error_code, None, || "fetch".to_owned())?;
+
     let mut target_indexes = BTreeMap::new();
     for (index, target) in targets.iter().enumerate() {
         // A response has either a topic's id or its name. The other field keeps its default.
@@ -293,6 +304,7 @@ fn decode_fetch_outcomes(
         };
         target_indexes.insert((target.partition.partition.0, id, name), index);
     }
+
     let mut outcomes = vec![None; targets.len()];
     for topic in response.responses.iter() {
         for data in topic.partitions.iter() {
@@ -306,6 +318,7 @@ fn decode_fetch_outcomes(
             }
         }
     }
+
     Ok(Some(outcomes))
 }
 
@@ -318,6 +331,7 @@ fn decode_partition_data(
     check_code(data.error_code, None, || {
         format!("read {}", target.partition)
     })?;
+
     let bytes = data.records.range().map(|range| reply.body.slice(range));
     Ok(RawPartitionData {
         batches: complete_batches(&bytes.unwrap_or_default())?,
@@ -350,6 +364,7 @@ fn complete_batches(bytes: &Bytes) -> Result<Bytes, Error> {
             context,
         ));
     }
+
     iter_batches(bytes).next().transpose()?;
     let length: usize = iter_batches(bytes)
         .flatten()
@@ -372,6 +387,7 @@ mod tests {
             .await
             .unwrap();
         let connection = client.open_connection(&addresses[0]).await.unwrap();
+
         let limits = FetchLimits::immediate(Isolation::Uncommitted, 1);
         let refused = Err(Some(ErrorCode::UNKNOWN_TOPIC_ID));
         for (topic_id, expected) in [(TOPIC_ID, Ok(Offset(5))), (TopicId([9; 16]), refused)] {
@@ -395,6 +411,7 @@ mod tests {
             let cut = complete_batches(&parts.concat().into());
             cut.map(|bytes| bytes.len()).map_err(|error| error.kind)
         };
+
         assert_eq!(check(&[&batch, &batch[..60]]), Ok(61));
         assert_eq!(check(&[&batch[..60]]), Ok(0));
         assert_eq!(check(&[&batch, &[1; 70]]), Ok(61));

@@ -66,6 +66,7 @@ impl Client {
             }) => return Ok(None),
             Err(error) => return Err(error),
         };
+
         let response: MirrorOffsetsResponse<'_> = reply.decode()?;
         let mut authored = AuthoredOffsets::default();
         for row in response.offsets.iter() {
@@ -76,12 +77,14 @@ impl Client {
                 (commit, author),
             );
         }
+
         for row in response.notes.iter() {
             authored.notes.insert(
                 TopicPartition::from_wire(row.topic, row.partition),
                 row.note.to_vec(),
             );
         }
+
         Ok(Some(authored))
     }
 

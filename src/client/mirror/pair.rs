@@ -38,6 +38,7 @@ impl Client {
         let Some(reply) = self.read_mirror_pair(request).await? else {
             return Ok(None);
         };
+
         let response: MirrorPairResponse<'_> = reply.decode()?;
         let patterns = response.patterns.iter().map(|pattern| pattern.to_pattern());
         Ok(Some(patterns.collect()))
@@ -61,6 +62,7 @@ impl Client {
             let Some(reply) = self.read_mirror_pair(request).await? else {
                 return Ok(BTreeMap::new());
             };
+
             let response: MirrorPairResponse<'_> = reply.decode()?;
             for (name, result) in chunk.iter().zip(response.topics.iter()) {
                 let context = || format!("describe the mirroring of topic '{name}'");
@@ -75,6 +77,7 @@ impl Client {
                 configs.insert((*name).to_owned(), topic);
             }
         }
+
         Ok(configs)
     }
 
@@ -95,12 +98,14 @@ impl Client {
                 ..Default::default()
             };
             let reply = self.call_mirror_pair(request).await?;
+
             let response: MirrorPairResponse<'_> = reply.decode()?;
             for result in response.changes.iter() {
                 let context = || "change the mirror's configuration".to_owned();
                 outcomes.push(check_code(result.error_code, result.error_message, context));
             }
         }
+
         Ok(outcomes)
     }
 
@@ -114,6 +119,7 @@ impl Client {
             Err(error) if error.kind == ErrorKind::Unsupported => return Ok(None),
             reply => reply?,
         };
+
         let stores_facts = {
             let response: MirrorPairResponse<'_> = reply.decode()?;
             response.stores_facts
@@ -128,6 +134,7 @@ impl Client {
         let change_count = request.changes.len();
         let topic_count = request.topics.len();
         let request: &dyn AnyRequest = &request;
+
         self.with_retries(move || async move {
             let reply = self.call_controller(request, wait).await?;
             check_complete(&reply, change_count, topic_count)?;
@@ -142,10 +149,12 @@ fn check_complete(reply: &Reply, change_count: usize, topic_count: usize) -> Res
     let context = || "request the mirror's configuration".to_owned();
     let response: MirrorPairResponse<'_> = reply.decode()?;
     check_code(response.error_code, response.error_message, context)?;
+
     if response.changes.len() != change_count || response.topics.len() != topic_count {
         let message = "the response about the mirror's configuration doesn't match the request";
         return Err(Error::new(ErrorKind::Protocol, message));
     }
+
     let undecided = [ErrorCode::NOT_CONTROLLER, ErrorCode::REQUEST_TIMED_OUT];
     let mut codes = response.changes.iter().map(|result| result.error_code);
     let code = codes.find(|code| undecided.contains(code));

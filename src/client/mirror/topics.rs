@@ -80,6 +80,7 @@ impl Client {
             let reply = self
                 .call_alter_mirror(request, "list the mirrored topics")
                 .await?;
+
             let response: AlterMirrorResponse<'_> = reply.decode()?;
             for topic in response.topics.iter() {
                 topics.push(MirroredTopic {
@@ -89,6 +90,7 @@ impl Client {
                     target: topic.target.to_target().ok_or_else(unknown_role_error)?,
                 });
             }
+
             // A page that doesn't advance would make this loop endless.
             if response
                 .list_next
@@ -98,6 +100,7 @@ impl Client {
             }
             next_page = response.list_next.map(str::to_owned);
         }
+
         Ok(topics)
     }
 
@@ -115,6 +118,7 @@ impl Client {
             let names = chunk.iter().map(|(topic, _)| topic.name.clone()).collect();
             let attempt = |names| self.create_mirrors_once(chunk, names);
             let by_name = BTreeMap::from_iter(self.with_quota_retries(names, attempt).await?);
+
             for (topic, _) in chunk {
                 outcomes.push(
                     by_name
@@ -148,6 +152,7 @@ impl Client {
         let reply = self
             .call_alter_mirror(request, "create mirrored topics")
             .await?;
+
         let response: AlterMirrorResponse<'_> = reply.decode()?;
         let outcomes =
             zip_with_results(&creations, response.creations.iter())?.map(|(creation, result)| {
@@ -198,6 +203,7 @@ impl Client {
             let reply = self
                 .call_alter_mirror(request, &action(&chunk[0].1))
                 .await?;
+
             let response: AlterMirrorResponse<'_> = reply.decode()?;
             for ((_, target), result) in zip_with_results(chunk, response.changes.iter())? {
                 let checked =
@@ -209,6 +215,7 @@ impl Client {
                 }));
             }
         }
+
         Ok(outcomes)
     }
 
@@ -231,6 +238,7 @@ impl Client {
         let wait = self.options().request_timeout;
         request.timeout_ms = to_wire_ms(wait);
         let request: &dyn AnyRequest = &request;
+
         self.with_retries(move || async move {
             let reply = self.call_controller(request, wait).await?;
             decode_final_response(&reply, context)?;
@@ -259,10 +267,12 @@ impl Connection {
             parts: parts.iter().map(append_to_wire).collect(),
         };
         let reply = self.call(ANY_VERSION, &request, wait).await?;
+
         let response: MirrorAppendResponse<'_> = reply.decode()?;
         check_code(response.error_code, response.error_message, || {
             format!("append to mirrored topics at {}", self.address())
         })?;
+
         let outcomes = zip_with_results(parts, response.parts.iter())?.map(|(part, result)| {
             let checked = check_code(result.error_code, result.error_message, || {
                 format!("append to partition {}", part.partition)
@@ -325,6 +335,7 @@ impl LeaderCall for MirrorStatusCall {
             let reply = connection
                 .call(ANY_VERSION, &request, Duration::ZERO)
                 .await?;
+
             let response = decode_final_response(&reply, "describe mirrored partitions")?;
             for ((partition, ()), result) in zip_with_results(chunk, response.partitions.iter())? {
                 let checked = check_code(result.error_code, result.error_message, || {
@@ -335,6 +346,7 @@ impl LeaderCall for MirrorStatusCall {
                 outcomes.push((partition.clone(), status));
             }
         }
+
         Ok(outcomes)
     }
 }
@@ -356,6 +368,7 @@ fn decode_final_response<'r>(
     check_code(response.error_code, response.error_message, || {
         context.into()
     })?;
+
     let created = response.creations.iter().map(|result| result.error_code);
     let changed = response.changes.iter().map(|result| result.error_code);
     let undecided = [ErrorCode::NOT_CONTROLLER, ErrorCode::REQUEST_TIMED_OUT];

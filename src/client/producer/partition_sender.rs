@@ -87,6 +87,7 @@ impl PartitionSender {
                     None => return,
                 },
             };
+
             let batch = self.collect_batch(first, &mut queue, &mut overflow);
             self.deliver(batch).await;
         }
@@ -103,6 +104,7 @@ impl PartitionSender {
         let bytes_max = self.context.options.batch_bytes_max;
         let mut bytes = BatchHeader::BYTES + first.encoded_bytes_max();
         let mut batch = vec![first];
+
         while let Ok(pending) = queue.try_recv() {
             bytes += pending.encoded_bytes_max();
             if bytes > bytes_max {
@@ -111,6 +113,7 @@ impl PartitionSender {
             }
             batch.push(pending);
         }
+
         batch
     }
 
@@ -132,6 +135,7 @@ impl PartitionSender {
                     if !is_too_large(&error) {
                         self.bump_epoch();
                     }
+
                     for pending in batch {
                         let _ = pending.outcome_sender.send(Err(error.clone()));
                     }
@@ -161,6 +165,7 @@ impl PartitionSender {
         let Some(identity) = self.identity else {
             return;
         };
+
         let next_epoch = identity.epoch.0.checked_add(1);
         self.epochs_exhausted |= next_epoch.is_none();
         self.identity = next_epoch.map(|epoch| ProducerIdentity {
@@ -178,11 +183,13 @@ impl PartitionSender {
             Backoff::with_time_limit(&context.client, context.options.delivery_timeout);
         let mut unknown_tries = 0;
         let mut bytes = self.encode_batch(batch).await?;
+
         loop {
             let error = match self.send_once(&bytes).await {
                 Ok(ack) => return Ok(ack),
                 Err(error) => error,
             };
+
             match error.code() {
                 // Brokers before Kafka 2.5 drop the state of a producer whose records were all
                 // deleted.
@@ -200,12 +207,14 @@ impl PartitionSender {
                 }
                 _ => {}
             }
+
             // Retry with the new leader at once, regardless of the delivery timeout. Only an
             // idempotent producer may do so, because the old leader may still have written the
             // batch.
             if std::mem::take(&mut self.has_new_leader) && context.options.idempotent {
                 continue;
             }
+
             backoff.wait_to_retry(error).await?;
             context.client.refresh_leaders(&self.partition.topic).await;
         }
@@ -222,6 +231,7 @@ impl PartitionSender {
                 base_sequence: self.next_sequence,
             });
         }
+
         for pending in batch {
             let record = &pending.record;
             builder.push(
@@ -231,6 +241,7 @@ impl PartitionSender {
                 &borrow_headers(record),
             )?;
         }
+
         Ok(builder.finish().freeze())
     }
 
@@ -250,12 +261,14 @@ impl PartitionSender {
         let client = &self.context.client;
         let (node, topic_id) = self.cached_leader()?;
         let connection = client.pooled_connection(node, &self.context.pool).await?;
+
         // The connection does the waiting. This only records the reason for the delay.
         if let Some(end) = connection.throttled_until() {
             let context = format!("broker {node} throttles this client");
             let error = Error::broker(ErrorCode::THROTTLING_QUOTA_EXCEEDED, None, &context);
             client.last_retry_error().record_until(end, &error);
         }
+
         let acks = self.context.options.acks;
         let wait = client.options().request_timeout;
         let partition = PartitionProduceData {
@@ -273,6 +286,7 @@ impl PartitionSender {
             timeout_ms: to_wire_ms(wait),
             topic_data: vec![topic].into(),
         };
+
         let version_min = if self.context.options.codec == Codec::Zstd {
             PRODUCE_ZSTD_VERSION_MIN
         } else {
@@ -283,6 +297,7 @@ impl PartitionSender {
         } else {
             i16::MAX
         };
+
         if acks == Acks::None {
             connection
                 .send_without_response(version_min..=version_max, &request)
@@ -292,6 +307,7 @@ impl PartitionSender {
         let reply = connection
             .call(version_min..=version_max, &request, wait)
             .await?;
+
         let response: ProduceResponse<'_> = reply.decode()?;
         let ack = self.decode_ack(&response);
         self.has_new_leader = ack.is_err() && self.apply_leader_hint(&response);
@@ -331,10 +347,12 @@ impl PartitionSender {
         else {
             return Err(missing_partition_error(&self.partition));
         };
+
         // An earlier attempt has written the batch.
         if result.error_code == ErrorCode::DUPLICATE_SEQUENCE_NUMBER {
             return Ok(BatchAck::UNKNOWN);
         }
+
         check_code(
             result.error_code,
             produce_error_message(&result).as_deref(),
@@ -357,6 +375,7 @@ pub(crate) fn produce_error_message(result: &PartitionProduceResponse<'_>) -> Op
             record.batch_index
         ))
     });
+
     match (result.error_message, detail) {
         (Some(text), Some(detail)) => Some(format!("{text} ({detail})")),
         (text, detail) => detail.or(text.map(str::to_string)),

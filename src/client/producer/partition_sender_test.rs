@@ -21,6 +21,7 @@ async fn a_leader_hint_causes_no_extra_attempt_without_idempotence() {
         ..ProducerOptions::default()
     };
     let producer = Producer::new(&client.await.unwrap(), options).unwrap();
+
     let record = NewRecord {
         topic: TOPIC.to_owned(),
         partition: Some(PartitionIndex(0)),

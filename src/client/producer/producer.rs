@@ -212,6 +212,7 @@ impl Producer {
             let message = "an idempotent producer needs acks from all replicas";
             return Err(Error::new(ErrorKind::Invalid, message));
         }
+
         let buffer_bytes = usize::try_from(options.buffered_bytes_max).unwrap_or(usize::MAX);
         let context = Arc::new(ProducerContext {
             client: client.clone(),
@@ -248,10 +249,12 @@ impl Producer {
             .ok_or_else(|| {
                 Error::new(ErrorKind::Invalid, "the record is larger than the buffer")
             })?;
+
         let partition = self.choose_partition(&record, bytes).await?;
         let permit = Arc::clone(&self.shared.buffer_permits)
             .acquire_many_owned(charged_bytes)
             .await;
+
         let (sender, receiver) = oneshot::channel();
         let pending = PendingRecord {
             timestamp: record.timestamp.unwrap_or_else(wall_clock_now),
@@ -290,6 +293,7 @@ impl Producer {
                 self.next_sticky_partition(&record.topic, sticky, bytes, count)
             }
         };
+
         Ok(TopicPartition::new(record.topic.clone(), partition))
     }
 
@@ -307,6 +311,7 @@ impl Producer {
             let partition = partitions.and_then(|partitions| partitions.get(index));
             partition.is_none_or(|partition| partition.leader.is_some())
         };
+
         let mut next = sticky.next_partition(bytes, partition_count);
         for _ in 0..PARTITION_DRAWS_MAX {
             if has_leader(&next) {
@@ -315,6 +320,7 @@ impl Producer {
             sticky.reset();
             next = sticky.next_partition(bytes, partition_count);
         }
+
         next
     }
 
@@ -328,6 +334,7 @@ impl Producer {
             let cached = context.client.cached_metadata();
             positive_count(cached.topics.get(topic)?.partitions.len())
         };
+
         let names = [topic];
         let is_refresh_due = self.claim_metadata_refresh(topic);
         if is_refresh_due && cached_count().is_some() {
@@ -337,9 +344,11 @@ impl Producer {
                 .refresh_metadata(TopicFilter::Named(&names))
                 .await;
         }
+
         if let Some(count) = cached_count() {
             return Ok(count);
         }
+
         let filter = if context.options.create_topics {
             TopicFilter::NamedOrCreate(&names)
         } else {
@@ -351,6 +360,7 @@ impl Producer {
             .client
             .topics_with_leader_wait(filter, Duration::ZERO)
             .await?;
+
         let count = topics.get(topic).map(|topic| topic.partitions.len());
         count.and_then(positive_count).ok_or_else(|| {
             Error::new(
@@ -365,6 +375,7 @@ impl Producer {
     fn claim_metadata_refresh(&self, topic: &str) -> bool {
         let refreshed_at = self.shared.metadata_refreshed_at.lock();
         let mut refreshed_at = refreshed_at.unwrap_or_else(PoisonError::into_inner);
+
         let now = Instant::now();
         let is_old = |time: &Instant| now.duration_since(*time) >= METADATA_AGE_MAX;
         let is_due = refreshed_at.get(topic).is_none_or(is_old);

@@ -32,6 +32,7 @@ impl Client {
             transaction_timeout_ms: i32::MAX,
             ..Default::default()
         };
+
         let mut backoff = Backoff::new(self);
         loop {
             let result = self.call_any_broker(&request).await;
@@ -93,8 +94,10 @@ impl Connection {
             timeout_ms: to_wire_ms(wait),
             topic_data: vec![topic].into(),
         };
+
         let versions = PRODUCE_ZSTD_VERSION_MIN..=PRODUCE_BY_NAME_VERSION_MAX;
         let reply = self.call(versions, &request, wait).await?;
+
         let response: ProduceResponse<'_> = reply.decode()?;
         let topic = response.responses.first();
         let result = topic.and_then(|topic| topic.partition_responses.first());

@@ -33,6 +33,7 @@ impl Client {
                     Err(error) => failed.push((broker, error)),
                 }
             }
+
             let is_permanent = |(_, error): &&(Broker, Error)| !error.is_retriable();
             // A permanent error takes precedence, because it ends the retries.
             let Some((_, worst)) = failed.iter().find(is_permanent).or(failed.first()) else {

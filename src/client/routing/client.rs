@@ -291,6 +291,7 @@ impl Client {
     ) -> Result<Metadata, Error> {
         let mut source = self.shared.metadata_source.lock().await;
         let started = Instant::now();
+
         // The connection is put back only after a success, so a retry searches for a broker again.
         let open = source.connection.take().filter(|open| !open.is_closed());
         let (connection, metadata) = match open {
@@ -303,6 +304,7 @@ impl Client {
                     .await?
             }
         };
+
         if metadata.has_all_leaders() {
             source.connection = Some(connection.clone());
         } else {
@@ -310,6 +312,7 @@ impl Client {
             // time.
             source.skipped_addresses += 1;
         }
+
         let mut response = BrokerMetadataView {
             connection,
             metadata,
@@ -330,6 +333,7 @@ impl Client {
             source = self.shared.metadata_source.lock().await;
             source.connection = Some(response.connection);
         }
+
         let metadata = response.metadata;
         let mut cached = self
             .shared
@@ -347,6 +351,7 @@ impl Client {
     pub(crate) async fn refresh_leaders(&self, topic: &str) {
         let called_at = Instant::now();
         let mut refreshed_at = self.shared.leaders_refreshed_at.lock().await;
+
         // Many callers may have queued for the lock. Reuse a refresh that began after this call, or
         // just before it.
         let is_fresh =
@@ -354,6 +359,7 @@ impl Client {
         if refreshed_at.get(topic).is_some_and(is_fresh) {
             return;
         }
+
         let requested_at = Instant::now();
         let result = self.refresh_metadata(TopicFilter::Named(&[topic])).await;
         if result.is_ok() {
@@ -371,6 +377,7 @@ impl Client {
     ) -> bool {
         let cached = self.shared.cached_metadata.write();
         let mut cached = cached.unwrap_or_else(PoisonError::into_inner);
+
         let is_newer = |metadata: &Metadata| {
             let topic = metadata.topics.get(&partition.topic);
             let entry = topic.and_then(|topic| topic.partitions.get(&partition.partition));
@@ -380,6 +387,7 @@ impl Client {
         if !is_newer(&cached) {
             return false;
         }
+
         let topic = Arc::make_mut(&mut cached).topics.get_mut(&partition.topic);
         let entry = topic.and_then(|topic| topic.partitions.get_mut(&partition.partition));
         if let Some(entry) = entry {
@@ -406,9 +414,11 @@ impl Client {
                 addresses.push(address.clone());
             }
         }
+
         let skipped = skipped % addresses.len().max(1);
         addresses.rotate_left(skipped);
         let mut addresses = addresses.into_iter();
+
         let mut last_error = Error::new(ErrorKind::Invalid, "no bootstrap address was given");
         let mut attempts = Vec::new();
         let is_bootstrap = cached.brokers.is_empty();
@@ -425,6 +435,7 @@ impl Client {
                     }
                 }));
             }
+
             if attempts.is_empty() {
                 return Err(last_error);
             }
@@ -459,6 +470,7 @@ impl Client {
                 &format!("broker {node} is not known"),
             ));
         };
+
         pool.get(self.dialer(), broker).await
     }
 
@@ -489,6 +501,7 @@ impl Client {
         let cached = self.cached_metadata();
         let others = cached.brokers.keys().copied();
         let others = others.filter(|node| Some(*node) != cached.controller);
+
         let mut last_error = self.first_cached_broker().err();
         for node in cached.controller.into_iter().chain(others) {
             match self
@@ -499,6 +512,7 @@ impl Client {
                 result => return result,
             }
         }
+
         Err(last_error.expect("either no broker is cached, or an attempt has failed"))
     }
 

@@ -13,6 +13,7 @@ async fn an_address_that_hangs_holds_up_no_other() {
         silent.local_addr().unwrap().to_string(),
         busy_broker().await,
     ];
+
     let connected = Client::connect(&addresses, never_times_out());
     let connected = timeout(Duration::from_secs(120), connected).await;
     assert_eq!(
@@ -29,6 +30,7 @@ async fn a_broker_that_reports_no_leader_is_replaced_by_another() {
         ..ClientOptions::default()
     };
     let client = Client::connect(&addresses, options).await.unwrap();
+
     let topics = client.topics(TopicFilter::Named(&[TOPIC])).await.unwrap();
     assert!(topics[TOPIC].has_all_leaders());
 }

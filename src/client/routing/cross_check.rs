@@ -61,11 +61,13 @@ impl MetadataCrossCheck {
         if scope == CrossCheckScope::None {
             return Vec::new();
         }
+
         let mut brokers = cached.brokers.clone();
         brokers.extend(first.metadata.brokers.clone());
         let is_alone = brokers.len() == 1;
         let mut brokers = Vec::from_iter(brokers.into_values());
         brokers.retain(|broker| !is_alone && broker.address() != first.connection.address());
+
         if scope == CrossCheckScope::Next && !brokers.is_empty() {
             let index = self.rotation.fetch_add(1, Ordering::Relaxed) % brokers.len();
             return vec![brokers.swap_remove(index)];
@@ -94,6 +96,7 @@ impl MetadataCrossCheck {
             Some((broker.node, view))
         };
         let mut requests = Vec::from_iter(brokers.into_iter().map(request).map(Box::pin));
+
         let deadline = Instant::now() + CROSS_CHECK_WAIT + first_latency * 2;
         let mut views = vec![first];
         while !requests.is_empty() {
@@ -109,6 +112,7 @@ impl MetadataCrossCheck {
                 views.push(view);
             }
         }
+
         let mut newest = merge_views(views);
         // Epochs go down when a cluster is restored from a backup. So a cached epoch wins only
         // while its leader is a broker of the cluster that doesn't respond.
@@ -139,6 +143,7 @@ fn merge_views(mut views: Vec<BrokerMetadataView>) -> BrokerMetadataView {
     for other in &views[1..] {
         adopt_newer_partitions(&mut highest, &other.metadata, &|_| true);
     }
+
     let staleness = |index: &usize| {
         let view = &views[*index];
         // Current brokers no longer list a broker that the controller has fenced.
@@ -146,14 +151,17 @@ fn merge_views(mut views: Vec<BrokerMetadataView>) -> BrokerMetadataView {
             let mut brokers = other.metadata.brokers.values();
             !brokers.any(|broker| broker.address() == view.connection.address())
         };
+
         (
             newer_partitions(&view.metadata, &highest).count(),
             views.iter().filter(omits_sender).count(),
             Reverse(view.metadata.brokers.len()),
         )
     };
+
     let index = (0..views.len()).min_by_key(staleness).unwrap_or(0);
     let mut newest = views.swap_remove(index);
+
     for other in &views {
         adopt_newer_partitions(&mut newest.metadata, &other.metadata, &|_| true);
     }
@@ -174,6 +182,7 @@ fn adopt_newer_partitions(
                 .partitions
                 .insert(newer.index, newer.partition.clone());
         }
+
         if let Some(leader) = newer.partition.leader.and_then(|id| other.brokers.get(&id)) {
             base.brokers
                 .entry(leader.node)
@@ -193,6 +202,7 @@ fn newer_partitions<'a>(
         let is_same = base_topic.id == other_topic.id && base_topic.error.is_none();
         is_same.then_some((name, base_topic, other_topic))
     });
+
     common_topics.flat_map(|(topic, base_topic, other_topic)| {
         other_topic
             .partitions

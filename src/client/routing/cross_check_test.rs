@@ -38,6 +38,7 @@ async fn start() -> (Client, MockBrokers) {
             is_down: false,
             connection_count: 0,
         });
+
         let brokers = Arc::clone(&brokers);
         tokio::spawn(async move {
             while let Ok((socket, _)) = listener.accept().await {
@@ -46,6 +47,7 @@ async fn start() -> (Client, MockBrokers) {
             }
         });
     }
+
     let addresses = [format!("127.0.0.1:{}", brokers.lock().unwrap()[0].port)];
     (
         Client::connect(&addresses, never_times_out())
@@ -87,6 +89,7 @@ fn metadata_of(brokers: &[MockBroker], index: usize) -> MetadataResponse<'static
     topic.partitions = vec![partition].into();
     topic.topic_id = brokers[index].topic_id;
     response.topics = vec![topic].into();
+
     let listed = brokers.iter().zip(0..).map(|(mock, node_id)| {
         let mut broker = metadata_response(mock.port, 0).brokers.first().unwrap();
         broker.node_id = node_id;
@@ -134,8 +137,10 @@ async fn an_epoch_goes_down_only_if_its_leader_agrees() {
         leader(client.metadata_from_all_brokers(TopicFilter::All).await),
         1
     );
+
     brokers.lock().unwrap()[1].is_down = true;
     assert_eq!(leader(client.metadata(TopicFilter::All).await), 1);
+
     brokers.lock().unwrap()[1].epoch = 2;
     brokers.lock().unwrap()[1].is_down = false;
     assert_eq!(leader(client.metadata(TopicFilter::All).await), 0);

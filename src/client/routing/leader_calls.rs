@@ -39,6 +39,7 @@ pub(crate) async fn call_leaders<C: LeaderCall>(
     let mut retries = LeaderCallRetries::new(client);
     let mut outcomes = Vec::with_capacity(items.len());
     let mut remaining = items;
+
     while !remaining.is_empty() {
         let mut failed = Vec::new();
         for outcome in call_leaders_once(client, &retries.pool, call, &remaining).await {
@@ -47,6 +48,7 @@ pub(crate) async fn call_leaders<C: LeaderCall>(
                 finished => outcomes.push(finished),
             }
         }
+
         let Some(to_retry) = retries.wait_to_retry(&failed).await else {
             outcomes.extend(
                 failed
@@ -57,6 +59,7 @@ pub(crate) async fn call_leaders<C: LeaderCall>(
         };
         remaining.retain(|(partition, _)| to_retry.contains(partition));
     }
+
     client.idle_pools().put_back(retries.pool);
     outcomes
 }
@@ -93,6 +96,7 @@ impl<'c> LeaderCallRetries<'c> {
             }
             self.backoff.wait_to_retry(error.clone()).await.ok()?;
         }
+
         Some(
             failed
                 .iter()
@@ -121,6 +125,7 @@ async fn call_leaders_once<C: LeaderCall>(
             Ok(connection) => call.send(&connection, &group).await,
             Err(error) => Err(error),
         };
+
         match result {
             Ok(results) => outcomes.extend(results),
             Err(error) => {
@@ -129,6 +134,7 @@ async fn call_leaders_once<C: LeaderCall>(
             }
         }
     }
+
     outcomes
 }
 
@@ -145,6 +151,7 @@ async fn route_to_leaders(
         Ok(metadata) => metadata,
         Err(error) => return vec![(Err(error), (0..partitions.len()).collect())],
     };
+
     let mut routes = Vec::new();
     let mut by_leader: BTreeMap<NodeId, Vec<usize>> = BTreeMap::new();
     for (index, partition) in partitions.into_iter().enumerate() {
@@ -153,6 +160,7 @@ async fn route_to_leaders(
             Err(error) => routes.push((Err(error), vec![index])),
         }
     }
+
     for (node, indexes) in by_leader {
         routes.push((client.pooled_connection(node, pool).await, indexes));
     }
@@ -177,6 +185,7 @@ pub(crate) fn find_leader(
     let Some(entry) = topic.partitions.get(&partition.partition) else {
         return refused(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
     };
+
     match entry.leader {
         Some(node) => Ok(node),
         None => refused(ErrorCode::LEADER_NOT_AVAILABLE),

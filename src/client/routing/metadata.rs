@@ -98,6 +98,7 @@ impl Metadata {
             let name = topic.name.filter(|name| !name.is_empty())?;
             Some((name.to_string(), topic_from_wire(&topic)))
         });
+
         Self {
             cluster_id: response.cluster_id.map(str::to_string),
             controller: Some(NodeId(response.controller_id)).filter(|node| node.0 >= 0),
@@ -112,6 +113,7 @@ impl Metadata {
         self.cluster_id.clone_from(&newer.cluster_id);
         self.controller = newer.controller;
         self.brokers.clone_from(&newer.brokers);
+
         for (name, topic) in &newer.topics {
             if topic.error == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION {
                 self.topics.remove(name);
@@ -141,6 +143,7 @@ fn topic_from_wire(topic: &MetadataResponseTopic<'_>) -> TopicMetadata {
         };
         (PartitionIndex(partition.partition_index), metadata)
     });
+
     TopicMetadata {
         id: topic.topic_id,
         error: topic.error_code,

@@ -40,10 +40,12 @@ pub(crate) async fn request_metadata(
         allow_auto_topic_creation: matches!(filter, TopicFilter::NamedOrCreate(_)),
         ..Default::default()
     };
+
     // From version 1 on an empty list means no topics, and null means all.
     let reply = connection
         .call(1..=i16::MAX, &request, Duration::ZERO)
         .await?;
+
     let response = reply.decode::<corelog_wire::kafka::MetadataResponse<'_>>()?;
     check_code(response.error_code, None, || {
         format!("request metadata from {}", connection.address())

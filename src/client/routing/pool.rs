@@ -85,6 +85,7 @@ mod tests {
             request_timeout: Duration::from_millis(500),
             ..ClientOptions::default()
         };
+
         let pool = Arc::new(BrokerConnections::default());
         let mut callers = JoinSet::new();
         for _ in 0..100 {
@@ -101,6 +102,7 @@ mod tests {
             });
         }
         assert!(callers.join_all().await.into_iter().all(|failed| failed));
+
         let silent = silent.into_std().unwrap();
         let mut tries = 0;
         while silent.accept().is_ok() {

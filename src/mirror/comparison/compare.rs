@@ -68,6 +68,7 @@ impl ClusterComparison {
     pub(crate) async fn compare(&mut self, scope: &ComparisonScope<'_>) -> ComparisonResult {
         let stage = self.stage;
         let mut findings = ComparisonResult::default();
+
         // Groups come first. If a group has no members, all its output lies below the log ends that
         // are read later.
         let mut groups = if stage == ComparisonStage::BeforeFence || scope.has_new_offsets() {
@@ -77,42 +78,50 @@ impl ClusterComparison {
         };
         let compared = groups.iter().flat_map(|result| &result.groups);
         let group_ids: Vec<&str> = compared.map(|group| group.id.as_str()).collect();
+
         let topics = async {
             let mut differences = pair::topics::differences(scope).await?;
             differences.extend(pair::topics::group_topic_differences(scope, &group_ids).await?);
             Ok(differences)
         };
+
         let partitions = async {
             let topics = &with_topics_of_groups(scope, &group_ids).await?;
             let scope = ComparisonScope { topics, ..*scope };
             self.partitions.differences(&scope, stage).await
         };
+
         let permissions = async {
             if self.skips_permissions {
                 return Ok(Vec::new());
             }
             permissions::differences(scope, &group_ids).await
         };
+
         let (topics, partitions, settings, permissions) = tokio::join!(
             stage.run_part(Box::pin(topics)),
             stage.run_part(Box::pin(partitions)),
             stage.run_part(Box::pin(pair::settings::differences(scope))),
             stage.run_part(Box::pin(permissions)),
         );
+
         findings.add_part(DifferenceKind::Topics, topics);
         findings.add_part(DifferenceKind::Partitions, partitions);
         findings.add_part(DifferenceKind::Settings, settings);
         findings.add_part(DifferenceKind::Permissions, permissions);
+
         match &mut groups {
             Ok(result) => findings.differences.append(&mut result.differences),
             Err(error) => findings.add_part(DifferenceKind::Groups, Err(error.clone())),
         }
         findings.groups = groups.ok();
+
         if stage == ComparisonStage::BeforeFence {
             findings
                 .differences
                 .extend(disks::differences(scope.sides).await);
         }
+
         findings
     }
 }
@@ -183,6 +192,7 @@ async fn with_topics_of_groups(
     if scope.switch.is_some() || groups.is_empty() {
         return Ok(topics);
     }
+
     let mirrored = ClusterClient::destination(&scope.sides.destination)
         .mirrored_topics()
         .await?;
@@ -195,6 +205,7 @@ async fn with_topics_of_groups(
             && TopicNote::from_target(&topic.target)
                 .is_ok_and(|note| note.source_cluster == scope.sides.source_cluster_id)
     }));
+
     topics.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(topics)
 }

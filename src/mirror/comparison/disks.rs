@@ -28,6 +28,7 @@ async fn full_disk_differences(cluster: ClusterClient<'_>) -> Vec<Difference> {
             return vec![unknown.with_remedy("Check 'corelog cluster health' there.")];
         }
     };
+
     let full = problems.iter().filter(|problem| problem.kind == DISK_FULL);
     full.map(|problem| {
         let node = problem.node.map_or("a node".to_owned(), |node| format!("node {node}"));

@@ -38,6 +38,7 @@ pub(super) async fn differences(
     } else {
         BTreeMap::new()
     };
+
     let mut differences = Vec::new();
     for topic in scope.topics {
         if let Some(difference) = check_topic_id(topic, source.topics.get(&topic.name)) {
@@ -56,6 +57,7 @@ pub(super) async fn differences(
             ));
         }
     }
+
     Ok(differences)
 }
 
@@ -108,9 +110,11 @@ fn check_failback_role(
             ),
         );
     }
+
     if target.is_some_and(|target| target.role == MirrorRole::Mirror && target.source == topic.id) {
         return None;
     }
+
     let message = "the source is no longer its mirror, and may have other records";
     Some(
         fatal_difference(topic, message)
@@ -131,6 +135,7 @@ fn check_reversible(
             fatal_difference(topic, message).with_remedy(irreversible_remedy(sides)),
         ));
     }
+
     let Some(source_topic) = source_topic.filter(|source_topic| source_topic.target.reverse) else {
         return Ok(None);
     };

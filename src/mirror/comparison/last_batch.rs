@@ -24,6 +24,7 @@ pub(crate) async fn check_last_batches(
         Some((partition.clone(), last..=last))
     });
     let ranges = ranges.collect();
+
     let (source, destination) = SwitchDirection::ToDestination.primaries(sides);
     match differences(source, destination, ranges).await?.first() {
         Some(difference) => Err(Error::new(ErrorKind::Refused, difference.to_string())),
@@ -63,6 +64,7 @@ pub(super) async fn differences(
     mirrored.retain(|partition, header| {
         header.is_some_and(|batch| batch.base_offset <= *ranges[partition].end())
     });
+
     let mut fetches = Vec::new();
     for (partition, header) in &mirrored {
         // Read the old primary from the start of a filler, to find any record that it hides.
@@ -73,6 +75,7 @@ pub(super) async fn differences(
         fetches.push((partition.clone(), from));
     }
     let originals = fetch_headers(old_primary, fetches).await?;
+
     let differences = originals.iter().filter_map(|(partition, original)| {
         let reason = describe_mismatch(&mirrored[partition]?, original.as_ref()?)?;
         Some(Difference::for_partition(partition, Severity::Fatal, &reason).with_remedy(format!(
@@ -92,6 +95,7 @@ pub(super) fn describe_mismatch(mirrored: &BatchHeader, original: &BatchHeader) 
             .err()
             .map(|stop| stop.to_string());
     }
+
     // A batch that compaction has emptied keeps its timestamp, and did have the records.
     let hides_records = mirrored.max_timestamp.0 <= 0
         && original.record_count > 0

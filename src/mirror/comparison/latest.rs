@@ -49,12 +49,14 @@ impl LatestFindings {
     pub(super) fn update(&mut self, findings: ComparisonResult, started: Instant) {
         self.failed_parts = findings.failure_differences().collect();
         self.compared_at = started;
+
         let failed = |kind| {
             self.failed_parts
                 .iter()
                 .find(|failure| failure.kind == kind)
         };
         self.differences.retain(|old, _| failed(old.kind).is_some());
+
         if let Some(compared) = findings.groups {
             let differences = [&findings.differences[..], &self.failed_parts[..]].concat();
             let verdicts = compared.groups.into_iter().map(|group| {
@@ -76,6 +78,7 @@ impl LatestFindings {
                 verdict.obstacle = Some(failure.message.clone());
             }
         }
+
         let current = findings.differences.into_iter();
         self.differences
             .extend(current.map(|difference| (difference, started)));
@@ -95,11 +98,13 @@ impl LatestFindings {
         };
         let mut reports = vec![empty; topics.len()];
         let index_of = |name: &String| topics.binary_search_by(|topic| topic.name.cmp(name)).ok();
+
         for (verdict, read_topics) in &self.verdicts {
             for index in read_topics.iter().filter_map(index_of) {
                 reports[index].groups.push(verdict.clone());
             }
         }
+
         let carriers = 0..topics.len().min(CARRIER_TOPICS_MAX);
         let unknown = self
             .failed_parts
@@ -114,12 +119,14 @@ impl LatestFindings {
                 });
             }
         }
+
         for report in &mut reports[carriers] {
             report.missing_users.clone_from(&access.missing_users);
             report.missing_acls.clone_from(&access.missing_acls);
             report.extra_acls.clone_from(&access.extra_acls);
             report.warnings.clone_from(&access.warnings);
         }
+
         reports
     }
 }
@@ -141,11 +148,13 @@ mod tests {
         let first = Instant::now();
         let later = first + Duration::from_secs(5);
         let mut latest = LatestFindings::new();
+
         let findings = ComparisonResult {
             differences: vec![difference.clone()],
             ..ComparisonResult::default()
         };
         latest.update(findings, first);
+
         let failures = vec![(
             DifferenceKind::Settings,
             Error::new(ErrorKind::TimedOut, "down"),
@@ -161,6 +170,7 @@ mod tests {
             (latest.differences[&difference], latest.failed_parts.len()),
             (first, 1)
         );
+
         latest.update(ComparisonResult::default(), later);
         assert!(latest.differences.is_empty() && latest.failed_parts.is_empty());
     }

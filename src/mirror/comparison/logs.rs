@@ -53,11 +53,13 @@ impl LogStateReader<'_> {
                 }
             }
         }
+
         if self.has_roles {
             logs.extend(self.read_mirror_statuses(leader_epochs).await);
         } else {
             logs.extend(self.read_offsets(leader_epochs).await);
         }
+
         logs
     }
 
@@ -65,6 +67,7 @@ impl LogStateReader<'_> {
     async fn read_mirror_statuses(&self, leader_epochs: PerPartition<LeaderEpoch>) -> LogStates {
         let partitions: Vec<_> = leader_epochs.keys().cloned().collect();
         let mut statuses = self.cluster.client.mirror_statuses(&partitions).await;
+
         let logs = leader_epochs.into_iter().map(|(partition, leader_epoch)| {
             let log = take_response(&mut statuses, &partition).map(|status| LogState {
                 start: status.log_start,
@@ -88,12 +91,14 @@ impl LogStateReader<'_> {
                 .map(|partition| (partition.clone(), position));
             client.list_offsets(items.collect(), isolation)
         };
+
         // This order guarantees start <= last stable offset <= end, even while the log grows.
         let mut starts =
             PerPartition::from_iter(list(OffsetSpec::Earliest, Isolation::Uncommitted).await);
         let mut stable =
             PerPartition::from_iter(list(OffsetSpec::Latest, Isolation::Committed).await);
         let mut ends = PerPartition::from_iter(client.log_end_offsets(&partitions).await);
+
         let mut log = |partition: &TopicPartition, leader_epoch| {
             Ok(LogState {
                 start: take_offset(&mut starts, partition)?,

@@ -38,6 +38,7 @@ impl LogPair<'_> {
         differences.extend(self.check_skipped_offsets());
         differences.extend(self.check_ends());
         differences.extend(self.check_last_caught_up());
+
         for status in [&self.old.mirror_status, &self.new.mirror_status]
             .into_iter()
             .flatten()
@@ -47,6 +48,7 @@ impl LogPair<'_> {
                 warning.map(|warning| self.difference_from_text(Severity::Warning, &warning)),
             );
         }
+
         differences
     }
 
@@ -82,11 +84,13 @@ impl LogPair<'_> {
                     .transient(),
             );
         };
+
         // Only records below the last stable offset are mirrored back to Kafka, and the failback
         // aborts the transaction.
         let waits_for_transaction = self.new.mirror_status.is_none()
             && self.new.end == self.old.last_stable
             && self.old.last_stable < self.old.end;
+
         let difference = match report.state {
             MirroringState::Running | MirroringState::Retrying if waits_for_transaction => {
                 return None;
@@ -105,6 +109,7 @@ impl LogPair<'_> {
                 )
             }
         };
+
         Some(difference.transient())
     }
 
@@ -127,11 +132,13 @@ impl LogPair<'_> {
     /// `failback --new-offsets` may skip.
     pub(super) fn check_records_not_resent(&self, target: &MirrorTarget) -> Option<Difference> {
         let mut difference = self.check_deleted_early()?;
+
         // Without reverse mirroring, the source's offsets after the promotion usually held other
         // records.
         if !target.reverse {
             difference.severity = Severity::Warning;
         }
+
         // The usual remedy is a trim. Here that could delete records that have yet to go back.
         Some(difference.with_remedy(
             "Records that the source once had may not be sent again. Save what you need with \
@@ -144,6 +151,7 @@ impl LogPair<'_> {
         let (old_side, _) = self.direction.side_names();
         let (report, _) = self.reported_status()?.report.as_ref()?;
         let count = Some(report.skipped_offsets).filter(|count| *count > 0)?;
+
         let message =
             format!("the {old_side} has deleted {count} offsets before they were mirrored");
         let remedy = "No cluster has their records, and consumers pass over the gap.";
@@ -157,6 +165,7 @@ impl LogPair<'_> {
     fn check_deleted_early(&self) -> Option<Difference> {
         let (old_side, new_side) = self.direction.side_names();
         let range = format_offset_range(self.old.start, self.new.start.min(self.old.end))?;
+
         // The new primary once accepted writes up to this offset. If it deleted records at that
         // time, its standby has kept them as a safeguard.
         let former_primary_end = match self.direction {
@@ -175,6 +184,7 @@ impl LogPair<'_> {
         } else {
             Severity::Blocking
         };
+
         let message = format!("the {new_side} has deleted {range}, which the {old_side} still has");
         Some(self.difference(severity, &message).with_remedy(format!(
             "Let the consumers that need these records read them at the {old_side} first. \
@@ -192,9 +202,11 @@ impl LogPair<'_> {
                     .with_remedy(PENDING_REMEDY),
             )
         };
+
         if let Some(range) = format_offset_range(self.new.end, self.old.end) {
             return pending(format!("the {new_side} has yet to get {range}"));
         }
+
         if let Some(range) = format_offset_range(self.old.end, self.new.end) {
             let remedy = match self.direction {
                 SwitchDirection::ToDestination => "'corelog mirror failover' keeps these records.",
@@ -204,6 +216,7 @@ impl LogPair<'_> {
                 self.difference(Severity::Fatal, &format!("only the {new_side} has {range}"));
             return Some(ahead.with_remedy(remedy).transient());
         }
+
         if self.new.mirror_status.is_none() {
             // Somebody else may have written to Kafka, so the mirror process must confirm its end.
             let confirmed = self
@@ -228,6 +241,7 @@ impl LogPair<'_> {
                     .with_remedy(remedy),
             );
         }
+
         None
     }
 
@@ -239,6 +253,7 @@ impl LogPair<'_> {
         {
             return None;
         }
+
         let message = "it is not known when the mirror last had all records, so missed tombstones may go unnoticed";
         Some(self.difference(Severity::Warning, message).with_remedy(
             "A cluster at feature level 7 stores that once a current 'corelog mirror run' has caught up.",

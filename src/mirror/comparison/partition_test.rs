@@ -47,6 +47,7 @@ fn corelog(offsets: [i64; 3]) -> LogState {
         report: Some((report, Duration::ZERO)),
         ..MirrorPartitionStatus::default()
     };
+
     LogState {
         mirror_status: Some(status),
         ..kafka(offsets)
@@ -75,6 +76,7 @@ fn check(direction: SwitchDirection, old: &LogState, new: &LogState, expected: &
         new,
     }
     .differences("b");
+
     let severities: Vec<_> = differences
         .iter()
         .map(|difference| difference.severity)
@@ -127,6 +129,7 @@ fn only_a_fresh_report_of_a_small_lag_counts() {
         let mirror = with_report(corelog([0, 9, 9]), state, lag, age);
         check(ToDestination, &source, &mirror, expected);
     }
+
     let mut unknown = corelog([0, 9, 9]);
     let status = unknown.mirror_status.as_mut().unwrap();
     status.report = None;
@@ -166,6 +169,7 @@ fn a_last_gap_must_hide_no_record() {
     batch.push(TimestampMs(1), None, None, &[]).unwrap();
     let mut original = BatchHeader::parse(&batch.finish()).unwrap();
     assert!(describe_mismatch(&gap, &original).is_some());
+
     original.base_offset = Offset(9);
     assert_eq!(describe_mismatch(&gap, &original), None);
     assert_eq!(describe_mismatch(&gap, &gap), None);
@@ -177,6 +181,7 @@ fn skipped_offsets_and_the_deletions_of_a_former_primary_are_warnings() {
     let status = mirror.mirror_status.as_mut().unwrap();
     status.role_offset = Offset(5);
     status.report.as_mut().unwrap().0.skipped_offsets = 1;
+
     check(
         ToDestination,
         &kafka([0, 9, 9]),

@@ -47,6 +47,7 @@ impl PartitionComparison {
         if topics.is_empty() {
             return Ok(Vec::new());
         }
+
         let scope = &ComparisonScope {
             topics: &topics,
             ..*scope
@@ -61,6 +62,7 @@ impl PartitionComparison {
             .iter()
             .filter(|topic| !replaced.contains(&topic.name))
             .collect();
+
         let (old_cluster, new_cluster) = match scope.direction {
             SwitchDirection::ToDestination => (source, destination),
             SwitchDirection::ToSource => (destination, source),
@@ -68,6 +70,7 @@ impl PartitionComparison {
         // In this order, the mirror of a growing log never seems to be ahead of it.
         let new = new_cluster.read(&topics).await;
         let old = old_cluster.read(&topics).await;
+
         differences.extend(condense(
             self.transactions.differences(scope, stage, &old).await?,
         ));
@@ -75,15 +78,18 @@ impl PartitionComparison {
             let expired = tombstones::differences(scope, &old).await?;
             differences.extend(condense(expired));
         }
+
         let partitions = union_of_partitions(&topics, &old, &new);
         let LogPairs { flowing, promoted } =
             pair_logs(scope, &partitions, &old, &new, &mut differences);
         differences.extend(flowing_differences(scope, &flowing).await?);
+
         // In `mirror run`, each partition's session compares its last batch, and reports a stop.
         if stage != ComparisonStage::Following {
             differences.extend(self.compare_last_batches(scope, &flowing).await?);
             differences.extend(self.compare_last_batches(scope, &promoted).await?);
         }
+
         Ok(differences)
     }
 
@@ -102,6 +108,7 @@ impl PartitionComparison {
             else {
                 continue;
             };
+
             let version = (offset, pair.old.leader_epoch);
             if offset >= pair.old.start && self.equal_batches.get(pair.partition) != Some(&version)
             {
@@ -113,6 +120,7 @@ impl PartitionComparison {
                 );
             }
         }
+
         let (old, new) = scope.direction.primaries(scope.sides);
         let differences = last_batch::differences(old, new, ranges.into_iter().collect()).await?;
         if differences.is_empty() {
@@ -134,6 +142,7 @@ async fn log_readers<'a>(
             metadata,
         })
     };
+
     tokio::try_join!(
         reader(
             ClusterClient::source(&scope.sides.source),
@@ -155,6 +164,7 @@ fn union_of_partitions<'a>(
         .collect();
     let recorded = topics.iter().flat_map(|topic| partitions_of(topic));
     let partitions = recorded.chain(old.keys().chain(new.keys()).cloned());
+
     partitions
         .map(|partition| {
             let topic = by_name[partition.topic.as_str()];
@@ -174,6 +184,7 @@ fn pair_logs<'a>(
     let direction = scope.direction;
     let mut pairs = LogPairs::default();
     let mut to_condense = Vec::new();
+
     for (partition, topic) in partitions {
         let is_promoted =
             direction == SwitchDirection::ToDestination && topic.target.role != MirrorRole::Mirror;
@@ -200,6 +211,7 @@ fn pair_logs<'a>(
             Ok((old, _)) => to_condense.push(missing_partition(scope, partition, old)),
         }
     }
+
     differences.extend(condense(to_condense));
     pairs
 }
@@ -226,6 +238,7 @@ fn require_known_logs<'a>(
             )
         })
     };
+
     Ok((require(old, old_side)?, require(new, new_side)?))
 }
 
@@ -241,6 +254,7 @@ fn missing_partition(
         return Difference::for_partition(partition, Severity::Pending, &message)
             .with_remedy(PENDING_REMEDY);
     }
+
     let message = format!("the {old_side} lacks this partition, so keys would change partitions");
     Difference::for_partition(partition, Severity::Blocking, &message)
         .with_remedy(format!("Add the partition at the {old_side}."))
@@ -260,6 +274,7 @@ fn check_reversible(
         let early = Difference::for_partition(partition, Severity::Fatal, "it is not writable yet");
         return Some(early.with_remedy("Try again.").transient());
     }
+
     if destination.is_none() && source.end == Offset(0) {
         let message = "only the source has this partition, so reverse mirroring cannot cover it";
         return Some(
@@ -269,11 +284,13 @@ fn check_reversible(
             )),
         );
     }
+
     let promotion = status.and_then(|status| status.promotion_offset);
     let reason = describe_divergence(promotion, source.end).or_else(|| {
         let reason = "the marker of an open transaction will be stranded at the source";
         (source.last_stable < source.end).then(|| reason.to_owned())
     })?;
+
     let remedy = identity::irreversible_remedy(scope.sides);
     let message = format!("{reason}, so the records can't go back at the same offsets");
     Some(Difference::for_partition(partition, Severity::Fatal, &message).with_remedy(remedy))
@@ -291,6 +308,7 @@ async fn flowing_differences(
         } else {
             &sides.destination_cluster_id
         };
+
     let (old, _) = scope.direction.primaries(sides);
     // A gap at the end is confirmed if the old primary has no batch beyond the mirror's end.
     let suspects = pairs.iter().filter(|pair| pair.may_end_in_gap());
@@ -298,6 +316,7 @@ async fn flowing_differences(
         .map(|pair| (pair.partition.clone(), pair.new.end.max(pair.old.start)))
         .collect();
     let next_batches = last_batch::fetch_headers(old, fetches).await?;
+
     let mut gaps = Vec::new();
     let mut to_condense = Vec::new();
     for pair in pairs {
@@ -318,6 +337,7 @@ async fn flowing_differences(
         }
         to_condense.extend(differences);
     }
+
     gaps.extend(condense(to_condense));
     Ok(gaps)
 }
@@ -333,6 +353,7 @@ fn condense(differences: Vec<Difference>) -> impl Iterator<Item = Difference> {
         );
         firsts.entry(key).or_insert((difference, 0_u32)).1 += 1;
     }
+
     firsts.into_values().map(|(mut first, count)| {
         if count > 1 {
             first.message += &format!(" (the first of {count} such partitions)");

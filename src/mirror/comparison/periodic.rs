@@ -50,6 +50,7 @@ pub(crate) async fn run_periodically(
     };
     let forward = follower(SwitchDirection::ToDestination);
     let reverse = follower(SwitchDirection::ToSource);
+
     tokio::select! {
         biased;
         result = follow_access(&sides, &topics, acls.then(AclFollower::default), access_sender) => result,
@@ -103,6 +104,7 @@ async fn follow_access(
             sleep(IDLE_POLL_INTERVAL).await;
             continue;
         }
+
         let mut access = AccessReport::compare_users(sides).await;
         if let Some(acls) = &mut acls {
             match acls.run_round(sides, &mut access).await {
@@ -111,6 +113,7 @@ async fn follow_access(
                 Err(error) => access.warnings.push(error.to_string()),
             }
         }
+
         is_first = false;
         access_sender.send_replace(access);
         sleep(ROUND_INTERVAL).await;
@@ -136,6 +139,7 @@ impl ComparisonTask<'_> {
     async fn run(mut self, all_topics: &TopicsReceiver, predicate: fn(&MirrorTarget) -> bool) {
         let mut comparison = ClusterComparison::new(ComparisonStage::Following);
         let mut latest = LatestFindings::new();
+
         loop {
             let topics = filter_topics(all_topics, predicate);
             if topics.is_empty() {
@@ -144,6 +148,7 @@ impl ComparisonTask<'_> {
                 sleep(IDLE_POLL_INTERVAL).await;
                 continue;
             }
+
             let scope = ComparisonScope {
                 sides: self.sides,
                 topics: &topics,
@@ -158,16 +163,19 @@ impl ComparisonTask<'_> {
                 .map(|failure| failure.message)
                 .collect();
             latest.update(findings, started);
+
             let access = self.access.borrow().clone();
             let published = self
                 .publish(&topics, latest.reports(&topics, &access))
                 .await;
             warnings.extend(published.err().map(|error| error.to_string()));
             warnings.extend(access.warnings);
+
             for warning in warnings.difference(&self.logged_warnings) {
                 tracing::warn!("{warning}");
             }
             self.logged_warnings = warnings;
+
             sleep_until(started + ROUND_INTERVAL).await;
         }
     }
@@ -183,6 +191,7 @@ impl ComparisonTask<'_> {
         if self.direction == SwitchDirection::ToDestination || !self.sides.source_has_roles {
             return self.destination_publisher.publish(reports).await;
         }
+
         let (destination_result, source_result) = tokio::join!(
             self.destination_publisher.publish(reports.clone()),
             publish_at_standby(self.sides, &mut self.source_publisher, reports),
@@ -201,6 +210,7 @@ async fn publish_at_standby(
     let source_topics = ClusterClient::source(&sides.source)
         .mirrored_topics()
         .await?;
+
     let mut source_reports = Vec::new();
     for (topic, report) in reports {
         let source_topic = source_topics.get(&topic.name);
@@ -214,6 +224,7 @@ async fn publish_at_standby(
                         .to_owned(),
                 );
             }
+
             let report = ComparisonReport {
                 missing_users: Vec::new(),
                 missing_acls: Vec::new(),
@@ -224,5 +235,6 @@ async fn publish_at_standby(
             source_reports.push((source_topic, report));
         }
     }
+
     publisher.publish(source_reports).await
 }

@@ -47,6 +47,7 @@ impl<'a> ReportPublisher<'a> {
             .metadata(TopicFilter::Named(&names))
             .await
             .map_err(failed)?;
+
         let mut by_leader: BTreeMap<String, Vec<MirrorAppend>> = BTreeMap::new();
         for (topic, report) in reports {
             let first_partition = TopicPartition::new(&topic.name, PartitionIndex(0));
@@ -59,6 +60,7 @@ impl<'a> ReportPublisher<'a> {
         }
         self.connections
             .retain(|address, _| by_leader.contains_key(address));
+
         let mut outcome = Ok(());
         for (address, parts) in by_leader {
             let sent = self.send(address, &parts).await;
@@ -73,11 +75,13 @@ impl<'a> ReportPublisher<'a> {
             Some(connection) => connection,
             None => self.cluster.client.open_connection(&address).await?,
         };
+
         for chunk in parts.chunks(REPORTS_PER_REQUEST_MAX) {
             // Holder 0 claims no partition. A part is refused while its leader or role changes, and
             // `status` then shows the age of an older report.
             connection.mirror_append(0, chunk).await?;
         }
+
         self.connections.insert(address, connection);
         Ok(())
     }

@@ -57,14 +57,17 @@ impl ComparisonReport {
     /// size limit.
     pub(crate) fn encode(mut self) -> Bytes {
         const TRUNCATED: &str = "some lists are too long to be shown in full";
+
         // Truncation then drops the least severe differences first.
         self.differences
             .sort_by_key(|aged| Reverse(aged.difference.severity));
+
         loop {
             let json = serde_json::to_vec(&self).expect("a report has only strings as keys");
             if json.len() <= MirrorPartitionStatus::DETAIL_BYTES_MAX {
                 return json.into();
             }
+
             self.warnings.retain(|warning| warning != TRUNCATED);
             let lists = [
                 &mut self.extra_acls,
@@ -81,6 +84,7 @@ impl ComparisonReport {
                 self.groups.truncate(self.groups.len() * 9 / 10);
                 self.is_partial = true;
             }
+
             self.warnings.push(TRUNCATED.to_owned());
         }
     }
@@ -101,8 +105,10 @@ mod tests {
             groups: vec![verdict; 100],
             ..Default::default()
         };
+
         let bytes = report.encode();
         assert!(bytes.len() <= MirrorPartitionStatus::DETAIL_BYTES_MAX);
+
         let decoded: ComparisonReport = serde_json::from_slice(&bytes).unwrap();
         assert!(decoded.is_partial && decoded.groups.len() > 50);
         assert_eq!(decoded.warnings.len(), 1);

@@ -24,12 +24,14 @@ pub(super) async fn differences(
         .topics_settings(&names, MIRRORED_SETTINGS)
         .await;
     let mut settings = settings.map_err(failed)?;
+
     let mut differences = Vec::new();
     for name in names {
         let Some(values) = settings.remove(name) else {
             let message = format!("the destination reports no settings for topic '{name}'");
             return Err(Error::new(ErrorKind::Refused, message));
         };
+
         let policy = compaction_policy(&normalize_settings(values.map_err(failed)?));
         for (partition, log) in logs.iter().filter(|(partition, _)| partition.topic == name) {
             let status = log.as_ref().ok().and_then(|log| log.mirror_status.as_ref());
@@ -38,6 +40,7 @@ pub(super) async fn differences(
             );
         }
     }
+
     Ok(differences)
 }
 
@@ -50,6 +53,7 @@ fn check_tombstone_expiry(
     if !policy.is_enabled || status.end <= status.promotion_offset.unwrap_or_default() {
         return None;
     }
+
     // A hold keeps tombstones, but it may have begun long after the promotion.
     let is_held = status
         .hold
@@ -59,6 +63,7 @@ fn check_tombstone_expiry(
         Some(_) if !is_held => Severity::Blocking,
         _ => Severity::Warning,
     };
+
     let message = "the destination may have removed tombstones since the promotion, so deleted \
                    keys may return at the source";
     let remedy = "Compare the keys of both clusters after the switch, and delete those keys again.";

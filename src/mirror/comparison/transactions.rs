@@ -54,11 +54,13 @@ impl StuckTransactionDetector {
         let side = cluster.side;
         let stuck = self.observe(stage, logs, Instant::now());
         let ids = transactional_ids(cluster, &stuck).await?;
+
         let sets_role = scope
             .switch
             .is_none_or(|flags| flags.reverse || !flags.no_fence);
         let aborts = scope.direction == SwitchDirection::ToSource
             || (scope.sides.source_has_roles && sets_role);
+
         let differences = stuck.iter().map(|(partition, from)| {
             let id = ids.get(partition);
             let message = match id {
@@ -70,6 +72,7 @@ impl StuckTransactionDetector {
                      on, and no coordinator lists a transaction"
                 ),
             };
+
             let remedy = match id {
                 Some(_) if aborts => {
                     "A planned switch aborts it unless it ends in time.".to_owned()
@@ -82,6 +85,7 @@ impl StuckTransactionDetector {
                      mirror's user may describe transactional ids."
                 ),
             };
+
             // With `--accept`, a switch may start despite the transaction. But no switch finishes
             // while it is open.
             let severity = if stage == ComparisonStage::AfterFence || (aborts && id.is_some()) {
@@ -93,6 +97,7 @@ impl StuckTransactionDetector {
                 .with_remedy(remedy)
                 .transient()
         });
+
         Ok(differences.collect())
     }
 
@@ -117,16 +122,19 @@ impl StuckTransactionDetector {
                     was_live: previous.is_some() || !is_open,
                 },
             };
+
             let is_stuck = match stage {
                 ComparisonStage::Following => now - stable.since >= STUCK_AFTER,
                 ComparisonStage::BeforeFence => !stable.was_live,
                 ComparisonStage::AfterFence => true,
             };
+
             if is_open && is_stuck {
                 stuck.insert(partition.clone(), stable.offset);
             }
             self.stable_offsets.insert(partition.clone(), stable);
         }
+
         stuck
     }
 }
@@ -141,6 +149,7 @@ async fn transactional_ids(
     if stuck.is_empty() {
         return Ok(ids);
     }
+
     let partitions: Vec<TopicPartition> = stuck.keys().cloned().collect();
     let by_partition = cluster.client.describe_producers(partitions).await;
     let listed = cluster
@@ -152,6 +161,7 @@ async fn transactional_ids(
         .iter()
         .map(|transaction| (transaction.producer, &transaction.id))
         .collect();
+
     for (partition, producers) in by_partition {
         // If the leader refuses, the transaction is still reported, only without its id.
         let open = producers
@@ -165,5 +175,6 @@ async fn transactional_ids(
             ids.insert(partition, id.clone());
         }
     }
+
     Ok(ids)
 }

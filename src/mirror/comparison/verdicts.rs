@@ -27,6 +27,7 @@ pub(super) fn find_obstacle(
         },
         (None, None) => difference.severity > Severity::Pending,
     };
+
     differences
         .iter()
         .find(concerns)

@@ -59,6 +59,7 @@ async fn read_limit(client: &Client, address: &str) -> Option<usize> {
         .brokers
         .values()
         .find(|broker| broker.address() == address)?;
+
     let resource = ConfigResource::Broker(broker.node);
     let settings = client.describe_configs(&resource).await.ok()?;
     let setting = settings
@@ -80,12 +81,15 @@ pub(super) async fn serve(
     if !collect_requests(&mut queue, &mut queued).await {
         return;
     }
+
     let connection = match side.client.open_connection(&address).await {
         Ok(connection) => connection,
         Err(error) => return close_with_error(queue, queued, side.session_error(&error)).await,
     };
+
     limits.refresh(&side.client, &address).await;
     let bytes_max = limits.get(&address).unwrap_or(usize::MAX);
+
     let mut requests = JoinSet::new();
     while collect_requests(&mut queue, &mut queued).await && !connection.is_closed() {
         let request = send(
@@ -95,16 +99,19 @@ pub(super) async fn serve(
             Arc::clone(&limits),
             take_request_parts(&mut queued, bytes_max),
         );
+
         // The first poll queues the frame, so do it here: spawned tasks start in any order. A
         // request that is still overtaken, as under a quota, is refused for its offsets and resent.
         let mut request = Box::pin(unconstrained(request));
         if poll_fn(|context| Poll::Ready(request.as_mut().poll(context).is_pending())).await {
             requests.spawn(request);
         }
+
         if requests.len() >= IN_FLIGHT_REQUESTS_MAX {
             requests.join_next().await;
         }
     }
+
     requests.detach_all();
 }
 
@@ -120,6 +127,7 @@ fn take_request_parts(queued: &mut Vec<QueuedAppend>, bytes_max: usize) -> Vec<Q
         }
         count += 1;
     }
+
     queued.drain(..count).collect()
 }
 
@@ -137,6 +145,7 @@ async fn send(
 ) {
     let (parts, replies): (Vec<_>, Vec<_>) = queued.into_iter().unzip();
     let bytes: usize = parts.iter().map(batch_bytes).sum();
+
     let outcomes = match connection.mirror_append(holder, &parts).await {
         Ok(outcomes) => outcomes
             .into_iter()
@@ -157,6 +166,7 @@ async fn send(
         }
         Err(error) => vec![Err(side.session_error(&error)); parts.len()],
     };
+
     for (reply, outcome) in replies.into_iter().zip(outcomes) {
         let _ = reply.send(outcome);
     }

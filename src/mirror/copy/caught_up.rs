@@ -81,6 +81,7 @@ mod tests {
         let start = Instant::now();
         let caught_up = CaughtUpAt::At(start);
         let mut retention = TombstoneRetention::default();
+
         retention.set(Some(short), caught_up, start);
         retention.set(Some(long), caught_up, start + short);
         assert_eq!(retention.shortest_since(caught_up), Some(short));

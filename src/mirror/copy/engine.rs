@@ -110,6 +110,7 @@ impl NamedClient {
             .client
             .metadata_from_two_brokers(TopicFilter::Named(&names))
             .await;
+
         let side = self.name;
         let check = |partition: &TopicPartition| {
             let metadata = response
@@ -131,6 +132,7 @@ impl NamedClient {
                 ))),
             }
         };
+
         partitions
             .iter()
             .map(|partition| (partition.clone(), check(partition)))

@@ -93,6 +93,7 @@ impl FetchBudget {
         // All fetches together request at most half a second's worth of the rate.
         let rate = self.rate.and_then(|rate| usize::try_from(rate / 2).ok());
         let share = rate.unwrap_or(usize::MAX).min(REQUESTED_BYTES_MAX) / broker_count.max(1);
+
         FetchLimits {
             wait,
             bytes_min: 1,
@@ -141,10 +142,12 @@ pub(super) async fn serve(
     if !collect_requests(&mut queue, &mut queued).await {
         return;
     }
+
     let connection = match side.client.open_connection(&address).await {
         Ok(connection) => connection,
         Err(error) => return close_with_error(queue, queued, side.session_error(&error)).await,
     };
+
     let mut last_backlog_at = Instant::now();
     let mut is_by_backlog = false;
     while collect_requests(&mut queue, &mut queued).await {
@@ -154,6 +157,7 @@ pub(super) async fn serve(
             FetchMode::Quick => (last_backlog_at.elapsed() / 2).min(QUICK_WAIT_MAX),
             FetchMode::Slow => SLOW_WAIT,
         };
+
         // Every second fetch serves small backlogs first, so a first copy doesn't delay partitions
         // that keep up. The other fetches serve all partitions in turn, so none starves.
         let order = if is_by_backlog {
@@ -162,6 +166,7 @@ pub(super) async fn serve(
             Vec::from_iter(0..queued.len())
         };
         let targets = Vec::from_iter(order.iter().map(|index| queued[*index].0.target.clone()));
+
         let limits = FetchLimits {
             is_reverse_mirroring: queued[0].0.is_reverse,
             ..budget.limits(side.client.cached_metadata().brokers.len(), wait)
@@ -170,14 +175,17 @@ pub(super) async fn serve(
             Ok(response) => response,
             Err(error) => return close_with_error(queue, queued, side.session_error(&error)).await,
         };
+
         let mut outcomes = vec![None; queued.len()];
         for (index, outcome) in order.iter().zip(response) {
             outcomes[*index] = outcome;
         }
+
         is_by_backlog = !is_by_backlog
             && queued.iter().zip(&outcomes).any(
                 |((fetch, _), outcome)| matches!(outcome, Some(Ok(raw)) if is_unserved(fetch, raw)),
             );
+
         let fetched = outcomes.iter().flatten().flatten();
         let bytes: usize = fetched.map(|raw| raw.batches.len()).sum();
         if bytes == 0 {
@@ -186,6 +194,7 @@ pub(super) async fn serve(
             sleep_until(requested_at + wait.min(QUICK_WAIT_MAX)).await;
             continue;
         }
+
         let memory = budget
             .reserve_memory(bytes + targets.len() * PARTITION_HEADER_BYTES)
             .await;
@@ -193,6 +202,7 @@ pub(super) async fn serve(
             last_backlog_at = Instant::now();
         }
         queued = deliver_outcomes(&side, queued, outcomes, order[0], requested_at, memory);
+
         match budget.charge_rate(bytes, requested_at) {
             Some(next) => sleep_until(next).await,
             None => tokio::task::yield_now().await,
@@ -240,6 +250,7 @@ fn deliver_outcomes(
     let mut passed_over = Vec::new();
     let mut idle = Vec::new();
     let now = Instant::now();
+
     for (index, ((fetch, reply), outcome)) in queued.into_iter().zip(outcomes).enumerate() {
         let response = match outcome {
             Some(Err(error)) => map_fetch_error(side, &fetch, &error),
@@ -269,6 +280,7 @@ fn deliver_outcomes(
         };
         let _ = reply.send(response);
     }
+
     passed_over.append(&mut idle);
     passed_over
 }
@@ -296,6 +308,7 @@ mod tests {
     fn brokers_share_the_rate_and_idle_time_earns_nothing() {
         let budget = FetchBudget::new(Some(1000));
         let later = Instant::now() + Duration::from_secs(60);
+
         assert_eq!(
             budget.charge_rate(2000, later),
             Some(later + Duration::from_secs(2))

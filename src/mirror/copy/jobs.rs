@@ -55,6 +55,7 @@ impl JobSupervisor {
         loop {
             self.update_jobs();
             self.log_progress();
+
             tokio::select! {
                 biased;
                 Ok(()) = self.direction.sender.changed() => {}
@@ -70,10 +71,12 @@ impl JobSupervisor {
         let topics = self.direction.topics();
         let (sender, receiver) = self.direction.views();
         let mut previous = mem::take(&mut self.tasks);
+
         for topic in topics {
             let Some(topic_job) = self.topic_job(&topic, &sender) else {
                 continue;
             };
+
             let sender_count = sender
                 .partition_count(&topic.name, topic_job.source)
                 .filter(|count| *count > 0);
@@ -94,6 +97,7 @@ impl JobSupervisor {
                     partition: Arc::new(partition),
                     topic: Arc::clone(&topic_job),
                 };
+
                 let key = (topic.id, topic_job.generation, index);
                 let task = previous
                     .remove(&key)
@@ -115,6 +119,7 @@ impl JobSupervisor {
             .filter(|_| self.direction.is_reverse);
         let note = TopicNote::from_target(&promoted.unwrap_or(topic).target).ok()?;
         let step = note.step;
+
         let mode = match (target.role, step) {
             (MirrorRole::Mirror, SwitchStep::Promoting | SwitchStep::FailingBack) => {
                 JobMode::Finish
@@ -128,6 +133,7 @@ impl JobSupervisor {
             }
             _ => return None,
         };
+
         let settings = self.settings.borrow().get(&target.source).cloned();
         Some(Arc::new(TopicJob {
             id: topic.id,
@@ -162,6 +168,7 @@ impl JobSupervisor {
         let mut up_to_date = 0;
         let mut standby = 0;
         let mut offsets_left = 0_u64;
+
         for task in self
             .tasks
             .values()
@@ -175,6 +182,7 @@ impl JobSupervisor {
                 _ => offsets_left = offsets_left.saturating_add(progress.lag_records()),
             }
         }
+
         let mut line = format!(
             "{up_to_date} of {count} partitions are up to date at the {}",
             self.engine.receiver.side.name
@@ -185,6 +193,7 @@ impl JobSupervisor {
         if standby > 0 {
             line += &format!("; standing by for {standby}, which another process mirrors");
         }
+
         let is_due =
             up_to_date + standby == count || now - self.last_logged.1 >= PROGRESS_LOG_INTERVAL;
         if count > 0 && is_due && line != self.last_logged.0 {

@@ -98,11 +98,13 @@ impl<Q, A> BrokerLinks<Q, A> {
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
         links.retain(|_, link| !link.requests.is_closed());
+
         let link = links.entry(address.to_owned()).or_insert_with(|| {
             let (requests, queue) = mpsc::unbounded_channel();
             tokio::spawn(serve(queue));
             BrokerLink { requests, side }
         });
+
         BrokerLink {
             requests: link.requests.clone(),
             side,
@@ -120,10 +122,12 @@ pub(super) async fn collect_requests<Q, A>(
         while let Ok(next) = queue.try_recv() {
             queued.push(next);
         }
+
         queued.retain(|(_, reply)| !reply.is_closed());
         if !queued.is_empty() {
             return true;
         }
+
         match queue.recv().await {
             Some(next) => queued.push(next),
             None => return false,
@@ -158,6 +162,7 @@ pub(super) async fn serve_lookups<A, F>(
             .map(|(partition, _)| partition.clone())
             .collect();
         let mut responses = call(partitions).await;
+
         for (partition, reply) in queued.drain(..) {
             if let Some(response) = responses.remove(&partition) {
                 let _ = reply.send(response);

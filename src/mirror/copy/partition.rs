@@ -69,6 +69,7 @@ impl PartitionTask {
                     .lock()
                     .set_delete_retention(value, Instant::now());
             }
+
             tokio::select! {
                 biased;
                 changed = jobs.changed() => if changed.is_err() { return },
@@ -80,6 +81,7 @@ impl PartitionTask {
     /// Runs one session until it fails, records the failure, and pauses.
     async fn attempt(&self, job: &PartitionJob, stops: &mut StopConfirmation) {
         let Err(error) = self.run_session(job, stops.confirmed.clone()).await;
+
         let failure_count = {
             let mut progress = self.tracker.lock();
             progress.failure_count = progress.failure_count.saturating_add(1);
@@ -88,6 +90,7 @@ impl PartitionTask {
         let is_persistent = failure_count > QUIET_FAILURES_MAX;
         // A success since the last failure clears the suspicion.
         let suspected = stops.suspected.take().filter(|_| failure_count > 1);
+
         let pause = match error {
             SessionError::Stop(StopReason::BatchTooLarge { .. }) if is_persistent => {
                 LARGE_BATCH_RETRY_DELAY
@@ -96,6 +99,7 @@ impl PartitionTask {
             SessionError::Retry(_) if failure_count == 1 => FIRST_RETRY_DELAY,
             _ => TICK,
         };
+
         let retrying = |cause, message: String| {
             PartitionProblem::new(MirroringState::Retrying, cause, message)
         };
@@ -106,6 +110,7 @@ impl PartitionTask {
                 stop.describe(job.sender_name()),
             )
         };
+
         match error {
             SessionError::Standby => self.tracker.lock().claim = ClaimState::Standby,
             SessionError::Retry(_) | SessionError::Forbidden(_)
@@ -129,6 +134,7 @@ impl PartitionTask {
             }
             SessionError::Stop(stop) => stops.suspected = Some(stop),
         }
+
         self.engine.tick(pause).await;
     }
 
@@ -146,6 +152,7 @@ impl PartitionTask {
             }
             _ => progress.problem = Some(problem),
         }
+
         let (role, brokers) = if job.is_reverse() {
             (MirrorRole::Writable, &self.engine.sender)
         } else {
@@ -154,6 +161,7 @@ impl PartitionTask {
         let cluster = brokers.side.client.cached_metadata();
         let report = progress.report("", Instant::now());
         let text = report.explain(role, cluster.cluster_id.as_deref().unwrap_or_default());
+
         if report.state == MirroringState::Stopped {
             tracing::error!("{} is stopped: {text}", job.partition);
         } else {
@@ -169,10 +177,12 @@ impl PartitionTask {
         stop: Option<StopReason>,
     ) -> Result<Infallible, SessionError> {
         let status = self.claim(job).await?;
+
         let reported = reported_stop(&status).filter(|_| job.topic.mode != JobMode::WatchStranded);
         if let Some(stop) = stop.or(reported) {
             return Err(stop.into());
         }
+
         if job.sender_leader == Err(StopReason::Deleted.into()) {
             self.engine
                 .sender
@@ -183,12 +193,14 @@ impl PartitionTask {
         if job.topic.mode == JobMode::WatchStranded {
             return self.watch_for_stranded(job, &status).await;
         }
+
         let sender_leader = job.sender_leader.clone()?;
         // The job changes once the settings were read, which cancels this session.
         let Some(settings) = job.topic.settings.clone() else {
             return pending().await;
         };
         let compaction = settings?.compaction;
+
         session::run(
             &self.engine,
             job,
@@ -209,12 +221,14 @@ impl PartitionTask {
             .mirror_status(&address, &job.partition)
             .response()
             .await?;
+
         if status.generation != job.topic.generation || status.role == MirrorRole::Promoting {
             return Err(SessionError::Retry(format!(
                 "the partition is changing its role at the {}",
                 receiver.side.name
             )));
         }
+
         let report = {
             let mut progress = self.tracker.lock();
             progress.resume(&status, requested_at);
@@ -231,6 +245,7 @@ impl PartitionTask {
             let reported = pending.response().await?;
             self.tracker.lock().inherit_skipped_offsets(&reported);
         }
+
         self.tracker.lock().claim = ClaimState::Held;
         Ok(status)
     }
@@ -246,6 +261,7 @@ impl PartitionTask {
             log_start: status.log_start,
             end: promotion_offset,
         });
+
         loop {
             let end = match &job.sender_leader {
                 Ok(leader) => {
@@ -259,6 +275,7 @@ impl PartitionTask {
                 Err(SessionError::Stop(_)) => promotion_offset,
                 Err(error) => return Err(error.clone()),
             };
+
             self.tracker
                 .lock()
                 .record_source_end(end.max(promotion_offset), Instant::now());
@@ -274,6 +291,7 @@ impl PartitionTask {
             } else {
                 self.tracker.lock().record_success();
             }
+
             self.engine.tick(REPEAT_INTERVAL).await;
             if self.tracker.lock().claim != ClaimState::Held {
                 return Err(SessionError::Standby);
@@ -288,16 +306,19 @@ impl PartitionTask {
         let mut sent_at = Instant::now();
         loop {
             self.engine.tick(TICK).await;
+
             let now = Instant::now();
             let job = self.jobs.borrow().clone();
             let report = self.tracker.lock().report(job.remark(), now);
             if report == last && now - sent_at < REPEAT_INTERVAL {
                 continue;
             }
+
             let end = self.tracker.lock().end;
             let (to_mirror, to_primary) = self.send_report(&job, &report);
             last = report;
             sent_at = now;
+
             if let Some(to_mirror) = to_mirror {
                 match timeout(REPEAT_INTERVAL, to_mirror.response()).await {
                     // The log has shrunk, as after a restore. An idle session wouldn't notice that.
@@ -312,6 +333,7 @@ impl PartitionTask {
                     _ => {}
                 }
             }
+
             if let Some(to_primary) = to_primary {
                 let _ = timeout(REPEAT_INTERVAL, to_primary.response()).await;
             }
@@ -346,11 +368,13 @@ impl PartitionTask {
             let progress = self.tracker.lock();
             (progress.claim, progress.end)
         };
+
         // The primary also learns why this process cannot claim the standby's partition.
         let is_held = claim == ClaimState::Held;
         if claim == ClaimState::Standby || !is_held && report.cause != MirrorCause::Forbidden {
             return (None, None);
         }
+
         let to_mirror = job
             .receiver_leader
             .as_ref()
@@ -360,6 +384,7 @@ impl PartitionTask {
                 let part = self.report_part(job, report.clone());
                 self.engine.receiver.appender(&leader.address).request(part)
             });
+
         let to_primary = job
             .sender_leader
             .as_ref()
@@ -379,6 +404,7 @@ impl PartitionTask {
                 };
                 self.engine.sender.appender(&leader.address).request(part)
             });
+
         (to_mirror, to_primary)
     }
 }

@@ -142,6 +142,7 @@ impl PartitionProgress {
         if self.claim != ClaimState::Held || status.end < self.end {
             self.inherit(status, requested_at);
         }
+
         self.record_mirror_bounds(MirrorLogBounds {
             log_start: status.log_start,
             end: status.end,
@@ -170,6 +171,7 @@ impl PartitionProgress {
                 STARTING_MESSAGE,
             )
         });
+
         self.inherit_skipped_offsets(status);
         if reported_stop(status).is_some() {
             self.problem = status
@@ -177,6 +179,7 @@ impl PartitionProgress {
                 .as_ref()
                 .map(|(report, _)| PartitionProblem::from_report(report));
         }
+
         if let Some((report, age)) = status
             .report
             .as_ref()
@@ -234,9 +237,11 @@ impl PartitionProgress {
         self.empty_tail.take_if(|tail| {
             !raw.batches.is_empty() && !tail.is_gap || tail.offsets.end != raw.high_watermark
         });
+
         // No record is missing in a gap, and a lag would keep a promotion from starting.
         let source_end = self.last_gap().map_or(raw.high_watermark, |gap| gap.start);
         self.record_source_end(source_end, requested_at);
+
         // A partition that has waited for its turn gets the full time for its append.
         let stall = self
             .stall
@@ -276,17 +281,20 @@ impl PartitionProgress {
         if source_end < self.end {
             return;
         }
+
         let is_watching = self.has_caught_up && self.failure_count == 0;
         let written_at = self
             .source_seen_at
             .replace(now)
             .filter(|seen| !is_watching || now - *seen > OBSERVATION_GAP_MAX)
             .unwrap_or(now);
+
         if source_end == self.end {
             self.marks.clear();
             self.has_caught_up = true;
             self.advance_caught_up(CaughtUpAt::At(now));
         }
+
         match self.marks.back_mut() {
             Some(last) if last.end == source_end => last.seen_at = now,
             Some(last) if last.end > source_end => {}
@@ -297,6 +305,7 @@ impl PartitionProgress {
                 seen_at: now,
             }),
         }
+
         if self.marks.len() > MARKS_MAX {
             // The two closest marks become one with the older time, so the lag is never
             // understated.
@@ -325,12 +334,14 @@ impl PartitionProgress {
             self.advance_caught_up(CaughtUpAt::At(mark.seen_at));
             self.marks.pop_front();
         }
+
         if ends.end > self.end {
             self.stall = (!self.marks.is_empty()).then(|| Stall {
                 since: Instant::now(),
                 is_queued: false,
             });
         }
+
         self.log_start = ends.log_start;
         self.end = ends.end;
     }
@@ -432,6 +443,7 @@ impl PartitionProgress {
             }
             _ => return None,
         };
+
         Some(PartitionProblem::new(
             MirroringState::Retrying,
             cause,
@@ -478,6 +490,7 @@ impl PartitionProgress {
                 self.remark(remark, now),
             ),
         };
+
         let is_current = is_caught_up && state == MirroringState::Running;
         MirrorReport {
             state,

@@ -54,6 +54,7 @@ fn a_restart_recognizes_another_last_batch_in_a_report_without_a_cause() {
             report: Some((report, Duration::ZERO)),
             ..MirrorPartitionStatus::default()
         };
+
         let mut progress = PartitionProgress::default();
         progress.inherit(&status, now);
         assert_eq!(progress.report("", now).state, state, "{stop}");
@@ -112,8 +113,10 @@ fn a_log_that_went_back_is_as_old_as_its_leader_reports() {
     let now = Instant::now();
     let mut progress = claimed_progress(9, LastCaughtUp::Ago(HOUR), now);
     progress.record_fetch(&empty_response(9), now);
+
     progress.resume(&leader_status(9, LastCaughtUp::Ago(HOUR)), now);
     assert_eq!(progress.time_since_caught_up(now), Duration::ZERO);
+
     progress.resume(&leader_status(5, LastCaughtUp::Ago(HOUR)), now);
     progress.record_fetch(&empty_response(9), now);
     assert_eq!(progress.time_since_caught_up(now), HOUR);
@@ -131,6 +134,7 @@ fn a_log_is_caught_up_only_once_it_reaches_an_end_of_the_source() {
         reach(&mut progress, 8);
         assert_eq!(progress.time_since_caught_up(now), age);
         assert_eq!(progress.progress_to_store(None, now).caught_up_to, None);
+
         progress.record_fetch(&empty_response(12), now + HOUR);
         reach(&mut progress, 9);
         assert_eq!(
@@ -145,6 +149,7 @@ fn only_a_recent_log_start_of_the_source_is_reported() {
     let now = Instant::now();
     let mut progress = claimed_progress(5, LastCaughtUp::Unknown, now);
     assert_eq!(progress.progress_to_store(None, now).source_start, None);
+
     progress.record_unserved_fetch(&empty_response(9), now);
     assert_eq!(
         progress.progress_to_store(None, now).source_start,
@@ -186,6 +191,7 @@ fn a_last_gap_is_named_and_is_no_lag_until_the_log_grows() {
     progress.record_unserved_fetch(&empty_response(9), now);
     assert_eq!(progress.lag_records(), 0);
     assert!(progress.report("", now).message.contains("offsets 5 to 8"));
+
     progress.record_unserved_fetch(&empty_response(10), now);
     assert_eq!(progress.lag_records(), 5);
 }
@@ -200,6 +206,7 @@ fn a_trim_behind_an_append_does_not_lower_the_end() {
             end: Offset(end),
         });
     }
+
     assert_eq!(
         (progress.log_start, progress.lag_records()),
         (Offset(12), 0)

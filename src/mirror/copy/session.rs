@@ -74,6 +74,7 @@ pub(super) async fn run(
 ) -> Result<Infallible, SessionError> {
     let receiver_leader = job.receiver_leader.clone()?;
     let unverified_batch = fetch_last_header(engine, job, &receiver_leader, status).await?;
+
     let caught_up = tracker.lock().caught_up_at();
     if caught_up == CaughtUpAt::Never && job.topic.source_has_role {
         let caught_up = Box::pin(caught_up_at_promotion(
@@ -85,6 +86,7 @@ pub(super) async fn run(
         .await?;
         tracker.lock().advance_caught_up(caught_up);
     }
+
     // Without a stored time, the last batch's timestamp is the only hint of the lag.
     if let Some(last) =
         unverified_batch.filter(|last| caught_up == CaughtUpAt::Unknown && last.max_timestamp.0 > 0)
@@ -94,6 +96,7 @@ pub(super) async fn run(
             .lock()
             .assume_lag(Duration::from_millis(age), Instant::now());
     }
+
     let fetch_mode = tracker.lock().fetch_mode;
     let mut session = MirrorSession {
         engine,
@@ -116,6 +119,7 @@ pub(super) async fn run(
         request_bytes_max: engine.receiver.request_bytes_max(&receiver_leader.address),
         started: Instant::now(),
     };
+
     let (appends, in_flight) = mpsc::channel(PIPELINED_APPENDS_MAX);
     // After a failure at the source, the appends in flight must still be recorded. So that error is
     // wrapped, and doesn't cancel the other future.
@@ -137,6 +141,7 @@ async fn caught_up_at_promotion(
         .mirror_status(&primary_leader.address, &job.partition)
         .response()
         .await?;
+
     Ok(match primary.promotion_offset.zip(primary.promotion_age) {
         Some((offset, age)) if offset <= end => {
             CaughtUpAt::from_stored(LastCaughtUp::Ago(age), requested_at)
@@ -155,6 +160,7 @@ async fn fetch_last_header(
     let Some(offset) = rules::last_mirrored_offset(status) else {
         return Ok(None);
     };
+
     let fetch = PartitionFetch {
         target: job.fetch_target(leader, offset),
         wait_until: Instant::now() + IDLE_FETCH_WAIT,
@@ -165,6 +171,7 @@ async fn fetch_last_header(
         .receiver
         .fetcher(&leader.address, FetchMode::Quick)
         .request(fetch);
+
     match pending.response().await? {
         Some(FetchedPartition { raw, .. }) if raw.high_watermark == status.end => {
             Ok(rules::first_header(&raw.batches))
@@ -185,6 +192,7 @@ async fn await_appends(
     while let Some(append) = in_flight.recv().await {
         let ends = append.response.response().await?;
         drop(append.memory);
+
         let mut progress = tracker.lock();
         progress.record_append(ends);
         if let Some(Range { start, end }) = append.skipped {
@@ -196,6 +204,7 @@ async fn await_appends(
             );
         }
     }
+
     Ok(())
 }
 
@@ -215,12 +224,14 @@ impl MirrorSession<'_> {
                     "the {side} is slow to deliver records"
                 )));
             }
+
             let FetchedPartition {
                 mut raw,
                 requested_at,
                 memory,
             } = self.fetch_next(wait).await?;
             wait = IDLE_FETCH_WAIT;
+
             if let Some(bytes_max) = self.request_bytes_max {
                 rules::cut_to_fit(&mut raw, self.position.end, bytes_max)?;
             }
@@ -228,14 +239,17 @@ impl MirrorSession<'_> {
                 Box::pin(self.load_producers()).await?;
             }
             let plan = self.plan_append(&raw, requested_at).await?;
+
             let mut progress = self.tracker.lock();
             if progress.claim != ClaimState::Held {
                 break;
             }
+
             let is_at_end = progress.source_end.is_some_and(|end| end <= plan.end);
             if is_at_end {
                 progress.fetch_mode = FetchMode::Quick;
             }
+
             if plan.is_empty() {
                 // A batch that was only compared doesn't show that the next one can be mirrored.
                 if progress.end >= plan.end && is_at_end {
@@ -243,6 +257,7 @@ impl MirrorSession<'_> {
                 }
                 continue;
             }
+
             self.position.end = plan.end;
             self.position.log_start = plan.log_start.unwrap_or(self.position.log_start);
             self.unverified_batch = self.unverified_batch.filter(|_| plan.batches.is_empty());
@@ -253,6 +268,7 @@ impl MirrorSession<'_> {
                 report.skipped_offsets += skipped.end.0.abs_diff(skipped.start.0);
                 report
             });
+
             let part = MirrorAppend {
                 report,
                 batches: plan.batches,
@@ -265,6 +281,7 @@ impl MirrorSession<'_> {
                 memory,
             });
         }
+
         Err(SessionError::Standby)
     }
 
@@ -296,6 +313,7 @@ impl MirrorSession<'_> {
                 from = end.plus(-1);
                 continue;
             }
+
             // The offset is out of range: either below the log start, or beyond the log end.
             let start = self
                 .engine
@@ -309,6 +327,7 @@ impl MirrorSession<'_> {
             // A primary retains deleted records for reverse mirroring, from the standby's end on.
             from = if from < end { end } else { start };
         };
+
         let side = self.engine.sender.side.name;
         let raw = &fetched.raw;
         // Skip offsets only if this leader's own response confirms the log start.
@@ -317,6 +336,7 @@ impl MirrorSession<'_> {
                 "the log start is changing at the {side}"
             )));
         }
+
         if raw.high_watermark < end {
             // A new leader has the records before its high watermark covers them.
             return Err(match self.fetch(end, Duration::ZERO).response().await? {
@@ -326,6 +346,7 @@ impl MirrorSession<'_> {
                 None => StopReason::Truncated(end).into(),
             });
         }
+
         if let (Some(mirrored), Some(original)) =
             (self.unverified_batch, rules::first_header(&raw.batches))
         {
@@ -336,6 +357,7 @@ impl MirrorSession<'_> {
             self.unverified_role_offset = None;
         }
         self.unverified_batch = self.unverified_batch.filter(|_| raw.log_start < end);
+
         Ok(fetched)
     }
 
@@ -368,14 +390,17 @@ impl MirrorSession<'_> {
             self.position.time_since_caught_up = progress.time_since_caught_up(Instant::now());
             self.position.compaction.delete_retention = progress.shortest_delete_retention();
         }
+
         // The rare calls are boxed, because each partition's task has the size of its largest
         // state.
         if rules::is_overtaken(end, raw) {
             Box::pin(self.load_producers()).await?;
         }
+
         if raw.batches.is_empty() && end.max(raw.log_start) < raw.high_watermark {
             return Box::pin(self.plan_empty_tail(raw, requested_at)).await;
         }
+
         Ok(rules::plan_append(&self.position, raw)?)
     }
 
@@ -393,20 +418,24 @@ impl MirrorSession<'_> {
             .lock()
             .record_empty_tail(offsets.clone(), now)
             .clone();
+
         let has_waited =
             self.fetch_mode == FetchMode::Slow && now - tail.since.max(self.started) >= SLOW_WAIT;
         let is_compacted = self.position.compaction.is_enabled;
         let is_gap = tail.is_gap || is_compacted && has_waited && self.is_last_gap(raw).await?;
+
         let mut progress = self.tracker.lock();
         if !is_gap {
             progress.fetch_mode = FetchMode::Slow;
             return Ok(rules::plan_append(&self.position, raw)?);
         }
+
         // The gap was there before the wait.
         self.position.time_since_caught_up = progress.time_since_caught_up(tail.since);
         let filled = rules::plan_last_gap(&self.position, raw)?;
         progress.record_empty_tail(offsets, now).is_gap = true;
         progress.record_fetch(raw, requested_at);
+
         if self.job.topic.mode == JobMode::Finish {
             Ok(filled)
         } else {
@@ -424,6 +453,7 @@ impl MirrorSession<'_> {
                 "retention or a loss at the source has overtaken the mirror".to_owned(),
             ));
         }
+
         // The last stable offset is never below the log start, so it hides the open transactions of
         // a log that retention has emptied.
         let end = self.initial_status.end;
@@ -440,6 +470,7 @@ impl MirrorSession<'_> {
             })?;
             self.position.producers = result.map_err(|error| receiver.session_error(&error))?;
         }
+
         Ok(())
     }
 
@@ -450,6 +481,7 @@ impl MirrorSession<'_> {
         let sender = &self.engine.sender;
         let client = &sender.side.client;
         let partition = &*self.job.partition;
+
         let end = sender
             .high_watermark(&self.sender_leader.address, partition)
             .response()
@@ -459,12 +491,14 @@ impl MirrorSession<'_> {
             .fetch_raw(partition, offset, Isolation::Uncommitted, 1)
             .await;
         let single_fetch = single_fetch.map_err(|error| sender.side.session_error(&error))?;
+
         if end != raw.high_watermark
             || single_fetch.high_watermark != end
             || !single_fetch.batches.is_empty()
         {
             return Ok(false);
         }
+
         let newest = vec![(partition.clone(), OffsetSpec::MaxTimestamp)];
         match client
             .list_offsets(newest, Isolation::Uncommitted)

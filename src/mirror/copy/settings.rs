@@ -51,6 +51,7 @@ impl<'a> SettingsRound<'a> {
     ) -> Result<SettingsSummaries<'a>, SideError<'a>> {
         let sender = &self.engine.sender.side;
         let receiver = &self.engine.receiver.side;
+
         let names = Vec::from_iter(topics.iter().map(|topic| topic.name.as_str()));
         let sources = if self.is_reverse {
             read_settings_with_source(&sender.client, &names).await
@@ -63,6 +64,7 @@ impl<'a> SettingsRound<'a> {
             .map_err(|error| (receiver, error))?;
         self.postpone_raised_delete_retentions(topics, &mut sources, &mirrors)
             .await;
+
         let mut summaries = BTreeMap::new();
         let mut due = Vec::new();
         for &topic in topics {
@@ -90,6 +92,7 @@ impl<'a> SettingsRound<'a> {
             };
             summaries.insert(topic.name.clone(), summary);
         }
+
         for name in self.remove_recreated(&mut due).await? {
             summaries.remove(&name);
         }
@@ -157,12 +160,14 @@ impl<'a> SettingsRound<'a> {
                 && target.role != MirrorRole::Mirror
                 && !self.sender_view.mirrors.contains_key(&topic.name)
         }));
+
         let names = Vec::from_iter(reversed.iter().map(|topic| topic.name.as_str()));
         let sources = read_settings(&source.client, &names)
             .await
             .map_err(|error| (source, error))?;
         let mut destinations = (read_settings_with_source(&destination.client, &names).await)
             .map_err(|error| (destination, error))?;
+
         let mut due = Vec::new();
         let mut growing = BTreeSet::new();
         for topic in reversed {
@@ -182,8 +187,10 @@ impl<'a> SettingsRound<'a> {
                 due.push((topic, raised));
             }
         }
+
         due.retain(|(_, values)| !values.is_empty());
         self.remove_recreated(&mut due).await?;
+
         let mut writes = SettingsWrites::default();
         for (topic, values) in due {
             writes.set(&topic.name, values);
@@ -199,6 +206,7 @@ impl<'a> SettingsRound<'a> {
                 warn_of_untiered_retention(&name, source);
             }
         }
+
         Ok(())
     }
 
@@ -222,9 +230,11 @@ impl<'a> SettingsRound<'a> {
                 partitions.extend(partitions_of(topic));
             }
         }
+
         if partitions.is_empty() {
             return;
         }
+
         let age_max = CAUGHT_UP_AGE_MAX.min(self.engine.started.elapsed());
         let client = &self.engine.receiver.side.client;
         for (partition, status) in client.mirror_statuses(&partitions).await {
@@ -233,6 +243,7 @@ impl<'a> SettingsRound<'a> {
                 LastCaughtUp::Never => false,
                 LastCaughtUp::Ago(age) => age < age_max,
             });
+
             if !has_caught_up
                 && let Some(followed) = raised.get(&partition.topic)
                 && let Some(Ok(source)) = sources.get_mut(&partition.topic)
@@ -260,6 +271,7 @@ impl<'a> SettingsRound<'a> {
             let retention = &mut summary.compaction.delete_retention;
             *retention = retention.map(|retention| retention.min(followed));
         }
+
         if self.is_reverse {
             source.take_safeguards();
         }
@@ -267,6 +279,7 @@ impl<'a> SettingsRound<'a> {
         let follow_deletes = self.engine.follow_deletes;
         let alignment =
             SettingsAlignment::for_mirror(&source.values, &mirror.values, &stored, follow_deletes);
+
         if !alignment.withheld.is_empty() {
             summary.remark = format!(
                 "the {} retains less, because of {}. Only --follow-deletes or a planned switch applies that to the mirror",
@@ -274,6 +287,7 @@ impl<'a> SettingsRound<'a> {
                 alignment.withheld.join(" and ")
             );
         }
+
         (summary, alignment)
     }
 
@@ -303,9 +317,11 @@ impl<'a> SettingsRound<'a> {
             if !client.mirrored_topics().await?.iter().any(is_mirror) {
                 return Ok(());
             }
+
             client.create_partitions(&topic.name, count, false).await?;
             tracing::info!("topic '{}' now has {count} partitions", topic.name);
         }
+
         Ok(())
     }
 
@@ -320,10 +336,12 @@ impl<'a> SettingsRound<'a> {
         if due.is_empty() {
             return Ok(Vec::new());
         }
+
         let sender = &self.engine.sender.side;
         let names = Vec::from_iter(due.iter().map(|(topic, _)| topic.name.as_str()));
         let current = sender.client.metadata(TopicFilter::Named(&names)).await;
         let current = current.map_err(|error| (sender, error))?.topics;
+
         let recreated = due.extract_if(.., |(topic, _)| {
             current.get(&topic.name).map(|listed| listed.id) != Some(topic.target.source)
         });

@@ -75,6 +75,7 @@ impl TopicSync {
                 if is_first && topics.is_empty() && self.summaries.borrow().is_empty() {
                     self.check_not_refused()?;
                 }
+
                 let outcome = match outcome {
                     Ok(findings) => {
                         let destination = &self.engine.receiver.side.client;
@@ -85,11 +86,13 @@ impl TopicSync {
                 self.warnings
                     .extend(outcome.err().map(|error| error.to_string()));
             }
+
             for warning in self.warnings.difference(&logged) {
                 tracing::warn!("{warning}");
             }
             logged = mem::take(&mut self.warnings);
             is_first = false;
+
             sleep(ROUND_INTERVAL).await;
         }
     }
@@ -113,6 +116,7 @@ impl TopicSync {
             source: listing(&sender),
             destination: listing(&receiver),
         };
+
         let selection = &self.direction.selection;
         let names = Vec::from_iter(
             sender
@@ -123,6 +127,7 @@ impl TopicSync {
                 .map(|(name, _)| name.as_str()),
         );
         self.warnings.extend(selection.warnings(&names));
+
         let is_selected = |name: &str| selection.matches(name);
         self.unpaired = listings
             .find_unpaired(
@@ -131,6 +136,7 @@ impl TopicSync {
                 is_selected,
             )
             .await?;
+
         let mut new_topics = names;
         new_topics.retain(|name| {
             let topic = &sender.metadata.topics[*name];
@@ -138,12 +144,14 @@ impl TopicSync {
             is_ready && matches!(self.unpaired.get(*name), Some(UnpairedReason::New))
         });
         self.create_mirrors(&sender, &new_topics).await;
+
         for (name, reason) in &self.unpaired {
             if !matches!(reason, UnpairedReason::New) {
                 self.warnings
                     .insert(reason.to_difference(name, Severity::Warning).to_string());
             }
         }
+
         Ok(listings.findings_by_pattern(&self.direction.selection, &self.unpaired))
     }
 
@@ -165,8 +173,10 @@ impl TopicSync {
                 Ok(None) => {}
             }
         }
+
         let outcomes = pair::create_mirrors(&engine.receiver.side.client, &new_mirrors).await;
         let outcomes = outcomes.unwrap_or_else(|error| vec![Err(error); new_mirrors.len()]);
+
         let mut updates = Vec::new();
         for (((topic, target), settings), outcome) in
             new_mirrors.iter().zip(all_settings).zip(outcomes)
@@ -175,6 +185,7 @@ impl TopicSync {
                 Ok(()) => {
                     tracing::info!("created the mirror of topic '{}'", topic.name);
                     self.direction.receiver.borrow().expect_change();
+
                     let summary = SettingsSummary {
                         compaction: rules::compaction_policy(settings),
                         remark: String::new(),
@@ -194,6 +205,7 @@ impl TopicSync {
                 Err(error) => self.record_failure(&engine.receiver.side, &topic.name, &error),
             }
         }
+
         // From now on, the controller notes a retention that an operator sets. A cluster below
         // feature level 7 refuses this. After any other error, the next round repeats it.
         let _ = engine
@@ -220,6 +232,7 @@ impl TopicSync {
             replicas: self.replicas,
             configs,
         };
+
         let note = TopicNote {
             source_cluster: sender.cluster_id().to_owned(),
             ..TopicNote::default()
@@ -232,6 +245,7 @@ impl TopicSync {
             reverse: false,
             note: note.encode(),
         };
+
         (topic, target)
     }
 
@@ -261,6 +275,7 @@ impl TopicSync {
         let ids = BTreeSet::from_iter(sender.metadata.topics.values().map(|topic| topic.id));
         self.summaries
             .send_modify(|summaries| summaries.retain(|id, _| ids.contains(id)));
+
         let mirrors = Vec::from_iter(topics.iter().filter(|topic| {
             topic.target.role == MirrorRole::Mirror && ids.contains(&topic.target.source)
         }));
@@ -270,6 +285,7 @@ impl TopicSync {
             is_reverse: self.direction.is_reverse,
         };
         let aligned = round.align_mirrors(&mirrors).await;
+
         for topic in mirrors {
             let source = topic.target.source;
             match aligned.as_ref().map(|summaries| summaries.get(&topic.name)) {
@@ -291,6 +307,7 @@ impl TopicSync {
                 Ok(None) => {}
             }
         }
+
         if let Err((side, error)) = round.raise_source_limits(topics).await {
             let side = side.name;
             self.warnings.insert(format!(

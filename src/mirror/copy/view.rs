@@ -67,11 +67,13 @@ impl ClusterView {
             .metadata_from_two_brokers(TopicFilter::All)
             .await
             .map_err(failed)?;
+
         let mut mirrors = BTreeMap::new();
         if has_roles {
             let topics = side.client.mirrored_topics().await.map_err(failed)?;
             mirrors.extend(topics.into_iter().map(|topic| (topic.name.clone(), topic)));
         }
+
         Ok(Arc::new(Self {
             side: side.clone(),
             has_roles,
@@ -92,6 +94,7 @@ impl ClusterView {
                 Ok(()) => REFRESH_PAUSE_AFTER_CHANGE,
                 Err(_) => (pause_min * 2).min(REFRESH_PAUSE_MIN),
             };
+
             let started = Instant::now();
             match Self::read(&last.side, last.has_roles, Arc::clone(&last.changed)).await {
                 Ok(view) if view.cluster_id() != last.cluster_id() => {
@@ -108,6 +111,7 @@ impl ClusterView {
                 Ok(view) => drop(views.send_replace(view)),
                 Err(error) => tracing::warn!("{error}"),
             }
+
             // A very large cluster is listed less often, so that it takes about a fifth of the
             // time.
             pause = (started.elapsed() * 4).clamp(pause_min, REFRESH_PAUSE_MAX);
@@ -139,6 +143,7 @@ impl ClusterView {
         if topic.error.is_none() && topic.id != topic_id {
             return Err(StopReason::Recreated.into());
         }
+
         let leader = topic
             .partitions
             .get(&topic_partition.partition)
@@ -200,6 +205,7 @@ impl MirrorDirection {
                     primary.target.reverse && primary.target.role != MirrorRole::Mirror
                 })
         };
+
         let selected = receiver
             .mirrors
             .values()

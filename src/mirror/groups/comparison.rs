@@ -85,10 +85,12 @@ impl GroupComparison {
             self.groups.clear();
             return Ok(result);
         };
+
         self.list_both_clusters(&round, &mut result.differences)
             .await?;
         result.is_partial = !result.differences.is_empty();
         result.read_at = Instant::now();
+
         if self
             .groups
             .values()
@@ -101,10 +103,12 @@ impl GroupComparison {
                 .list_offsets(&partitions, OffsetSpec::Latest, Isolation::Committed)
                 .await;
         }
+
         let round = Arc::new(round);
         self.read_groups(&round).await;
         self.reconcile(&round).await?;
         self.collect_findings(&round, &mut result).await?;
+
         self.groups
             .retain(|_, group| group.reads_round_topics(&round));
         Ok(result)
@@ -118,16 +122,19 @@ impl GroupComparison {
         listing_failures: &mut Vec<Difference>,
     ) -> Result<(), Error> {
         self.groups.values_mut().for_each(TrackedGroup::begin_round);
+
         for listed in list_groups(&round.sides.receiver, listing_failures).await? {
             let group = self.entry(&listed.id);
             group.kind = GroupKind::from_listing(&listed);
             group.receiver.add_listing(&listed);
         }
+
         for listed in list_groups(&round.sides.sender, listing_failures).await? {
             let group = self.entry(&listed.id);
             group.kind = GroupKind::from_listing(&listed);
             group.sender.add_listing(&listed);
         }
+
         Ok(())
     }
 
@@ -160,6 +167,7 @@ impl GroupComparison {
                 ids.push(group.id.clone());
             }
         }
+
         let mut active = Arc::new(ActivePartitions::new());
         if !ids.is_empty() && !round.translates_offsets {
             active = Arc::new(
@@ -169,6 +177,7 @@ impl GroupComparison {
                     .await?,
             );
         }
+
         for chunk in ids.chunks(CONCURRENT_GROUPS_MAX) {
             // Suppose that this round has read offset 10 and waited. Meanwhile a switch has
             // committed 20, and the group has moved. The switch's first step changed the topic's
@@ -177,6 +186,7 @@ impl GroupComparison {
             let deadline = Instant::now() + GROUP_TIMEOUT;
             Arc::make_mut(&mut active)
                 .retain(|partition, _| round.targets.is_unchanged(&current, &partition.topic));
+
             let mut tasks = JoinSet::new();
             for mut group in self.take_groups(chunk) {
                 let round = Arc::clone(round);
@@ -199,6 +209,7 @@ impl GroupComparison {
             }
             self.restore_groups(tasks).await;
         }
+
         Ok(())
     }
 
@@ -214,15 +225,18 @@ impl GroupComparison {
             .differences
             .extend(unknown_authors_warning(&readable));
         let lost = read_lost_ranges(&readable, round).await?;
+
         // The defaults of a group that the sender doesn't have must replace no setting.
         readable.retain(|group| group.sender.topics().next().is_some());
         let mut settings_findings = settings::reconcile(&readable, round).await?;
+
         for group in self.groups.values() {
             let mut findings = findings::for_group(group, round, &lost);
             if group.failure.is_none() {
                 findings.extend(stranded_commit(group, round));
             }
             findings.extend(settings_findings.remove(&group.id).unwrap_or_default());
+
             if group.reads_round_topics(round) {
                 result.groups.push(ComparedGroup {
                     id: group.id.clone(),
@@ -232,12 +246,14 @@ impl GroupComparison {
             } else if let Some(failure) = &group.failure {
                 result.is_partial |= failure.cause != FailureCause::Unreadable;
             }
+
             result.differences.extend(
                 findings
                     .into_iter()
                     .map(|finding| finding.into_difference(&group.id)),
             );
         }
+
         Ok(())
     }
 
@@ -277,6 +293,7 @@ fn find_obstacle(
     if members > 0 && group.failure.is_none() {
         return Some(findings::members_obstacle(group, members, round));
     }
+
     let obstacles = findings.iter().filter(|finding| !finding.is_remark);
     Some(
         obstacles
@@ -309,6 +326,7 @@ async fn read_lost_ranges(
             .filter(|(_, decision)| decision.position.is_some());
         partitions.extend(positioned.map(|(partition, _)| partition.clone()));
     }
+
     let mut receiver_starts = round.sides.receiver.log_starts(partitions).await?;
     receiver_starts.retain(|_, start| start.0 > 0);
     let sender_starts = round
@@ -316,6 +334,7 @@ async fn read_lost_ranges(
         .sender
         .log_starts(receiver_starts.keys().cloned().collect())
         .await?;
+
     Ok(receiver_starts
         .into_iter()
         .filter_map(|(partition, end)| {

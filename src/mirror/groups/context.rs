@@ -51,6 +51,7 @@ impl RoundContext {
         let is_forward = scope.direction == SwitchDirection::ToDestination;
         let flags = scope.switch.unwrap_or_default();
         let reverses = is_forward && flags.reverse;
+
         let mut topics = BTreeSet::new();
         let mut reversed_topics = BTreeSet::new();
         let mut ids = BTreeMap::new();
@@ -64,15 +65,18 @@ impl RoundContext {
             }
             ids.insert(topic.name.clone(), topic.id);
         }
+
         if ids.is_empty() {
             return Ok(None);
         }
+
         let mut sender = ClusterSide::new(&scope.sides.source, "source");
         let mut receiver = ClusterSide::new(&scope.sides.destination, "destination");
         if !is_forward {
             std::mem::swap(&mut sender, &mut receiver);
         }
         let sides = OffsetFlow { sender, receiver };
+
         Ok(Some(Self {
             targets: sides.read_targets().await?,
             sides,

@@ -33,16 +33,19 @@ impl TrackedGroup {
             }
             return Ok(());
         }
+
         let mut writes = self.due_writes(round);
         if writes.is_empty() || self.is_locked_by_members() {
             return Ok(());
         }
+
         if self.receiver.authors.is_some() {
             self.write_conditionally(round, writes).await?;
             self.read_receiver_offsets(round).await?;
             self.decide(round, active);
             return Ok(());
         }
+
         // This receiver has no conditional write. A fresh read narrows the window for a race.
         let current = self
             .kind
@@ -56,6 +59,7 @@ impl TrackedGroup {
         writes.retain(|partition, _| {
             current.commits.get(partition) == self.receiver.offsets.commits.get(partition)
         });
+
         if Instant::now() >= deadline {
             return Ok(());
         }
@@ -71,6 +75,7 @@ impl TrackedGroup {
                 Ok(())
             };
         }
+
         // The notes are not read again: they must stay older than the sender's offsets.
         self.receiver.offsets = self
             .kind
@@ -82,6 +87,7 @@ impl TrackedGroup {
             )
             .await?;
         self.decide(round, active);
+
         for partition in writes.keys() {
             if let Some(note) = self
                 .decisions
@@ -104,6 +110,7 @@ impl TrackedGroup {
         if !is_due || self.receiver.authors.is_some() {
             return Ok(());
         }
+
         match round
             .sides
             .receiver
@@ -121,6 +128,7 @@ impl TrackedGroup {
         // Kafka expires an offset by the time of its commit, so a switch repeats the equal ones.
         let renews =
             round.is_switch && self.receiver.authors.is_none() && self.kind != GroupKind::Share;
+
         let due = self.decisions.iter().filter_map(|(partition, decision)| {
             let earlier = self
                 .earlier_decisions
@@ -160,11 +168,13 @@ impl TrackedGroup {
         let Some(notes) = &mut self.notes else {
             return Vec::new();
         };
+
         let decided = self
             .decisions
             .iter()
             .filter(|(_, decision)| !decision.is_deferred);
         let decided = decided.map(|(partition, decision)| (partition, decision.note.clone()));
+
         let reversed = self
             .sender
             .offsets
@@ -185,6 +195,7 @@ impl TrackedGroup {
                 )
             })
             .collect();
+
         let changes = decided.chain(reversed).filter_map(|(partition, note)| {
             let topic = *round.topic_ids.get(&partition.topic)?;
             let note = note.map_or_else(Vec::new, |note| note.encode(round.direction));
@@ -228,6 +239,7 @@ impl TrackedGroup {
                 }
             }));
         }
+
         round
             .sides
             .receiver
@@ -252,6 +264,7 @@ impl TrackedGroup {
                 OffsetWrite::Delete => deleted.push(partition.clone()),
             }
         }
+
         let mut outcomes = match self.kind {
             _ if commits.is_empty() => Vec::new(),
             GroupKind::Share => {
@@ -267,6 +280,7 @@ impl TrackedGroup {
                     .await?
             }
         };
+
         if self.kind == GroupKind::Share {
             // Only whole topics can be deleted. The next round restores their other partitions.
             let topics: BTreeSet<_> = deleted
@@ -279,6 +293,7 @@ impl TrackedGroup {
         } else if !deleted.is_empty() {
             outcomes.extend(client.delete_offsets(&self.id, deleted).await?);
         }
+
         outcomes.into_iter().try_for_each(|(_, outcome)| outcome)
     }
 }

@@ -115,6 +115,7 @@ impl OffsetFlow {
             .collect();
         let sender = self.sender.metadata(&topics).await?;
         let receiver = self.receiver.metadata(&topics).await?;
+
         // A topic that was created again or truncated may not have been reported as stopped yet.
         let other = if targets.receiver.is_some() {
             sender
@@ -127,6 +128,7 @@ impl OffsetFlow {
                 .get(&topic.name)
                 .is_some_and(|metadata| metadata.id == topic.target.source)
         });
+
         let partitions: Vec<_> = topics.iter().flat_map(partitions_of).collect();
         let mut progress = self.read_progress(targets, &partitions).await?;
         let ends = self.sender.high_watermarks(&partitions).await;
@@ -155,9 +157,11 @@ impl OffsetFlow {
                     );
                 }
             }
+
             if awaited.is_empty() {
                 return Ok(active);
             }
+
             sleep(POLL_INTERVAL).await;
             progress = self.read_progress(targets, &awaited).await?;
         }
@@ -178,6 +182,7 @@ impl OffsetFlow {
             ),
         };
         let statuses = reporting_cluster.partition_statuses(partitions).await?;
+
         let progress = statuses.into_iter().filter_map(|(partition, status)| {
             let mirrored_end = match &kafka_ends {
                 Some(ends) => *ends.get(&partition)?,
@@ -247,6 +252,7 @@ mod tests {
             };
             progress.lag().is_some()
         };
+
         assert!(is_active(MirroringState::Running, Duration::ZERO));
         assert!(!is_active(
             MirroringState::Running,

@@ -79,6 +79,7 @@ pub(super) fn for_group(
         }
         return findings;
     }
+
     let readers = group.sender.members.reader_count(&round.topics);
     if readers > 0 {
         let message = members_obstacle(group, readers, round);
@@ -88,6 +89,7 @@ pub(super) fn for_group(
             "Move or stop its consumers first.".to_owned(),
         ));
     }
+
     // One finding per state and topic, with the first such partition as its example.
     let mut examples = BTreeMap::new();
     for (partition, decision) in &group.decisions {
@@ -100,6 +102,7 @@ pub(super) fn for_group(
         examples
             .filter_map(|((state, _), partition)| offset_finding(group, partition, state, round)),
     );
+
     findings.extend(lost_records_finding(group, round, lost));
     if let Some(partition) = find_lost_metadata(group) {
         let receiver = round.sides.receiver.name;
@@ -111,6 +114,7 @@ pub(super) fn for_group(
                 .with_topic_of(partition),
         );
     }
+
     if readers == 0 {
         findings.extend(redelivery_finding(group, round));
         if group.is_committing(&round.topics) {
@@ -122,6 +126,7 @@ pub(super) fn for_group(
             ));
         }
     }
+
     findings
 }
 
@@ -165,6 +170,7 @@ fn failure_finding(failure: &GroupFailure) -> GroupFinding {
             ),
         ),
     };
+
     GroupFinding::new(severity, failure.message.clone(), remedy)
 }
 
@@ -181,6 +187,7 @@ fn offset_finding(
     let advice = kept_offsets_remedy(group, round);
     let topic = &partition.topic;
     let has_readers = group.receiver.members.topics().any(|read| *read == *topic);
+
     let (severity, message, remedy) = match state {
         OffsetState::Equal => return None,
         OffsetState::Pending => return pending_offset_finding(group, partition, round),
@@ -226,6 +233,7 @@ fn offset_finding(
             advice,
         ),
     };
+
     Some(GroupFinding::new(severity, message, remedy).with_topic_of(partition))
 }
 
@@ -239,6 +247,7 @@ fn pending_offset_finding(
     if group.failure.is_some() {
         return None;
     }
+
     let receiver = round.sides.receiver.name;
     let (offsets, _) = describe_offsets(group, partition, round);
     let finding = if group.is_locked_by_members() {
@@ -254,6 +263,7 @@ fn pending_offset_finding(
             "'corelog mirror run' and a planned switch carry them over.".to_owned(),
         )
     };
+
     Some(finding.with_topic_of(partition))
 }
 
@@ -278,6 +288,7 @@ fn describe_offsets(
         text(&group.sender),
         text(&group.receiver)
     );
+
     let order = if offset(&group.receiver) > offset(&group.sender) {
         "higher"
     } else {
@@ -325,6 +336,7 @@ fn lost_records_finding(
             .get(partition)
             .filter(|_| decision.state != OffsetState::Moved)?;
         let next = decision.position?.max(range.start);
+
         (next < range.end).then(|| {
             let message = format!(
                 "it would skip offsets {} to {} of {partition}, which lie below the log start at the {receiver}",
@@ -351,6 +363,7 @@ fn redelivery_finding(group: &TrackedGroup, round: &RoundContext) -> Option<Grou
     let mut unmoved = group.decisions.iter().filter(|(_, decision)| {
         decision.position.is_some() && decision.state != OffsetState::Moved
     });
+
     if let Some((partition, decision)) = unmoved
         .clone()
         .find(|(_, decision)| decision.acknowledged_count > 0)
@@ -363,12 +376,14 @@ fn redelivery_finding(group: &TrackedGroup, round: &RoundContext) -> Option<Grou
             GroupFinding::new(Severity::Blocking, message, remedy).with_topic_of(partition),
         );
     }
+
     let is_reported = |partition| {
         group.sender.offsets.share_lags.contains_key(partition)
             && round.ends_before.contains_key(partition)
     };
     let (partition, _) = unmoved
         .find(|(partition, _)| group.kind == GroupKind::Share && !is_reported(*partition))?;
+
     let message = format!(
         "the {sender} doesn't report what it has acknowledged above its start offset in {partition}"
     );
@@ -407,6 +422,7 @@ mod tests {
             group
                 .decisions
                 .insert(partition.clone(), OffsetDecision::deferred(state));
+
             assert_eq!(find_lost_metadata(&group), is_named.then_some(&partition));
         }
     }

@@ -84,6 +84,7 @@ impl GroupFailure {
                 "its coordinator doesn't answer".to_owned(),
             ),
         };
+
         Some(Self {
             message: format!("it can't be {verb} at the {}: {reason}", side.name),
             side: side.name,
@@ -122,6 +123,7 @@ impl TrackedGroup {
     pub(super) async fn read(&mut self, round: &RoundContext) {
         let sender = &round.sides.sender;
         let receiver = &round.sides.receiver;
+
         let mut notes_failure = None;
         if round.direction == SwitchDirection::ToSource {
             let result = timeout(GROUP_TIMEOUT, sender.client.authored_offsets(&self.id)).await;
@@ -130,6 +132,7 @@ impl TrackedGroup {
             });
             notes_failure = GroupFailure::from_result(result, "read", sender);
         }
+
         let result = timeout(GROUP_TIMEOUT, self.read_receiver(round)).await;
         let receiver_failure = GroupFailure::from_result(result, "read", receiver);
         let receiver_topics = self
@@ -143,15 +146,18 @@ impl TrackedGroup {
             .cloned()
             .collect();
         self.topics.extend(receiver_topics.iter().cloned());
+
         if !self.sender.is_listed() && self.topics.is_empty() {
             self.failure = receiver_failure.map(GroupFailure::unreadable_if_forbidden);
             return;
         }
+
         let result = timeout(GROUP_TIMEOUT, self.read_sender(round)).await;
         if let Some(failure) = GroupFailure::from_result(result, "read", sender) {
             self.failure = Some(failure.unreadable_if_forbidden());
             return;
         }
+
         self.topics = self
             .sender
             .topics()
@@ -210,6 +216,7 @@ impl TrackedGroup {
                 return Ok(());
             }
         }
+
         self.receiver.offsets = self
             .kind
             .read_offsets(client, &self.id, None, Isolation::Uncommitted)
@@ -224,10 +231,12 @@ impl TrackedGroup {
         if !self.sender.is_listed_empty {
             self.sender.members = GroupMembers::read(client, &self.id).await?;
         }
+
         let mut offsets = self
             .kind
             .read_offsets(client, &self.id, None, round.isolation())
             .await?;
+
         // That response omits forbidden topics, so request missing partitions by name before they
         // count as deleted.
         let mut missing = Vec::new();
@@ -245,6 +254,7 @@ impl TrackedGroup {
             offsets.unstable.extend(named.unstable);
             offsets.share_lags.extend(named.share_lags);
         }
+
         self.sender.offsets = offsets;
         Ok(())
     }
@@ -296,6 +306,7 @@ impl TrackedGroup {
                 .topics()
                 .map(|topic| (topic, ReceiverUse::Members)),
         );
+
         let other_usage = if self.uses_receiver(round) {
             ReceiverUse::OtherTopics
         } else {
@@ -315,6 +326,7 @@ impl TrackedGroup {
             let pair = self.offset_pair(partition, round);
             let usage = usages.get(&partition.topic).copied().unwrap_or(other_usage);
             let mut history = self.histories.get(partition).copied().unwrap_or_default();
+
             let decision = match active.get(partition) {
                 _ if self.sender.offsets.unstable.contains(partition) => {
                     OffsetDecision::deferred(OffsetState::Unstable)
@@ -331,6 +343,7 @@ impl TrackedGroup {
                 }
                 None => continue,
             };
+
             histories.insert(partition.clone(), history);
             self.decisions.insert(partition.clone(), decision);
         }
@@ -346,6 +359,7 @@ impl TrackedGroup {
             .share_lags
             .get(partition)
             .zip(round.ends_before.get(partition));
+
         OffsetPair {
             sender: self.sender.offsets.commits.get(partition),
             receiver: self.receiver.offsets.commits.get(partition),

@@ -37,6 +37,7 @@ impl OffsetHistory {
         if current_offset > Some(source.0) {
             return (current_offset <= self.highest).then_some(desired);
         }
+
         self.highest = Some(source.0);
         let has_other_metadata = desired == *source && current != Some(source);
         (current_offset < Some(desired.0) || has_other_metadata).then_some(desired)
@@ -142,6 +143,7 @@ mod tests {
         assert_eq!(ENDS.compare(Offset(150), current), Ordering::Less);
         assert_eq!(ENDS.compare(Offset(0), None), Ordering::Less);
         assert_eq!(ENDS.compare(Offset(99), current), Ordering::Greater);
+
         let caught_up = LogEnds {
             source: Offset(100),
             ..ENDS

@@ -15,6 +15,7 @@ pub(crate) async fn list_groups(
 ) -> Result<Vec<ListedGroup>, Error> {
     let failed = |error| side.request_error(error, "list the groups");
     let (listed, failed_brokers) = side.client.list_reachable_groups().await.map_err(failed)?;
+
     // A named request would be logged as a denial where the user may not describe this topic.
     let metadata = side
         .client
@@ -27,6 +28,7 @@ pub(crate) async fn list_groups(
         .into_iter()
         .flat_map(|topic| topic.partitions.values());
     let coordinators: Vec<_> = partitions.map(|partition| partition.leader).collect();
+
     let mut add = |severity, reason: String| {
         let failure = Difference::new(
             DifferenceKind::Groups,
@@ -38,6 +40,7 @@ pub(crate) async fn list_groups(
             side.name
         )));
     };
+
     for (broker, error) in failed_brokers {
         if coordinators.is_empty() || coordinators.contains(&Some(broker.node)) {
             add(
@@ -47,6 +50,7 @@ pub(crate) async fn list_groups(
             );
         }
     }
+
     // The groups that either cluster lists are requested by name, and block if they are offline.
     if coordinators.contains(&None) {
         add(
@@ -57,5 +61,6 @@ pub(crate) async fn list_groups(
             ),
         );
     }
+
     Ok(listed)
 }

@@ -52,6 +52,7 @@ impl OffsetNote {
         if note.is_reverse == is_reverse {
             return Some(note);
         }
+
         // The note is from before a switch, so the sender and the receiver have swapped.
         Some(Self {
             is_reverse,

@@ -134,16 +134,19 @@ impl OffsetPair<'_> {
         let sender = advanced.as_ref().or(self.sender);
         let receiver = raw_offset(self.receiver);
         let is_equal = raw_offset(sender) == receiver;
+
         let author = match self.author() {
             // Only a coordinator can distinguish a client's commit from an equal one of the mirror.
             author if self.stored_author == Some(OffsetAuthor::Client) => author,
             OffsetAuthor::Unknown | OffsetAuthor::Client if is_equal => OffsetAuthor::Mirror,
             author => author,
         };
+
         let mut note = self.next_note(author, usage);
         note.acknowledged_end = acknowledged_end;
         let fallback_commit =
             sender.and_then(|sender| history.next_commit(sender, self.receiver, ends));
+
         let (state, write) = match (author, sender) {
             _ if usage == ReceiverUse::Members => {
                 *history = OffsetHistory::default();
@@ -170,9 +173,11 @@ impl OffsetPair<'_> {
             }
             (_, None) => (OffsetState::Pending, Some(OffsetWrite::Delete)),
         };
+
         if let Some(OffsetWrite::Commit((offset, _))) = &write {
             note.pending = Some(offset.0);
         }
+
         let position = sender.map(|(offset, _)| *offset);
         let acknowledged = self.share.zip(position).map(|(share, position)| {
             share
@@ -202,6 +207,7 @@ impl OffsetPair<'_> {
         if self.receiver != Some(&desired) {
             return (OffsetState::Pending, Some(OffsetWrite::Commit(desired)));
         }
+
         // The write also drops what a share group had acknowledged before the last switch.
         let adopts = self.stored_author.unwrap_or(author) != OffsetAuthor::Mirror;
         (
@@ -225,6 +231,7 @@ impl OffsetPair<'_> {
         let sender = raw_offset(self.sender);
         let receiver = raw_offset(self.receiver);
         let has_members = usage == ReceiverUse::Members;
+
         let has_sender_committed = sender.is_some() && sender != note.sender_offset;
         // The next commit at the receiver ends a conflict, because the group goes on there.
         let is_conflict = author == OffsetAuthor::Client
@@ -233,10 +240,12 @@ impl OffsetPair<'_> {
             && (has_sender_committed || note.conflict == receiver);
         note.conflict = receiver.filter(|_| is_conflict);
         note.had_members = has_members || note.had_members && !has_sender_committed;
+
         note.is_earlier = author == OffsetAuthor::EarlierRole;
         note.is_unknown = author == OffsetAuthor::Unknown;
         note.sender_offset = sender;
         note.reversed = None;
+
         match author {
             OffsetAuthor::Mirror | OffsetAuthor::EarlierRole => {
                 note.receiver_offset = receiver;
@@ -249,6 +258,7 @@ impl OffsetPair<'_> {
             }
             OffsetAuthor::Unknown => {}
         }
+
         note
     }
 
@@ -260,6 +270,7 @@ impl OffsetPair<'_> {
         if lag == 0 && end_before.0 > start {
             return Some(end_before.0);
         }
+
         let note = self
             .note
             .as_ref()

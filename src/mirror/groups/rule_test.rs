@@ -48,6 +48,7 @@ impl Clusters {
                 end_before: end,
             }),
         };
+
         let decision = pair.decide(
             LogEnds {
                 source: end,
@@ -122,8 +123,10 @@ fn an_expiry_at_the_sender_deletes_no_offset_of_a_group_that_has_moved() {
     let mut clusters = Clusters::mirrored_at(1000);
     clusters.usage = ReceiverUse::OtherTopics;
     clusters.check(None, Orphaned, Some(1000));
+
     clusters.usage = ReceiverUse::Commits;
     clusters.check(None, Orphaned, Some(1000));
+
     for usage in [
         ReceiverUse::Members,
         ReceiverUse::Commits,
@@ -139,8 +142,10 @@ fn an_offset_without_an_author_stays_until_it_is_adopted() {
     for adopted in [500, 600] {
         let mut clusters = Clusters::mirrored_at(500);
         clusters.note.clear();
+
         clusters.check(Some(300), Unattributed, Some(500));
         clusters.check(None, Unattributed, Some(500));
+
         clusters.check(Some(adopted), Equal, Some(adopted));
         clusters.check(Some(300), Equal, Some(300));
     }
@@ -152,12 +157,15 @@ fn a_share_group_starts_behind_all_that_it_has_acknowledged_without_a_gap() {
     clusters.lag = Some(100);
     clusters.check(Some(500), Equal, Some(500));
     assert_eq!(clusters.decide().acknowledged_count, 400);
+
     clusters.lag = Some(0);
     clusters.check(Some(500), Equal, Some(1000));
+
     clusters.end = 1200;
     clusters.lag = Some(200);
     clusters.check(Some(500), Equal, Some(1000));
     assert_eq!(clusters.decide().acknowledged_count, 0);
+
     // The group is reset to its stored start.
     clusters.lag = Some(700);
     clusters.check(Some(500), Equal, Some(500));

@@ -51,8 +51,10 @@ pub(super) async fn reconcile(
             ids.push(group.id.as_str());
         }
     }
+
     let sender_groups = read_group_settings(sender, &ids).await?;
     let receiver_groups = read_group_settings(receiver, &ids).await?;
+
     let mut by_group = BTreeMap::new();
     for group in groups {
         let findings = match (sender_groups.get(&group.id), receiver_groups.get(&group.id)) {
@@ -82,6 +84,7 @@ pub(super) async fn reconcile(
         };
         by_group.insert(group.id.clone(), findings);
     }
+
     Ok(by_group)
 }
 
@@ -105,6 +108,7 @@ fn find_mismatches(
         let value = entry.value.as_deref().unwrap_or_default();
         let other = at_receiver.iter().find(|other| other.name == *key);
         let decides_delivery = kind == GroupKind::Share && DELIVERY_KEYS.contains(&key.as_str());
+
         let change = match other {
             Some(other) if other.value.as_deref().unwrap_or_default() == value => return None,
             _ if entry.source == DYNAMIC_GROUP_CONFIG => {
@@ -116,6 +120,7 @@ fn find_mismatches(
             }
             _ => return None,
         };
+
         Some(SettingMismatch {
             setting: format!("{key}={value}"),
             change,
@@ -134,11 +139,13 @@ async fn resolve_mismatches(
     if mismatches.is_empty() {
         return Vec::new();
     }
+
     let receiver = &round.sides.receiver;
     let states = || group.decisions.values().map(|decision| decision.state);
     let has_moved = states().next().is_some() && states().all(|state| state == OffsetState::Moved);
     // Settings have no author, and they apply to all topics of the group.
     let is_in_use = has_moved || group.uses_receiver(round);
+
     if is_in_use || round.translates_offsets {
         let severity = if has_moved {
             Severity::Warning
@@ -150,6 +157,7 @@ async fn resolve_mismatches(
         } else {
             "Set it there with kafka-configs.sh: --new-offsets carries no settings of groups."
         };
+
         return mismatches
             .iter()
             .map(|mismatch| {
@@ -161,6 +169,7 @@ async fn resolve_mismatches(
             })
             .collect();
     }
+
     apply_changes(group, &mismatches, round).await
 }
 
@@ -174,6 +183,7 @@ async fn apply_changes(
     let receiver = &round.sides.receiver;
     let validate_only = round.mode == RoundMode::Compare || !is_still_mirrored(group, round).await;
     let resource = ConfigResource::Group(group.id.clone());
+
     let changes: Vec<_> = mismatches
         .iter()
         .map(|mismatch| mismatch.change.clone())
@@ -182,6 +192,7 @@ async fn apply_changes(
         .client
         .alter_configs(&resource, &changes, validate_only)
         .await;
+
     let mut findings = Vec::new();
     for mismatch in mismatches {
         let outcome = match &combined {
@@ -198,6 +209,7 @@ async fn apply_changes(
             }
             outcome => outcome.clone(),
         };
+
         if let Err(error) = outcome {
             findings.push(refused_finding(mismatch, &error, receiver));
         } else if validate_only {
@@ -209,6 +221,7 @@ async fn apply_changes(
             ));
         }
     }
+
     findings
 }
 
@@ -275,9 +288,11 @@ mod tests {
             );
             differing.pop().map(|mismatch| mismatch.change)
         };
+
         let set = |key: &str| Some(ConfigChange::Set(key.to_owned(), "3".to_owned()));
         let inherited = ConfigSource::Default;
         let timeout = "share.session.timeout.ms";
+
         assert_eq!(
             change(timeout, DYNAMIC_GROUP_CONFIG, inherited),
             set(timeout)
@@ -287,6 +302,7 @@ mod tests {
             Some(ConfigChange::Delete(timeout.into()))
         );
         assert_eq!(change(timeout, inherited, inherited), None);
+
         let limit = "share.delivery.count.limit";
         assert_eq!(change(limit, inherited, inherited), set(limit));
     }

@@ -95,6 +95,7 @@ impl ClusterSide {
             .into_iter()
             .map(|partition| (partition, OffsetSpec::Earliest))
             .collect();
+
         let mut starts = BTreeMap::new();
         for (partition, listed) in self
             .client

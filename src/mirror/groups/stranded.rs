@@ -18,6 +18,7 @@ pub(super) fn stranded_commit(group: &TrackedGroup, round: &RoundContext) -> Opt
     } else {
         (&group.sender, &group.receiver, &round.reversed_topics)
     };
+
     let commits = source.offsets.commits.iter();
     let stranded = commits
         .filter(|(partition, _)| topics.contains(&partition.topic))
@@ -31,6 +32,7 @@ pub(super) fn stranded_commit(group: &TrackedGroup, round: &RoundContext) -> Opt
             if [at_destination, note.sender_offset].contains(&Some(offset.0)) {
                 return None;
             }
+
             // The group may skip records if the destination has no offset, or a higher one that the
             // mirror wrote.
             let may_skip = at_destination.is_none_or(|value| {
@@ -39,12 +41,14 @@ pub(super) fn stranded_commit(group: &TrackedGroup, round: &RoundContext) -> Opt
             let blocks = may_skip && !round.translates_offsets && group.notes.is_some();
             Some((blocks, partition, offset.0, at_destination))
         });
+
     let (blocks, partition, offset, at_destination) = stranded.max()?;
     let severity = if blocks {
         Severity::Blocking
     } else {
         Severity::Warning
     };
+
     let at_destination = at_destination.map_or("no offset".to_owned(), |offset| offset.to_string());
     let message = format!(
         "its commit at the source was not mirrored, and reverse mirroring may replace it: {partition} has {offset} at the source and {at_destination} at the destination"

@@ -98,6 +98,7 @@ impl GroupMembers {
                     .collect()
             })
             .collect();
+
         Self {
             may_read_any_topic: described.state != "Stable"
                 || assigned.iter().all(BTreeSet::is_empty),
@@ -188,6 +189,7 @@ mod tests {
                 coordinator: NodeId(1),
                 members: vec![member],
             });
+
             let counts = (
                 members.count(),
                 members.reader_count(&["t".to_owned()].into()),

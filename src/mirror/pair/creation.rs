@@ -29,6 +29,7 @@ pub(crate) async fn create_mirrors(
     mirrors: &[(NewTopic, MirrorTarget)],
 ) -> Result<Vec<Result<(), Error>>, Error> {
     let mut outcomes = client.create_mirrors(mirrors).await?;
+
     let mut untiered_mirrors = Vec::new();
     let mut refusals = Vec::new();
     for ((topic, target), outcome) in mirrors.iter().zip(&mut outcomes) {
@@ -43,9 +44,11 @@ pub(crate) async fn create_mirrors(
             refusals.push((&topic.name, outcome));
         }
     }
+
     if refusals.is_empty() {
         return Ok(outcomes);
     }
+
     let retries = client.create_mirrors(&untiered_mirrors).await;
     let retries = retries.unwrap_or_else(|error| vec![Err(error); refusals.len()]);
     for ((name, outcome), retry) in refusals.into_iter().zip(retries) {
@@ -56,5 +59,6 @@ pub(crate) async fn create_mirrors(
         }
         *outcome = retry;
     }
+
     Ok(outcomes)
 }

@@ -23,6 +23,7 @@ pub async fn include(
     let destination = &sides.destination;
     let inventory = TopicInventory::read(sides).await?;
     let listings = inventory.listings();
+
     let destination_topics = &listings.destination.metadata.topics;
     let names = Vec::from_iter(
         listings
@@ -37,6 +38,7 @@ pub async fn include(
         let message = format!("no topic of either cluster matches '{pattern}'");
         return Err(Error::new(ErrorKind::Refused, message));
     }
+
     let is_selected = |name: &str| selection.matches(name);
     let find_unpaired = || listings.find_unpaired(&sides.source, destination, is_selected);
     let mut changes = Vec::new();
@@ -51,6 +53,7 @@ pub async fn include(
         }
     }
     apply_pair_changes(destination, &changes).await?;
+
     let mut lines = Vec::new();
     let mut refusals = Vec::new();
     // With the exclusions removed, this shows what else prevents a mirror.
@@ -74,9 +77,11 @@ pub async fn include(
             _ => refusals.push(reason.to_difference(&name, Severity::Fatal).to_string()),
         }
     }
+
     if refusals.is_empty() {
         return Ok(lines);
     }
+
     refusals.extend(
         lines
             .iter()
@@ -99,11 +104,13 @@ pub async fn exclude(
                    leave the topic out of --topics";
         return Err(Error::new(ErrorKind::Refused, message));
     };
+
     let mirrors = ClusterClient::destination(destination)
         .mirrored_topics()
         .await?;
     let mut changes = Vec::new();
     let mut lines = Vec::new();
+
     for name in names {
         let patterns = Vec::from_iter(stored.keys().filter(|key| key.pattern == *name).cloned());
         let is_reported = stored
@@ -126,9 +133,11 @@ pub async fn exclude(
             ));
             "gets no mirror until you run 'corelog mirror include'"
         };
+
         changes.extend(patterns.into_iter().map(PairChange::RemovePattern));
         lines.push((name.clone(), text.to_owned()));
     }
+
     apply_pair_changes(destination, &changes).await?;
     Ok(lines)
 }
@@ -147,6 +156,7 @@ async fn mark_as_promoted(sides: &ClusterPair, topic: TopicId) -> Result<(), Err
         reverse: false,
         note: note.encode(),
     };
+
     let stored = sides.destination.alter_mirror(topic, &target).await;
     stored
         .map(drop)

@@ -49,6 +49,7 @@ struct SettingsComparison {
 /// it. For a switch, this also validates the changes at the new primary.
 pub(crate) async fn differences(scope: &ComparisonScope<'_>) -> Result<Vec<Difference>, Error> {
     let (compared, mut differences) = compare_settings(scope).await?;
+
     let mut outcomes = PerTopic::new();
     if scope.switch.is_some() {
         let mut changes = Vec::new();
@@ -69,6 +70,7 @@ pub(crate) async fn differences(scope: &ComparisonScope<'_>) -> Result<Vec<Diffe
             }
             changes.push((topic.name.as_str(), values));
         }
+
         let changes = Vec::from_iter(changes.iter().map(|(name, values)| (*name, values)));
         outcomes = (scope
             .new_primary()
@@ -77,6 +79,7 @@ pub(crate) async fn differences(scope: &ComparisonScope<'_>) -> Result<Vec<Diffe
             .map_err(|error| Error::from_client(error, "validate the new primary's settings"))?;
         differences.extend(durability_differences(scope).await?);
     }
+
     for topic in &compared {
         let refusal = outcomes.remove(&topic.name).and_then(Result::err);
         let refusal = refusal.filter(|error| !error.is_retriable());
@@ -88,6 +91,7 @@ pub(crate) async fn differences(scope: &ComparisonScope<'_>) -> Result<Vec<Diffe
             differences.push(safeguard_warning(&topic.name, key, kept));
         }
     }
+
     Ok(differences)
 }
 
@@ -96,6 +100,7 @@ pub(crate) async fn differences(scope: &ComparisonScope<'_>) -> Result<Vec<Diffe
 pub(crate) async fn copy_to_new_primary(scope: &ComparisonScope<'_>) -> Result<(), Error> {
     let (mut compared, _) = compare_settings(scope).await?;
     compared.retain(|topic| topic.new_primary.is_changed_by(&topic.alignment));
+
     let client = scope.new_primary();
     let mut records = BTreeMap::new();
     if compared
@@ -109,6 +114,7 @@ pub(crate) async fn copy_to_new_primary(scope: &ComparisonScope<'_>) -> Result<(
         .mirrored_topics()
         .await?;
     }
+
     let mut writes = SettingsWrites::default();
     for topic in compared {
         match records.get(&topic.name) {
@@ -120,8 +126,10 @@ pub(crate) async fn copy_to_new_primary(scope: &ComparisonScope<'_>) -> Result<(
             _ => writes.set(&topic.name, topic.alignment.set),
         }
     }
+
     let outcomes = (writes.send(client).await)
         .map_err(|error| Error::from_client(error, "change the new primary's settings"))?;
+
     // The validation in `differences` doesn't need this permission, so it would not report the
     // cause.
     let forbidden = Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
@@ -145,6 +153,7 @@ pub(super) async fn stored_safeguards(destination: &Client) -> Result<Vec<Differ
     let names = Vec::from_iter(records.keys().map(String::as_str));
     let settings = (read_settings_with_source(destination, &names).await)
         .map_err(|error| Error::from_client(error, "read the destination's settings"))?;
+
     let mut differences = Vec::new();
     for (name, record) in &records {
         // `status` also serves users who may not read settings.
@@ -156,6 +165,7 @@ pub(super) async fn stored_safeguards(destination: &Client) -> Result<Vec<Differ
         else {
             continue;
         };
+
         for (key, kept) in rules::safeguards(values, source_settings) {
             let Some(source) = source_settings.get(&key).map(|source| &source.value) else {
                 continue;
@@ -171,6 +181,7 @@ pub(super) async fn stored_safeguards(destination: &Client) -> Result<Vec<Differ
             });
         }
     }
+
     Ok(differences)
 }
 
@@ -184,6 +195,7 @@ pub(crate) async fn read_settings(
         values: rules::normalize_settings(values),
         source_settings: None,
     };
+
     let responses = client
         .topics_settings(
             names,
@@ -212,6 +224,7 @@ pub(crate) async fn read_settings_with_source(
             _ => {}
         }
     }
+
     Ok(by_topic)
 }
 
@@ -296,10 +309,12 @@ impl SettingsWrites {
                 .map(|(name, values)| (name.as_str(), values)),
         );
         let mut outcomes = client.set_topics_settings(&plain, false).await?;
+
         let names = Vec::from_iter(self.with_source.iter().map(|update| update.topic.clone()));
         let changes = Vec::from_iter(self.with_source.into_iter().map(PairChange::FollowSettings));
         let changed = client.alter_mirror_pair(&changes).await?;
         outcomes.extend(names.into_iter().zip(changed));
+
         Ok(outcomes)
     }
 }
@@ -317,6 +332,7 @@ async fn compare_settings(
             names.push(topic.name.as_str());
         }
     }
+
     let sources = if sides.source_has_roles && !is_promotion {
         read_settings_with_source(&sides.source, &names).await
     } else {
@@ -326,6 +342,7 @@ async fn compare_settings(
         sources.map_err(|error| Error::from_client(error, "read the source's settings"))?;
     let mut destinations = (read_settings_with_source(&sides.destination, &names).await)
         .map_err(|error| Error::from_client(error, "read the destination's settings"))?;
+
     let mut compared = Vec::new();
     let mut unread = Vec::new();
     for name in names {
@@ -357,6 +374,7 @@ async fn compare_settings(
             }
         }
     }
+
     Ok((compared, unread))
 }
 
@@ -425,6 +443,7 @@ impl SettingsComparison {
             SwitchDirection::ToDestination => (desired, current),
             SwitchDirection::ToSource => (current, desired),
         };
+
         let stored = self
             .new_primary
             .source_settings
@@ -432,6 +451,7 @@ impl SettingsComparison {
             .and_then(|stored| stored.get(key));
         let is_overridden = stored.is_some_and(|stored| stored.is_overridden);
         let keeps_less = rules::keeps_less(key, desired, current);
+
         let mut severity = Severity::Pending;
         let mut remedy = format!("A planned switch sets '{desired}' at the {new_side}.");
         if let Some(error) = refusal {
@@ -450,10 +470,12 @@ impl SettingsComparison {
                 severity = Severity::Blocking;
             }
         }
+
         // The plan of a failover shows this difference in place of the stored one.
         if direction == SwitchDirection::ToDestination && (keeps_less || is_overridden) {
             remedy += &format!(" {FAILOVER_KEEPS_MORE}");
         }
+
         value_difference(&self.name, key, at_source, at_destination, severity).with_remedy(remedy)
     }
 }
@@ -467,6 +489,7 @@ async fn durability_differences(scope: &ComparisonScope<'_>) -> Result<Vec<Diffe
     if !is_fenced || !scope.sides.source_has_roles || scope.direction == SwitchDirection::ToSource {
         return Ok(Vec::new());
     }
+
     let source = &scope.sides.source;
     let failed = |error| Error::from_client(error, "read the source's durabilities");
     let names = Vec::from_iter(scope.topics.iter().map(|topic| topic.name.as_str()));
@@ -475,8 +498,10 @@ async fn durability_differences(scope: &ComparisonScope<'_>) -> Result<Vec<Diffe
         .await
         .map_err(failed)?;
     weak.retain(|_, durability| durability != "disk");
+
     // Below feature level 7, the controller may run a version that refuses to fence such a topic.
     let may_refuse = !weak.is_empty() && source.pair_patterns().await.map_err(failed)?.is_none();
+
     let differences = weak.into_iter().map(|(name, durability)| {
         let (severity, remedy) = if may_refuse {
             let command = format!("corelog topic alter {name} --set durability=disk");

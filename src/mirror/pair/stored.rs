@@ -22,6 +22,7 @@ pub(crate) async fn stored_differences(destination: &Client) -> Result<Vec<Diffe
     let Some(patterns) = read_patterns(destination).await? else {
         return Ok(Vec::new());
     };
+
     let mut differences = stored_safeguards(destination).await?;
     for finding in BTreeSet::from_iter(patterns.into_values().flatten()) {
         let difference =
@@ -32,6 +33,7 @@ pub(crate) async fn stored_differences(destination: &Client) -> Result<Vec<Diffe
                 .with_remedy(finding.remedy),
         );
     }
+
     Ok(differences)
 }
 
@@ -47,18 +49,21 @@ pub(crate) async fn store_patterns(
     let Some(stored) = read_patterns(destination).await? else {
         return Ok(());
     };
+
     let mut changes = Vec::new();
     for (pattern, findings) in &desired {
         if stored.get(pattern) != Some(findings) {
             changes.push(PairChange::SetPattern(pattern.clone(), findings.clone()));
         }
     }
+
     let is_complete = desired.keys().all(|pattern| stored.contains_key(pattern));
     let state = Some([stored, desired]);
     if state != *last_sent || !is_complete {
         apply_pair_changes(destination, &changes).await?;
         *last_sent = state;
     }
+
     Ok(())
 }
 
@@ -79,6 +84,7 @@ pub(crate) async fn remove_unused_patterns(
             unused.remove(&record.note.source_cluster);
         }
     }
+
     let mut stored = read_patterns(destination).await?.unwrap_or_default();
     stored.retain(|pattern, _| unused.contains(&pattern.source_cluster));
     let changes = Vec::from_iter(stored.into_keys().map(PairChange::RemovePattern));
@@ -117,6 +123,7 @@ impl TopicListings<'_> {
         };
         let has_reversed_topic = (self.destination.mirrors.values())
             .any(|topic| topic.target.reverse && selection.matches(&topic.name));
+
         let mut by_pattern = PairPatterns::from_iter(
             selection
                 .patterns()
@@ -140,6 +147,7 @@ impl TopicListings<'_> {
                     });
             }
         }
+
         for findings in by_pattern
             .values_mut()
             .filter(|findings| findings.len() > FINDINGS_PER_PATTERN_MAX)
@@ -148,6 +156,7 @@ impl TopicListings<'_> {
             findings[FINDINGS_PER_PATTERN_MAX - 1].remedy +=
                 &format!(" The mirror's log names {more} more.");
         }
+
         by_pattern
     }
 }

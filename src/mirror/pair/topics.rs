@@ -28,18 +28,21 @@ pub(crate) async fn differences(scope: &ComparisonScope<'_>) -> Result<Vec<Diffe
     if !is_switch && scope.direction == SwitchDirection::ToSource && scope.topics.is_empty() {
         return Ok(Vec::new());
     }
+
     let mut differences = Vec::new();
     let mut pair_selection = None;
     if is_switch {
         pair_selection = stored_selection(sides).await?;
         differences.extend(pair_selection.is_none().then(unknown_patterns_warning));
     }
+
     let inventory = TopicInventory::read(sides).await?;
     if is_switch {
         for topic in inventory.destination_mirrors.values() {
             differences.extend(missed_by_plan(scope, topic));
         }
     }
+
     let is_compared = |name: &str| {
         scope.selection.matches(name)
             || pair_selection
@@ -59,12 +62,14 @@ pub(crate) async fn differences(scope: &ComparisonScope<'_>) -> Result<Vec<Diffe
         // `run` compares in both directions, and reports each warning once.
         let is_reported = scope.direction == SwitchDirection::ToDestination
             && !matches!(reason, UnpairedReason::Excluded);
+
         if is_selected && blocks {
             differences.push(reason.to_difference(&name, Severity::Blocking));
         } else if blocks || (is_selected && (is_switch || is_reported)) {
             differences.push(reason.to_difference(&name, Severity::Warning));
         }
     }
+
     Ok(differences)
 }
 
@@ -77,6 +82,7 @@ pub(crate) async fn group_topic_differences(
     if groups.is_empty() {
         return Ok(Vec::new());
     }
+
     let groups = BTreeSet::from_iter(groups.iter().copied());
     let metadata = (scope.old_primary().metadata(TopicFilter::All).await)
         .map_err(|error| Error::from_client(error, "list the topics of the groups' cluster"))?;
@@ -90,9 +96,11 @@ pub(crate) async fn group_topic_differences(
             owned.extend(owning_group(name, &groups).map(|group| (name.as_str(), group)));
         }
     }
+
     if owned.is_empty() {
         return Ok(Vec::new());
     }
+
     let destination = &scope.sides.destination;
     let mirrors = ClusterClient::destination(destination)
         .mirrored_topics()
@@ -100,6 +108,7 @@ pub(crate) async fn group_topic_differences(
     let names = Vec::from_iter(owned.iter().map(|(name, _)| *name));
     let mut stored = (destination.topic_mirror_configs(&names).await)
         .map_err(|error| Error::from_client(error, "read the destination's excluded topics"))?;
+
     let differences = owned.into_iter().filter_map(|(name, group)| {
         let exclusion = stored
             .remove(name)
@@ -144,6 +153,7 @@ fn missed_by_plan(scope: &ComparisonScope<'_>, topic: &MirroredTopic) -> Option<
 && scope.selection.matches(name)
 // The topics of an interrupted switch join the scope only after fencing.
 && TopicNote::from_target(&topic.target).is_ok_and(|note| note.step == SwitchStep::None);
+
     is_missed.then(|| {
         let message =
             format!("topic '{name}' is newer than the plan, so this switch leaves it out");
@@ -225,12 +235,14 @@ impl TopicInventory {
             .map_err(|error| Error::from_client(error, "list the source's topics"))?;
         let destination = (sides.destination.metadata(TopicFilter::All).await)
             .map_err(|error| Error::from_client(error, "list the destination's topics"))?;
+
         let mut source_mirrors = BTreeMap::new();
         if sides.source_has_roles {
             source_mirrors = ClusterClient::source(&sides.source)
                 .mirrored_topics()
                 .await?;
         }
+
         Ok(Self {
             source,
             source_mirrors,

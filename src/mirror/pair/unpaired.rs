@@ -66,9 +66,11 @@ impl TopicListings<'_> {
                 }
             }
         }
+
         let names = Vec::from_iter(names);
         let mut by_topic = (destination.topic_mirror_configs(&names).await)
             .map_err(|error| Error::from_client(error, "read the destination's excluded topics"))?;
+
         let mut reasons = BTreeMap::new();
         let mut recreated = Vec::new();
         for name in names {
@@ -81,6 +83,7 @@ impl TopicListings<'_> {
             }
             reasons.insert(name.to_owned(), reason);
         }
+
         if !recreated.is_empty() {
             self.confirm_source_ids(source, &recreated).await?;
         }
@@ -101,6 +104,7 @@ impl TopicListings<'_> {
                 return Err(Error::new(ErrorKind::Refused, message));
             }
         }
+
         Ok(())
     }
 
@@ -112,6 +116,7 @@ impl TopicListings<'_> {
                 || TopicNote::from_target(&at_destination.target)
                     .is_ok_and(|note| Some(note.source_cluster.as_str()) == source_cluster);
         }
+
         // Another process may mirror it in the opposite direction.
         let at_destination = self.destination.metadata.topics.get(name);
         let at_source = self.source.mirrors.get(name);
@@ -133,6 +138,7 @@ impl TopicListings<'_> {
         let Some(at_source) = self.source.metadata.topics.get(name) else {
             return UnpairedReason::OnlyAtDestination;
         };
+
         match self.destination.mirrors.get(name) {
             Some(at_destination) if at_destination.target.source == at_source.id => {
                 return UnpairedReason::SourceRecovered;
@@ -140,6 +146,7 @@ impl TopicListings<'_> {
             Some(_) => return UnpairedReason::OtherSource,
             None => {}
         }
+
         let is_taken = self.destination.metadata.topics.contains_key(name);
         match exclusion {
             Ok(Some(MirrorExclusion::PromotedDeleted(id))) if id == at_source.id && is_taken => {

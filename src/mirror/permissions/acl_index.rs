@@ -39,6 +39,7 @@ impl AclIndex {
         let named = prefixes
             .chain([name, "*"])
             .filter_map(|key| self.by_name.get(key));
+
         let mut by_principal: BTreeMap<&str, Vec<&Acl>> = BTreeMap::new();
         for acl in named.flatten().filter(|acl| acl.covers(resource, name)) {
             by_principal.entry(&acl.principal).or_default().push(acl);

@@ -25,11 +25,13 @@ pub(super) fn principals<'a>(snapshot: &'a PermissionSnapshot<'_>) -> BTreeSet<&
     let Some(acls) = snapshot.primaries().0.acl_index() else {
         return principals;
     };
+
     for record in snapshot.moving_topics() {
         let acls = acls.for_resource(AclResource::Topic, record.name());
         let grants = acls.grants(Read).chain(acls.grants(Write));
         principals.extend(grants.map(|acl| acl.principal.as_str()));
     }
+
     principals.retain(|principal| !is_mirror_principal(snapshot, principal));
     principals
 }
@@ -53,6 +55,7 @@ pub(super) fn check(snapshot: &PermissionSnapshot<'_>, findings: &mut Permission
         }
         _ => return,
     };
+
     let comparison = AclComparison {
         snapshot,
         old,
@@ -95,6 +98,7 @@ impl AclComparison<'_> {
         let topic = record.name();
         let mut before = self.before.for_resource(AclResource::Topic, topic);
         let mut after = self.after.for_resource(AclResource::Topic, topic);
+
         let at_source = if record.role() == MirrorRole::Mirror {
             &mut before
         } else {
@@ -104,6 +108,7 @@ impl AclComparison<'_> {
         for principal in &record.note.fence {
             at_source.remove(&fence_acl(topic, principal));
         }
+
         for operation in COMPARED_TOPIC_OPERATIONS {
             for grant in before.grants(operation) {
                 if self.is_lost(grant, operation, &before, &after) {
@@ -113,12 +118,14 @@ impl AclComparison<'_> {
                     );
                 }
             }
+
             for grant in after.grants(operation) {
                 if let Some(difference) = self.gained_permission(grant, operation, &before, &after)
                 {
                     findings.add_for_topic(topic, difference);
                 }
             }
+
             for deny in before.iter().filter(|acl| denies(acl, operation)) {
                 if after.allows(deny, operation) {
                     let message = format!(
@@ -133,6 +140,7 @@ impl AclComparison<'_> {
                 }
             }
         }
+
         if let Some(difference) = self.lost_default_access("the topic", &before, &after) {
             findings.add_for_topic(topic, difference);
         }
@@ -143,6 +151,7 @@ impl AclComparison<'_> {
         let before = self.before.for_resource(AclResource::Group, group);
         let after = self.after.for_resource(AclResource::Group, group);
         let resource = format!("group '{group}'");
+
         for grant in before.grants(Read) {
             if self.is_lost(grant, Read, &before, &after) {
                 findings.add(
@@ -151,6 +160,7 @@ impl AclComparison<'_> {
                 );
             }
         }
+
         if let Some(difference) = self.lost_default_access(&resource, &before, &after) {
             findings.add(difference.with_group(group));
         }
@@ -214,6 +224,7 @@ impl AclComparison<'_> {
         {
             return None;
         }
+
         let side = self.new.side;
         let message = format!("only the {side} allows {operation:?} to {principal}");
         let remedy = format!("If that is not meant, run 'corelog acl revoke' against the {side}.");
@@ -238,11 +249,13 @@ impl AclComparison<'_> {
             }
             SwitchDirection::ToSource => "Allow it there with 'corelog acl allow'.",
         };
+
         if !self.after.has_principal(principal) {
             let message =
                 format!("{principal} may use {resource} at the {old}, but has no ACL at the {new}");
             return permission_difference(Severity::Warning, message).with_remedy(remedy);
         }
+
         let may_allow_everyone = !self.new.is_corelog && after.is_empty();
         let severity = if may_allow_everyone || is_administrator(self.before, grant) {
             Severity::Warning
@@ -269,6 +282,7 @@ impl AclComparison<'_> {
                 !is_mirror_principal(self.snapshot, &acl.principal) && !is_administrator(index, acl)
             })
         };
+
         let may_allow_everyone = !self.old.is_corelog || self.old.acl_index().is_none();
         if !may_allow_everyone
             || has_application(self.before, before)
@@ -276,6 +290,7 @@ impl AclComparison<'_> {
         {
             return None;
         }
+
         let message = format!(
             "no ACL allows an application to use {resource}. The {} may allow everyone, but the {} enforces ACLs",
             self.old.side, self.new.side

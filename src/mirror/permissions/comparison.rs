@@ -25,11 +25,13 @@ pub(crate) async fn differences(
     if topics.is_empty() {
         return Ok(Vec::new());
     }
+
     let mut source = read_permissions(ClusterClient::source(&sides.source), &topics).await?;
     source.is_corelog = sides.source_has_roles;
     if let Some(principal) = scope.switch.and_then(|flags| flags.principal) {
         source.principal = Some(principal.to_owned());
     }
+
     let snapshot = PermissionSnapshot {
         source,
         destination: read_permissions(ClusterClient::destination(&sides.destination), &topics)
@@ -45,6 +47,7 @@ pub(crate) async fn differences(
         switch: scope.switch,
     };
     let mut differences = evaluate(&snapshot);
+
     let is_before_fence = snapshot
         .records
         .iter()
@@ -52,7 +55,9 @@ pub(crate) async fn differences(
     if snapshot.switch.is_none() || !is_before_fence {
         return Ok(differences);
     }
+
     differences.extend(missing_users(scope, &snapshot).await?);
+
     let is_refused = differences
         .iter()
         .any(|difference| difference.severity == Severity::Fatal);
@@ -71,6 +76,7 @@ pub(crate) async fn differences(
             ),
         }
     }
+
     Ok(differences)
 }
 
@@ -87,9 +93,11 @@ pub(super) fn evaluate(snapshot: &PermissionSnapshot<'_>) -> Vec<Difference> {
             findings.add(permission_difference(Severity::Warning, message).with_remedy(remedy));
         }
     }
+
     requirements::check(snapshot, &mut findings);
     fence_acls::check(snapshot, &mut findings);
     applications::check(snapshot, &mut findings);
+
     findings.into_differences()
 }
 
@@ -107,6 +115,7 @@ async fn read_permissions(
         Err(error) if !error.is_retriable() => AclListing::Refused(error.to_string()),
         Err(error) => return Err(cluster.request_error("list the ACLs", error)),
     };
+
     let user = cluster
         .client
         .security()
@@ -129,6 +138,7 @@ async fn missing_users(
 ) -> Result<Vec<Difference>, Error> {
     let (old, new) = snapshot.primaries();
     let principals = applications::principals(snapshot);
+
     let mut users = Vec::new();
     for (client, side) in [
         (scope.old_primary(), old.side),
@@ -148,6 +158,7 @@ async fn missing_users(
             }
         }
     }
+
     let missing = users[0].difference(&users[1]);
     // Unless ACLs name the topics' users, any user may be one of their applications.
     let missing = missing.filter(|user| {
@@ -155,6 +166,7 @@ async fn missing_users(
             || principals.contains("User:*")
             || principals.contains(format!("User:{user}").as_str())
     });
+
     let warning = |user| {
         permission_difference(
             Severity::Warning,

@@ -38,16 +38,19 @@ pub(crate) fn principals_to_fence(
 ) -> Option<Vec<String>> {
     let is_other = |principal: &&String| Some(principal.as_str()) != mirror_principal;
     let is_denied = |principal: &&String| acls.contains(&fence_acl(record.name(), principal));
+
     let on_topic = acls.for_resource(AclResource::Topic, record.name());
     let writers = on_topic.grants(Write).map(|acl| &acl.principal);
     let mut fence = BTreeSet::from_iter(writers.filter(is_other));
     if fence.is_empty() && !record.note.has_fence {
         return None;
     }
+
     fence.retain(|principal| !is_denied(principal));
     // An earlier fence may have denied the mirror. Once that ACL is deleted, don't recreate it.
     let recorded = record.note.fence.iter();
     fence.extend(recorded.filter(|principal| is_other(principal) || is_denied(principal)));
+
     Some(fence.into_iter().cloned().collect())
 }
 
@@ -76,6 +79,7 @@ pub(super) fn check(snapshot: &PermissionSnapshot<'_>, findings: &mut Permission
         AclListing::NoAuthorizer => &no_acls,
         AclListing::Refused(_) => return,
     };
+
     let fencing = snapshot.promotion_flags().filter(|flags| !flags.no_fence);
     let is_restricted = source.login.is_restricted();
     for record in snapshot
@@ -102,6 +106,7 @@ pub(super) fn check(snapshot: &PermissionSnapshot<'_>, findings: &mut Permission
             _ if is_promoted && record.note.has_fence => check_fence_holds(record, source, acls),
             _ => None,
         };
+
         if let Some(difference) = problem {
             findings.add_for_topic(record.name(), difference);
         }
@@ -119,6 +124,7 @@ fn check_fence_spares_mirror(
 ) -> Option<Difference> {
     let acls = source.acl_index()?.for_resource(AclResource::Topic, topic);
     let writers = || acls.grants(Write).filter(|acl| is_suspect(acl));
+
     if writers().any(|acl| acl.principal == EVERYONE) {
         let message =
             "the fence will deny Write to User:*, so only a super user can take records back";
@@ -132,9 +138,11 @@ fn check_fence_spares_mirror(
         };
         return Some(permission_difference(severity, message).with_remedy(remedy));
     }
+
     if source.acl_of_mirror(topic).is_some() {
         return None;
     }
+
     let fits_login = |acl: &&Acl| {
         TOPIC_OPERATIONS.into_iter().all(|operation| {
             source
@@ -151,6 +159,7 @@ fn check_fence_spares_mirror(
     if suspects.is_empty() {
         return None;
     }
+
     let message = format!(
         "the mirror's login seems to be {}, which the fence will deny, so no record could go back",
         Vec::from_iter(suspects).join(" or ")
@@ -167,6 +176,7 @@ fn check_fence_holds(
 ) -> Option<Difference> {
     let topic = record.name();
     let acls = acls.for_resource(AclResource::Topic, topic);
+
     // A writer that the fence never denied may be the mirror, unless the mirror's name is known.
     let is_mirror_known = source.acl_of_mirror(topic).is_some();
     let is_unfenced = |acl: &&Acl| {
@@ -175,6 +185,7 @@ fn check_fence_holds(
     };
     let writers = acls.grants(Write).filter(is_unfenced);
     let writers = BTreeSet::from_iter(writers.map(|acl| acl.principal.as_str()));
+
     let message = if !writers.is_empty() {
         format!(
             "the fence no longer holds: {} may write at the source",
@@ -188,6 +199,7 @@ fn check_fence_holds(
     } else {
         return None;
     };
+
     Some(permission_difference(Severity::Warning, message).with_remedy(
         "Run 'corelog acl deny USER --operation write --topic TOPIC' against the source. If the producers have gone back, run 'corelog mirror failback --new-offsets'.",
     ))

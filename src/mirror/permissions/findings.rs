@@ -52,6 +52,7 @@ pub(super) fn with_topics(mut difference: Difference, topics: &[String]) -> Diff
         (_, 0) => format!("topics '{}'", named.join("', '")),
         (_, count) => format!("topics '{}' and {count} more", named.join("', '")),
     };
+
     difference.message = format!("{subject}: {}", difference.message);
     difference
 }

@@ -21,6 +21,7 @@ pub(crate) fn parse_acls(text: &str) -> Vec<Acl> {
     fn named<T: Copy>(values: &[T], name: fn(T) -> &'static str, word: &str) -> T {
         *values.iter().find(|value| name(**value) == word).unwrap()
     }
+
     let mut parsed = Vec::new();
     for line in text.split(';').filter(|line| !line.is_empty()) {
         let words = Vec::from_iter(line.split_whitespace());
@@ -37,6 +38,7 @@ pub(crate) fn parse_acls(text: &str) -> Vec<Acl> {
             host: "*".to_owned(),
         }));
     }
+
     parsed
 }
 
@@ -60,6 +62,7 @@ fn record(role: MirrorRole, fence: &[&str]) -> TopicRecord {
         partition_count: 1,
         target,
     };
+
     TopicRecord { topic, note }
 }
 
@@ -71,12 +74,14 @@ fn cluster(side: &'static str, lists: &[&str]) -> ClusterPermissions {
         (AclResource::Topic, "orders"),
         (AclResource::Cluster, Acl::CLUSTER_RESOURCE_NAME),
     ];
+
     let operations = resources.map(|(resource, name)| {
         let acls = index.for_resource(resource, name);
         let mut allowed = AclOperation::ALL.to_vec();
         allowed.retain(|operation| acls.is_empty() || acls.allows(&client, *operation));
         ((resource, name.to_owned()), allowed)
     });
+
     ClusterPermissions {
         side,
         is_corelog: side == "destination",
@@ -149,17 +154,20 @@ fn each_permission_that_the_mirror_lacks_is_named() {
             &[expected],
         );
     }
+
     let reader = MIRROR.replace("read,write", "read");
     let mut snapshot = promotion(&[&reader, APP], &[MIRROR, APP]);
     check(
         &snapshot,
         &[(Fatal, "'orders': reverse mirroring needs Write")],
     );
+
     snapshot.source.is_corelog = true;
     check(
         &snapshot,
         &[(Blocking, "needs Write"), (Blocking, "ClusterAction")],
     );
+
     snapshot.switch = Some(SwitchFlags::default());
     check(&snapshot, &[]);
 }
@@ -184,10 +192,13 @@ fn a_source_that_allows_everyone_is_named() {
         (Warning, "use the topic"),
         (Warning, "use group 'g'"),
     ];
+
     let mut snapshot = promotion(&[], &[MIRROR, admin]);
     check(&snapshot, &expected);
+
     snapshot.source.acls = AclListing::NoAuthorizer;
     check(&snapshot, &expected);
+
     check(&promotion(&[], &[MIRROR, APP]), &[no_fence]);
 }
 
@@ -204,15 +215,18 @@ fn each_permission_that_an_application_would_lose_is_named() {
             &[(Blocking, phrase)],
         );
     }
+
     let wider = APP.replace("ord*", "o*").replace("app", "*");
     check(
         &promotion(&[MIRROR, APP], &[MIRROR, &wider]),
         &[(Warning, "only the destination allows"); 2],
     );
+
     check(
         &promotion(&[MIRROR, APP], &[MIRROR]),
         &[(Warning, "has no ACL"); 3],
     );
+
     let denied = promotion(&[MIRROR, APP, "deny app read topic orders"], &[MIRROR, APP]);
     check(&denied, &[(Warning, "only the source denies Read")]);
 }
@@ -233,6 +247,7 @@ fn a_deleted_fence_and_a_new_writer_are_named() {
         &failback(&[MIRROR, APP]),
         &[(Warning, "User:app may write")],
     );
+
     let added = "deny app write topic orders; allow new write topic *";
     check(
         &failback(&[MIRROR, APP, added]),
@@ -253,6 +268,7 @@ fn one_acl_for_many_topics_is_one_difference() {
     for (index, record) in snapshot.records.iter_mut().enumerate() {
         record.topic.name = format!("orders-{index}");
     }
+
     check(&snapshot, &[(Blocking, "and 97 more: User:app has Write")]);
 }
 

@@ -91,6 +91,7 @@ fn source_requirements(snapshot: &PermissionSnapshot<'_>) -> Vec<Requirement> {
         REVERSE_TO_KAFKA
     };
     let has_fence = snapshot.records.iter().any(|record| record.note.has_fence);
+
     let lists = match (snapshot.direction, snapshot.switch) {
         (SwitchDirection::ToDestination, None) => Vec::new(),
         (SwitchDirection::ToDestination, Some(flags)) => vec![
@@ -107,6 +108,7 @@ fn source_requirements(snapshot: &PermissionSnapshot<'_>) -> Vec<Requirement> {
             ]
         }
     };
+
     let needed = lists.into_iter().filter(|(_, applies)| *applies);
     needed
         .flat_map(|(requirements, _)| requirements)
@@ -135,6 +137,7 @@ fn check_requirement(
         )
         .with_remedy("Allow that for the mirror's user, and remove any ACL that denies it.")
     };
+
     match resource {
         Topic => {
             for record in &snapshot.records {
@@ -180,11 +183,13 @@ fn forbidden_groups<'a>(
     let Some((acls, mirror)) = governing_acls(snapshot, cluster) else {
         return Vec::new();
     };
+
     let is_forbidden = |group: &&str| {
         let acls = acls.for_resource(Group, group);
         // Kafka may allow everyone where no ACL is found.
         !acls.allows(mirror, operation) && (cluster.is_corelog || !acls.is_empty())
     };
+
     snapshot
         .groups
         .iter()
@@ -200,12 +205,14 @@ fn check_transactional_ids(snapshot: &PermissionSnapshot<'_>, findings: &mut Per
     let Some((acls, mirror)) = governing_acls(snapshot, old) else {
         return;
     };
+
     let (operation, verb) = if old.is_corelog {
         (Write, "abort")
     } else {
         (Describe, "name")
     };
     let applications = applications::principals(snapshot);
+
     for grant in acls.transaction_grants() {
         let principal = grant.principal.as_str();
         if applications.contains(principal) && !acls.for_pattern_of(grant).allows(mirror, operation)

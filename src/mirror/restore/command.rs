@@ -154,15 +154,18 @@ impl TierRestore {
         on_progress: &dyn Fn(RestoreProgress),
     ) -> Result<Vec<RestoredPartition>, Error> {
         plan.check_gaps()?;
+
         let record = match self.find_restored_topic(&plan.new_topic.name).await? {
             Some(record) => record,
             None => self.create_mirror(plan).await?,
         };
         check_resumable(&record, plan)?;
+
         let records = std::slice::from_ref(&record);
         self.cluster()
             .await_roles(records, &mut Poller::for_propagation())
             .await?;
+
         let mut outcomes = BTreeMap::new();
         if record.role() == MirrorRole::Mirror {
             let restore = RunningRestore::new(&self.bucket, &self.destination, plan, &record.topic);
@@ -171,6 +174,7 @@ impl TierRestore {
                 outcomes = Box::pin(restore_partitions(&restore)) => outcomes?,
                 never = Box::pin(restore.report_periodically(on_progress)) => match never {},
             };
+
             // The failover goes by name, and the topic may have been replaced meanwhile.
             self.cluster().reload_records(records).await?;
             let failover = Failover {
@@ -180,6 +184,7 @@ impl TierRestore {
                 .run(failover.plan(&[record.name().to_owned()]).await?)
                 .await?;
         }
+
         let statuses = self.cluster().partition_statuses(records).await?;
         let partitions = statuses.into_iter().map(|(partition, status)| {
             let end = status.promotion_offset.unwrap_or_default();
@@ -202,6 +207,7 @@ impl TierRestore {
             .topics
             .get(name)
             .is_some_and(|topic| topic.error.is_none());
+
         match cluster
             .mirrored_topics()
             .await?
@@ -227,6 +233,7 @@ impl TierRestore {
             reverse: false,
             note: note.encode(),
         };
+
         let outcomes = self
             .destination
             .create_mirrors(&[(plan.new_topic.clone(), target)])
@@ -234,6 +241,7 @@ impl TierRestore {
         outcomes
             .and_then(|outcomes| outcomes.into_iter().collect::<Result<(), _>>())
             .map_err(|error| Error::from_client(error, "begin the restore"))?;
+
         let created = self.find_restored_topic(&plan.new_topic.name).await?;
         created.ok_or_else(|| Error::new(ErrorKind::Refused, "the new topic was deleted at once"))
     }
@@ -255,6 +263,7 @@ async fn restore_partitions(
     let worker_count = restore.plan.histories.len().min(PARTITIONS_AT_ONCE_MAX);
     let waiting = RefCell::new(restore.plan.histories.iter());
     let next_history = || waiting.borrow_mut().next();
+
     let workers = (0..worker_count).map(async |_| {
         let mut outcomes = Vec::new();
         while let Some(history) = next_history() {
@@ -263,6 +272,7 @@ async fn restore_partitions(
         }
         Ok(outcomes)
     });
+
     let outcomes = join_bounded(workers).await?.into_iter().flatten();
     Ok(outcomes
         .map(|outcome| (outcome.partition, outcome))

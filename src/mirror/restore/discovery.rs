@@ -168,6 +168,7 @@ impl TopicCatalog {
                 return Err(Error::new(ErrorKind::Refused, message));
             }
         }
+
         Ok(())
     }
 
@@ -276,6 +277,7 @@ async fn measure_topic(bucket: &SourceBucket, entry: &CatalogEntry) -> Result<St
 fn describe_absence(name: &str, topics: &[CatalogEntry], directories: &[String]) -> String {
     let mut names = Vec::from_iter(topics.iter().map(|topic| topic.name.as_str()));
     names.dedup();
+
     let advice = match nearest_name(name, names.iter().copied()) {
         Some(nearest) => format!("Did you mean '{nearest}'?"),
         None if names.is_empty() => {
@@ -291,5 +293,6 @@ fn describe_absence(name: &str, topics: &[CatalogEntry], directories: &[String])
             format!("Its topics include {}", names.join(", "))
         }
     };
+
     format!("the prefix has no objects of topic '{name}'. {advice}")
 }

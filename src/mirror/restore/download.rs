@@ -48,6 +48,7 @@ async fn download_object(
 ) -> Result<ObjectChunks> {
     let footer = read_footer(bucket, history.prefix, row.name).await?;
     let blocks = footer.blocks_within(row);
+
     let mut chunks = Vec::new();
     let mut start = row.start;
     if let Some(last) = blocks.last() {
@@ -61,6 +62,7 @@ async fn download_object(
                     .await?
                     .ok_or(corruption),
             };
+
             chunks.push(batches.map(|mut batches| {
                 batches.truncate(bytes_before(&batches, end));
                 BatchChunk {
@@ -71,6 +73,7 @@ async fn download_object(
             start = end;
         }
     }
+
     // The log had fillers here.
     // A patch's last offsets, however, belong to the first batch of the next object.
     if start < row.end && row.name.kind == ObjectKind::Data {
@@ -79,6 +82,7 @@ async fn download_object(
             batches: Bytes::new(),
         }));
     }
+
     Ok(chunks)
 }
 

@@ -54,6 +54,7 @@ impl PartitionObjects {
         let mut listing = Listing::new(prefix.directory(), ListDepth::Recursive);
         let mut sizes = PartitionListing::new();
         let mut stored_at = BTreeMap::new();
+
         while let Some(page) = listing.next_page(bucket).await? {
             for object in page.objects {
                 if let Some(name) = prefix.parse_key(&object.key) {
@@ -62,6 +63,7 @@ impl PartitionObjects {
                 }
             }
         }
+
         Ok(Self {
             prefix,
             sizes,
@@ -74,6 +76,7 @@ impl PartitionObjects {
     pub(super) fn newest_first(&self) -> Vec<ObjectName> {
         let mut names = Vec::from_iter(self.stored_at.keys().copied());
         names.retain(|name| name.kind != ObjectKind::Index);
+
         names.cold_sort_by_key(|name| {
             let is_data = name.kind == ObjectKind::Data;
             (is_data, name.epoch, name.next, self.stored_at[name])
@@ -163,6 +166,7 @@ impl PartitionHistory {
                 self.prefix.key(before.name)
             );
         }
+
         Error::new(ErrorKind::Refused, message)
     }
 }

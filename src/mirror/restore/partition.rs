@@ -62,6 +62,7 @@ pub(super) async fn restore_partition(
     let partition = history.prefix.partition;
     let mut outcome = RestoredPartition::expected(history);
     let mut stalled_since = Instant::now();
+
     loop {
         let end = restore.end(partition);
         let session = async {
@@ -73,12 +74,14 @@ pub(super) async fn restore_partition(
         let Err(error) = session.await else {
             return Ok(outcome);
         };
+
         if restore.end(partition) > end {
             stalled_since = Instant::now();
         }
         if !allows_new_session(&error) || stalled_since.elapsed() >= STALL_TIME_MAX {
             return Err(error);
         }
+
         sleep(SESSION_PAUSE).await;
     }
 }
@@ -117,7 +120,9 @@ impl<'a> RestoreSession<'a> {
                 format!("another command has made {partition} writable during the restore");
             return Err(Error::new(ErrorKind::Refused, message));
         }
+
         restore.record_end(partition.partition, status.end);
+
         let metadata = restore.metadata().await.map_err(request_error)?;
         let address = restore
             .leader_address(&metadata, partition.partition)
@@ -144,12 +149,14 @@ impl<'a> RestoreSession<'a> {
             },
             unverified_batch: None,
         };
+
         if let Some(last_offset) = rules::last_mirrored_offset(&status) {
             if status.end > history.offsets.end {
                 return Err(session.stop_error(&StopReason::Diverged(last_offset)));
             }
             session.unverified_batch = Some(session.fetch_header(last_offset).await?);
         }
+
         Ok(session)
     }
 
@@ -160,6 +167,7 @@ impl<'a> RestoreSession<'a> {
         let rows = &history.rows[history
             .rows
             .partition_point(|row| row.end < self.position.end)..];
+
         // The downloaders take the rows in turn, so reading their queues in turn keeps the order.
         let (senders, mut queues): (Vec<_>, Vec<_>) =
             (0..download_count).map(|_| mpsc::channel(1)).unzip();
@@ -171,6 +179,7 @@ impl<'a> RestoreSession<'a> {
                 download_objects(bucket, history, own_rows, sender).await;
                 Ok(())
             });
+
         let appends = async {
             for index in 0..rows.len() {
                 let chunks = queues[index % download_count].recv().await;
@@ -179,6 +188,7 @@ impl<'a> RestoreSession<'a> {
             }
             self.complete_log_start().await
         };
+
         tokio::try_join!(join_bounded(downloads), appends).map(drop)
     }
 
@@ -240,6 +250,7 @@ impl<'a> RestoreSession<'a> {
         let Some(mirrored) = self.unverified_batch else {
             return Ok(());
         };
+
         let mut headers = iter_batches(&chunk.batches)
             .flatten()
             .map(|(header, _)| header);
@@ -260,10 +271,12 @@ impl<'a> RestoreSession<'a> {
         if !self.restore.plan.options.skips_gaps {
             return Err(self.history.gap_error(&(start..fetched.log_start)));
         }
+
         let producers = self.open_transactions().await?;
         let displaced_bytes = bytes_before(&fetched.batches, start.plus(producers.len() as i64));
         fetched.batches.advance(displaced_bytes);
         self.position.producers = producers;
+
         let end = rules::first_header(&fetched.batches)
             .map_or(fetched.high_watermark, |first| first.base_offset);
         self.outcome.add_gap(start..end);
@@ -314,12 +327,14 @@ impl<'a> RestoreSession<'a> {
         if self.position.log_start > Offset(0) || start == Offset(0) {
             return Ok(());
         }
+
         let first = self.fetch_header(Offset(0)).await?;
         let log_start = Some(if first.next_offset() > start {
             start
         } else {
             first.base_offset
         });
+
         self.append(rules::AppendPlan {
             end: self.position.end,
             log_start,
@@ -337,6 +352,7 @@ impl<'a> RestoreSession<'a> {
         };
         let results = self.connection.mirror_append(RESTORE_HOLDER, &[part]).await;
         only_result(&self.partition, results.map_err(request_error)?.into_iter())?;
+
         self.position.end = plan.end;
         self.position.log_start = plan.log_start.unwrap_or(self.position.log_start);
         self.restore.record_end(self.partition.partition, plan.end);

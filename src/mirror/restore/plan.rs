@@ -83,6 +83,7 @@ impl RestoreOptions {
             let (prefix, name) = parse_object_key(key)
                 .filter(|(_, name)| name.kind != ObjectKind::Index)
                 .ok_or_else(|| invalid("give a data object's key without the prefix: TOPIC_ID/PARTITION/NEXT-EPOCH-RANDOM"))?;
+
             if *topic_id.get_or_insert(prefix.topic_id) != prefix.topic_id {
                 return Err(invalid("another argument names a different topic id"));
             }
@@ -90,6 +91,7 @@ impl RestoreOptions {
                 return Err(invalid("give at most one key per partition"));
             }
         }
+
         Ok(objects)
     }
 
@@ -100,6 +102,7 @@ impl RestoreOptions {
         settings
             .entry("cleanup.policy".to_owned())
             .or_insert_with(|| "delete".to_owned());
+
         settings.extend(REPLACED_SETTINGS.map(|(name, value)| (name.to_owned(), value.to_owned())));
         settings.extend(self.settings.iter().cloned());
         settings.into_iter().collect()
@@ -240,6 +243,7 @@ fn collect_warnings(histories: &[PartitionHistory], partition_count: u32) -> Vec
                 .map(|text| format!("partition {partition}: {text}")),
         );
     }
+
     if histories.len() < partition_count as usize {
         warnings.push(format!("intact objects exist for {} of {partition_count} partitions. The others start empty, at offset 0", histories.len()));
     }

@@ -124,6 +124,7 @@ impl<'a> RunningRestore<'a> {
     ) -> Infallible {
         loop {
             sleep(REPORT_INTERVAL).await;
+
             let restored_rows = self.plan.histories.iter().flat_map(|history| {
                 let end = self.end(history.prefix.partition);
                 history.rows.iter().take_while(move |row| row.end <= end)
@@ -134,6 +135,7 @@ impl<'a> RunningRestore<'a> {
                     .fold(0, u64::saturating_add),
                 total_bytes: self.plan.bytes(),
             });
+
             // A lost report costs only a warning in health, and the appends show the same errors.
             let _ = timeout(REPORT_INTERVAL, self.report_to_leaders()).await;
         }
@@ -151,6 +153,7 @@ impl<'a> RunningRestore<'a> {
                     .push(self.lag_report(partition.partition));
             }
         }
+
         let requests = by_leader.iter().map(async |(address, reports)| {
             if let Ok(connection) = self.client.open_connection(address).await {
                 for parts in reports.chunks(REPORTS_PER_REQUEST_MAX) {
@@ -169,6 +172,7 @@ impl<'a> RunningRestore<'a> {
             .map(|history| history.offsets.clone())
             .unwrap_or_default();
         let restored_end = self.end(partition).clamp(offsets.start, offsets.end);
+
         MirrorAppend {
             report: Some(MirrorReport {
                 source_end: Some(offsets.end),

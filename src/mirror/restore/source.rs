@@ -62,6 +62,7 @@ impl SourceBucket {
                 {
                     return result;
                 }
+
                 sleep(pause).await;
                 pause = RETRY_PAUSE_MAX.min(pause * 2);
             }

@@ -32,6 +32,7 @@ impl FetchedRange {
     ) -> Result<Offset, Error> {
         let mut aborted = AbortedFilter::new(self.aborted.clone());
         let mut next_offset = self.offsets.start;
+
         for batch in iter_batches(&self.batches) {
             let (header, batch) = batch?;
             verify_batch(batch)?;
@@ -39,6 +40,7 @@ impl FetchedRange {
             if header.record_count == 0 {
                 continue;
             }
+
             let is_control = header.attributes.is_control();
             for record in &read_records(batch, DECOMPRESSED_BYTES_MAX)? {
                 let record = record?;
@@ -50,6 +52,7 @@ impl FetchedRange {
                 }
             }
         }
+
         Ok(next_offset)
     }
 }
@@ -118,6 +121,7 @@ impl LogDigest {
                 }
             }
         }
+
         comparison
     }
 }
@@ -129,6 +133,7 @@ impl RecordDigest {
         for header in record.headers() {
             (header.key, header.value).hash(&mut hasher);
         }
+
         Self {
             hash: hasher.finish(),
             create_time: (!batch.attributes.is_append_time()).then_some(record.timestamp),

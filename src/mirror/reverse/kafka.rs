@@ -22,6 +22,7 @@ pub async fn check_write_permissions(sides: &ClusterPair, topic: &str) -> Result
     if sides.source_has_roles {
         return Ok(());
     }
+
     let kafka = &sides.source;
     kafka
         .topics(TopicFilter::Named(&[topic]))
@@ -29,6 +30,7 @@ pub async fn check_write_permissions(sides: &ClusterPair, topic: &str) -> Result
         .map_err(kafka_error)?;
     let first = TopicPartition::new(topic, PartitionIndex(0));
     let leader = LeaderConnections::default().connect(kafka, &first).await?;
+
     let nonexistent = TopicPartition::new(topic, PartitionIndex(i32::MAX));
     let check_authorized = |outcome: Result<(), ClientError>| match outcome {
         Err(error) if error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => Ok(()),
@@ -37,6 +39,7 @@ pub async fn check_write_permissions(sides: &ClusterPair, topic: &str) -> Result
             kafka_error(error)
         }),
     };
+
     let mut batch = BatchBuilder::new(Codec::None);
     batch
         .push(TimestampMs(0), None, None, &[])
@@ -47,6 +50,7 @@ pub async fn check_write_permissions(sides: &ClusterPair, topic: &str) -> Result
             .await
             .map(drop),
     )?;
+
     let producer = kafka.init_producer().await.map_err(kafka_error)?;
     check_authorized(leader.write_abort_markers(&nonexistent, producer, 1).await)
 }
@@ -107,6 +111,7 @@ pub(super) async fn add_partitions(kafka: &Client, topic: &MirroredTopic) -> Res
     if current.is_none_or(|current| current.partitions.contains_key(&last)) {
         return Ok(());
     }
+
     match kafka.create_partitions(&topic.name, count, false).await {
         // INVALID_PARTITIONS means that the topic has grown meanwhile.
         Err(error) if error.code() != Some(ErrorCode::INVALID_PARTITIONS) => {
@@ -165,6 +170,7 @@ pub(super) fn kafka_error(error: ClientError) -> Error {
         }
         _ => "write back to the source",
     };
+
     Error::from_client(error, context)
 }
 

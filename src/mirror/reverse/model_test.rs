@@ -65,11 +65,13 @@ impl ModelLog {
                     )
                     .unwrap();
             }
+
             let first = (log.end(), ProducerId(1));
             log.aborted.extend((*count < 0).then_some(first));
             log.push(batch.finish());
             log.push(marker(*count > 0));
         }
+
         log
     }
 
@@ -139,6 +141,7 @@ impl ModelKafka {
                 .extend(batches.into_iter().map(|batch| (due, batch)));
             return false;
         }
+
         batches.into_iter().for_each(|batch| self.log.push(batch));
         self.high_watermark = self.log.end();
         true
@@ -164,6 +167,7 @@ impl ModelProcess {
         let Some(since) = self.lease.and_then(|hold| hold.exclusive_since(now)) else {
             return;
         };
+
         if self.lease_start.replace(since) != Some(since) {
             self.position = KafkaLogEnd::Unknown;
         }
@@ -173,6 +177,7 @@ impl ModelProcess {
         {
             self.position = KafkaLogEnd::Equal(end);
         }
+
         let Some(end) = self
             .position
             .verified_end()
@@ -180,6 +185,7 @@ impl ModelProcess {
         else {
             return;
         };
+
         let write = build_writes(&corelog.fetch(end..corelog.end()), 150)
             .unwrap()
             .0
@@ -188,6 +194,7 @@ impl ModelProcess {
             Some(batch) => vec![batch.into()],
             None => (0..write.offset_count).map(|_| marker(false)).collect(),
         };
+
         self.position = if kafka.write(batches, now, random) {
             KafkaLogEnd::Equal(write.end())
         } else {
@@ -205,6 +212,7 @@ fn two_processes_keep_the_offsets_equal_through_lost_answers_and_restarts() {
         let mut now = Instant::now();
         let mut processes = [ModelProcess::default(), ModelProcess::default()];
         let mut holder = None;
+
         for _ in 0..5000 {
             now += TICK;
             kafka.tick(now, &mut random);
@@ -222,9 +230,11 @@ fn two_processes_keep_the_offsets_equal_through_lost_answers_and_restarts() {
                     }
                     _ => {}
                 }
+
                 process.turn(&corelog, &mut kafka, now, &mut random);
             }
         }
+
         let outcome = (
             kafka.high_watermark,
             kafka.log.end(),
@@ -244,6 +254,7 @@ fn a_lease_starts_after_a_wait_and_a_late_response_breaks_it() {
         times.map(|time| second.exclusive_since(start + time).is_some()),
         [false, true, false]
     );
+
     let late = WriteLease::renewed(Some(first), start + TICK, LEASE_DURATION - TICK);
     assert_eq!(late.exclusive_since(start + LEASE_DURATION), None);
 }
@@ -253,6 +264,7 @@ fn writes_start_inside_batches_and_never_bridge_a_gap() {
     let mut log = ModelLog::with_transactions(&[3, -130, 2, 2]);
     // Compaction takes the marker between the last two transactions.
     log.batches.remove(5);
+
     let (writes, next) = build_writes(&log.fetch(Offset(1)..Offset(139)), BATCH_BYTES_MAX).unwrap();
     let writes: Vec<_> = writes
         .iter()
@@ -277,6 +289,7 @@ fn a_batch_goes_as_a_plain_one_and_its_sequence_wraps() {
     let mut first = BytesMut::from(&log.batches[0][..]);
     stamp_append_time(&mut first, TimestampMs(99));
     log.batches[0] = first.freeze();
+
     let (writes, _) = build_writes(&log.fetch(Offset(0)..log.end()), BATCH_BYTES_MAX).unwrap();
     let mut current = BatchProducer {
         base_sequence: i32::MAX,
@@ -287,6 +300,7 @@ fn a_batch_goes_as_a_plain_one_and_its_sequence_wraps() {
         &ValidationPolicy::default(),
     )
     .unwrap();
+
     assert_eq!(
         (sent.attributes.0, sent.producer_id, current.base_sequence),
         (0, current.id, 2)
@@ -308,9 +322,11 @@ fn a_foreign_record_or_marker_is_a_difference_and_compaction_is_none() {
         corelog.first_difference(&ModelLog::with_transactions(&[1])),
         Some(Offset(1))
     );
+
     let mut kafka = ModelLog::with_transactions(&[2]);
     let first = kafka.batches.remove(0);
     assert_eq!(corelog.first_difference(&kafka), None);
+
     kafka.push(first.into());
     assert_eq!(corelog.first_difference(&kafka), Some(Offset(3)));
 }

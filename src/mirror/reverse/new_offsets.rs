@@ -55,11 +55,14 @@ pub async fn copy_with_new_offsets(
     // A running mirror process needs a moment to see that `reverse` is off. An even later write
     // only duplicates records.
     sleep(LEASE_DURATION + QUIET_PERIOD).await;
+
     check_source().await?;
     add_partitions(&sides.source, topic).await?;
+
     let groups = read_groups(&sides.destination, &topic.name).await;
     let mut groups =
         groups.map_err(|error| Error::from_client(error, "read the destination's groups"))?;
+
     let mut leaders = LeaderConnections::default();
     for (partition, status) in sides
         .destination
@@ -76,9 +79,11 @@ pub async fn copy_with_new_offsets(
                 format!("{partition} still takes writes. Run the command again"),
             ));
         };
+
         let source_end = source_high_watermark(sides, &partition).await?;
         let copy_start =
             find_shared_end(sides, &partition, promoted_at..source_end.min(status.end)).await?;
+
         let committed = groups
             .iter()
             .filter_map(|(_, offsets)| Some(offsets.get(&partition)?.commit.0));
@@ -91,6 +96,7 @@ pub async fn copy_with_new_offsets(
             &mut translation,
         )
         .await?;
+
         for offset in groups
             .iter_mut()
             .filter_map(|(_, offsets)| offsets.get_mut(&partition))
@@ -101,6 +107,7 @@ pub async fn copy_with_new_offsets(
             offset.commit.0 = translation.translate(offset.commit.0);
         }
     }
+
     check_source().await?;
     for (group, offsets) in groups {
         let written = commit_group_offsets(&sides.source, &group, offsets).await;
@@ -111,6 +118,7 @@ pub async fn copy_with_new_offsets(
             )
         })?;
     }
+
     check_source().await
 }
 
@@ -145,10 +153,12 @@ async fn find_shared_end(
         .await?
         .max(source.log_start().await?);
     let end = since_promotion.end.min(source.last_stable().await?);
+
     let mut shared = since_promotion.start.min(end);
     if let Some(lost) = find_first_lost(&destination, &source, start..shared).await? {
         return Ok(lost);
     }
+
     let mut from = shared.max(start);
     while from < end {
         let to = from.plus(COMPARED_OFFSETS_MAX).min(end);
@@ -162,6 +172,7 @@ async fn find_shared_end(
         }
         from = to;
     }
+
     Ok(shared)
 }
 
@@ -183,6 +194,7 @@ async fn find_first_lost(
         if comparison.first_difference.is_none() {
             break;
         }
+
         lost = comparison.first_difference;
         mirrored.end = from;
     }
@@ -201,18 +213,21 @@ async fn append_records(
     let reader = PartitionReader::destination(sides, partition);
     let mut producer = sides.source.init_producer().await.map_err(kafka_error)?;
     let mut bytes_max = BATCH_BYTES_MAX;
+
     while !remaining.is_empty() {
         let (writes, next) = reader.fetch_writes(remaining.clone(), bytes_max).await?;
         if next == remaining.start {
             return Err(reader.no_progress_error(next));
         }
         remaining.start = next;
+
         for write in writes {
             let previous_producer = producer;
             // Markers only keep offsets equal, so they are skipped here.
             let Some(batch) = write.stamp_batch(&mut producer) else {
                 continue;
             };
+
             // The batch keeps its sequence in all retries, so the source stores it once.
             let mut retries = SourceRetries::new(&sides.source, partition);
             let written = loop {
@@ -228,6 +243,7 @@ async fn append_records(
                     written => break written,
                 }
             };
+
             if written
                 .as_ref()
                 .is_err_and(|error| should_split(error, &write))
@@ -238,9 +254,11 @@ async fn append_records(
                 bytes_max /= 2;
                 break;
             }
+
             translation.record_append(write.base_offset..write.end(), written?);
         }
     }
+
     Ok(())
 }
 
@@ -273,6 +291,7 @@ impl<'a> SourceRetries<'a> {
         {
             return Err(error);
         }
+
         sleep(options.backoff_max).await;
         self.client
             .metadata(TopicFilter::Named(&[self.topic]))
@@ -338,6 +357,7 @@ async fn read_groups(
         if commits.is_empty() {
             continue;
         }
+
         let authored = client
             .authored_offsets(&group.id)
             .await?
@@ -357,6 +377,7 @@ async fn read_groups(
         });
         groups.push((group, offsets.collect()));
     }
+
     Ok(groups)
 }
 
@@ -392,6 +413,7 @@ async fn commit_group_offsets(
         );
         return Ok(());
     }
+
     let current = read_commits(client, group).await?;
     let mut commits = Vec::new();
     for (partition, offset) in offsets {
@@ -406,9 +428,11 @@ async fn commit_group_offsets(
         }
         commits.push((partition, offset.commit));
     }
+
     if commits.is_empty() {
         return Ok(());
     }
+
     let outcomes = if is_share(group) {
         let starts = commits
             .into_iter()
@@ -436,6 +460,7 @@ mod tests {
             old.map(|old| translation.translate(old).0),
             [4, 10, 12, 14, 17, 18, 20]
         );
+
         translation.record_append(Offset(11)..Offset(14), Offset(20));
         translation.record_append(Offset(16)..Offset(18), Offset(30));
         assert_eq!(

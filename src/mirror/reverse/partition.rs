@@ -104,6 +104,7 @@ impl ReversePartition {
     pub(super) fn build_report(&self) -> MirrorAppend {
         let mut state = self.state();
         let mut report = state.report.clone();
+
         let written = report.source_end.or(state.promotion_offset);
         state.pending_ends.retain(|(end, _)| Some(*end) > written);
         if let (Some(written), Some((_, since)), Some((end, _))) = (
@@ -114,6 +115,7 @@ impl ReversePartition {
             report.lag = since.elapsed();
             report.lag_records = end.0.abs_diff(written.0);
         }
+
         if report.state == MirroringState::Running
             && report.lag.min(state.advanced_at.elapsed()) >= STALL_MAX
         {
@@ -122,6 +124,7 @@ impl ReversePartition {
             report.message =
                 "no record is mirrored back: a transaction is open, or Kafka is slow".to_owned();
         }
+
         MirrorAppend {
             topic: state.topic.id,
             partition: self.id.partition,
@@ -144,16 +147,19 @@ impl ReversePartition {
             state.clear_source_end();
             return;
         };
+
         let lease = WriteLease::renewed(previous, sent_at, sent_at.elapsed());
         if lease.exclusive_since(Instant::now()).is_none() {
             state.clear_source_end();
         }
         state.lease = Some((lease, ends));
+
         let is_full = state.pending_ends.len() == PENDING_ENDS_MAX;
         match state.pending_ends.back_mut() {
             Some((last, _)) if is_full || *last >= ends.end => *last = ends.end,
             _ => state.pending_ends.push_back((ends.end, sent_at)),
         }
+
         self.wake_writer.notify_one();
     }
 
@@ -185,6 +191,7 @@ impl ReversePartition {
         let mut state = self.state();
         state.report.state = new_state;
         state.report.cause = cause;
+
         let message = error.to_string();
         if state.report.message != message {
             state.report.message = message;

@@ -56,6 +56,7 @@ impl KafkaLogEnd {
                 }
             }
         }
+
         None
     }
 }

@@ -138,6 +138,7 @@ impl<'a> PartitionReader<'a> {
                     )
                     .await
             };
+
             match fetched {
                 Ok(raw) => {
                     return Ok(FetchedRange {
@@ -169,6 +170,7 @@ impl<'a> PartitionReader<'a> {
             .map(|(_, outcome)| outcome)
             .transpose()
             .map_err(|error| self.read_error(error))?;
+
         let missing = || {
             Error::new(
                 ErrorKind::TimedOut,

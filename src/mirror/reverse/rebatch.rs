@@ -53,9 +53,11 @@ pub(super) fn build_writes(
 ) -> Result<(Vec<KafkaWrite>, Offset), Error> {
     let mut writes = Vec::new();
     let mut current: Option<KafkaWriteBuilder> = None;
+
     let next = fetched.for_each_offset(|header, offset, record| {
         let codec = record.map(|_| header.attributes.codec()).transpose()?;
         let headers: Vec<_> = record.iter().flat_map(|record| record.headers()).collect();
+
         let finished = current.take_if(|draft| {
             let is_full = record.map_or(draft.offset_count == MARKERS_PER_REQUEST_MAX, |record| {
                 draft.builder.uncompressed_bytes()
@@ -67,6 +69,7 @@ pub(super) fn build_writes(
                 || draft.base_offset.plus(draft.offset_count.into()) != offset
         });
         writes.extend(finished.map(KafkaWriteBuilder::finish));
+
         let draft = current.get_or_insert_with(|| KafkaWriteBuilder {
             base_offset: offset,
             offset_count: 0,
@@ -80,6 +83,7 @@ pub(super) fn build_writes(
                 .push(record.timestamp, record.key, record.value, &headers)
         })
     })?;
+
     writes.extend(current.map(KafkaWriteBuilder::finish));
     Ok((writes, next))
 }

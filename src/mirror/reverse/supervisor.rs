@@ -47,6 +47,7 @@ pub async fn mirror_to_kafka(
     if sides.source_has_roles {
         return pending().await;
     }
+
     let (partitions_sender, partitions) = watch::channel(ReversePartitions::new());
     let never = tokio::select! {
         biased;
@@ -81,6 +82,7 @@ async fn supervise_writers(
     let mut tasks = JoinSet::new();
     let mut writers: BTreeMap<TopicPartition, (Arc<ReversePartition>, AbortHandle)> =
         BTreeMap::new();
+
     loop {
         let current = Arc::clone(&topics.borrow());
         let mut previous = std::mem::take(&mut writers);
@@ -99,6 +101,7 @@ async fn supervise_writers(
                         before.id == topic.id
                             && before.target.generation.abs_diff(topic.target.generation) < 2
                     });
+
                 let kept = if can_continue {
                     previous.remove(&topic_partition)
                 } else {
@@ -112,10 +115,12 @@ async fn supervise_writers(
                     let writer = PartitionWriter::new(Arc::clone(&pool), Arc::clone(&partition));
                     (partition, tasks.spawn(writer.run()))
                 });
+
                 partition.set_topic(Arc::clone(&topic));
                 writers.insert(topic_partition, (partition, task));
             }
         }
+
         previous.into_values().for_each(|(_, task)| task.abort());
         partitions_sender.send_replace(
             writers
@@ -123,6 +128,7 @@ async fn supervise_writers(
                 .map(|(partition, _)| Arc::clone(partition))
                 .collect(),
         );
+
         reap_finished(&mut tasks);
         sleep(REPORT_INTERVAL).await;
     }
@@ -159,6 +165,7 @@ async fn load_promotion_offsets(
         unresolved.retain(|partition| {
             partition.lacks_promotion_offset() && corelog.cached_leader(&partition.id).is_ok()
         });
+
         let requested: Vec<_> = unresolved
             .iter()
             .map(|partition| partition.id.clone())
@@ -171,6 +178,7 @@ async fn load_promotion_offsets(
                 partition.set_promotion_offset(offset);
             }
         }
+
         sleep(REFRESH_INTERVAL).await;
     }
 }
@@ -185,6 +193,7 @@ async fn report_periodically(
     // The connections by address. Each is locked while a report is in flight.
     let mut connections: BTreeMap<String, Arc<tokio::sync::Mutex<Option<Connection>>>> =
         BTreeMap::new();
+
     loop {
         let mut by_leader: BTreeMap<String, ReversePartitions> = BTreeMap::new();
         for partition in partitions.borrow().iter() {
@@ -196,12 +205,14 @@ async fn report_periodically(
             }
         }
         connections.retain(|address, _| by_leader.contains_key(address));
+
         for (address, partitions) in by_leader {
             let Ok(mut slot) =
                 Arc::clone(connections.entry(address.clone()).or_default()).try_lock_owned()
             else {
                 continue;
             };
+
             let corelog = corelog.clone();
             tasks.spawn(async move {
                 let cached = slot.take();
@@ -213,6 +224,7 @@ async fn report_periodically(
                 }
             });
         }
+
         reap_finished(&mut tasks);
         sleep(REPORT_INTERVAL).await;
     }
@@ -239,10 +251,12 @@ async fn send_reports(
                 .for_each(|partition| partition.handle_report_outcome(sent_at, None));
             return None;
         };
+
         for (partition, outcome) in chunk.iter().zip(outcomes) {
             partition.handle_report_outcome(sent_at, outcome.ok());
         }
     }
+
     Some(leader)
 }
 

@@ -80,12 +80,14 @@ impl PartitionWriter {
     pub(super) async fn run(mut self) {
         let pool = Arc::clone(&self.pool);
         let cluster_id = &pool.sides.destination_cluster_id;
+
         loop {
             self.partition.wake_writer.notified().await;
             let _permit = pool.permits.acquire().await;
             let Some(grant) = self.partition.write_grant() else {
                 continue;
             };
+
             // Another process may have written between two leases.
             if self.lease_start.replace(grant.lease_start) != Some(grant.lease_start) {
                 self.position = KafkaLogEnd::Unknown;
@@ -95,10 +97,12 @@ impl PartitionWriter {
             {
                 continue;
             }
+
             let mut leaders = pool.idle_connections.lock().await.pop().unwrap_or_default();
             // The box keeps the tasks of waiting partitions small.
             let outcome = Box::pin(self.take_turn(&pool.sides, &mut leaders, &grant)).await;
             pool.idle_connections.lock().await.push(leaders);
+
             match outcome {
                 Ok(()) if self.position.verified_end().is_none() => {
                     self.partition.mark_unverified()
@@ -146,8 +150,10 @@ impl PartitionWriter {
         if sides.source.cached_leader(&partition).is_err() {
             add_partitions(&sides.source, &grant.topic).await?;
         }
+
         // The whole turn uses one connection: another leader may have another end.
         let leader = leaders.connect(&sides.source, &partition).await?;
+
         let (writes, next) = match self.position.verified_end() {
             Some(end) if end < grant.ends.log_start => return Err(missing_offset_error(end)),
             Some(end) if end < grant.ends.end => {
@@ -158,9 +164,11 @@ impl PartitionWriter {
             }
             _ => (Vec::new(), Offset(0)),
         };
+
         if let Some(stable_end) = self.observe_log_end(&leader).await? {
             return self.resume(sides, grant, stable_end).await;
         }
+
         let started = Instant::now();
         let mut writes = writes.into_iter();
         while let Some(end) = self.position.verified_end() {
@@ -172,6 +180,7 @@ impl PartitionWriter {
                 }
                 _ => return Err(missing_offset_error(end)),
             };
+
             leader.wait_until_unthrottled().await;
             // Writes address the topic by name, and the throttling may have lasted long.
             check_not_replaced(&sides.source, &grant.topic)?;
@@ -183,17 +192,20 @@ impl PartitionWriter {
             {
                 break;
             }
+
             self.write(&leader, &write).await?;
             // There may be more to do, so the next turn waits for no report.
             self.partition.wake_writer.notify_one();
             if self.position.verified_end() != Some(write.end()) {
                 break;
             }
+
             self.partition.mark_equal(write.end());
             if started.elapsed() > TURN_TIME_MAX {
                 break;
             }
         }
+
         Ok(())
     }
 
@@ -222,6 +234,7 @@ impl PartitionWriter {
         let promotion_offset = grant.promotion_offset;
         let destination = PartitionReader::destination(sides, partition).with_held_records();
         let source = PartitionReader::source(sides, partition);
+
         if end < promotion_offset {
             return Err(unequal_offsets_error(&format!(
                 "the source ends at offset {end}, before the promotion offset {promotion_offset}"
@@ -233,6 +246,7 @@ impl PartitionWriter {
                 "somebody else has written to the source, which ends at offset {end}"
             )));
         }
+
         let compared = end.plus(-COMPARED_OFFSETS).max(promotion_offset)..end;
         let source_digest = source.read_digest(compared.clone()).await?;
         if let Some(offset) = destination
@@ -245,11 +259,13 @@ impl PartitionWriter {
                 "the source has another record at offset {offset}"
             )));
         }
+
         self.producer = match next_producer(source_digest.last_producer, self.producer) {
             Some(producer) => producer,
             None => sides.source.init_producer().await.map_err(kafka_error)?,
         };
         self.position = KafkaLogEnd::Equal(end);
+
         if end >= grant.ends.end {
             self.partition.mark_equal(end);
         }
@@ -271,6 +287,7 @@ impl PartitionWriter {
             self.position = KafkaLogEnd::Equal(write.end());
             return self.observe_log_end(leader).await.map(drop);
         };
+
         match leader
             .produce_raw(partition, batch)
             .await
@@ -289,6 +306,7 @@ impl PartitionWriter {
             Err(error) if should_split(&error, write) => self.batch_bytes_max /= 2,
             Err(error) => return Err(error),
         }
+
         Ok(())
     }
 }

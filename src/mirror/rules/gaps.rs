@@ -76,6 +76,7 @@ pub fn plan_append(
         end: position.end,
         ..AppendPlan::default()
     };
+
     // These bytes of the response are contiguous batches that are not yet in the plan.
     let mut run = 0..0;
     for batch in iter_batches(&fetched.batches) {
@@ -86,6 +87,7 @@ pub fn plan_append(
             run = batch_end..batch_end;
             continue;
         }
+
         if let Some(start) = loss_start(&header)
             && plan.end == position.end
         {
@@ -96,6 +98,7 @@ pub fn plan_append(
             }
             position.check_loss_marker(&header, start)?;
         }
+
         if header.base_offset != plan.end {
             plan.push(fetched.batches.slice(run.clone()));
             run.start = run.end;
@@ -109,18 +112,23 @@ pub fn plan_append(
         } else {
             return Err(StopReason::Diverged(header.base_offset));
         }
+
         if lacks_records(&header) {
             position.check_tombstones(fetched)?;
         }
+
         run.end = batch_end;
         plan.end = header.next_offset();
     }
+
     plan.push(fetched.batches.slice(run));
+
     // Fill up to the log start only if the source is empty. Otherwise its log may start inside a
     // batch, and only that batch shows where the gap ends.
     if fetched.log_start == fetched.high_watermark {
         plan.fill_gap(position, fetched, fetched.log_start)?;
     }
+
     let start = fetched.log_start.min(plan.end);
     plan.log_start = ((position.follow_deletes || position.is_new()) && start > position.log_start)
         .then_some(start);
@@ -159,6 +167,7 @@ pub(crate) fn cut_before_loss(fetched: &mut RawPartitionData, end: Offset) -> bo
         }
         kept_bytes += batch.len();
     }
+
     first_loss.flatten().is_some()
 }
 
@@ -181,6 +190,7 @@ pub(crate) fn cut_to_fit(
 ) -> Result<(), StopReason> {
     let mut kept_bytes = 0;
     let mut request_bytes = PART_OVERHEAD_BYTES;
+
     for (header, batch) in iter_batches(&fetched.batches).flatten() {
         if header.next_offset() > end {
             let is_first = request_bytes == PART_OVERHEAD_BYTES;
@@ -198,6 +208,7 @@ pub(crate) fn cut_to_fit(
         }
         kept_bytes += batch.len();
     }
+
     fetched.batches.truncate(kept_bytes);
     Ok(())
 }
@@ -267,14 +278,17 @@ impl AppendPlan {
         if gap_end <= self.end {
             return Ok(());
         }
+
         // A gap above the log start shows compaction, even if the policy has changed since.
         if position.compaction.is_enabled || gap_end > fetched.log_start {
             position.check_tombstones(fetched)?;
         }
+
         if self.end == position.end && fetched.log_start > position.end && !position.is_new() {
             self.skipped = Some(position.end..gap_end.min(fetched.log_start));
             self.abort_open_transactions(position, |_| true);
         }
+
         self.push_fillers(position, gap_end)
     }
 
@@ -340,6 +354,7 @@ impl AppendPlan {
                 open.last_timestamp,
             );
             stamp(&mut batch, self.end, LeaderEpoch::UNKNOWN);
+
             self.push(batch.freeze());
             self.end = self.end.plus(1);
         }

@@ -19,6 +19,7 @@ pub fn reported_stop(status: &MirrorPartitionStatus) -> Option<StopReason> {
     if report.cause == MirrorCause::Tombstones {
         return Some(StopReason::Tombstones(status.end));
     }
+
     let stop = StopReason::Diverged(last_mirrored_offset(status)?);
     // Processes and brokers of version 0.3.0 pass on no cause.
     let has_same_text = report.message.split('.').next() == Some(&stop.to_string());
@@ -56,6 +57,7 @@ pub fn check_same_batch(mirrored: &BatchHeader, original: &BatchHeader) -> Resul
         |header: &BatchHeader| lacks_records(header) || header.delete_horizon().is_some();
     let has_same_bytes =
         mirrored.crc == original.crc || is_rewritten(mirrored) || is_rewritten(original);
+
     if is_gone || (identity(mirrored) == identity(original) && has_same_bytes) {
         Ok(())
     } else {

@@ -50,6 +50,7 @@ fn compacted(end: i64, lag_seconds: u64) -> MirrorPosition {
 #[track_caller]
 fn check(position: &MirrorPosition, fetched: &RawPartitionData, expected: &str) -> AppendPlan {
     let plan = plan_append(position, fetched).unwrap();
+
     let mut summary = Vec::new();
     let mut end = position.end;
     for batch in plan.batches.iter().flat_map(|bytes| iter_batches(bytes)) {
@@ -63,6 +64,7 @@ fn check(position: &MirrorPosition, fetched: &RawPartitionData, expected: &str) 
         summary.push(format!("{letter}{}", header.next_offset().0 - end.0));
         end = header.next_offset();
     }
+
     assert_eq!((summary.join(" ").as_str(), plan.end), (expected, end));
     plan
 }
@@ -81,6 +83,7 @@ fn gaps_are_filled_only_up_to_a_batch() {
             .as_ptr_range()
             .contains(&plan.batches[0].as_ptr())
     );
+
     check(&mirror_ending_at(4), &fetched, "f5 r2");
     check(&mirror_ending_at(2), &response(5..30, &[]), "");
     check(
@@ -98,6 +101,7 @@ fn a_late_start_is_trimmed_and_is_no_loss() {
         "f5 r4",
     );
     assert_eq!((inside.log_start, inside.skipped), (Some(Offset(7)), None));
+
     let far = 10_i64.pow(12);
     let empty = plan_append(&mirror_ending_at(0), &response(far..far, &[])).unwrap();
     assert_eq!(
@@ -140,6 +144,7 @@ fn even_a_late_mirror_passes_given_up_offsets_and_leaves_no_transaction_open() {
             lost(commit, 8),
         ],
     );
+
     let mirror = |end, open_from| MirrorPosition {
         producers: vec![PartitionProducer {
             producer: ProducerId(1),
@@ -185,11 +190,13 @@ fn overtaken_transactions_are_aborted_within_the_gap() {
         producers,
         ..mirror_ending_at(3)
     };
+
     let skipping = check(&open, &response(8..11, &[batch(10, 1)]), "m1 m1 f5 r1");
     assert_eq!(
         (skipping.skipped, skipping.log_start),
         (Some(Offset(3)..Offset(8)), None)
     );
+
     check(&open, &response(4..5, &[batch(3, 2)]), "r2");
     assert_eq!(
         plan_append(&open, &response(4..4, &[])),
@@ -213,6 +220,7 @@ fn a_request_takes_the_new_batches_that_fit() {
     let mut fetched = complete.clone();
     cut_to_fit(&mut fetched, Offset(1000), 2000).unwrap();
     check(&mirror_ending_at(1000), &fetched, "r2");
+
     let stop = cut_to_fit(&mut complete.clone(), Offset(1002), 2000).unwrap_err();
     assert!(
         stop.to_string().contains("the batch at offset 1002"),
@@ -290,6 +298,7 @@ fn another_history_is_distinguished_from_compaction() {
             "{original:?}"
         );
     }
+
     assert_eq!(
         plan_append(&mirror_ending_at(7), &response(0..8, &[batch(5, 3)])),
         Err(StopReason::Diverged(Offset(5)))

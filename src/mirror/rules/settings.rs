@@ -96,6 +96,7 @@ impl SettingsAlignment {
         let is_overridden = |key: &str| stored.get(key).is_some_and(|entry| entry.is_overridden);
         let mut followed = source.clone();
         followed.retain(|key, _| !is_overridden(key));
+
         let mut desired = mirror.clone();
         // A change from `delete` to `compact` leaves the mirror with neither. It may delete again
         // if the source goes back to `delete`.
@@ -107,8 +108,10 @@ impl SettingsAlignment {
         {
             mirror_policy.clone_from(&stored_policy.last_followed);
         }
+
         let SettingChanges { set, withheld } = plan_changes(&followed, &desired, follow_deletes);
         desired.extend(set);
+
         let mut source_settings = SourceSettings::new();
         for (key, value) in source.iter().filter(|(key, _)| mirror.contains_key(*key)) {
             let differs = !is_same_value(key, value, &desired[key]);
@@ -124,6 +127,7 @@ impl SettingsAlignment {
                 source_settings.insert(key.clone(), setting);
             }
         }
+
         desired.retain(|key, value| !is_same_value(key, value, &mirror[key]));
         Self {
             set: desired,
@@ -160,6 +164,7 @@ pub(crate) fn normalize_settings(mut source: SettingValues) -> SettingValues {
             source.entry(key.to_owned()).or_insert_with(|| both.clone());
         }
     }
+
     // Redpanda reports -1 for what is switched off, and has wider numbers than Kafka.
     source.retain(|key, value| key != DIRTY_RATIO || !value.starts_with('-'));
     for (key, value) in &mut source {
@@ -184,6 +189,7 @@ pub(crate) fn normalize_settings(mut source: SettingValues) -> SettingValues {
             _ => continue,
         };
     }
+
     source
 }
 
@@ -256,15 +262,18 @@ pub(super) fn plan_changes(
         let Some(mirror_value) = mirror.get(key) else {
             continue;
         };
+
         let mut desired = source_value.clone();
         if !follow_deletes && keeps_less(key, source_value, mirror_value) {
             desired = most_retaining_value(key, source_value, mirror_value);
             changes.withheld.push(format!("{key}={source_value}"));
         }
+
         if !is_same_value(key, &desired, mirror_value) {
             changes.set.insert(key.clone(), desired);
         }
     }
+
     changes
 }
 

@@ -10,11 +10,13 @@ fn single_setting(key: &str, value: &str) -> SettingValues {
 fn followed(key: &str, values: &[&str]) -> Vec<String> {
     let mut mirror = single_setting(key, values[0]);
     let mut stored = SourceSettings::new();
+
     let after = values.iter().map(|value| {
         let alignment =
             SettingsAlignment::for_mirror(&single_setting(key, value), &mirror, &stored, false);
         mirror.extend(alignment.set);
         stored = alignment.source_settings;
+
         let again =
             SettingsAlignment::for_mirror(&single_setting(key, value), &mirror, &stored, false);
         assert!(
@@ -53,6 +55,7 @@ fn only_a_switch_replaces_the_retention_that_an_operator_has_set() {
     stored
         .values_mut()
         .for_each(|setting| setting.is_overridden = true);
+
     let alignment = SettingsAlignment::for_mirror(&source, &mirror, &stored, true);
     assert!(alignment.set.is_empty() && alignment.is_stored_as(&stored));
     assert_eq!(SettingsAlignment::exact(&source, &mirror).set, source);
@@ -126,6 +129,7 @@ fn a_mirror_begins_with_the_tiering_of_a_tiered_source_and_never_follows_it() {
         ];
         SettingValues::from(values.map(|(key, value)| (key.to_owned(), value.to_owned())))
     };
+
     let keys = Vec::from_iter(initial_settings(source("true")).into_keys());
     assert_eq!(keys, ["local.retention.ms", "remote.storage.enable"]);
     assert!(initial_settings(source("false")).is_empty());

@@ -26,6 +26,7 @@ impl EndReverse {
             .await?;
         let reversed = all_partitions(&filter_records(&records, TopicRecord::is_reversed));
         let statuses = self.destination.mirror_statuses(&reversed).await;
+
         let mut lines = Vec::new();
         for record in &records {
             if record.role() == MirrorRole::Mirror {
@@ -46,6 +47,7 @@ impl EndReverse {
                     record,
                     "the source was not checked. It may have lost records, or the topic, since 'corelog mirror run' last reported",
                 ));
+
                 for partition in record.partitions() {
                     let status = statuses
                         .get(&partition)
@@ -56,6 +58,7 @@ impl EndReverse {
                 }
             }
         }
+
         Ok(SwitchPlan {
             lines,
             records,
@@ -77,6 +80,7 @@ impl EndReverse {
             .update_records(&mut records, end_reverse)
             .await?;
         pair::remove_unused_patterns(&self.destination, &plan.records).await?;
+
         let text = "its reverse mirroring has ended. Nothing was changed at the source";
         Ok(records
             .iter()
@@ -90,6 +94,7 @@ fn describe_missing_offsets(status: Option<&MirrorPartitionStatus>) -> Option<St
     let Some(status) = status else {
         return Some("its leader doesn't answer, so the source may lack records".to_owned());
     };
+
     let reported = status
         .report
         .as_ref()

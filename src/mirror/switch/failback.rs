@@ -42,9 +42,11 @@ impl Failback {
     /// `Refused` if one of the topics is not ready. `Client` if a request fails.
     pub async fn plan(&self, patterns: &[String]) -> Result<SwitchPlan, Error> {
         let records = self.destination().select_records(patterns).await?;
+
         let mut lines = Vec::new();
         for record in &records {
             check_owner(record, &self.sides.source_cluster_id)?;
+
             let mut add_line = |text: &str| lines.push(OutputLine::for_topic(record, text));
             if needs_failback(record, self.new_offsets)? {
                 add_line(&format!(
@@ -58,10 +60,12 @@ impl Failback {
             } else {
                 add_line("takes no writes here already");
             }
+
             if record.note.has_fence {
                 add_line("the source's fence will be lifted");
             }
         }
+
         // An interrupted failback is compared only after fencing. A refusal here would leave it
         // neither finished nor rolled back.
         let unstarted = filter_records(&records, |record| record.role() == MirrorRole::Writable);
@@ -71,6 +75,7 @@ impl Failback {
         } else {
             Box::pin(self.gate(patterns, &records)?.admit(&unstarted)).await?
         };
+
         let demoted = filter_records(&records, |record| record.role() == MirrorRole::Mirror);
         differences.extend(Box::pin(late_commits::differences(&self.sides, &demoted)).await);
 
@@ -78,6 +83,7 @@ impl Failback {
         if !unstarted.is_empty() {
             lines.push(OutputLine::general(self.client_instructions()));
         }
+
         Ok(SwitchPlan {
             lines,
             differences,
@@ -95,6 +101,7 @@ impl Failback {
             failback: self,
             gate: self.gate(&plan.patterns, &plan.records)?,
         };
+
         let (records, mut lines) = plan
             .execute(&command, self.destination(), self.timeout)
             .await?;
@@ -161,12 +168,14 @@ impl Failback {
         self.destination()
             .update_records(records, stop_reverse)
             .await?;
+
         for record in records
             .iter_mut()
             .filter(|record| record.state() == DRAINING)
         {
             let check = async || gate.check_identity(std::slice::from_ref(record)).await;
             reverse::copy_with_new_offsets(&self.sides, &record.topic, check).await?;
+
             // Record each topic as soon as it is done, so that a repeated command doesn't write it
             // again.
             self.advance(
@@ -176,6 +185,7 @@ impl Failback {
             )
             .await?;
         }
+
         Ok(())
     }
 
@@ -186,11 +196,13 @@ impl Failback {
         if demoted.is_empty() {
             return Ok(());
         }
+
         self.destination()
             .await_roles(demoted, &mut Poller::for_propagation())
             .await?;
         let ends = self.source().log_ends(demoted).await?;
         let statuses = self.destination().partition_statuses(demoted).await?;
+
         refuse_on_obstacle(statuses.iter().find_map(|(partition, status)| {
             let range = format_offset_range(
                 ends.get(partition).copied().unwrap_or_default(),
@@ -215,20 +227,24 @@ impl Failback {
             check_owner(record, &self.sides.source_cluster_id)?;
             needs_failback(record, self.new_offsets)?;
         }
+
         self.advance(records, (MirrorRole::Writable, SwitchStep::None), DRAINING)
             .await?;
+
         let draining = filter_records(records, |record| record.state() == DRAINING);
         if !draining.is_empty() {
             self.destination().await_roles(&draining, poller).await?;
             let mut drain = gate.start_drain(&draining, WriteBarrier::Role);
             while poller.is_blocked(Box::pin(drain.check(lines))).await? {}
             lines.extend(drain.lines());
+
             if self.new_offsets {
                 self.append_with_new_offsets(gate, records).await?;
             } else {
                 self.advance(records, DRAINING, DEMOTED).await?;
             }
         }
+
         self.check_source_is_complete(&filter_records(records, |record| record.state() == DEMOTED))
             .await?;
         self.advance(records, DEMOTED, (MirrorRole::Mirror, SwitchStep::Lifting))

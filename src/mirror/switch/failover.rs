@@ -36,6 +36,7 @@ impl Failover {
     pub async fn plan(&self, patterns: &[String]) -> Result<SwitchPlan, Error> {
         let records = self.destination().select_records(patterns).await?;
         let selection = TopicSelection::parse(patterns)?;
+
         let requested = all_partitions(&records);
         let (statuses, last_comparison) = tokio::join!(
             self.destination.mirror_statuses(&requested),
@@ -48,6 +49,7 @@ impl Failover {
             .into_iter()
             .filter_map(|(partition, result)| Some((partition, result.ok()?)))
             .collect();
+
         let mut lines = Vec::new();
         for record in &records {
             let text = match record.role() {
@@ -57,6 +59,7 @@ impl Failover {
                 }
             };
             lines.push(OutputLine::for_topic(record, text));
+
             for partition in record
                 .partitions()
                 .filter(|_| record.role() == MirrorRole::Mirror)
@@ -71,6 +74,7 @@ impl Failover {
                 ));
             }
         }
+
         let differences = match last_comparison {
             Ok(Ok(status)) => report_differences(status, &mut lines),
             _ => {
@@ -80,6 +84,7 @@ impl Failover {
                 Vec::new()
             }
         };
+
         Ok(SwitchPlan {
             lines,
             differences,
@@ -101,17 +106,20 @@ impl Failover {
         let (records, mut lines) = plan
             .execute(self, self.destination(), RETRY_TIMEOUT)
             .await?;
+
         let statuses = self.destination().partition_statuses(&records).await?;
         for (record, was_mirror) in records.iter().zip(were_mirrors) {
             lines.push(OutputLine::for_topic(
                 record,
                 "is writable. Restart its clients with this cluster's address",
             ));
+
             for partition in record.partitions() {
                 let status = &statuses[&partition];
                 let Some(promotion) = status.promotion_offset else {
                     continue;
                 };
+
                 let mut text = format!(
                     "partition {}: has the source's records below offset {promotion}",
                     partition.partition
@@ -124,6 +132,7 @@ impl Failover {
                 lines.push(OutputLine::for_topic(record, text));
             }
         }
+
         Ok(lines)
     }
 
@@ -173,6 +182,7 @@ fn report_differences(status: MirrorStatus, lines: &mut Vec<OutputLine>) -> Vec<
         topic: reported.difference.topic.clone().unwrap_or_default(),
         text: format!("{}: {}", reported.format_age(), reported.difference),
     }));
+
     for (prefix, texts) in [
         ("only the source has the user ", &status.missing_users),
         ("only the source has the ACL ", &status.missing_acls),
@@ -184,6 +194,7 @@ fn report_differences(status: MirrorStatus, lines: &mut Vec<OutputLine>) -> Vec<
                 .map(|text| OutputLine::general(format!("warning: {prefix}{text}"))),
         );
     }
+
     status
         .differences
         .into_iter()

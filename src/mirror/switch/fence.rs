@@ -51,6 +51,7 @@ impl<'a> SourceFence<'a> {
         if records.is_empty() {
             return Ok(BTreeMap::new());
         }
+
         if self.sides.source_has_roles {
             let source_records = self.source.read_records_by_name(records).await?;
             if let Some(source_record) = source_records.values().find(|source_record| {
@@ -58,11 +59,13 @@ impl<'a> SourceFence<'a> {
             }) {
                 return Err(source_record.refusal("at the source it is a mirror itself, or another command has started on it. Promote it there first"));
             }
+
             return Ok(records
                 .iter()
                 .map(|record| (record.topic.name.clone(), Vec::new()))
                 .collect());
         }
+
         let acls = AclIndex::new(self.leader_acls(records).await?.into_iter().flatten());
         let plan_topic =
             |record: &TopicRecord| match principals_to_fence(record, &acls, mirror_principal) {
@@ -87,12 +90,14 @@ impl<'a> SourceFence<'a> {
             // a newer record of the destination.
             let source_records = self.source_records(records).await?;
             let current = self.destination.reload_records(records).await?;
+
             let result = if self.sides.source_has_roles {
                 self.reconcile_roles(source_records, &earlier, &current)
                     .await
             } else {
                 self.reconcile_acls(&earlier, &current).await
             };
+
             match result {
                 Ok(())
                     if is_unchanged(&current, &self.destination.reload_records(records).await?) =>
@@ -103,6 +108,7 @@ impl<'a> SourceFence<'a> {
                 _ => earlier.extend(filter_records(&current, TopicRecord::needs_fence)),
             }
         }
+
         Err(Error::new(
             ErrorKind::Refused,
             "other commands keep changing these topics",
@@ -119,6 +125,7 @@ impl<'a> SourceFence<'a> {
         if !self.sides.source_has_roles || records.is_empty() {
             return Ok(Vec::new());
         }
+
         let mut by_name = self.source.read_records_by_name(records).await?;
         let take_record = |record: &TopicRecord| {
             by_name
@@ -149,6 +156,7 @@ impl<'a> SourceFence<'a> {
             target,
             ..record.topic.clone()
         };
+
         TopicRecord { topic, note }
     }
 
@@ -172,6 +180,7 @@ impl<'a> SourceFence<'a> {
             .map(|record| (record.name(), record))
             .collect();
         let earlier = BTreeSet::from_iter(earlier.iter().map(TopicRecord::name));
+
         let edit = |source_record: &mut TopicRecord| {
             let record = current[source_record.name()];
             let was_set = earlier.contains(record.name());
@@ -183,6 +192,7 @@ impl<'a> SourceFence<'a> {
                 source_record.set_state(MirrorRole::Writable, SwitchStep::None);
             }
         };
+
         self.source.update_records(&mut source_records, edit).await
     }
 
@@ -200,6 +210,7 @@ impl<'a> SourceFence<'a> {
                 outcomes.and_then(|results| results.into_iter().collect());
             outcome.map_err(|error| self.source.request_error(action, error))
         };
+
         let obsolete: Vec<Acl> = recorded.difference(&required).cloned().collect();
         for acls in obsolete.chunks(ACLS_PER_REQUEST_MAX) {
             let deleted = check(
@@ -219,6 +230,7 @@ impl<'a> SourceFence<'a> {
                 return deleted;
             }
         }
+
         for acls in Vec::from_iter(required).chunks(ACLS_PER_REQUEST_MAX) {
             let created = self.source.client.create_acls(acls).await;
             check(
@@ -226,6 +238,7 @@ impl<'a> SourceFence<'a> {
                 created,
             )?;
         }
+
         Ok(())
     }
 
@@ -250,9 +263,11 @@ impl<'a> SourceFence<'a> {
     pub(super) async fn find_mismatch(self, records: &[TopicRecord]) -> Result<Obstacle, Error> {
         let records = filter_records(records, |record| record.note.has_fence);
         self.destination.check_unchanged(&records).await?;
+
         if !self.sides.source_has_roles {
             return self.find_acl_mismatch(&records).await;
         }
+
         let mut source_records = self.source_records(&records).await?;
         for (record, source_record) in records.iter().zip(&source_records) {
             if record.needs_fence() != self.is_set_on(source_record) {
@@ -262,6 +277,7 @@ impl<'a> SourceFence<'a> {
                 )));
             }
         }
+
         // An ordinary topic has no role to wait for.
         source_records.retain(|source_record| source_record.topic.target.revision > 0);
         self.source.find_pending_role(&source_records).await
@@ -274,6 +290,7 @@ impl<'a> SourceFence<'a> {
         if recorded.is_empty() {
             return Ok(None);
         }
+
         let brokers = self.leader_acls(records).await?;
         let differs = |acl: &&Acl| {
             brokers
@@ -295,9 +312,11 @@ impl<'a> SourceFence<'a> {
         if lifting.is_empty() {
             return Ok(());
         }
+
         self.reconcile(&lifting).await?;
         self.await_effect(&lifting, &mut Poller::for_propagation())
             .await?;
+
         let clear_fence = |record: &mut TopicRecord| {
             if record.note.step == SwitchStep::Lifting {
                 record.note.step = SwitchStep::None;
@@ -343,10 +362,12 @@ async fn acls_of_leaders_once(
         .values()
         .flat_map(|topic| topic.partitions.values());
     let leaders = BTreeSet::from_iter(partitions.filter_map(|partition| partition.leader));
+
     let listed = move |response: Result<Vec<Acl>, ClientError>| match response {
         Err(error) if error.code() == Some(ErrorCode::SECURITY_DISABLED) => Ok(Vec::new()),
         response => response.map_err(|error| cluster.request_error("list the ACLs", error)),
     };
+
     if leaders.is_empty() {
         return Ok(vec![listed(cluster.client.acls().await)?]);
     }

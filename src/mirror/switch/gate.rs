@@ -64,10 +64,12 @@ impl SwitchGate<'_> {
         let mut comparison = ClusterComparison::new(ComparisonStage::BeforeFence);
         let mut deadline = None;
         let mut has_watched = false;
+
         loop {
             let findings = comparison.compare(&scope).await;
             let must_watch = findings.has_groups() && !has_watched;
             let mut differences = findings.into_differences()?;
+
             if !differences
                 .iter()
                 .any(|difference| self.is_stopped_by(difference))
@@ -75,10 +77,12 @@ impl SwitchGate<'_> {
                 if !must_watch {
                     return Ok(differences);
                 }
+
                 has_watched = true;
                 sleep(COMMIT_WATCH_TIME).await;
                 continue;
             }
+
             // Another process may have continued the same command, and then no report arrives. The
             // comparison after fencing decides on everything but the permissions.
             if !is_unchanged(records, &destination.reload_records(records).await?) {
@@ -91,6 +95,7 @@ impl SwitchGate<'_> {
             if blockers.is_empty() {
                 return Ok(differences);
             }
+
             let now = Instant::now();
             let is_late = now >= *deadline.get_or_insert(now + TRANSIENT_WAIT_MAX);
             if is_late || blockers.iter().any(|difference| !difference.is_transient) {
@@ -100,6 +105,7 @@ impl SwitchGate<'_> {
                 });
                 return Err(Error::new(ErrorKind::Refused, format_refusal(&blockers)));
             }
+
             sleep(COMPARE_INTERVAL).await;
         }
     }
@@ -115,6 +121,7 @@ impl SwitchGate<'_> {
         if !self.is_resumed {
             comparison.skip_permissions();
         }
+
         SwitchDrain {
             gate: self,
             records,
@@ -168,6 +175,7 @@ impl SwitchGate<'_> {
         if !blockers.is_empty() {
             return Ok(Some(format_refusal(&blockers)));
         }
+
         let mut pending = differences.filter(|difference| difference.severity == Severity::Pending);
         Ok(pending.next().map(Difference::to_string))
     }
@@ -180,10 +188,12 @@ impl SwitchDrain<'_> {
         let gate = self.gate;
         let scope = gate.scope(&self.topics);
         let destination = ClusterClient::destination(&gate.sides.destination);
+
         destination.check_unchanged(self.records).await?;
         if let Some(reason) = self.old_primary.check(lines).await? {
             return Ok(Some(reason));
         }
+
         let quiet_obstacle = self.old_primary.quiet_period_obstacle();
         let mut differences = self.comparison.compare(&scope).await.into_differences()?;
         let is_setting = |difference: &Difference| difference.kind == DifferenceKind::Settings;
@@ -193,11 +203,13 @@ impl SwitchDrain<'_> {
         if let Some(reason) = gate.find_obstacle(others)? {
             return Ok(Some(reason));
         }
+
         // The batches have been compared by now, so the check after the quiet period is short.
         if quiet_obstacle.is_some() {
             self.old_primary.delay_next_check();
             return Ok(quiet_obstacle);
         }
+
         // Settings come last, because the standby gives up its safeguards with them.
         destination.check_unchanged(self.records).await?;
         pair::settings::copy_to_new_primary(&scope).await?;
@@ -205,10 +217,12 @@ impl SwitchDrain<'_> {
             differences.retain(|difference| difference.severity != Severity::Pending);
             differences.extend(pair::settings::differences(&scope).await?);
         }
+
         if let Some(reason) = gate.find_obstacle(differences.iter())? {
             return Ok(Some(reason));
         }
         self.remaining_differences = differences;
+
         // These requests took time, during which somebody may have written.
         check_identity(&scope).await?;
         self.old_primary.check_for_writes().await

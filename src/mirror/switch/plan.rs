@@ -105,6 +105,7 @@ impl SwitchPlan {
         let mut records = destination.reload_records(&self.records).await?;
         let started = Instant::now();
         let mut lines = Vec::new();
+
         loop {
             let mut poller = Poller::with_timeout(timeout.saturating_sub(started.elapsed()));
             let Err(error) = command.attempt(&mut records, &mut poller, &mut lines).await else {
@@ -112,6 +113,7 @@ impl SwitchPlan {
                 lines.retain(|line| shown.insert(line.clone()));
                 return Ok((records, lines));
             };
+
             let rollback = match destination.reload_records(&records).await {
                 Ok(mut current)
                     if !is_unchanged(&records, &current) && started.elapsed() < timeout =>
@@ -120,6 +122,7 @@ impl SwitchPlan {
                         let rollback = command.roll_back(&mut current).await;
                         return Err(add_rollback_context(error, &lines, rollback));
                     }
+
                     records = current;
                     continue;
                 }
@@ -144,6 +147,7 @@ fn add_rollback_context(
             "Producers may still be fenced, so run the command again: {error}"
         ));
     }
+
     if details.is_empty() {
         error
     } else {

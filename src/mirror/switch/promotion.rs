@@ -43,6 +43,7 @@ impl Promotion {
         let missing = self.missing_at_source(&records).await?;
         let mut pending = self.topics_to_promote(&records)?;
         pending.retain(|record| !missing.contains(&record.topic.name));
+
         // An interrupted promotion is compared only after fencing. A refusal here would leave it
         // neither finished nor rolled back.
         let unstarted = filter_records(&pending, |record| record.note.step == SwitchStep::None);
@@ -51,6 +52,7 @@ impl Promotion {
         } else {
             Box::pin(self.gate(patterns, &records)?.admit(&unstarted)).await?
         };
+
         let fences = self
             .fence()
             .plan(
@@ -58,6 +60,7 @@ impl Promotion {
                 self.mirror_principal().as_deref(),
             )
             .await?;
+
         let mut lines = Vec::new();
         for record in &records {
             let mut add_line = |text: &str| lines.push(OutputLine::for_topic(record, text));
@@ -77,6 +80,7 @@ impl Promotion {
                 add_line(&with_reverse_hint(record, "is promoted already"));
             }
         }
+
         lines.extend(differences.iter().map(OutputLine::from_difference));
         if pending
             .iter()
@@ -84,6 +88,7 @@ impl Promotion {
         {
             lines.push(OutputLine::general(self.client_instructions()));
         }
+
         Ok(SwitchPlan {
             lines,
             differences,
@@ -104,6 +109,7 @@ impl Promotion {
         let (records, mut lines) = plan
             .execute(&command, self.destination(), self.timeout)
             .await?;
+
         for record in &records {
             lines.push(OutputLine::for_topic(
                 record,
@@ -116,6 +122,7 @@ impl Promotion {
                 ));
             }
         }
+
         let one_way = filter_records(&records, |record| !record.is_reversed());
         match self.reversal().divergences(&one_way).await {
             Ok(divergences) => lines.extend(divergences),
@@ -123,6 +130,7 @@ impl Promotion {
                 OutputLine::for_topic(record, format!("stranded offsets are not known: {error}"))
             })),
         }
+
         Ok(lines)
     }
 
@@ -247,9 +255,11 @@ impl Promotion {
         gate.check_identity(pending).await?;
         self.fence().reconcile(pending).await?;
         self.fence().await_effect(pending, poller).await?;
+
         if self.reverse && !self.sides.source_has_roles {
             self.reversal().check_kafka_accepts_writes(pending).await?;
         }
+
         let is_exact = self.sides.source_has_roles && pending.iter().all(TopicRecord::needs_fence);
         let barrier = if is_exact {
             WriteBarrier::Role
@@ -261,6 +271,7 @@ impl Promotion {
             .is_blocked(self.check_drained(pending, &mut drain, lines))
             .await?
         {}
+
         if self.demotes_source() {
             self.reversal().demote_source(pending, poller).await?;
             // A fenced partition still accepts markers, so its log end is final only now.
@@ -269,6 +280,7 @@ impl Promotion {
                 .await?
             {}
         }
+
         lines.extend(drain.lines());
         Ok(())
     }
@@ -298,8 +310,10 @@ impl Promotion {
     ) -> Result<(), Error> {
         // An interrupted command may have left a fence half lifted.
         self.fence().finish_lifting(records).await?;
+
         let missing = self.missing_at_source(records).await?;
         self.reversal().create_missing(records, &missing).await?;
+
         let pending = self.topics_to_promote(records)?;
         if !pending.is_empty() {
             let fences = self
@@ -311,6 +325,7 @@ impl Promotion {
                 .await?;
             let pending_names = topic_names(&pending);
             let is_pending = |record: &TopicRecord| pending_names.contains(&record.topic.name);
+
             let start = |record: &mut TopicRecord| {
                 if is_pending(record) {
                     record.note.step = SwitchStep::Promoting;
@@ -321,8 +336,10 @@ impl Promotion {
                 }
             };
             self.destination().update_records(records, start).await?;
+
             self.fence_and_drain(gate, &filter_records(records, is_pending), poller, lines)
                 .await?;
+
             let finish = |record: &mut TopicRecord| {
                 if is_pending(record) {
                     record.set_state(MirrorRole::Writable, SwitchStep::None);
@@ -331,6 +348,7 @@ impl Promotion {
             };
             self.destination().update_records(records, finish).await?;
         }
+
         self.destination()
             .await_roles(records, &mut Poller::for_propagation())
             .await
@@ -348,6 +366,7 @@ impl Promotion {
         };
         self.destination().update_records(records, give_up).await?;
         self.fence().finish_lifting(records).await?;
+
         let line = |record: &TopicRecord| {
             let fence = if record.note.has_fence {
                 "stays fenced"

@@ -70,9 +70,11 @@ impl<'a> QuiescenceMonitor<'a> {
     pub(super) async fn check(&mut self, lines: &mut Vec<OutputLine>) -> Result<Obstacle, Error> {
         sleep_until(self.next_check_at).await;
         let side = self.cluster.side;
+
         // Read the transactions first: once one has ended, its markers lie below the log ends.
         let open = self.open_transactions().await?;
         let written = self.check_for_writes().await?;
+
         if let Some((id, partition)) = open.first() {
             if self.barrier == WriteBarrier::Role && self.started.elapsed() >= GRACE_PERIOD {
                 self.abort_transactions(&open, lines).await?;
@@ -81,6 +83,7 @@ impl<'a> QuiescenceMonitor<'a> {
                 "transaction '{id}' is open in {partition} at the {side}. Stop its producer"
             )));
         }
+
         Ok(written)
     }
 
@@ -91,12 +94,15 @@ impl<'a> QuiescenceMonitor<'a> {
         if ends == self.ends {
             return Ok(None);
         }
+
         let before = std::mem::replace(&mut self.ends, ends);
         self.ends_unchanged_since = Instant::now();
+
         // The first read has nothing to compare with.
         if before.is_empty() {
             return Ok(None);
         }
+
         let mut partitions = self.ends.keys().chain(before.keys());
         self.last_written_partition = partitions
             .find(|partition| before.get(*partition) != self.ends.get(*partition))
@@ -115,6 +121,7 @@ impl<'a> QuiescenceMonitor<'a> {
         {
             return None;
         }
+
         let side = self.cluster.side;
         Some(match &self.last_written_partition {
             Some(partition) => format!(
@@ -143,6 +150,7 @@ impl<'a> QuiescenceMonitor<'a> {
             .await;
         let listed =
             listed.map_err(|error| cluster.request_error("list the transactions", error))?;
+
         let calls = listed.into_iter().map(|transaction| async move {
             let partitions = match cluster.client.describe_transaction(&transaction.id).await {
                 Ok(described) if OPEN_TRANSACTION_STATES.contains(&described.state.as_str()) => {
@@ -153,6 +161,7 @@ impl<'a> QuiescenceMonitor<'a> {
                 }
                 _ => Vec::new(),
             };
+
             let is_fenced = |partition: &TopicPartition| {
                 self.records
                     .iter()
@@ -163,6 +172,7 @@ impl<'a> QuiescenceMonitor<'a> {
                 .find(is_fenced)
                 .map(|partition| (transaction.id, partition)))
         });
+
         Ok(join_bounded(calls).await?.into_iter().flatten().collect())
     }
 
@@ -181,6 +191,7 @@ impl<'a> QuiescenceMonitor<'a> {
                 cluster.client.fence_transactional_id(id).await,
             ))
         });
+
         let mut outcome = Ok(());
         for (id, partition, fenced) in join_bounded(calls).await? {
             let text = format!(
@@ -197,6 +208,7 @@ impl<'a> QuiescenceMonitor<'a> {
                 }
             }
         }
+
         outcome
     }
 }

@@ -31,6 +31,7 @@ impl Reattach {
             .select_records(patterns)
             .await?;
         let detached = self.find_detached(&records).await?;
+
         let mut lines = Vec::new();
         for (records, new_id) in detached
             .iter()
@@ -44,6 +45,7 @@ impl Reattach {
                 )
             }));
         }
+
         if lines.is_empty() {
             lines.extend(
                 records
@@ -51,6 +53,7 @@ impl Reattach {
                     .map(|record| OutputLine::for_topic(record, "is attached already")),
             );
         }
+
         Ok(SwitchPlan {
             lines,
             records,
@@ -65,6 +68,7 @@ impl Reattach {
     pub async fn run(&self, plan: SwitchPlan) -> Result<Vec<OutputLine>, Error> {
         let sides = &self.sides;
         let [at_destination, at_source] = self.find_detached(&plan.records).await?;
+
         attach(
             ClusterClient::source(&sides.source),
             at_source,
@@ -78,6 +82,7 @@ impl Reattach {
         )
         .await?;
         pair::remove_unused_patterns(&sides.destination, &plan.records).await?;
+
         let text = "is attached. Start 'corelog mirror run' if it has ended";
         Ok(plan
             .records
@@ -92,12 +97,14 @@ impl Reattach {
         let sides = &self.sides;
         let source = ClusterClient::source(&sides.source);
         let destination = ClusterClient::destination(&sides.destination);
+
         let topics = source.describe_topics(records).await?;
         for record in records {
             if let Some(difference) = check_topic_id(&record.topic, topics.get(record.name())) {
                 return Err(Error::new(ErrorKind::Refused, difference.to_string()));
             }
         }
+
         let ids = BTreeMap::from_iter(
             records
                 .iter()
@@ -109,9 +116,11 @@ impl Reattach {
             source_record.topic.target.source == ids[source_record.name()]
                 && source_record.note.source_cluster != sides.destination_cluster_id
         });
+
         let at_destination = filter_records(records, |record| {
             record.note.source_cluster != sides.source_cluster_id
         });
+
         self.check_logs(destination, &at_destination, source)
             .await?;
         self.check_logs(source, &at_source, destination).await?;
@@ -130,6 +139,7 @@ impl Reattach {
         if mirrors.is_empty() {
             return Ok(());
         }
+
         let statuses = standby.partition_statuses(&mirrors).await?;
         let ends = primary.log_ends(&mirrors).await?;
         let mut losses = Vec::from_iter(statuses.iter().filter_map(|(partition, status)| {
@@ -140,6 +150,7 @@ impl Reattach {
                 primary.side
             ))
         }));
+
         if losses.is_empty() {
             match check_last_batches(&self.sides, &statuses).await {
                 Err(Error {
@@ -149,6 +160,7 @@ impl Reattach {
                 outcome => return outcome,
             }
         }
+
         let message = format!(
             "the {0} has records that the {1} lacks\n{2}\nTo keep them, run 'corelog mirror failover' against the {0}. Other topics can be reattached by name.",
             standby.side,

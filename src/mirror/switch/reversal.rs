@@ -46,12 +46,14 @@ impl<'a> ReverseSetup<'a> {
         let first = topics.first().copied();
         let may_write =
             |topic: &str| login.is_authorized(AclOperation::Write, AclResource::Topic, topic);
+
         if let Some(denied) = topics.iter().find(|topic| may_write(topic) == Some(false)) {
             let message = format!(
                 "topic '{denied}': reverse mirroring needs Write on the source's topic. If the fence denies the mirror's own principal, name that with --source-principal"
             );
             return Err(Error::new(ErrorKind::Refused, message));
         }
+
         topics.retain(|topic| Some(*topic) == first || may_write(topic).is_none());
         let trials = Vec::from_iter(
             topics
@@ -72,11 +74,13 @@ impl<'a> ReverseSetup<'a> {
         if records.is_empty() {
             return Ok(Vec::new());
         }
+
         self.destination
             .await_roles(records, &mut Poller::for_propagation())
             .await?;
         let statuses = self.destination.partition_statuses(records).await?;
         let ends = self.source.log_ends(records).await?;
+
         let lines = ends.into_iter().filter_map(|(partition, end)| {
             let promotion = statuses
                 .get(&partition)
@@ -103,6 +107,7 @@ impl<'a> ReverseSetup<'a> {
         let fence = SourceFence::new(self.sides);
         let mut source_records = fence.source_records(records).await?;
         self.destination.check_unchanged(records).await?;
+
         let by_name = BTreeMap::from_iter(records.iter().map(|record| (record.name(), record)));
         let demote = |source_record: &mut TopicRecord| {
             let record = by_name.get(source_record.name());
@@ -113,6 +118,7 @@ impl<'a> ReverseSetup<'a> {
         self.source
             .update_records(&mut source_records, demote)
             .await?;
+
         fence.await_effect(records, poller).await
     }
 
@@ -136,6 +142,7 @@ impl<'a> ReverseSetup<'a> {
         let promoted = filter_records(records, |record| record.role() == MirrorRole::Writable);
         let topics = self.source.describe_topics(&promoted).await?;
         let source_records = self.source.read_records_by_name(&promoted).await?;
+
         let is_missing = |record: &TopicRecord| match source_records.get(record.name()) {
             Some(source_record) => {
                 source_record.is_mirror_of(record)
@@ -143,6 +150,7 @@ impl<'a> ReverseSetup<'a> {
             }
             None => !topics.contains_key(record.name()),
         };
+
         Ok(promoted
             .into_iter()
             .filter(is_missing)
@@ -162,11 +170,13 @@ impl<'a> ReverseSetup<'a> {
         if promoted.is_empty() {
             return Ok(());
         }
+
         let new_mirrors = self.mirror_definitions(&promoted).await?;
         // An interrupted command may have created some already. So an error matters only if a
         // mirror is still missing afterwards.
         let created = create_mirrors(self.source.client, &new_mirrors).await;
         let source_records = self.source.read_records_by_name(&promoted).await?;
+
         let mirror_of = |record: &TopicRecord| {
             source_records
                 .get(record.name())
@@ -182,6 +192,7 @@ impl<'a> ReverseSetup<'a> {
             }
         };
         self.destination.update_records(records, adopt).await?;
+
         let Some(record) = promoted.iter().find(|record| mirror_of(record).is_none()) else {
             return Ok(());
         };
@@ -200,10 +211,12 @@ impl<'a> ReverseSetup<'a> {
         let names = Vec::from_iter(records.iter().map(TopicRecord::name));
         let by_topic = read_initial_settings(self.destination.client, &names).await;
         let mut by_topic = by_topic.map_err(failed)?;
+
         let mirror_of = |record: &TopicRecord| {
             let Some(settings) = by_topic.remove(record.name()) else {
                 return Err(record.refusal("the destination reports no settings for it"));
             };
+
             let mut source_record = SourceFence::new(self.sides).initial_source_record(record);
             self.make_mirror(&mut source_record, record);
             let topic = NewTopic {
@@ -214,6 +227,7 @@ impl<'a> ReverseSetup<'a> {
             };
             Ok((topic, source_record.topic.target))
         };
+
         records.iter().map(mirror_of).collect()
     }
 }

@@ -16,6 +16,7 @@ pub(super) fn check_owner(record: &TopicRecord, source_cluster: &str) -> Result<
             "its source is the cluster {recorded}, but --source names {source_cluster}. If the source was recovered under a new id, run 'corelog mirror reattach'"
         )));
     }
+
     match (&record.note.fenced_by, record.role()) {
         (Some(cluster_id), MirrorRole::Fenced) => Err(record.refusal(format_args!(
             "a promotion in the cluster {cluster_id} has fenced it. Run the command there. If that cluster is gone, use 'corelog mirror failover'"

@@ -26,6 +26,7 @@ fn record(role: MirrorRole, step: SwitchStep) -> TopicRecord {
         reverse: false,
         note: note.encode(),
     };
+
     TopicRecord::decode(MirroredTopic {
         name: "orders".to_owned(),
         id: TopicId::ZERO,
@@ -83,6 +84,7 @@ fn a_command_goes_on_from_its_own_steps_and_refuses_the_others() {
             [refused, refused, done, done],
         ),
     ];
+
     for (role, step, expected) in cases {
         let record = record(role, step);
         let results = [
@@ -130,6 +132,7 @@ fn lost_and_stranded_offsets_are_named() {
             .starts_with("offsets 7 to 8 ")
     );
     assert!(describe_loss(&MirrorPartitionStatus::default()).contains("from offset 0 on"));
+
     let check = |end| describe_divergence(Some(Offset(5)), Offset(end));
     assert_eq!(check(5), None);
     assert_eq!(

@@ -47,10 +47,12 @@ impl Unfence {
     pub async fn plan(&self, patterns: &[String]) -> Result<UnfencePlan, Error> {
         let selection = TopicSelection::parse(patterns)?;
         let source = ClusterClient::source(&self.source);
+
         let metadata = self.source.metadata(TopicFilter::All).await;
         let metadata = metadata.map_err(|error| source.request_error("list the topics", error))?;
         let mut topics = Vec::from_iter(metadata.topics.keys().map(String::as_str));
         topics.retain(|topic| selection.matches(topic));
+
         let mut plan = UnfencePlan::default();
         match self.source.mirrored_topics().await {
             Ok(mirrored) => {
@@ -70,6 +72,7 @@ impl Unfence {
             }
             Err(error) => return Err(source.request_error("list the mirrors", error)),
         }
+
         let fenced = plan.fenced_topics();
         // The fence of a deleted topic stays in Kafka, and can be lifted too.
         topics.extend(&fenced);
@@ -78,6 +81,7 @@ impl Unfence {
                 format!("'{pattern}' matches no topic that this user may describe at the source");
             return Err(Error::new(ErrorKind::Refused, message));
         }
+
         let summary = |topic| {
             topic_line(
                 topic,
@@ -101,12 +105,14 @@ impl Unfence {
     pub async fn run(&self, mut plan: UnfencePlan) -> Result<Vec<OutputLine>, Error> {
         let source = ClusterClient::source(&self.source);
         let mut poller = Poller::for_propagation();
+
         if !plan.records.is_empty() {
             let lift =
                 |record: &mut TopicRecord| record.set_state(MirrorRole::Writable, SwitchStep::None);
             source.update_records(&mut plan.records, lift).await?;
             source.await_roles(&plan.records, &mut poller).await?;
         }
+
         for denials in plan.denials.chunks(ACLS_PER_REQUEST_MAX) {
             let outcomes = self.source.delete_acls(denials).await;
             let outcome =
@@ -115,6 +121,7 @@ impl Unfence {
             outcome.map_err(|error| source.request_error(action, error))?;
         }
         while !plan.denials.is_empty() && poller.is_blocked(plan.remaining_denial(source)).await? {}
+
         Ok(plan
             .fenced_topics()
             .into_iter()
@@ -148,6 +155,7 @@ impl UnfencePlan {
                 && selection.matches(&acl.name)
                 && *acl == fence_acl(&acl.name, &acl.principal)
         });
+
         // A typo in --keep must not delete the ACL that it was meant to keep.
         if let Some(unknown) = keep
             .iter()
@@ -157,6 +165,7 @@ impl UnfencePlan {
                 format!("--keep names {unknown}, but no such ACL denies it Write on these topics");
             return Err(Error::new(ErrorKind::Refused, message));
         }
+
         for acl in acls
             .into_iter()
             .filter(|acl| !keep.contains(&acl.principal))
@@ -188,6 +197,7 @@ impl UnfencePlan {
                 .any(|listed| listed.binary_search(acl).is_ok())
         };
         let remaining = self.denials.iter().find(is_listed);
+
         Ok(remaining.map(|acl| {
             format!(
                 "a broker of the source still has the fence of topic '{}'",
@@ -227,6 +237,7 @@ mod tests {
             .ok()?;
             Some(plan.denials)
         };
+
         assert_eq!(deleted("User:own").unwrap(), listed[..1]);
         assert_eq!(deleted("User:typo"), None);
     }

@@ -91,17 +91,20 @@ impl ClusterView {
         let mut state = self.lock_state();
         let down_before = state.nodes.down_nodes();
         change(&mut state);
+
         let newly_down: BTreeSet<NodeId> = &state.nodes.down_nodes() - &down_before;
         let links = state
             .links
             .extract_if(.., |(node, _)| newly_down.contains(node));
         let links: Vec<_> = links.collect();
+
         // Closing a link runs the callbacks of its pending requests, so unlock first.
         drop(state);
         for (node, link) in links {
             link.upgrade()
                 .inspect(|link| link.close(node_down_error(node)));
         }
+
         self.changed.send_replace(());
     }
 
@@ -124,6 +127,7 @@ impl ClusterView {
         let (last, others): (Vec<_>, Vec<_>) = rotate_randomly(state.nodes.usable_nodes())
             .into_iter()
             .partition(|node| state.home.is_some_and(|home| home.node == *node));
+
         let targets = others
             .into_iter()
             .map(ConnectTarget::Node)
@@ -141,6 +145,7 @@ impl ClusterView {
         let state = self.lock_state();
         let mut nodes = rotate_randomly(state.nodes.usable_nodes());
         nodes.cold_sort_by_key(|node| state.home.is_none_or(|home| home.node != *node));
+
         let has_node_list =
             state.nodes.has_member_list() || state.home.is_some_and(|home| home.lists_nodes);
         let needs_bootstrap = !has_node_list && self.options.bootstrap.len() > 1;
@@ -163,6 +168,7 @@ impl ClusterView {
             connection = self.connect_to_address(&address) => connection?,
             () = self.wait_until_down(node) => return Err(node_down_error(node)),
         };
+
         if connection.hello().node != node || !self.register_connection(&connection) {
             let context = format!(
                 "connect to node {node} at {address}: another node answers there. \
@@ -190,6 +196,7 @@ impl ClusterView {
         let is_down = || self.lock_state().nodes.down_nodes().contains(&node);
         let mut changes = self.subscribe_changes();
         let mut was_down = is_down();
+
         while changes.changed().await.is_ok() {
             let is_down = is_down();
             if is_down && !was_down {
@@ -230,6 +237,7 @@ impl ClusterView {
                 .version(Api::Metadata)
                 .is_ok_and(|version| version > 1),
         };
+
         let mut state = self.lock_state();
         let previous = state.home.replace(home);
         let mut links = Vec::new();
@@ -239,12 +247,14 @@ impl ClusterView {
             links = std::mem::take(&mut state.links);
         }
         drop(state);
+
         let error = Error::new(
             Kind::Disconnected,
             "a bootstrap address now leads to another cluster",
         );
         let links = links.iter().filter_map(|(_, link)| link.upgrade());
         links.for_each(|link| link.close(error.clone()));
+
         self.register_connection(connection);
     }
 
@@ -265,6 +275,7 @@ impl ClusterView {
                 state.nodes.record_down_report(from, &update.nodes);
             });
         }
+
         let mut state = self.lock_state();
         let now = Instant::now();
         let topics = update.topics.iter();

@@ -50,6 +50,7 @@ impl HomeConnection {
         if let Some(connection) = slot.as_ref().filter(|connection| !connection.is_closed()) {
             return Ok(connection.clone());
         }
+
         *slot = None;
         let connection = self.connect_to_first().await?;
         self.cluster.set_home(&connection);
@@ -74,6 +75,7 @@ impl HomeConnection {
         let mut errors = Vec::new();
         let mut targets = self.cluster.home_candidates().into_iter();
         let mut attempts = JoinSet::new();
+
         loop {
             if let Some(target) = targets.next() {
                 let cluster = Arc::clone(&self.cluster);
@@ -88,6 +90,7 @@ impl HomeConnection {
                 };
                 attempts.spawn_on(attempt, &self.cluster.runtime);
             }
+
             let finished = tokio::select! {
                 finished = attempts.join_next() => finished,
                 () = sleep(CONNECT_HEAD_START), if targets.len() > 0 => continue,
@@ -122,6 +125,7 @@ fn most_telling_error(errors: Vec<Error>) -> Error {
     if let Some(mismatch) = errors.iter().find(|error| error.mismatch().is_some()) {
         return mismatch.clone();
     }
+
     let (mut wrong_ports, mut others): (Vec<_>, Vec<_>) = errors
         .into_iter()
         .partition(|error| error.kind == Kind::Invalid);

@@ -28,6 +28,7 @@ impl MetadataUpdate {
         if reply.meta.header().version == 1 {
             let response = reply.meta.read::<v1::MetadataResponse>()?;
             check_code(response.error.to_native(), &response.message, context)?;
+
             let topics = response.topics.iter().map(|topic| TopicMetadata {
                 topic: Topic::from_response(
                     &topic.name,
@@ -43,8 +44,10 @@ impl MetadataUpdate {
                 topics: topics.collect(),
             });
         }
+
         let response = reply.meta.read::<v2::MetadataResponse>()?;
         check_code(response.error.to_native(), &response.message, context)?;
+
         let topics = response.topics.iter().map(|topic| TopicMetadata {
             topic: Topic::from_response(
                 &topic.name,

@@ -111,6 +111,7 @@ impl NodeTable {
                 .as_ref()
                 .is_none_or(|members| members.contains(id))
         };
+
         let nodes = self
             .listeners
             .iter()
@@ -154,6 +155,7 @@ impl NodeTable {
                  so give every node as a bootstrap address"
             ),
         };
+
         Err(Error::new(
             Kind::Broker(ErrorCode::LEADER_NOT_AVAILABLE),
             context,
@@ -197,11 +199,14 @@ mod tests {
         let mut nodes = NodeTable::default();
         nodes.record_members(&node_list(&[]));
         (1..=3).for_each(|from| nodes.record_down_report(NodeId(from), &node_list(&[])));
+
         nodes.record_down_report(NodeId(2), &node_list(&[1]));
         assert!(nodes.down_nodes().is_empty());
+
         nodes.record_down_report(NodeId(3), &node_list(&[1]));
         assert_eq!(nodes.down_nodes(), [NodeId(1)].into());
         assert_eq!(nodes.usable_nodes(), [NodeId(2)]);
+
         [2, 3]
             .into_iter()
             .for_each(|from| nodes.remove_down_report(NodeId(from)));
@@ -218,8 +223,10 @@ mod tests {
             let outcome = outcome.unwrap_or_else(|error| error.context);
             assert!(outcome.contains(expected), "{outcome}");
         };
+
         let mut nodes = NodeTable::default();
         check(&nodes, 1, 0, "give every node as a bootstrap address");
+
         nodes.record_members(&node_list(&[]));
         check(&nodes, 1, 1, "a:11");
         check(&nodes, 2, 0, "[::1]:20");

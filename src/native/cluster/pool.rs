@@ -55,6 +55,7 @@ impl ConnectionPool {
                 attempts.spawn_on(attempt, &cluster.runtime);
             }
         }
+
         while let Some(finished) = attempts.join_next().await {
             if let Ok(Ok(connection)) = finished
                 && connection.hello().version(api).is_ok()

@@ -65,6 +65,7 @@ impl RouteTable {
                 refresh_after: None,
             }
         });
+
         entry.handle_count += 1;
         entry.topic.subscribe()
     }
@@ -81,6 +82,7 @@ impl RouteTable {
         let Some(entry) = self.topics.get_mut(name) else {
             return;
         };
+
         entry.handle_count -= 1;
         if entry.handle_count == 0 {
             self.topics.remove(name);
@@ -137,6 +139,7 @@ impl RouteTable {
         let Some(entry) = self.topics.get_mut(name).filter(|entry| entry.is_pushed) else {
             return true;
         };
+
         let is_due = entry.refresh_after.is_some_and(|from| from <= now);
         if is_due || entry.refresh_after.is_none() {
             entry.refresh_after = Some(now + PUSH_WAIT);
@@ -155,6 +158,7 @@ impl TopicRoutes {
         if metadata.topic.id != self.topic.borrow().id {
             return self.replace_if_newer(metadata);
         }
+
         self.generation = self.generation.or(metadata.generation);
         self.topic.send_if_modified(|current| {
             let partitions = metadata.topic.partitions.iter();
@@ -175,6 +179,7 @@ impl TopicRoutes {
             (None, _) => !self.is_pushed,
             (Some(_), None) => true,
         };
+
         if is_newer && metadata.is_complete && metadata.topic.validate().is_ok() {
             self.generation = metadata.generation;
             self.topic.send_replace(metadata.topic.clone());
@@ -192,6 +197,7 @@ fn merge_partition(topic: &mut Topic, reported: Partition, keeps_newer: bool) ->
         topic.partitions.push(reported);
         return true;
     }
+
     let Some(current) = topic.partitions.get_mut(index) else {
         return false;
     };
@@ -203,6 +209,7 @@ fn merge_partition(topic: &mut Topic, reported: Partition, keeps_newer: bool) ->
         }
         return false;
     }
+
     let is_older = keeps_newer && current.leader.is_some() && reported.epoch < current.epoch;
     !is_older && std::mem::replace(current, reported) != reported
 }

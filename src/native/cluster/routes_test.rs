@@ -17,6 +17,7 @@ fn complete(generation: u8, rows: &[PartitionRow]) -> TopicMetadata {
         core: CoreId(0),
     });
     topic.partitions = partitions.collect();
+
     TopicMetadata {
         topic,
         generation: Some(generation.into()),
@@ -71,10 +72,12 @@ fn a_topic_never_gives_way_to_an_older_one() {
     check(&complete(1, &[(0, 2, 9)]), None);
     check(&partial(3, &[(0, 2, 1)]), None);
     check(&complete(3, &[]), None);
+
     let (mut routes, topic) = pushed_routes(&complete(2, &[(0, 1, 5)]));
     routes.mark_unpushed();
     routes.apply_response(&complete(1, &[(0, 2, 9)]));
     assert_eq!(topic.borrow().id, TopicId([2; 16]));
+
     routes.reset_for_new_cluster();
     routes.apply_response(&complete(1, &[(0, 2, 9)]));
     assert_eq!(topic.borrow().id, TopicId([1; 16]));
@@ -113,17 +116,21 @@ fn no_metadata_is_requested_while_pushes_may_come() {
     let first = complete(2, &[(0, 1, 5)]);
     let (mut routes, _topic) = pushed_routes(&first);
     let now = Instant::now();
+
     let times_ms = [0, 999, 1000, 1001, 2000];
     let refreshes = times_ms.map(|ms| routes.should_refresh("t", now + Duration::from_millis(ms)));
     assert_eq!(refreshes, [false, false, true, false, true]);
+
     let gone = TopicMetadata {
         topic: Topic::from_response("t", [0; 16], 3, &[]),
         ..first
     };
     routes.apply_push(&gone, now);
     assert!(routes.should_refresh("t", now));
+
     routes.mark_unpushed();
     assert!(routes.should_refresh("t", now));
+
     routes.remove_handle("t");
     assert_eq!((routes.topic_names().len(), routes.revision()), (0, 2));
 }

@@ -55,11 +55,13 @@ async fn maintain_watches(home: HomeConnection) {
     let mut attempts = JoinSet::new();
     let mut running: BTreeSet<ConnectTarget> = BTreeSet::new();
     let mut paused: BTreeMap<ConnectTarget, (JitteredBackoff, Instant)> = BTreeMap::new();
+
     loop {
         let candidates = cluster.watch_candidates();
         let now = Instant::now();
         // Forget the pause of a node that is down, so that it is tried as soon as it is back.
         paused.retain(|target, _| candidates.contains(target));
+
         for target in candidates {
             let watches = running
                 .iter()
@@ -71,6 +73,7 @@ async fn maintain_watches(home: HomeConnection) {
                 attempts.spawn(watch_target(home.clone(), target));
             }
         }
+
         let next_retry = paused.values().map(|(_, until)| *until);
         let next_retry = next_retry.filter(|until| *until > now).min();
         tokio::select! {
@@ -111,6 +114,7 @@ async fn watch_target(home: HomeConnection, target: ConnectTarget) -> EndedWatch
                 .err()
         }
     };
+
     // "Too many subscriptions" clears once the broker has read the earlier Unsubscribe requests.
     let is_retriable = |error: Error| error.is_retriable() || error.is_too_many_subscriptions();
     EndedWatch {
@@ -140,6 +144,7 @@ async fn watch_node(home: &HomeConnection, node: NodeId) -> Result<Infallible, E
             "the broker is too old to push metadata",
         ));
     }
+
     let mut watch = NodeWatch {
         cluster: &home.cluster,
         connection,
@@ -162,19 +167,23 @@ impl NodeWatch<'_> {
             create: false,
             watch: true,
         };
+
         if let Some(previous) = self.subscription_id.take() {
             connection.unsubscribe(previous);
         }
+
         // This task takes each frame at once, so the queue stays short.
         let (sender, mut frames) = unbounded_channel();
         let encode_request = |correlation| encode(correlation, 0, &request, Vec::new());
         let on_frame = Arc::new(move |frame| drop(sender.send(frame)));
         self.subscription_id = Some(connection.subscribe(encode_request, on_frame)?);
+
         let mut outdated = std::pin::pin!(async {
             sleep(WATCH_LIFE_MIN).await;
             while cluster.watched_topics_revision() == revision && changes.changed().await.is_ok() {
             }
         });
+
         loop {
             let frame = tokio::select! {
                 frame = frames.recv() => frame,
@@ -183,6 +192,7 @@ impl NodeWatch<'_> {
             let ended = || Error::new(Kind::Disconnected, "the broker has ended the watch");
             let reply = frame.ok_or_else(ended)??;
             reply.check_api(Api::Metadata, 2)?;
+
             let update = MetadataUpdate::decode(&reply, connection.address())?;
             cluster.apply_push(connection.hello().node, &update);
         }

@@ -85,6 +85,7 @@ impl BufferedBatches {
         let (header, batch) = first?;
         let batch = self.bytes.slice_ref(batch);
         verify_batch(&batch)?;
+
         if self.is_hidden(&header, &batch, decompressed_bytes_max)? || header.last_offset() < from {
             // Skip transaction markers, aborted batches, and batches that were already consumed.
         } else {
@@ -101,6 +102,7 @@ impl BufferedBatches {
                 });
             }
         }
+
         self.bytes.advance(batch.len());
         Ok(Some(header.next_offset().max(from)))
     }
@@ -129,6 +131,7 @@ impl BufferedBatches {
         if !header.attributes.is_control() {
             return Ok(self.aborted.should_skip(header, None));
         }
+
         let section = owned_records_section(batch, decompressed_bytes_max)?;
         let marker_key = match RecordIter::new(header, &section).next() {
             Some(record) => record?.key,
@@ -162,16 +165,19 @@ mod tests {
             if transactional {
                 builder.transactional();
             }
+
             for n in 0..2 {
                 let value = format!("{id} {n}");
                 builder
                     .push(TimestampMs(1), None, Some(value.as_bytes()), &[])
                     .unwrap();
             }
+
             let mut batch = builder.finish();
             stamp(&mut batch, Offset(offset), LeaderEpoch(1));
             batch
         };
+
         let marker = |id, offset, committed| {
             let marker = EndMarker {
                 committed,
@@ -181,6 +187,7 @@ mod tests {
             stamp(&mut batch, Offset(offset), LeaderEpoch(1));
             batch
         };
+
         let log_batches = [
             data(1, 0, true),
             data(2, 2, true),
@@ -207,6 +214,7 @@ mod tests {
     fn check(aborted: Vec<(Offset, ProducerId)>, from: i64, expected: &[i64]) {
         let mut buffered = buffered(interleaved_log(), aborted);
         assert_eq!(buffered.end_offset().unwrap(), Some(Offset(10)));
+
         let mut decoded = VecDeque::new();
         let mut from = Offset(from);
         while let Some(next) = buffered
@@ -216,6 +224,7 @@ mod tests {
             from = buffered.skip_markers(next, 1 << 20);
             assert!(![4, 5].contains(&from.0), "it rests on a marker");
         }
+
         let decoded: Vec<i64> = decoded.iter().map(|record| record.offset.0).collect();
         assert_eq!(decoded, expected);
         assert_eq!(from, Offset(10));
@@ -230,6 +239,7 @@ mod tests {
             filler_batch(Offset(5), 1 << 31),
         ];
         let mut buffered = buffered(empty.concat().into(), Vec::new());
+
         assert_eq!(
             buffered.skip_markers(Offset(4), 1 << 20),
             Offset(5 + (1 << 31))

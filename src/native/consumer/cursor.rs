@@ -45,6 +45,7 @@ impl PartitionCursor {
         let Some(reset) = self.last_reset.take() else {
             return;
         };
+
         let is_deleted = committed <= reset.from && reset.from < reset.to;
         // An offset beyond the end may have been reached and committed since.
         let is_same_commit = committed == reset.from && records_covered <= reset.records_delivered;

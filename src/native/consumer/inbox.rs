@@ -69,6 +69,7 @@ impl ConsumerInbox {
     ) -> AbortHandle {
         // Reap finished tasks, so that the set doesn't grow.
         while self.tasks.try_join_next().is_some() {}
+
         let sender = self.sender.clone();
         let work = async move {
             // Sending fails only if the consumer was dropped.
@@ -95,6 +96,7 @@ pub(crate) async fn run_concurrently<T: Send + 'static>(
         {
             running.spawn_on(future, client.runtime());
         }
+
         match running.join_next().await {
             Some(outcome) => outputs.push(outcome.map_err(|_| closed_error())?),
             None => return Ok(outputs),

@@ -127,6 +127,7 @@ impl MultiConsumerBuilder {
     pub async fn build(self) -> Result<MultiConsumer, Error> {
         self.options.validate()?;
         self.selection.validate()?;
+
         let TopicSelection { names, pattern } = self.selection;
         let pattern = (!pattern.is_empty())
             .then(|| TopicPattern::new(&pattern))
@@ -140,17 +141,20 @@ impl MultiConsumerBuilder {
                 .into_iter()
                 .map(|name| TopicReadPlan::new(name, PartitionScope::All)),
         );
+
         for (key, offset) in self.positions {
             if let Some(plan) = plans.iter_mut().find(|plan| plan.topic == key.topic()) {
                 plan.positions.insert(key.partition, offset);
             }
         }
+
         let starts = TopicReadPlan::resolve_all(plans, &self.client, self.options).await;
         let mut state = ConsumerEngine::new(self.client, self.options);
         for start in starts {
             state.add_topic(start?);
         }
         state.sync_subscriptions();
+
         if let Some(pattern) = pattern {
             state.schedule_search(pattern);
         }

@@ -124,6 +124,7 @@ impl ConsumerEngine {
         let Some(first) = self.buffered.front_mut() else {
             return Ok(false);
         };
+
         let cursor = self.cursors.get_mut(&first.topic_partition);
         let cursor = cursor.expect("a partition's batches are discarded with its cursor");
         let from = cursor.position;
@@ -135,9 +136,11 @@ impl ConsumerEngine {
                 } else {
                     next
                 };
+
                 let count = self.current.records.len() as u64;
                 cursor.records_decoded += count;
                 self.client.add_to_counter(Count::RecordsReceived, count);
+
                 self.current.position = from;
                 if self.current.topic_partition != first.topic_partition {
                     self.current.topic_partition = first.topic_partition.clone();
@@ -162,6 +165,7 @@ impl ConsumerEngine {
                 return Err(error);
             }
         }
+
         Ok(true)
     }
 
@@ -171,12 +175,14 @@ impl ConsumerEngine {
         let Some(cursor) = self.cursors.get_mut(partition) else {
             return;
         };
+
         let progress = self.current.progress(partition, cursor);
         cursor.seek(progress.position);
         cursor.records_decoded = progress.records_delivered;
         if self.current.topic_partition == *partition {
             self.current.records.clear();
         }
+
         // Cancel the subscriptions of these leaders. Their replacements start with the credit that
         // becomes free here.
         let discarded = self
@@ -236,11 +242,13 @@ impl ConsumerEngine {
         for partition in positions.keys() {
             self.check_assigned(&[TopicPartition::new(Arc::clone(topic), *partition)])?;
         }
+
         let isolation = self.options.lookup_isolation();
         let offsets = self
             .client
             .offsets_with_isolation(topic, positions, isolation)
             .await?;
+
         for (partition, offset) in offsets {
             self.set_position(&TopicPartition::new(Arc::clone(topic), partition), offset);
         }
@@ -259,6 +267,7 @@ impl ConsumerEngine {
     /// Pauses or resumes partitions, and updates the subscriptions.
     fn set_paused(&mut self, partitions: &[TopicPartition], is_paused: bool) -> Result<(), Error> {
         self.check_assigned(partitions)?;
+
         for partition in partitions {
             if let Some(cursor) = self
                 .cursors
@@ -269,6 +278,7 @@ impl ConsumerEngine {
                 self.discard_fetched(partition);
             }
         }
+
         self.sync_subscriptions();
         Ok(())
     }

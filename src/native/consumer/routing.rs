@@ -23,6 +23,7 @@ impl ConsumerEngine {
     /// subscriptions, and each continues after the last batch that was received.
     pub(crate) fn sync_subscriptions(&mut self) {
         self.needs_sync = false;
+
         let mut changed = BTreeSet::new();
         let mut has_leaderless = false;
         for (key, cursor) in self.cursors.iter_mut().filter(|(_, c)| c.is_active()) {
@@ -38,9 +39,11 @@ impl ConsumerEngine {
                 cursor.leader = leader;
             }
         }
+
         if has_leaderless {
             self.schedule_refresh();
         }
+
         let window = self.window_bytes();
         for leader in self.leaders() {
             // Restart a subscription that was cancelled, or whose share of the buffer has shrunk.
@@ -49,6 +52,7 @@ impl ConsumerEngine {
                 changed.insert(leader);
             }
         }
+
         for leader in changed {
             self.subscribe(leader);
         }
@@ -69,6 +73,7 @@ impl ConsumerEngine {
     /// connection, starts to connect instead.
     fn subscribe(&mut self, leader: LeaderCore) {
         self.cancel_subscription(leader);
+
         let attached = self
             .cursors
             .iter()
@@ -84,13 +89,16 @@ impl ConsumerEngine {
         if parts.is_empty() {
             return;
         }
+
         let existing = self.connections.get(&leader);
         let Some(connection) = existing.filter(|existing| !existing.is_closed()).cloned() else {
             return self.start_connecting(leader);
         };
+
         tracing::debug!(?leader, partitions = parts.len(), "subscribing");
         self.last_serial += 1;
         let window = self.window_bytes();
+
         // Batches that are still buffered count against the window. Their credit goes to the new
         // subscription once they are consumed.
         let buffered = self
@@ -98,6 +106,7 @@ impl ConsumerEngine {
             .iter()
             .filter(|batches| batches.leader == leader);
         let credit = window.saturating_sub(buffered.map(|batches| batches.credit_bytes).sum());
+
         let started = Subscription::start(
             connection,
             self.options.isolation,
@@ -183,6 +192,7 @@ impl ConsumerEngine {
         if std::mem::replace(&mut self.is_refreshing, true) {
             return;
         }
+
         let pause = self
             .failure_streak
             .as_mut()
@@ -218,6 +228,7 @@ impl ConsumerEngine {
                 (name, refreshed)
             });
         }
+
         let client = self.client.clone();
         self.inbox.spawn(async move {
             ConsumerEvent::RefreshFinished(run_concurrently(&client, refreshes).await)
@@ -231,6 +242,7 @@ impl ConsumerEngine {
         outcomes: Result<Vec<RefreshOutcome>, Error>,
     ) -> Result<(), Error> {
         self.is_refreshing = false;
+
         let mut failures = Vec::new();
         for (name, refreshed) in outcomes? {
             let Some(source) = self.sources.get_mut(&name) else {
@@ -251,7 +263,9 @@ impl ConsumerEngine {
                 }
             }
         }
+
         self.sync_subscriptions();
+
         // A partition without a leader is a failure like any other.
         let leader_error =
             |key: &TopicPartition| self.sources.get(&key.topic)?.leader(key.partition).err();
@@ -260,6 +274,7 @@ impl ConsumerEngine {
                 .filter_map(leader_error)
                 .find(Error::is_retriable),
         );
+
         // `false` sorts first, so an error that is not retriable wins.
         let worst = failures.into_iter().min_by_key(Error::is_retriable);
         worst.map_or(Ok(()), |error| self.retry_or_report(error))
@@ -271,9 +286,11 @@ impl ConsumerEngine {
         let Some(source) = self.sources.get_mut(&name) else {
             return;
         };
+
         let change = source.watched.next_change();
         let grows = source.scope.includes_new_partitions();
         let client = self.client.clone();
+
         let watcher = self.inbox.spawn(async move {
             let poll_metadata = async {
                 loop {
@@ -288,6 +305,7 @@ impl ConsumerEngine {
             }
             ConsumerEvent::RoutesChanged(Arc::clone(&name))
         });
+
         source.set_watcher(Some(watcher));
     }
 
@@ -297,10 +315,12 @@ impl ConsumerEngine {
         let Some(source) = self.sources.get_mut(name) else {
             return;
         };
+
         let previous_id = source.id();
         source.topic = source.watched.latest();
         source.has_refresh_failed = false;
         self.needs_sync = true;
+
         let grows = source.scope.includes_new_partitions();
         if grows {
             for partition in &source.topic.partitions {
@@ -310,9 +330,11 @@ impl ConsumerEngine {
                     .or_insert_with(|| PartitionCursor::new(Offset(0)));
             }
         }
+
         if source.id() == previous_id {
             return;
         }
+
         // The topic was deleted and created again, so all its records are new.
         tracing::info!(topic = %name, "the topic was created again, and is read from its start");
         let topic = source.topic.clone();

@@ -119,6 +119,7 @@ impl TopicReadPlan {
     ) -> Result<ResolvedTopic, Error> {
         let watched = client.watch_topic(TopicQuery::Named(&self.topic)).await?;
         let source = SourceTopic::new(watched, self.scope.clone());
+
         let starts = self.start_positions(&source.topic, options.start);
         let isolation = options.lookup_isolation();
         let positions = client
@@ -148,6 +149,7 @@ impl TopicReadPlan {
                 }
             });
         }
+
         match run_concurrently(client, lookups).await {
             Ok(outcomes) => outcomes.into_iter().flatten().collect(),
             Err(error) => vec![Err(error)],
@@ -164,6 +166,7 @@ impl TopicReadPlan {
             let explicit = self.positions.get(&partition).copied();
             (partition, explicit.map_or(start, Position::Offset))
         };
+
         match &self.scope {
             PartitionScope::Chosen(chosen) => chosen.iter().copied().map(with_start).collect(),
             _ => topic

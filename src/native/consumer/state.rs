@@ -92,10 +92,12 @@ impl ConsumerEngine {
     pub(super) fn add_topic(&mut self, ResolvedTopic { source, positions }: ResolvedTopic) {
         let name: Arc<str> = source.topic.name.as_str().into();
         self.remove_topic(&name);
+
         for (partition, offset) in positions {
             let key = TopicPartition::new(Arc::clone(&name), partition);
             self.cursors.insert(key, PartitionCursor::new(offset));
         }
+
         let earlier = self
             .dropped_topics
             .iter()
@@ -103,6 +105,7 @@ impl ConsumerEngine {
         if let Some((_, cursors)) = earlier.and_then(|index| self.dropped_topics.remove(index)) {
             self.cursors.extend(cursors);
         }
+
         self.sources.insert(Arc::clone(&name), source);
         self.spawn_route_watcher(name);
     }
@@ -152,6 +155,7 @@ impl ConsumerEngine {
             cursors.extend(self.cursors.remove_entry(partition));
             self.remove_partition(partition);
         }
+
         if self.dropped_topics.len() == DROPPED_TOPICS_MAX {
             self.dropped_topics.pop_front();
         }
@@ -181,6 +185,7 @@ impl ConsumerEngine {
             start: Position::Earliest,
             ..self.options
         };
+
         self.inbox.spawn(async move {
             sleep(SEARCH_INTERVAL_MAX.min(client.options().metadata_age_max)).await;
             let starts = match pattern.find_new_topics(&client, &known_topics).await {
@@ -208,6 +213,7 @@ impl ConsumerEngine {
                 Err(error) => outcome = Err(error),
             }
         }
+
         self.schedule_search(pattern);
         outcome
     }
@@ -241,6 +247,7 @@ impl ConsumerEngine {
                 self.handle_search_finished(pattern, starts)
             }
         };
+
         // Update the subscriptions once per burst of events. A node that fails moves hundreds of
         // topics at once, and a connection may have only 64 subscriptions.
         if self.needs_sync && (is_frame || self.inbox.events.is_empty()) {
@@ -258,11 +265,13 @@ impl ConsumerEngine {
             pauses: retry_pauses(options),
             report_at: Instant::now() + options.retry_for,
         });
+
         let is_overdue = Instant::now() >= streak.report_at;
         let must_report = is_overdue || !error.is_retriable();
         if is_overdue {
             streak.report_at = Instant::now() + options.retry_for;
         }
+
         self.schedule_refresh();
         if must_report { Err(error) } else { Ok(()) }
     }
@@ -275,6 +284,7 @@ impl ConsumerEngine {
             // The frame belongs to a subscription that was cancelled.
             return Ok(());
         };
+
         let leader = *leader;
         let has_more = frame.as_ref().is_ok_and(Reply::has_more);
         let parts = match frame.and_then(|reply| subscription.decode_frame(leader, &reply)) {
@@ -288,6 +298,7 @@ impl ConsumerEngine {
                 return if is_transient { Ok(()) } else { reported };
             }
         };
+
         // Each retry of a rejected partition restarts the subscription of the others, so the
         // back-off must keep growing.
         let is_refused =
@@ -295,6 +306,7 @@ impl ConsumerEngine {
         if !parts.iter().any(is_refused) {
             self.reset_backoff_if_healthy();
         }
+
         let mut outcome = Ok(());
         for part in parts {
             let Some(cursor) = self.cursors.get_mut(&part.buffered.topic_partition) else {
@@ -302,6 +314,7 @@ impl ConsumerEngine {
             };
             cursor.high_watermark = Some(part.high_watermark).filter(|offset| offset.0 >= 0);
             cursor.log_start = Some(part.log_start).filter(|offset| offset.0 >= 0);
+
             match part.error {
                 Ok(()) => match part.buffered.end_offset() {
                     Ok(Some(end)) => {
@@ -318,6 +331,7 @@ impl ConsumerEngine {
                 }
             }
         }
+
         if !has_more {
             // The broker has ended the subscription.
             self.detach_leader(leader);
@@ -351,18 +365,22 @@ impl ConsumerEngine {
             return Ok(());
         };
         cursor.leader = None;
+
         let out_of_range = error.kind == Kind::Broker(ErrorCode::OFFSET_OUT_OF_RANGE);
         let position = match self.options.out_of_range {
             OutOfRange::Earliest if out_of_range => Position::Earliest,
             OutOfRange::Latest if out_of_range => Position::Latest,
             _ => return self.retry_or_report(error),
         };
+
         let offset = cursor.fetch_offset.0;
         tracing::warn!(partition = %topic_partition, offset, to = ?position, "the offset is out of range");
+
         self.last_serial += 1;
         let lookup_id = self.last_serial;
         let isolation = self.options.lookup_isolation();
         cursor.pending_lookup = Some(lookup_id);
+
         let client = self.client.clone();
         let topic = source.topic.clone();
         let topic_partition = topic_partition.clone();
@@ -388,6 +406,7 @@ impl ConsumerEngine {
             // The application has moved or removed the partition meanwhile.
             return Ok(());
         };
+
         cursor.pending_lookup = None;
         match result {
             Ok(offset) => {

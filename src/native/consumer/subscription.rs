@@ -87,15 +87,18 @@ impl Subscription {
             bytes_max,
             parts: fetch_parts.collect(),
         };
+
         let on_frame = move |frame| {
             // Sending fails only if the consumer was dropped.
             let _ = events.send(ConsumerEvent::Frame { generation, frame });
         };
+
         let version = connection.hello().version(Api::Subscribe)?;
         if version == 1 && isolation == Isolation::Committed {
             let context = "the broker is too old to report which transactions were aborted";
             return Err(Error::new(Kind::Unsupported, context));
         }
+
         let encode_request = |correlation| match version {
             1 => encode(correlation, 0, &request, Vec::new()),
             _ => {
@@ -105,6 +108,7 @@ impl Subscription {
             }
         };
         let id = connection.subscribe(encode_request, std::sync::Arc::new(on_frame))?;
+
         Ok(Self {
             connection,
             id,
@@ -157,9 +161,11 @@ impl Subscription {
             }
         };
         check_code(error, "", || "subscribe".to_owned())?;
+
         let payload = reply.payload();
         let ranges = sent.iter().map(|header| header.payload_range);
         check_payload_ranges(ranges, reply.meta.header().payload_bytes)?;
+
         let received = sent.into_iter().map(|header| {
             let index = usize::try_from(header.request_index).ok();
             let partition = index.and_then(|index| self.partitions.get(index));
@@ -169,6 +175,7 @@ impl Subscription {
                     "the broker sent a partition that is not in the subscription",
                 )
             })?;
+
             let begin = header.payload_range.position as usize;
             let bytes = payload.slice(begin..begin + header.payload_range.bytes as usize);
             let aborted = AbortedFilter::new(header.aborted);
@@ -179,6 +186,7 @@ impl Subscription {
                 buffered: BufferedBatches::new(partition.clone(), leader, bytes, aborted),
             })
         });
+
         received.collect()
     }
 }
@@ -218,6 +226,7 @@ impl PartitionHeader {
             let first = Offset(txn.first.to_native());
             (first, ProducerId(txn.producer.to_native()))
         });
+
         Self {
             request_index: sent.part.to_native(),
             error: fetched.error.to_native(),

@@ -18,6 +18,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let topic = arguments.next().ok_or(usage)?;
     let file = arguments.next().ok_or(usage)?;
     let address = arguments.next().unwrap_or("127.0.0.1:9192".into());
+
     let client = Client::builder().bootstrap(address).connect().await?;
     let consumer = client
         .consumer(topic)
@@ -25,6 +26,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         .positions(load_positions(Path::new(&file)))
         .out_of_range(OutOfRange::Earliest);
     let mut consumer = consumer.build().await?;
+
     loop {
         let batch = match consumer.next_batch().await {
             Ok(batch) => batch,
@@ -35,11 +37,13 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
             }
             Err(error) => return Err(error.into()),
         };
+
         for record in batch {
             let value = record.value.as_deref().unwrap_or_default();
             let value = String::from_utf8_lossy(value);
             println!("{}/{} {value}", record.partition, record.offset);
         }
+
         store_positions(Path::new(&file), &consumer.positions())?;
     }
 }

@@ -14,6 +14,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let topic = arguments.next().ok_or(usage)?;
     let group = arguments.next().ok_or(usage)?;
     let addresses = arguments.next().unwrap_or("127.0.0.1:9192".into());
+
     let client = Client::builder().bootstrap(addresses).connect().await?;
     let group = client.group(group).topics([topic]);
     let mut consumer = group.start(Position::Earliest).build().await?;
@@ -26,6 +27,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
             _ = &mut interrupted => break,
             event = consumer.next_event() => event,
         };
+
         match event {
             Ok(Event::Records(messages)) => {
                 for message in messages {
@@ -38,6 +40,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
             Err(error) => return Err(error.into()),
         }
     }
+
     // Commits, and hands the partitions to the other members at once.
     Ok(consumer.close().await?)
 }

@@ -19,6 +19,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mut arguments = std::env::args().skip(1);
     let topic = arguments.next().ok_or("usage: produce TOPIC [HOST:PORT]")?;
     let address = arguments.next().unwrap_or("127.0.0.1:9192".into());
+
     let client = Client::builder().bootstrap(address).connect().await?;
     let producer = client
         .producer(topic)
@@ -34,6 +35,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
             Some((key, value)) => Record::new(value.to_owned()).key(key.to_owned()),
             None => Record::new(line),
         };
+
         // Waits only while the buffer is full. The record is sent whether or not its
         // acknowledgement is awaited.
         pending.push_back(producer.send(record).await?);
@@ -41,6 +43,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
             print_outcome(pending.pop_front()).await?;
         }
     }
+
     while !pending.is_empty() {
         print_outcome(pending.pop_front()).await?;
     }

@@ -33,6 +33,7 @@ impl GroupSession {
         fn has_work(claim: &PartitionClaim) -> bool {
             claim.queued_commit.is_some() || claim.is_releasing()
         }
+
         loop {
             self.shared
                 .wait_until(|m| m.claims.values().any(has_work))
@@ -40,6 +41,7 @@ impl GroupSession {
             if let Err(error) = self.commit_queued().await {
                 tracing::warn!(group = %self.shared.group, %error, "an automatic commit has failed");
             }
+
             // A release must not overtake a commit that is in flight.
             let _guard = self.commit_lock.lock().await;
             self.shared.update(|m| {
@@ -55,6 +57,7 @@ impl GroupSession {
         let _guard = self.commit_lock.lock().await;
         let parts = self.shared.read(queued_commits);
         let committed = self.commit_locked(parts.clone()).await;
+
         if committed.is_err() {
             self.shared.update(|membership| {
                 for part in &parts {
@@ -95,10 +98,12 @@ impl GroupSession {
                 }
             }
         });
+
         let offsets = GroupOffsets::new(&self.shared, parts, None);
         if offsets.is_empty() {
             return Ok(());
         }
+
         let committed = self.client.with_retries(|| self.try_commit(&offsets)).await;
         if committed.is_ok() {
             offsets.mark_committed();
@@ -107,6 +112,7 @@ impl GroupSession {
         } else {
             self.client.add_to_counter(Count::OffsetCommitsFailed, 1);
         }
+
         committed
     }
 
@@ -118,11 +124,13 @@ impl GroupSession {
             if request.parts.is_empty() {
                 return Ok(());
             }
+
             let decode = |reply: &Reply| check_commit_response(&self.shared, &request, reply);
             let error = match self.call(&request, Duration::ZERO, decode).await {
                 Err(error) if error.kind == Kind::Broker(ErrorCode::STALE_MEMBER_EPOCH) => error,
                 outcome => return outcome,
             };
+
             let epoch = request.member.epoch;
             let epoch_changed = self.shared.wait_until(move |m| m.member.epoch != epoch);
             timeout(EPOCH_WAIT_MAX, epoch_changed)
@@ -156,6 +164,7 @@ impl GroupSession {
         if tokens.is_empty() {
             return Ok(Vec::new());
         }
+
         let request = OffsetFetchRequest {
             group: self.shared.group.clone(),
             topics: group_by_topic(tokens.iter().map(ClaimToken::key)),
@@ -186,6 +195,7 @@ fn check_commit_response(
     if response.parts.len() != request.parts.len() {
         return Err(partition_mismatch_error());
     }
+
     for (part, code) in request.parts.iter().zip(response.parts.iter()) {
         // A deleted topic has no offsets. A node may only lag, so the revocation must confirm that
         // the topic is gone.
@@ -211,6 +221,7 @@ fn decode_fetch_response(
     if response.parts.len() != tokens.len() {
         return Err(partition_mismatch_error());
     }
+
     let results = tokens.into_iter().zip(response.parts.iter());
     let results = results.map(|(token, part)| {
         let offset = Some(Offset(part.offset.to_native())).filter(|offset| offset.0 >= 0);

@@ -85,6 +85,7 @@ impl GroupConsumer {
     pub(super) fn start(session: Arc<GroupSession>) -> Self {
         let (stop, stopped) = oneshot::channel();
         let run = Arc::clone(&session).run(stopped);
+
         Self {
             task: session.client.runtime().spawn(run),
             state: ConsumerEngine::new(session.client.clone(), session.options),
@@ -241,6 +242,7 @@ impl GroupConsumer {
         // Set first and cleared last, so that a failed or cancelled rewind blocks transactions.
         let context = "the consumer's last `rewind` did not finish: abort, and call it again";
         self.needs_rewind = Some(Error::interrupted(Kind::Invalid, context));
+
         let pause = self
             .session
             .shared
@@ -249,9 +251,11 @@ impl GroupConsumer {
             // The pause must leave the member time for its next poll.
             tokio::time::sleep(pause.min(self.session.settings.poll_interval_max / 4)).await;
         }
+
         let _guard = self.session.commit_lock.lock().await;
         self.session.shared.update(Membership::invalidate_tokens);
         let committed = self.session.fetch_committed(reading_tokens).await?;
+
         self.session.shared.update(|membership| {
             membership
                 .rewinds
@@ -271,6 +275,7 @@ impl GroupConsumer {
                 }
             }
         });
+
         self.state.sync_subscriptions();
         self.needs_rewind = None;
         Ok(())
@@ -364,6 +369,7 @@ impl GroupConsumer {
             let context = format!("the offset {offset} for partition {partition} is negative");
             return Err(Error::new(Kind::Invalid, context));
         }
+
         let mut parts = Vec::new();
         for token in self.session.shared.read(held_tokens) {
             if let Some(position) = offsets.remove(&token.topic_partition) {
@@ -383,6 +389,7 @@ impl GroupConsumer {
                 });
             }
         }
+
         offsets
             .keys()
             .next()

@@ -51,6 +51,7 @@ impl GroupSession {
                 error = self.heartbeat_until_removed() => Some(error),
                 () = self.shared.wait_until(|m| m.polling == PollStatus::Overdue) => None,
             };
+
             let partitions = self.shared.update_and_wake_consumer(Membership::lose_all);
             self.client
                 .add_to_counter(Count::PartitionsLost, partitions);
@@ -61,6 +62,7 @@ impl GroupSession {
             } else {
                 tracing::warn!(group, partitions, "no poll within `max_poll_interval`");
             }
+
             self.leave_and_change_id().await;
             self.shared
                 .wait_until(|m| m.polling != PollStatus::Overdue)
@@ -94,8 +96,10 @@ impl GroupSession {
                 Err(error) => self.report_error(error).await,
             }
         };
+
         let group = self.shared.group.as_str();
         tracing::info!(group, member = %last.request.member.id, "joined the group");
+
         loop {
             // The coordinator counts from the heartbeat's arrival, so the member gives up first.
             let expiry = last.sent_at + last.response.session_timeout;
@@ -122,6 +126,7 @@ impl GroupSession {
             response,
         } = last;
         let mut hold_time = response.heartbeat_interval;
+
         // The coordinator responds at once while the member has partitions to release, so the
         // member must do the waiting then.
         let is_reconciled = self
@@ -132,6 +137,7 @@ impl GroupSession {
         } else {
             response.heartbeat_interval
         };
+
         // A new epoch, or a change of the owned partitions, is acknowledged without delay.
         if response.member_epoch == request.member.epoch {
             tokio::select! {
@@ -139,6 +145,7 @@ impl GroupSession {
                 () = self.shared.wait_until(|m| m.owned_partitions() != request.owned) => {}
             }
         }
+
         loop {
             // After a failure the session may be nearly over, so only the first attempt is a long
             // poll.
@@ -157,6 +164,7 @@ impl GroupSession {
         request.hold = !hold_time.is_zero();
         let sent_at = Instant::now();
         let response = self.send_heartbeat(&request, hold_time).await?;
+
         let epoch = response.member_epoch;
         let partitions = response.assignment.len();
         if self
@@ -167,6 +175,7 @@ impl GroupSession {
             let group = self.shared.group.as_str();
             tracing::info!(group, epoch, partitions, "the assignment has changed");
         }
+
         Ok(ConfirmedHeartbeat {
             request,
             sent_at,
@@ -183,6 +192,7 @@ impl GroupSession {
             .instance
             .as_ref()
             .map_or(LEAVE_EPOCH, |_| STATIC_LEAVE_EPOCH);
+
         let left = self
             .client
             .with_retries(|| self.send_heartbeat(&request, Duration::ZERO))
@@ -238,6 +248,7 @@ fn decode_heartbeat(
         };
         format!("{verb} group '{}'", request.member.group)
     })?;
+
     let mut assignment = Assignment::new();
     for topic in response.assigned.iter() {
         let name: Arc<str> = topic.name.as_str().into();
@@ -246,6 +257,7 @@ fn decode_heartbeat(
             assignment.insert(key, Arc::clone(&name));
         }
     }
+
     let time = |ms: u32| Duration::from_millis(u64::from(ms.max(1)));
     Ok(HeartbeatResponse {
         member_epoch: response.epoch.to_native(),

@@ -50,12 +50,14 @@ impl GroupConsumer {
                 return Poll::Ready(update.map(Some));
             }
         }
+
         self.records_since_check = 0;
         let now = Instant::now();
         if now - *self.busy_since.get_or_insert(now) >= YIELD_INTERVAL {
             self.busy_since = None;
             ready!(pin!(tokio::task::yield_now()).poll(context));
         }
+
         let polled = self.state.poll_batch(context);
         if polled.is_pending() {
             self.busy_since = None;
@@ -76,12 +78,14 @@ impl GroupConsumer {
                 .held_claims_mut()
                 .for_each(|claim| self.queue_auto_commit(claim));
         }
+
         let released = self.release_revoked(membership);
         let event = sorted_if_any(self.drop_lost(membership)).map(Event::Lost);
         let event =
             event.or_else(|| sorted_if_any(begin_revocation(membership)).map(Event::Revoking));
         let event = event
             .or_else(|| sorted_if_any(self.start_reading_ready(membership)).map(Event::Assigned));
+
         if released > 0 || event.is_some() {
             self.state.sync_subscriptions();
         }

@@ -74,11 +74,13 @@ impl GroupSession {
             self.commit(final_offsets).await?;
             self.commit_queued().await
         };
+
         // The heartbeats continue during the last commit.
         let committed = tokio::select! {
             committed = work => committed,
             never = self.maintain_membership() => match never {},
         };
+
         self.shared.update(Membership::lose_all);
         committed.and(self.leave().await)
     }
@@ -94,6 +96,7 @@ impl GroupSession {
             let is_starting = membership.claims.values().any(is_awaited);
             membership.error.is_some() || (membership.member.epoch > 0 && !is_starting)
         }
+
         self.shared.wait_until(has_joined_or_failed).await;
         self.shared.update(|membership| {
             membership.polling = PollStatus::Active;

@@ -92,6 +92,7 @@ impl<'a> StartOffsetRound<'a> {
                 Err(error) => self.failures.push(error),
             }
         }
+
         self.watch_topics(names).await?;
         let mut resumed = Vec::new();
         let mut uncommitted = Vec::new();
@@ -101,8 +102,10 @@ impl<'a> StartOffsetRound<'a> {
                 None => uncommitted.push(token),
             }
         }
+
         self.update_claims(&resumed, |claim, offset| claim.committed = Some(offset));
         self.mark_ready(&resumed);
+
         let uncommitted = self.look_up_starts(uncommitted).await?;
         // Commit such a start before anything is read. Otherwise the partition's next owner would
         // start at a later end, and skip records.
@@ -121,6 +124,7 @@ impl<'a> StartOffsetRound<'a> {
             }
         }
         self.mark_ready(&uncommitted);
+
         // `false` sorts first, so an error that is not retriable wins.
         let worst = self.failures.into_iter().min_by_key(Error::is_retriable);
         worst.map_or(Ok(()), Err)
@@ -137,6 +141,7 @@ impl<'a> StartOffsetRound<'a> {
                 Ok::<_, Error>((name, (watched, topic)))
             });
         }
+
         let outcomes = run_concurrently(&self.session.client, lookups).await?;
         self.topics = self.keep_successes(outcomes).into_iter().collect();
         Ok(())
@@ -150,6 +155,7 @@ impl<'a> StartOffsetRound<'a> {
         let options = self.session.options;
         let start = options.start;
         let isolation = options.lookup_isolation();
+
         let mut lookups = Vec::new();
         for token in tokens {
             let partition = token.topic_partition.partition;
@@ -160,6 +166,7 @@ impl<'a> StartOffsetRound<'a> {
             else {
                 continue;
             };
+
             let client = self.session.client.clone();
             let topic = Arc::clone(topic);
             lookups.push(async move {
@@ -170,6 +177,7 @@ impl<'a> StartOffsetRound<'a> {
                 Ok::<_, Error>((token, offset))
             });
         }
+
         let outcomes = run_concurrently(&self.session.client, lookups).await?;
         let mut starts = self.keep_successes(outcomes);
         starts.cold_sort_by_key(|(token, _)| token.key());

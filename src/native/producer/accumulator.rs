@@ -131,6 +131,7 @@ impl RecordAccumulator {
                 format!("a producer writes to {TOPICS_MAX} topics at most: build another one");
             return Err(Error::new(Kind::Invalid, context));
         }
+
         self.topic_indexes.insert(topic.name.clone(), index);
         self.set_partition_count(index, topic.partitions.len());
         self.new_topics.push(destination);
@@ -147,6 +148,7 @@ impl RecordAccumulator {
                 sticky: StickyPartitioner::new(entropy()),
             });
         }
+
         let topic = &mut self.topics[topic];
         topic.partition_count = i32::try_from(partitions).unwrap_or(i32::MAX);
         if topic.queues.len() < partitions {
@@ -170,6 +172,7 @@ impl RecordAccumulator {
         let queues = &mut self.topics[topic];
         let count = queues.partition_count;
         let partition = choice.resolve(count, &mut queues.sticky, bytes);
+
         if !(0..count).contains(&partition.0) {
             let context = format!("there is no partition {partition}: the topic has {count}");
             return Err(Error::new(Kind::Invalid, context));
@@ -192,6 +195,7 @@ impl RecordAccumulator {
             return Err(closed_error());
         }
         self.check_transaction()?;
+
         // Without batches the driver doesn't tick, even if this partition still waits for a
         // connection.
         let was_idle = self.is_empty();
@@ -206,6 +210,7 @@ impl RecordAccumulator {
                 .then(|| Arc::clone(&self.unseen_failures));
             self.last_batch_id += 1;
             self.incomplete.insert(self.last_batch_id, key);
+
             // The batch starts with an empty permit, into which each record's permit is merged.
             let empty = permit.semaphore().clone().try_acquire_many_owned(0);
             let empty = empty.map_err(|_| closed_error())?;
@@ -218,6 +223,7 @@ impl RecordAccumulator {
                 transaction: self.transaction,
             });
         }
+
         let batch = queue
             .batches
             .back_mut()
@@ -236,8 +242,10 @@ impl RecordAccumulator {
             }
             return Err(error.into());
         }
+
         batch.buffer_permit.merge(permit);
         let ack = batch.completion.next_ack();
+
         let must_wake = !queue.is_driver_notified || was_idle;
         if must_wake {
             queue.is_driver_notified = true;
@@ -280,6 +288,7 @@ impl RecordAccumulator {
         {
             older.push(batch);
         }
+
         // The driver may go to sleep now, so the next record must wake it.
         queue.is_driver_notified &= !queue.batches.is_empty();
         older
@@ -348,6 +357,7 @@ impl RecordAccumulator {
         for key in &keys {
             unsent.extend(std::mem::take(queue_mut(&mut self.topics, *key)).batches);
         }
+
         Some(FailedTransaction {
             error,
             partitions: keys,
@@ -378,6 +388,7 @@ impl RecordAccumulator {
         if !self.is_empty() {
             self.fail_transaction(&closed_error());
         }
+
         self.is_closed = true;
         self.topics
             .iter_mut()
@@ -401,10 +412,12 @@ mod tests {
     fn a_record_wakes_an_idle_driver_that_has_not_seen_the_queue_empty() {
         let mut accumulator = one_partition();
         let space = Arc::new(Semaphore::new(9));
+
         for _ in 0..2 {
             let space = Arc::clone(&space).try_acquire_owned().unwrap();
             let pushed = accumulator.append(PARTITION, &Record::new("v"), 1, TimestampMs(0), space);
             assert!(pushed.unwrap().1);
+
             let ids = vec![accumulator.take_batch(PARTITION).unwrap().id];
             accumulator.mark_completed(&CompletedBatches {
                 batch_ids: ids,
@@ -417,10 +430,12 @@ mod tests {
     fn a_record_after_one_that_has_expired_wakes_the_driver() {
         let mut accumulator = one_partition();
         let space = Arc::new(Semaphore::new(9));
+
         for _ in 0..2 {
             let space = Arc::clone(&space).try_acquire_owned().unwrap();
             let pushed = accumulator.append(PARTITION, &Record::new("v"), 1, TimestampMs(0), space);
             assert!(pushed.unwrap().1);
+
             let later = Instant::now() + std::time::Duration::from_secs(1);
             assert_eq!(accumulator.take_created_before(PARTITION, later).len(), 1);
         }

@@ -55,12 +55,14 @@ impl BatchCompletion {
         let CompletionState::Waiting(wakers) = &mut *state else {
             return;
         };
+
         let wakers = std::mem::take(wakers);
         if let (Err(error), Some(unseen)) = (&result, &self.unseen) {
             unseen.add_batch(self.batch_id, records, error.clone());
         }
         *state = CompletionState::Completed(result);
         drop(state);
+
         wakers.into_iter().flatten().for_each(Waker::wake);
     }
 
@@ -172,6 +174,7 @@ impl CompletedBatches {
                 self.first_error.get_or_insert_with(|| error.clone());
             }
         }
+
         self.batch_ids.push(batch_id);
         completion.complete(result);
     }
@@ -218,6 +221,7 @@ impl Future for Ack {
         {
             unseen.mark_record_seen(self.completion.batch_id);
         }
+
         polled.map(|result| {
             result.map(|appended| Acknowledged {
                 partition: self.completion.partition,

@@ -172,6 +172,7 @@ impl ProducerBuilder {
         if is_transactional && !self.options.idempotent {
             return invalid("a transactional producer is idempotent: leave out idempotent(false)");
         }
+
         let client = &self.client;
         let destination = find_destination(client, &self.topic, &self.options).await?;
         // A transactional producer gets its id and epoch from the transaction coordinator.
@@ -180,15 +181,18 @@ impl ProducerBuilder {
         } else {
             None
         };
+
         // Cap the batch size, so that one batch always fits a frame.
         let home = client.with_retries(|| client.home_connection()).await?;
         let frame_bytes = home.hello().payload_bytes_max;
         let frame_bytes = usize::try_from(frame_bytes).unwrap_or(usize::MAX);
         self.options.batch_bytes = self.options.batch_bytes.min(frame_bytes);
+
         let shared = Arc::new(ProducerShared::new(&self.options));
         shared.accumulator().add_topic(destination)?;
         let driver = ProducerDriver::new(client.clone(), identity, self.options.clone(), &shared);
         client.runtime().spawn(driver.run());
+
         Ok(Producer::new(shared, self.client, self.topic, self.options))
     }
 }
@@ -213,10 +217,12 @@ pub(super) async fn request_producer_id(client: &Client) -> Result<ProducerIdent
     let request = InitProducerRequest { flags: 0 };
     let encode_request = |correlation| encode(correlation, 0, &request, Vec::new());
     let reply = home.call(Api::InitProducer, encode_request).await?;
+
     let response = reply.meta.read::<InitProducerResponse>()?;
     check_code(response.error.to_native(), "", || {
         "get a producer id".to_owned()
     })?;
+
     Ok(ProducerIdentity {
         id: corelog_base::ProducerId(response.id.to_native()),
         epoch: corelog_base::ProducerEpoch(response.epoch.to_native()),

@@ -88,6 +88,7 @@ impl LeaderConnections {
         if entry.is_connecting || paused {
             return false;
         }
+
         entry.is_connecting = true;
         entry.connection = None;
         true
@@ -117,6 +118,7 @@ impl LeaderConnections {
     ) -> BTreeSet<ProducerPartition> {
         let entry = self.by_leader.entry(leader).or_default();
         entry.is_connecting = false;
+
         match result {
             Ok(connection) => {
                 self.last_connection_id += 1;
@@ -133,6 +135,7 @@ impl LeaderConnections {
                 entry.last_error = Some(error);
             }
         }
+
         std::mem::take(&mut entry.waiting)
     }
 }

@@ -63,6 +63,7 @@ impl DestinationTopic {
                 .iter_mut()
                 .for_each(PartitionSender::reset_for_new_topic);
         }
+
         let mut rerouted = Vec::new();
         for (index, route) in self.topic.partitions.iter().enumerate() {
             let old_route = before.partitions.get(index);
@@ -74,6 +75,7 @@ impl DestinationTopic {
                     continue;
                 };
                 sender.handle_leader_change(now);
+
                 // A hung leader never responds, so retry at the new one. Without sequence numbers a
                 // retry may write twice, so such batches wait until the connection closes.
                 if old_route.is_some_and(|old_route| old_route.leader != route.leader)
@@ -86,6 +88,7 @@ impl DestinationTopic {
                 sender.is_blocked |= !sender.in_flight.is_empty();
             }
         }
+
         rerouted
     }
 

@@ -118,6 +118,7 @@ impl ProducerDriver {
         self.shared
             .accumulator()
             .set_partition_count(topic, partitions);
+
         let change = destination.next_change();
         self.spawn(async move {
             change.await;
@@ -139,14 +140,17 @@ impl ProducerDriver {
     pub(super) async fn run(mut self) {
         let mut tick = interval(TICK_INTERVAL);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
         loop {
             self.poll_accumulator();
             self.send_ready();
+
             let abandoned = self.shared.is_abandoned.load(Ordering::Acquire);
             let idle = self.shared.accumulator().is_empty();
             if abandoned && idle {
                 return;
             }
+
             let routes_expiry = sleep_until(self.next_routes_expiry());
             tokio::select! {
                 Some(event) = self.events.recv() => {
@@ -184,10 +188,12 @@ impl ProducerDriver {
         let added = accumulator.take_new_work(&mut self.ready);
         let leftovers = accumulator.take_failed_transaction();
         drop(accumulator);
+
         for destination in added {
             self.topics.push(destination);
             self.track_topic(self.topics.len() - 1);
         }
+
         if let Some(leftovers) = leftovers {
             for key in leftovers.partitions {
                 self.fail_in_flight(key, &leftovers.error, Instant::now());
@@ -204,11 +210,13 @@ impl ProducerDriver {
             let mut round = std::mem::take(&mut self.ready);
             round.sort_unstable();
             round.dedup();
+
             let mut requests: BTreeMap<LeaderCore, (RequestId, ProduceRequestBuilder)> =
                 BTreeMap::new();
             for key in round {
                 self.add_next_batch(key, &mut requests, now);
             }
+
             for (leader, (request_id, parts)) in requests {
                 self.send_request(leader, request_id, parts);
             }
@@ -225,6 +233,7 @@ impl ProducerDriver {
         let Some((leader, bytes_max)) = self.route(key, now) else {
             return;
         };
+
         let request_id = match requests.get(&leader) {
             Some((request_id, _)) => *request_id,
             None => self.next_request_id(),
@@ -232,8 +241,10 @@ impl ProducerDriver {
         let Some(batch) = self.next_batch(key, request_id, now) else {
             return;
         };
+
         // The partition may have more batches, for the next round.
         self.ready.push(key);
+
         let parts = requests
             .entry(leader)
             .or_insert((request_id, ProduceRequestBuilder::default()));
@@ -250,6 +261,7 @@ impl ProducerDriver {
                 .move_to_request(request_id, next);
             self.send_request(leader, request_id, full);
         }
+
         if let Some((_, parts)) = requests.get_mut(&leader) {
             parts.add(key, batch);
         }
@@ -268,12 +280,14 @@ impl ProducerDriver {
             self.topics[key.topic].is_stale = true;
             return None;
         };
+
         let Some((connection_id, bytes_max)) = self.connections.id_and_payload_limit(leader) else {
             self.sender_mut(key).is_blocked = true;
             self.connections.add_waiter(leader, key);
             self.start_connecting(leader, now);
             return None;
         };
+
         // Batches in flight on another connection must get their responses first, because there is
         // no order across connections.
         let sender = self.sender_mut(key);
@@ -281,6 +295,7 @@ impl ProducerDriver {
             sender.is_blocked = true;
             return None;
         }
+
         Some((leader, bytes_max))
     }
 
@@ -299,10 +314,12 @@ impl ProducerDriver {
             self.client.add_to_counter(Count::BatchesRetried, 1);
             return Some(retry);
         }
+
         if !sender.in_flight.can_send_new() {
             sender.is_blocked = true;
             return None;
         }
+
         let batch = shared.accumulator().take_batch(key)?;
         let deadline = batch.created_at + delivery_timeout;
         Some(sender.in_flight.start_batch(batch, deadline, request_id))
@@ -318,11 +335,13 @@ impl ProducerDriver {
         if parts.is_empty() {
             return;
         }
+
         self.requests.insert(request_id, parts.partitions.clone());
         let event_sender = self.event_sender.clone();
         let on_response = Box::new(move |response| {
             drop(event_sender.send(DriverEvent::Response(request_id, response)))
         });
+
         let Some(connection) = self.connections.connection(leader) else {
             let ended = Error::new(Kind::Disconnected, "the connection ended");
             return on_response(Err(ended));
@@ -331,6 +350,7 @@ impl ProducerDriver {
             Ok(version) => version,
             Err(error) => return on_response(Err(error)),
         };
+
         let timeout = self.client.options().request_timeout.as_millis();
         let timeout_ms = u32::try_from(timeout).unwrap_or(u32::MAX);
         let topic_id = |key: ProducerPartition| self.topics[key.topic].topic.id;
@@ -397,6 +417,7 @@ impl ProducerDriver {
                 let unsent = self.shared.accumulator().take_created_before(key, now);
                 self.fail_unsent(unsent, error);
             }
+
             self.ready.push(key);
         }
     }
@@ -436,8 +457,10 @@ impl ProducerDriver {
         let Some(keys) = self.requests.remove(&request_id) else {
             return;
         };
+
         let outcomes = response.and_then(|reply| decode_outcomes(&reply, keys.len()));
         let outcomes = outcomes.unwrap_or_else(|error| vec![Err(error); keys.len()]);
+
         for (key, mut outcome) in keys.into_iter().zip(outcomes) {
             if let Err(error) = &mut outcome {
                 let topic = &self.topics[key.topic].topic.name;
@@ -445,6 +468,7 @@ impl ProducerDriver {
                 tracing::debug!(%topic, partition, %error, "an attempt to write a batch failed");
                 error.context = format!("partition {partition} of '{topic}': {}", error.context);
             }
+
             self.sender_mut(key)
                 .in_flight
                 .handle_result(request_id, outcome);
@@ -460,6 +484,7 @@ impl ProducerDriver {
         let next_steps = sender.schedule_retry(client.options(), now);
         let was_blocked = std::mem::take(&mut sender.is_blocked);
         let completed = sender.in_flight.take_completed();
+
         self.topics[key.topic].is_stale |= next_steps.needs_refresh;
         if was_blocked || next_steps.is_ready {
             self.ready.push(key);
@@ -472,6 +497,7 @@ impl ProducerDriver {
         if completed.batch_ids.is_empty() {
             return;
         }
+
         self.client
             .add_to_counter(Count::RecordsSent, completed.records_written);
         if let Some(error) = &completed.first_error {
@@ -482,6 +508,7 @@ impl ProducerDriver {
                 tracing::warn!(records, %error, "records were given up");
             }
         }
+
         self.shared.mark_completed(completed);
     }
 
@@ -493,6 +520,7 @@ impl ProducerDriver {
         let mut busy = self.shared.accumulator().incomplete_partitions();
         // A handle may have added a topic just now.
         busy.retain(|key| key.topic < self.topics.len());
+
         let mut needs_id = false;
         for key in busy {
             let in_flight = &self.sender_mut(key).in_flight;
@@ -507,10 +535,13 @@ impl ProducerDriver {
                 self.expire_unsent(key, cutoff);
             }
         }
+
         for leader in self.connections.due_for_connect(now) {
             self.start_connecting(leader, now);
         }
+
         self.refresh_stale_routes(now);
+
         if needs_id && !self.is_requesting_id {
             self.is_requesting_id = true;
             let client = self.client.clone();
@@ -568,6 +599,7 @@ impl ProducerDriver {
         if have_expired {
             self.routes_expired_at = now;
         }
+
         for topic in 0..self.topics.len() {
             let destination = &mut self.topics[topic];
             destination.is_stale |= have_expired;

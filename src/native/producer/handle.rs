@@ -187,6 +187,7 @@ impl Producer {
         let shared = &self.inner.shared;
         let bytes = record.encoded_bytes_max();
         let cost = self.buffer_cost(bytes)?;
+
         let permit = match Arc::clone(&shared.buffer_space).try_acquire_many_owned(cost) {
             Ok(permit) => permit,
             Err(TryAcquireError::Closed) => return Err(closed_error()),
@@ -197,6 +198,7 @@ impl Producer {
                 permit.map_err(|_| closed_error())?
             }
         };
+
         self.append(index, topic, record, bytes, permit)
     }
 
@@ -240,10 +242,12 @@ impl Producer {
         // A custom partitioner is application code, so it runs before the lock is taken.
         let choice = self.inner.options.partitioner.choose(topic, record, count);
         let now = wall_clock();
+
         let mut accumulator = shared.accumulator();
         let key = accumulator.choose_partition(index, choice, bytes)?;
         let (ack, must_wake) = accumulator.append(key, record, bytes, now, permit)?;
         drop(accumulator);
+
         if must_wake {
             shared.wake_driver.notify_one();
         }
@@ -283,6 +287,7 @@ impl Producer {
     pub async fn flush(&self) {
         let shared = &self.inner.shared;
         let last = shared.accumulator().last_batch_id();
+
         loop {
             let completed = shared.batch_completed.notified();
             tokio::pin!(completed);

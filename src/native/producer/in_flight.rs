@@ -221,10 +221,12 @@ impl InFlightQueue {
             self.enter_transaction(identity);
             builder.transactional();
         }
+
         let records = builder.record_count();
         let state = self.assign_sequence(records);
         builder.producer(state);
         let bytes = builder.finish().freeze();
+
         self.batches.push_back(InFlightBatch {
             id: unsent.id,
             bytes: bytes.clone(),
@@ -263,6 +265,7 @@ impl InFlightQueue {
         else {
             return BatchProducer::NONE;
         };
+
         let state = BatchProducer {
             id: identity.id,
             epoch: identity.epoch,
@@ -279,6 +282,7 @@ impl InFlightQueue {
         if self.needs_identity() {
             return None;
         }
+
         if let SendState::Paused(until) = self.state
             && until <= now
         {
@@ -289,6 +293,7 @@ impl InFlightQueue {
         if !is_sending || self.in_flight_count() >= window {
             return None;
         }
+
         let index = self.batches.iter().position(InFlightBatch::awaits_retry)?;
         if self.batches[index].needs_new_sequence {
             if index > 0 {
@@ -297,6 +302,7 @@ impl InFlightQueue {
             }
             self.renumber_all();
         }
+
         let batch = &mut self.batches[index];
         batch.request_id = Some(request_id);
         Some(batch.bytes.clone())
@@ -382,6 +388,7 @@ impl InFlightQueue {
             _ => ErrorCode::NONE,
         };
         let draining = matches!(self.state, SendState::Draining { .. });
+
         match code {
             // The gap is expected: an earlier batch awaits a retry, or was rejected.
             ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER if index > 0 || draining => {
@@ -460,6 +467,7 @@ impl InFlightQueue {
             batch.is_complete = true;
             batch.request_id = None;
         }
+
         while self
             .batches
             .pop_front_if(|batch| batch.is_complete)
@@ -493,12 +501,15 @@ impl InFlightQueue {
         if self.is_transactional() {
             return;
         }
+
         self.possible_gap_after = self.possible_gap_after.filter(|_| index > 0);
         let later = self.batches.iter_mut().skip(index);
         later.for_each(|batch| batch.needs_new_sequence = true);
+
         self.generation += 1;
         self.next_sequence = 0;
         self.is_established = false;
+
         if let Sequencing::Idempotent(identity) = self.sequencing {
             let next = identity.epoch.0.checked_add(1);
             self.sequencing = next.map_or(Sequencing::Exhausted, |epoch| {

@@ -88,6 +88,7 @@ impl Fixture {
                 .append(PARTITION, &record, 50, TimestampMs(1), permit);
             self.acks.push(Some(pushed.unwrap().0));
         }
+
         assert!(self.queue.can_send_new());
         let batch = self.accumulator.take_batch(PARTITION).unwrap();
         self.last_request_id += 1;
@@ -129,12 +130,14 @@ impl Fixture {
 async fn batches_of_a_replaced_leader_keep_their_numbers_and_its_late_answers_are_ignored() {
     let mut fixture = Fixture::established(0);
     let sent = [fixture.send(2), fixture.send(1)];
+
     fixture
         .queue
         .abandon_requests(&Error::new(Kind::Disconnected, "a test"));
     assert!(fixture.queue.take_drain_result().is_some());
     fixture.queue.pause(Instant::now());
     assert_eq!([fixture.resend(), fixture.resend()], sent.map(Some));
+
     fixture.respond(2, Err(broker_error(ErrorCode::INVALID_RECORD)));
     fixture.respond(3, Ok(appended_at(99)));
     fixture.respond(4, Ok(appended_at(1)));
@@ -147,6 +150,7 @@ async fn the_first_batch_goes_alone_and_five_after_it() {
     let mut fixture = Fixture::new(0);
     assert_eq!(epoch_and_sequence(&fixture.send(2)), (0, 0));
     assert!(!fixture.queue.can_send_new());
+
     fixture.respond(1, Ok(appended_at(70)));
     for n in 0..5 {
         assert_eq!(epoch_and_sequence(&fixture.send(1)), (0, 2 + n));
@@ -154,11 +158,13 @@ async fn the_first_batch_goes_alone_and_five_after_it() {
     assert!(!fixture.queue.can_send_new());
     assert_eq!(fixture.ack(0).await, Ok(70));
     assert_eq!(fixture.ack(1).await, Ok(71));
+
     fixture.respond(3, Ok(appended_at(73)));
     assert!(fixture.is_pending(2));
     assert_eq!(fixture.ack(3).await, Ok(73));
     // The broker would forget the second batch, which may have to be tried again.
     assert!(!fixture.queue.can_send_new());
+
     fixture.respond(2, Ok(appended_at(72)));
     assert!(fixture.queue.can_send_new());
     assert_eq!(fixture.queue.take_completed().batch_ids, [1, 3, 2]);
@@ -170,6 +176,7 @@ async fn the_first_batch_goes_alone_and_five_after_it() {
 async fn what_failed_is_sent_again_in_order() {
     let mut fixture = Fixture::established(0);
     let sent: Vec<Bytes> = (0..3).map(|_| fixture.send(1)).collect();
+
     fixture.respond(2, Err(broker_error(ErrorCode::NOT_LEADER_OR_FOLLOWER)));
     fixture.respond(
         3,
@@ -178,14 +185,17 @@ async fn what_failed_is_sent_again_in_order() {
     assert!(!fixture.queue.can_send_new());
     assert!(fixture.queue.take_drain_result().is_none());
     assert_eq!(fixture.resend(), None);
+
     fixture.respond(
         4,
         Err(broker_error(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER)),
     );
     let error = fixture.queue.take_drain_result().unwrap().unwrap();
     assert_eq!(error.code(), Some(6));
+
     fixture.queue.pause(Instant::now() + DAY);
     assert_eq!(fixture.resend(), None);
+
     fixture.queue.pause(Instant::now());
     for batch in &sent {
         assert_eq!(fixture.resend().as_ref(), Some(batch));
@@ -200,9 +210,11 @@ async fn what_failed_is_sent_again_in_order() {
 async fn a_refused_batch_does_not_take_others_along() {
     let mut fixture = Fixture::established(0);
     (0..3).for_each(|_| drop(fixture.send(1)));
+
     fixture.respond(2, Err(broker_error(ErrorCode::MESSAGE_TOO_LARGE)));
     let too_large = Kind::Broker(ErrorCode::MESSAGE_TOO_LARGE);
     assert_eq!(fixture.ack(1).await, Err(too_large));
+
     fixture.respond(
         3,
         Err(broker_error(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER)),
@@ -212,9 +224,11 @@ async fn a_refused_batch_does_not_take_others_along() {
         Err(broker_error(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER)),
     );
     assert!(fixture.queue.take_drain_result().unwrap().is_none());
+
     fixture.queue.pause(Instant::now());
     assert_eq!(epoch_and_sequence(&fixture.resend().unwrap()), (1, 0));
     assert_eq!(fixture.resend(), None);
+
     let request = fixture.last_request_id - 1;
     fixture.respond(request, Ok(appended_at(5)));
     assert_eq!(fixture.ack(2).await, Ok(5));
@@ -226,6 +240,7 @@ async fn a_refused_batch_does_not_take_others_along() {
 async fn a_batch_in_doubt_keeps_its_number_though_the_next_is_refused() {
     let mut fixture = Fixture::established(0);
     let sent: Vec<Bytes> = (0..3).map(|_| fixture.send(1)).collect();
+
     fixture.respond(2, Err(Error::new(Kind::Disconnected, "a test")));
     fixture.respond(3, Err(broker_error(ErrorCode::MESSAGE_TOO_LARGE)));
     fixture.respond(
@@ -233,13 +248,16 @@ async fn a_batch_in_doubt_keeps_its_number_though_the_next_is_refused() {
         Err(broker_error(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER)),
     );
     assert!(fixture.queue.take_drain_result().unwrap().is_some());
+
     fixture.queue.pause(Instant::now());
     assert_eq!(fixture.resend(), Some(sent[0].clone()));
     let request = fixture.last_request_id;
     assert_eq!(fixture.resend(), None);
+
     fixture.respond(request, Ok(appended_at(1)));
     assert_eq!(epoch_and_sequence(&fixture.resend().unwrap()), (1, 0));
     assert!(!fixture.queue.can_send_new());
+
     let request = fixture.last_request_id;
     fixture.respond(request, Ok(appended_at(2)));
     assert_eq!(epoch_and_sequence(&fixture.send(1)), (1, 1));
@@ -252,24 +270,29 @@ async fn what_follows_a_refusal_in_doubt_is_written_once() {
     for was_written in [true, false] {
         let mut fixture = Fixture::established(0);
         let sent: Vec<Bytes> = (0..2).map(|_| fixture.send(1)).collect();
+
         for request in [2, 3] {
             let broke = Error::new(Kind::Disconnected, "a test");
             fixture.respond(request, Err(broke));
         }
         assert!(fixture.queue.take_drain_result().unwrap().is_some());
+
         fixture.queue.pause(Instant::now());
         fixture.resend();
         let request = fixture.last_request_id;
         fixture.respond(request, Err(broker_error(ErrorCode::MESSAGE_TOO_LARGE)));
         assert!(fixture.queue.take_drain_result().unwrap().is_none());
+
         fixture.queue.pause(Instant::now());
         assert_eq!(fixture.resend(), Some(sent[1].clone()));
         let request = fixture.last_request_id;
+
         if was_written {
             fixture.respond(request, Ok(appended_at(2)));
             assert_eq!(epoch_and_sequence(&fixture.send(1)), (0, 3));
             continue;
         }
+
         let gap = broker_error(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER);
         fixture.respond(request, Err(gap));
         assert!(fixture.queue.take_drain_result().unwrap().is_none());
@@ -284,12 +307,14 @@ async fn an_unexplained_gap_is_reported_and_left_behind() {
     let mut fixture = Fixture::established(0);
     fixture.send(1);
     fixture.send(1);
+
     fixture.respond(
         2,
         Err(broker_error(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER)),
     );
     assert_eq!(fixture.ack(1).await, Err(Kind::Sequence));
     assert_eq!(fixture.ack(2).await, Err(Kind::Sequence));
+
     // The late response matches no batch.
     fixture.respond(3, Ok(appended_at(3)));
     assert_eq!(epoch_and_sequence(&fixture.send(1)), (1, 0));
@@ -300,10 +325,12 @@ async fn an_unexplained_gap_is_reported_and_left_behind() {
 async fn what_was_given_up_is_fenced() {
     let mut fixture = Fixture::established(0);
     fixture.send(1);
+
     fixture.respond(2, Err(Error::new(Kind::Disconnected, "a test")));
     assert_eq!(fixture.queue.last_error().unwrap().kind, Kind::Disconnected);
     assert!(!fixture.queue.is_overdue(Instant::now()));
     assert!(fixture.queue.is_overdue(Instant::now() + DAY));
+
     let error = Error::new(Kind::TimedOut, "a test");
     fixture.queue.fail_all(&error);
     assert_eq!(fixture.ack(1).await, Err(Kind::TimedOut));
@@ -337,10 +364,12 @@ async fn in_a_transaction_no_batch_gets_new_numbers() {
     let mut fixture = Fixture::new(0);
     fixture.accumulator.begin_transaction(identity(7));
     assert_eq!(epoch_and_sequence(&fixture.send(2)), (7, 0));
+
     fixture.respond(1, Ok(appended_at(0)));
     fixture.queue.reset_for_new_topic();
     assert_eq!(epoch_and_sequence(&fixture.send(1)), (7, 2));
     assert_eq!(epoch_and_sequence(&fixture.send(1)), (7, 3));
+
     fixture.respond(2, Err(broker_error(ErrorCode::MESSAGE_TOO_LARGE)));
     assert!(fixture.queue.is_empty() && fixture.ack(3).await.is_err());
     fixture
@@ -350,8 +379,10 @@ async fn in_a_transaction_no_batch_gets_new_numbers() {
         fixture.accumulator.check_transaction().unwrap_err().code(),
         Some(10)
     );
+
     fixture.accumulator.begin_transaction(identity(8));
     assert_eq!(epoch_and_sequence(&fixture.send(1)), (8, 0));
+
     // The late response matches no batch.
     fixture.respond(3, Ok(appended_at(3)));
     assert!(fixture.is_pending(4) && !fixture.queue.can_send_new());

@@ -84,6 +84,7 @@ impl PartitionSender {
             self.pauses = None;
             self.unknown_topic_tries = 0;
         }
+
         let nothing = NextSteps {
             needs_refresh: false,
             is_ready: false,
@@ -98,6 +99,7 @@ impl PartitionSender {
                 ..nothing
             };
         };
+
         let unknown = Kind::Broker(ErrorCode::UNKNOWN_TOPIC_ID) == error.kind;
         self.unknown_topic_tries += u32::from(unknown || error.is_unknown_topic());
         if self.unknown_topic_tries >= UNKNOWN_TOPIC_TRIES {
@@ -107,6 +109,7 @@ impl PartitionSender {
                 is_ready: true,
             };
         }
+
         let pauses = self.pauses.get_or_insert_with(|| retry_pauses(options));
         self.in_flight.pause(now + pause_after(&error, pauses));
         NextSteps {

@@ -38,18 +38,22 @@ fn numbers(until: usize) -> Vec<String> {
 async fn a_record_goes_at_once_and_its_offset_comes_back() {
     let fake = FakeBroker::start(2, 3).await;
     let producer = fake.client().await.producer(TOPIC).build().await.unwrap();
+
     let ack = soon(producer.send(Record::new("a").key("k")))
         .await
         .unwrap();
     let first = soon(ack).await.unwrap();
     assert_eq!(first.partition, key_partition(b"k", 3));
+
     let ack = soon(producer.send(Record::new("b").key("k").header("h", "v")));
     let second = soon(ack.await.unwrap()).await.unwrap();
     assert_eq!((first.offset.0, second.offset.0), (0, 1));
     assert_eq!(values(&fake, first.partition.0), ["a", "b"]);
+
     let nowhere = Record::new("c").partition(PartitionIndex(3));
     let refused = producer.send(nowhere).await.unwrap_err();
     assert!(refused.kind == Kind::Invalid && !refused.is_retriable());
+
     let unknown = fake.client().await.producer("other").build().await;
     let unknown = unknown.err().unwrap();
     assert_eq!(unknown.code(), Some(3));
@@ -61,6 +65,7 @@ async fn batches_fill_while_others_are_under_way() {
     let fake = FakeBroker::start(1, 1).await;
     let producer = fake.client().await.producer(TOPIC);
     let producer = producer.compression(Codec::Lz4).build().await.unwrap();
+
     fake.change(|state| state.holds_produces = true);
     let first = send(&producer, 0).await;
     fake.wait_until(|state| state.produces.len() == 1).await;
@@ -68,10 +73,12 @@ async fn batches_fill_while_others_are_under_way() {
         // These are written although their acknowledgements are dropped.
         drop(send(&producer, n).await);
     }
+
     fake.change(|state| state.holds_produces = false);
     soon(producer.flush()).await;
     soon(first).await.unwrap();
     assert_eq!(values(&fake, 0), numbers(500));
+
     let batches = fake.batches(0);
     assert_eq!(batches.len(), 2);
     let header = BatchHeader::parse(&batches[1]).unwrap();
@@ -86,6 +93,7 @@ async fn retries_write_nothing_twice_and_keep_the_order() {
         let fake = FakeBroker::start(2, 1).await;
         let producer = fake.client().await.producer(TOPIC);
         let producer = producer.batch_bytes(300).build().await.unwrap();
+
         for _ in 0..40 {
             let fault = match random.below(6) {
                 0 => InjectedFault::RequestLost,
@@ -96,6 +104,7 @@ async fn retries_write_nothing_twice_and_keep_the_order() {
             };
             fake.change(|state| state.faults.push_back(fault));
         }
+
         let mut acks = Vec::new();
         for n in 0..300 {
             acks.push(send(&producer, n).await);
@@ -109,6 +118,7 @@ async fn retries_write_nothing_twice_and_keep_the_order() {
                 fake.change(|state| state.core_shift += 1);
             }
         }
+
         for (n, ack) in (0..).zip(acks) {
             let acknowledged = soon(ack).await.unwrap_or_else(|e| panic!("{seed}: {e}"));
             assert_eq!(acknowledged.offset.0, n, "seed {seed}");
@@ -125,6 +135,7 @@ async fn refusals_among_retries_write_nothing_twice() {
         let fake = FakeBroker::start(1, 1).await;
         let producer = fake.client().await.producer(TOPIC);
         let producer = producer.batch_bytes(200).build().await.unwrap();
+
         for _ in 0..60 {
             let fault = match random.below(8) {
                 0 => InjectedFault::RequestLost,
@@ -135,6 +146,7 @@ async fn refusals_among_retries_write_nothing_twice() {
             };
             fake.change(|state| state.faults.push_back(fault));
         }
+
         let mut acks = Vec::new();
         for n in 0..200 {
             acks.push(send(&producer, n).await);
@@ -142,6 +154,7 @@ async fn refusals_among_retries_write_nothing_twice() {
                 tokio::task::yield_now().await;
             }
         }
+
         let mut acknowledged = Vec::new();
         for (n, ack) in acks.into_iter().enumerate() {
             match soon(ack).await {
@@ -149,6 +162,7 @@ async fn refusals_among_retries_write_nothing_twice() {
                 Err(error) => assert_eq!(error.code(), Some(87), "seed {seed}: {error}"),
             }
         }
+
         let written = values(&fake, 0);
         let written: Vec<usize> = written.iter().map(|n| n.parse().unwrap()).collect();
         assert!(
@@ -170,6 +184,7 @@ async fn what_is_known_of_the_topic_does_not_grow_old() {
     let client = fake.builder().metadata_age_max(age).connect().await;
     let producer = client.unwrap().producer(TOPIC).build().await.unwrap();
     soon(send(&producer, 0).await).await.unwrap();
+
     fake.change(crate::testing::FakeBrokerState::add_partition);
     let second = || Record::new("1").partition(PartitionIndex(1));
     let sent = soon(async {
@@ -182,6 +197,7 @@ async fn what_is_known_of_the_topic_does_not_grow_old() {
         }
     });
     sent.await.unwrap();
+
     fake.change(crate::testing::FakeBrokerState::recreate_topic);
     for n in 0..3 {
         soon(send(&producer, n).await).await.unwrap();
@@ -194,6 +210,7 @@ async fn a_full_buffer_holds_senders_back() {
     let fake = FakeBroker::start(1, 1).await;
     let producer = fake.client().await.producer(TOPIC);
     let producer = producer.buffer_bytes(1000).build().await.unwrap();
+
     fake.change(|state| state.holds_produces = true);
     let record = Record::new(Bytes::from(vec![1; 300]));
     let mut taken = 0;
@@ -201,12 +218,15 @@ async fn a_full_buffer_holds_senders_back() {
         taken += 1;
     }
     assert_eq!(taken, 2);
+
     let mut waiting = std::pin::pin!(producer.send(record.clone()));
     let waits = tokio::time::timeout(Duration::from_millis(50), waiting.as_mut()).await;
     assert!(waits.is_err());
+
     fake.change(|state| state.holds_produces = false);
     let ack = soon(waiting).await.unwrap();
     assert_eq!(soon(ack).await.unwrap().offset.0, 2);
+
     let large = Record::new(Bytes::from(vec![1; 1000]));
     assert_eq!(producer.send(large).await.unwrap_err().kind, Kind::Invalid);
 }
@@ -216,14 +236,17 @@ async fn what_was_handed_over_is_sent_when_the_producer_is_dropped() {
     let fake = FakeBroker::start(1, 1).await;
     let client = fake.client().await;
     let producer = client.producer(TOPIC).build().await.unwrap();
+
     fake.change(|state| state.holds_produces = true);
     (0..10).for_each(|n| {
         let record = Record::new(n.to_string());
         drop(producer.try_send(&record).unwrap().unwrap());
     });
     drop(producer);
+
     fake.change(|state| state.holds_produces = false);
     fake.wait_until(|state| !state.produces.is_empty()).await;
+
     let producer = client.producer(TOPIC).build().await.unwrap();
     drop(send(&producer, 10).await);
     soon(producer.close()).await;
@@ -237,16 +260,19 @@ async fn a_delivery_timeout_reports_its_cause() {
     let producer = fake.client().await.producer(TOPIC);
     let time = Duration::from_millis(100);
     let producer = producer.delivery_timeout(time).build().await.unwrap();
+
     fake.change(|state| {
         let refused = InjectedFault::Refused(ErrorCode::NOT_ENOUGH_REPLICAS);
         state.faults = vec![refused; 1000].into();
     });
+
     let sent = send(&producer, 0).await;
     let behind = send(&producer, 1).await;
     let error = soon(sent).await.unwrap_err();
     assert!(error.kind == Kind::TimedOut && error.is_retriable());
     assert!(error.to_string().contains("NOT_ENOUGH_REPLICAS"), "{error}");
     assert_eq!(soon(behind).await.unwrap_err().kind, Kind::TimedOut);
+
     fake.change(|state| state.faults.clear());
     soon(send(&producer, 2).await).await.unwrap();
     assert_eq!(values(&fake, 0), ["2"]);
@@ -257,6 +283,7 @@ async fn one_refused_record_fails_and_others_go_on() {
     let fake = FakeBroker::start(1, 1).await;
     let producer = fake.client().await.producer(TOPIC).build().await.unwrap();
     soon(send(&producer, 0).await).await.unwrap();
+
     fake.change(|state| {
         state
             .faults
@@ -264,6 +291,7 @@ async fn one_refused_record_fails_and_others_go_on() {
     });
     let refused = soon(send(&producer, 1).await).await.unwrap_err();
     assert!(refused.code() == Some(87) && !refused.is_retriable());
+
     soon(send(&producer, 2).await).await.unwrap();
     assert_eq!(values(&fake, 0), ["0", "2"]);
 }
@@ -289,6 +317,7 @@ async fn the_lower_of_both_versions_is_spoken() {
                 max: 1,
             });
         });
+
         let builder: Builder = fake.builder().ranges(ranges(client_max));
         let client = builder.connect().await.unwrap();
         let producer = client.producer(TOPIC).build().await.unwrap();
@@ -296,6 +325,7 @@ async fn the_lower_of_both_versions_is_spoken() {
         fake.wait_until(|state| state.produces == [(negotiated, 1)])
             .await;
     }
+
     let fake = FakeBroker::start(1, 1).await;
     fake.change(|state| state.ranges.retain(|range| range.api != produce));
     let producer = fake.client().await.producer(TOPIC).build().await.unwrap();
@@ -308,6 +338,7 @@ async fn topics_share_a_request_and_a_forbidden_one_fails_alone() {
     let fake = FakeBroker::start(1, 1).await;
     let client = fake.client().await;
     let producer = client.producer(TOPIC).build().await.unwrap();
+
     for n in 0..2 {
         let refused = producer.send_to(FORBIDDEN, Record::new("v")).await.unwrap();
         soon(send(&producer, n).await).await.unwrap();
@@ -316,9 +347,11 @@ async fn topics_share_a_request_and_a_forbidden_one_fails_alone() {
         assert!(error.to_string().contains("'forbidden'"), "{error}");
     }
     assert_eq!(lock(&fake.state).produces, [(2, 2); 2]);
+
     fake.change(|state| state.faults.push_back(InjectedFault::RequestLost));
     soon(send(&producer, 2).await).await.unwrap();
     assert_eq!(values(&fake, 0), numbers(3));
+
     let counters = client.counters();
     assert_eq!((counters.records_sent, counters.records_failed), (3, 2));
     assert_eq!(counters.batches_retried, 1);
@@ -329,6 +362,7 @@ async fn a_custom_partitioner_runs_under_no_lock_and_is_checked() {
     let fake = FakeBroker::start(1, 3).await;
     let slot = Arc::new(OnceLock::<Producer>::new());
     let captured = Arc::clone(&slot);
+
     let by_value = Partitioner::custom(move |topic, record, count| {
         assert_eq!((topic, count), (TOPIC, 3));
         let note = Record::new("asked").partition(PartitionIndex(0));
@@ -336,15 +370,19 @@ async fn a_custom_partitioner_runs_under_no_lock_and_is_checked() {
         let value = std::str::from_utf8(record.value.as_deref().unwrap());
         PartitionIndex(value.unwrap().parse().unwrap())
     });
+
     let producer = fake.client().await.producer(TOPIC).partitioner(by_value);
     let producer = producer.build().await.unwrap();
     let producer = slot.get_or_init(|| producer);
+
     for outside in ["-1", "3"] {
         let error = producer.send(Record::new(outside)).await.unwrap_err();
         assert_eq!(error.kind, Kind::Invalid);
     }
+
     let panicked = std::panic::catch_unwind(|| producer.try_send(&Record::new("no number")));
     assert!(panicked.is_err());
+
     producer.send(Record::new("2")).await.unwrap().detach();
     soon(producer.flush()).await;
     assert_eq!(values(&fake, 0), ["asked"; 4]);
@@ -390,6 +428,7 @@ async fn a_program_that_ignores_lost_records_has_them_on_standard_error() {
         // The runtime ends before this one is written.
         return send(&producer, 0).await.detach();
     }
+
     let mut child = std::process::Command::new(std::env::current_exe().unwrap());
     child
         .arg("a_program_that_ignores_lost_records")
@@ -420,6 +459,7 @@ async fn the_longest_durations_outlast_a_fault() {
         .await
         .unwrap();
     let mut consumer = client.consumer(TOPIC).build().await.unwrap();
+
     for n in 0..3 {
         let written = soon(send(&producer, n).await).await.unwrap();
         assert_eq!(soon(consumer.next()).await.unwrap().offset, written.offset);

@@ -80,6 +80,7 @@ impl ProduceRequestBuilder {
             position = position.saturating_add(bytes);
             part
         });
+
         let request = v1::ProduceRequest {
             acks: options.acks.wire_value(),
             timeout_ms,

@@ -30,6 +30,7 @@ pub(super) fn decode_outcomes(
 ) -> Result<Vec<Result<AppendedBatch, Error>>, Error> {
     let version = reply.meta.header().version;
     reply.check_api(Api::Produce, version)?;
+
     let outcome = |error: i16, base_offset: i64, append_time: i64| {
         check_code(error, refusal_hint(ErrorCode(error)), || {
             "write a batch".to_owned()
@@ -39,6 +40,7 @@ pub(super) fn decode_outcomes(
             append_time: Some(TimestampMs(append_time)).filter(|time| time.0 >= 0),
         })
     };
+
     let outcomes: Vec<_> = match version {
         1 => {
             let response = reply.meta.read::<v1::ProduceResponse>()?;
@@ -69,6 +71,7 @@ pub(super) fn decode_outcomes(
             return Err(Error::new(Kind::Protocol, context));
         }
     };
+
     if outcomes.len() != count {
         let context = "the Produce response doesn't match the requested partitions";
         return Err(Error::new(Kind::Protocol, context));

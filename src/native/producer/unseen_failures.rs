@@ -62,12 +62,14 @@ impl UnseenFailures {
         let Some(FailedRecords { count, error }) = counts.awaitable.remove(&batch_id) else {
             return;
         };
+
         let dropped = counts.dropped.get_or_insert_with(|| FailedRecords {
             count: 0,
             error: error.clone(),
         });
         dropped.count += count;
         let total = dropped.count;
+
         if total / 2 >= counts.reported_count {
             counts.reported_count = total;
             drop(counts);
@@ -83,6 +85,7 @@ impl UnseenFailures {
         let Some(first) = all().next() else {
             return Ok(());
         };
+
         let total = all().map(|failed| failed.count).sum();
         let error = undelivered_error(total, &first.error);
         counts.reported_count = total;

@@ -55,6 +55,7 @@ impl FakeCoordinator {
             self.last_end = Some((producer, commit));
             self.ended.push(commit);
         }
+
         match self.last_end.filter(|(last, _)| *last == producer) {
             Some((_, committed)) if committed == commit => ErrorCode::NONE,
             Some((_, true)) => ErrorCode::INVALID_TXN_STATE,
@@ -92,6 +93,7 @@ impl FakeCoordinator {
                 encode(correlation, 0, &response, vec![])
             }
         };
+
         Some(frame.unwrap())
     }
 
@@ -103,6 +105,7 @@ impl FakeCoordinator {
             id: request.producer.id.to_native(),
             epoch: request.producer.epoch.to_native(),
         };
+
         match self.faults.pop_front() {
             None if self.is_loading => Some(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS),
             None | Some(InjectedFault::NoFault) => Some(self.end(producer, request.commit)),

@@ -101,11 +101,13 @@ impl FakeBroker {
             broken: Arc::new(Notify::new()),
             tasks: JoinSet::new(),
         };
+
         for core in 0..cores {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             lock(&fake.state)
                 .ports
                 .push(listener.local_addr().unwrap().port());
+
             let peer = FakeConnection {
                 state: Arc::clone(&fake.state),
                 changed: Arc::clone(&fake.changed),
@@ -119,6 +121,7 @@ impl FakeBroker {
                 }
             });
         }
+
         fake
     }
 

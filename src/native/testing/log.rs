@@ -31,6 +31,7 @@ impl FakeLog {
     pub(super) fn append(&mut self, batch: &[u8]) -> Result<i64, ErrorCode> {
         let header = BatchHeader::parse(batch).unwrap();
         corelog_record::verify_batch(batch).unwrap();
+
         let id = header.producer_id.0;
         let sequence = header.base_sequence;
         if id >= 0 {
@@ -41,12 +42,14 @@ impl FakeLog {
             };
             // A partition that has never seen a producer takes any sequence.
             let producer = self.producers.entry(id).or_insert_with(|| fresh(sequence));
+
             if header.producer_epoch.0 < producer.epoch {
                 return Err(ErrorCode::INVALID_PRODUCER_EPOCH);
             }
             if header.producer_epoch.0 > producer.epoch {
                 *producer = fresh(0);
             }
+
             if let Some((_, offset)) = producer
                 .recent_batches
                 .iter()
@@ -57,6 +60,7 @@ impl FakeLog {
             if sequence != producer.next_sequence {
                 return Err(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER);
             }
+
             producer.next_sequence = sequence.wrapping_add(header.record_count) & i32::MAX;
             producer
                 .recent_batches
@@ -65,6 +69,7 @@ impl FakeLog {
                 producer.recent_batches.pop_front();
             }
         }
+
         let offset = self.end_offset;
         let mut batch = batch.to_vec();
         stamp(&mut batch, Offset(offset), LeaderEpoch(1));
@@ -79,6 +84,7 @@ impl FakeLog {
         let mut batches = Vec::new();
         let mut bytes = 0;
         let mut next = from;
+
         for batch in &self.batches {
             let header = BatchHeader::parse(batch).unwrap();
             let fits = batches.is_empty() || bytes + batch.len() as u64 <= bytes_max;
@@ -88,10 +94,12 @@ impl FakeLog {
             if !fits {
                 break;
             }
+
             bytes += batch.len() as u64;
             next = header.next_offset().0;
             batches.push(batch.clone());
         }
+
         (batches, next)
     }
 

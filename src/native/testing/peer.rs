@@ -36,12 +36,14 @@ impl FakeConnection {
         stream.set_nodelay(true).unwrap();
         let (read, mut write) = stream.into_split();
         let (sender, mut receiver) = mpsc::unbounded_channel::<Vec<Bytes>>();
+
         let writer = async move {
             while let Some(parts) = receiver.recv().await {
                 write.write_all(&parts.concat()).await.ok()?;
             }
             Some(())
         };
+
         let broken = Arc::clone(&self.broken);
         tokio::select! {
             _ = writer => {}
@@ -59,6 +61,7 @@ impl FakeConnection {
         let mut buffer = BytesMut::new();
         let mut streams: HashMap<u64, mpsc::UnboundedSender<u64>> = HashMap::new();
         let mut tasks = JoinSet::new();
+
         loop {
             while buffer.len() < HEADER_BYTES {
                 (socket.read_buf(&mut buffer).await.ok()? > 0).then_some(())?;
@@ -67,9 +70,11 @@ impl FakeConnection {
             while buffer.len() < header.frame_bytes() {
                 (socket.read_buf(&mut buffer).await.ok()? > 0).then_some(())?;
             }
+
             let frame = buffer.split_to(header.frame_bytes()).freeze();
             let meta = FrameMeta::from_frame(header, &frame).unwrap();
             let payload = frame.slice(header.payload_position()..);
+
             match Api::from_number(header.api).unwrap() {
                 Api::Produce => self.produce(&meta, &payload, &out).await?,
                 Api::Subscribe => {
@@ -140,6 +145,7 @@ impl FakeConnection {
                         .map(|n| state.topic_by_name(n.as_str()))
                         .collect(),
                 };
+
                 let metadata = MetadataResponse {
                     error: 0,
                     message: String::new(),
@@ -168,6 +174,7 @@ impl FakeConnection {
                 let response = ListOffsetsResponse {
                     parts: parts.collect(),
                 };
+
                 if let Some(late) = state.late_batch.take() {
                     state.logs.get_mut(&0).unwrap().append(&late).unwrap();
                 }
@@ -189,6 +196,7 @@ impl FakeConnection {
             ),
             _ => split_payload(&meta.read::<v2::ProduceRequest>().unwrap().parts, payload),
         };
+
         let mut produced = Vec::new();
         let mut broken = false;
         {
@@ -217,11 +225,13 @@ impl FakeConnection {
                 });
             }
         }
+
         self.changed.notify_waiters();
         if broken {
             return None;
         }
         self.wait_while(|state| state.holds_produces).await;
+
         let correlation = meta.header().correlation;
         let response = ProduceResponse { parts: produced };
         let frame = match version {
@@ -233,6 +243,7 @@ impl FakeConnection {
             }
             _ => encode(correlation, 0, &v2::ProduceResponse::from(response), vec![]).unwrap(),
         };
+
         out.send(frame).ok()
     }
 
@@ -263,15 +274,18 @@ impl FakeConnection {
             cursors.push((part.partition.to_native(), part.offset.to_native()));
         }
         let bytes_max = u64::from(request.bytes_max.to_native());
+
         self.change(|state| {
             state
                 .subscribed
                 .push((self.core, request.credit_bytes.to_native()))
         });
+
         loop {
             let changed = self.changed.notified();
             tokio::pin!(changed);
             changed.as_mut().enable();
+
             for (index, cursor) in cursors.iter_mut().enumerate() {
                 while credit > 0
                     && let Some((sent, bytes)) = self.next_frame(
@@ -285,6 +299,7 @@ impl FakeConnection {
                     let sent_bytes = bytes.iter().map(Bytes::len).sum::<usize>();
                     credit -= i64::try_from(sent_bytes).unwrap();
                     self.change(|state| state.sent_bytes += sent_bytes);
+
                     let response = SubscribeResponse {
                         error: 0,
                         parts: vec![sent],
@@ -298,6 +313,7 @@ impl FakeConnection {
                     }
                 }
             }
+
             tokio::select! {
                 more = credits.recv() => match more {
                     Some(more) => credit += i64::try_from(more).unwrap(),
@@ -340,6 +356,7 @@ impl FakeConnection {
             }
         };
         *offset = next;
+
         let bytes = batches.iter().map(Bytes::len).sum::<usize>();
         let fetched = FetchedPart {
             error: error.0,

@@ -26,6 +26,7 @@ pub(crate) async fn run(
     let to = next()?;
     let group = next()?;
     let id = next()?;
+
     let addresses = arguments.next().unwrap_or("127.0.0.1:9192".into());
     let client = Client::builder().bootstrap(addresses).connect().await?;
 
@@ -45,6 +46,7 @@ pub(crate) async fn run(
             }
             transact(&mut consumer, &mut producer).await
         };
+
         match copied.await {
             Ok(count) => {
                 println!("copied {count}");
@@ -71,6 +73,7 @@ async fn transact(
     let mut transaction = producer.begin().await?;
     let deadline = Instant::now() + COMMIT_INTERVAL;
     let mut count = 0;
+
     loop {
         count += messages.len();
         for message in messages {
@@ -80,6 +83,7 @@ async fn transact(
                 .await?
                 .detach();
         }
+
         if Instant::now() >= deadline {
             break;
         }
@@ -91,6 +95,7 @@ async fn transact(
             _ => break,
         };
     }
+
     transaction.send_offsets(&consumer.offsets()).await?;
     transaction.commit().await?;
     Ok(count)

@@ -55,6 +55,7 @@ impl TransactionalBuilder {
             let context = "a transaction's timeout is from 1 ms up to transaction.max.timeout.ms";
             return Err(Error::new(Kind::Invalid, context));
         };
+
         // Build the producer first, so that a wrong setting or topic fences no other producer.
         let producer = self.producer.build().await?;
         let session = TransactionSession::start(

@@ -75,6 +75,7 @@ impl PendingEnd {
             let aborted = Error::interrupted(Kind::Closed, "the transaction was aborted");
             producer.shared().fail_transaction(&aborted);
         }
+
         let (error_sender, last_error) = watch::channel(String::new());
         let task = EndTask {
             session: session.clone(),
@@ -82,6 +83,7 @@ impl PendingEnd {
             last_error: error_sender,
         };
         let run = task.run(producer.clone(), end);
+
         Self {
             decision: end,
             task: session.client.runtime().spawn(run),
@@ -111,6 +113,7 @@ impl PendingEnd {
             joined = task => Some(joined.ok().flatten()),
             Ok(()) = overdue => None,
         };
+
         match (joined, self.decision) {
             (Some(Some(ended)), _) => Ok(ended),
             // The client's runtime has ended.
@@ -144,6 +147,7 @@ impl EndTask {
     async fn run(self, producer: Producer, end: EndDecision) -> Option<EndOutcome> {
         producer.flush().await;
         let written = producer.shared().accumulator().check_transaction();
+
         let ending = async {
             match (end, written) {
                 (EndDecision::Commit, Ok(())) => self.commit().await,
@@ -153,10 +157,12 @@ impl EndTask {
                 (EndDecision::Abort, _) => self.abort(None, Consequence::Fatal).await,
             }
         };
+
         let abandoned = async {
             self.last_error.closed().await;
             sleep(self.session.client.options().retry_for).await;
         };
+
         tokio::select! {
             ended = ending => Some(ended),
             () = abandoned => None,
@@ -197,10 +203,12 @@ impl EndTask {
                 return EndOutcome::Fatal(error);
             }
         };
+
         self.session
             .client
             .add_to_counter(Count::TransactionsAborted, 1);
         tracing::debug!(transactional_id, "aborted a transaction");
+
         match cause {
             None => EndOutcome::AsRequested(next),
             Some(cause) if is_fenced(&cause) => {
@@ -223,12 +231,14 @@ impl EndTask {
                 Ok(next) => return Ok(next),
                 Err(error) => error,
             };
+
             // A coordinator that reports that it has moved or is unavailable may already have
             // written its decision.
             in_doubt |= error.is_retriable() || error.code().is_none_or(|code| code < 0);
             if !error.is_retriable() {
                 return Err(EndRefusal { error, in_doubt });
             }
+
             tracing::debug!(?end, %error, "an attempt to end a transaction failed");
             self.last_error.send_replace(error.to_string());
             sleep(pause_after(&error, &mut pauses)).await;

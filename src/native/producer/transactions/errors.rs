@@ -47,6 +47,7 @@ impl Error {
                         | ErrorCode::UNKNOWN_SERVER_ERROR
                 )
         );
+
         let ends_with_rebalance = matches!(
             self.kind,
             Kind::Broker(
@@ -59,6 +60,7 @@ impl Error {
                     | ErrorCode::UNRELEASED_INSTANCE_ID
             )
         );
+
         // A fenced record may only mean a timeout. Otherwise the abort fails, and that is fatal.
         let may_pass = ends_with_transaction
             || ends_with_rebalance
@@ -138,6 +140,7 @@ mod tests {
             assert_eq!(error.is_permanent(), is_permanent, "{code}");
             assert!(Consequence::Fatal.attach_to(error).is_permanent());
         }
+
         let timeout = Error::new(Kind::TimedOut, "");
         assert!(
             !Consequence::OutcomeUnknown

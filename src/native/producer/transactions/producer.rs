@@ -138,6 +138,7 @@ impl TransactionalProducer {
             TransactionState::Failed(error) => return Err(error.clone()),
             TransactionState::Ending(ending) => ending.wait(&self.session, &self.producer).await?,
         };
+
         let (next, result) = match ended {
             EndOutcome::AsRequested(next) => (next, Ok(())),
             EndOutcome::Aborted(next, error) => (next, Err(error)),
@@ -146,6 +147,7 @@ impl TransactionalProducer {
                 return Err(error);
             }
         };
+
         self.session.identity = next;
         self.state = TransactionState::Empty;
         result
@@ -231,15 +233,18 @@ impl Transaction<'_> {
         let owner = &mut *self.owner;
         let session = &owner.session;
         let shared = owner.producer.shared();
+
         let offsets = offsets.clone();
         let is_empty = offsets.is_empty();
         if !is_empty {
             owner.state = TransactionState::Ongoing;
             owner.offsets.push(offsets.clone());
         }
+
         let group = owner.group_coordinators.entry(offsets.group().to_owned());
         let group = &*group
             .or_insert_with(|| CoordinatorClient::for_group(&session.client, offsets.group()));
+
         FailOnDrop(shared).run(async move {
             shared.accumulator().check_transaction()?;
             if is_empty {

@@ -48,6 +48,7 @@ impl TransactionSession {
             timeout_ms,
             current: None,
         };
+
         let decode = |reply: &Reply| -> Result<ProducerIdentity, Error> {
             let response = reply.meta.read::<InitTransactionsResponse>()?;
             let code = response.error.to_native();
@@ -56,6 +57,7 @@ impl TransactionSession {
             })?;
             Ok(decode_identity(&response.producer))
         };
+
         let mut backoff = CoordinatorBackoff::new(&client);
         let identity = loop {
             match coordinator.call(&request, Duration::ZERO, decode).await {
@@ -63,6 +65,7 @@ impl TransactionSession {
                 Err(error) => backoff.wait_before_retry(error).await?,
             }
         };
+
         tracing::info!(transactional_id = %id, ?identity, "took a transactional id");
         Ok(Self {
             client,
@@ -95,6 +98,7 @@ impl TransactionSession {
             };
             let count = request.offsets.parts.len();
             let decode = |reply: &Reply| check_offsets_response(reply, offsets.group(), count);
+
             match group.call(&request, Duration::ZERO, decode).await {
                 Ok(()) => return Ok(()),
                 Err(error) => backoff.wait_before_retry(error).await?,
@@ -110,6 +114,7 @@ impl TransactionSession {
             producer: self.wire_identity(),
             commit: end == EndDecision::Commit,
         };
+
         let decode = |reply: &Reply| -> Result<ProducerIdentity, Error> {
             let response = reply.meta.read::<EndTransactionResponse>()?;
             let code = response.error.to_native();
@@ -118,6 +123,7 @@ impl TransactionSession {
             })?;
             Ok(decode_identity(&response.producer))
         };
+
         self.coordinator
             .call(&request, Duration::ZERO, decode)
             .await
@@ -149,6 +155,7 @@ fn check_offsets_response(reply: &Reply, group: &str, count: usize) -> Result<()
             format!("add offsets of group '{group}' to the transaction")
         })?;
     }
+
     if response.parts.len() != count {
         let context = "the TxnOffsetCommit response doesn't match the requested partitions";
         return Err(Error::new(Kind::Protocol, context));
@@ -213,12 +220,14 @@ mod tests {
         };
         let frame = encode(1, 0, &TxnOffsetCommitResponse { offsets }, vec![]);
         let frame: Vec<u8> = frame.unwrap().concat();
+
         let limits = NativeFrameLimits {
             meta_bytes_max: META_BYTES_MAX,
             payload_bytes_max: 0,
         };
         let header = NativeHeader::parse(&frame, limits).unwrap();
         let reply = Reply::from_frame(header, frame.into()).unwrap();
+
         check_offsets_response(&reply, "g", 2)
             .map_err(|error| CoordinatorFailure(error).should_retry())
     }

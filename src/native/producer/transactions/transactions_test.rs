@@ -71,6 +71,7 @@ async fn each_transaction_commits_once_under_its_own_epoch_whatever_is_lost() {
     let (fake, mut producer) = start(DAY).await;
     let waits = InjectedFault::Refused(ErrorCode::CONCURRENT_TRANSACTIONS);
     let moved = InjectedFault::Refused(ErrorCode::NOT_COORDINATOR);
+
     for _ in 0..4 {
         fake.change(|state| {
             state.faults = [
@@ -88,10 +89,12 @@ async fn each_transaction_commits_once_under_its_own_epoch_whatever_is_lost() {
             .into();
         });
         commit(&mut producer).await.unwrap();
+
         // Empty ones take no epoch.
         producer.begin().await.unwrap().commit().await.unwrap();
         producer.begin().await.unwrap().abort().await.unwrap();
     }
+
     assert_eq!(ended(&fake), [true; 4]);
     assert_eq!(
         batch_stamps(&fake),
@@ -108,6 +111,7 @@ async fn a_failure_that_was_ignored_fails_the_commit() {
         Kind::Invalid,
         Kind::Invalid,
     ];
+
     for (case, kind) in kinds.into_iter().enumerate() {
         let mut transaction = begin(&mut producer).await;
         let record = Record::new("v");
@@ -117,12 +121,14 @@ async fn a_failure_that_was_ignored_fails_the_commit() {
             2 => drop(transaction.send(record.partition(PartitionIndex(1))).await),
             _ => drop(transaction.send(record)),
         }
+
         let error = soon(transaction.commit()).await.unwrap_err();
         assert_eq!(error.kind, kind);
         // A missing topic may appear, and a cancelled call can be repeated.
         assert_eq!(error.is_permanent(), matches!(case, 0 | 2), "{error}");
         assert_eq!(classify(Err(error)), "aborted");
     }
+
     commit(&mut producer).await.unwrap();
     assert_eq!(ended(&fake), [false, false, false, false, true]);
 }
@@ -134,16 +140,19 @@ async fn an_abort_awaits_no_batch_and_leaves_none_to_the_next_transaction() {
         state.faults = [InjectedFault::Refused(ErrorCode::NOT_ENOUGH_REPLICAS)].into();
         state.holds_produces = true;
     });
+
     let mut transaction = producer.begin().await.unwrap();
     let sent = transaction.send(Record::new("sent")).await.unwrap();
     fake.wait_until(|state| state.produces == [(3, 1)]).await;
     let unsent = transaction.send(Record::new("unsent")).await.unwrap();
+
     soon(transaction.abort()).await.unwrap();
     for ack in [sent, unsent] {
         let error = soon(ack).await.unwrap_err();
         assert_eq!(error.kind, Kind::Closed);
         assert!(!error.is_permanent());
     }
+
     fake.change(|state| state.holds_produces = false);
     let mut transaction = begin(&mut producer).await;
     transaction
@@ -168,9 +177,11 @@ async fn a_commit_is_unknown_until_the_coordinator_responds() {
             state.transactions.faults = [fault].into();
             state.transactions.is_loading = true;
         });
+
         assert_eq!(classify(commit(&mut producer).await), "unknown");
         let mut outcome = classify(soon(producer.begin()).await.map(drop));
         assert_eq!(outcome, "unknown");
+
         fake.change(|state| {
             state.transactions.is_loading = false;
             match expected {
@@ -182,6 +193,7 @@ async fn a_commit_is_unknown_until_the_coordinator_responds() {
         while outcome == "unknown" {
             outcome = classify(soon(producer.settle()).await);
         }
+
         assert_eq!(outcome, expected);
         assert_eq!(ended(&fake), [expected != "aborted"]);
         assert_eq!(producer.begin().await.is_err(), outcome.contains("fatal"));
@@ -194,13 +206,16 @@ async fn a_cancelled_commit_goes_on_and_the_next_begin_returns_its_failure() {
     drop(begin(&mut producer).await.commit());
     fake.wait_until(|state| state.transactions.ended == [true])
         .await;
+
     let transaction = begin(&mut producer).await;
     fake.change(|state| state.transactions.time_out());
     drop(transaction.commit());
     assert_eq!(classify(soon(producer.begin()).await.map(drop)), "aborted");
+
     std::mem::forget(begin(&mut producer).await);
     commit(&mut producer).await.unwrap();
     assert_eq!(ended(&fake), [true, false, false, true]);
+
     fake.change(|state| state.transactions.fence());
     assert_eq!(classify(commit(&mut producer).await), "fatal");
 }
@@ -210,6 +225,7 @@ async fn wrong_settings_and_an_old_leader_are_reported() {
     let fake = FakeBroker::start(1, 1).await;
     let client = fake.client().await;
     let plain = || client.producer(TOPIC);
+
     for wrong in [
         plain().transactional(""),
         plain().idempotent(false).transactional("id"),
@@ -218,9 +234,11 @@ async fn wrong_settings_and_an_old_leader_are_reported() {
     ] {
         assert_eq!(wrong.build().await.err().unwrap().kind, Kind::Invalid);
     }
+
     let mut producer = plain().transactional("id").build().await.unwrap();
     let mut transaction = producer.begin().await.unwrap();
     transaction.send(Record::new("v")).await.unwrap().detach();
+
     let error = soon(transaction.commit()).await.unwrap_err();
     assert_eq!(error.kind, Kind::Unsupported);
     assert!(error.to_string().contains("lacks transactions"), "{error}");
