@@ -76,6 +76,7 @@ impl<C: Clone, E: Clone> SharedConnection<C, E> {
             _ => {}
         }
 
+        // Drop the unusable connection now, because `open` may take long or be cancelled.
         *state = OpenState::Empty;
         let opened = open().await;
         *state = match opened.clone() {
@@ -112,6 +113,7 @@ mod tests {
         assert_eq!(both, (Err(1), Err(1)));
 
         sleep(SECOND).await;
+        // Connection 0 counts as unusable, so the next caller opens another one.
         assert_eq!(get(pool.slot('a'), Ok(0)).await, Ok(0));
 
         let cancelled = timeout(SECOND / 2, get(pool.slot('a'), Ok(3)));

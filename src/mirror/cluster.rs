@@ -158,6 +158,7 @@ impl<'a> ClusterClient<'a> {
                 Ok(target) => (record.topic.target, record.note) = (target, note),
                 Err(error) => {
                     let action = format!("change the role of topic '{}'", record.name());
+                    // Keep the first error, but continue, so that `records` gets the other changes.
                     outcome = outcome.and(Err(self.request_error(&action, error)));
                 }
             }

@@ -24,6 +24,7 @@ impl TopicSelection {
         let is_legal = |c: char| c.is_ascii_alphanumeric() || "._-*?".contains(c);
         let mut expressions = Vec::new();
         let mut patterns = Vec::from_iter(patterns.iter().map(|pattern| pattern.trim().to_owned()));
+        // An empty pattern that stands alone is kept, so that the loop refuses it.
         if patterns.iter().any(|pattern| !pattern.is_empty()) {
             patterns.retain(|pattern| !pattern.is_empty());
         }

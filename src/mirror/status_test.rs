@@ -141,6 +141,7 @@ fn a_difference_is_shown_once_with_its_whole_age() {
     });
 
     let shown = merge_differences(&views, vec![difference]);
+    // The younger report was sent 4 s ago, when the difference was already 2 s old.
     assert_eq!((shown.len(), shown[0].age_seconds), (1, Some(6.0)));
 }
 

@@ -180,6 +180,7 @@ impl Dialer {
         {
             Ok(Ok(stream)) => Ok(Box::new(stream)),
             Ok(Err(error)) if corelog_tls::is_tls_error(&error) => {
+                // The next connection reads the CA file again, so a corrected one needs no restart.
                 *cache() = None;
                 Err(HttpFailure::Tls(with_tier_settings(
                     &corelog_tls::explain_error(&error),

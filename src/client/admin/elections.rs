@@ -204,6 +204,7 @@ mod tests {
         check(4, two_lost, RecoveryProspect::NoReplica, &[7]);
         check(1, two_lost, RecoveryProspect::CanElect, &[]);
 
+        // A broker that reports no prospect leaves the field at 0.
         check(0, two_lost, RecoveryProspect::NeedsNodes, &[2, 3]);
         check(
             0,

@@ -75,6 +75,7 @@ impl PendingCalls {
         let mut queue = self.lock();
         if let Some(error) = &queue.close_reason {
             let error = error.clone();
+            // The caller may have stopped waiting.
             let _ = call.response_sender.send(Err(error.clone()));
             return Err(error);
         }
@@ -249,6 +250,7 @@ impl ResponseReader {
             };
 
             let failure = result.as_ref().err().cloned();
+            // The caller may have stopped waiting.
             let _ = call.response_sender.send(result);
             if let Some(error) = failure {
                 return Err(error);

@@ -137,6 +137,7 @@ impl PartitionSender {
                     }
 
                     for pending in batch {
+                        // The caller may have dropped the record's delivery future.
                         let _ = pending.outcome_sender.send(Err(error.clone()));
                     }
                 }

@@ -55,6 +55,7 @@ impl LatestFindings {
                 .iter()
                 .find(|failure| failure.kind == kind)
         };
+        // A part that has failed keeps its earlier differences, with their age.
         self.differences.retain(|old, _| failed(old.kind).is_some());
 
         if let Some(compared) = findings.groups {

@@ -54,6 +54,7 @@ impl PartitionComparison {
         };
         let (source, destination) = log_readers(scope).await?;
         let mut differences = identity::differences(scope, &source.metadata).await?;
+        // The logs of a topic with another id or role at the source cannot be compared.
         let replaced: BTreeSet<_> = differences
             .iter()
             .filter_map(|difference| difference.topic.clone())

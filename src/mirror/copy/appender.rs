@@ -112,6 +112,7 @@ pub(super) async fn serve(
         }
     }
 
+    // Dropping the set would cancel the requests in flight, whose outcomes are still awaited.
     requests.detach_all();
 }
 
@@ -168,6 +169,7 @@ async fn send(
     };
 
     for (reply, outcome) in replies.into_iter().zip(outcomes) {
+        // The session may have ended meanwhile.
         let _ = reply.send(outcome);
     }
 }

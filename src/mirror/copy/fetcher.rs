@@ -278,6 +278,7 @@ fn deliver_outcomes(
                 continue;
             }
         };
+        // The session may have ended meanwhile.
         let _ = reply.send(response);
     }
 

@@ -70,6 +70,7 @@ impl JobSupervisor {
     fn update_jobs(&mut self) {
         let topics = self.direction.topics();
         let (sender, receiver) = self.direction.views();
+        // The tasks that remain in `previous` end when it is dropped.
         let mut previous = mem::take(&mut self.tasks);
 
         for topic in topics {

@@ -124,6 +124,7 @@ impl PartitionTask {
             SessionError::Stop(stop) if !stop.is_final() => {
                 self.report_problem(job, stopped(&stop))
             }
+            // A final stop counts only once two sessions in a row have found it.
             SessionError::Stop(stop) if suspected.as_ref() == Some(&stop) => {
                 if stops.confirmed.is_none() {
                     // A stop that was taken over from the last process is logged too.
@@ -183,6 +184,7 @@ impl PartitionTask {
             return Err(stop.into());
         }
 
+        // A listing also omits a topic that the mirror's user may not see, so request it by name.
         if job.sender_leader == Err(StopReason::Deleted.into()) {
             self.engine
                 .sender

@@ -191,6 +191,7 @@ async fn await_appends(
 ) -> Result<(), SessionError> {
     while let Some(append) = in_flight.recv().await {
         let ends = append.response.response().await?;
+        // The batches are acknowledged, so further fetches may use their memory.
         drop(append.memory);
 
         let mut progress = tracker.lock();
@@ -214,7 +215,9 @@ impl MirrorSession<'_> {
         &mut self,
         appends: mpsc::Sender<InFlightAppend>,
     ) -> Result<Infallible, SessionError> {
+        // The first fetch doesn't wait for records, so that an idle partition is checked at once.
         let mut wait = Duration::ZERO;
+        // Reserve the slot before the fetch, so that a full pipeline holds back the fetches.
         while let Ok(slot) = appends.reserve().await {
             if self.tracker.lock().fetch_mode != self.fetch_mode {
                 // The other fetcher has another connection, so a new session must compare the last
@@ -299,6 +302,7 @@ impl MirrorSession<'_> {
     /// the mirror's last batch.
     async fn fetch_next(&mut self, wait: Duration) -> Result<FetchedPartition, SessionError> {
         let end = self.position.end;
+        // Start within the mirror's last batch, so that the response has the original to compare.
         let mut from = self.unverified_batch.map_or(end, |last| last.last_offset());
         let fetched = loop {
             if let Some(fetched) = self.fetch(from, wait).response().await? {
@@ -356,6 +360,7 @@ impl MirrorSession<'_> {
         if from < end && !raw.batches.is_empty() {
             self.unverified_role_offset = None;
         }
+        // The batch can't be compared if the source has deleted it.
         self.unverified_batch = self.unverified_batch.filter(|_| raw.log_start < end);
 
         Ok(fetched)
@@ -436,6 +441,7 @@ impl MirrorSession<'_> {
         progress.record_empty_tail(offsets, now).is_gap = true;
         progress.record_fetch(raw, requested_at);
 
+        // Only a switch fills the gap.
         if self.job.topic.mode == JobMode::Finish {
             Ok(filled)
         } else {

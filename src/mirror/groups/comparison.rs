@@ -129,6 +129,7 @@ impl GroupComparison {
             group.receiver.add_listing(&listed);
         }
 
+        // The sender comes second, so that its kind counts for a group that both clusters have.
         for listed in list_groups(&round.sides.sender, listing_failures).await? {
             let group = self.entry(&listed.id);
             group.kind = GroupKind::from_listing(&listed);

@@ -144,6 +144,7 @@ impl OffsetPair<'_> {
 
         let mut note = self.next_note(author, usage);
         note.acknowledged_end = acknowledged_end;
+        // This call also updates the history, so it is made whoever the author is.
         let fallback_commit =
             sender.and_then(|sender| history.next_commit(sender, self.receiver, ends));
 

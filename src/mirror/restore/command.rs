@@ -268,6 +268,7 @@ async fn restore_partitions(
         let mut outcomes = Vec::new();
         while let Some(history) = next_history() {
             let outcome = restore_partition(restore, history, DOWNLOADS_MAX / worker_count).await;
+            // An error empties the shared queue, which also stops the other workers.
             outcomes.push(outcome.inspect_err(|_| *waiting.borrow_mut() = [].iter())?);
         }
         Ok(outcomes)

@@ -75,6 +75,7 @@ pub(super) async fn restore_partition(
             return Ok(outcome);
         };
 
+        // The time limit applies only to sessions that make no progress.
         if restore.end(partition) > end {
             stalled_since = Instant::now();
         }

@@ -168,6 +168,7 @@ impl ModelProcess {
             return;
         };
 
+        // Another process may have written between two leases.
         if self.lease_start.replace(since) != Some(since) {
             self.position = KafkaLogEnd::Unknown;
         }

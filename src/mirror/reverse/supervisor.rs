@@ -207,6 +207,7 @@ async fn report_periodically(
         connections.retain(|address, _| by_leader.contains_key(address));
 
         for (address, partitions) in by_leader {
+            // Skip a leader that has yet to answer its last report, so that it delays no other.
             let Ok(mut slot) =
                 Arc::clone(connections.entry(address.clone()).or_default()).try_lock_owned()
             else {

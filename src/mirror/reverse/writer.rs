@@ -277,6 +277,7 @@ impl PartitionWriter {
     /// limit.
     async fn write(&mut self, leader: &Connection, write: &KafkaWrite) -> Result<(), Error> {
         let partition = &self.partition.id;
+        // Stamp a clone, so that the sequence advances only once Kafka has stored the batch.
         let mut producer = self.producer;
         let Some(batch) = write.stamp_batch(&mut producer) else {
             leader

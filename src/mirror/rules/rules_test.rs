@@ -104,6 +104,7 @@ fn a_late_start_is_trimmed_and_is_no_loss() {
 
     let far = 10_i64.pow(12);
     let empty = plan_append(&mirror_ending_at(0), &response(far..far, &[])).unwrap();
+    // A filler takes 61 bytes and covers at most 2^31 offsets, so this gap needs 466 of them.
     assert_eq!(
         (empty.batches[0].len(), empty.log_start),
         (466 * 61, Some(Offset(far)))

@@ -326,6 +326,7 @@ impl Promotion {
             let pending_names = topic_names(&pending);
             let is_pending = |record: &TopicRecord| pending_names.contains(&record.topic.name);
 
+            // Record the fence before it is set, so that a later command can lift it after a crash.
             let start = |record: &mut TopicRecord| {
                 if is_pending(record) {
                     record.note.step = SwitchStep::Promoting;

@@ -192,6 +192,7 @@ impl<'a> QuiescenceMonitor<'a> {
             ))
         });
 
+        // Continue after an error, so that each aborted transaction gets its line.
         let mut outcome = Ok(());
         for (id, partition, fenced) in join_bounded(calls).await? {
             let text = format!(

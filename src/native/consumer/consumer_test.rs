@@ -279,6 +279,7 @@ async fn what_is_not_read_is_not_sent() {
     // Another call completes meanwhile, so the broker has had time to send more.
     client.topic(TOPIC).await.unwrap();
     let sent = lock(&fake.state).sent_bytes;
+    // The last batch, of about 1,000 bytes, may exceed the credit.
     assert!((20_000..21_100).contains(&sent), "{sent}");
 
     for _ in 1..300 {

@@ -229,6 +229,7 @@ async fn a_refused_batch_does_not_take_others_along() {
     assert_eq!(epoch_and_sequence(&fixture.resend().unwrap()), (1, 0));
     assert_eq!(fixture.resend(), None);
 
+    // The last call has taken a request id, although it had nothing to resend.
     let request = fixture.last_request_id - 1;
     fixture.respond(request, Ok(appended_at(5)));
     assert_eq!(fixture.ack(2).await, Ok(5));
