@@ -365,6 +365,7 @@ impl InFlightQueue {
             // The batch has failed or was abandoned meanwhile.
             return;
         };
+
         match result {
             Ok(appended) => {
                 let batch = &self.batches[index];

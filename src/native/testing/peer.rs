@@ -202,6 +202,7 @@ impl FakeConnection {
         {
             let mut state = lock(&self.state);
             state.produces.push((version, parts.len()));
+
             for (topic, partition, batch) in parts {
                 let fault = state.faults.pop_front().unwrap_or(InjectedFault::NoFault);
                 let is_owner = state.core_of(partition) == self.core;
@@ -218,6 +219,7 @@ impl FakeConnection {
                         state.logs.get_mut(&partition).unwrap().append(&batch)
                     }
                 };
+
                 broken |= fault == InjectedFault::ResponseLost;
                 produced.push(ProducedPart {
                     error: outcome.err().map_or(0, |code| code.0),
