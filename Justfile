@@ -1,119 +1,108 @@
-# Recipes of every day. `just` lists them; `check` never writes, `fix` does.
+# `just` lists these recipes. The groups need just 1.27 or later.
 
 release := "target/release/corelog"
 
 _list:
     @just --list --unsorted
 
-# A broker on 127.0.0.1:9092
+[doc("Start a broker on 127.0.0.1:9092")]
+[group("every day")]
 run *ARGUMENTS:
     cargo run --release -- serve {{ARGUMENTS}}
 
-# All tests whose verdict doesn't depend on the machine's speed. README's command is a part of them
+# It runs format, tidy, lints and tests. A change is what differs from BASE, or from the last commit.
+[doc("Check only the crates that have changed")]
+[group("every day")]
+quick *BASE:
+    .ci/quick {{BASE}}
+
+[doc("Run all tests that don't depend on the machine's speed")]
+[group("every day")]
 test *ARGUMENTS:
     cargo test --workspace {{ARGUMENTS}}
 
-# Format, lints, tests with tidy, and docs; writes nothing
+[doc("Check format, lints, tests and docs; write nothing")]
+[group("every day")]
 check:
     cargo fmt --all --check
     cargo clippy --workspace --all-targets -- -D warnings
     cargo test --workspace
     RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps
 
-# Between two commits: format, tidy, and the lints and tests of what has changed since BASE, or since the last commit
-quick *BASE:
-    .ci/quick {{BASE}}
-
-# The tests with a bound on real time, which `just test` leaves out. They need an idle machine
-test-timed *ARGUMENTS:
-    cargo test --workspace --exclude corelog-faults --tests --no-fail-fast -- --ignored --test-threads 1 {{ARGUMENTS}}
-
-# Each fault scenario for a few rounds, which `just test` leaves out. Some need root
-test-faults *ARGUMENTS:
-    cargo test --no-run --test cli
-    cargo test --workspace --test faults -- --ignored {{ARGUMENTS}}
-
-# Format, and what clippy can fix by itself
+[doc("Format, and apply clippy's fixes")]
+[group("every day")]
 fix:
     cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
     cargo fmt --all
 
-# The gate: what must hold before a change lands. Some of its steps: just ci lints seeds-1. All of them: just ci --all
+# It needs cargo-deny.
+[doc("Check the dependencies' advisories and licenses")]
+[group("every day")]
+deny:
+    cargo deny --locked check
+
+# Some of its steps: just ci lints seeds-1. All of them: just ci --all
+[doc("Run the gate, which a change must pass to land")]
+[group("every day")]
 ci *STEPS:
     .ci/run {{STEPS}}
 
-# Seeds of the simulator, whose workloads --help names: just sim --workload members --seeds 1000 --seed 7
+# --help names the workloads: just sim --workload members --seeds 1000 --seed 7
+[doc("Run seeds of the simulator")]
+[group("faults")]
 sim *ARGUMENTS:
     cargo run -p corelog-workload --example sim -- {{ARGUMENTS}}
 
-# Real clients against the release binary: just compat --only acks_zero. With --nodes 3 against a cluster,
-# of which one node after the other is killed
-compat *ARGUMENTS: _release
-    BINARY={{release}} tests/compat/run {{ARGUMENTS}}
-
-# Three nodes against the recorded answers of Apache Kafka: just differential --only reads. With --record, Kafka is asked again
-differential *ARGUMENTS: _release
-    BINARY={{release}} tests/compat/differential/run {{ARGUMENTS}}
-
-# Takes over from three nodes of Apache Kafka and goes back, under load and kills. With --short, from one
-mirror *ARGUMENTS: _release
-    BINARY={{release}} tests/compat/mirror/run {{ARGUMENTS}}
-
-# Tiered storage against SeaweedFS, with real clients, kills and a restore. With --minio, against MinIO. Needs micromamba
-tier *ARGUMENTS: _release
-    BINARY={{release}} tests/compat/tier/run {{ARGUMENTS}}
-
-# A real Prometheus scrapes three nodes, and the generated alerts fire. Needs root
-prometheus: _release
-    BINARY={{release}} tests/compat/prometheus/run
-
-# Kills under kcat on one runtime
-kills ROUNDS="50" RUNTIME="ring" SEED="1": _release
-    BINARY={{release}} tests/compat/run --only kills_lose_nothing \
-        --rounds {{ROUNDS}} --runtime {{RUNTIME}} --seed {{SEED}}
-
-# Hostile clients against the release binary: just hostile flood; a NAME of --help, --short
-hostile *ARGUMENTS: _release
-    ulimit -n "$(ulimit -Hn)"; BINARY={{release}} cargo run --release -p corelog-hostile -- {{ARGUMENTS}}
-
-# Conformance of the runtime, all clients and kills on glommio
-glommio-matrix: _release
-    cargo test -p corelog-rt
-    BINARY={{release}} tests/compat/run --runtime glommio
-
-# Faults against the release binary: just faults kill --rounds 200 --seed 7; a NAME of --help
+# --help names the faults: just faults kill --rounds 200 --seed 7
+[doc("Run one fault against the release binary")]
+[group("faults")]
 faults *ARGUMENTS: _release
     BINARY={{release}} cargo run -p corelog-faults -- {{ARGUMENTS}}
 
-# Three secured nodes under mixed load and faults for an hour, with a plot in target/soak: just soak --minutes 1440
-soak *ARGUMENTS: _release
-    BINARY={{release}} tests/soak/run {{ARGUMENTS}}
+[doc("Run each fault for a few rounds; some need root")]
+[group("faults")]
+test-faults *ARGUMENTS:
+    cargo test --no-run --test cli
+    cargo test --workspace --test faults -- --ignored {{ARGUMENTS}}
 
-# A cluster whose nodes go from an earlier version to this one and back: just versions --rounds 100
-versions *ARGUMENTS: _release
-    BINARY={{release}} OLDER=$(.ci/older) cargo run -p corelog-faults -- nodes-versions {{ARGUMENTS}}
+[doc("Run the tests that need an idle machine")]
+[group("faults")]
+test-timed *ARGUMENTS:
+    cargo test --workspace --exclude corelog-faults --tests --no-fail-fast -- --ignored --test-threads 1 {{ARGUMENTS}}
 
-# An application outside the checkout that gets the native client by its path. With a release's examples: just native-outside 23bcccd
-native-outside *COMMIT: _release
-    BINARY={{release}} tests/native/run outside {{COMMIT}}
-
-# The fault harness itself: bugs that were put into a build on purpose must be found
+[doc("Check that the fault harness finds planted bugs")]
+[group("faults")]
 faults-planted:
     cargo test --no-run --test cli
     BINARY=target/debug/corelog cargo run -p corelog-faults -- planted
 
-# A topic of 1 GiB by Java and one by librdkafka, read by each other
-compat-big RUNTIME="ring": _release
-    BINARY={{release}} tests/compat/run --only big_topics_cross --big 1073741824 \
-        --runtime {{RUNTIME}}
+[doc("Kill a broker under kcat's load")]
+[group("faults")]
+kills ROUNDS="50" RUNTIME="ring" SEED="1": _release
+    BINARY={{release}} tests/compat/run --only kills_lose_nothing \
+        --rounds {{ROUNDS}} --runtime {{RUNTIME}} --seed {{SEED}}
 
-# Mutated record batches, and mutated messages and headers for SECONDS a kind
+# --help names the scenarios: just hostile flood --short
+[doc("Run hostile clients against the release binary")]
+[group("faults")]
+hostile *ARGUMENTS: _release
+    ulimit -n "$(ulimit -Hn)"; BINARY={{release}} cargo run --release -p corelog-hostile -- {{ARGUMENTS}}
+
+# The plot is in target/soak. For a day: just soak --minutes 1440
+[doc("Run three secured nodes under load and faults for an hour")]
+[group("faults")]
+soak *ARGUMENTS: _release
+    BINARY={{release}} tests/soak/run {{ARGUMENTS}}
+
+[doc("Decode mutated batches and messages, for SECONDS per kind")]
+[group("faults")]
 fuzz SECONDS="60":
     CORELOG_FUZZ_SECONDS={{SECONDS}} cargo test --release -p corelog-record --test batches fuzz::
     CORELOG_FUZZ_SECONDS={{SECONDS}} cargo test --release -p corelog-wire fuzz_test
 
-# So many mutants for each decoder: every message in every version, headers, batches of
-# every codec, peers' messages, metadata
+# The decoders are those of every message version, headers, batches of every codec, peers' messages and metadata.
+[doc("Give each decoder INPUTS mutants")]
+[group("faults")]
 fuzz-long INPUTS="1000000" SEED="1":
     CORELOG_FUZZ_INPUTS={{INPUTS}} CORELOG_FUZZ_SEED={{SEED}} \
         cargo test --release -p corelog-record --test batches fuzz:: -- --nocapture
@@ -122,74 +111,139 @@ fuzz-long INPUTS="1000000" SEED="1":
     CORELOG_FUZZ_INPUTS={{INPUTS}} CORELOG_FUZZ_SEED={{SEED}} \
         cargo test --release -p corelog-consensus -p corelog-cluster mutations -- --nocapture
 
-# What a consensus proposal costs
-bench-consensus:
-    cargo bench -p corelog-consensus
+# One check: just compat --only acks_zero. With --nodes 3, the nodes of a cluster are killed in turn.
+[doc("Run real clients against the release binary")]
+[group("compatibility")]
+compat *ARGUMENTS: _release
+    BINARY={{release}} tests/compat/run {{ARGUMENTS}}
 
-# Rates, latencies and costs beside Apache Kafka, Redis and fio. With --page FILE, the marked tables in it are replaced.
-# For tuning, in a few minutes: just yardstick --short. With Java's clients: just yardstick --parts everyday
+[doc("Let Java and librdkafka read each other's 1 GiB topics")]
+[group("compatibility")]
+compat-big RUNTIME="ring": _release
+    BINARY={{release}} tests/compat/run --only big_topics_cross --big 1073741824 \
+        --runtime {{RUNTIME}}
+
+[doc("Run conformance, real clients and kills on glommio")]
+[group("compatibility")]
+glommio-matrix: _release
+    cargo test -p corelog-rt
+    BINARY={{release}} tests/compat/run --runtime glommio
+
+# One part: just differential --only reads. With --record, Kafka is asked again.
+[doc("Compare three nodes with Apache Kafka's recorded answers")]
+[group("compatibility")]
+differential *ARGUMENTS: _release
+    BINARY={{release}} tests/compat/differential/run {{ARGUMENTS}}
+
+# Kafka has three nodes, or one with --short.
+[doc("Take over from Apache Kafka and go back, under kills")]
+[group("compatibility")]
+mirror *ARGUMENTS: _release
+    BINARY={{release}} tests/compat/mirror/run {{ARGUMENTS}}
+
+# With --minio, against MinIO. micromamba installs them, unless WEED names SeaweedFS's program.
+[doc("Test tiered storage against SeaweedFS")]
+[group("compatibility")]
+tier *ARGUMENTS: _release
+    BINARY={{release}} tests/compat/tier/run {{ARGUMENTS}}
+
+[doc("Check scrapes and alerts with a real Prometheus; needs root")]
+[group("compatibility")]
+prometheus: _release
+    BINARY={{release}} tests/compat/prometheus/run
+
+# For longer: just versions --rounds 100
+[doc("Upgrade a cluster from an earlier release, and go back")]
+[group("compatibility")]
+versions *ARGUMENTS: _release
+    BINARY={{release}} OLDER=$(.ci/older) cargo run -p corelog-faults -- nodes-versions {{ARGUMENTS}}
+
+# With a release's examples: just native-outside 23bcccd
+[doc("Build an application of the native client outside the checkout")]
+[group("compatibility")]
+native-outside *COMMIT: _release
+    BINARY={{release}} tests/native/run outside {{COMMIT}}
+
+# With --page FILE, the marked tables in it are replaced. For tuning: --short. With Java's clients: --parts everyday
+[doc("Measure rates and latencies beside Apache Kafka, Redis and fio")]
+[group("speed")]
 yardstick *ARGUMENTS: _release
     BINARY={{release}} bench/peers/run yardstick {{ARGUMENTS}}
 
-# Beside Apache Kafka, Redis and NATS, in turns: just peers --rounds 5 --seconds 10 --only kafka
-peers *ARGUMENTS: _release
-    BINARY={{release}} bench/peers/run {{ARGUMENTS}}
-
-# Three nodes beside three of Apache Kafka: rates, bytes written, CPU, repair and pauses.
 # docs/internals/bench-cluster.md has the parts: just bench-cluster --rounds 1 --parts bytes fresh cpu disk
+[doc("Measure three nodes beside three of Apache Kafka")]
+[group("speed")]
 bench-cluster *ARGUMENTS: _release
     BINARY={{release}} bench/peers/run cluster {{ARGUMENTS}}
 
-# Instructions per record of one replica and of three, by callgrind
+# It needs a recent valgrind, such as 3.27. Debian 12's 3.19 hangs while a thread waits in io_uring_enter.
+[doc("Count instructions per record with callgrind")]
+[group("speed")]
 bench-instructions *ARGUMENTS: _release
     BINARY={{release}} bench/peers/run instructions {{ARGUMENTS}}
 
-# The native client's group consumer beside rust-rdkafka's, in records per CPU second: just bench-consumers --rounds 5
+[doc("Compare the native consumer's CPU cost with rust-rdkafka's")]
+[group("speed")]
 bench-consumers *ARGUMENTS: _release
     BINARY={{release}} bench/peers/run consumers {{ARGUMENTS}}
 
-# The mirror's first copy against a producer, its lag, and its memory with 10,000 partitions
+[doc("Measure the mirror's rate, lag and memory")]
+[group("speed")]
 bench-mirror *ARGUMENTS: _release
     BINARY={{release}} bench/peers/run mirror {{ARGUMENTS}}
 
-# Beside the machine's floors: one in flight, 1 MiB batches, a tail consumer, cold reads
+# The loads are one request in flight, 1 MiB batches, a tail consumer and cold reads.
+[doc("Measure simple loads beside the machine's own limits")]
+[group("speed")]
 bench-floors *ARGUMENTS: _release
     BINARY={{release}} bench/peers/run floors {{ARGUMENTS}}
 
-# Tiered storage beside SeaweedFS alone: uploads, reads, the producers' p99, and a start with many objects
+[doc("Measure tiered storage beside SeaweedFS alone")]
+[group("speed")]
 bench-tier *ARGUMENTS: _release
     BINARY={{release}} bench/peers/run tier {{ARGUMENTS}}
 
-# The profile-guided binary of the packages, target/guided/corelog: two builds and a training. Also: just build-guided --lto thin
+[doc("Show where this host differs from tuning/")]
+[group("speed")]
+tuning-check *ARGUMENTS:
+    tuning/check {{ARGUMENTS}}
+
+# It takes two builds and a training. Also: just build-guided --lto thin
+[doc("Build the profile-guided binary, target/guided/corelog")]
+[group("packages")]
 build-guided *ARGUMENTS:
     tuning/packaging/build-guided {{ARGUMENTS}}
 
-# Real clients and kills against the binary that `just build-guided` has made last
+[doc("Run real clients and kills against that binary")]
+[group("packages")]
 compat-guided *ARGUMENTS:
     @test -x target/guided/corelog || { echo "run 'just build-guided' first" >&2; exit 2; }
     BINARY=target/guided/corelog tests/compat/run {{ARGUMENTS}}
 
-# A .deb, an .rpm and a static tarball in target/packages; or some of them: just package deb. Without training: --plain
+# One of them: just package deb. Without training: --plain
+[doc("Make a .deb, an .rpm and a static tarball in target/packages")]
+[group("packages")]
 package *ARGUMENTS:
     tuning/packaging/build {{ARGUMENTS}}
 
-# The container image localhost/corelog. With Docker: ENGINE=docker just image
+# With Docker: ENGINE=docker just image
+[doc("Make the container image localhost/corelog")]
+[group("packages")]
 image *ARGUMENTS:
     tuning/packaging/build image {{ARGUMENTS}}
     BUILDAH_FORMAT=docker ${ENGINE:-podman} build --tag localhost/corelog --file tuning/packaging/container/Containerfile \
         --target prebuilt target/packages/image
 
-# The packages, the image's files, notes and checksums of the tagged commit, in target/packages/release
-release *ARGUMENTS:
-    tuning/packaging/release {{ARGUMENTS}}
-
-# Installs, upgrades and removes each package under systemd in a fresh Debian root; `containers` runs the image. Needs root
+# It uses systemd in a fresh Debian root. `just package-test containers` runs the image.
+[doc("Install, upgrade and remove each package; needs root")]
+[group("packages")]
 package-test WHAT="packages" *ARGUMENTS:
     tests/package/run {{WHAT}} {{ARGUMENTS}}
 
-# What deviates on this host from what tuning/ says; changes nothing
-tuning-check *ARGUMENTS:
-    tuning/check {{ARGUMENTS}}
+[doc("Make all files of the tagged release in target/packages/release")]
+[group("packages")]
+release *ARGUMENTS:
+    tuning/packaging/release {{ARGUMENTS}}
 
 _release:
     cargo build --release

@@ -1,4 +1,4 @@
-# Drafts a GitHub release from a pushed tag. CONTRIBUTING.md has the steps before and after.
+# Drafts a GitHub release from a pushed tag. .ci/README.md has the steps before and after.
 name: release
 
 on:
