@@ -58,6 +58,10 @@ fn lock_for_writing(file: &File) -> io::Result<()> {
                 let message = "the file is open for writing elsewhere";
                 return Err(io::Error::new(io::ErrorKind::ResourceBusy, message));
             }
+            #[expect(
+                clippy::disallowed_methods,
+                reason = "this thread exists for blocking calls"
+            )]
             Err(TryLockError::WouldBlock) => thread::sleep(LOCK_RETRY_INTERVAL),
         }
     }

@@ -95,6 +95,7 @@ fn a_new_topic_does_without_a_node_that_is_away() {
     let lost = nodes[2].identity().1;
     until_it_says(&brokers, &["cluster", "health"], "cannot be reached");
     // The controller looks once a second who is there.
+    #[expect(clippy::disallowed_methods, reason = "the test has its own thread")]
     std::thread::sleep(Duration::from_secs(2));
 
     for (topic, copies) in [("one", "1"), ("two", "2"), ("three", "3")] {

@@ -348,6 +348,7 @@ fn the_retention_of_a_topic_that_was_created_again_is_not_followed() {
     create("later", "retention.ms=1");
 
     // The next look at the settings falls due, and starts with the old list of topics.
+    #[expect(clippy::disallowed_methods, reason = "the test has its own thread")]
     std::thread::sleep(Duration::from_secs(3));
     mirror.process.signal("CONT");
 

@@ -220,6 +220,7 @@ impl BrokerProcess {
             if started.elapsed() > PROCESS_TIMEOUT {
                 return Err("the broker still runs after SIGKILL".to_owned());
             }
+            #[expect(clippy::disallowed_methods, reason = "a pause between two polls")]
             std::thread::sleep(std::time::Duration::from_millis(1));
         }
 

@@ -493,6 +493,7 @@ impl FuseServer {
         let delay = faults.delay;
         if !delay.is_zero() && kind != DiskRequestKind::Read {
             drop(faults);
+            #[expect(clippy::disallowed_methods, reason = "the delay is the fault")]
             std::thread::sleep(delay);
             faults = self.shared.lock();
         }

@@ -10,5 +10,6 @@ pub async fn pause(duration: Duration) {
 
 /// Blocks the thread between two polls of a condition, to leave the CPU to the brokers.
 pub fn poll_pause() {
+    #[expect(clippy::disallowed_methods, reason = "the harness has its own thread")]
     std::thread::sleep(Duration::from_millis(40));
 }

@@ -9,11 +9,6 @@ const EXEMPTIONS: &[(&str, &str, &str)] = &[
         "a counting allocator: the test measures what a decoder allocates",
     ),
     (
-        "no sleeping threads",
-        "src/rt/blocking_fs.rs",
-        "the thread for blocking calls waits for a file that a killed process still writes",
-    ),
-    (
         "crates use only lower layers",
         RUST_CONSUMERS_MANIFEST,
         OWN_WORKSPACE_REASON,

@@ -16,10 +16,9 @@ fn assert_words_absent(rule: &str, sources: &[SourceFile], words: &[&str]) {
     assert_no_findings(rule, findings);
 }
 
+/// Clippy finds the macros for unfinished code. This finds the marks in comments and documents.
 #[test]
 fn nothing_is_left_undone() {
-    let words = ["todo!(", "unimplemented!(", "dbg!("];
-    assert_words_absent("nothing is left undone", &source::rust_files(), &words);
     let mut findings = Vec::new();
     for (path, text) in source::read_files(&[".rs", ".md", ".toml", ".py", ".go", ".java"]) {
         // The markers are split, so that this file doesn't contain them.
@@ -57,14 +56,6 @@ fn an_ignored_test_names_the_recipe_that_runs_it() {
         }
     }
     assert_no_findings("no test is just ignored", findings);
-}
-
-/// Only product code is checked, because a test may sleep between two polls.
-#[test]
-fn no_thread_of_the_product_sleeps() {
-    let reason = "it blocks all other work of this thread";
-    let findings = crate::find_in_product_code(&source::rust_files(), &["thread::sleep"], reason);
-    assert_no_findings("no sleeping threads", findings);
 }
 
 #[test]

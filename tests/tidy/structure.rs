@@ -2,18 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use crate::source::{self, SourceFile, has_word};
+use crate::source::{self, has_word};
 use crate::{Finding, assert_no_findings, find_in_product_code};
 
 const COMMENT_COLUMNS_MAX: usize = 100;
-/// The most lines of a function, not counting comments.
-const FUNCTION_LINES_MAX: usize = 70;
 /// The most files with methods of `Log`. The parts of that crate have types of their own.
 const LOG_IMPL_FILES_MAX: usize = 10;
 /// The fewest lines of the doc comment that opens a `lib.rs`.
 const CRATE_DOC_LINES_MIN: usize = 3;
-/// The number of lines, up to and including a line with `unsafe`, that may hold its safety comment.
-const SAFETY_COMMENT_DISTANCE_MAX: usize = 12;
 
 #[test]
 fn comments_wrap_at_100_columns() {
@@ -51,64 +47,12 @@ fn the_parts_of_the_log_own_their_state() {
         "`impl Log` appears in {files:?}"
     );
     sources.retain(|source| !source.path.starts_with("src/log/state/"));
-    let findings = find_in_product_code(&sources, &["impl Core {"], "its methods belong in state/");
+    let findings = find_in_product_code(
+        &sources,
+        &["impl LogState {"],
+        "its methods belong in state/",
+    );
     assert_no_findings("the parts of the log own their state", findings);
-}
-
-#[test]
-fn functions_fit_on_a_screen() {
-    let mut findings = Vec::new();
-    for source in source::rust_files() {
-        for (start, lines) in function_lengths(&source) {
-            if lines > FUNCTION_LINES_MAX {
-                findings.push(Finding::new(&source.path, start, format!("{lines} lines")));
-            }
-        }
-    }
-    assert_no_findings("functions fit on a screen", findings);
-}
-
-/// Returns the first line of each function, and its number of lines without comments. Relies on
-/// rustfmt, which closes a function with a brace at the indentation of its first line.
-fn function_lengths(source: &SourceFile) -> Vec<(usize, usize)> {
-    let lines: Vec<(usize, &str)> = source.code_lines().collect();
-    let text: Vec<&str> = source.text.lines().collect();
-    let mut lengths = Vec::new();
-    for (index, (number, line)) in lines.iter().enumerate() {
-        // Skip function pointer types (`fn(`) and functions of one line.
-        if !has_word(&line.replace("fn(", "("), "fn") || line.trim_end().ends_with('}') {
-            continue;
-        }
-        // Skip a trait method without a body. The next closing brace belongs to another item.
-        let mut signature = lines[index..].iter().map(|(_, line)| line.trim_end());
-        if signature
-            .find(|line| line.ends_with(['{', ';']))
-            .is_none_or(|end| end.ends_with(';'))
-        {
-            continue;
-        }
-        let indent = line.len() - line.trim_start().len();
-        let closing_line = format!("{}}}", " ".repeat(indent));
-        let end = lines[index + 1..]
-            .iter()
-            .find(|(_, line)| line.trim_end() == closing_line);
-        if let Some((end, _)) = end {
-            let code = text[index..*end]
-                .iter()
-                .filter(|line| !line.trim_start().starts_with("//"));
-            lengths.push((*number, code.count()));
-        }
-    }
-    lengths
-}
-
-#[test]
-fn a_function_is_measured_to_its_own_brace() {
-    let text = "trait A {\n    fn declared<F>(\n        f: F,\n    ) -> bool\n    where\n        \
-                F: Fn();\n\n    fn short() {}\n\n    fn given(&self)\n    where\n        \
-                Self: Sized,\n    {\n        // Why.\n        body();\n    }\n}\n";
-    let source = SourceFile::new("src/a.rs".into(), text.into());
-    assert_eq!(function_lengths(&source), [(10, 6)]);
 }
 
 #[test]
@@ -153,11 +97,11 @@ fn crates_open_with_a_description() {
     assert_no_findings("crates open with a description", findings);
 }
 
+/// Clippy checks that each block has its `SAFETY` comment.
 #[test]
-fn unsafe_code_is_marked_and_explained() {
+fn unsafe_code_stays_in_marked_files_of_the_runtime() {
     let mut findings = Vec::new();
     for source in source::rust_files() {
-        let lines: Vec<&str> = source.text.lines().collect();
         for (number, line) in source.code_lines() {
             if !has_word(line, "unsafe") {
                 continue;
@@ -165,17 +109,6 @@ fn unsafe_code_is_marked_and_explained() {
             if source.crate_name() != Some("rt") || !source.text.contains("#![allow(unsafe_code)]")
             {
                 findings.push(Finding::new(&source.path, number, line.trim()));
-            }
-            let above = &lines[number.saturating_sub(SAFETY_COMMENT_DISTANCE_MAX)..number];
-            let explained = above
-                .iter()
-                .any(|l| l.contains("SAFETY:") || l.contains("# Safety"));
-            if !explained && !line.contains("unsafe fn") {
-                findings.push(Finding::new(
-                    &source.path,
-                    number,
-                    "no `// SAFETY:` above it",
-                ));
             }
         }
     }
